@@ -55,6 +55,6 @@ install_postgres_extensions() {
 
 # For --long: the services' units and accounts, which two tests install in their sandboxes.
 install_server_units() {
-    server_packages mysql-common mariadb-common postgresql-common postgresql-client-common
+    server_packages mysql-common mariadb-common
     packages adduser ssl-cert ucf
 }

@@ -58,7 +58,7 @@ benchmark_tools() { packages valgrind; }
 
 debian_programs() {
     packages gdb socat
-    server_packages haproxy sysbench pgbouncer prometheus-pgbouncer-exporter slapd
+    server_packages haproxy sysbench pgbouncer prometheus-pgbouncer-exporter slapd postgresql-common postgresql-client-common
     install_package_judges
     install_observers
     install_postgres_extensions

@@ -112,6 +112,7 @@ pub(super) async fn run(
         FailoverVerb::Prepare {
             to: Some(server),
             compare,
+            accept,
         } => {
             let request = PrepareCutoverRequest {
                 protocol,
@@ -122,6 +123,7 @@ pub(super) async fn run(
             print_findings(
                 format,
                 &answer(patient_client().await?.prepare_cutover(request).await)?,
+                accept,
             )
         }
         FailoverVerb::Prepare { to: None, .. } => {
@@ -397,10 +399,18 @@ pub(crate) fn finding_lines(row: &CutoverFinding) -> String {
     line(&headline) + &line(&format!("  {}", row.remedy))
 }
 
-/// Prints the findings before a cutover, and fails if one is more than a note.
-fn print_findings(format: Format, list: &CutoverFindingList) -> anyhow::Result<()> {
+/// Prints the findings before a cutover, and fails unless each is a note or has an `accepted` cause.
+fn print_findings(
+    format: Format,
+    list: &CutoverFindingList,
+    accepted: &[String],
+) -> anyhow::Result<()> {
     let mut text: String = list.findings.iter().map(finding_lines).collect();
-    let is_ready = list.findings.iter().all(|row| row.level == "note");
+    let is_ready = list.findings.iter().all(|row| match row.level.as_str() {
+        "note" => true,
+        "accept" => accepted.iter().any(|cause| cause.trim() == row.cause),
+        _ => false,
+    });
     if is_ready {
         text += &line("nothing stands in the way of the cutover");
     }

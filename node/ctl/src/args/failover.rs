@@ -54,6 +54,9 @@ pub enum FailoverVerb {
         /// Also compares the rows of both sides. Blocks writes to one table at a time, briefly.
         #[arg(long, requires = "to")]
         compare: bool,
+        /// Passes the findings with these causes, as `cutover --accept` does.
+        #[arg(long, requires = "to", value_name = "CAUSES", value_delimiter = ',')]
+        accept: Vec<String>,
     },
     /// Checks PostgreSQL before a major upgrade, and writes the scripts for it (docs/operate/database-upgrade.md).
     Scripts(ScriptsArgs),

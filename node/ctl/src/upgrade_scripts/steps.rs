@@ -137,6 +137,10 @@ fn shared_values(plan: &Plan<'_>) -> Values {
             words(databases().map(|db| db.runs_as_owner)),
         ),
         ("PUBLISH_DATABASES", publications.join("\n\n    ")),
+        (
+            "COLLATED_SQL",
+            include_str!("templates/collated.sql").trim_end().into(),
+        ),
         ("GRANTS_SQL", facts.grants_sql.trim_end().into()),
         ("LIMIT_SQL", facts.limit_sql.trim_end().into()),
     ])

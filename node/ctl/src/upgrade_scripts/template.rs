@@ -9,11 +9,16 @@ use quorumsql_host::escape::shell_quoted;
 /// The shell text for each placeholder.
 pub(super) type Values = BTreeMap<&'static str, String>;
 
-const PARTS: [(&str, &str); 8] = [
+const PARTS: [(&str, &str); 10] = [
     ("admin.sh", include_str!("templates/parts/admin.sh")),
     ("admit.sh", include_str!("templates/parts/admit.sh")),
+    (
+        "collations.sh",
+        include_str!("templates/parts/collations.sh"),
+    ),
     ("common.sh", include_str!("templates/parts/common.sh")),
     ("database.sh", include_str!("templates/parts/database.sh")),
+    ("debian.sh", include_str!("templates/parts/debian.sh")),
     ("hba.sh", include_str!("templates/parts/hba.sh")),
     (
         "identities.sh",

@@ -158,8 +158,8 @@ fn all_other_pages_work_as_printed_against_the_demo() {
     // node/tests/package/runbooks.rs runs the runbooks, under systemd.
     pages.retain(|page| RUNBOOKS.iter().all(|(name, _)| page.name != *name));
     pages.retain(|page| page.name != "docs/start/three-nodes.md");
-    // node/tests/failover/cutover/manual.rs runs this page, on real servers.
-    pages.retain(|page| page.name != "docs/operate/database-upgrade.md");
+    // node/tests/failover/cutover/manual.rs runs these pages, on real servers.
+    pages.retain(|page| !page.name.starts_with("docs/operate/database-upgrade"));
     pages.retain(|page| !page.blocks().is_empty());
     assert!(pages.iter().any(|page| page.name == "README.md"));
 

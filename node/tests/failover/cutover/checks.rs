@@ -16,7 +16,7 @@ impl Lab {
     }
 
     /// Waits for findings with these causes and parts of a problem, and no other cause but notes.
-    async fn wait_findings(&self, options: &str, expected: &[(&str, &str)]) -> Rows {
+    pub(super) async fn wait_findings(&self, options: &str, expected: &[(&str, &str)]) -> Rows {
         eventually(&format!("{expected:?}"), LIMIT, async || {
             let found = self.findings(&self.new, options).await;
             let is_found = |(cause, part): &(&str, &str)| {

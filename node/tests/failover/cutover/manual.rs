@@ -1,6 +1,6 @@
-//! Runs docs/operate/database-upgrade.md as printed: with the scripts on a managed domain under the
-//! load of [`Drivers`], and by hand. Each database host is an address and a home directory in the
-//! test's sandbox.
+//! Runs the guides to a database upgrade as printed: with the scripts on a managed domain under the
+//! load of [`Drivers`], with the scripts on Debian's layout, and by hand. Each database host is an
+//! address and a home directory in the test's sandbox.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -9,7 +9,7 @@ use std::process::Command;
 
 use quorumsql_harness::cluster::binary;
 use quorumsql_harness::depth;
-use quorumsql_harness::installed::{SERVER_ACCOUNT, give_to_server, upgrade_programs};
+use quorumsql_harness::installed::{SERVER_ACCOUNT, debian_path, give_to_server, upgrade_programs};
 use quorumsql_harness::process::{self, Process};
 use quorumsql_harness::servers::POSTGRES_ACCOUNT;
 use tempfile::TempDir;
@@ -20,7 +20,10 @@ use crate::pages::{Block, Page};
 use crate::sandbox::sandboxed;
 use crate::support::{Cluster, LIMIT, run};
 
-const PAGE: &str = "docs/operate/database-upgrade.md";
+const PAGES: [&str; 2] = [
+    "docs/operate/database-upgrade.md",
+    "docs/operate/database-upgrade-by-hand.md",
+];
 const HOSTS: [&str; 4] = ["db1", "db2", "new1", "new2"];
 const SITE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -29,7 +32,7 @@ const SITE: &str = concat!(
 
 /// Makes the files that the page expects on a database host. Each side has a WAL archive, which
 /// keeps only the files' names. The socket is in the home directory, above the data directory.
-const HOME: &str = r#"mkdir conf
+const HOME: &str = r#"mkdir conf etc
 printf '*:*:*:mover:secret\n*:*:*:executor:executor\n' > .pgpass; chmod 600 .pgpass
 printf "listen_addresses = '${PWD##*/}'\nunix_socket_directories = '..'\n" > host.conf
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=db \
@@ -54,20 +57,35 @@ local all all peer
 host all,replication all all scram-sha-256
 END"#;
 
-/// `$INITDB` has the options for `initdb`.
-const PRIMARY: &str = r#"$OLD/initdb -D data --no-sync $INITDB; cp conf/* data
-$OLD/pg_ctl -D data -l server.log start
-psql postgres -c "CREATE ROLE app LOGIN PASSWORD 'secret'" -c 'CREATE DATABASE shop OWNER app' \
+/// Follows `initdb`.
+const PRIMARY: &str = "cp conf/* data; $OLD/pg_ctl -D data -l server.log start";
+
+const ACCOUNTS: &str = r#"psql postgres -c "CREATE ROLE app LOGIN PASSWORD 'secret'" -c 'CREATE DATABASE shop OWNER app' \
     -c "CREATE ROLE monitor LOGIN PASSWORD 'monitor' IN ROLE pg_monitor" \
     -c "CREATE ROLE demo LOGIN PASSWORD 'demo'" -c 'CREATE DATABASE demo'"#;
 
-const STANDBY: &str = "$OLD/pg_basebackup -h db1 -U executor -D data -c fast -NR
-$OLD/pg_ctl -D data -l server.log start";
+const STANDBY: &str = "$OLD/pg_basebackup -h db1 -U executor -D data -c fast -NR";
+
+/// Shows postgresql-common from `$ROOT` and both versions where the packages install them.
+const DEBIAN: &str = r#"mount -t tmpfs none /run; mount -t tmpfs none /var/log
+mkdir -p /{run,var/log}/postgresql /run/usr/{bin,lib/postgresql,share/perl5}
+cp "$ROOT"/usr/bin/pg_{{create,ctl,drop}cluster,lsclusters} /run/usr/bin
+cp "$ROOT"/usr/share/perl5/PgCommon.pm /run/usr/share/perl5
+ln -s $OLD/.. /run/usr/lib/postgresql/15; ln -s $NEW/.. /run/usr/lib/postgresql/18
+mount -t overlay -o lowerdir=/run/usr:/usr overlay /usr
+touch ../debian"#;
+
+/// A stopped cluster, with the site's settings in `conf.d`.
+const DEBIAN_CLUSTER: &str = r#"pg_createcluster 15 main -d $PWD/data -p 5432 -o add_include_dir=conf.d -- --no-sync
+cp conf/pg_hba.conf etc/15/main
+{ grep listen host.conf; grep -v ^include conf/postgresql.conf; echo "log_line_prefix = 'site '"; } \
+    > etc/15/main/conf.d/site.conf"#;
 
 /// Stands in for `ssh postgres@HOST COMMAND` on `node1`.
-const SSH: &str = r#"#!/bin/sh -e
+const SSH: &str = r#"#!/usr/bin/env -S unshare --mount bash -e
 cd "$HOME/../${1#*@}"; shift
-exec runuser -u "$ACCOUNT" -- env HOME="$PWD" PGHOST="$PWD" "$@""#;
+if [ -e ../debian ]; then mount --bind . /run/postgresql; mount --bind . /var/log/postgresql; fi
+exec runuser -u "$ACCOUNT" -- env HOME="$PWD" PGHOST="$PWD" PG_CLUSTER_CONF_ROOT="$PWD/etc" "$@""#;
 
 /// Prints all that an upgrade changes and its clean-up must restore, in a form that is equal on
 /// both versions.
@@ -76,7 +94,7 @@ const STATE: &str = r#"psql postgres -Atc 'SELECT rolname FROM pg_roles WHERE oi
     -c "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'" \
     -c 'SELECT subname FROM pg_subscription' -c 'SELECT roname FROM pg_replication_origin' \
     -c "SELECT has_table_privilege('executor', 'pg_replication_origin_status', 'SELECT')"
-grep -c mover data/pg_hba.conf || true
+grep -c mover "$(psql postgres -Atc 'SHOW hba_file')" || true
 psql postgres -Atc 'SELECT datname FROM pg_database WHERE datallowconn ORDER BY 1' | while read -r name; do
     PGDATABASE=$name psql -Atc 'SELECT current_database()' -c 'SELECT pubname FROM pg_publication' \
         -c "SELECT nspname FROM pg_namespace WHERE nspname !~ '^pg_' ORDER BY 1" \
@@ -84,6 +102,9 @@ psql postgres -Atc 'SELECT datname FROM pg_database WHERE datallowconn ORDER BY 
             FROM aclexplode(relacl) WHERE grantee <> relowner) FROM pg_class
             WHERE oid >= 16384 AND relkind IN ('r', 'S') ORDER BY 1"
 done"#;
+
+/// Changes every row of `collation.sql`. Each test does so once, after the copy.
+const USE_TAGS: &str = "UPDATE tags SET uses = 1";
 
 const ROWS: &str =
     "SELECT DISTINCT hostname, use_ssl, max_connections FROM pgsql_servers ORDER BY 1";
@@ -96,6 +117,65 @@ fn drivers_keep_their_sessions_through_the_scripts_upgrade_and_rollback() {
 #[test]
 fn the_steps_by_hand_upgrade_and_leave_nothing_behind() {
     sandboxed(|| run(by_hand()));
+}
+
+#[test]
+fn debians_service_starts_the_upgraded_servers_with_their_settings() {
+    sandboxed(|| run(on_debian()));
+}
+
+async fn on_debian() {
+    let hosts = Hosts::start_on_debian();
+    hosts.query("db1", "SET ROLE app; CREATE UNLOGGED TABLE scratch ()");
+    let cluster = start_cluster(1).await;
+    let before = hosts.run("db1", STATE);
+    hosts.run_block(&blocks("1. Check")[0], &cluster).await;
+    hosts.follow("2. Publish", &cluster).await;
+
+    // The packages have made clusters, which have the new server's port or directory.
+    for (version, options) in [(15, "-p 5432 -d $PWD/main"), (18, "-p 5433 -d $PWD/data")] {
+        hosts.run(
+            "new1",
+            &format!("pg_createcluster {version} main {options} -- --no-sync"),
+        );
+        let refusal = hosts.refusal("node1", "ssh postgres@new1 bash < upgrade/2-copy.sh");
+        let (_, remedy) = refusal.split_once("sudo ").expect(&refusal);
+        hosts.run("new1", remedy.lines().next().expect("a command"));
+    }
+    for _ in 0..2 {
+        hosts.follow("3. Copy", &cluster).await;
+    }
+    let file = "SELECT pg_relation_filenode('tags_code_key')";
+    assert_eq!(
+        hosts.query("new1", file),
+        hosts.query("db1", file),
+        "a needless rebuild"
+    );
+    hosts.query("db1", USE_TAGS);
+
+    let add = hosts.command(&blocks("4. Add")[0], &cluster);
+    assert!(hosts.refusal("node1", &add).contains("accept (unlogged)"));
+    hosts.run("node1", &add.replace(".sh", ".sh --accept unlogged"));
+    let cutover = hosts.command(&blocks("5. Cut over")[0], &cluster);
+    hosts.run(
+        "node1",
+        &cutover.replace("--hostgroup", "--accept unlogged --hostgroup"),
+    );
+    hosts.follow("6. Clean up", &cluster).await;
+
+    let restart = "ssh postgres@db1 pg_ctlcluster 15 main restart & ssh postgres@db2 pg_ctlcluster 15 main restart &
+        ssh postgres@new1 pg_ctlcluster 18 data restart & ssh postgres@new2 pg_ctlcluster 18 data restart &
+        for job in $(jobs -p); do wait $job; done";
+    hosts.run("node1", restart);
+    for host in HOSTS {
+        let settings = hosts.query(
+            host,
+            "SHOW wal_level; SHOW log_line_prefix; SHOW listen_addresses",
+        );
+        assert_eq!(settings, format!("logical\nsite \n{host}\n"));
+    }
+    hosts.run("new2", "until psql postgres -c 'TABLE pg_stat_wal_receiver' | grep -q streaming; do sleep 0.1; done");
+    hosts.check_end(&before, "new", &cluster).await;
 }
 
 async fn with_scripts() {
@@ -129,6 +209,7 @@ async fn with_scripts() {
             hosts.follow(heading, &cluster).await;
         }
     }
+    hosts.query("db1", USE_TAGS);
     hosts.check_guards();
     let changed = "psql postgres -qAtc \"SET ROLE executor; \
         SELECT is_changed FROM quorumsql_cutover.passwords WHERE role = 'app'\"";
@@ -187,6 +268,7 @@ async fn by_hand() {
     hosts.follow("Publish by hand", &cluster).await;
     hosts.follow("Copy and upgrade by hand", &cluster).await;
     hosts.query("db1", "INSERT INTO orders DEFAULT VALUES");
+    hosts.query("db1", USE_TAGS);
     for heading in ["Subscribe by hand", "5. Cut over", "Clean up by hand"] {
         hosts.follow(heading, &cluster).await;
     }
@@ -212,7 +294,8 @@ async fn start_cluster(nodes: usize) -> Cluster {
 
 /// The blocks under the page's heading that begins with `heading`.
 fn blocks(heading: &str) -> Vec<Block> {
-    let Page { name, text } = Page::read(PAGE);
+    let name = heading.to_owned();
+    let text = PAGES.map(|page| Page::read(page).text).concat();
     let is_wanted = |section: &&str| section.trim_start_matches(['#', ' ']).starts_with(heading);
     let section = text.split("\n##").find(is_wanted);
     let text = section.expect(heading).to_owned();
@@ -227,8 +310,36 @@ fn address(host: &str) -> String {
 struct Hosts(TempDir);
 
 impl Hosts {
-    /// Names the hosts, and starts the old side with these options of `initdb`.
+    /// Starts the old side with these options of `initdb`.
     fn start(initdb: &str) -> Self {
+        let hosts = Self::new();
+        hosts.run(
+            "db1",
+            &format!("$OLD/initdb -D data --no-sync {initdb}; {PRIMARY}"),
+        );
+        hosts.fill();
+        hosts.run(
+            "db2",
+            &format!("{STANDBY}; $OLD/pg_ctl -D data -l server.log start"),
+        );
+        hosts
+    }
+
+    fn start_on_debian() -> Self {
+        let hosts = Self::new();
+        hosts.run("node1", &format!("ROOT={}; {DEBIAN}", debian_path("")));
+        let start = "pg_ctlcluster 15 main start";
+        hosts.run("db1", &format!("{DEBIAN_CLUSTER}; {start}"));
+        hosts.fill();
+        hosts.run(
+            "db2",
+            &format!("{DEBIAN_CLUSTER}; rm -r data; {STANDBY}; {start}"),
+        );
+        hosts
+    }
+
+    /// Names the hosts, and makes their home directories.
+    fn new() -> Self {
         let hosts = Self(TempDir::with_prefix("quorumsql-hosts-").expect("a directory"));
         for host in HOSTS.into_iter().chain(["node1"]) {
             fs::create_dir(hosts.home(host)).expect("a directory");
@@ -246,15 +357,22 @@ impl Hosts {
         for host in HOSTS {
             hosts.run(host, HOME);
         }
-        hosts.run("db1", &format!("INITDB='{initdb}'; {PRIMARY}"));
-        let slots = "GRANT ALTER SYSTEM ON PARAMETER primary_slot_name TO executor";
-        hosts.run(
-            "db1",
-            &format!("psql postgres -c \"{POSTGRES_ACCOUNT}; {slots}\""),
-        );
-        hosts.query("db1", &format!("SET ROLE app; {SCHEMA}"));
-        hosts.run("db2", STANDBY);
         hosts
+    }
+
+    /// Creates the accounts and the tables.
+    fn fill(&self) {
+        let slots = "GRANT ALTER SYSTEM ON PARAMETER primary_slot_name TO executor";
+        self.run(
+            "db1",
+            &format!("{ACCOUNTS} -c \"{POSTGRES_ACCOUNT}; {slots}\""),
+        );
+        self.query("db1", &format!("SET ROLE app; {SCHEMA}"));
+        let tags = include_str!("collation.sql");
+        self.run(
+            "db1",
+            &format!("psql shop -v ON_ERROR_STOP=1 <<'SQL'\n{tags}SQL"),
+        );
     }
 
     fn home(&self, host: &str) -> PathBuf {
@@ -279,6 +397,7 @@ impl Hosts {
     async fn check_end(&self, before: &str, kept: &str, cluster: &Cluster) {
         for host in ["db1", "new1"] {
             assert_eq!(self.run(host, STATE), before, "on {host}");
+            assert_eq!(self.query(host, "SELECT sum(uses) FROM tags"), "400\n");
         }
         let rows = format!("{kept}1 1 35; {kept}2 1 35");
         cluster.wait(ROWS, &rows).await;
@@ -308,7 +427,7 @@ impl Hosts {
         let script = (block.script(""))
             .replace("/usr/lib/postgresql/15/bin", "$OLD")
             .replace("/usr/lib/postgresql/18/bin", "$NEW")
-            .replace("/var/lib/postgresql/18/data", "data")
+            .replace("/var/lib/postgresql/18/main", "data")
             .replace("pgbackrest", "true");
         // The page says to repeat `prepare` until the following side is ready.
         let repeated = |line: &str| match line.starts_with("quorumsql ctl failover prepare ") {
@@ -347,9 +466,19 @@ impl Hosts {
             self.home(host).display()
         );
         let log = tempfile::NamedTempFile::new().expect("a log file");
-        let account = HOSTS.contains(&host).then_some(SERVER_ACCOUNT);
-        let argv = ["bash".into(), "-ec".into(), script];
-        let mut shell = Process::start(host, account, &argv, log.path());
+        let mut argv = Vec::new();
+        if HOSTS.contains(&host) {
+            let node = self.home("node1").display().to_string();
+            argv.extend([
+                "env".into(),
+                format!("HOME={node}"),
+                format!("ACCOUNT={SERVER_ACCOUNT}"),
+                format!("{node}/ssh"),
+                host.into(),
+            ]);
+        }
+        argv.extend(["bash".into(), "-ec".into(), script]);
+        let mut shell = Process::start(host, None, &argv, log.path());
         (shell.wait_exit(LIMIT * 3), shell.output())
     }
 }

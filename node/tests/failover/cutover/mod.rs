@@ -8,6 +8,7 @@ mod lab;
 mod manual;
 mod schema;
 mod sessions;
+mod skipped;
 mod steps;
 
 use quorumsql_harness::servers::SideOptions;

@@ -16,7 +16,7 @@ words! {
         /// The target or a standby does not catch up in time, or its replication has stopped.
         Lag = "lag",
         Login = "login",
-        /// `COMPARE` has found a difference.
+        /// The target's rows differ, or its indexes may be in the wrong order.
         Data = "data",
         /// A type has another OID on the target.
         Types = "types",

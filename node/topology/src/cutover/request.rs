@@ -8,7 +8,7 @@ use quorumsql_types::{Protocol, ServerAddress};
 use super::situation::{is_exempt, open_writer};
 use super::{Cause, Cutover, Databases, Entry, Failure, Primary, Stage, ending, protection, steps};
 use crate::decide::{Action, Refusal, RoleRequest};
-use crate::promotion::{Sighting, Sightings, Situation};
+use crate::promotion::{Sighting, Sightings, Situation, rebuild};
 use crate::{DomainState, Reason};
 
 /// A cutover whose checks have passed.
@@ -121,8 +121,10 @@ fn source(situation: &Situation<'_>) -> Result<Primary, Obstacle> {
             "wait; SHOW FAILOVER STATUS has its step and its alerts",
         ));
     }
-    // After the deciding entry, the host would copy the other side over its server.
-    if let Some(server) = state.rebuilds.keys().next() {
+    // After the deciding entry, the host would copy the other side over its server. From
+    // `streams` on, the host copies nothing more, and the order only reminds of the old data.
+    let mut orders = state.rebuilds.iter();
+    if let Some((server, _)) = orders.find(|(_, order)| order.stage != rebuild::Stage::Streams) {
         return Err(setup(
             format!("{server} is being rebuilt"),
             "wait for the rebuild, or delete the server's row",

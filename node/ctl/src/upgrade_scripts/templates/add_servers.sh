@@ -2,7 +2,7 @@
 # Run where you ran `quorumsql ctl failover scripts`.
 #
 # Adds the new servers to the domain, where they get no traffic before the cutover. Then checks the
-# cutover, and compares the data of both sides.
+# cutover, and compares the data of both sides. Takes --accept CAUSES, as the cutover does.
 # shellcheck source-path=SCRIPTDIR
 
 OLD_ID=__OLD_ID__
@@ -15,6 +15,7 @@ MODELS=(__MODELS__)
 
 main() {
     local index found statements=''
+    [[ $# = 0 || $1 = --accept || $1 = --accept=* ]] || stop 'the only option is --accept CAUSES'
     found=$(value "SELECT cluster_identity $DOMAIN")
     [ "$found" = "$OLD_ID" ] || stop "wrong cluster: the old side does not serve hostgroup $WRITER_HOSTGROUP"
     for index in "${!NEW_SERVERS[@]}"; do
@@ -26,7 +27,7 @@ main() {
     change_servers "$statements"
     say 'Checking the cutover, and comparing the data'
     within 60 is_settled || true
-    prepare --compare
+    prepare --compare "$@"
 }
 
 # inherit NEW OLD: prints the statements that copy the old server's rows, unless the new server has them.
@@ -54,4 +55,4 @@ is_settled() {
 . parts/common.sh
 . parts/admin.sh
 
-main </dev/null
+main "$@" </dev/null

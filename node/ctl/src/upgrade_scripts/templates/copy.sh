@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Run as postgres on __NEW_HOST__, the new primary. This file holds a password.
 #
-# Copies the old primary, upgrades the copy with pg_upgrade, closes it to clients, and subscribes
-# it to the old side. The new server gets the old primary's settings, pg_hba.conf and pg_ident.conf.
+# Copies the old primary, upgrades the copy with pg_upgrade, rebuilds the indexes whose collation has
+# changed, closes the copy to clients, and subscribes it to the old side.
+# The new server gets the old primary's settings, pg_hba.conf and pg_ident.conf.
 # shellcheck source-path=SCRIPTDIR
 
 OLD_ID=__OLD_ID__
@@ -57,14 +58,11 @@ main() {
     say "Done. $HOST:$PORT follows $PUBLISHER_HOST:$PUBLISHER_PORT."
 }
 
-major_version() { "$1/postgres" --version | sed -E 's/^[^0-9]*([0-9]+).*/\1/'; }
-
 check() {
     require_new_host
     if [ ! -x "$OLD_BIN/postgres" ] || [ "$(major_version "$OLD_BIN")" != "$OLD_VERSION" ]; then
         stop "$OLD_BIN has no PostgreSQL $OLD_VERSION; install it, or correct OLD_BIN in this script"
     fi
-    NEW_VERSION=$(major_version "$NEW_BIN")
     [ "$NEW_VERSION" -ge "$OLD_VERSION" ] || stop "$NEW_BIN has PostgreSQL $NEW_VERSION, which is older than $OLD_VERSION"
     require_publisher
     [ "$(on_publisher postgres "$IDENTIFIER")" = "$OLD_ID" ] || stop "wrong server: $PUBLISHER_HOST is not of the old side"
@@ -174,7 +172,10 @@ copy_primary() {
         say "Using the copy in $WORK; delete that directory for a new copy"
         return
     fi
-    for database in "${DATABASES[@]}"; do slot_of "$database" 'pg_current_wal_lsn()' >/dev/null; done
+    for database in "${DATABASES[@]}"; do
+        slot_of "$database" 'pg_current_wal_lsn()' >/dev/null
+        note_collations "$database"
+    done
     say "Copying $PUBLISHER_HOST:$PUBLISHER_PORT"
     rm -rf copy fork
     PGPASSWORD=$PASSWORD logged "$OLD_BIN/pg_basebackup" -w -d "$(conninfo postgres)" -D copy --checkpoint=fast
@@ -199,8 +200,9 @@ subscribe_databases() {
     local -x PGHOST=$SOCKETS PGUSER=$SUPERUSER
     fork=$(cat fork)
     isolate data
-    grep '^max_active_replication_origins ' postgresql.conf >>data/postgresql.conf || true
+    grep -E '^(max_active_replication_origins|maintenance_work_mem) ' postgresql.conf >>data/postgresql.conf || true
     logged pg_ctl -D data -l "$WORK/server.log" -o "-p $PORT -k '$SOCKETS'" -t 600 start
+    rebuild_indexes
     say 'Gathering statistics'
     PGOPTIONS='-c statement_timeout=0' logged vacuumdb -p "$PORT" --all --analyze-only
     # The copy may be older than these scripts and their password.
@@ -230,6 +232,8 @@ configure() {
 . parts/database.sh
 . parts/admit.sh
 . parts/new_server.sh
+. parts/debian.sh
+. parts/collations.sh
 . parts/subscribe.sh
 
 on_exit() {

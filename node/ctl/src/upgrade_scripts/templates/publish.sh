@@ -67,7 +67,7 @@ GRANT SELECT ON pg_replication_origin_status TO mover;
 GRANT EXECUTE ON FUNCTION pg_show_replication_origin_status() TO mover;
 __LIMIT_SQL__
 
--- 2-copy.sh reads this server's configuration, which may be outside the data directory.
+-- The new servers read their primary's configuration, which may be outside the data directory.
 CREATE OR REPLACE FUNCTION quorumsql_cutover.configuration(OUT settings text, OUT hba text, OUT ident text)
   LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
   SELECT string_agg(format('%s = ''%s''', name,

@@ -54,6 +54,7 @@ copy_primary() {
     # pg_basebackup would write these variables into primary_conninfo.
     logged env -u PGCLIENTENCODING -u PGCONNECT_TIMEOUT pg_basebackup -w -U "$EXECUTOR" \
         -d "$CONNECTION_OPTIONS host=$PRIMARY_HOST port=$PRIMARY_PORT" -D data --checkpoint=fast --write-recovery-conf
+    if [ ! -e data/postgresql.conf ]; then read_configuration; fi
     addresses=$(postgres -D data -C listen_addresses)
     {
         echo "$BUILT"
@@ -63,8 +64,17 @@ copy_primary() {
     sed -i "/$HBA_MARK\$/d" data/pg_hba.conf
 }
 
+# A base backup lacks the files outside the data directory, where Debian keeps the configuration.
+read_configuration() {
+    local own='data_directory|(config|hba|ident|external_pid)_file|cluster_name|port|primary_[a-z_]*|synchronous_standby_names'
+    on_primary 'SELECT settings FROM quorumsql_cutover.configuration()' | grep -Ev "^($own) " >data/postgresql.conf
+    on_primary 'SELECT hba FROM quorumsql_cutover.configuration()' >data/pg_hba.conf
+    on_primary 'SELECT ident FROM quorumsql_cutover.configuration()' >data/pg_ident.conf
+}
+
 . parts/common.sh
 . parts/database.sh
 . parts/new_server.sh
+. parts/debian.sh
 
 main </dev/null

@@ -1,10 +1,10 @@
 //! Reads and changes the subscriptions and the logical slots between the two sides.
 
-use quorumsql_topology::cutover::SlotNames;
+use quorumsql_topology::cutover::{Cause, Failure, SlotNames};
 use quorumsql_wire::sql::quote;
 
 use super::mark;
-use super::side::{NAME, Side};
+use super::side::{NAME, Side, array};
 use super::wait::Wait;
 use crate::executor::connection::{Connection, Row};
 use crate::executor::error::ExecutorError;
@@ -20,6 +20,7 @@ const LOG: &str = "CASE WHEN NOT pg_has_role('pg_read_all_settings', 'USAGE') TH
 /// The cutover's subscription in one database.
 #[derive(Clone, Default)]
 pub(super) struct Subscription {
+    pub(super) oid: u32,
     pub(super) database: String,
     pub(super) slot: String,
     pub(super) is_enabled: bool,
@@ -31,6 +32,8 @@ pub(super) struct Subscription {
     pub(super) received: u64,
     /// How often a worker has ended with an error.
     pub(super) errors: u64,
+    /// The updates and deletes that found no row. Servers before version 18 do not count them.
+    pub(super) skipped: u64,
     /// `disable_on_error`.
     pub(super) stops_at_error: bool,
     /// The place of the subscriber's log, if known.
@@ -72,6 +75,14 @@ impl Subscription {
         Err(format!("the subscription in database {database} {fault}"))
     }
 
+    /// The clause for a subscriber that has skipped changes ("Logical Replication", Conflicts).
+    pub(super) fn skipped_changes(&self) -> Option<String> {
+        let Self {
+            database, skipped, ..
+        } = self;
+        (*skipped > 0).then(|| format!("database {database}: {skipped} of the replicated changes found no row, so the sides may differ"))
+    }
+
     /// The clause for a subscription whose worker fails.
     pub(super) fn stopped(&self) -> String {
         let database = &self.database;
@@ -94,9 +105,11 @@ pub(super) async fn subscriptions(
 ) -> Result<Vec<Subscription>, ExecutorError> {
     // A parallel apply worker has no `received_lsn`.
     let sql = format!(
-        "SELECT DISTINCT ON (datname) datname, subslotname, subenabled, w.pid, \
+        "SELECT DISTINCT ON (datname) datname, s.oid, subslotname, subenabled, w.pid, \
          datconnlimit <> 0 AS is_open, coalesce(w.received_lsn - '0/0', 0) AS received, \
-         coalesce(apply_error_count, 0) AS errors, subdisableonerr, (SELECT {LOG}) AS log \
+         coalesce(apply_error_count, 0) AS errors, subdisableonerr, (SELECT {LOG}) AS log, \
+         (SELECT coalesce(sum(value::int8), 0) FROM jsonb_each_text(to_jsonb(e)) WHERE key IN \
+         ('confl_update_missing', 'confl_update_deleted', 'confl_delete_missing')) AS skipped \
          FROM pg_subscription AS s JOIN pg_database AS d ON d.oid = subdbid \
          LEFT JOIN pg_stat_subscription AS w ON w.subid = s.oid AND w.relid IS NULL \
          LEFT JOIN pg_stat_subscription_stats AS e ON e.subid = s.oid \
@@ -104,6 +117,7 @@ pub(super) async fn subscriptions(
     );
     let read = |row: &Row| {
         Ok(Subscription {
+            oid: row.number("oid")?,
             database: row.required("datname")?.into(),
             slot: row.text("subslotname").into(),
             is_enabled: row.is_on("subenabled"),
@@ -111,6 +125,7 @@ pub(super) async fn subscriptions(
             worker: row.number("pid").ok(),
             received: row.number("received")?,
             errors: row.number("errors")?,
+            skipped: row.number("skipped")?,
             stops_at_error: row.is_on("subdisableonerr"),
             log: row.get("log").map(String::from),
         })
@@ -144,11 +159,13 @@ pub(super) async fn subscribe(side: &mut Side) -> Result<(), ExecutorError> {
 }
 
 /// Disables the target's subscriptions in the entered databases, and sees their workers end.
+/// Fails if a worker has skipped a change.
 pub(super) async fn unsubscribe(
     source: &mut Side,
     target: &mut Side,
     wait: &Wait,
 ) -> Result<(), ExecutorError> {
+    let before = subscriptions(target.main()).await?;
     let sql = format!("ALTER SUBSCRIPTION {NAME} DISABLE");
     target.in_each(async |_, it| it.execute(&sql).await).await?;
     loop {
@@ -156,12 +173,36 @@ pub(super) async fn unsubscribe(
         let running =
             all.find(|it| it.worker.is_some() && target.databases.contains_key(&it.database));
         let Some(Subscription { database, .. }) = running else {
-            return Ok(());
+            return require_all_applied(target, &before, wait).await;
         };
         // A worker of version 15 sleeps for a second unless its publisher sends something.
         mark::flush(source.main()).await?;
         let obstacle = format!("the worker in database {database} still runs");
         wait.pause(&obstacle).await?;
+    }
+}
+
+/// A running worker publishes its counts up to a second late (`pgstat_report_stat`). They are
+/// complete when the process has left `pg_stat_activity`.
+async fn require_all_applied(
+    target: &mut Side,
+    disabled: &[Subscription],
+    wait: &Wait,
+) -> Result<(), ExecutorError> {
+    let entered = (disabled.iter())
+        .filter(|subscription| target.databases.contains_key(&subscription.database));
+    let workers = array(entered.filter_map(|subscription| Some(subscription.worker?.to_string())));
+    let sql = format!("SELECT pid FROM pg_stat_activity WHERE pid::text = ANY ({workers})");
+    while !target.main().rows(&sql).await?.is_empty() {
+        wait.pause("a subscription's worker has not exited").await?;
+    }
+    let all = subscriptions(target.main()).await?;
+    match all.iter().find_map(Subscription::skipped_changes) {
+        Some(problem) => {
+            let text = format!("{}: {problem}", target.address());
+            Err(Failure::new(Cause::Data, text).into())
+        }
+        None => Ok(()),
     }
 }
 

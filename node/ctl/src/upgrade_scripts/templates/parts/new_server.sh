@@ -9,14 +9,20 @@ PATH=$NEW_BIN:$PATH
 # The line in postgresql.conf by which a second run knows the server that the first run has built.
 BUILT="# $MARK, server $HOST:$PORT"
 
+major_version() { "$1/postgres" --version | sed -E 's/^[^0-9]*([0-9]+).*/\1/'; }
+
 is_built() {
-    [ -f "$DATA/postgresql.conf" ] && [ "$(grep '^# quorumsql: ' "$DATA/postgresql.conf" | tail -n 1)" = "$BUILT" ]
+    local file=$DATA/postgresql.conf
+    if [ ! -e "$file" ] && is_debian; then file=$CLUSTERS/$NEW_VERSION/$CLUSTER/postgresql.conf; fi
+    [ -f "$DATA/PG_VERSION" ] && [ -f "$file" ] && [ "$(grep '^# quorumsql: ' "$file" | tail -n 1)" = "$BUILT" ]
 }
 
 require_new_host() {
     local found address
     [ "$(id -u)" != 0 ] || stop 'work as the account that runs PostgreSQL, not as root'
     [ -x "$NEW_BIN/postgres" ] || stop "$NEW_BIN has no PostgreSQL; install it, or correct NEW_BIN in this script"
+    NEW_VERSION=$(major_version "$NEW_BIN")
+    if is_debian; then LOG=/var/log/postgresql/postgresql-$NEW_VERSION-$CLUSTER.log; fi
     found=$(addresses "$HOST") || stop "the name $HOST has no address on this host"
     if [ -n "${ANY_HOST:-}" ] || ! command -v ip >/dev/null; then return; fi
     for address in $found; do
@@ -27,6 +33,7 @@ require_new_host() {
 
 # Stops unless DATA and the port are free, and enters WORK.
 begin_work() {
+    if is_debian; then require_no_other_cluster; fi
     [ ! -e "$DATA" ] || [ -z "$(ls -A "$DATA")" ] ||
         stop "$DATA is not empty, and this script has not made it; move it away, or correct DATA in this script"
     if (: <>"/dev/tcp/$HOST/$PORT") 2>/dev/null; then stop "another server listens on $HOST:$PORT"; fi
@@ -68,6 +75,10 @@ listen_setting() {
 
 start_server() {
     if pg_ctl -D "$DATA" status >/dev/null; then return; fi
+    if is_debian; then
+        start_cluster
+        return
+    fi
     say "Starting the server in $DATA, with the log $LOG"
     pg_ctl -D "$DATA" -l "$LOG" -s -t 600 start && return
     tail -n 10 "$LOG" >&2

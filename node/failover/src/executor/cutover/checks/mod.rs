@@ -1,14 +1,15 @@
 //! The checks before a cutover, and their repetition behind the fence. They change no data.
 //!
 //! ```text
-//! serving (before the copy): catalog ─► setup ─► each database: flaws, functions ─► leftovers
-//! survey: rows ─► catalog ─► setup, leftovers ─► database: flaws, functions, objects ─► mark ─► clients ─► data
+//! serving (before the copy): catalog ─► setup ─► each database: flaws, functions, collations ─► leftovers
+//! survey: rows ─► catalog ─► setup, leftovers ─► database: flaws, functions, objects, collations ─► mark ─► clients ─► data
 //! ```
 //! A check that cannot run is a finding too, so silence always means that the check has passed.
 
 mod body;
 mod catalog;
 mod clients;
+mod collations;
 mod context;
 mod data;
 mod database;

@@ -10,6 +10,7 @@ use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_topology::cutover::Cause;
 
 use super::catalog::read_json;
+use super::collations::Collations;
 use super::context::{Cluster, Context};
 use super::database::Contents;
 use super::finding::Finding;
@@ -177,6 +178,7 @@ async fn tables(
         }
     }
     (examined.findings).extend(functions::check(connection, place).await?);
+    (examined.findings).extend(Collations::read(connection).await?.of_source(place));
     Ok(SiteDatabase {
         name: name.into(),
         owners: read.owners,

@@ -8,13 +8,16 @@ use quorumsql_topology::cutover::{self, Cause, Level};
 use quorumsql_topology::promotion::Remedy;
 use quorumsql_wire::sql::quote;
 
+use super::collations::Collations;
 use super::context::{Cluster, Context};
 use super::database::{Contents, Pair};
 use super::finding::{Finding, Place};
 use super::rows::Tables;
 use super::schema::Basis;
 use super::{Checked, Depth, clients, data, functions, leftovers, objects, setup};
+use crate::executor::connection::Connection;
 use crate::executor::cutover::mark::mark;
+use crate::executor::cutover::replication::subscriptions;
 use crate::executor::cutover::side::NAME;
 use crate::executor::error::ExecutorError;
 use crate::executor::server::Server as _;
@@ -174,13 +177,14 @@ impl Survey<'_> {
         let sides = [&self.source.side, &self.target.side];
         let others = basis.other_databases(sides, [source, target], &moved, &context.equal_schemas);
         self.found.extend(others.await.map_err(unchecked)?);
+        self.standbys(connector).await;
         for name in &moved {
             self.database(name, &basis).await?;
         }
-        self.standbys(connector).await;
         self.settings().await.map_err(unchecked)?;
         self.origins().await.map_err(unchecked)?;
         self.trial_mark(&moved).await;
+        self.skipped_changes().await.map_err(unchecked)?;
         let (source, target) = (&mut self.source, &mut self.target);
         self.found
             .extend(clients::accounts(context, connector, source, target, &moved).await?);
@@ -276,7 +280,51 @@ impl Survey<'_> {
             self.found
                 .extend(found.map_err(|error| place.unchecked(error))?);
         }
+        self.collations(name, &mut old, &mut new).await?;
         tokio::join!(old.close(), new.close());
+        Ok(())
+    }
+
+    async fn collations(
+        &mut self,
+        name: &str,
+        on_source: &mut Connection,
+        on_target: &mut Connection,
+    ) -> Result<(), Finding> {
+        let source = self.source.primary.place().within(name);
+        let target = self.target.primary.place().within(name);
+        let (old, new) = tokio::join!(Collations::read(on_source), Collations::read(on_target));
+        let old = old.map_err(|error| source.unchecked(error))?;
+        let new = new.map_err(|error| target.unchecked(error))?;
+        let major = (self.target.primary.catalog.major).cmp(&self.source.primary.catalog.major);
+        self.found.extend(old.of_source(source));
+        self.found.extend(new.of_target(target, &old, major));
+        if !new.has_versions() {
+            return Ok(());
+        }
+        for standby in &self.target.standbys {
+            let place = Place::of(standby.address());
+            let unchecked = |error| place.unchecked(error);
+            let mut connection = standby.visit(name).await.map_err(unchecked)?;
+            let own = Collations::read(&mut connection).await.map_err(unchecked)?;
+            connection.close().await;
+            self.found.extend(own.of_standby(place.within(name)));
+        }
+        Ok(())
+    }
+
+    async fn skipped_changes(&mut self) -> Result<(), ExecutorError> {
+        for subscription in subscriptions(self.target.side.main()).await? {
+            if let Some(problem) = subscription.skipped_changes() {
+                let remedy = format!(
+                    "the subscriber's server log names the rows; correct them, or make a new copy. \
+                     When COMPARE finds no difference, run here: SELECT pg_stat_reset_subscription_stats({})",
+                    subscription.oid
+                );
+                let place = self.target.primary.place();
+                self.found.push(place.advise(Cause::Data, problem, remedy));
+            }
+        }
         Ok(())
     }
 
@@ -301,7 +349,7 @@ impl Survey<'_> {
             .into_iter()
             .chain(&mut self.target.standbys)
         {
-            let lacks = side.server.lacks().await;
+            let lacks = side.server.lacks(None).await;
             let place = Place::of(side.address());
             self.found
                 .extend(lacks.as_ref().err().map(|error| place.unchecked(error)));

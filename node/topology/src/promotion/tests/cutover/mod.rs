@@ -204,6 +204,21 @@ fn abort_works_until_the_deciding_entry_and_other_moves_wait() {
 }
 
 #[test]
+fn only_an_unfinished_rebuild_refuses_a_cutover() {
+    use rebuild::Stage::{Copy, Ordered, Start, Streams};
+    let mut leader = Leader::new(Some(2));
+    for stage in [Ordered, Copy, Start, Streams] {
+        let order = rebuild::Order {
+            stage,
+            ..rebuild::Order::default()
+        };
+        leader.state.rebuilds.insert(address(1), order);
+        assert_eq!(leader.cut_over(TARGET).is_ok(), stage == Streams);
+    }
+    leader.ends_on(TARGET, "move");
+}
+
+#[test]
 fn a_quarantine_of_the_target_undoes_the_cutover_and_can_be_lifted() {
     let mut leader = Leader::in_stage(Some(2), Stage::CatchUp);
     let server = address(TARGET);

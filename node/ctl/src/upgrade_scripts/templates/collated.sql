@@ -1,0 +1,1 @@
+../../../../failover/src/executor/cutover/checks/sql/collated.sql
