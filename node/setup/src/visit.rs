@@ -147,7 +147,7 @@ impl Visitor<'_> {
             is_port_closed: false,
         })?;
         let rows = lacks.into_iter().map(|lack| Lack {
-            blocks: lack.blocks(),
+            blocks: lack.prevents_protection(),
             problem: lack.problem,
             remedy: lack.remedy.to_string(),
             is_account_sql: matches!(lack.remedy, Remedy::AccountSql(_)),

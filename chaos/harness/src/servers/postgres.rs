@@ -349,6 +349,13 @@ impl Postgres {
         self.wait_ready();
     }
 
+    /// Restarts the server with other programs of its major version, which may bring other libraries.
+    pub fn restart_from(&mut self, programs: &str) {
+        self.shut_down(Signal::INT);
+        self.argv[0] = format!("{programs}/postgres");
+        self.restart();
+    }
+
     fn launch(&mut self) {
         self.process.kill();
         self.wait_backends_gone();

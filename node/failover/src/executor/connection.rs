@@ -178,6 +178,22 @@ pub(super) fn advisory(problem: impl Into<String>, remedy: impl Into<Remedy>) ->
     }
 }
 
+/// A setting with which the server can drop an acknowledged write.
+pub(super) fn lossy(problem: impl Into<String>, remedy: impl Into<Remedy>) -> Lack {
+    Lack {
+        kind: LackKind::Lossy,
+        ..blocking(problem, remedy)
+    }
+}
+
+/// A property of the server that cannot be checked.
+pub(super) fn unverified(what: &str, why: &str) -> Lack {
+    Lack {
+        kind: LackKind::Unverified,
+        ..blocking(what, why)
+    }
+}
+
 /// The lack of the optional grant with which the executor ends sessions that block a replica.
 pub(super) fn cannot_end_sessions(grant: String) -> Lack {
     Lack {

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::error::ExecutorError;
 use super::mysql::Mysql;
 use super::pgsql::Pgsql;
-use super::server::{Login, Server as _, TIMEOUTS_IF_FAR};
+use super::server::{Login, Monitor, Server as _, TIMEOUTS_IF_FAR};
 use super::sessions::within;
 
 /// The executor's current login for `server`.
@@ -63,19 +63,23 @@ pub async fn lacks(
             .map(|domain| domain.policy.replication_options.clone())
             .unwrap_or_default(),
     };
-    let lacks = read_lacks(connection, login).await;
+    let lacks = read_lacks(connection, login, None).await;
     let mut lacks = lacks.map_err(|error| error.to_string())?;
     lacks.retain(Lack::is_unmet);
     Ok(lacks)
 }
 
-async fn read_lacks(connection: ProbeConnection, login: Login) -> Result<Vec<Lack>, ExecutorError> {
+async fn read_lacks(
+    connection: ProbeConnection,
+    login: Login,
+    monitor: Option<Monitor<'_>>,
+) -> Result<Vec<Lack>, ExecutorError> {
     let mut lacks = match login.server.protocol {
-        Protocol::Mysql => Mysql::new(connection, login).lacks().await?,
-        Protocol::Pgsql => Pgsql::new(connection, login).lacks().await?,
+        Protocol::Mysql => Mysql::new(connection, login).lacks(monitor).await?,
+        Protocol::Pgsql => Pgsql::new(connection, login).lacks(monitor).await?,
     };
-    // Only the rehearsal names an optional grant, and only while a problem needs the grant.
-    lacks.retain(|lack| !matches!(lack.kind, LackKind::Optional(_)));
+    // Only the rehearsal names what is unverified, and an optional grant that a problem needs.
+    lacks.retain(|lack| !matches!(lack.kind, LackKind::Optional(_) | LackKind::Unverified));
     Ok(lacks)
 }
 
@@ -110,10 +114,16 @@ pub(crate) async fn problems(
         .start_executor()
         .map_err(|error| error.to_string())?;
     let (answer, answered) = oneshot::channel();
+    let account = dataplane.config().side(domain.id.protocol).monitor.clone();
     thread.spawn(async move |connector| {
+        let monitor = account.as_deref().map(|account| Monitor {
+            connector: &connector,
+            account,
+            timeout,
+        });
         let each = logins.iter().map(async |login| {
             let limit = timeout * if login.may_lag { TIMEOUTS_IF_FAR } else { 1 };
-let found = within(limit, of_server(&connector, login)).await;
+            let found = within(limit, of_server(&connector, login, monitor)).await;
             let found = found.unwrap_or_else(|error| {
                 vec![(
                     format!("it could not be checked: {error}"),
@@ -142,10 +152,13 @@ let found = within(limit, of_server(&connector, login)).await;
 async fn of_server(
     connector: &ProbeConnector,
     login: &Login,
+    monitor: Option<Monitor<'_>>,
 ) -> Result<Vec<(String, String)>, ExecutorError> {
     let attempt = async || match connector.connect(&login.server, &login.account).await {
         Ok(connection) => {
-            let lacks = read_lacks(connection, login.clone()).await?.into_iter();
+            let lacks = read_lacks(connection, login.clone(), monitor)
+                .await?
+                .into_iter();
             Ok(lacks
                 .map(|lack| (lack.problem, lack.remedy.with_place()))
                 .collect())

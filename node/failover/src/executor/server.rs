@@ -29,6 +29,15 @@ pub(crate) struct Login {
     pub(crate) may_lag: bool,
 }
 
+/// The means to ask a server as the monitor, which sees a setting that the executor may not.
+#[derive(Clone, Copy)]
+pub(crate) struct Monitor<'a> {
+    pub(super) connector: &'a ProbeConnector,
+    pub(super) account: &'a ProbeAccount,
+    /// The executor's timeout.
+    pub(super) timeout: Duration,
+}
+
 /// The executor's work on one server. No method has a deadline: on a timeout the caller drops the
 /// future, and this value too.
 pub(crate) trait Server {
@@ -42,7 +51,7 @@ pub(crate) trait Server {
     async fn end_other_sessions(&mut self) -> Result<(), ExecutorError>;
 
     /// The grants and settings that the server lacks. Changes nothing, and needs no privilege.
-    async fn lacks(&mut self) -> Result<Vec<Lack>, ExecutorError>;
+    async fn lacks(&mut self, monitor: Option<Monitor<'_>>) -> Result<Vec<Lack>, ExecutorError>;
 
     /// Reads the state of replication, with `lacks` and `fitness` left empty. The names of standbys
     /// are looked up among `known`.
@@ -53,6 +62,12 @@ pub(crate) trait Server {
 
     /// The clients' statements that have run for a second or more, as far as the account sees them.
     async fn long_statements(&mut self) -> Result<Vec<LongStatement>, ExecutorError>;
+
+    /// Tries a write that changes no data, and returns whether the server has no room for it.
+    async fn fails_write_probe(
+        &mut self,
+        connector: &ProbeConnector,
+    ) -> Result<bool, ExecutorError>;
 
     /// Carries out one operation. `connector` opens the connection of a barrier.
     async fn run(

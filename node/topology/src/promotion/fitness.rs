@@ -18,6 +18,8 @@ pub struct Fitness {
     pub obstacles: Vec<Obstacle>,
     /// The checks without a result, each as a phrase that can be read alone.
     pub unverified: Vec<String>,
+    /// The one piece of evidence that can refuse a failover; see `defects`.
+    pub collations: super::Collations,
 }
 
 /// A fault that would show after a server's promotion.

@@ -43,6 +43,14 @@ impl Dialect {
         }
     }
 
+    /// The remedy that gives a dynamic variable a `setting` for good.
+    pub(super) fn set_permanently(self, setting: &str) -> String {
+        match self {
+            Self::Mysql => format!("SET PERSIST {setting}"),
+            Self::Mariadb => format!("SET GLOBAL {setting}; -- also in the option file"),
+        }
+    }
+
     /// A statement that is logged and changes nothing, so that it waits for a replica.
     pub(super) fn barrier(self) -> &'static str {
         match self {

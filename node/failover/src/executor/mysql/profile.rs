@@ -13,7 +13,8 @@ use crate::executor::connection::Row;
 use crate::executor::error::ExecutorError;
 use crate::executor::verifier::profile::{Database, Epoch, Pair, Profile, Profiled, is_in_network};
 
-const VARIABLES: &str = "'binlog_format', 'have_ssl', 'require_secure_transport', 'server_id', 'tls_version', 'version'";
+const VARIABLES: &str = "'binlog_format', 'have_ssl', 'lower_case_table_names', \
+    'require_secure_transport', 'server_id', 'tls_version', 'version'";
 
 /// The uptime, and the counts of the statements that change accounts, replicated ones included.
 const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Com_alter_user', \
@@ -126,6 +127,16 @@ fn judge_settings(pair: &mut Pair<'_, Facts>) {
             &format!("two servers have the server_id {id}"),
             "give it a server_id of its own in the option file, and restart",
         );
+    }
+    let [own, wanted] =
+        [follower, candidate].map(|member| member.facts.variables.text("lower_case_table_names"));
+    if own != wanted {
+        pair.fitness.obstacles.push(Obstacle {
+harm: Harm::Endangers(follower.address.clone()),
+server: follower.address.clone(),
+problem: format!("its lower_case_table_names is {own}, but {wanted} on {}, so a change can miss its table", candidate.address),
+remedy: "rebuild the replica with the writer's value".into(),
+});
     }
     // MySQL stops at a row event with ER_BINLOG_ROW_INJECTION_AND_STMT_MODE.
     let refuses_rows = follower.facts.dialect == Dialect::Mysql && follower.facts.logs_statements();

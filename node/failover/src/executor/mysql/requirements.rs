@@ -9,12 +9,14 @@ use quorumsql_wire::sql::quote;
 
 use super::dialect::Dialect;
 use super::inspection::{Channel, REPLICA_FLAG, SOURCE_FLAG, Variables};
+use super::lossy_settings::{self, Role};
 use super::{Mysql, connection_settings, events};
-use crate::executor::connection::{blocking, cannot_end_sessions, unreachable_socket};
+use crate::executor::connection::{advisory, blocking, cannot_end_sessions, unreachable_socket};
 use crate::executor::error::ExecutorError;
 use crate::executor::grants::mysql_privileges;
+use crate::executor::server::Monitor;
 
-type Version = [u32; 3];
+pub(super) type Version = [u32; 3];
 
 /// The required settings: a variable, its good values with the recommended value first, and whether
 /// a change needs a restart. Each product has only some of these variables.
@@ -27,8 +29,15 @@ const SETTINGS: [(&str, &[&str], bool); 6] = [
     ("innodb_flush_log_at_trx_commit", &["1", "3"], false),
 ];
 
+/// `SET PERSIST` overrides the option file at the next start.
+const PERSISTED_WRITABLE: &str = "SELECT 1 FROM performance_schema.persisted_variables \
+    WHERE variable_name = 'read_only' AND variable_value IN ('OFF', '0')";
+
 impl Mysql {
-    pub(super) async fn requirements(&mut self) -> Result<Vec<Lack>, ExecutorError> {
+    pub(super) async fn requirements(
+        &mut self,
+        monitor: Option<Monitor<'_>>,
+    ) -> Result<Vec<Lack>, ExecutorError> {
         let dialect = self.dialect;
         let sql = "SELECT VERSION() AS version, CURRENT_USER() AS account";
         let identity = self.connection.row(sql).await?;
@@ -71,6 +80,7 @@ impl Mysql {
             &SETTINGS.map(|(name, ..)| name)[..],
             &FILTERS,
             &[events::SCHEDULER],
+            &lossy_settings::names(),
         ]
         .concat();
         let variables = self.variables(&names).await?;
@@ -86,6 +96,24 @@ impl Mysql {
             dialect,
             self.login.may_lag,
         ));
+        let role = if channels.is_empty() || variables.is_writable() {
+            Role::Writer
+        } else {
+            Role::Replica
+        };
+        lacks.extend(lossy_settings::lacks(&variables.values, role, dialect));
+        if variables.values.is_on("log_bin") {
+            lacks.extend(self.log_filter_lack(version, monitor).await?);
+        }
+        if dialect == Dialect::Mysql
+            && !self
+                .connection
+                .rows_if_allowed(PERSISTED_WRITABLE)
+                .await?
+                .is_empty()
+        {
+            lacks.push(advisory("read_only = OFF is persisted, so after a crash it would take writes that no replica confirms", "RESET PERSIST read_only; -- and put read_only = 1 into the option file"));
+        }
         let (options, tls) = (
             &self.login.replication_options,
             default_tls(dialect, version),
@@ -171,10 +199,10 @@ fn wrong_settings(variables: &Variables, dialect: Dialect) -> Vec<Lack> {
             "gtid_mode" => "gtid_mode = ON and enforce_gtid_consistency = ON".into(),
             _ => format!("{name} = {}", good[0]),
         };
-        let remedy = match dialect {
-            _ if needs_restart => format!("put {setting} into the option file, and restart"),
-            Dialect::Mysql => format!("SET PERSIST {setting}"),
-            Dialect::Mariadb => format!("SET GLOBAL {setting}; -- also in the option file"),
+        let remedy = if needs_restart {
+            format!("put {setting} into the option file, and restart")
+        } else {
+            dialect.set_permanently(&setting)
         };
         lacks.push(blocking(format!("{name} is {value}"), remedy));
     }

@@ -15,9 +15,11 @@ use crate::executor::server::Login;
 
 const MIN_VERSION: u32 = 150_000;
 
-const SETTINGS: &str = "SELECT name, setting, source FROM pg_settings WHERE name IN (\
+const SETTINGS: &str = "SELECT name, setting, source, context FROM pg_settings WHERE name IN (\
     'allow_alter_system', 'data_checksums', 'fsync', 'full_page_writes', 'hot_standby', \
-    'in_hot_standby', \
+    'data_sync_retry', 'ignore_checksum_failure', 'ignore_invalid_pages', 'zero_damaged_pages', \
+    'recovery_target', 'recovery_target_lsn', 'recovery_target_name', 'recovery_target_time', \
+    'recovery_target_xid', 'in_hot_standby', \
     'max_wal_senders', 'primary_conninfo', 'recovery_min_apply_delay', \
     'recovery_target_timeline', 'server_version', 'server_version_num', 'synchronous_commit', \
     'synchronous_standby_names', 'wal_keep_size', 'wal_log_hints')";
@@ -29,10 +31,21 @@ const WEAK_DEFAULTS: &str = "SELECT rolname, datname, split_part(entry, '=', 2) 
     WHERE entry ~* '^synchronous_commit=' AND entry !~* '=(on|true|yes|1|remote_apply)$' \
     ORDER BY 1, 2 LIMIT 20";
 
+/// The switches with which a server goes on after it has lost a page (manual, "Error Handling" and
+/// "Developer Options").
+const HIDING_DAMAGE: [&str; 4] = [
+    "data_sync_retry",
+    "ignore_checksum_failure",
+    "ignore_invalid_pages",
+    "zero_damaged_pages",
+];
+
 /// The values and origins of settings, by name.
 struct Settings {
     values: Row,
     sources: Row,
+    /// When a change takes effect.
+    contexts: Row,
 }
 
 pub(super) async fn lacks(
@@ -54,7 +67,13 @@ pub(super) async fn lacks(
         let (conninfo, options) = (values.text("primary_conninfo"), &login.replication_options);
         lacks.extend(connection_settings::unlisted(conninfo, options));
     }
-    lacks.extend(Settings { values, sources }.lacks(login.may_lag));
+    let found = Settings {
+        values,
+        sources,
+        contexts: column("context"),
+    };
+    lacks.extend(found.lacks(login.may_lag));
+    lacks.extend(found.risks(login.may_lag));
     lacks.extend(slots::lacks(connection, login).await?);
     let weak_defaults = connection.rows(WEAK_DEFAULTS).await?;
     lacks.extend(
@@ -244,6 +263,24 @@ impl Settings {
         lacks
     }
 
+    /// The settings that lose nothing by themselves: a page must be damaged first, and a standby that
+    /// has reached a recovery target is never taken for complete.
+    fn risks(&self, may_lag: bool) -> impl Iterator<Item = Lack> {
+        let must_replay = self.values.is_on("in_hot_standby") && !may_lag;
+        self.values.iter().filter_map(move |(name, value)| {
+            let is_target =
+                name.starts_with("recovery_target") && name != "recovery_target_timeline";
+            let lack = if HIDING_DAMAGE.contains(&name) && value == "on" {
+                self.wrong(name, "off", "it can lose rows without an error")
+            } else if must_replay && is_target && !value.is_empty() {
+                self.wrong(name, "", "its replay can end before the last commit")
+            } else {
+                return None;
+            };
+            Some(advisory(lack.problem, lack.remedy))
+        })
+    }
+
     fn is_on_command_line(&self, name: &str) -> bool {
         self.sources.text(name) == "command line"
     }
@@ -255,7 +292,7 @@ impl Settings {
                 format!("restart the server with -c {name}='{good}' on its command line")
             }
             "allow_alter_system" => format!("set {name} = {good} in postgresql.conf, and reload"),
-            "hot_standby" | "max_wal_senders" | "recovery_target_timeline" | "wal_log_hints" => {
+            _ if self.contexts.text(name) == "postmaster" => {
                 format!("{change}; -- then restart the server")
             }
             _ => format!("{change}; SELECT pg_reload_conf()"),

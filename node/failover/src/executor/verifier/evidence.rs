@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorumsql_config::ServerAddress;
-use quorumsql_topology::promotion::{Fitness, Inspections};
+use quorumsql_topology::promotion::{Fitness, Inspections, SortOrder};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -27,6 +27,8 @@ pub(super) struct Report {
 pub(crate) struct Evidence {
     /// The servers that have answered the executor's last round.
     pub(super) answering: Mutex<BTreeSet<ServerAddress>>,
+    /// When `answering` has last changed.
+    changed_at: Mutex<Option<Instant>>,
     pub(super) request: Mutex<Option<Instant>>,
     pub(super) wake: Notify,
     pub(super) report: watch::Sender<Report>,
@@ -53,6 +55,7 @@ impl Evidence {
         let answers = inspections.iter().filter(|(_, one)| one.is_ok());
         let answering: BTreeSet<_> = answers.map(|(server, _)| server.clone()).collect();
         if std::mem::replace(&mut *self.answering.lock(), answering.clone()) != answering {
+            *self.changed_at.lock() = Some(Instant::now());
             self.wake.notify_one();
         }
         if is_choosing && !answering.is_empty() {
@@ -65,12 +68,22 @@ impl Evidence {
                 .await,
             );
         }
+        // A verifier that gives no result must not hold up a failover for ever.
+        let is_awaited = self
+            .changed_at
+            .lock()
+            .is_some_and(|at| at.elapsed() < REFRESH_TIME);
         let report = self.report.borrow();
         for (server, inspection) in inspections {
             let Ok(inspection) = inspection else { continue };
             match report.fitness.get(server) {
                 Some(fitness) => inspection.fitness.clone_from(fitness),
-                None => inspection.fitness.unverified = vec![format!("{server} (not checked yet)")],
+                None => {
+                    inspection.fitness.unverified = vec![format!("{server} (not checked yet)")];
+                    if is_awaited && inspection.wal.is_some() {
+                        inspection.fitness.collations.order = SortOrder::Pending;
+                    }
+                }
             }
         }
         report.request

@@ -8,6 +8,7 @@
 //! failover. It changes nothing, and so needs no lock.
 
 mod attempt;
+mod collations;
 mod contact;
 mod evidence;
 pub(super) mod profile;
@@ -23,8 +24,10 @@ use futures::future::join_all;
 use quorumsql_config::{ProbeAccount, Protocol, ServerAddress};
 use quorumsql_runtime::Effective;
 use quorumsql_servers::probe::ProbeConnector;
-use quorumsql_topology::promotion::{Fitness, Harm, Obstacle, replication_options};
-use quorumsql_topology::{Domain, DomainId};
+use quorumsql_topology::promotion::{
+    Collations, Fitness, Harm, Obstacle, SortOrder, replication_options,
+};
+use quorumsql_topology::{Domain, DomainId, DomainState};
 
 pub(super) use self::attempt::Failure;
 use self::contact::Contact;
@@ -55,6 +58,7 @@ pub(super) async fn run<S: Profiled>(
         profiles: BTreeMap::new(),
         users: Users::default(),
         trials: HashMap::new(),
+        collations: collations::Survey::default(),
     };
     evidence.report.send_replace(Report::default());
     loop {
@@ -71,6 +75,7 @@ struct Verifier<S: Profiled> {
     users: Users,
     /// The key includes the password, so a new password starts anew.
     trials: HashMap<ProbeAccount, Trial>,
+    collations: collations::Survey,
 }
 
 impl<S: Profiled> Verifier<S> {
@@ -98,7 +103,7 @@ impl<S: Profiled> Verifier<S> {
         self.visit(&pass).await;
 
         let state = effective.states.of(domain);
-        let is_complete = match state.writers().next() {
+        let mut is_complete = match state.writers().next() {
             Some(writer) => self.try_users(writer, &pass).await,
             None => true,
         };
@@ -106,9 +111,27 @@ impl<S: Profiled> Verifier<S> {
             .writers()
             .next()
             .or(state.promotion.old_writer.as_ref());
+        if id.protocol == Protocol::Pgsql {
+            let working = self
+                .trials
+                .iter()
+                .filter(|(_, trial)| writer.is_some_and(|writer| trial.works_on(writer)));
+            let users: Vec<_> = working
+                .map(|(account, trial)| (account, &trial.used[..]))
+                .collect();
+            is_complete &=
+                Box::pin(
+                    self.collations
+                        .update(&mut self.contacts, state, &users, &pass),
+                )
+                .await;
+        }
         let judge = |server: &ServerAddress| {
             let mut fitness = self.judge_logins(id, server, writer);
             self.judge_followers(domain, server, &mut fitness);
+            if id.protocol == Protocol::Pgsql {
+                self.judge_collations(server, state, &mut fitness);
+            }
             (server.clone(), fitness)
         };
         evidence.report.send_replace(Report {
@@ -131,6 +154,8 @@ impl<S: Profiled> Verifier<S> {
         }
         self.profiles
             .retain(|server, _| domain.member(server).is_some());
+        self.collations
+            .retain(|server| domain.member(server).is_some());
         self.trials.retain(|account, trial| {
             trial
                 .attempts
@@ -204,8 +229,8 @@ impl<S: Profiled> Verifier<S> {
         writer: Option<&ServerAddress>,
     ) -> Fitness {
         let mut fitness = Fitness {
-            obstacles: Vec::new(),
             unverified: self.users.unverified.clone(),
+            ..Fitness::default()
         };
         if let Some(contact) = self.contacts.get(server)
             && let Some(failure) = contact.failure()
@@ -235,6 +260,21 @@ impl<S: Profiled> Verifier<S> {
         }
         fitness.obstacles.truncate(MAX_REFUSALS);
         fitness
+    }
+
+    fn judge_collations(&self, server: &ServerAddress, state: &DomainState, fitness: &mut Fitness) {
+        fitness.collations = self.collations.judge(server, state).unwrap_or(Collations {
+            order: SortOrder::Unverified,
+            mismatch: None,
+        });
+        if matches!(
+            fitness.collations.order,
+            SortOrder::Unverified | SortOrder::Pending
+        ) {
+            fitness
+                .unverified
+                .push(format!("the collations of {server} (not all are read)"));
+        }
     }
 
     fn judge_followers(&self, domain: &Domain, candidate: &ServerAddress, fitness: &mut Fitness) {

@@ -90,6 +90,11 @@ impl Trial {
         self.attempts.get(server)?.failure.as_ref()
     }
 
+    /// Whether `server` has been tried, and has not refused the last login.
+    pub(super) fn works_on(&self, server: &ServerAddress) -> bool {
+        self.attempts.contains_key(server) && !self.failure(server).is_some_and(Failure::is_refusal)
+    }
+
     /// Logs in to the writer, and then to the replicas.
     pub(super) async fn run(
         &mut self,

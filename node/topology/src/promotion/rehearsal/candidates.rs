@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use quorumsql_types::ServerAddress;
 
 use super::{Cause, Effect, Problem};
-use crate::promotion::{Harm, Inspection, Obstacle, Situation, fitness};
+use crate::promotion::{Harm, Inspection, LackKind, Obstacle, Situation, fitness};
 
 /// The most items of `unverified`.
 const MAX_UNVERIFIED: usize = 30;
@@ -88,7 +88,20 @@ pub(super) fn unverified(situation: &Situation<'_>, writer: &ServerAddress) -> V
     let open = candidates(situation).flat_map(|(_, own)| own.fitness.unverified.iter().cloned());
     let idle =
         detached(situation, writer).map(|server| format!("{server} (it does not replicate)"));
-    let mut all = Vec::from_iter(silent.chain(idle).chain(open).collect::<BTreeSet<_>>());
+    let hidden = situation.answers().flat_map(|(server, own)| {
+        let lacks = own
+            .lacks
+            .iter()
+            .filter(|lack| lack.kind == LackKind::Unverified);
+        lacks.map(move |lack| format!("{} of {server} ({})", lack.problem, lack.remedy))
+    });
+    let mut all = Vec::from_iter(
+        silent
+            .chain(idle)
+            .chain(open)
+            .chain(hidden)
+            .collect::<BTreeSet<_>>(),
+    );
     if all.len() > MAX_UNVERIFIED {
         let rest = all.split_off(MAX_UNVERIFIED);
         all.push(format!("and {} more", rest.len()));

@@ -46,7 +46,8 @@ impl Upkeep<'_> {
     fn is_addable(&self, server: &ServerAddress, replica: &Inspection) -> bool {
         let follows =
             (replica.link_to(self.writer)).is_some_and(|link| link.is_running && link.is_receiving);
-        let is_wanted = self.needs_own_zone || !self.is_in_own_zone(server);
+        let is_in_wanted_zone = self.needs_own_zone || !self.is_in_own_zone(server);
+        let is_wanted = is_in_wanted_zone && !self.is_defective_spare(server);
         self.situation.objection(server).is_none()
             && !replica.is_writable
             && self.may_enlist(server, replica)
@@ -123,6 +124,7 @@ impl Upkeep<'_> {
             Some(Gap::Skipped) => Some("has skipped commits of its own"),
             None if self.overdue.contains(acker) => Some("does not keep receiving and applying"),
             None if self.is_relieved(acker) => Some("is in the writer's segment"),
+            None if self.is_defective_spare(acker) => Some("could not be promoted"),
             Some(Gap::Ahead) | None => None,
         })?;
         let takes_over = |(other, _): (&ServerAddress, _)| {

@@ -11,6 +11,7 @@
 //! sessions that are killed later (`kill_thread_phase_1`, `commit_trx`).
 
 mod ackers;
+mod defects;
 mod opening;
 mod others;
 mod takeover;
@@ -261,6 +262,9 @@ impl<'a> Upkeep<'a> {
         if let Some(lack) = self.own.lacks.iter().find(|lack| lack.blocks()) {
             return Some(format!("{writer}: {}", lack.problem));
         }
+        if let Some(defect) = self.defect_of_domain() {
+            return Some(defect);
+        }
         Some(match &self.own.waiting {
             Waiting::Off => format!("the commits of {writer} wait for no replica"),
             Waiting::Otherwise(clause) => format!("{writer}: {clause}"),
@@ -329,9 +333,10 @@ impl<'a> Upkeep<'a> {
         });
         let can_follow = replica.can_follow(self.own);
         // A synchronous replica with errant transactions resumes where it was cut off from this
-        // same writer.
+        // same writer. On MySQL, it can also change to a new writer.
         let resumes = confirms
-            && replica.link_to(self.writer).is_some()
+            && (replica.link_to(self.writer).is_some()
+                || replica.can_follow_while_errant(self.own))
             && replica.gap(self.own).is_none()
             && replica.is_covered_by(self.own);
         let is_due = !replica.is_writable
@@ -392,6 +397,9 @@ impl<'a> Upkeep<'a> {
     /// was acknowledged while the domain was unprotected.
     fn protect(&self) -> Option<Work> {
         if self.promotion.protected || self.weakness().is_some() || self.well().next().is_none() {
+            return None;
+        }
+        if self.awaits_checks() {
             return None;
         }
         let ackers = &self.promotion.ackers;

@@ -1,0 +1,90 @@
+//! Settings and collations with which a replica's tables can be wrong although its log is complete.
+
+use quorumsql_harness::depth;
+use quorumsql_harness::installed::{conda_prefix, postgres_programs};
+use quorumsql_harness::servers::{ManagedServer, Product};
+
+use super::lab::{Lab, PATIENT_MS};
+use super::rehearsal::{wait_prepare, wait_rehearsal};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lossy_settings_end_the_protection_but_no_writes() {
+    for &product in depth(&[Product::MariaDb][..], &[Product::MariaDb, Product::Mysql]) {
+        let mut lab = Lab::start(product, 1, 2).await;
+        lab.manage("min_copies = 2").await;
+        for (server, name, bad, good) in [
+            (0, "binlog_format", "STATEMENT", "ROW"),
+            (1, "slave_exec_mode", "IDEMPOTENT", "STRICT"),
+        ] {
+            lab[server].query(&format!("SET GLOBAL {name} = {bad}"));
+            lab.wait_state("protected", "0").await;
+            wait_prepare(&lab, bad).await;
+            lab[server].query(&format!("SET GLOBAL {name} = {good}"));
+            lab.wait_protected(&[1]).await;
+        }
+
+        // Only the monitor's account sees MariaDB's filter.
+        let ManagedServer::MariaDb(writer) = &mut lab.servers[0] else {
+            continue;
+        };
+        writer.restart_with(&["--binlog-do-db=demo"]);
+        lab.wait_alert(&["unprotected", "binlog_do_db = demo"])
+            .await;
+        wait_prepare(&lab, "remove binlog_do_db").await;
+        lab.servers[1].restart();
+        lab.check(lab.start_ledger().await).await;
+        lab.wait_state("protected", "0").await;
+    }
+}
+
+fn restart_from(lab: &mut Lab, server: usize, programs: &str) {
+    let ManagedServer::Postgres(server) = &mut lab.servers[server] else {
+        panic!("only PostgreSQL sorts with the host's libraries")
+    };
+    server.restart_from(programs);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_with_other_collations_is_not_promoted() {
+    let mut lab = Lab::start(Product::Postgres, 1, 3).await;
+    // This build has no ICU, and so has another version of every ICU collation.
+    let other = conda_prefix("postgresql-15") + "/bin";
+    lab[0].query(r#"CREATE TABLE tags (name text COLLATE "en-x-icu" NOT NULL)"#);
+    lab[0].query("REVOKE CONNECT ON DATABASE demo FROM PUBLIC");
+    restart_from(&mut lab, 1, &other);
+
+    // Another library does no harm until an index or a database's default uses it.
+    lab.manage("min_copies = 1").await;
+    wait_rehearsal(&lab, "ready").await;
+    lab[0].query("CREATE DATABASE icu TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'en'");
+    wait_prepare(&lab, "its default collation").await;
+    lab.wait_protected(&[2]).await;
+    lab[0].query("DROP DATABASE icu");
+    lab.wait_protected(&[1, 2]).await;
+
+    lab.set_policy("min_copies = 2").await;
+    lab[0].query("CREATE UNIQUE INDEX ON tags (name)");
+    wait_prepare(&lab, "en-x-icu").await;
+    wait_rehearsal(&lab, &format!("refused {}", lab[1].address())).await;
+    lab.assert_refused(lab.switchover_to(1), "en-x-icu").await;
+
+    // An orderly shutdown leaves both standbys at one position. The standby without ICU
+    // confirms the new writer's commits, but protects nothing.
+    lab.servers[0].shut_down();
+    lab.set_timeout(2000).await; // ends the grace time of a restart
+    lab.wait_writer(&[2]).await;
+    lab.set_timeout(PATIENT_MS).await;
+    lab.wait_state("protected", "0").await;
+    lab.check(lab.start_ledger().await).await;
+    restart_from(&mut lab, 1, &postgres_programs());
+    lab.wait_protected(&[1]).await;
+
+    // A mismatch that the writer shares is reported, and refuses nothing.
+    lab.set_policy("min_copies = 1").await;
+    lab[2].query("GRANT CONNECT ON DATABASE demo TO PUBLIC");
+    lab[2].query("UPDATE pg_collation SET collversion = '1' WHERE collname = 'en-x-icu'");
+    wait_prepare(&lab, "REFRESH VERSION").await;
+    lab.check(lab.start_ledger().await).await;
+    lab.servers[2].kill();
+    lab.wait_writer(&[1]).await;
+}
