@@ -6,7 +6,24 @@ use crate::lab::{Lab, NODES, Role};
 
 const STATE: &str = "SELECT state, level FROM stats_workload_breakers";
 
+/// Every statement fails with a duplicate key.
+async fn a_clients_errors_open_no_breaker(lab: &Lab<'_>) {
+    lab.workload(&["breakers (breaker_id, protocol, protected_hostgroups, error_rate_limit, lag_limit_ms, p99_factor, queue_limit_ms, window_ms, min_samples) \
+         VALUES ('errors', '{p}', '10', 0.05, 0, 0, 0, 100, 1)"]).await;
+    let mut client = lab.client(2).await;
+    let measured = "SELECT state, error_rate > 0 FROM stats_workload_breakers WHERE samples > 0";
+    loop {
+        let duplicate = "INSERT INTO accounts SELECT * FROM accounts WHERE id = 9";
+        client.query(duplicate).await.unwrap_err();
+        if let Some(row) = lab.admin(2, measured).await.pop() {
+            break assert_eq!(row, ["closed", "0"]);
+        }
+    }
+    lab.reset().await;
+}
+
 pub(crate) async fn check(lab: &Lab<'_>) {
+    a_clients_errors_open_no_breaker(lab).await;
     lab.set("monitor_replication_lag_timeout", "10000").await;
     lab.set("monitor_replication_lag_interval", "200").await;
     lab.workload(&[

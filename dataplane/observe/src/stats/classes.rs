@@ -27,6 +27,8 @@ pub struct ClassRow {
     pub queries: u64,
     /// Admitted statements that a server has answered with an error.
     pub errors: u64,
+    /// The part of `errors` that tells of the server's own state. Only these count for a breaker.
+    pub outages: u64,
     /// Statements that a limit has refused, other than after their `queue_timeout_ms`.
     pub rejected: u64,
     /// Statements that a breaker has refused.
@@ -52,6 +54,8 @@ pub struct ClassCells {
     pub queued: Counter,
     /// See [`ClassRow::errors`].
     pub errors: Counter,
+    /// See [`ClassRow::outages`].
+    pub outages: Counter,
     /// See [`ClassRow::rejected`].
     pub rejected: Counter,
     /// See [`ClassRow::shed`].
@@ -83,6 +87,7 @@ impl ClassCells {
     fn add_to(&self, row: &mut ClassRow) {
         row.queued += self.queued.get();
         row.errors += self.errors.get();
+        row.outages += self.outages.get();
         row.rejected += self.rejected.get();
         row.shed += self.shed.get();
         row.queue_timeouts += self.queue_timeouts.get();

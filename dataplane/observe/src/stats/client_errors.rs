@@ -158,6 +158,12 @@ fn cut(text: &str) -> String {
     text.chars().take(MAX_TEXT).collect()
 }
 
+/// Whether an error says that a sound statement could not be served.
+#[must_use]
+pub fn is_outage(protocol: Protocol, sender: Sender, code: &str) -> bool {
+    classify(protocol, sender, code) == ErrorClass::Outage
+}
+
 /// A server's answer is an outage only if no statement can provoke it on a healthy server.
 fn classify(protocol: Protocol, sender: Sender, code: &str) -> ErrorClass {
     match (sender, protocol) {

@@ -58,6 +58,9 @@ impl ServerError {
 pub enum Fault {
     /// The server is broken or shutting down. The login is retried, and counts towards shunning.
     Server,
+    /// The server may be broken, but the login's own options or a login trigger can cause the same
+    /// error. The login is retried after a pause, and only the monitor's probe can shun the server.
+    Unproven,
     /// The server is starting up. The pool waits, and never shuns the server for this.
     Starting,
     /// The server, the user on it, or this node has too many connections. The login is retried
@@ -151,7 +154,8 @@ impl ConnectError {
 
     /// Whether the error suggests that the server is down or going down, not misconfigured.
     pub(super) fn is_outage(&self) -> bool {
-        self.fault() == Fault::Server && !matches!(self, Self::Tls(_) | Self::UnknownServer(_))
+        matches!(self.fault(), Fault::Server | Fault::Unproven)
+            && !matches!(self, Self::Tls(_) | Self::UnknownServer(_))
     }
 
     /// Whether the server runs, but cannot be logged in to as configured. A client's unknown

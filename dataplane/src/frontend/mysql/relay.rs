@@ -63,7 +63,12 @@ impl MysqlSession {
             let (log, request) = (Log::new(scope, &self.entry), &running.request);
             log.note_error(running.server.row(), &error.code, &error.message);
             if request.started.is_some() {
-                log.count_failure(request.admission.class(), request.route.hostgroup());
+                log.count_failure(
+                    request.admission.class(),
+                    request.route.hostgroup(),
+                    running.sender_of(error),
+                    &error.code,
+                );
             }
         }
         if let Some(table) = running.scanner.answer().error.as_ref().and_then(full_table) {

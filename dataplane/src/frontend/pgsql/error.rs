@@ -121,13 +121,18 @@ impl PgsqlSession {
             .log
             .with(|trace| log_failure(trace, server.conn.row(), failed, fields));
         let log = self.log();
+        let sender = server.sender_of(fields, body, error.rejection.is_some());
         // The session's own refusal was counted when it was made.
         if !matches!(failed.audience, Audience::ClientRefused(_)) {
-            let sender = server.sender_of(fields, body, error.rejection.is_some());
             log.note_client_error(sender, &fields.code, &fields.message);
         }
         if let (Some(timer), Audience::Client) = (&failed.timer, &failed.audience) {
-            log.count_failure(timer.workload, server.conn.hostgroup());
+            log.count_failure(
+                timer.workload,
+                server.conn.hostgroup(),
+                sender,
+                &fields.code,
+            );
         }
     }
 

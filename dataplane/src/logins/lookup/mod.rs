@@ -58,7 +58,7 @@ impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         match error.fault() {
             Fault::Client => Self::Broken(error.to_string()),
-            Fault::Server | Fault::Starting | Fault::Rotating | Fault::Full => {
+            Fault::Server | Fault::Unproven | Fault::Starting | Fault::Rotating | Fault::Full => {
                 Self::Unreachable(error.to_string())
             }
         }

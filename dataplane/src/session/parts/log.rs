@@ -11,7 +11,7 @@ use quorumsql_config::{HostgroupId, Variables};
 use quorumsql_io::Link;
 use quorumsql_observe::logs::{AuditEvent, EventError, EventKind, Statement};
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_observe::stats::client_errors::Sender;
+use quorumsql_observe::stats::client_errors::{Sender, is_outage};
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_servers::pool::ServerRow;
 use quorumsql_servers::pool::snapshot::Snapshot;
@@ -104,12 +104,20 @@ impl<'a> Log<'a> {
     }
 
     /// Counts a failed statement of a workload class.
-    pub(crate) fn count_failure(self, class: Class, hostgroup: HostgroupId) {
+    #[cold]
+    pub(crate) fn count_failure(
+        self,
+        class: Class,
+        hostgroup: HostgroupId,
+        sender: Sender,
+        code: &dyn Display,
+    ) {
         let Scope { ctx, protocol, .. } = self.scope;
-        ctx.workload
-            .class_cells(protocol, class, hostgroup)
-            .errors
-            .add(1);
+        let cells = ctx.workload.class_cells(protocol, class, hostgroup);
+        cells.errors.add(1);
+        if is_outage(protocol, sender, &code.to_string()) {
+            cells.outages.add(1);
+        }
     }
 
     #[cold]

@@ -169,8 +169,9 @@ impl<S: Server> Executor<'_, S> {
             (self.holder.reports.borrow()).is_drained(self.id, view.record.closed_index);
         let inspected = rules::inspected(&view.domain, &view.state, &sightings);
         let sides = Box::pin(self.sides.inspect(record, &inspected, timeout));
-        let ((inspections, request), sides) =
+        let ((mut inspections, request), sides) =
             tokio::join!(self.inspect(view, &sightings, timeout), sides);
+        promotion::mark_errant(&view.state, &sightings, &mut self.memory, &mut inspections);
         let blocker = self.blocker(view);
         let situation = rules::Situation {
             base: promotion::Situation {

@@ -14,6 +14,7 @@ use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_topology::management::Mark;
 use quorumsql_topology::promotion::{
     Hold, Inspection, Inspections, Lack, LackKind, Operation, Purpose, Sightings, Step, is_skipped,
+    needs_write_probe,
 };
 use quorumsql_topology::{DomainId, Role};
 
@@ -22,7 +23,7 @@ use super::error::ExecutorError;
 use super::failures::Failures;
 use super::marks::Search;
 use super::prepare::login;
-use super::server::{Login, Server, TIMEOUTS_IF_FAR, TRIAL_TIME};
+use super::server::{Login, Monitor, Server, TIMEOUTS_IF_FAR, TRIAL_TIME};
 use crate::holder::Holder;
 use crate::view::DomainView;
 
@@ -115,9 +116,10 @@ impl<'a, S: Server> Sessions<'a, S> {
             let is_far = view.domain.never_promotes(server)
                 && promotion.step.is_none()
                 && !self.idle.borrow().contains_key(server);
+            let probes = needs_write_probe(&view.domain, &view.state, sightings, server);
             let inspection = within(
                 timeout * if is_far { TIMEOUTS_IF_FAR } else { 1 },
-                self.inspect_one(server, &known, promotion.step),
+                self.inspect_one(server, &known, promotion.step, probes),
             );
             let pause = promotion.step.map_or(RETRIES.1, |_| RETRIES.0);
             let result = self.failures.attempt(server, pause, inspection).await;
@@ -142,6 +144,7 @@ impl<'a, S: Server> Sessions<'a, S> {
         server: &ServerAddress,
         known: &BTreeSet<ServerAddress>,
         step: Option<Step>,
+        probes_write: bool,
     ) -> Result<Inspection, ExecutorError> {
         let is_urgent = step.is_some();
         let was_open = self.idle.borrow().contains_key(server);
@@ -152,7 +155,7 @@ impl<'a, S: Server> Sessions<'a, S> {
                     (lacks, at)
                 }
                 earlier => {
-                    let lacks = session.server.lacks().await?;
+                    let lacks = self.lacks(&mut session.server).await?;
                     // MySQL and MariaDB give a new global privilege only to new sessions.
                     if earlier.is_some_and(|(earlier, _)| !may_end(&earlier) && may_end(&lacks)) {
                         return Err(ExecutorError::precondition("its grants have changed"));
@@ -173,6 +176,10 @@ impl<'a, S: Server> Sessions<'a, S> {
             if is_draining || matches!(inspection.hold, Some(Hold::Blocked(_))) {
                 inspection.long_statements = session.server.long_statements().await?;
             }
+            if probes_write && inspection.is_writable {
+                inspection.fails_write_probe =
+                    session.server.fails_write_probe(self.connector).await?;
+            }
             session.lacks = Some((lacks.clone(), read_at));
             self.idle.borrow_mut().insert(server.clone(), session);
             Ok(Inspection {
@@ -184,6 +191,22 @@ impl<'a, S: Server> Sessions<'a, S> {
             Err(_) if was_open => attempt().await,
             result => result,
         }
+    }
+
+    async fn lacks(&self, server: &mut S) -> Result<Vec<Lack>, ExecutorError> {
+        let node = &self.holder.node;
+        let account = node
+            .dataplane
+            .config()
+            .side(self.id.protocol)
+            .monitor
+            .clone();
+        let monitor = account.as_deref().map(|account| Monitor {
+            connector: self.connector,
+            account,
+            timeout: node.variables().executor_timeout,
+        });
+        Box::pin(server.lacks(monitor)).await
     }
 
     /// Runs an operation on the session that brought the server's last inspection. On another

@@ -1,5 +1,6 @@
 //! Writers and targets that are lost in other ways than by a plain death.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::path::PathBuf;
 
@@ -9,6 +10,7 @@ use quorumsql_harness::process::{self, Signal};
 use quorumsql_harness::servers::{ManagedServer, Mysql9, Product};
 
 use super::lab::{Lab, PATIENT_MS};
+use crate::support::{LIMIT, eventually};
 
 /// The free space of a small disk, in MiB.
 const ROOM: u32 = 128;
@@ -130,15 +132,43 @@ pub(super) async fn move_data<D>(lab: &mut Lab, mount: fn(PathBuf, u32) -> D) ->
     (disk, PathBuf::from(data))
 }
 
-/// PostgreSQL refuses writes, and the others wait for room in the binary log. All answer health
-/// checks. Leaves a former primary of MySQL as it is.
-pub(super) async fn a_writer_with_a_full_disk_is_replaced(lab: &mut Lab, ballast: PathBuf) {
-    let (old, replicas) = (lab.writer, lab.replicas());
+/// A client's writes keep failing with the code of a full disk, while nothing else is written.
+async fn a_clients_error_deposes_no_writer(lab: &Lab) {
     let set = [
         "SET failover-write_stall_ms = 1000",
         "LOAD FAILOVER VARIABLES TO RUNTIME",
     ];
     lab.cluster.execute(&set).await;
+    let writer = &lab[lab.writer];
+    let mut client = lab.client(1).await;
+    // Each probe changes the answer to `progress`.
+    let (progress, probes) = if lab.product == Product::Postgres {
+        writer.query("CREATE FUNCTION over_quota() RETURNS int LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END'");
+        ("SELECT pg_snapshot_xmax(pg_current_snapshot())", 5)
+    } else {
+        for server in &lab.servers {
+            server.query("SET GLOBAL log_bin_trust_function_creators = 1");
+        }
+        client.query("CREATE FUNCTION over_quota() RETURNS int DETERMINISTIC BEGIN SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1021; RETURN 0; END").await;
+        ("SHOW GLOBAL STATUS LIKE 'Com_flush'", 2)
+    };
+    let version = lab.cluster.role_version().await;
+    let mut seen = BTreeSet::new();
+    let is_probed = async || {
+        let write = client.try_query("INSERT INTO ledger VALUES (over_quota(), 0)");
+        assert!(write.await.is_err());
+        seen.insert(writer.query(progress));
+        seen.len() > probes
+    };
+    eventually("the executor's probes", LIMIT, is_probed).await;
+    assert_eq!(lab.cluster.role_version().await, version);
+}
+
+/// PostgreSQL refuses writes, and the others wait for room in the binary log. All answer health
+/// checks. Leaves a former primary of MySQL as it is.
+pub(super) async fn a_writer_with_a_full_disk_is_replaced(lab: &mut Lab, ballast: PathBuf) {
+    let (old, replicas) = (lab.writer, lab.replicas());
+    a_clients_error_deposes_no_writer(lab).await;
     let ledger = lab.start_ledger().await;
     let mut file = std::fs::File::create(&ballast).expect("the directory is ours");
     let chunk = vec![1; 1 << 20];

@@ -6,6 +6,7 @@
 mod blockers;
 mod consumers;
 mod copies;
+mod defects;
 mod delayed;
 mod dropped;
 mod evidence;
@@ -14,6 +15,7 @@ mod holders;
 mod host_setup;
 mod lab;
 mod losses;
+mod ranking;
 mod refusals;
 mod rehearsal;
 mod reports;
@@ -150,15 +152,23 @@ async fn mysql_writes_outlast_locks_on_replicas() {
     }
 }
 
+async fn writes_outlast_a_full_disk(product: Product) {
+    let mut lab = Lab::start(product, 1, 3).await;
+    let (_disk, ballast) = losses::move_to_small_disk(&mut lab).await;
+    lab.manage("min_copies = 2").await;
+    losses::a_writer_with_a_full_disk_is_replaced(&mut lab, ballast).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_outlast_a_full_disk() {
-    let all = [Product::MariaDb, Product::Postgres, Product::Mysql];
-    for &product in depth(&all[..1], &all) {
-        let mut lab = Lab::start(product, 1, 3).await;
-        let (_disk, ballast) = losses::move_to_small_disk(&mut lab).await;
-        lab.manage("min_copies = 2").await;
-        losses::a_writer_with_a_full_disk_is_replaced(&mut lab, ballast).await;
+async fn mysql_writes_outlast_a_full_disk() {
+    for &product in depth(&[Product::MariaDb][..], &[Product::MariaDb, Product::Mysql]) {
+        writes_outlast_a_full_disk(product).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn postgresql_writes_outlast_a_full_disk() {
+    writes_outlast_a_full_disk(Product::Postgres).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -137,7 +137,7 @@ pub(super) async fn an_unprotected_writer_is_not_replaced(lab: &mut Lab) {
     lab.wait_whole().await;
 }
 
-/// Each replica of MariaDB has an errant transaction, until the operator copies one to the other.
+/// Each replica of MariaDB has an errant transaction, until the operator gives both to both.
 pub(super) async fn forked_ackers_are_not_chosen_from(lab: &mut Lab) {
     let [old, first, second] = lab.roles();
     lab.check(lab.start_ledger().await).await;
@@ -149,17 +149,22 @@ pub(super) async fn forked_ackers_are_not_chosen_from(lab: &mut Lab) {
     };
     lab[first].query(&errant(71));
     lab[second].query(&errant(72));
+    for replica in [first, second] {
+        let named = format!("could be refused: {}", lab[replica].address());
+        lab.wait_alert(&[&named]).await;
+    }
     lab.servers[old].kill();
     let alert = [
         "promotion_refused",
-        "no synchronous replica has all that the others have",
+        "has errant transactions",
         "FORCE loses",
     ];
     lab.wait_alert(&alert).await;
     assert!(!lab[first].is_writable() && !lab[second].is_writable());
 
     lab[first].query(&errant(72));
-    lab.wait_writer(&[first]).await;
+    lab[second].query(&errant(71));
+    lab.wait_writer(&[first, second]).await;
     lab.check(lab.start_ledger().await).await;
     lab.rejoin(old).await;
 }

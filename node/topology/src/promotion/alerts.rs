@@ -8,6 +8,7 @@ use super::choice::{self, Hindrance};
 use super::diagnosis::{AWAIT_ATTACHMENT, has_skipped_commits};
 use super::memory::Topic;
 use super::upkeep::Upkeep;
+use super::waits::Wait;
 use super::{
     Cause, Effect, Inspection, LackKind, Memory, Problem, ReplicaFault, Sender, Situation, Step,
     Waiting,
@@ -61,7 +62,7 @@ fn unprepared(
             .lacks
             .iter()
             .filter(|lack| lack.is_unmet())
-            .min_by_key(|lack| !lack.blocks())?
+            .min_by_key(|lack| !lack.prevents_protection())?
             .problem
             .clone(),
         // The nodes take a moment to notice a server that has just died.
@@ -212,6 +213,9 @@ pub(super) fn at_risk<'a>(
             Effect::Degraded if problem.cause == Cause::Defaults => {
                 "could change what statements do"
             }
+            Effect::Degraded if problem.cause == Cause::Collation => {
+                "could meet indexes in the wrong order"
+            }
             Effect::Degraded => "would leave something behind",
         };
         let text = format!("a failover {effect}: {problem}");
@@ -307,19 +311,18 @@ pub(super) fn of_hindrance(
             } else {
                 Duration::ZERO
             };
-            let way_out = if situation.answer(&server).is_some() {
-                String::new()
-            } else if situation.is(&server, |one| one.is_healthy) {
-                format!(
-                    " To do: other nodes reach it, so apply what FAILOVER PREPARE {} says, or run quorumsql ctl transfer-leadership.",
-                    situation.domain.id.in_sql()
-                )
+            let is_lost = why == Wait::Answer && !situation.is(&server, |seen| seen.is_healthy);
+            let replicas = if why == Wait::Confirmation {
+                troubles(situation, memory, &server)
             } else {
-                format!(" To do: bring it back.{force}")
+                String::new()
             };
             let text = format!(
-                "step {step} waits: {server} {why}{}.{way_out}",
-                failures(situation, memory)
+                "step {step} waits: {}{replicas}{}. To do: {}.{}",
+                why.describe(situation, &server),
+                failures(situation, memory),
+                why.remedy(situation, &server),
+                if is_lost { &force } else { "" }
             );
             (memory.age(situation.now) > drain + situation.timeout)
                 .then(|| alert(AlertKind::PromotionWaits, Some(&server), text))

@@ -6,15 +6,16 @@ use std::collections::BTreeSet;
 
 use quorumsql_types::ServerAddress;
 
-use super::diagnosis::{Upstream, diagnose};
-use super::{Backlog, Inspection, Situation, fitness, zones};
+use super::diagnosis::{Upstream, diagnose, shortened};
+use super::waits::Wait;
+use super::{Backlog, Hold, Inspection, Situation, fitness, zones};
 use crate::Position;
 
 /// Why no server is promoted now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Hindrance {
-    /// The obstacle passes without help. The text says what the server is doing.
-    Waits(ServerAddress, &'static str),
+    /// The obstacle may pass without help.
+    Waits(ServerAddress, Wait),
     /// The promotion needs a server's return or an operator. The text names the server, if any.
     Refused(Option<ServerAddress>, String),
 }
@@ -23,7 +24,7 @@ pub(super) enum Hindrance {
 pub(super) struct Choice<'a> {
     pub(super) target: &'a ServerAddress,
     /// A position of the target that includes every acknowledged write.
-    pub(super) position: &'a Position,
+    pub(super) position: Position,
     /// The replicas that will confirm the target's commits.
     pub(super) ackers: BTreeSet<ServerAddress>,
 }
@@ -51,10 +52,6 @@ pub(super) fn ackers<'a>(
             Ok(own) if !own.remembers => {
                 "has restarted or lost its semi-sync flag, and may have lost its relay log".into()
             }
-            Ok(Inspection {
-                backlog: Backlog::Stuck(why),
-                ..
-            }) => format!("cannot apply what it has received ({why})"),
             Ok(own) => return Ok((acker, own)),
         };
         let text =
@@ -70,10 +67,20 @@ pub(super) fn choose<'a>(
     situation: &Situation<'a>,
     is_late: bool,
 ) -> Result<Choice<'a>, Hindrance> {
-    let (acker, proven) = best_acker(situation)?;
+    let (acker, proven) = best_acker(situation, is_late)?;
     let (target, inspection) = zones::target(situation, (acker, proven), is_late)?;
+    if let Some(flaw) = flaw(inspection) {
+        return Err(flawed(target, &flaw));
+    }
+    if !inspection.has_passed_checks() {
+        return Err(Hindrance::Waits(target.clone(), Wait::Collations));
+    }
+    let position = match proven.errant {
+        Some(_) => proven.received_from_writers(),
+        None => proven.applied.clone(),
+    };
     let choice = Choice {
-        position: &proven.applied,
+        position,
         ..of(situation, target, inspection)
     };
     if choice.ackers.is_empty() && situation.domain.policy.min_copies > 1 {
@@ -89,20 +96,72 @@ pub(super) fn ahead_of<'a>(
 ) -> Option<&'a ServerAddress> {
     situation.promotion().ackers.iter().find(|acker| {
         let both = situation.answer(server).zip(situation.answer(acker));
-        both.is_some_and(|(own, other)| !own.received.contains(&other.received))
+        both.is_some_and(|(own, other)| !own.has_received_all_of(other))
     })
+}
+
+/// Why the promotion of a replica would lose or damage data, as a clause about the replica.
+pub(super) fn flaw(replica: &Inspection) -> Option<String> {
+    if let Backlog::Stuck(why) = &replica.backlog {
+        return Some(format!("cannot apply what it has received ({why})"));
+    }
+    if let Some(defect) = replica.defect() {
+        return Some(format!(
+            "could lose data as the writer ({})",
+            defect.problem
+        ));
+    }
+    errant_clause(replica)
+}
+
+fn errant_clause(replica: &Inspection) -> Option<String> {
+    let gtids = shortened(&replica.errant.as_ref()?.to_string());
+    Some(format!("has errant transactions ({gtids})"))
+}
+
+fn flawed(server: &ServerAddress, flaw: &str) -> Hindrance {
+    let text =
+        format!("{server} {flaw}; it may be the only replica that confirmed the last writes");
+    Hindrance::Refused(Some(server.clone()), text)
+}
+
+/// Orders replicas that have the same writes, the best first. Once the step `is_late`, a preferred
+/// replica is no longer waited for.
+pub(super) fn rank(
+    situation: &Situation<'_>,
+    server: &ServerAddress,
+    own: &Inspection,
+    is_late: bool,
+) -> impl Ord + use<> {
+    let member = situation.domain.member(server);
+    let merit = member.map(|member| (member.rule, Reverse(member.weight)));
+    let is_slow = is_late && own.backlog != Backlog::Applied;
+    let is_held = match own.hold {
+        Some(Hold::Paused) => true,
+        Some(Hold::Blocked(_)) => is_slow,
+        None => false,
+    };
+    let damage = fitness::damage(situation, server);
+    let readiness = (own.applied.progress(), own.slots.copies().count());
+    (
+        flaw(own).is_some() || own.defect().is_some(),
+        is_held,
+        own.fitness.collations.order,
+        damage,
+        is_slow,
+        merit,
+        Reverse(readiness),
+    )
 }
 
 /// The best of the synchronous replicas that have applied every acknowledged write.
 fn best_acker<'a>(
     situation: &Situation<'a>,
+    is_late: bool,
 ) -> Result<(&'a ServerAddress, &'a Inspection), Hindrance> {
     let ackers = witnesses(situation)?;
     if let Some((acker, _)) = ackers.iter().find(|(_, own)| !own.is_revoked) {
-        return Err(Hindrance::Waits(
-            (*acker).clone(),
-            "is not yet proven to receive nothing from the old writer",
-        ));
+        return Err(Hindrance::Waits((*acker).clone(), Wait::Revocation));
     }
     let positions = || {
         let each = ackers
@@ -123,18 +182,14 @@ fn best_acker<'a>(
     longest.retain(|(_, own)| {
         ackers
             .iter()
-            .all(|(_, other)| own.received.contains(&other.received))
+            .all(|(_, other)| own.has_received_all_of(other))
     });
     let named = (situation.promotion().target.as_ref())
         .filter(|named| !zones::is_reserve(situation, named));
     let rank = |(server, own): &&(&'a ServerAddress, &'a Inspection)| {
-        let member = situation.domain.member(server);
-        let merit = member.map(|member| (member.rule, Reverse(member.weight)));
         let is_unfit =
             situation.objection(server).is_some() || named.is_some_and(|named| named != *server);
-        let readiness = (own.applied.progress(), own.slots.copies().count());
-        let damage = fitness::damage(situation, server);
-        (is_unfit, damage, merit, Reverse(readiness), *server)
+        (is_unfit, rank(situation, server, own, is_late), *server)
     };
     let &(target, inspection) = longest.iter().min_by_key(rank).ok_or_else(forked)?;
     let objection = situation.objection(target).or_else(|| {
@@ -148,11 +203,10 @@ fn best_acker<'a>(
         );
         return Err(Hindrance::Refused(Some(target.clone()), text));
     }
-    if inspection.backlog != Backlog::Applied {
-        return Err(Hindrance::Waits(
-            target.clone(),
-            "is applying what it has received",
-        ));
+    match (&inspection.backlog, flaw(inspection)) {
+        (Backlog::Applied, _) => {}
+        (Backlog::Stuck(_), Some(flaw)) => return Err(flawed(target, &flaw)),
+        _ => return Err(Hindrance::Waits(target.clone(), Wait::Backlog)),
     }
     let logged = situation.promotion().position.as_ref();
     if let Some(logged) = logged.filter(|logged| !inspection.history.includes(logged)) {
@@ -174,18 +228,23 @@ pub(super) fn of<'a>(
     inspection: &'a Inspection,
 ) -> Choice<'a> {
     let follows = |(server, own): &(&ServerAddress, &Inspection)| {
+        let is_acker = situation.promotion().ackers.contains(server);
         *server != target
             && situation.objection(server).is_none()
-            && own.is_revoked
-            && own.can_follow(inspection)
+            && is_ready_to_follow(situation, own)
+            && (own.can_follow(inspection) || is_acker && own.can_follow_while_errant(inspection))
             && (!zones::is_reserve(situation, server) || inspection.history.includes(&own.received))
     };
     let mut ackers: BTreeSet<_> = (situation.answers().filter(follows))
         .map(|(server, _)| server.clone())
         .collect();
     // A broken replica would not confirm for long, so it is listed only for want of another.
-    let works =
-        |server: &ServerAddress| diagnose(situation, server, Upstream::NextWriter).is_none();
+    let works = |server: &ServerAddress| {
+        diagnose(situation, server, Upstream::NextWriter).is_none()
+            && situation
+                .answer(server)
+                .is_some_and(|own| own.can_follow(inspection))
+    };
     if ackers.iter().any(works) {
         ackers.retain(works);
     }
@@ -201,20 +260,28 @@ pub(super) fn of<'a>(
     }
     Choice {
         target,
-        position: &inspection.applied,
+        position: inspection.applied.clone(),
         ackers,
+    }
+}
+
+/// A standby connects to a new source only when it has replayed all of its WAL.
+fn is_ready_to_follow(situation: &Situation<'_>, replica: &Inspection) -> bool {
+    if situation.is_pgsql() {
+        replica.is_settled()
+    } else {
+        replica.is_revoked
     }
 }
 
 fn lack_of_ackers(situation: &Situation<'_>, target: &ServerAddress) -> Hindrance {
     let is_pending = |(server, own): &(&ServerAddress, &Inspection)| {
-        situation.objection(server).is_none() && !own.is_writable && !own.is_revoked
+        situation.objection(server).is_none()
+            && !own.is_writable
+            && !is_ready_to_follow(situation, own)
     };
     if let Some((server, _)) = situation.answers().find(is_pending) {
-        return Hindrance::Waits(
-            server.clone(),
-            "is needed as the target's synchronous replica, and is not yet cut off from the old writer",
-        );
+        return Hindrance::Waits(server.clone(), Wait::Follower);
     }
     let old = situation.promotion().old_writer.as_ref();
     let others: Vec<_> = situation
@@ -226,6 +293,11 @@ fn lack_of_ackers(situation: &Situation<'_>, target: &ServerAddress) -> Hindranc
     let text = format!(
         "{target} has every acknowledged write, but min_copies is 2 and no replica could confirm its commits; min_copies = 1 would open it unprotected"
     );
+    for &server in &others {
+        if let Some(errant) = situation.answer(server).and_then(errant_clause) {
+            return Hindrance::Refused(Some(server.clone()), format!("{text}; {server} {errant}"));
+        }
+    }
     Hindrance::Refused(others.first().map(|server| (*server).clone()), text)
 }
 
@@ -235,9 +307,10 @@ pub(super) fn loss(situation: &Situation<'_>, target: &ServerAddress) -> String 
     let own = situation.answer(target);
     let is_whole = |ackers: Vec<(_, &Inspection)>| {
         own.is_some_and(|own| {
-            ackers
-                .iter()
-                .all(|(_, other)| own.received.contains(&other.received))
+            !matches!(own.backlog, Backlog::Stuck(_))
+                && ackers
+                    .iter()
+                    .all(|(_, other)| own.has_received_all_of(other))
         })
     };
     let could_confirm = |(server, other): (&ServerAddress, &Inspection)| {
@@ -250,13 +323,18 @@ pub(super) fn loss(situation: &Situation<'_>, target: &ServerAddress) -> String 
     } else {
         "; commits then wait for a replica, unless min_copies is 1"
     };
+    let spread = if own.is_some_and(|own| own.errant.is_some()) {
+        ", but the other servers copy its errant transactions"
+    } else {
+        ""
+    };
     let is_cut_off = promotion.step.is_some()
         && promotion
             .ackers
             .iter()
             .all(|acker| situation.answer(acker).is_some_and(|own| own.is_revoked));
     if is_cut_off && witnesses(situation).is_ok_and(is_whole) {
-        return format!("loses no acknowledged write{wait}");
+        return format!("loses no acknowledged write{spread}{wait}");
     }
     let writers = situation
         .state
@@ -272,7 +350,7 @@ pub(super) fn loss(situation: &Situation<'_>, target: &ServerAddress) -> String 
         .chain(others)
         .map(|server| situation.describe_position(server));
     format!(
-        "loses every acknowledged write that {target} lacks ({}){wait}",
+        "loses every acknowledged write that {target} lacks ({}){spread}{wait}",
         positions.collect::<Vec<_>>().join(", ")
     )
 }
@@ -284,7 +362,11 @@ pub(super) fn furthest<'a>(situation: &Situation<'a>) -> Option<&'a ServerAddres
         .filter(|(server, _)| situation.objection(server).is_none());
     let merit = |(server, own): &(&ServerAddress, &Inspection)| {
         // The position of a former writer may be on another branch of the history.
-        (!situation.is_former_writer(server), own.received.progress())
+        (
+            !situation.is_former_writer(server),
+            own.received_from_writers().progress(),
+            flaw(own).is_none(),
+        )
     };
     fit.max_by_key(merit).map(|(server, _)| server)
 }

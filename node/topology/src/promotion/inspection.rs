@@ -32,6 +32,8 @@ pub struct Inspection {
     /// `applied` plus the changes that are not yet applied. A standby that has replayed all it can
     /// gives its replayed LSN: the rest is a torn record, which was never acknowledged.
     pub received: Position,
+    /// The applied transactions that no writer wrote; see [`mark_errant`](super::mark_errant).
+    pub errant: Option<Position>,
     /// MariaDB's `server_id`; see `Gap`.
     pub origin: Option<u64>,
     /// MySQL's `server_uuid`.
@@ -41,6 +43,8 @@ pub struct Inspection {
     /// The blocker that keeps the server from applying, or the executor from changing the server's
     /// replication.
     pub hold: Option<super::Hold>,
+    /// The present wait of a replica's replay.
+    pub replay_wait: Option<super::ReplayWait>,
     /// The configured replication source.
     pub source: Option<Source>,
     /// The server is proven to receive nothing until it is attached again. Never true of a writable
@@ -63,6 +67,8 @@ pub struct Inspection {
     pub confirmations: u64,
     /// MySQL or MariaDB has logged a commit in the last seconds, so its storage does not hang.
     pub has_recent_commit: bool,
+    /// The executor's own write has found no room. Tried only while the nodes report a full disk.
+    pub fails_write_probe: bool,
     /// The logs of a writable server that wait for the disk.
     pub pending_flushes: Vec<super::PendingFlush>,
     /// The statements that may hold up a promotion, the likeliest first. Read only from the old
@@ -228,6 +234,11 @@ impl fmt::Display for Remedy {
 pub enum LackKind {
     /// The executor must not rely on the server until the lack is fixed.
     Blocking,
+    /// The server can drop an acknowledged write. The executor keeps managing the server, but a
+    /// writer is unprotected, and only `FORCE` promotes a replica.
+    Lossy,
+    /// A question that SQL cannot answer. The rehearsal lists it as `problem (remedy)`.
+    Unverified,
     /// A failover works, but leaves something behind, or a later `rejoin` or restart fails.
     Advisory,
     /// Work that a promotion leaves to the operator. Only `FAILOVER PREPARE` and a switchover
@@ -250,9 +261,17 @@ impl Lack {
         self.kind == LackKind::Blocking
     }
 
+    /// Whether a protected domain cannot rest on the server.
+    pub fn prevents_protection(&self) -> bool {
+        matches!(self.kind, LackKind::Blocking | LackKind::Lossy)
+    }
+
     /// Whether the lack should be fixed in every managed domain.
     pub fn is_unmet(&self) -> bool {
-        matches!(self.kind, LackKind::Blocking | LackKind::Advisory)
+        matches!(
+            self.kind,
+            LackKind::Blocking | LackKind::Lossy | LackKind::Advisory
+        )
     }
 }
 
@@ -299,9 +318,35 @@ impl Inspection {
         source.history.includes(&self.applied) && self.gap(source) != Some(Gap::Skipped)
     }
 
-    /// Whether this server has applied everything that `other` has received.
+    /// Whether this server has applied everything that `other` has received from writers.
     pub(super) fn has_all_of(&self, other: &Self) -> bool {
-        self.history.includes(&other.received) && self.gap(other).is_none()
+        self.history.includes(&other.received_from_writers()) && self.gap(other).is_none()
+            || self.has_replayed_wal_of(other)
+    }
+
+    /// Whether this replica has received everything that `other` has received from writers.
+    pub(super) fn has_received_all_of(&self, other: &Self) -> bool {
+        self.received_from_writers()
+            .contains(&other.received_from_writers())
+            || self.has_replayed_wal_of(other)
+    }
+
+    /// Whether the replica is cut off, and has nothing left to apply.
+    pub(super) fn is_settled(&self) -> bool {
+        self.is_revoked && self.backlog == Backlog::Applied
+    }
+
+    /// Whether this standby has replayed every whole record of a standby with a backlog, whose
+    /// `received` may still include a torn record.
+    fn has_replayed_wal_of(&self, other: &Self) -> bool {
+        let (Some(own), Some(theirs)) = (&self.wal, &other.wal) else {
+            return false;
+        };
+        self.is_settled()
+            && !other.is_settled()
+            && own.last_timeline == theirs.last_timeline
+            && own.flushed >= theirs.flushed
+            && self.applied.contains(&other.applied)
     }
 
     /// Whether `writer` has everything that this replica has received, apart from the replica's own

@@ -9,10 +9,12 @@ use quorumsql_types::ServerAddress;
 
 use super::diagnosis::{Upstream, diagnose};
 use super::memory::Topic;
-use super::{Memory, Sighting, Situation, choice, upkeep, zones};
+use super::{Memory, Sighting, Sightings, Situation, choice, upkeep, zones};
+use crate::{Domain, DomainState};
 
-/// How long the executor checks that a writer with a full disk commits nothing.
-const TIME_TO_COMMIT: Duration = Duration::from_secs(1);
+/// How long the executor's own writes must fail. A statement that has filled the disk with
+/// temporary files frees the space when it fails.
+const TIME_TO_FREE: Duration = Duration::from_secs(2);
 
 /// Why a writer is replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,6 +26,7 @@ pub(super) enum Loss {
     Restarted,
     /// Only a minority of the nodes reaches the writer, and no synchronous replica does.
     CutOff,
+    /// The executor's own write finds no room.
     Full,
     /// The writer shows that it flushes nothing; see `storage`.
     Hung,
@@ -69,7 +72,7 @@ pub(super) fn of(
     } else if is_cut_off(situation, memory, writer, seen) {
         Some(Loss::CutOff)
     } else {
-        storage_fault(situation, memory, writer, seen).filter(|_| has_successor(situation))
+        storage_fault(situation, memory, writer).filter(|_| has_successor(situation))
     }
 }
 
@@ -78,14 +81,32 @@ pub(super) fn is_failover_allowed(situation: &Situation<'_>, writer: &ServerAddr
     !situation.state.blocked && !situation.state.downtimes.contains(writer)
 }
 
+/// Whether the executor tries a write of its own on `server`, to check the nodes' report of a full
+/// disk. A server that may not be replaced is left alone.
+pub fn needs_write_probe(
+    domain: &Domain,
+    state: &DomainState,
+    sightings: &Sightings,
+    server: &ServerAddress,
+) -> bool {
+    let may_replace = domain.policy.active
+        && !state.frozen
+        && state.promotion.protected
+        && !state.downtimes.contains(server);
+    may_replace
+        && state.writers().any(|writer| writer == server)
+        && sightings.get(server).is_some_and(|seen| seen.is_full)
+}
+
 /// Whether a replica could take over, with the copies that `min_copies` demands. A writer with a
 /// fault of its storage still serves reads, so it stays otherwise.
 pub(super) fn has_successor(situation: &Situation<'_>) -> bool {
     let Ok(ackers) = choice::witnesses(situation) else {
         return false;
     };
-    let fit = ackers.iter().filter(|(acker, _)| {
-        situation.objection(acker).is_none()
+    let fit = ackers.iter().filter(|(acker, own)| {
+        choice::flaw(own).is_none()
+            && situation.objection(acker).is_none()
             && diagnose(situation, acker, Upstream::NextWriter).is_none()
     });
     fit.count() + zones::reserves(situation).len()
@@ -115,16 +136,11 @@ fn storage_fault(
     situation: &Situation<'_>,
     memory: &mut Memory,
     writer: &ServerAddress,
-    seen: &Sighting,
 ) -> Option<Loss> {
-    // Progress disproves a full disk only on MySQL, which gives the same error for a full in-memory
-    // table. PostgreSQL's position also advances with failed writes.
-    let commits = match (situation.answer(writer), memory.earlier.get(writer)) {
-        (Some(own), Some(Ok(earlier))) => !situation.is_pgsql() && own.applied != earlier.applied,
-        _ => false,
-    };
-    let is_full = seen.is_full && !commits;
-    if is_full && memory.note(writer, Topic::Full, situation.now) >= TIME_TO_COMMIT {
+    let is_full = situation
+        .answer(writer)
+        .is_some_and(|own| own.fails_write_probe);
+    if is_full && memory.note(writer, Topic::Full, situation.now) >= TIME_TO_FREE {
         return Some(Loss::Full);
     }
     memory

@@ -43,6 +43,7 @@ pub struct Memory {
     pub(super) failures: BTreeMap<ServerAddress, String>,
     /// The inspections of the last round.
     pub(super) earlier: Inspections,
+    pub(super) last_primary: Option<super::errant::LastPrimary>,
     pub(super) confirmations: super::doubt::Confirmations,
     /// The domain must not become protected in this round.
     pub(super) is_in_doubt: bool,
@@ -99,6 +100,7 @@ impl Memory {
             self.step = Some((promotion.step, promotion.target.clone(), now));
             self.identity.clone_from(&situation.state.identity);
             self.confirmations = before.confirmations;
+            self.last_primary = before.last_primary;
             // The clock starts after the drain, so that a long drain does not use up the time that
             // blocking sessions get.
             if matches!(promotion.step, Some(Step::Revoke | Step::Promote)) {

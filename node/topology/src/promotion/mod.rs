@@ -12,7 +12,7 @@
 //! 3. Another server is promoted only when all ackers are proven to receive nothing. The old writer
 //!    can then acknowledge nothing, whoever still reaches it (`steps`).
 //! 4. The ackers hold prefixes of one history, so the longest has every acknowledged write
-//!    (`choice`).
+//!    (`choice`). A replica's own transactions are no part of that history (`errant`).
 //! 5. An acker must still have everything that it confirmed. MySQL and MariaDB can lose their relay
 //!    log in a restart, which also clears the semi-sync flag.
 //! 6. Points 2 and 4 can be broken from outside: a copy of an acker confirms in its place, or a
@@ -29,8 +29,10 @@ mod alerts;
 mod blockers;
 mod bystanders;
 mod choice;
+mod defects;
 mod diagnosis;
 mod doubt;
+mod errant;
 mod fitness;
 mod inspection;
 mod loss;
@@ -50,15 +52,19 @@ mod succession;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod waits;
 mod work;
 mod zones;
 
 pub use self::blockers::{Blocker, Hold};
 pub use self::bystanders::is_skipped;
+pub use self::defects::{Collations, SortOrder};
 pub use self::diagnosis::{
     DIVERGED, Diagnoses, Diagnosis, ReplicaFault, Upstream, diagnose, explain_alerts,
 };
+pub use self::errant::mark_errant;
 pub use self::fitness::{Fitness, Harm, Obstacle};
+pub use self::loss::needs_write_probe;
 pub use self::memory::Memory;
 pub use self::rehearsal::{Cause, Effect, Problem, Rehearsal, ZoneLoss};
 pub use self::request::{request, takes};
@@ -67,6 +73,7 @@ pub use self::slots::{Slot, SlotChange, SlotKind, Slots, UsedSlot};
 pub use self::statements::{LongStatement, SLOW_DRAIN};
 pub use self::storage::{Log, PendingFlush, advice_for_stall};
 use self::upkeep::Upkeep;
+pub use self::waits::ReplayWait;
 pub use self::{inspection::*, options::*, state::*, work::*};
 
 /// Runs one round of the rules, and returns the executor's next work and the alerts.

@@ -92,8 +92,14 @@ fn check_target(situation: &Situation<'_>, server: &ServerAddress) -> Result<(),
 /// Refuses a promotion that could lose an acknowledged write.
 fn check_proof(situation: &Situation<'_>, server: &ServerAddress) -> Result<(), (Reason, String)> {
     check_target(situation, server)?;
-    let why = match choice::witnesses(situation) {
-        Err(Hindrance::Refused(_, why)) => why,
+    if let Some(defect) = situation.answer(server).and_then(super::Inspection::defect) {
+        let why = format!("{}. To do: {}", defect.problem, defect.remedy);
+        return Err((Reason::Configured, why));
+    }
+    let flaw = situation.answer(server).and_then(choice::flaw);
+    let why = match (choice::witnesses(situation), flaw) {
+        (Err(Hindrance::Refused(_, why)), _) => why,
+        (_, Some(flaw)) => format!("it {flaw}"),
         _ if situation.promotion().ackers.contains(server) => return Ok(()),
         _ if zones::is_reserve(situation, server) => return Ok(()),
         _ => "it is no synchronous replica".into(),
@@ -125,7 +131,8 @@ fn is_stuck(situation: &Situation<'_>, writer: &ServerAddress) -> bool {
     // One node reports a stall, even if only that node's writes wait for a lock.
     let commits = (situation.answer(writer)).is_some_and(|own| own.has_recent_commit);
     situation.sightings.get(writer).is_some_and(|seen| {
-        seen.is_healthy && (seen.is_hung || seen.is_full || seen.is_stalled && !commits)
+        let writes_fail = seen.is_full || seen.is_stalled;
+        seen.is_healthy && (seen.is_hung || writes_fail && !commits)
     })
 }
 
@@ -204,7 +211,10 @@ fn promote(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
     let can_drain = |writer| {
         situation.is_pgsql()
             && is_well(situation, writer)
-            && !situation.is(writer, |seen| seen.is_hung || seen.is_full)
+            && !situation.is(writer, |seen| seen.is_hung)
+            && situation
+                .answer(writer)
+                .is_some_and(|own| !own.fails_write_probe)
     };
     if writer.is_some_and(|old| old != server && is_stuck(situation, old) && !can_drain(old)) {
         return switch_over(situation, server, Handover::CutOff);

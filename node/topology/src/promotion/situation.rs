@@ -51,7 +51,8 @@ pub struct Sighting {
     pub has_announced: bool,
     /// For `failover-write_stall_ms`, a node's writes have waited for a replica.
     pub lacks_acks: bool,
-    /// For `failover-write_stall_ms`, a node's writes have met a full disk.
+    /// For `failover-write_stall_ms`, a node's writes have met a full disk. A client can cause
+    /// that, so it only starts the probe behind [`Inspection::fails_write_probe`].
     pub is_full: bool,
     /// For `failover-write_stall_ms`, a node's writes have waited for no known reason.
     pub is_stalled: bool,
@@ -65,6 +66,8 @@ pub struct Sighting {
     pub is_primary: bool,
     /// The server's last observed position, however old.
     pub position: Option<Position>,
+    /// The history of MySQL or MariaDB, if the server took writes when it was last observed.
+    pub written: Option<Position>,
 }
 
 impl Sighting {
@@ -111,6 +114,12 @@ pub fn sightings(
                 .map(String::from),
             is_primary: matches!(last, Some(ServerFacts::Pgsql(facts)) if !facts.in_recovery),
             position: last.and_then(ServerFacts::position).cloned(),
+            written: match last {
+                Some(ServerFacts::Mysql(facts)) if facts.read_only == Some(false) => {
+                    facts.logged.as_ref().or(facts.position.as_ref()).cloned()
+                }
+                _ => None,
+            },
         }
     };
     let members = domain.members.iter().map(|member| &member.address);

@@ -16,6 +16,7 @@ use super::loss::{self, Loss};
 use super::memory::Topic;
 use super::situation::{entry, names};
 use super::upkeep::Upkeep;
+use super::waits::Wait;
 use super::{
     Backlog, Entry, Inspection, Memory, Operation, Promotion, SWITCHED_OVER, Sighting, Situation,
     Step, Work,
@@ -44,7 +45,7 @@ fn commit(entry: Entry) -> Progress {
     (Some(entry.into()), None)
 }
 
-fn wait(server: &ServerAddress, why: &'static str) -> Option<Hindrance> {
+fn wait(server: &ServerAddress, why: Wait) -> Option<Hindrance> {
     Some(Hindrance::Waits(server.clone(), why))
 }
 
@@ -200,7 +201,7 @@ fn drain(situation: &Situation<'_>, memory: &mut Memory, old: &ServerAddress) ->
         ..entry(Action::Revoke, Reason::Switchover, summary, promotion)
     };
     let work = memory.in_turn([(old.clone(), Operation::StopWrites)], Some(revoke));
-    (work, wait(old, "has not stopped writes"))
+    (work, wait(old, Wait::StopWrites))
 }
 
 /// Turns a switchover into a failover if the old writer is down or has begun to hang, or abandons a
@@ -230,7 +231,7 @@ fn end_switchover(
         (Some(Hindrance::Refused(_, text)), _) => text.clone(),
         _ if !is_late => return None,
         (_, Some(failure)) => failure.clone(),
-        (Some(Hindrance::Waits(server, why)), None) => format!("{server} {why}"),
+        (Some(Hindrance::Waits(server, why)), None) => why.describe(situation, server),
         (None, None) => "the step took longer than failover-executor_timeout_ms".into(),
     };
     let why = why + &blockers::clauses(situation, memory);
@@ -365,14 +366,21 @@ fn is_whole(situation: &Situation<'_>, old: &Inspection) -> bool {
 fn force(situation: &Situation<'_>, memory: &Memory, target: &ServerAddress) -> Progress {
     let work = revoke(situation, memory, None);
     let Some(own) = situation.answer(target) else {
-        return (work, wait(target, "does not answer"));
+        return (work, wait(target, Wait::Answer));
     };
     if !own.is_writable && (!own.is_revoked || own.backlog == Backlog::Applying) {
-        return (work, wait(target, "is applying what it has received"));
+        return (work, wait(target, Wait::Backlog));
     }
-    match receivers(situation).next() {
+    // A standby that is cut off can follow the target only after its backlog.
+    let replaying = situation
+        .answers()
+        .find(|(_, own)| situation.is_pgsql() && own.is_revoked && !own.is_settled());
+    match receivers(situation)
+        .next()
+        .or(replaying.map(|(server, _)| server))
+    {
         Some(server) if memory.age(situation.now) <= situation.timeout => {
-            (work, wait(server, "is not yet cut off"))
+            (work, wait(server, Wait::Revocation))
         }
         _ => {
             let mut choice = choice::of(situation, target, own);
@@ -406,7 +414,7 @@ fn revoke(situation: &Situation<'_>, memory: &Memory, but: Option<&ServerAddress
 
 /// The entry for step `promote`. After this entry, the promotion cannot go back to the old writer.
 fn begin_promote(situation: &Situation<'_>, choice: &Choice<'_>) -> Entry {
-    let (before, target, position) = (situation.promotion(), choice.target, choice.position);
+    let (before, target, position) = (situation.promotion(), choice.target, &choice.position);
     let (reason, proof) = if before.forced {
         (
             Reason::Operator,
@@ -442,17 +450,11 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
         let is_down = situation.is(target, |one| one.is_down);
         return match succession::replace(situation, target, "is down").filter(|_| is_down) {
             Some(entry) => commit(entry),
-            None => (None, wait(target, "does not answer")),
+            None => (None, wait(target, Wait::Answer)),
         };
     };
     if situation.is_given_up(target) {
-        return (
-            None,
-            wait(
-                target,
-                "is quarantined or has no row; FAILOVER RELEASE lets it go on",
-            ),
-        );
+        return (None, wait(target, Wait::Release));
     }
     let has_lost = if promotion.goes_back() && !promotion.forced {
         own.may_lack_commits
@@ -486,7 +488,7 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
         let operations = [(target.clone(), operation)].into_iter();
         return (
             memory.at_once(operations.chain(early_attachments(situation, target, own))),
-            wait(target, "is not writable yet"),
+            wait(target, Wait::Writable),
         );
     }
     let is_late = memory.age(situation.now) > situation.timeout;
@@ -509,13 +511,7 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
         _ if opens_anyway => return commit(open(situation, target, false)),
         _ => {}
     }
-    (
-        work,
-        wait(
-            target,
-            "has no synchronous replica that confirms its commits yet",
-        ),
-    )
+    (work, wait(target, Wait::Confirmation))
 }
 
 /// Attaches slow standbys to the target while the target is still being promoted. A revoked standby

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use quorumsql_types::ServerAddress;
 
-use super::{Inspection, Purpose, Situation, choice, fitness, loss};
+use super::{Inspection, Purpose, Situation, choice, loss};
 use crate::decide::{Alert, AlertKind};
 use crate::{Position, words};
 
@@ -148,12 +148,13 @@ pub(super) fn may_hold_commits(situation: &Situation<'_>, writer: &Inspection) -
 /// The synchronous replica to suggest as the next writer, if a failover would be accepted.
 fn successor<'a>(situation: &Situation<'a>) -> Option<&'a ServerAddress> {
     let mut ackers = choice::witnesses(situation).ok()?;
-    ackers.retain(|(acker, _)| situation.objection(acker).is_none());
+    ackers
+        .retain(|(acker, own)| situation.objection(acker).is_none() && choice::flaw(own).is_none());
     let best = ackers.into_iter().min_by_key(|(acker, own)| {
-        let member = situation.domain.member(acker);
-        let merit = member.map(|member| (member.rule, Reverse(member.weight)));
-        let damage = fitness::damage(situation, acker);
-        (Reverse(own.received.progress()), damage, merit)
+        (
+            Reverse(own.received.progress()),
+            choice::rank(situation, acker, own, false),
+        )
     });
     best.map(|(acker, _)| acker)
         .filter(|_| loss::has_successor(situation))

@@ -14,7 +14,7 @@
 
 use quorumsql_types::ServerAddress;
 
-use super::{Entry, Situation, choice, steps};
+use super::{Entry, Inspection, Situation, choice, steps};
 use crate::Position;
 
 /// The entry for step `revoke` with `target` as the old writer, if that loses nothing. `what` is a
@@ -49,7 +49,13 @@ pub(super) fn replace(
 /// `None` if the synchronous replicas may lack acknowledged writes.
 pub(super) fn position_for_going_back(situation: &Situation<'_>) -> Option<Position> {
     let ackers = choice::witnesses(situation).ok()?;
-    let mut positions = ackers.iter().map(|(_, own)| &own.received);
-    let has_all = |one: &&Position| ackers.iter().all(|(_, own)| one.contains(&own.received));
-    positions.find(has_all).cloned()
+    let mut replicas = ackers.iter().map(|(_, own)| *own);
+    let has_all = |own: &&Inspection| {
+        ackers
+            .iter()
+            .all(|(_, other)| own.has_received_all_of(other))
+    };
+    replicas
+        .find(has_all)
+        .map(Inspection::received_from_writers)
 }

@@ -17,7 +17,8 @@ use quorumsql_types::ServerAddress;
 
 use super::choice::Hindrance;
 use super::diagnosis::{Upstream, diagnose};
-use super::{Backlog, Inspection, Situation, fitness};
+use super::waits::Wait;
+use super::{Inspection, Situation, fitness};
 use crate::Role;
 
 type Replica<'a> = (&'a ServerAddress, &'a Inspection);
@@ -35,6 +36,7 @@ pub(super) fn is_reserve(situation: &Situation<'_>, server: &ServerAddress) -> b
     };
     let should_receive = promotion.step.is_none() && situation.answer(primary).is_some();
     let works = !own.is_writable
+        && own.has_passed_checks()
         && diagnose(situation, server, Upstream::NextWriter).is_none()
         && (!should_receive || own.receives_from(primary));
     // LSNs can be compared only within one history.
@@ -57,11 +59,6 @@ pub(super) fn reserves<'a>(situation: &Situation<'a>) -> Vec<Replica<'a>> {
         .collect()
 }
 
-/// Whether a reserve has transactions of its own that `acker` lacks.
-fn is_errant(reserve: &Inspection, acker: &Inspection) -> bool {
-    (reserve.applied.beyond(&acker.history)).is_some_and(|extra| reserve.has_made_any_of(&extra))
-}
-
 /// The server to promote: a reserve, or `acker`, which has applied every acknowledged write. Once
 /// the step `is_late`, only a reserve that the operator has named is waited for.
 pub(super) fn target<'a>(
@@ -74,15 +71,20 @@ pub(super) fn target<'a>(
     let mut candidates = vec![acker];
     for (server, own) in reserves(situation) {
         let is_awaited = named == Some(server) || !is_late && own.hold.is_none();
-        let is_wanted = named.map_or(!proven.received.contains(&own.received), |named| {
-            named == server
-        });
-        let is_settled = own.is_revoked && own.backlog == Backlog::Applied;
+        let is_wanted = named.map_or(
+            proven.errant.is_some() || !proven.has_received_all_of(own),
+            |named| named == server,
+        );
+        let is_settled = own.is_settled();
         if !is_settled && is_awaited && (is_wanted || !own.is_revoked) {
-            let why = "is not yet cut off from the old writer, or is applying what it has received";
+            let why = if own.is_revoked {
+                Wait::Backlog
+            } else {
+                Wait::Revocation
+            };
             return Err(Hindrance::Waits(server.clone(), why));
         }
-        if is_settled && own.has_all_of(proven) && !is_errant(own, proven) {
+        if is_settled && own.has_all_of(proven) && own.errant.is_none() {
             candidates.push((server, own));
         }
     }
@@ -91,6 +93,7 @@ pub(super) fn target<'a>(
         let fatal = fitness::fatal_obstacles(situation, server, promotion.old_writer.as_ref());
         let merit = (situation.domain.member(server)).map(|one| (one.rule, Reverse(one.weight)));
         (
+            own.errant.is_some(),
             !fatal.is_empty(),
             Reverse(own.applied.progress()),
             fitness::damage(situation, server),

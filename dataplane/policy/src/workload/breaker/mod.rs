@@ -276,7 +276,7 @@ fn traffic(
     for row in classes.iter().filter(is_protected) {
         sum.latency.add(&row.latency);
         sum.waits.add(&row.waits);
-        sum.errors += row.errors;
+        sum.errors += row.outages;
     }
     // All classes share one queue for connections, so OLTP would wait as long as any other class
     // did.

@@ -347,10 +347,12 @@ fn refusal(error: ErrPacket, fault: Fault) -> ConnectError {
 const fn fault_of_login(code: u16) -> Fault {
     match code {
         1040 | 1203 | 1226 => Fault::Full,
-        // Out of memory, name resolution, bad handshake, Galera not ready, shutdown, no thread.
-        1037 | 1038 | 1041..=1043 | 1047 | 1053 | 1135 | 1927
+        // A bad or oversized handshake, which holds names that the client has chosen.
+        1043 | 1153 => Fault::Unproven,
+        // Out of memory, name resolution, Galera not ready, shutdown, no thread.
+        1037 | 1038 | 1041 | 1042 | 1047 | 1053 | 1135 | 1927
         // This host is blocked, network errors, `offline_mode`, TLS required of all accounts.
-        | 1129 | 1130 | 1152..=1161 | 3032 | 3159
+        | 1129 | 1130 | 1152 | 1154..=1161 | 3032 | 3159
         // Errors of a client library or of another proxy on the way to the server.
         | 2000..=2999 | 9000..=9999 => Fault::Server,
         _ => Fault::Client,

@@ -258,7 +258,9 @@ fn fault(code: &str) -> Fault {
         (sqlstate::TOO_MANY_CONNECTIONS, _) => Fault::Full,
         // The role's own timeout, a dropped database, a missing library that the role preloads.
         ("57014" | "57P04" | "58P01", _) => Fault::Client,
-        (_, None | Some("08" | "53" | "57" | "58" | "F0" | "XX")) => Fault::Server,
+        (_, Some("08" | "53" | "57" | "58" | "F0" | "XX")) => Fault::Unproven,
+        // The postmaster could not start a process.
+        (_, None) => Fault::Server,
         _ => Fault::Client,
     }
 }
@@ -275,10 +277,10 @@ mod tests {
             ("42704", Fault::Client),
             ("P0001", Fault::Client),
             ("58P01", Fault::Client),
-            ("53200", Fault::Server),
+            ("53200", Fault::Unproven),
             ("53300", Fault::Full),
             ("57P03", Fault::Starting),
-            ("57P01", Fault::Server),
+            ("57P01", Fault::Unproven),
             ("", Fault::Server),
         ] {
             assert_eq!(fault(code), expected, "{code}");

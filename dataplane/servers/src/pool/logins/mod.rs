@@ -248,7 +248,7 @@ impl<D: Dialect> Pool<D> {
             None | Some(Fault::Client) => row.health.on_answer(dialled),
             Some(Fault::Full) => row.health.on_full(Instant::now()),
             Some(Fault::Rotating) => {}
-            Some(Fault::Starting) => self.worker.rows.suspect(row),
+            Some(Fault::Starting | Fault::Unproven) => self.worker.rows.suspect(row),
             Some(Fault::Server) => {
                 self.worker.rows.suspect(row);
                 let is_usable = |other: &Candidate| {

@@ -55,7 +55,7 @@ impl fmt::Display for WriteStall {
             StallCause::Stalled => {
                 "none is answered (look for locks, long statements or a slow disk)"
             }
-            StallCause::StorageFull => "its storage is full (free some space)",
+            StallCause::StorageFull => "writes report that its storage is full (free some space)",
             StallCause::AcksMissing => {
                 "its commits wait for a synchronous replica (bring one back)"
             }

@@ -39,6 +39,27 @@ fn a_refused_login_is_told_at_once_and_never_shuns() {
 }
 
 #[test]
+fn an_error_that_a_login_can_provoke_holds_up_no_other_user() {
+    with_runtime(|| {
+        let workers = Workers::with_limit(1, 20);
+        let mut users: Vec<_> = (0..8)
+            .map(|at| User::new(&workers, 0, &format!("u{at}")))
+            .collect();
+        for user in &mut users {
+            workers
+                .script
+                .answers
+                .lock()
+                .extend([Answer::Refuse(Fault::Unproven)]);
+            waits(&mut user.acquire(1));
+        }
+        assert_eq!(row(&workers, 0).err, 8);
+        let mut other = User::new(&workers, 0, "other");
+        assert!(ready(&mut other.acquire(1)).is_ok());
+    });
+}
+
+#[test]
 fn a_server_that_is_coming_up_is_waited_for_and_not_shunned() {
     with_runtime(|| {
         let workers = Workers::with_limit(1, 5);

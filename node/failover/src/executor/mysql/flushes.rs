@@ -103,7 +103,7 @@ impl Mysql {
         Ok(progress)
     }
 
-    async fn pending_commit(&mut self) -> Result<Option<PendingFlush>, ExecutorError> {
+    pub(super) async fn pending_commit(&mut self) -> Result<Option<PendingFlush>, ExecutorError> {
         let sessions = self.connection.rows_if_allowed(SLOW_SESSIONS).await?;
         let may_commit = |session: &Row| {
             let state = session.text("state");

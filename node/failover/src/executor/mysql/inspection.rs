@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorumsql_config::ServerAddress;
 use quorumsql_topology::Position;
-use quorumsql_topology::promotion::{Backlog, Inspection, Source, Waiting};
+use quorumsql_topology::promotion::{Backlog, Inspection, ReplayWait, Source, Waiting};
 use quorumsql_wire::sql::quote;
 
 use super::dialect::{Dialect, common_name};
@@ -113,6 +113,11 @@ impl Channel {
 
     fn error(&self, column: &str) -> Option<String> {
         Some(self.0.text(column).to_owned()).filter(|error| !error.is_empty())
+    }
+
+    fn replay_wait(&self) -> Option<ReplayWait> {
+        let state = self.0.text("replica_sql_running_state");
+        (!state.is_empty()).then(|| ReplayWait::Other(state.into()))
     }
 
     pub(super) fn source(&self) -> Source {
@@ -288,10 +293,12 @@ fn inspection(
         applied: positions.applied,
         history: positions.history,
         received: positions.received,
+        errant: None,
         origin: (variables.values.number("server_id").ok()).filter(|_| dialect == Dialect::Mariadb),
         uuid: variables.values.get("server_uuid").map(String::from),
         backlog,
         hold: None,
+        replay_wait: channel.and_then(Channel::replay_wait),
         source: channel.map(Channel::source),
         is_revoked: !is_writable && is_cut_off,
         confirms: status.confirms(),
@@ -301,6 +308,7 @@ fn inspection(
         commits_wait: status.commits_wait(),
         confirmations: (status.0.number("rpl_semi_sync_source_yes_tx")).unwrap_or(0),
         has_recent_commit: false,
+        fails_write_probe: false,
         pending_flushes: Vec::new(),
         long_statements: Vec::new(),
         wal: None,
@@ -322,7 +330,7 @@ fn mariadb_positions(row: &Row, fetched: &str) -> Result<Positions, ExecutorErro
     let (logged, replicated) = (row.required("logged")?, row.required("replicated")?);
     let by_domain = |domain, _| (domain, 0);
     let applied = latest(&[logged, replicated], by_domain)?;
-    let history = [row.required("state")?, &applied];
+    let history = [row.required("state")?, &applied, replicated];
     let history = Position::GtidList(latest(&history, |domain, server| (domain, server))?);
     // An errant transaction takes the next number of its domain. It must not hide a fetched
     // transaction with the same or a lower number, which the replica may have confirmed.

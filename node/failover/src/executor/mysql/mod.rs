@@ -9,11 +9,14 @@ mod dialect;
 mod events;
 mod flushes;
 mod inspection;
+mod log_filters;
+mod lossy_settings;
 mod operations;
 mod profile;
 mod requirements;
 mod sessions;
 mod takeover;
+mod write_probe;
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -25,10 +28,11 @@ use quorumsql_topology::promotion::{Inspection, Lack, LongStatement, Operation};
 use self::blockers::LockWatch;
 use self::dialect::Dialect;
 use self::flushes::FlushSearch;
+use self::log_filters::LogFilters;
 use super::connection::Connection;
 use super::error::ExecutorError;
 use super::marks::MYSQL_NAMED;
-use super::server::{Login, Server};
+use super::server::{Login, Monitor, Server};
 
 /// The semi-sync timeout in milliseconds: 49 days, the most that every platform takes.
 const FOR_EVER: &str = "4294967295";
@@ -40,8 +44,11 @@ pub(crate) struct Mysql {
     dialect: Dialect,
     locks: LockWatch,
     flushes: FlushSearch,
+    log_filters: LogFilters,
     /// A `STOP REPLICA` of an earlier session may still wait for a blocked applier.
     has_pending_stop: bool,
+    /// The id of the connection whose write probe has not been answered.
+    pending_probe: Option<u64>,
 }
 
 impl Server for Mysql {
@@ -57,7 +64,9 @@ impl Server for Mysql {
             dialect,
             locks: LockWatch::default(),
             flushes: FlushSearch::default(),
+            log_filters: LogFilters::Unread,
             has_pending_stop: false,
+            pending_probe: None,
         }
     }
 
@@ -70,8 +79,8 @@ impl Server for Mysql {
         self.end_interrupted_trial().await
     }
 
-    async fn lacks(&mut self) -> Result<Vec<Lack>, ExecutorError> {
-        self.requirements().await
+    async fn lacks(&mut self, monitor: Option<Monitor<'_>>) -> Result<Vec<Lack>, ExecutorError> {
+        self.requirements(monitor).await
     }
 
     async fn inspect(&mut self, _: &BTreeSet<ServerAddress>) -> Result<Inspection, ExecutorError> {
@@ -80,6 +89,13 @@ impl Server for Mysql {
 
     async fn long_statements(&mut self) -> Result<Vec<LongStatement>, ExecutorError> {
         self.longest_statements().await
+    }
+
+    async fn fails_write_probe(
+        &mut self,
+        connector: &ProbeConnector,
+    ) -> Result<bool, ExecutorError> {
+        self.cannot_log(connector).await
     }
 
     async fn run(

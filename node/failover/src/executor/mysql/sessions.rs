@@ -101,10 +101,7 @@ impl Mysql {
                 "no replica has confirmed the last {MAX_BARRIERS} statements {statement}"
             )));
         }
-        let connecting = connector.connect(&self.login.server, &self.login.account);
-        let mut own =
-            Connection::new(connecting.await?, self.dialect.setup()).with_mark(MYSQL_NAMED);
-        own.execute("SET wait_timeout = 1").await?;
+        let mut own = self.open_for_barrier(connector).await?;
         let row = (own.row("SELECT @@sql_log_bin AND @@log_bin AS is_logged")).await?;
         if !row.is_on("is_logged") {
             return Err(ExecutorError::precondition(
@@ -117,6 +114,17 @@ impl Mysql {
         self.check_waiting().await?;
         own.execute(statement).await?;
         self.check_waiting().await
+    }
+
+    pub(super) async fn open_for_barrier(
+        &self,
+        connector: &ProbeConnector,
+    ) -> Result<Connection, ExecutorError> {
+        let connecting = connector.connect(&self.login.server, &self.login.account);
+        let mut own =
+            Connection::new(connecting.await?, self.dialect.setup()).with_mark(MYSQL_NAMED);
+        own.execute("SET wait_timeout = 1").await?;
+        Ok(own)
     }
 
     /// Fails unless commits wait for a replica. Otherwise a barrier proves nothing.

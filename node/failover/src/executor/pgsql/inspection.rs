@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_config::ServerAddress;
 use quorumsql_topology::Position;
-use quorumsql_topology::promotion::{Backlog, Inspection, Sender, Source, Waiting, Wal};
+use quorumsql_topology::promotion::{
+    Backlog, Inspection, ReplayWait, Sender, Source, Waiting, Wal,
+};
 
 use super::revocation::{AWAITS_STREAM, NO_SOURCE};
 use super::settings::{self, NOBODY, standby_name};
@@ -45,7 +47,7 @@ const LAST_TIMELINE: &str = "SELECT coalesce(('x' || max(left(name, 8) COLLATE \
 pub(super) struct Progress {
     pub(super) in_recovery: bool,
     pub(super) applied: u64,
-    received: u64,
+    pub(super) received: u64,
 }
 
 impl Pgsql {
@@ -92,6 +94,15 @@ impl Pgsql {
         } else {
             (Backlog::Applied, self.connection.rows(STANDBYS).await?)
         };
+        let is_held_and_revoked =
+            in_recovery && !is_revoked && self.is_revoked_while_held(&state, &progress).await?;
+        let is_revoked = is_revoked || is_held_and_revoked;
+        // A standby whose startup process has stopped cannot take over, even with nothing to replay.
+        let backlog = if is_held_and_revoked {
+            Backlog::Applying
+        } else {
+            backlog
+        };
         let confirming = standbys.iter().filter(|standby| {
             standby.is_on("is_listed") && matches!(standby.text("state"), "streaming" | "stopping")
         });
@@ -111,10 +122,12 @@ impl Pgsql {
             applied: Position::Lsn(progress.applied),
             history: Position::Lsn(progress.applied),
             received: Position::Lsn(progress.received),
+            errant: None,
             origin: None,
             uuid: None,
             backlog,
             hold: self.hold(&state).await?,
+            replay_wait: state.get("startup_wait").map(replay_wait),
             source,
             is_revoked,
             confirms: settings::has_name_of(
@@ -127,6 +140,7 @@ impl Pgsql {
             commits_wait: state.is_on("commits_wait"),
             confirmations: flushed.max().unwrap_or(0),
             has_recent_commit: false,
+            fails_write_probe: false,
             pending_flushes: self.pending_flushes(in_recovery).await?,
             long_statements: Vec::new(),
             wal: Some(Wal {
@@ -186,6 +200,15 @@ impl Pgsql {
             self.connection.execute("SELECT pg_reload_conf()").await?;
         }
         Ok(Backlog::Applying)
+    }
+}
+
+fn replay_wait(event: &str) -> ReplayWait {
+    match event {
+        "RestoreCommand" => ReplayWait::Command("restore_command"),
+        "RecoveryEndCommand" => ReplayWait::Command("recovery_end_command"),
+        "RecoveryApplyDelay" => ReplayWait::Delay,
+        _ => ReplayWait::Other(event.into()),
     }
 }
 

@@ -15,6 +15,7 @@ mod slots;
 mod takeover;
 mod unarchived;
 mod wal;
+mod write_probe;
 
 pub use self::requirements::weak_default;
 
@@ -27,7 +28,7 @@ use quorumsql_topology::promotion::{Inspection, Lack, LongStatement, Operation};
 use super::connection::{Connection, pause};
 use super::error::ExecutorError;
 use super::marks::PGSQL_NAMED;
-use super::server::{Login, Server};
+use super::server::{Login, Monitor, Server};
 
 /// Overrides the defaults of the server, the database and the role. `transaction_timeout` exists
 /// only from version 17 on.
@@ -93,7 +94,7 @@ impl Server for Pgsql {
         self.shut_out(OTHER_SESSIONS).await
     }
 
-    async fn lacks(&mut self) -> Result<Vec<Lack>, ExecutorError> {
+    async fn lacks(&mut self, _: Option<Monitor<'_>>) -> Result<Vec<Lack>, ExecutorError> {
         requirements::lacks(&mut self.connection, &self.login).await
     }
 
@@ -107,6 +108,10 @@ impl Server for Pgsql {
 
     async fn long_statements(&mut self) -> Result<Vec<LongStatement>, ExecutorError> {
         self.longest_statements().await
+    }
+
+    async fn fails_write_probe(&mut self, _: &ProbeConnector) -> Result<bool, ExecutorError> {
+        self.lacks_room().await
     }
 
     async fn run(

@@ -11,11 +11,20 @@
 //! - The process waits for a receiver that streams from the standby itself. The executor arranges
 //!   this state when the archive is slow. Such a receiver only gets bytes that the standby already
 //!   has.
+//!
+//! A standby whose replay is paused, blocked or far behind reaches neither state. Once its receiver
+//! has ended, as with the primary's death, these states also have the configuration read first:
+//!
+//! - The process is paused, and so reads the configuration every second (`recoveryPausesHere`).
+//! - The process still waits for the receiver that has ended.
+//! - Two whole records are left. The process needs no receiver for them, and reads the configuration
+//!   before it applies the second (`PerformWalRecovery`).
 
 use std::time::{Duration, Instant};
 
+use super::inspection::Progress;
 use super::operations::CONNINFO;
-use super::{Pgsql, connection_settings, settings};
+use super::{Pgsql, connection_settings, settings, wal};
 use crate::executor::connection::{Row, pause};
 use crate::executor::error::ExecutorError;
 
@@ -32,6 +41,13 @@ const ARCHIVE_PATIENCE: Duration = Duration::from_millis(500);
 /// Reads the startup process's wait event. Returns no row on a standby without an archive.
 const STARTUP_WAIT: &str = "SELECT wait_event FROM pg_stat_activity \
     WHERE backend_type = 'startup' AND current_setting('restore_command') <> ''";
+
+/// Returns the received LSN of a standby without a receiver, once a pause has had time for the
+/// reload. `pg_stat_wal_receiver` would hide a receiver that is connecting. The LSN is NULL after a
+/// restart, when `pg_wal` may hold confirmed commits that no function shows.
+const FINAL_LSN: &str = "SELECT pg_last_wal_receive_lsn() - '0/0' AS received \
+    WHERE pg_last_wal_receive_lsn() IS NOT NULL AND pg_conf_load_time() < now() - interval '2 s' \
+    AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'walreceiver')";
 
 impl Pgsql {
     pub(super) async fn revoke(&mut self) -> Result<(), ExecutorError> {
@@ -66,6 +82,29 @@ impl Pgsql {
     /// Whether a `primary_conninfo` names this server.
     pub(super) fn is_own(&self, conninfo: &str) -> bool {
         settings::source_address(conninfo).as_ref() == Some(&self.login.server.address)
+    }
+
+    /// Whether a standby that has not finished its replay is proven to stay at `progress.received`.
+    pub(super) async fn is_revoked_while_held(
+        &mut self,
+        state: &Row,
+        progress: &Progress,
+    ) -> Result<bool, ExecutorError> {
+        let conninfo = state.text("conninfo");
+        let has_no_source = conninfo.is_empty() || self.is_own(conninfo);
+        if !has_no_source || state.get("receiver").is_some() {
+            return Ok(false);
+        }
+        let rereads_first = matches!(state.text("startup_wait"), "RecoveryPause" | AWAITS_STREAM)
+            || wal::has_two_records(&mut self.connection, progress.applied, progress.received)
+                .await?;
+        if !rereads_first {
+            return Ok(false);
+        }
+        match self.connection.rows(FINAL_LSN).await?.pop() {
+            Some(row) => Ok(row.number::<u64>("received")? <= progress.received),
+            None => Ok(false),
+        }
     }
 
     /// Whether the `state` of a standby is one of the two proofs.

@@ -13,6 +13,8 @@ const SHORT_PAGE_HEADER: u64 = 24;
 const LONG_PAGE_HEADER: u64 = 40;
 /// The size of a record's header, and so of the shortest record.
 const RECORD_HEADER: u64 = 24;
+/// `MAXALIGN` of 64-bit platforms.
+const RECORD_ALIGNMENT: u64 = 8;
 /// The high byte of the magic number with which every page begins. The byte's position gives the
 /// byte order.
 const PAGE_MAGIC: u8 = 0xD1;
@@ -33,6 +35,33 @@ pub(super) async fn is_torn(
     replayed: u64,
     received: u64,
 ) -> Result<bool, ExecutorError> {
+    let end = record_end(connection, replayed, received).await?;
+    Ok(end.is_some_and(|end| end > received))
+}
+
+/// Whether the two records after `replayed` are proven to be whole.
+pub(super) async fn has_two_records(
+    connection: &mut Connection,
+    replayed: u64,
+    received: u64,
+) -> Result<bool, ExecutorError> {
+    let mut lsn = replayed;
+    for _ in 0..2 {
+        match record_end(connection, lsn, received).await? {
+            Some(end) if end <= received => lsn = end.next_multiple_of(RECORD_ALIGNMENT),
+            _ => return Ok(false),
+        }
+    }
+    Ok(true)
+}
+
+/// The end of the record after `lsn`, or of its header if that is beyond `received` already. `None`
+/// if the header cannot be read.
+async fn record_end(
+    connection: &mut Connection,
+    lsn: u64,
+    received: u64,
+) -> Result<Option<u64>, ExecutorError> {
     let sizes = connection.row(SIZES).await?;
     let layout = Layout {
         page: sizes.number("page")?,
@@ -43,9 +72,10 @@ pub(super) async fn is_torn(
             "the server shows impossible sizes of its WAL",
         ));
     }
-    let start = layout.skip_page_header(replayed);
-    if layout.end(start, RECORD_HEADER) > received {
-        return Ok(true);
+    let start = layout.skip_page_header(lsn);
+    let header_end = layout.end(start, RECORD_HEADER);
+    if header_end > received {
+        return Ok(Some(header_end));
     }
     let (high, low) = (start >> 32, (start & 0xffff_ffff) / layout.segment);
     let offset = start % layout.segment;
@@ -59,8 +89,9 @@ pub(super) async fn is_torn(
          WHERE name LIKE '________{high:08X}{low:08X}' ORDER BY name COLLATE \"C\" DESC LIMIT 1"
     );
     let head = connection.rows(&sql).await?.pop().unwrap_or_default();
-    let length = record_length(head.text("head"));
-    Ok(length.is_some_and(|length| layout.end(start, length.into()) > received))
+    let length = record_length(head.text("head")).map(u64::from);
+    let length = length.filter(|length| *length >= RECORD_HEADER);
+    Ok(length.map(|length| layout.end(start, length)))
 }
 
 /// Decodes a page's first two bytes and a record's first four, given in hexadecimal.

@@ -198,7 +198,7 @@ fn detached(pair: Pair<'_>) -> Diagnosis {
 }
 
 /// Cuts a server's text to [`MAX_QUOTED_CHARS`].
-fn shortened(text: &str) -> String {
+pub(super) fn shortened(text: &str) -> String {
     match text.char_indices().nth(MAX_QUOTED_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.into(),

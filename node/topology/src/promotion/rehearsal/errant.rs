@@ -19,23 +19,24 @@ pub(super) fn problems(
             && !situation.is_given_up(server)
     });
     let errant = replicas.filter_map(|(server, replica)| {
-        // Only transactions from the previous round count, so that the writer has had a whole round
-        // to show them.
-        let earlier = memory.earlier.get(server)?.as_ref().ok()?;
-        earlier.applied.beyond(&own.history)?;
+        // Another server's transactions count only from the previous round, so that the writer has
+        // had a whole round to show them.
+        if replica.errant.is_none() {
+            let earlier = memory.earlier.get(server)?.as_ref().ok()?;
+            earlier.applied.beyond(&own.history)?;
+        }
         replica.applied.beyond(&own.history)?;
         let diagnosis = memory.faults.current(server)?;
         let problem = format!("it {}", diagnosis.problem);
         let remedy = &diagnosis.remedy;
-        // The next commit stops a MariaDB replica. It also forks two synchronous replicas if only
-        // the other replica receives the commit.
-        let ackers = &situation.promotion().ackers;
-        let effect = if ackers.contains(server) && (ackers.len() > 1 || replica.origin.is_some()) {
-            Effect::Refused
-        } else {
-            Effect::Degraded
-        };
-        Some(Problem::new(server, Cause::Errant, effect, problem, remedy))
+        // The rehearsed choice raises the effect if it refuses for this replica.
+        Some(Problem::new(
+            server,
+            Cause::Errant,
+            Effect::Degraded,
+            problem,
+            remedy,
+        ))
     });
     errant.collect()
 }

@@ -81,6 +81,8 @@ words! {
         Defaults = "defaults",
         /// The loss of the writer's zone would stop writes.
         Zone = "zone",
+        /// A PostgreSQL collation has another version than its indexes were built with.
+        Collation = "collation",
     }
 }
 
@@ -145,6 +147,7 @@ pub(super) fn rehearse(situation: &Situation<'_>, memory: &mut Memory) -> Option
     broken::add(situation, &memory.faults, writer, &mut problems);
     problems.extend(backlog::problems(situation, memory));
     problems.extend(slots::problems(situation, memory, writer, own));
+    problems.extend(super::defects::problems(situation));
     problems.extend(requirements(situation, Lack::is_unmet));
     let zone_loss = zones::rehearse(situation, &memory.faults, writer, own, &mut problems);
     problems.sort_by_key(|problem| Reverse(problem.effect));

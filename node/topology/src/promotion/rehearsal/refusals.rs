@@ -22,7 +22,11 @@ pub(super) fn add(
     // each.
     let ackers = &situation.promotion().ackers;
     let cases = ackers.iter().map(Some).chain([None]);
-    let refusal = cases.take(ackers.len().max(1)).find_map(|furthest| {
+    let refusals = cases.take(ackers.len().max(1)).filter_map(|furthest| {
+        // The replicas of an idle writer are level, which would hide a flaw until the next commit.
+        let has_flaw =
+            |acker: &&ServerAddress| situation.answer(acker).and_then(choice::flaw).is_some();
+        state.promotion.target = furthest.filter(has_flaw).cloned();
         let inspections = after_revoke(situation, (writer, own), furthest, &errant);
         let rehearsed = Situation {
             state: &state,
@@ -34,7 +38,8 @@ pub(super) fn add(
             _ => None,
         }
     });
-    if let Some((server, why)) = refusal {
+    let mut other_refusal = None;
+    for (server, why) in refusals {
         let is_cause = |problem: &&mut Problem| match (&server, &problem.server) {
             (Some(named), Some(errant)) => named == errant,
             // The histories of the synchronous replicas have forked.
@@ -45,9 +50,10 @@ pub(super) fn add(
         if causes.peek().is_some() {
             causes.for_each(|problem| problem.effect = Effect::Refused);
         } else {
-            problems.push(explain(situation, server, why));
+            other_refusal.get_or_insert_with(|| explain(situation, server, why));
         }
     }
+    problems.extend(other_refusal);
     problems.extend(suspension(situation, writer));
 }
 
@@ -106,6 +112,9 @@ fn explain(situation: &Situation<'_>, server: Option<ServerAddress>, mut why: St
             let objection = situation.objection(acker).unwrap_or_default();
             why = format!("it may be the only replica with the last writes, but {objection}");
             "add a replica that can take its place".into()
+        }
+        Some((_, Some(own))) if own.defect().is_some() => {
+            "repair that, or add a replica that can take its place".into()
         }
         _ => "provide another working replica, as min_copies demands".into(),
     };

@@ -43,6 +43,8 @@ pub(super) struct Cluster {
     pub(super) silent: BTreeSet<usize>,
     /// Servers that announce their shutdowns.
     pub(super) announcing: BTreeSet<usize>,
+    /// A client's statements fail as on a full disk.
+    pub(super) reports_full_disk: bool,
     pub(super) alerts: Vec<Alert>,
     pub(super) rehearsal: Option<promotion::Rehearsal>,
     /// The action and the summary of each entry.
@@ -106,6 +108,7 @@ impl Cluster {
             contested: BTreeSet::new(),
             silent: BTreeSet::new(),
             announcing: BTreeSet::new(),
+            reports_full_disk: false,
             alerts: Vec::new(),
             rehearsal: None,
             history: Vec::new(),
@@ -132,7 +135,8 @@ impl Cluster {
             is_healthy: self.reaches(at) && !self.contested.contains(&at),
             is_contested: self.reaches(at) && self.contested.contains(&at),
             has_announced: !self.servers.all[at].is_up && self.announcing.contains(&at),
-            is_full: self.servers.all[at].is_full && self.writer() == Some(at),
+            is_full: (self.servers.all[at].is_full || self.reports_full_disk)
+                && self.writer() == Some(at),
             is_stalled: (self.servers.all[at].is_stalled || self.servers.all[at].is_locked)
                 && self.writer() == Some(at),
             is_hung: self.alerts.iter().any(|alert| {
@@ -258,6 +262,12 @@ impl Cluster {
     fn decide(&mut self) {
         self.findings = std::mem::take(&mut self.inspections);
         let sightings = self.sightings();
+        promotion::mark_errant(
+            &self.state,
+            &sightings,
+            &mut self.memory,
+            &mut self.findings,
+        );
         let situation = Situation {
             domain: &self.domain,
             state: &self.state,

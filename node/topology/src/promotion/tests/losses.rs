@@ -128,3 +128,18 @@ fn a_writer_that_announces_its_shutdown_gets_the_grace_time_and_no_more() {
         assert_eq!(cluster.writer(), Some(1));
     }
 }
+
+#[test]
+fn the_errors_of_clients_depose_no_writer() {
+    for protocol in [Mysql, Pgsql] {
+        let mut cluster = protected(protocol, 3, 2);
+        cluster.reports_full_disk = true;
+        (0..400).for_each(|_| cluster.tick());
+        // A sort fills the disk, fails, and frees the space.
+        cluster.servers.all[0].is_full = true;
+        cluster.pass(1);
+        cluster.servers.all[0].is_full = false;
+        cluster.pass(5);
+        assert_eq!(cluster.history, [""; 0]);
+    }
+}

@@ -8,6 +8,7 @@ mod cutover;
 mod diagnoses;
 mod losses;
 mod model;
+mod ranking;
 mod rebuilds;
 mod rehearsal;
 mod restores;

@@ -29,7 +29,7 @@ pub(super) struct Server {
     pub(super) skipped: BTreeSet<Commit>,
     /// The last errant transaction of each server. As in MySQL, errant transactions are separate
     /// from the history in `log`, and reach the replicas of a server that has them.
-    errants: BTreeMap<usize, u64>,
+    pub(super) errants: BTreeMap<usize, u64>,
     /// Received and not applied.
     pub(super) relay: Vec<Commit>,
     pub(super) source: Option<usize>,
@@ -225,6 +225,9 @@ impl Servers {
         else {
             return;
         };
+        if replica.lingers && !replica.is_connected {
+            return;
+        }
         if self.isolated.contains(&at) || self.isolated.contains(&from) {
             return;
         }
@@ -383,7 +386,8 @@ impl Servers {
             .iter()
             .map(|(origin, place)| format!("0-{origin}-{place}"))
             .collect();
-        let is_cut_off = !server.is_running && (!self.is_pgsql || server.relay.is_empty());
+        // Only a standby that replays starts a new WAL receiver.
+        let is_cut_off = !server.is_running || server.lingers && !server.is_connected;
         let has_restarted = !server.is_writable && (self.is_pgsql || !server.was_required);
         Inspection {
             is_writable: server.is_writable,
@@ -398,7 +402,10 @@ impl Servers {
             received: self.with_errants(at, self.position(&self.received(at))),
             origin: (!self.is_pgsql).then_some(at as u64),
             uuid: None,
-            backlog: if server.relay.is_empty() {
+            errant: None,
+            replay_wait: None,
+            fails_write_probe: server.is_full,
+            backlog: if server.relay.is_empty() && !server.lingers {
                 Backlog::Applied
             } else if server.has_apply_error {
                 Backlog::Stuck("Duplicate entry".into())
