@@ -1,6 +1,6 @@
 //! Adapts the pure [`StateMachine`] to openraft, and adds the waits, threads and snapshots.
 
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt};
 use openraft::{
@@ -29,6 +29,8 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 
 /// The most entries that are applied in one SQLite transaction.
 const BATCH: usize = 256;
+/// The pause after a snapshot could not be written. Each attempt may fill the disk for a moment.
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(60);
 
 /// openraft's state machine. Clones share one state.
 #[derive(Clone)]
@@ -270,9 +272,24 @@ impl RaftStateMachine<TypeConfig> for Machine {
 impl RaftSnapshotBuilder<TypeConfig> for Machine {
     type SnapshotData = SnapshotData;
 
+    /// Tries until the file is written, because openraft ends on any error. Meanwhile entries are
+    /// applied as usual, and the log keeps them.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        self.snapshot().await
+        loop {
+            match self.snapshot().await {
+                Err(error) if is_failed_copy(&error) => {
+                    tracing::error!(%error, "a snapshot cannot be written; the raft log grows until a later attempt succeeds");
+                    tokio::time::sleep(SNAPSHOT_RETRY).await;
+                }
+                outcome => return outcome,
+            }
+        }
     }
+}
+
+fn is_failed_copy(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    cause.is_some_and(StorageError::is_failed_copy)
 }
 
 pub(crate) fn to_apply(entry: &Entry) -> ApplyEntry {

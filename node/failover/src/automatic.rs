@@ -31,7 +31,12 @@ struct Steps {
 
 /// Runs until the leader's lock of the domain is no longer `held`.
 pub(super) async fn run(holder: Arc<Holder>, id: DomainId, held: Arc<HeldDomain>) {
-    let mut steps = Steps::default();
+    let consensus = holder.node.consensus.clone();
+    let timers = Timers::resume(consensus, id, holder.effective().states.record(id)).await;
+    let mut steps = Steps {
+        timers,
+        ..Steps::default()
+    };
     while holder
         .domains
         .borrow()
@@ -75,7 +80,13 @@ impl Steps {
             self.timers
                 .expired(&view.record, holder.node.variables().openings_window, now)
         {
-            return turn.commit(end, &Author::Holder).await.map(|_| None);
+            let ends_window = matches!(end, DomainChange::EndWindow);
+            turn.commit(end, &Author::Holder).await?;
+            // A failover that has waited may begin the next window before the next step.
+            if ends_window {
+                self.timers.forget_window();
+            }
+            return Ok(None);
         }
         if let Some(change) = crate::rebuild::next(view) {
             return turn.commit(change, &Author::Holder).await.map(|_| None);

@@ -13,6 +13,7 @@ use quorumsql_topology::{Assignment, DomainId, DomainState, Position};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use super::timers::block_expires;
 use super::view::DomainView;
 
 /// The largest evidence that is stored. Larger evidence is shortened, and gets a digest of the
@@ -31,7 +32,7 @@ pub(crate) enum DomainChange {
     Unfreeze,
     /// An operator resets the count of failovers, and unblocks the domain.
     Acknowledge,
-    /// The period in which failovers are counted is over.
+    /// The period in which failovers are counted is over, which also unblocks the domain.
     EndWindow,
     Downtime {
         server: ServerAddress,
@@ -114,6 +115,8 @@ pub(super) fn entry(
         // The record may be gone when the operator's command looks for the cause.
         evidence["failure"] = json!(failure);
     }
+    // The state machine unblocks a domain only for an entry that is marked as an operator's.
+    let unblocks = matches!(change, DomainChange::EndWindow) && block_expires(&view.record);
     let (action, effect) = effect(change, &view.state);
     pb::Decision {
         protocol: view.domain.id.protocol_name().into(),
@@ -122,6 +125,7 @@ pub(super) fn entry(
         expected_role_version: view.record.role_version,
         // An operator's promotion or cutover continues in a frozen domain.
         by_operator: by_operator
+            || unblocks
             || matches!(&effect, Effect::Roles(change) if change.cutover.is_some())
             || view.state.promotion.by_operator && matches!(effect, Effect::Roles(_)),
         action: action.into(),

@@ -67,7 +67,7 @@ use quorumsql_monitor::Monitor;
 use quorumsql_proto::admin::Alert;
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::Runtime;
-use quorumsql_tasks::boxed;
+use quorumsql_tasks::{boxed, restart_on_panic};
 use quorumsql_topology::DomainId;
 use tokio::task::JoinSet;
 
@@ -108,7 +108,15 @@ impl Failover {
             weighed: Default::default(),
         };
         let exchange = Exchange::start(Arc::new(node));
-        tasks.spawn(boxed(Reporter::new(exchange.clone(), dataplane).run()));
+        let new_reporter = {
+            let exchange = exchange.clone();
+            move || Reporter::new(exchange.clone(), dataplane.clone())
+        };
+        // The first reporter must set the fences before this function returns.
+        let mut first = Some(new_reporter());
+        tasks.spawn(boxed(restart_on_panic(move || {
+            first.take().unwrap_or_else(&new_reporter).run()
+        })));
         tasks.spawn(boxed(term::run(exchange.clone())));
         Self { exchange }
     }

@@ -2,19 +2,29 @@
 //! counted.
 //!
 //! The Raft log measures no time, so the leader ends each state with an entry. A new leader starts
-//! the full duration again.
+//! a freeze or a downtime again. It counts the period from the last change of the writer, because a
+//! blocked domain may have no writer until the period ends.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::ServerAddress;
+use quorumsql_raft::Consensus;
+use quorumsql_store::command::now_ms;
 use quorumsql_store::failover::{DomainRecord, Pause};
+use quorumsql_topology::DomainId;
+use rusqlite::{Connection, params};
 
 use super::entry::DomainChange;
 
-/// When the leader first saw each timer of one domain.
+/// The timers of one domain.
 #[derive(Debug, Default)]
-pub(super) struct Timers(HashMap<Timer, Instant>);
+pub(super) struct Timers {
+    /// When this leader first saw each timer.
+    started: HashMap<Timer, Instant>,
+    /// The part of the window that has passed under earlier leaders.
+    inherited: Duration,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Timer {
@@ -23,7 +33,53 @@ enum Timer {
     Window,
 }
 
+/// Whether the domain is blocked only until its window ends. The entry that unblocks a domain also
+/// forgets an abandoned cutover, whose two sides an operator must compare first.
+pub(super) fn block_expires(record: &DomainRecord) -> bool {
+    record.blocked && record.abandoned_cutover.is_none()
+}
+
+/// An earlier build ends a window without unblocking the domain, so a block needs a window too.
+fn has_window(record: &DomainRecord) -> bool {
+    record.openings_in_window > 0 || block_expires(record)
+}
+
+/// The time since the domain's writers last changed, by the leaders' clocks. A wrong clock can only
+/// shorten a window, or start it again.
+fn since_writer_change(connection: &Connection, id: DomainId, now_ms: u64) -> Option<Duration> {
+    let sql = "SELECT proposed_at_unix_ms FROM main.failover_decisions \
+        WHERE protocol = ?1 AND writer_hostgroup = ?2 AND writers_before != writers_after \
+        ORDER BY seq DESC LIMIT 1";
+    let key = params![id.protocol_name(), id.writer.0];
+    let changed_ms: i64 = connection.query_row(sql, key, |row| row.get(0)).ok()?;
+    now_ms
+        .checked_sub(changed_ms.try_into().ok()?)
+        .map(Duration::from_millis)
+}
+
 impl Timers {
+    /// The timers of a new leader. Without a readable history, a running window starts again.
+    pub(super) async fn resume(
+        consensus: Consensus,
+        id: DomainId,
+        record: Option<&DomainRecord>,
+    ) -> Self {
+        let mut timers = Self::default();
+        if record.is_some_and(has_window) {
+            let read = move || since_writer_change(&consensus.reader().ok()?, id, now_ms());
+            if let Ok(Some(passed)) = quorumsql_tasks::spawn_blocking(read).await {
+                timers.inherited = passed;
+            }
+        }
+        timers
+    }
+
+    /// Gives the next window its full duration.
+    pub(super) fn forget_window(&mut self) {
+        self.started.remove(&Timer::Window);
+        self.inherited = Duration::ZERO;
+    }
+
     /// Updates the timers from `record`, and returns the change that ends one expired state.
     pub(super) fn expired(
         &mut self,
@@ -52,25 +108,79 @@ impl Timers {
                 }),
             ));
         }
-        running.extend((record.openings_in_window > 0).then_some((
-            Timer::Window,
-            window,
-            DomainChange::EndWindow,
-        )));
-        self.0 = running
+        if has_window(record) {
+            let left = window.saturating_sub(self.inherited);
+            running.push((Timer::Window, left, DomainChange::EndWindow));
+        } else {
+            self.forget_window();
+        }
+        self.started = running
             .iter()
-            .map(|(timer, ..)| (*timer, self.0.get(timer).copied().unwrap_or(now)))
+            .map(|(timer, ..)| (*timer, self.started.get(timer).copied().unwrap_or(now)))
             .collect();
         running
             .into_iter()
-            .find(|(timer, duration, _)| now.duration_since(self.0[timer]) >= *duration)
+            .find(|(timer, duration, _)| now.duration_since(self.started[timer]) >= *duration)
             .map(|(.., end)| end)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_config::{HostgroupId, Protocol};
+
     use super::*;
+
+    const WINDOW: Duration = Duration::from_secs(300);
+
+    #[test]
+    fn a_block_expires_unless_that_would_forget_an_abandoned_cutover() {
+        for (abandoned_cutover, expires) in [(None, true), (Some("{}".into()), false)] {
+            let record = DomainRecord {
+                blocked: true,
+                abandoned_cutover,
+                ..DomainRecord::default()
+            };
+            let mut timers = Timers::default();
+            let start = Instant::now();
+            assert!(timers.expired(&record, WINDOW, start).is_none());
+            let end = timers.expired(&record, WINDOW, start + WINDOW);
+            assert_eq!(end.is_some(), expires);
+        }
+    }
+
+    #[test]
+    fn a_new_leader_counts_only_its_first_window_from_the_last_change_of_the_writer() {
+        let connection = Connection::open_in_memory().unwrap();
+        let history = "CREATE TABLE failover_decisions
+            (seq, protocol, writer_hostgroup, writers_before, writers_after, proposed_at_unix_ms);
+            INSERT INTO failover_decisions VALUES
+            (1, 'mysql', 10, 'a', 'b', 0), (2, 'mysql', 10, 'b', 'c', 50000),
+            (3, 'mysql', 10, 'c', 'c', 60000), (4, 'mysql', 20, 'x', 'y', 70000)";
+        connection.execute_batch(history).unwrap();
+        let id = DomainId {
+            protocol: Protocol::Mysql,
+            writer: HostgroupId(10),
+        };
+        assert_eq!(since_writer_change(&connection, id, 49_000), None);
+        let mut timers = Timers {
+            inherited: since_writer_change(&connection, id, 250_000).unwrap(),
+            ..Timers::default()
+        };
+        let record = DomainRecord {
+            openings_in_window: 1,
+            ..DomainRecord::default()
+        };
+        let start = Instant::now();
+        for seconds in [[0, 99, 100], [101, 400, 401]] {
+            let ends = seconds.map(|second| {
+                let now = start + Duration::from_secs(second);
+                timers.expired(&record, WINDOW, now).is_some()
+            });
+            assert_eq!(ends, [false, false, true]);
+            timers.forget_window();
+        }
+    }
 
     #[test]
     fn each_timer_runs_from_when_the_holder_saw_it_and_a_repeated_freeze_starts_again() {

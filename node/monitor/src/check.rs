@@ -54,7 +54,8 @@ pub(super) enum Sign {
     /// The server runs and may well serve clients: access was denied, there are too many
     /// connections, or the answer makes no sense.
     Answered,
-    /// The server runs, but takes no connection from this node: the host is blocked, or TLS fails.
+    /// The server runs, but takes no new connection from this node: the host is blocked, or TLS
+    /// fails.
     Barred,
     /// The server is starting or shutting down.
     Starting,

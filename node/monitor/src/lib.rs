@@ -47,6 +47,7 @@ use std::time::Duration;
 use futures::future::join;
 use quorumsql_runtime::Targets;
 use quorumsql_servers::probe::Prober;
+use quorumsql_tasks::restart_on_panic;
 use quorumsql_topology::{Observation, Observations, ServerId};
 use rusqlite::types::Value as SqlValue;
 use tokio::sync::broadcast::error::RecvError;
@@ -85,10 +86,11 @@ impl Monitor {
             AbortOnDrop::spawn_on(&prober, |connector| async move {
                 let (connector, target) =
                     (connector.for_health_checks(), Arc::clone(&rounds.target));
-                let connection = MonitorConnection::new(connector.clone(), Arc::clone(&target));
+                let new_connection =
+                    || MonitorConnection::new(connector.clone(), Arc::clone(&target));
                 join(
-                    rounds::run(rounds, connection),
-                    former::run(connector, &target),
+                    rounds::run(rounds, new_connection),
+                    restart_on_panic(|| former::run(connector.clone(), &target)),
                 )
                 .await;
             })

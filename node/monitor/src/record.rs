@@ -50,6 +50,8 @@ pub(super) struct Record {
     lag_error: Option<String>,
     missed_pings: u32,
     has_answered: bool,
+    /// The server has answered with the present TLS settings, so the pools may have connections.
+    may_have_connections: bool,
     /// Why the server is shunned, and the earliest time for its return.
     shun: Option<(String, Instant)>,
     /// The recent ping times, the newest first.
@@ -87,6 +89,11 @@ impl Record {
                 let queue = self.on_applier_queue(target, &facts, result.cause);
                 self.on_facts(target, facts, error, result.started)
                     .max(queue)
+            }
+            // Only a node that was held up reads an answer after the timeout. That time is not the
+            // server's, and would shun even the writer for `max_latency_ms`.
+            Ok(CheckAnswer::Ping(took)) if took > target.settings.ping.timeout => {
+                ObservedChange::Nothing
             }
             Ok(CheckAnswer::Ping(took)) => {
                 remember(&mut self.pings, took, PINGS, ObservedChange::Latency)
@@ -192,6 +199,7 @@ impl Record {
             .filter(|failure| failure.sign != Sign::Answered)
         else {
             (self.missed_pings, self.has_answered) = (0, true);
+            self.may_have_connections = true;
             if is_main && self.shun.take_if(|(_, until)| now >= *until).is_some() {
                 info!(%server, check, "server answers again and is no longer shunned");
             } else if is_main && let Some((reason, _)) = &mut self.shun {
@@ -199,6 +207,12 @@ impl Record {
             }
             return;
         };
+        // An expired certificate or a blocked host stops only new connections, and a shun would end
+        // the open ones. The pools avoid such a server by themselves if they have another.
+        if failure.sign == Sign::Barred && self.may_have_connections && self.shun.is_none() {
+            self.missed_pings = 0;
+            return;
+        }
         // A recheck hastens the vote, but must not shorten the time that the variables give a server.
         let is_missed = failure.sign != Sign::Local && result.cause != Cause::Recheck;
         if result.check == Check::Ping && is_missed && !result.is_late(target) {
@@ -301,9 +315,13 @@ impl Record {
             *self = Self {
                 shun: self.shun.take(),
                 has_answered: self.has_answered,
+                may_have_connections: self.may_have_connections,
                 round: self.round,
                 ..Self::default()
             };
+        }
+        if old.tls != new.tls {
+            self.may_have_connections = false;
         }
         if !new.lag {
             (self.lags, self.lag_error) = (VecDeque::new(), None);

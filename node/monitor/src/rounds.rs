@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorumsql_runtime::Target;
+use quorumsql_tasks::restart_on_panic;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tracing::Instrument as _;
@@ -63,6 +64,7 @@ struct Agenda {
 }
 
 /// The input of a server's task.
+#[derive(Clone)]
 pub(super) struct Rounds {
     pub(super) target: Arc<Target>,
     pub(super) requests: Arc<Notify>,
@@ -72,8 +74,13 @@ pub(super) struct Rounds {
     pub(super) wait: Duration,
 }
 
-/// Probes one server until the task is aborted.
-pub(super) async fn run(
+/// Probes one server until the task is aborted. After a panic the checks go on with a new probe,
+/// because only a check ends a shun.
+pub(super) async fn run<P: Probe>(rounds: Rounds, new_probe: impl Fn() -> P) {
+    restart_on_panic(|| run_checks(rounds.clone(), new_probe())).await;
+}
+
+async fn run_checks(
     Rounds {
         target,
         requests,

@@ -36,6 +36,7 @@ enum Reply {
     Says(ServerFacts),
     Fails(Failure),
     Silence,
+    Panic,
 }
 
 fn read_only(flag: impl Into<Option<bool>>) -> Reply {
@@ -71,6 +72,8 @@ struct Script {
     replies: VecDeque<Reply>,
     /// `None` = the lag check hangs.
     lag: Option<u64>,
+    /// The time that a pause of the node adds to each ping.
+    pause: Duration,
     role_checks: usize,
     closes: usize,
 }
@@ -91,9 +94,12 @@ impl Probe for Arc<Mutex<Script>> {
         };
         match (reply.expect("a reply"), check, lag) {
             (Reply::Silence, ..) | (_, Check::Lag, None) => std::future::pending().await,
+            (Reply::Panic, ..) => panic!("on purpose"),
             (Reply::Fails(failure), ..) => Err(failure),
             (Reply::Says(facts), Check::Role(_), _) => Ok(CheckAnswer::Role(facts, None)),
-            (_, Check::Ping, _) => Ok(CheckAnswer::Ping(Duration::from_micros(700))),
+            (_, Check::Ping, _) => Ok(CheckAnswer::Ping(
+                Duration::from_micros(700) + self.lock().pause,
+            )),
             (_, Check::Lag, lag) => Ok(CheckAnswer::Lag(lag)),
             (_, Check::Connect, _) => Ok(CheckAnswer::Connected),
         }
@@ -157,7 +163,7 @@ impl Node {
         let scripts = servers.clone();
         let script = move |rounds: Rounds| {
             let script = Arc::clone(&scripts[usize::from(rounds.target.server.1.port)].1);
-            AbortOnDrop::spawn(rounds::run(rounds, script))
+            AbortOnDrop::spawn(rounds::run(rounds, move || Arc::clone(&script)))
         };
         Self {
             monitor: Monitor::start_with(targets.subscribe(), Phase::at(Duration::ZERO), script).0,
@@ -246,6 +252,44 @@ async fn votes_follow_from_the_last_probes() {
             );
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_bars_new_connections_keeps_the_open_ones() {
+    for barred in [error(1129, b"HY000"), socket(ErrorKind::InvalidData)] {
+        let node = Node::start(&["a"], &[]).await;
+        node.script(0, [barred.clone()]);
+        sleep(SECOND * 100).await;
+        let seen = node.sees(0);
+        assert_eq!((seen.vote, seen.local.unreachable), (Vote::UpUnknown, None));
+
+        // No connection outlasts a restart of the server.
+        let refused = socket(ErrorKind::ConnectionRefused);
+        node.script(0, [refused.clone(), refused, barred]);
+        sleep(SECOND * 100).await;
+        assert!(node.sees(0).local.unreachable.is_some());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_of_the_node_is_no_latency_of_the_server() {
+    let node = Node::start(&["a"], &[]).await;
+    node.servers[0].1.lock().pause = SECOND * 5;
+    sleep(SECOND * 100).await;
+    assert_eq!(node.sees(0).local.latency_us, 700);
+}
+
+#[tokio::test(start_paused = true)]
+async fn checks_go_on_after_a_panic() {
+    let node = Node::start(&["a"], &[]).await;
+    let refused = socket(ErrorKind::ConnectionRefused);
+    node.script(
+        0,
+        [refused.clone(), refused, Reply::Panic, read_only(false)],
+    );
+    sleep(SECOND * 100).await;
+    let seen = node.sees(0);
+    assert_eq!((seen.vote, seen.local.unreachable), (Vote::Up, None));
 }
 
 #[tokio::test(start_paused = true)]

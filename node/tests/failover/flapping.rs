@@ -7,8 +7,8 @@ use crate::support::{Cluster, execute, try_mysql};
 const BUDGET: &str =
     "SELECT openings_in_window, blocked FROM failover_state WHERE protocol = 'mysql'";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bursts_spread_a_change_and_the_budget_stops_flapping() {
+/// A cluster with a budget of one failover, and the ports of its servers, the writer first.
+async fn start() -> (Cluster, Vec<u16>) {
     let cluster = Cluster {
         demo: Demo::start(3, &[]),
         protocol: "mysql",
@@ -22,9 +22,36 @@ async fn bursts_spread_a_change_and_the_budget_stops_flapping() {
         .map(|port| port.parse().expect("a port"))
         .collect();
     cluster.wait_writer(ports[0]).await;
+    cluster
+        .execute(&[
+            "SET failover-openings_max = 1",
+            "LOAD FAILOVER VARIABLES TO RUNTIME",
+        ])
+        .await;
+    (cluster, ports)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_block_ends_with_its_window() {
+    let (cluster, ports) = start().await;
+    exceed_the_budget(&cluster, &ports).await;
+    cluster
+        .execute(&[
+            "SET failover-openings_window_ms = 1000",
+            "LOAD FAILOVER VARIABLES TO RUNTIME",
+        ])
+        .await;
+    cluster.wait_writer(ports[2]).await;
+    cluster.wait(BUDGET, "0 0").await;
+    cluster.wait_no_alert("blocked").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bursts_spread_a_change_and_the_budget_stops_flapping() {
+    let (cluster, ports) = start().await;
     orderly_switchovers_are_outside_the_budget(&cluster, &ports).await;
     nodes_that_never_probe_by_themselves_see_the_change(&cluster, &ports).await;
-    the_opening_beyond_the_budget_waits_for_an_operator(&cluster, &ports).await;
+    an_operator_ends_a_block(&cluster, &ports).await;
     state_tables_are_shown_and_cannot_be_written(&cluster).await;
 }
 
@@ -50,12 +77,6 @@ async fn crash(port: u16) {
 }
 
 async fn orderly_switchovers_are_outside_the_budget(cluster: &Cluster, ports: &[u16]) {
-    cluster
-        .execute(&[
-            "SET failover-openings_max = 1",
-            "LOAD FAILOVER VARIABLES TO RUNTIME",
-        ])
-        .await;
     for from in 0..2 {
         switch_over(ports[from], ports[from + 1]).await;
         cluster.wait_writer(ports[from + 1]).await;
@@ -63,7 +84,7 @@ async fn orderly_switchovers_are_outside_the_budget(cluster: &Cluster, ports: &[
     cluster.wait(BUDGET, "0 0").await;
 }
 
-async fn the_opening_beyond_the_budget_waits_for_an_operator(cluster: &Cluster, ports: &[u16]) {
+async fn exceed_the_budget(cluster: &Cluster, ports: &[u16]) {
     crash(ports[0]).await;
     cluster.wait_writer(ports[1]).await;
     crash(ports[1]).await;
@@ -71,17 +92,13 @@ async fn the_opening_beyond_the_budget_waits_for_an_operator(cluster: &Cluster, 
     cluster.wait_alert("blocked").await;
     cluster.wait_online(10, &[]).await;
     cluster.wait_held(1, "blocked").await;
+}
 
-    cluster
-        .execute(&[
-            "SET failover-openings_window_ms = 1000",
-            "LOAD FAILOVER VARIABLES TO RUNTIME",
-        ])
-        .await;
-    cluster.wait(BUDGET, "0 1").await;
+async fn an_operator_ends_a_block(cluster: &Cluster, ports: &[u16]) {
+    exceed_the_budget(cluster, ports).await;
     cluster.execute(&["FAILOVER ACK HOSTGROUP 10"]).await;
     cluster.wait_writer(ports[2]).await;
-    cluster.wait(BUDGET, "0 0").await;
+    cluster.wait(BUDGET, "1 0").await;
     assert_eq!(cluster.ask("SELECT count(*) FROM failover_decisions WHERE protocol = 'mysql' AND result = 'blocked'").await, "1");
 }
 

@@ -12,7 +12,7 @@ const MEANINGS = {
     "promotion refused": "no replica can be promoted safely, so writes wait",
     "promotion stalled": "writes wait, and no leader answers this node",
     frozen: "a writer that dies is not replaced",
-    blocked: "writers failed too often; none is replaced until you acknowledge",
+    blocked: "writers failed too often; none is replaced for a while, unless you acknowledge",
     fenced: "this node has lost the leader and refuses writes",
     protected: "every acknowledged write is on a replica",
     unprotected: "a replica may lack acknowledged writes, so a writer that fails is not replaced",

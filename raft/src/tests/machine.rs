@@ -1,9 +1,9 @@
 //! openraft's own storage suite over both log stores and the state machine.
 
-use std::sync::Arc;
+use std::{fs, pin::pin, sync::Arc, time::Duration};
 
 use openraft::{
-    EntryPayload, StorageError,
+    EntryPayload, RaftSnapshotBuilder as _, StorageError,
     storage::RaftStateMachine,
     testing::log::{StoreBuilder, Suite},
 };
@@ -34,6 +34,26 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Builder {
             Machine::new(Arc::new(state), Arc::new(snapshots), None),
         ))
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_cannot_be_written_stops_nothing_and_is_written_later() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("snapshots");
+    let state = Arc::new(StateMachine::open(&directory.path().join("state.db")).unwrap());
+    let snapshots = Arc::new(Snapshots::open(&path).unwrap());
+    let mut machine = Machine::new(state.clone(), snapshots.clone(), None);
+    fs::remove_dir_all(&path).unwrap();
+    fs::write(&path, "").unwrap();
+
+    let mut building = pin!(machine.build_snapshot());
+    let waited = tokio::time::timeout(Duration::from_secs(200), &mut building).await;
+    assert!(waited.is_err());
+    assert_eq!(*state.failure().borrow(), None);
+
+    fs::remove_file(&path).unwrap();
+    building.await.unwrap();
+    assert!(snapshots.current().is_some());
 }
 
 #[tokio::test]

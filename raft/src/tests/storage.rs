@@ -31,8 +31,6 @@ enum Fault {
     StateFull,
     /// A commit to `state.db` does not end.
     CommitHangs,
-    /// A snapshot cannot be written.
-    SnapshotFails,
 }
 
 impl Fault {
@@ -43,7 +41,6 @@ impl Fault {
             Self::LogFull => "raft log: No space left on device",
             Self::LogHangs | Self::CommitHangs => "a flush to the disk takes longer than",
             Self::StateFull => "state.db: database or disk is full",
-            Self::SnapshotFails => "snapshot directory: ",
         }
     }
 
@@ -71,24 +68,12 @@ impl Fault {
                 core.state
                     .on_writer(|connection| connection.commit_hook(Some(hook)).unwrap());
             }
-            Self::SnapshotFails => {
-                let directory = core.layout.snapshots();
-                let _absent = fs::remove_dir_all(&directory);
-                fs::write(&directory, "").unwrap();
-                node.on()
-                    .run(async move { core.raft.trigger().snapshot().await.unwrap() })
-                    .await;
-            }
         }
     }
 
     fn heal(node: &Node, hanging: &AtomicBool) {
         hanging.store(false, Ordering::SeqCst);
         let _absent = fs::remove_file(node.options.data_dir.join("raft/fault"));
-        let snapshots = node.options.data_dir.join("snapshots");
-        if snapshots.is_file() {
-            fs::remove_file(snapshots).unwrap();
-        }
     }
 }
 
@@ -230,7 +215,7 @@ async fn a_leader_whose_log_in_sqlite_fails_steps_down() {
 async fn a_leader_whose_state_fails_steps_down() {
     leaders_fail(
         LogStoreKind::Sqlite,
-        &[Fault::StateFull, Fault::CommitHangs, Fault::SnapshotFails],
+        &[Fault::StateFull, Fault::CommitHangs],
     )
     .await;
 }

@@ -66,8 +66,8 @@ pub struct DomainRecord {
     pub last_position: Option<String>,
     /// How often another writer was opened automatically since the count was reset.
     pub openings_in_window: u32,
-    /// An opening was refused because of `failover-openings_max`, and no operator has acknowledged
-    /// the refusal.
+    /// An opening was refused because of `failover-openings_max`, and neither an operator nor the
+    /// end of the window has lifted the block.
     pub blocked: bool,
     /// The executor's state; the default unless the domain is managed.
     pub promotion: Promotion,

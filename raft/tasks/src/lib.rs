@@ -9,10 +9,16 @@
 #![forbid(unsafe_code)]
 
 use std::any::Any;
+use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
+use std::time::Duration;
 
+use futures::FutureExt as _;
 pub use futures::future::{BoxFuture, LocalBoxFuture};
 use tokio::task::{JoinError, JoinHandle};
+
+/// The pause after a panic, so that a lasting fault does not flood the log.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 type AnyValue = Box<dyn Any + Send>;
 
@@ -24,6 +30,14 @@ pub fn boxed<'a, T>(work: impl Future<Output = T> + Send + 'a) -> BoxFuture<'a, 
 /// Like [`tokio::spawn`].
 pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(boxed(work))
+}
+
+/// Runs the future that `start` makes, and a new one after each panic, until one returns. The panic
+/// hook logs the panic.
+pub async fn restart_on_panic<F: Future<Output = ()>>(mut start: impl FnMut() -> F) {
+    while AssertUnwindSafe(start()).catch_unwind().await.is_err() {
+        tokio::time::sleep(RESTART_PAUSE).await;
+    }
 }
 
 /// Like [`tokio::task::spawn_blocking`]: `work` starts at once, and goes on if the returned future

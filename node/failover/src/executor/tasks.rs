@@ -6,6 +6,7 @@ use std::sync::Arc;
 use quorumsql_config::Protocol;
 use quorumsql_runtime::Effective;
 use quorumsql_servers::probe::{ProbeConnector, Prober};
+use quorumsql_tasks::restart_on_panic;
 use quorumsql_topology::DomainId;
 use tokio::sync::oneshot;
 
@@ -107,10 +108,10 @@ async fn run<S: Profiled>(
     connector: &ProbeConnector,
     is_managed: bool,
 ) {
-    let follow = Box::pin(follower::watch(holder, id, held, connector));
+    let follow = restart_on_panic(|| Box::pin(follower::watch(holder, id, held, connector)));
     if is_managed {
         tokio::join!(
-            Box::pin(watcher::run(holder, id, held, connector)),
+            restart_on_panic(|| Box::pin(watcher::run(holder, id, held, connector))),
             Box::pin(manage::<S>(holder, id, held, connector)),
             follow
         );

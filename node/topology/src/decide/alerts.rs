@@ -273,7 +273,7 @@ fn of_domain(draft: &mut Draft<'_>) {
     }
     if draft.state.blocked {
         let text = format!(
-            "writers failed too often; none that fails is replaced until FAILOVER ACK {hostgroup}"
+            "writers failed too often; none that fails is replaced until failover-openings_window_ms has passed, or until FAILOVER ACK {hostgroup}"
         );
         draft.alert(AlertKind::Blocked, None, text);
     }

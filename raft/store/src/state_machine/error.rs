@@ -97,6 +97,16 @@ impl StorageError {
         )
     }
 
+    /// Whether the build of a snapshot has failed only at its own file, which casts no doubt on
+    /// `state.db`.
+    pub fn is_failed_copy(&self) -> bool {
+        match self {
+            Self::Io { .. } => true,
+            Self::Sqlite(error) => error.sqlite_error_code() == Some(rusqlite::ErrorCode::DiskFull),
+            _ => false,
+        }
+    }
+
     /// Whether SQLite was interrupted at a deadline.
     pub fn is_interrupt(&self) -> bool {
         matches!(self, Self::Sqlite(error) if error.sqlite_error_code() == Some(rusqlite::ErrorCode::OperationInterrupted))

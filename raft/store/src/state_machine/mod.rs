@@ -250,7 +250,11 @@ impl StateMachine {
     /// Writes a snapshot into `dir` and leaves older ones there. Blocks the caller, but not
     /// `apply`.
     pub fn build_snapshot(&self, dir: &Path) -> Result<SnapshotFile, StorageError> {
-        snapshot::build(&self.path, dir).inspect_err(|error| self.fail(error))
+        snapshot::build(&self.path, dir).inspect_err(|error| {
+            if !error.is_failed_copy() {
+                self.fail(error);
+            }
+        })
     }
 
     /// Copies the whole state to `file`, which must not exist. Blocks the caller, but not `apply`.

@@ -407,7 +407,7 @@ fn judge(kind: AlertKind) -> Option<(Severity, &'static str, &'static str)> {
         Alert::Starting => (Warning, "has a server that has been starting for over a minute",
             "Read that server's log."),
         Alert::Blocked => (Warning, "is blocked: a writer that fails is not replaced",
-            "Find out why the writers have failed so often, then run FAILOVER ACK {hostgroup}."),
+            "Find out why the writers have failed so often. To end the block early, run FAILOVER ACK {hostgroup}."),
         Alert::Watching => (Info, "is not managed yet: the cluster first watches its servers",
             "Wait, or run FAILOVER TAKE OVER {hostgroup}."),
         Alert::NotManaging => (Warning, "is only watched: this cluster replaces no writer that fails",
