@@ -2,7 +2,9 @@
 //! all workers give their idle connections back.
 //!
 //! A refusal concerns the connections that were dialled before it. Each is closed as soon as it is
-//! idle, however long the burst lasts, and later connections are kept as usual.
+//! idle, however long the burst lasts, and later connections are kept as usual. A user's last
+//! connection closes only for a client that still waits: if other programs have filled the server,
+//! the user would get no new one.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,8 +20,7 @@ const MAX_REFUSALS: usize = 256;
 /// Whose login a server has refused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum Refused {
-    /// The node itself, as for a health check. Each user keeps its last connection: if other
-    /// programs have filled the server, the user would get no new one.
+    /// The node itself, as for a health check.
     Node,
     /// A client, which may need the place of any other connection.
     Client,

@@ -273,6 +273,7 @@ pub struct Pool<D: Dialect> {
     keys: RefCell<Interner<HashedParts>>,
     demands: RefCell<idle::minimum::Demands<D>>,
     renewals: RefCell<rotation::Renewals<D>>,
+    borrowers: RefCell<Vec<idle::loans::Borrower<D>>>,
     /// `connection_max_age` in ticks, as of the last sweep; `u64::MAX` for no limit.
     max_age: Cell<u64>,
     claims: RefCell<idle::claims::Claims>,
@@ -291,6 +292,7 @@ impl<D: Dialect> Pool<D> {
             keys: RefCell::default(),
             demands: RefCell::default(),
             renewals: RefCell::default(),
+            borrowers: RefCell::default(),
             max_age: Cell::new(u64::MAX),
             claims: RefCell::default(),
         }

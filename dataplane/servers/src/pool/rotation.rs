@@ -55,15 +55,22 @@ impl<D: Dialect> Referenced<D> {
 }
 
 impl<D: Dialect> ServerConnection<D> {
-    /// The queue of a rotation, if requests wait there.
+    /// A queue of requests whose logins the server refuses, for their password or because it is full.
     #[inline]
-    pub(super) fn rotation_queue(&self) -> Option<&Arc<Limit>> {
-        Some(&self.referenced.as_ref()?.standing.queue).filter(|queue| queue.has_waiters())
+    pub(super) fn refused_queue(&self) -> Option<&Arc<Limit>> {
+        match &self.referenced {
+            Some(own) if own.standing.queue.has_waiters() => Some(&own.standing.queue),
+            _ => self
+                .slot
+                .overflow
+                .has_waiters()
+                .then_some(&self.slot.overflow),
+        }
     }
 
     /// Whether a session waits for the connection or its slot.
     pub(super) fn is_wanted(&self) -> bool {
-        self.slot.is_wanted() || self.rotation_queue().is_some()
+        self.slot.is_wanted() || self.refused_queue().is_some()
     }
 }
 
@@ -212,7 +219,7 @@ impl<D: Dialect> Pool<D> {
         };
         let event = tokio::select! {
             biased;
-            event = self.wait_in_rotation(&standing.queue, rows, request) => event,
+            event = self.wait_for_open(&standing.queue, rows, request) => event,
             () = is_over => Event::Woken,
         };
         match event {

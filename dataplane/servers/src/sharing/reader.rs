@@ -78,6 +78,8 @@ pub(super) struct Memory {
     accounts: [Account; 2],
     /// The last attempt was slow, and had to give way.
     is_slow: bool,
+    /// The reader has kept no connection after its last attempt, so it first borrows one.
+    has_left: bool,
     /// When a poll on a borrowed connection last failed.
     borrow_failed: Option<Instant>,
 }
@@ -159,6 +161,7 @@ impl Reader<'_> {
                         },
                         accounts: Default::default(),
                         is_slow: false,
+                        has_left: false,
                         borrow_failed: None,
                     })
                 });
@@ -182,6 +185,8 @@ impl Reader<'_> {
                         .confirm_on_borrowed(server, &quota, &mut poll_state.pgsql, borrow_failed)
                         .await)
                 {
+                    // One borrowed poll is enough.
+                    memory.has_left &= !is_crowded;
                     self.take_turn(memory, &quota).await;
                 }
             } else {
@@ -281,22 +286,31 @@ impl Reader<'_> {
         }
     }
 
-    /// Takes an idle connection to the database from this worker's pool. A routine poll first lets
+    /// Takes a connection to the database from this worker's pool. A routine poll first lets
     /// the statement that has caused it run, which would otherwise open a second connection.
     async fn borrow(&self, server: &ProbedServer) -> Option<PooledConnection<Pgsql>> {
         let ticker = self.catalogs.worker.ticker();
         let until = ticker.now() + BORROW_TICKS;
-        loop {
-            let is_urgent = tokio::select! {
-                biased;
-                () = self.urgent() => true,
-                () = ticker.next_tick() => false,
-            };
-            let idle = (self.catalogs.pool).borrow_idle(&server.address, &self.database.key.scope);
-            if idle.is_some() || is_urgent || ticker.now() >= until {
-                return idle;
-            }
+        tokio::select! {
+            biased;
+            () = self.urgent() => {}
+            () = ticker.next_tick() => {}
         }
+        let given_up = async {
+            // A login is quicker than the wait, unless the server has no room for it.
+            let is_full = self.database.state.lock().is_server_full();
+            while ticker.now() < until {
+                tokio::select! {
+                    biased;
+                    () = self.urgent(), if !is_full => return,
+                    () = ticker.next_tick() => {}
+                }
+            }
+        };
+        self.catalogs
+            .pool
+            .borrow(&server.address, &self.database.key.scope, given_up)
+            .await
     }
 
     /// Waits for a turn, and polls until the turn is needed elsewhere or no longer here.
@@ -317,8 +331,8 @@ impl Reader<'_> {
         };
         let mut accounts =
             Accounts::new(self.catalogs, self.database, server, &mut memory.accounts);
-        let mut has_left = false;
         loop {
+            let has_left = memory.has_left;
             let progress = &mut memory.poll_state.pgsql;
             if !(has_left
                 && self
@@ -332,10 +346,10 @@ impl Reader<'_> {
                     .attempt(&mut accounts, &mut memory.poll_state, quota, slow.take())
                     .await;
                 memory.is_slow = goes_on.is_none();
+                memory.has_left = !accounts.is_connected();
                 if goes_on != Some(true) {
                     break;
                 }
-                has_left = !accounts.is_connected();
             }
             self.database
                 .state
@@ -347,12 +361,15 @@ impl Reader<'_> {
                     quota.wanted.notified().await;
                 }
             };
+            // The connection stays during the wait for the budget: a full server would give no new one.
+            let is_due =
+                async { self.next_attempt(keeps_turn).await && self.await_budget(quota).await };
             let polls_again = tokio::select! {
                 biased;
                 () = asked_for_turn => false,
-                is_due = self.next_attempt(keeps_turn) => is_due && keeps_turn(),
+                is_due = is_due => is_due && keeps_turn(),
             };
-            if !polls_again || !self.is_admitted(quota) {
+            if !polls_again {
                 break;
             }
         }

@@ -39,6 +39,8 @@ pub(super) struct Search {
     pub(super) permits: Vec<Permit>,
     /// The last obstacle, for the error message.
     pub(super) cause: Cause,
+    /// The server that has last refused the request for lack of connections.
+    pub(super) full: Option<(Arc<ServerRow>, Arc<Server>)>,
     /// How often the request has queued at a limit of `pgsql_pools`.
     limit_waits: u32,
     need: Need,
@@ -233,6 +235,9 @@ impl Search {
             });
         }
         self.cause = Cause::Text(cause);
+        if fault == Fault::Full {
+            self.full = Some((Arc::clone(&row), Arc::clone(&server)));
+        }
         self.retry_ticks = match fault {
             Fault::Server => 0,
             _ => (self.retry_ticks + 1).min(MAX_RETRY_TICKS),

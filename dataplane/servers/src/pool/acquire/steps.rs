@@ -73,10 +73,7 @@ impl<D: Dialect> Pool<D> {
                     place = place.or_else(|| self.stand_by(&row, &server, request));
                     Event::Woken
                 }
-                Step::AwaitServer => {
-                    self.await_server(&mut search.cause, &mut place, request)
-                        .await
-                }
+                Step::AwaitServer => self.await_server(search, &mut place, request).await,
                 Step::AwaitTick => {
                     self.worker.ticker().next_tick().await;
                     Event::Woken
@@ -193,7 +190,7 @@ impl<D: Dialect> Pool<D> {
 
     async fn await_server(
         &self,
-        cause: &mut Cause,
+        Search { cause, full, .. }: &mut Search,
         place: &mut Option<Place<'_, D>>,
         request: &ConnectionRequest<'_, D>,
     ) -> Event<D> {
@@ -203,14 +200,25 @@ impl<D: Dialect> Pool<D> {
             if matches!(cause, Cause::Unknown) {
                 *cause = Cause::Text(describe_servers(candidates));
             }
-            let mut open = candidates.iter().filter(|it| request.may_use(it));
-            place.take_if(|place| !open.any(|it| it.row.id == place.row));
+            let is_open = |id| {
+                candidates
+                    .iter()
+                    .any(|it| it.row.id == id && request.may_use(it))
+            };
+            place.take_if(|place| !is_open(place.row));
+            full.take_if(|(row, _)| !is_open(row.id));
         }
+        let of_any_worker = async {
+            let (row, server) = full.as_ref()?;
+            let servers = vec![(row.id, Arc::clone(server))];
+            Some(Box::pin(self.wait_for_open(&row.overflow, servers, request)).await)
+        };
         let released = async { place.as_ref()?.released().await };
         tokio::select! {
             biased;
             () = self.worker.placed.notified() => Event::Woken,
             Some(released) = released => Some(released).into(),
+            Some(event) = of_any_worker => event,
             () = self.worker.ticker().next_tick() => Event::Woken,
         }
     }

@@ -2,6 +2,7 @@
 //! them. The sweep runs once a second, and at once after a configuration change.
 
 pub(super) mod claims;
+pub(super) mod loans;
 pub(super) mod minimum;
 pub(super) mod upkeep;
 
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use quorumsql_config::intern::HashedMap;
 use quorumsql_config::tls::ServerTls;
-use quorumsql_config::{Protocol, Server, ServerAddress};
+use quorumsql_config::{Protocol, Server};
 use quorumsql_io::{TICK, driver};
 use quorumsql_observe::stats::inventory::{ConnectionEnds, IdleRow};
 
@@ -251,24 +252,6 @@ impl<D: Dialect> Sweep for Pool<D> {
 }
 
 impl<D: Dialect> Pool<D> {
-    /// Takes an idle connection of any user to `database` at `address`, for a query of the node's
-    /// own.
-    pub(crate) fn borrow_idle(
-        self: &Rc<Self>,
-        address: &ServerAddress,
-        database: &str,
-    ) -> Option<PooledConnection<D>> {
-        let idle = self.take_idle_by(|lists| {
-            lists.pop_last(|idle| {
-                idle.key.parts().database == database
-                    && idle.slot.address() == address
-                    && !idle.has_stale_address()
-                    && idle.is_alive()
-            })
-        })?;
-        Some(PooledConnection::new(Rc::clone(self), Rc::default(), idle))
-    }
-
     /// Closes the idle connection that a new one for `request` replaces, if the dialect names one.
     /// Clients that fit no used connection would otherwise leave an idle one each.
     pub(crate) fn close_replaced(
@@ -360,6 +343,7 @@ impl<D: Dialect> Pool<D> {
         if idle_for < ticks(FULL_SERVER_IDLE_TIME) {
             return false;
         }
+        let of_row = closing.of_row.get(&row.id).copied().unwrap_or(0);
         let of_kind = closing.of_kind.get(&(row.id, kind)).copied().unwrap_or(0);
         let is_within = |count: u32| row.slots.connections(kind) <= u64::from(count) + of_kind;
         let is_needed = minimum > 0 && self.is_in_demand(idle) && is_within(minimum);
@@ -368,13 +352,23 @@ impl<D: Dialect> Pool<D> {
             (D::PROTOCOL, row.address()),
             idle.key.parts(),
         );
-        if !is_needed && refused.is_some_and(|who| who == Refused::Client || !is_within(1)) {
+        let is_awaited = || {
+            let candidates = self.worker.candidates();
+            let mut rows = candidates.all(D::PROTOCOL).iter().map(|it| &it.row);
+            rows.any(|other| other.peer == row.peer && other.overflow.has_waiters())
+        };
+        // The logins that are under way may all be refused.
+        let must_close = |who| {
+            !is_within(1 + row.logins().saturating_sub(of_row))
+                || who == Refused::Client && is_awaited()
+        };
+        if !is_needed && refused.is_some_and(must_close) {
             return true;
         }
         if idle_for < ticks(SURPLUS_IDLE_TIME) {
             return false;
         }
-        let of_row = closing.of_row.get(&row.id).copied().unwrap_or(0);
+
         if row.slots.held().saturating_sub(of_row) > row.slots.max() {
             return true;
         }

@@ -144,7 +144,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// Queues for a connection to one of `servers`, because none can be opened.
-    pub(crate) async fn wait_in_rotation(
+    pub(crate) async fn wait_for_open(
         &self,
         queue: &Arc<Limit>,
         servers: Vec<(u64, Arc<Server>)>,
@@ -253,6 +253,12 @@ impl<D: Dialect> Pool<D> {
     /// neither used nor idle.
     pub(crate) fn give_back(&self, mut connection: Connection<D>) {
         connection.last_heard = self.worker.ticker().now();
+        if !self.borrowers.borrow().is_empty() {
+            let Some(kept) = self.lend(connection) else {
+                return;
+            };
+            connection = kept;
+        }
         if self.limits().is_on() {
             return self.give_back_under_limits(connection);
         }
@@ -260,7 +266,7 @@ impl<D: Dialect> Pool<D> {
         let Some(mut connection) = self.serve_line(connection) else {
             return;
         };
-        if connection.slot.slots.has_waiters() || connection.rotation_queue().is_some() {
+        if connection.slot.slots.has_waiters() || connection.refused_queue().is_some() {
             match self.pass_on(connection, SpareState::Returned) {
                 Some(unwanted) => connection = unwanted,
                 None => return,
@@ -368,8 +374,8 @@ impl<D: Dialect> Pool<D> {
     /// Offers a connection to the queue of each of its limits, widest first. Returns the connection
     /// if no queue wants it.
     fn pass_on(&self, mut connection: Connection<D>, state: SpareState) -> Option<Connection<D>> {
-        if let Some(queue) = connection.rotation_queue().cloned() {
-            // The waiters of a rotation have no use for a slot, so nothing is closed for them.
+        if let Some(queue) = connection.refused_queue().cloned() {
+            // These waiters have no use for a slot, so nothing is closed for them.
             connection = self.pass_on_at(&queue, connection, SpareState::Idle)?;
         }
         // Without `pgsql_pools` there is only the server's limit, and no list is needed.

@@ -38,6 +38,8 @@ pub struct ServerRow {
     address: ServerAddress,
     /// The row's `max_connections`.
     pub(crate) slots: Arc<Limit>,
+    /// The requests that wait for an open connection because the server is full. Has no permits.
+    pub(crate) overflow: Arc<Limit>,
     pub(crate) health: Health,
     pub(crate) progress: Progress,
     /// A [`ServerStatus`]: the one in the placement, or the one given to the row when it was
@@ -78,6 +80,7 @@ impl ServerRow {
             hostgroup: server.hostgroup,
             address: server.address.clone(),
             slots: Arc::new(Limit::new(server.max_connections)),
+            overflow: Arc::default(),
             health: Health::default(),
             progress: Progress::default(),
             status: AtomicU8::new(ServerStatus::OfflineHard as u8),
@@ -251,6 +254,18 @@ impl ServerRow {
     /// The number of the row's idle connections on all workers.
     pub(crate) fn idle_connections(&self) -> u64 {
         self.sum(|cells| &cells.free)
+    }
+
+    /// The slots whose connections are not open yet.
+    pub(crate) fn logins(&self) -> u32 {
+        let open: u64 = self
+            .cells
+            .iter()
+            .map(|cells| cells.used.get() + cells.free.get())
+            .sum();
+        self.slots
+            .held()
+            .saturating_sub(u32::try_from(open).unwrap_or(u32::MAX))
     }
 
     pub(crate) fn write_counts(&self) -> WriteCounts {

@@ -240,7 +240,8 @@ fn a_full_server_gets_idle_connections_back_from_every_worker() {
         workers.advance(100);
         busy.release();
         workers.advance(12);
-        assert_eq!(counts(&workers, 0), (0, 0, 2), "when the burst is over");
+        assert_eq!(counts(&workers, 0), (0, 1, 2), "nobody waits any more");
+        drop(one.take(1));
         // The pause after a refusal goes by the real clock.
         let earlier = Instant::now() - Duration::from_secs(1);
         workers.first_row().health.on_full(earlier);
@@ -275,5 +276,60 @@ fn a_refused_health_check_leaves_a_user_its_last_connection() {
         );
         workers.advance(30);
         assert_eq!(counts(&workers, 0), (0, 1, 3));
+    });
+}
+
+/// Lets a full server refuse the request of `user`, which then waits.
+async fn refuse<'a>(workers: &Workers, user: &'a mut User) -> Acquiring<'a> {
+    let row = workers.first_row();
+    // The pause after an earlier refusal goes by the real clock.
+    row.health.on_full(Instant::now() - Duration::from_secs(1));
+    workers
+        .script
+        .answers
+        .lock()
+        .push_back(Answer::Refuse(Fault::Full));
+    let mut waiting = user.acquire(1);
+    while !row.overflow.has_waiters() {
+        waits(&mut waiting);
+        next_turn().await;
+    }
+    waiting
+}
+
+#[test]
+fn on_a_full_server_the_last_connection_serves_all_workers_until_another_user_waits() {
+    block_on(async {
+        let workers = Workers::with_limit(2, 100);
+        User::new(&workers, 0, "u").take(1).release();
+        let [mut same, mut other] = ["u", "other"].map(|name| User::new(&workers, 1, name));
+        let mut waiting = refuse(&workers, &mut same).await;
+        workers.deliver();
+        ready(&mut waiting).unwrap().release();
+        workers.advance(30);
+        assert_eq!(counts(&workers, 0), (0, 1, 1));
+
+        let _waiting = refuse(&workers, &mut other).await;
+        workers.advance(1);
+        assert_eq!(counts(&workers, 0), (0, 0, 1));
+    });
+}
+
+#[test]
+fn a_busy_pool_lends_its_next_released_connection() {
+    with_runtime(|| {
+        let workers = Workers::with_limit(1, 1);
+        let [first, second] = &mut users(&workers);
+        let (busy, row) = (first.take(1), workers.first_row());
+        let mut waiting = second.acquire(1);
+        waits(&mut waiting);
+        let mut loan = Box::pin(first.pool.borrow(row.address(), "", pending::<()>()));
+        assert!(poll_once(loan.as_mut()).is_pending());
+        busy.release();
+        let Poll::Ready(Some(lent)) = poll_once(loan.as_mut()) else {
+            panic!("no loan")
+        };
+        lent.release();
+        assert_eq!(ready(&mut waiting).unwrap().number, 0);
     });
 }

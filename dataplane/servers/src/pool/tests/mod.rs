@@ -99,7 +99,7 @@ impl Dialect for Fake {
             Some(Answer::Await(told)) => told.await.map_err(io::Error::other)?,
             Some(Answer::Refuse(fault)) => {
                 let error = ServerError {
-                    code: 1045,
+                    code: if fault == Fault::Full { 1040 } else { 1045 },
                     sqlstate: *b"28000",
                     message: "denied".into(),
                     raw: vec![],
