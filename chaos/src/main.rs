@@ -1,7 +1,8 @@
 //! `quorumsql-chaos lab` starts real databases on loopback, prints the addresses, and runs until
 //! Ctrl-C. `quorumsql-chaos bench` measures. `quorumsql-chaos run` injects faults into a cluster
 //! and checks invariants; `quorumsql-chaos promotion` does the same with the servers of a managed
-//! domain, and `quorumsql-chaos cutover` during a major upgrade.
+//! domain, and `quorumsql-chaos cutover` during a major upgrade. `quorumsql-chaos witness` compares
+//! the clients of the nodes with direct ones.
 
 mod run;
 mod site;
@@ -41,6 +42,8 @@ enum Command {
     Promotion(run::promotion::PromotionArgs),
     /// Injects faults into each step of a cutover between PostgreSQL 15 and 18. Exits with 1 if an invariant is broken. Needs root.
     Cutover(run::cutover::CutoverArgs),
+    /// Checks that clients fare no worse than on a direct connection, at the shipped defaults. Exits with 1 if an invariant is broken. Needs root.
+    Witness(run::witness::WitnessArgs),
 }
 
 fn main() -> ExitCode {
@@ -51,6 +54,7 @@ fn main() -> ExitCode {
         Command::Run(args) => run::run(&args),
         Command::Promotion(args) => run::promotion::run(&args),
         Command::Cutover(args) => run::cutover::run(&args),
+        Command::Witness(args) => run::witness::run(&args),
     };
     outcome.unwrap_or_else(|error| {
         eprintln!("error: {error:#}");

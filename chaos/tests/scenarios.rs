@@ -171,6 +171,15 @@ fn all_invariants_hold_on_five_nodes_with_the_log_in_sqlite() {
 }
 
 #[test]
+fn clients_fare_no_worse_than_a_direct_witness() {
+    let short = ["postgresql --faults monitor-limited+all-disks-pause --seconds 12 --tenants 30"];
+    for arguments in depth(&short[..], &["postgresql", "mariadb"]) {
+        let output = Run::start_command("witness", SQLITE, arguments).wait(0);
+        assert!(output.contains("0 violations") && !output.contains("none of 0 "));
+    }
+}
+
+#[test]
 fn no_acknowledged_write_is_lost_in_a_managed_domain() {
     let all = [
         "postgresql",

@@ -18,6 +18,7 @@ pub(crate) mod promotion;
 mod recorder;
 mod report;
 mod scenario;
+pub(crate) mod witness;
 mod workloads;
 
 use std::fs;

@@ -129,7 +129,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn heal(&mut self) -> anyhow::Result<()> {
+    pub(crate) fn heal(&mut self) -> anyhow::Result<()> {
         for node in std::mem::take(&mut self.absent) {
             let process = self
                 .processes

@@ -14,7 +14,7 @@ const MAX_RUNS: usize = 6;
 impl Site {
     /// Makes the servers a managed domain, and starts their rejoin services.
     pub(crate) async fn hand_over(&mut self) -> anyhow::Result<()> {
-        let (module, primary) = (self.product().module(), SERVERS[0]);
+        let module = self.product().module();
         // Longer than the defaults, which debug builds on a busy machine would exceed.
         let variables = format!(
             "SET {module}-monitor_connect_timeout = 1500; SET {module}-monitor_read_only_timeout = 1500; \
@@ -22,7 +22,13 @@ impl Site {
              SET failover-openings_max = 1000; LOAD FAILOVER VARIABLES TO RUNTIME"
         );
         self.cluster.execute(&variables).await?;
-        self.set_up(&[]).await?;
+        self.hand_over_at_defaults(&[]).await
+    }
+
+    /// Like [`Self::hand_over`], with further options of setup, and without changing any variable.
+    pub(crate) async fn hand_over_at_defaults(&mut self, setup: &[&str]) -> anyhow::Result<()> {
+        let (module, primary) = (self.product().module(), SERVERS[0]);
+        self.set_up(setup).await?;
         let options = quote::string(&primary.run(&["replication_options"]).await?);
         let domain = format!(
             "REPLACE INTO failover_domains (protocol, writer_hostgroup, replication_options) \

@@ -38,7 +38,7 @@ impl Host {
     }
 
     /// Starts a function that does not return. The log's name is the host's, with `suffix`.
-    pub(super) fn spawn(self, function: &str, suffix: &str) -> Process {
+    pub(crate) fn spawn(self, function: &str, suffix: &str) -> Process {
         let log = format!("/run/site/logs/{self}{suffix}.log");
         let argv = [ON, self.0, function].map(str::to_owned);
         Process::start(self.0, None, &argv, log.as_ref())

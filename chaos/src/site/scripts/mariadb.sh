@@ -102,3 +102,32 @@ join_other_cluster() {
     sql "STOP SLAVE; RESET SLAVE ALL; RESET MASTER; SET GLOBAL gtid_slave_pos = '';
         SET server_id = 999; CREATE DATABASE only_on_this_host"
 }
+
+# create_tenants COUNT: also the function `fail`, which raises an error after some seconds.
+create_tenants() {
+    local server
+    for server in db1 db2 db3; do on $server trust_function_creators; done
+    query "GRANT ALL ON \`tenant%\`.* TO demo@'192.0.2.%';
+        $(for_tenants "$1" "CREATE DATABASE @; CREATE TABLE @.visits (id BIGINT PRIMARY KEY, seen DATETIME);
+            CREATE TRIGGER @.touch BEFORE INSERT ON @.visits FOR EACH ROW SET NEW.seen = NOW();")
+        DELIMITER //
+        CREATE FUNCTION fail(code INT, seconds INT) RETURNS INT NO SQL
+            BEGIN DO SLEEP(seconds); SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = code; RETURN 0; END//"
+}
+
+# Lets the application create triggers.
+trust_function_creators() {
+    echo log_bin_trust_function_creators >>$etc/my.cnf
+    sql 'SET GLOBAL log_bin_trust_function_creators = 1'
+}
+
+# The accounts are for the whole network.
+admit_node() { :; }
+
+# end_sessions USER: all but those of replicas. A session may end by itself meanwhile.
+end_sessions() {
+    local id
+    for id in $(sql "SELECT id FROM information_schema.processlist WHERE user = '$1' AND command <> 'Binlog Dump'"); do
+        sql "KILL SOFT $id" || true
+    done
+}

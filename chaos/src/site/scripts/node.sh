@@ -33,7 +33,37 @@ join() {
     quorumsql join --config $config --peer "$1:6035" --token "$(on "$1" token)"
 }
 
-run() { exec quorumsql run --config $config; }
+run() {
+    echo $$ >/run/host/node.pid
+    LD_PRELOAD=/run/site/scripts/pauses.so exec quorumsql run --config $config
+}
+
+# pause disk|names
+pause() { touch "/run/host/paused-$1"; }
+
+resume() { rm "/run/host/paused-$1"; }
+
+# copy_machine DIRECTORY: as a snapshot of the running machine's disk.
+copy_machine() {
+    rm -rf "$1/data"
+    mkdir -p "$1"
+    kill -STOP "$(</run/host/node.pid)"
+    cp -a /run/host/{data,etc} "$1"
+    kill -CONT "$(</run/host/node.pid)"
+}
+
+revert() {
+    rm -r /run/host/data
+    mv /run/host/snapshot/data /run/host
+}
+
+# restore NODE: makes this host a new cluster, from a backup of that node's.
+restore() {
+    on "$1" ctl backup create /run/site/backups/cluster
+    rm -rf /run/host/data
+    configure
+    quorumsql restore --config $config /run/site/backups/cluster
+}
 
 ctl() { quorumsql ctl --config $config "$@"; }
 

@@ -323,3 +323,20 @@ restart_and_crash() {
     launch -c recovery_target_timeline=current
     crash
 }
+
+# create_tenants COUNT: also the function `fail`, which raises an error after some seconds.
+create_tenants() {
+    query "SET ROLE demo; BEGIN;
+        CREATE FUNCTION fail(code text, seconds int) RETURNS text LANGUAGE plpgsql
+            AS 'BEGIN PERFORM pg_sleep(seconds); RAISE USING ERRCODE = code; END';
+        $(for_tenants "$1" "CREATE SCHEMA @; CREATE TABLE @.visits (id bigint PRIMARY KEY, seen timestamptz);
+            CREATE FUNCTION @.touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.seen := now(); RETURN NEW; END';
+            CREATE TRIGGER touch BEFORE INSERT ON @.visits FOR EACH ROW EXECUTE FUNCTION @.touch();")
+        COMMIT"
+}
+
+# admit_node HOST
+admit_node() { admit "hostssl all all $(address_of "$1")/32 scram-sha-256"; }
+
+# end_sessions USER: all but those of replicas.
+end_sessions() { sql "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '$1' AND backend_type = 'client backend'"; }

@@ -150,3 +150,9 @@ crash_with_extra_commit() {
     timeout 1 shell query "INSERT INTO bulk (filler) VALUES ('never acknowledged')" || true
     crash
 }
+
+# for_tenants COUNT TEXT: prints the text for each tenant, whose name replaces the @.
+for_tenants() {
+    local number
+    for ((number = 0; number < $1; number++)); do echo "${2//@/tenant$number}"; done
+}
