@@ -196,6 +196,8 @@ impl<D: Dialect> Sweep for Pool<D> {
                 || is_outdated(own)
                 || cutovers.is_closing(own.slot.hostgroup())
         });
+        // A connection that fits a waiter must not be closed to make room for that waiter.
+        self.offer_idle();
         let mut closing = Closing::default();
         let unwanted = self.take_all_idle(|idle| {
             let minimum = server_of(idle).map_or(0, |server| server.attributes.min_pool_size);
@@ -355,7 +357,14 @@ impl<D: Dialect> Pool<D> {
         let is_awaited = || {
             let candidates = self.worker.candidates();
             let mut rows = candidates.all(D::PROTOCOL).iter().map(|it| &it.row);
-            rows.any(|other| other.peer == row.peer && other.overflow.has_waiters())
+            // The same user's request in another hostgroup takes the connection at its next attempt.
+            row.overflow.has_waiters()
+                || rows.any(|other| {
+                    other.peer == row.peer
+                        && other
+                            .overflow
+                            .with_queue(|queue| queue.waits_for_other_than(kind))
+                })
         };
         // The logins that are under way may all be refused.
         let must_close = |who| {

@@ -127,6 +127,11 @@ impl<W> Queue<W> {
         self.shares.get(&kind).map_or(0, |share| share.connections)
     }
 
+    /// Whether a waiter needs another kind of connection.
+    pub(crate) fn waits_for_other_than(&self, kind: u64) -> bool {
+        self.lines.iter().any(|line| line.kind != kind)
+    }
+
     pub(crate) fn last_arrival(&self) -> Option<u64> {
         self.last_arrival
     }
