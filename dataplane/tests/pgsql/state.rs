@@ -5,7 +5,9 @@
 use quorumsql_harness::servers::Postgres;
 use tokio_postgres::Client;
 
-use crate::support::{Plane, Setup, in_front_of_server, one, rows, run, told, value};
+use crate::support::{
+    Plane, Setup, has_old_strings, in_front_of_server, one, rows, run, told, value,
+};
 
 /// The fate of the connection while the state exists.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -472,7 +474,10 @@ async fn no_kind_of_state_is_seen_by_another_client() {
     let server = Postgres::start(&["timezone=GMT"]);
     let _made = server.root("demo", OBJECTS);
     let plane = Setup::writer(&server, 1).start();
-    for kind in KINDS {
+    for kind in KINDS
+        .iter()
+        .filter(|(_, _, look, ..)| has_old_strings() || !look.contains("conforming"))
+    {
         // The maker comes first, then the other; and the other way round, on the same connection.
         let (maker, other) = (plane.client().await, plane.client().await);
         check(&plane, maker, &other, kind).await;
@@ -519,7 +524,8 @@ async fn what_discard_leaves_behind_ends_with_its_connection() {
 
 #[tokio::test]
 async fn statements_prepared_by_protocol_and_sets_by_protocol_follow() {
-    let (_server, plane) = in_front_of_server(1);
+    let server = Postgres::start(&["jit=on"]);
+    let plane = Setup::writer(&server, 1).start();
     let (first, second) = (plane.client().await, plane.client().await);
     first.execute("SET work_mem = '8MB'", &[]).await.unwrap();
     first
@@ -660,6 +666,9 @@ async fn pins_end_with_what_made_them() {
             true,
         ),
     ] {
+        if make.contains("conforming") && !has_old_strings() {
+            continue;
+        }
         run(&client, make).await;
         run(&client, keep).await;
         assert_eq!(plane.used(), 1, "{make}");

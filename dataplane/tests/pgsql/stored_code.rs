@@ -9,7 +9,8 @@ use quorumsql_servers::sharing::SharingRow;
 use tokio_postgres::{Client, Config};
 
 use crate::support::{
-    POLLING, Plane, READER, Setup, WRITER, config_at, connect, one, quick, rows, run, told, user,
+    POLLING, Plane, READER, Setup, WRITER, config_at, connect, has_old_strings, one, quick, rows,
+    run, told, user,
 };
 
 const ANEW: &str = "DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT ALL ON SCHEMA public TO PUBLIC;
@@ -349,25 +350,27 @@ async fn what_the_server_says_of_accounts_and_defaults_comes_into_force() {
     while one(&old, "SHOW timezone").await != "Asia/Tokyo" {}
     plane.await_used(0, "a reload pins nobody").await;
 
-    let _set = server.root(
-        "demo",
-        "ALTER ROLE app SET standard_conforming_strings = off",
-    );
-    new_client_has("SHOW standard_conforming_strings", "off").await;
-    let (a, b) = (
-        connect(&login).await.unwrap(),
-        connect(&login).await.unwrap(),
-    );
-    run(&a, r"SELECT 'it\'s'; SET app.last = 'a\\b'; SELECT 'it\'s'").await;
-    assert_eq!(
-        (one(&b, LAST).await, one(&a, LAST).await),
-        ("NULL".into(), r"a\b".into())
-    );
+    if has_old_strings() {
+        let _set = server.root(
+            "demo",
+            "ALTER ROLE app SET standard_conforming_strings = off",
+        );
+        new_client_has("SHOW standard_conforming_strings", "off").await;
+        let (a, b) = (
+            connect(&login).await.unwrap(),
+            connect(&login).await.unwrap(),
+        );
+        run(&a, r"SELECT 'it\'s'; SET app.last = 'a\\b'; SELECT 'it\'s'").await;
+        assert_eq!(
+            (one(&b, LAST).await, one(&a, LAST).await),
+            ("NULL".into(), r"a\b".into())
+        );
 
-    // A session from before the change is told of it, and then reads strings as the server does.
-    assert_eq!(one(&old, "SHOW standard_conforming_strings").await, "off");
-    run(&old, r"SELECT 'a\''; SET app.last = 'old'; SELECT '\''").await;
-    assert_eq!(one(&b, LAST).await, "NULL");
+        // A session from before the change is told of it, and then reads strings as the server does.
+        assert_eq!(one(&old, "SHOW standard_conforming_strings").await, "off");
+        run(&old, r"SELECT 'a\''; SET app.last = 'old'; SELECT '\''").await;
+        assert_eq!(one(&b, LAST).await, "NULL");
+    }
 
     let _set = server.root("demo", "ALTER ROLE app NOLOGIN");
     new_client_has("SELECT 1", "28000").await;

@@ -294,3 +294,8 @@ pub(crate) fn told(error: &tokio_postgres::Error) -> (String, String) {
 
 /// Most conditions are counters of this process, and some states are short, so a wait only yields.
 pub(crate) const POLLING: Polling = Polling::every_ms(0, Duration::from_secs(20));
+
+/// Whether `standard_conforming_strings` can be off, as before PostgreSQL 19.
+pub(crate) fn has_old_strings() -> bool {
+    !quorumsql_harness::installed::is_chosen("postgresql-19")
+}
