@@ -989,7 +989,7 @@ pub struct ServerProblem {
     /// Only from the rehearsal: degraded, delayed or refused.
     #[prost(string, tag = "4")]
     pub effect: ::prost::alloc::string::String,
-    /// Only from the rehearsal: choice, suspended, requirement, errant, backlog, replay, slot, login, follower, zone or defaults.
+    /// Only from the rehearsal: choice, suspended, requirement, errant, backlog, replay, slot, login, follower, zone, defaults or collation.
     #[prost(string, tag = "5")]
     pub cause: ::prost::alloc::string::String,
 }
