@@ -79,7 +79,12 @@ async fn read_lacks(
         Protocol::Pgsql => Pgsql::new(connection, login).lacks(monitor).await?,
     };
     // Only the rehearsal names what is unverified, and an optional grant that a problem needs.
-    lacks.retain(|lack| !matches!(lack.kind, LackKind::Optional(_) | LackKind::Unverified));
+    lacks.retain(|lack| {
+        !matches!(
+            lack.kind,
+            LackKind::Optional(_) | LackKind::Unverified | LackKind::Unanswered
+        )
+    });
     Ok(lacks)
 }
 

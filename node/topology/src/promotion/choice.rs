@@ -144,9 +144,10 @@ pub(super) fn rank(
     let damage = fitness::damage(situation, server);
     let readiness = (own.applied.progress(), own.slots.copies().count());
     (
-        flaw(own).is_some() || own.defect().is_some(),
+        flaw(own).is_some(),
         is_held,
         own.fitness.collations.order,
+        own.has_unanswered_check(),
         damage,
         is_slow,
         merit,

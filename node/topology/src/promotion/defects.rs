@@ -36,6 +36,13 @@ impl Inspection {
         self.lacks.iter().find(|lack| lack.kind == LackKind::Lossy)
     }
 
+    /// Whether the question for a lossy setting is still open.
+    pub(super) fn has_unanswered_check(&self) -> bool {
+        self.lacks
+            .iter()
+            .any(|lack| lack.kind == LackKind::Unanswered)
+    }
+
     /// The evidence that this replica's promotion could lose or damage data.
     pub(super) fn defect(&self) -> Option<&Lack> {
         let Collations { order, mismatch } = &self.fitness.collations;

@@ -239,6 +239,8 @@ pub enum LackKind {
     Lossy,
     /// A question that SQL cannot answer. The rehearsal lists it as `problem (remedy)`.
     Unverified,
+    /// Like `Unverified`, but an answer may yet come, so the protection waits for it.
+    Unanswered,
     /// A failover works, but leaves something behind, or a later `rejoin` or restart fails.
     Advisory,
     /// Work that a promotion leaves to the operator. Only `FAILOVER PREPARE` and a switchover

@@ -101,16 +101,18 @@ pub fn needs_write_probe(
 /// Whether a replica could take over, with the copies that `min_copies` demands. A writer with a
 /// fault of its storage still serves reads, so it stays otherwise.
 pub(super) fn has_successor(situation: &Situation<'_>) -> bool {
-    let Ok(ackers) = choice::witnesses(situation) else {
+    let Ok(mut ackers) = choice::witnesses(situation) else {
         return false;
     };
-    let fit = ackers.iter().filter(|(acker, own)| {
-        choice::flaw(own).is_none()
+    ackers.retain(|(acker, own)| {
+        // A replica with a defect cannot take over, but confirms the commits of another.
+        (choice::flaw(own).is_none() || own.defect().is_some())
             && situation.objection(acker).is_none()
             && diagnose(situation, acker, Upstream::NextWriter).is_none()
     });
-    fit.count() + zones::reserves(situation).len()
-        >= usize::from(situation.domain.policy.min_copies)
+    let fit = [ackers, zones::reserves(situation)].concat();
+    fit.len() >= usize::from(situation.domain.policy.min_copies)
+        && fit.iter().any(|(_, own)| choice::flaw(own).is_none())
 }
 
 /// Whether the writer is cut off from most nodes and from its synchronous replicas. A replica

@@ -484,7 +484,13 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
     }
     if !own.is_writable || own.source.is_some() && !situation.is_pgsql() && !promotion.goes_back() {
         let is_required = !promotion.ackers.is_empty() || situation.domain.policy.min_copies > 1;
-        let operation = Operation::Promote(is_required.then(|| promotion.ackers.clone()));
+        let mut ackers = promotion.ackers.clone();
+        if !situation.is_pgsql() {
+            // MySQL may briefly replicate from these, and must not copy an errant transaction.
+            let has_nothing_more = |replica: &Inspection| own.history.includes(&replica.applied);
+            ackers.retain(|acker| situation.answer(acker).is_some_and(has_nothing_more));
+        }
+        let operation = Operation::Promote(is_required.then_some(ackers));
         let operations = [(target.clone(), operation)].into_iter();
         return (
             memory.at_once(operations.chain(early_attachments(situation, target, own))),

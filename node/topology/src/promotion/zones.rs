@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 use quorumsql_types::ServerAddress;
 
-use super::choice::Hindrance;
+use super::choice::{Hindrance, flaw};
 use super::diagnosis::{Upstream, diagnose};
 use super::waits::Wait;
 use super::{Inspection, Situation, fitness};
@@ -72,7 +72,7 @@ pub(super) fn target<'a>(
     for (server, own) in reserves(situation) {
         let is_awaited = named == Some(server) || !is_late && own.hold.is_none();
         let is_wanted = named.map_or(
-            proven.errant.is_some() || !proven.has_received_all_of(own),
+            flaw(proven).is_some() || !proven.has_received_all_of(own),
             |named| named == server,
         );
         let is_settled = own.is_settled();
@@ -93,7 +93,7 @@ pub(super) fn target<'a>(
         let fatal = fitness::fatal_obstacles(situation, server, promotion.old_writer.as_ref());
         let merit = (situation.domain.member(server)).map(|one| (one.rule, Reverse(one.weight)));
         (
-            own.errant.is_some(),
+            flaw(own).is_some(),
             !fatal.is_empty(),
             Reverse(own.applied.progress()),
             fitness::damage(situation, server),

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorumsql_topology::promotion::Lack;
+use quorumsql_topology::promotion::{Lack, LackKind};
 
 use super::Mysql;
 use super::dialect::Dialect;
@@ -20,9 +20,12 @@ use crate::executor::sessions::within;
 /// without an answer leaves a session on the server.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const LAST_PAUSE: Duration = Duration::from_secs(600);
+/// The pause from which a server that is always too slow is protected without an answer.
+const GIVING_UP: Duration = Duration::from_secs(40);
 /// The longest wait for the filters.
 const MAX_WAIT: Duration = Duration::from_secs(2);
 
+const FILTERS: &str = "binlog_do_db and binlog_ignore_db";
 /// The schemas that hold no data of clients.
 const WITHOUT_DATA: [&str; 3] = ["information_schema", "performance_schema", "sys"];
 
@@ -32,6 +35,8 @@ pub(super) enum LogFilters {
     Hidden {
         asked_at: Instant,
         pause: Duration,
+        /// The server has not refused the question, but has not answered in time.
+        is_slow: bool,
     },
     /// The status of the binary log.
     Read(Row),
@@ -45,24 +50,40 @@ impl Mysql {
     ) -> Result<Option<Lack>, ExecutorError> {
         let next_pause = match self.log_filters {
             LogFilters::Unread => Some(FIRST_PAUSE),
-            LogFilters::Hidden { asked_at, pause } if asked_at.elapsed() >= pause => {
-                Some(LAST_PAUSE.min(pause * 2))
-            }
+            LogFilters::Hidden {
+                asked_at, pause, ..
+            } if asked_at.elapsed() >= pause => Some(LAST_PAUSE.min(pause * 2)),
             LogFilters::Hidden { .. } | LogFilters::Read(_) => None,
         };
         if let Some(pause) = next_pause {
-            self.log_filters = match self.log_status(version, monitor).await? {
-                Some(status) => LogFilters::Read(status),
-                None => LogFilters::Hidden {
-                    asked_at: Instant::now(),
-                    pause,
-                },
+            let hidden = |is_slow| LogFilters::Hidden {
+                asked_at: Instant::now(),
+                pause,
+                is_slow,
+            };
+            self.log_filters = match self.log_status(version, monitor).await {
+                Ok(Some(status)) => LogFilters::Read(status),
+                Ok(None) => hidden(false),
+                Err(ExecutorError::Timeout(_)) => hidden(true),
+                Err(error) => return Err(error),
             };
         }
         Ok(match &self.log_filters {
             LogFilters::Read(status) => lack(status),
+            LogFilters::Hidden {
+                is_slow: true,
+                pause,
+                ..
+            } => Some(Lack {
+                kind: if *pause < GIVING_UP {
+                    LackKind::Unanswered
+                } else {
+                    LackKind::Unverified
+                },
+                ..unverified(FILTERS, "the server has not answered in time")
+            }),
             LogFilters::Unread | LogFilters::Hidden { .. } => Some(unverified(
-                "binlog_do_db and binlog_ignore_db",
+                FILTERS,
                 "the monitor needs BINLOG MONITOR on MariaDB, or REPLICATION CLIENT on MySQL",
             )),
         })
@@ -97,9 +118,10 @@ impl Mysql {
             }
         };
         // The rest of the timeout belongs to the inspection.
-        Ok(within(MAX_WAIT.min(monitor.timeout / 3), by_any_account)
-            .await
-            .ok())
+        match within(MAX_WAIT.min(monitor.timeout / 3), by_any_account).await {
+            Err(late @ ExecutorError::Timeout(_)) => Err(late),
+            status => Ok(status.ok()),
+        }
     }
 }
 

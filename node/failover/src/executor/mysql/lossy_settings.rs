@@ -117,6 +117,20 @@ const RULES: &[Rule] = &[
         effect: "as a replica it drops a transaction whose sequence number it has seen",
     },
     Rule {
+        name: "replica_sql_verify_checksum",
+        is_bad: |value| value == "OFF",
+        loses_as: None,
+        good: "ON",
+        effect: "as a replica it can apply a damaged change",
+    },
+    Rule {
+        name: "binlog_direct_non_transactional_updates",
+        is_bad: |value| value == "ON",
+        loses_as: None,
+        good: "OFF",
+        effect: "its replicas can get statements in another order",
+    },
+    Rule {
         name: "innodb_force_recovery",
         is_bad: |value| value != "0",
         loses_as: None,
@@ -126,9 +140,14 @@ const RULES: &[Rule] = &[
 ];
 
 /// The values that are safe only on some storage, such as one with atomic writes.
-const STORAGE: [(&str, &[&str]); 2] = [
+const STORAGE: [(&str, &[&str]); 4] = [
+    ("binlog_checksum", &["NONE"]),
+    ("binlog_storage_engine", &["innodb", "InnoDB"]),
     ("innodb_doublewrite", &["OFF", "DETECT_ONLY"]),
-    ("innodb_flush_method", &["nosync", "littlesync"]),
+    (
+        "innodb_flush_method",
+        &["nosync", "littlesync", "O_DIRECT_NO_FSYNC"],
+    ),
 ];
 
 /// The variables that hold statements for each new session or applier.
@@ -198,6 +217,10 @@ impl Rule {
                 format!(
                     "SET GLOBAL {setting}; -- with replication stopped; remove it from the option file"
                 )
+            }
+            "binlog_format" => {
+                dialect.set_permanently(&setting)
+                    + "; -- open sessions keep the old format, so end them"
             }
             _ => dialect.set_permanently(&setting),
         };

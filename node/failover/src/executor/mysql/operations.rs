@@ -145,7 +145,7 @@ impl Mysql {
 
     /// Rolls back a transaction that arrived only in part. MySQL's `STOP REPLICA` would wait a
     /// minute for the rest (bug 96400), but the applier rolls back as soon as any source greets it.
-    /// A synchronous replica can be that source, because it has nothing that this server lacks.
+    /// The rules name only those replicas for that which have nothing that this server lacks.
     async fn roll_back_partial_transaction(
         &mut self,
         acker: &ServerAddress,

@@ -33,6 +33,10 @@ const SETTINGS: [(&str, &[&str], bool); 6] = [
 const PERSISTED_WRITABLE: &str = "SELECT 1 FROM performance_schema.persisted_variables \
     WHERE variable_name = 'read_only' AND variable_value IN ('OFF', '0')";
 
+/// `ALTER INSTANCE DISABLE INNODB REDO_LOG` changes no variable.
+const WITHOUT_REDO_LOG: &str =
+    "SHOW GLOBAL STATUS WHERE Variable_name = 'Innodb_redo_log_enabled' AND Value = 'OFF'";
+
 impl Mysql {
     pub(super) async fn requirements(
         &mut self,
@@ -102,6 +106,18 @@ impl Mysql {
             Role::Replica
         };
         lacks.extend(lossy_settings::lacks(&variables.values, role, dialect));
+        if dialect == Dialect::Mysql
+            && !self
+                .connection
+                .rows_if_allowed(WITHOUT_REDO_LOG)
+                .await?
+                .is_empty()
+        {
+            lacks.push(advisory(
+                "its redo log is disabled, so a crash would destroy its data",
+                "ALTER INSTANCE ENABLE INNODB REDO_LOG",
+            ));
+        }
         if variables.values.is_on("log_bin") {
             lacks.extend(self.log_filter_lack(version, monitor).await?);
         }

@@ -112,13 +112,18 @@ impl<S: Profiled> Verifier<S> {
             .next()
             .or(state.promotion.old_writer.as_ref());
         if id.protocol == Protocol::Pgsql {
-            let working = self
-                .trials
-                .iter()
-                .filter(|(_, trial)| writer.is_some_and(|writer| trial.works_on(writer)));
-            let users: Vec<_> = working
-                .map(|(account, trial)| (account, &trial.used[..]))
-                .collect();
+            // A leader that has never reached the writer has tried no user. PostgreSQL locks no account.
+            let usable =
+                self.users
+                    .accounts
+                    .iter()
+                    .filter_map(|account| match self.trials.get(account) {
+                        Some(trial) => trial
+                            .works_on(writer?)
+                            .then_some((account, &trial.used[..])),
+                        None => Some((account, &[][..])),
+                    });
+            let users: Vec<_> = usable.collect();
             is_complete &=
                 Box::pin(
                     self.collations

@@ -92,7 +92,7 @@ pub(super) fn unverified(situation: &Situation<'_>, writer: &ServerAddress) -> V
         let lacks = own
             .lacks
             .iter()
-            .filter(|lack| lack.kind == LackKind::Unverified);
+            .filter(|lack| matches!(lack.kind, LackKind::Unverified | LackKind::Unanswered));
         lacks.map(move |lack| format!("{} of {server} ({})", lack.problem, lack.remedy))
     });
     let mut all = Vec::from_iter(

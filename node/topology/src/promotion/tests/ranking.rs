@@ -7,7 +7,7 @@ use super::model::{Random, seeds};
 use super::protected;
 use super::servers::address;
 use crate::decide::{AlertKind, RoleRequest};
-use crate::promotion::{Backlog, Hold, Inspection};
+use crate::promotion::{Backlog, Hold, Inspection, Step};
 use crate::{Position, PromotionRule};
 
 /// The writer dies after a commit that only `receivers` get.
@@ -63,6 +63,21 @@ fn a_sound_replica_with_every_write_is_promoted_and_refusals_are_foretold() {
         }
     }
     assert!(0 < refusals && refusals < seeds().end);
+}
+
+#[test]
+fn a_target_copies_nothing_from_an_errant_follower() {
+    let mut cluster = protected(Mysql, 3, 1);
+    cluster.domain.members[1].rule = PromotionRule::Prefer;
+    die_after_commit(&mut cluster, &[1, 2]);
+    while cluster.state.promotion.step != Some(Step::Promote) {
+        cluster.pass_ticks(1);
+    }
+    assert!(!cluster.servers.all[1].is_writable);
+    cluster.servers.write_errant(2);
+    cluster.change_holder();
+    cluster.pass(10);
+    assert!(cluster.servers.all[1].is_writable && cluster.servers.all[1].errants.is_empty());
 }
 
 #[test]

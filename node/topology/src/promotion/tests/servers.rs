@@ -539,6 +539,10 @@ impl Servers {
                     server.flag,
                 ) = (None, false, false, false);
                 (server.is_writable, server.pretends, server.confirmed) = (true, false, 0);
+                // As when MySQL rolls back a partial transaction.
+                for acker in ackers.iter().flatten() {
+                    self.copy_errants(acker.port.into(), at);
+                }
                 self.run(at, &Operation::Require(ackers.clone()))?;
             }
             Operation::Attach { .. } if server.is_writable => return Err("it is a primary".into()),

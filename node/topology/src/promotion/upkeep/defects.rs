@@ -37,9 +37,10 @@ impl Upkeep<'_> {
         have_all.then(|| format!("no synchronous replica could be promoted; {first}: {problem}"))
     }
 
-    /// Whether the protection must wait for the first replica that passes its checks.
+    /// Whether the protection must wait for the writer's checks, or for the first replica's.
     pub(super) fn awaits_checks(&self) -> bool {
         self.promotion.step.is_none()
-            && !self.well().any(|(_, replica)| replica.has_passed_checks())
+            && (self.own.has_unanswered_check()
+                || !self.well().any(|(_, replica)| replica.has_passed_checks()))
     }
 }

@@ -15,7 +15,7 @@ use futures::future::join_all;
 use quorumsql_config::{ProbeAccount, ServerAddress};
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_topology::DomainState;
-use quorumsql_topology::promotion::Collations;
+use quorumsql_topology::promotion::{Collations, SortOrder};
 
 use self::catalog::{Overview, Versions};
 use super::contact::Contact;
@@ -54,7 +54,7 @@ struct Visit {
     failure: Option<String>,
 }
 
-/// A user whose password works, with the databases in which the user has been seen.
+/// A user whose password is not known to fail, with the databases in which the user has been seen.
 pub(super) type User<'a> = (&'a ProbeAccount, &'a [String]);
 
 impl Survey {
@@ -113,7 +113,25 @@ impl Survey {
 
     /// `None` if the server has never been read.
     pub(super) fn judge(&self, server: &ServerAddress, state: &DomainState) -> Option<Collations> {
-        Some(verdict::judge(self.0.get(server)?, &self.references(state)))
+        let mut found = verdict::judge(self.0.get(server)?, &self.references(state));
+        let mut ackers = state.promotion.ackers.iter();
+        if self.writer(state).is_none() && !ackers.all(|acker| self.0.contains_key(acker)) {
+            // The server may have been compared only with itself.
+            found.order = found.order.max(match found.mismatch {
+                Some(_) => SortOrder::Pending,
+                None => SortOrder::Unverified,
+            });
+        }
+        Some(found)
+    }
+
+    fn writer(&self, state: &DomainState) -> Option<&Server> {
+        self.0.get(
+            state
+                .writers()
+                .next()
+                .or(state.promotion.old_writer.as_ref())?,
+        )
     }
 
     /// The servers that show how the writer sorts. A new leader may never have seen the writer. A
@@ -121,8 +139,7 @@ impl Survey {
     /// which all these replicas agree is correct.
     fn references(&self, state: &DomainState) -> Vec<&Server> {
         let promotion = &state.promotion;
-        let writer = state.writers().next().or(promotion.old_writer.as_ref());
-        match writer.and_then(|writer| self.0.get(writer)) {
+        match self.writer(state) {
             Some(writer) => vec![writer],
             None => promotion
                 .ackers

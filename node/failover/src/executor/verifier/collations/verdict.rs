@@ -123,7 +123,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::time::Instant;
 
-    use super::super::Visit;
+    use super::super::{DomainState, ServerAddress, Survey, Visit};
     use super::*;
 
     /// A server with 500 databases that have not been visited.
@@ -160,6 +160,26 @@ mod tests {
                 "{recorded} {writer} {standby}"
             );
         }
+    }
+
+    #[test]
+    fn a_new_leader_compares_no_standby_only_with_itself() {
+        let [other, sound] = [1, 2].map(|port| ServerAddress {
+            host: "db".into(),
+            port,
+        });
+        let mut state = DomainState::default();
+        state.promotion.ackers = [other.clone(), sound.clone()].into();
+        let mut survey = Survey([(other.clone(), server("", "2.36", "2.41"))].into());
+        assert_eq!(
+            survey.judge(&other, &state).unwrap().order,
+            SortOrder::Pending
+        );
+        survey.0.insert(sound, server("", "2.36", "2.36"));
+        assert_eq!(
+            survey.judge(&other, &state).unwrap().order,
+            SortOrder::Differs
+        );
     }
 
     #[test]
