@@ -26,6 +26,8 @@ use crate::handover::{Sockets, Wanted};
 
 /// The time between two attempts to write a row.
 const SEED_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two checks for the leader's first call.
+const CONTACT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// This node's `*-interfaces` in `node_overrides`, by name.
 pub(crate) type Rows = BTreeMap<String, String>;
@@ -334,6 +336,11 @@ pub(crate) async fn seed(consensus: &Consensus, name: &str, value: &str) {
     else {
         return;
     };
+    // A copy of this member can call the leader too, but is never called. Its addresses would move
+    // the member's listeners at the next start.
+    while consensus.status().leader_contact_ms.is_none() {
+        tokio::time::sleep(CONTACT_INTERVAL).await;
+    }
     for seq in 1.. {
         let request = Request {
             id: RequestId { client, seq },

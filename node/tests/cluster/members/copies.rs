@@ -52,6 +52,11 @@ async fn a_copy_is_unready_and_reported_until_it_is_alone_and_refilled() {
     is_unready(&demo, 4, "went back in time").await;
     lists(&demo, 4, "node_trouble").await;
     lists(&demo, 1, "bootstrap_ignored").await;
+    let own_listener = format!(
+        "SELECT count(*) FROM node_overrides WHERE variable_name = 'mysql-interfaces' AND variable_value LIKE '{}:%'",
+        demo.host(3)
+    );
+    shows(&mut admin(&demo.host(1)).await, &own_listener, "1").await;
 
     demo.kill(4);
     fs::remove_dir_all(&original).expect("the member's directory");
