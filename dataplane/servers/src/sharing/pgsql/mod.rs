@@ -123,7 +123,12 @@ async fn read_as(
 
 /// Ends the waits of statements if the database is large.
 async fn note_size(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<(), Failure> {
-    let is_large = !accounts.query(who, IS_LARGE).await?.is_empty();
+    let is_large = match accounts.query(who, IS_LARGE).await {
+        Ok(rows) => !rows.is_empty(),
+        // The read of the catalog decides what a refusal means.
+        Err(failure) if failure.is_refusal() && accounts.is_connected() => return Ok(()),
+        Err(failure) => return Err(failure),
+    };
     accounts.database.state.lock().requests.is_large = is_large;
     accounts.database.attempts.send_replace(());
     Ok(())
