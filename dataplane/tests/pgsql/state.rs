@@ -490,9 +490,10 @@ async fn no_kind_of_state_is_seen_by_another_client() {
         );
         check(&plane, maker, &other, kind).await;
     }
+    // Two kinds turn `standard_conforming_strings` off, and each costs two connections.
     assert_eq!(
         plane.opened(),
-        27,
+        if has_old_strings() { 27 } else { 23 },
         "all of them shared one connection, but for DO, functions and SETs that are not followed, which may do what nothing undoes"
     );
 }
