@@ -226,6 +226,19 @@ impl<'a> Accounts<'a> {
         rows
     }
 
+    /// Runs a query that a verdict can do without. Returns `None` if the server refuses the query
+    /// but keeps the connection.
+    pub(super) async fn query_optional(
+        &mut self,
+        who: AccountKind,
+        sql: &str,
+    ) -> Result<Option<Rows>, Failure> {
+        match self.query(who, sql).await {
+            Err(failure) if failure.is_refusal() && self.is_connected() => Ok(None),
+            answer => answer.map(Some),
+        }
+    }
+
     async fn run(&mut self, who: AccountKind, sql: &str) -> Result<Rows, Failure> {
         let mut is_new = false;
         loop {

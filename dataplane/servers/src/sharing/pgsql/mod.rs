@@ -81,10 +81,8 @@ async fn read_as(
     poll_state: &mut PollState,
     answer: &mut ReadResult,
 ) -> Result<(), Failure> {
-    match accounts.query(who, ACCOUNTS).await {
-        Ok(rows) => answer.accounts = Some(rows.concat().concat()),
-        Err(failure) if failure.is_refusal() && accounts.is_connected() => {}
-        Err(failure) => return Err(failure),
+    if let Some(rows) = accounts.query_optional(who, ACCOUNTS).await? {
+        answer.accounts = Some(rows.concat().concat());
     }
     let progress = &mut poll_state.pgsql;
     if !accounts.has_catalog() {
@@ -123,13 +121,9 @@ async fn read_as(
 
 /// Ends the waits of statements if the database is large.
 async fn note_size(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<(), Failure> {
-    let is_large = match accounts.query(who, IS_LARGE).await {
-        Ok(rows) => !rows.is_empty(),
-        // The read of the catalog decides what a refusal means.
-        Err(failure) if failure.is_refusal() && accounts.is_connected() => return Ok(()),
-        Err(failure) => return Err(failure),
-    };
-    accounts.database.state.lock().requests.is_large = is_large;
-    accounts.database.attempts.send_replace(());
+    if let Some(rows) = accounts.query_optional(who, IS_LARGE).await? {
+        accounts.database.state.lock().requests.is_large = !rows.is_empty();
+        accounts.database.attempts.send_replace(());
+    }
     Ok(())
 }
