@@ -140,7 +140,14 @@ impl Passwords {
         caller: Caller,
         attempt: impl Future<Output = Result<T, ConnectError>>,
     ) -> Result<T, ConnectError> {
-        let login = self.hasher.hash_one(login);
+        // A lookup may come just while an account is being replaced. Its refusal must not be the
+        // answer to a client, so lookups have their own record.
+        let [of_pools, of_lookups] =
+            [false, true].map(|is_lookup| self.hasher.hash_one((&login, is_lookup)));
+        let login = match caller {
+            Caller::Lookup => of_lookups,
+            _ => of_pools,
+        };
         if caller.spares_server()
             && let Some(record) = self.state.lock().refused.get_mut(&login)
         {
@@ -158,7 +165,10 @@ impl Passwords {
                 record.on_refusal(&error, Instant::now());
                 Err(caller.report(record, error))
             }
-            outcome => outcome.inspect(|_| drop(refused.remove(&login))),
+            outcome => outcome.inspect(|_| {
+                refused.remove(&of_pools);
+                refused.remove(&of_lookups);
+            }),
         }
     }
 
@@ -325,4 +335,25 @@ fn unreadable(user: &str, why: &str) -> ConnectError {
     ConnectError::UnreadablePassword(format!(
         "the password_ref of '{user}' cannot be read: {why}"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::executor::block_on;
+
+    use super::*;
+
+    #[test]
+    fn a_refused_lookup_refuses_no_client() {
+        let passwords = Passwords::default();
+        let logs_in = |caller, is_accepted: bool| {
+            let refusal = ConnectError::UnfitPassword("no such role".into());
+            let answer = is_accepted.then_some(()).ok_or(refusal);
+            block_on(passwords.log_in_fixed("tenant", caller, async { answer })).is_ok()
+        };
+        assert!(!logs_in(Caller::Lookup, false));
+        assert_eq!(passwords.state.lock().refused.len(), 1);
+        assert!(logs_in(Caller::Pool, true));
+        assert!(logs_in(Caller::Lookup, true));
+    }
 }
