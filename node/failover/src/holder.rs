@@ -78,8 +78,6 @@ pub(super) struct Findings {
 /// The state that one turn leaves for the next.
 #[derive(Default)]
 pub(super) struct ProposalProgress {
-    /// The number of proposals so far.
-    pub(super) proposals: u64,
     /// The last proposal may have changed the state, and this node may not show the change yet.
     pub(super) unsure: bool,
     /// Since when an opening has waited for route leases.

@@ -103,6 +103,7 @@ impl Failover {
             runtime,
             monitor,
             dataplane: dataplane.clone(),
+            proposals: Default::default(),
             commits: Default::default(),
             renewal: Default::default(),
             weighed: Default::default(),

@@ -1,6 +1,7 @@
 //! The parts of this node that failover works with.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -25,6 +26,9 @@ pub(super) struct LocalNode {
     pub(super) runtime: Arc<Runtime>,
     pub(super) monitor: Monitor,
     pub(super) dataplane: DataPlane,
+    /// The number of proposals so far. A leader whose disk has paused takes up its locks again with
+    /// the same tokens, and a decision with the id of an earlier one would pass for committed.
+    pub(super) proposals: AtomicU64,
     /// The number of decisions that this node has committed, and their total duration.
     pub(super) commits: Mutex<(u64, Duration)>,
     /// The last renewal of this node's route lease.

@@ -2,6 +2,7 @@
 //! committed.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorumsql_proto::log as pb;
@@ -215,13 +216,10 @@ impl DecisionTurn<'_> {
         request: Option<&str>,
     ) -> Result<CommittedDecision, CommitError> {
         let (node, domain) = (&self.holder.node, self.view.domain.id);
-        self.progress.proposals += 1;
+        let number = node.proposals.fetch_add(1, Ordering::Relaxed);
         let id = decision_id(
             domain,
-            request.unwrap_or(&format!(
-                "token {} proposal {}",
-                self.held.token, self.progress.proposals
-            )),
+            request.unwrap_or(&format!("token {} proposal {number}", self.held.token)),
         );
         let actor = match author {
             Author::Holder => format!("auto:{}", node.consensus.identity().name),

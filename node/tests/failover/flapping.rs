@@ -55,7 +55,7 @@ async fn bursts_spread_a_change_and_the_budget_stops_flapping() {
     state_tables_are_shown_and_cannot_be_written(&cluster).await;
 }
 
-async fn switch_over(from: u16, to: u16) {
+pub(crate) async fn switch_over(from: u16, to: u16) {
     for (port, sql) in [
         (from, "SET GLOBAL read_only = 1"),
         (to, "SET GLOBAL read_only = 0"),

@@ -4,11 +4,12 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use quorumsql_harness::cluster::binary;
+use quorumsql_harness::cluster::{Demo, binary};
 use quorumsql_harness::depth;
 use quorumsql_harness::network::Network;
 use quorumsql_harness::process::Signal;
 
+use crate::flapping::switch_over;
 use crate::history::assert_one_history;
 use crate::ledger::{Ledger, assert_no_errors, writers_in_turn};
 use crate::mariadb::Pair;
@@ -75,6 +76,42 @@ async fn the_leader_is_lost_at_a_promotion(pair: &mut Pair, signal: Signal) {
         [pair.replica.port, pair.writer.port]
     );
     assert_eq!(pair.openings().await, openings + 1);
+}
+
+/// The only node stays in its term, and so keeps the tokens of its locks.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_disk_has_paused_takes_no_old_decision_for_a_new_one() {
+    let cluster = Cluster {
+        demo: Demo::start_with(1, &[], &[("QUORUMSQL_STORAGE_FAULTS", "1")]),
+        protocol: "mysql",
+        nodes: vec![1],
+    };
+    let ports = cluster
+        .ask("SELECT port FROM mysql_servers ORDER BY comment")
+        .await;
+    let ports: Vec<u16> = ports
+        .split("; ")
+        .map(|port| port.parse().expect("a port"))
+        .collect();
+    cluster.wait_writer(ports[0]).await;
+
+    let fault = cluster.demo.node_dir(1).join("data/raft/fault");
+    fs::write(&fault, "delay 600000").expect("the fault is set");
+    switch_over(ports[0], ports[1]).await;
+    let is_suspended = async || cluster.demo.logs(1).contains("consensus is suspended");
+    eventually("the suspension", LIMIT, is_suspended).await;
+    fs::remove_file(&fault).expect("the fault is removed");
+    cluster.wait_writer(ports[1]).await;
+    switch_over(ports[1], ports[2]).await;
+    cluster.wait_writer(ports[2]).await;
+
+    let (_, metrics) = cluster.demo.http(1, "/metrics").expect("the metrics");
+    let believed = metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("quorumsql_failover_commit_seconds_count "))
+        .expect("the count of commits");
+    let all_are_stored = format!("SELECT count(*) >= {believed} FROM failover_decisions");
+    cluster.wait(&all_are_stored, "1").await;
 }
 
 #[derive(Clone, Copy, Debug)]
