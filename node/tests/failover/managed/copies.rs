@@ -46,7 +46,9 @@ async fn postgresql_has_one_manager() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_has_one_manager() {
-    a_copy_watches_until_it_takes_over(&mut backed_up(Product::MariaDb).await).await;
+    let mut lab = backed_up(Product::MariaDb).await;
+    a_check_leaves_no_session_without_a_mark(&lab).await;
+    a_copy_watches_until_it_takes_over(&mut lab).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -87,6 +89,20 @@ async fn a_recovery_script_promotes_despite_lingering_sessions_and_borrowed_name
     lab.cluster.nodes = vec![PRODUCTION];
     lab.wait_alert(&["not_managing"]).await;
     lab.wait_writer(&[target]).await;
+}
+
+/// A restored cluster would yield to such sessions of its own.
+async fn a_check_leaves_no_session_without_a_mark(lab: &Lab) {
+    let prepare = format!("FAILOVER PREPARE {}", lab.domain());
+    let unmarked = "SELECT COUNT(*) FROM information_schema.processlist \
+        WHERE user = 'executor' AND command = 'Sleep' \
+        AND IS_USED_LOCK(CONCAT('quorumsql.named.', id)) IS NULL \
+        AND IS_USED_LOCK(CONCAT('quorumsql.watches.', id)) IS NULL";
+    eventually("a mark on every session", LIMIT, async || {
+        lab.cluster.wait(&prepare, "").await;
+        lab[lab.writer].query(unmarked) == "0"
+    })
+    .await;
 }
 
 async fn backed_up(product: Product) -> Lab {
