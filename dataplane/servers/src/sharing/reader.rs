@@ -269,7 +269,7 @@ impl Reader<'_> {
         attempt.charge(quota, attempt.priority, asked.elapsed());
         // `DROP DATABASE` has closed the idle connections meanwhile, and waits for this one.
         if self.database.state.lock().reader != ReaderPhase::Stopping {
-            connection.release_to_others();
+            connection.end_loan();
         }
         match outcome {
             Outcome::Unchanged(snapshot) => {

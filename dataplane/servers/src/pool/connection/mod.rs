@@ -353,16 +353,23 @@ impl<D: Dialect> PooledConnection<D> {
     /// longer ONLINE or has too many connections.
     #[inline]
     pub fn release(self) {
-        self.release_as(true);
+        self.release_as(true, None);
     }
 
     /// Like [`Self::release`], but another session may get the connection even in session mode.
     /// The connection must have been reset, or have run nothing of its client's.
     pub fn release_to_others(self) {
-        self.release_as(false);
+        self.release_as(false, None);
     }
 
-    fn release_as(mut self, may_reserve: bool) {
+    /// Releases a connection from [`Pool::borrow`]. A loan is no use: regular polls would otherwise
+    /// keep the connection from ever counting as idle, and so from yielding to `DROP DATABASE`.
+    pub(crate) fn end_loan(self) {
+        let last_used = self.inner().last_used;
+        self.release_as(false, Some(last_used));
+    }
+
+    fn release_as(mut self, may_reserve: bool, last_used: Option<u64>) {
         let verdict = if self.link().unsent() > 0 {
             Err("bytes wait to be sent")
         } else if self.inner().is_withheld && !(may_reserve && self.is_reserved()) {
@@ -374,7 +381,7 @@ impl<D: Dialect> PooledConnection<D> {
             return;
         };
         let (pool, now) = (&self.pool, self.pool.worker.ticker().now());
-        connection.last_used = now;
+        connection.last_used = last_used.unwrap_or(now);
         let stats = pool.worker.stats(D::PROTOCOL);
         let counter = if verdict.is_ok() {
             &stats.released

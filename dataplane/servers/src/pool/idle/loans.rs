@@ -27,7 +27,7 @@ fn leads_to<D: Dialect>(
 
 impl<D: Dialect> Pool<D> {
     /// Takes an idle connection to `database` at `address`, or else one that is released before `given_up`.
-    /// A busy pool has no idle connection.
+    /// A busy pool has no idle connection. [`PooledConnection::end_loan`] gives it back.
     pub(crate) async fn borrow(
         self: &Rc<Self>,
         address: &ServerAddress,
@@ -53,11 +53,11 @@ impl<D: Dialect> Pool<D> {
                 .borrow_mut()
                 .retain(|it| !it.loan.is_closed());
         }
-        Some(PooledConnection::new(
-            Rc::clone(self),
-            Rc::default(),
-            found?,
-        ))
+        let found = found?;
+        let last_used = found.last_used;
+        let mut lent = PooledConnection::new(Rc::clone(self), Rc::default(), found);
+        lent.connection.as_mut()?.last_used = last_used;
+        Some(lent)
     }
 
     /// Returns the connection unless a borrower takes it.

@@ -333,3 +333,22 @@ fn a_busy_pool_lends_its_next_released_connection() {
         assert_eq!(ready(&mut waiting).unwrap().number, 0);
     });
 }
+
+#[test]
+fn a_loan_does_not_count_as_a_use() {
+    with_runtime(|| {
+        let workers = Workers::with_limit(1, 1);
+        let mut user = User::new(&workers, 0, "u");
+        user.take(1).release();
+        let (released, row) = (user.ctx.ticker().now(), workers.first_row());
+        for _ in 0..2 {
+            workers.advance(5);
+            let mut loan = Box::pin(user.pool.borrow(row.address(), "", pending::<()>()));
+            let Poll::Ready(Some(lent)) = poll_once(loan.as_mut()) else {
+                panic!("no loan")
+            };
+            assert_eq!(lent.inner().last_used, released);
+            lent.end_loan();
+        }
+    });
+}
