@@ -57,6 +57,8 @@ async fn mariadb_is_asked_only_for_the_schemas_in_use_and_those_that_they_reach(
     node.await_release().await;
     assert_eq!(searched(), "'s0'");
     run(through_view, "INSERT INTO seen VALUES (0)").await;
+    // A late verdict would make the author open a second connection, which could keep a row count.
+    node.await_release().await;
     for at in 3..TENANTS {
         run(author, &format!("CREATE TRIGGER s{at}.touch BEFORE INSERT ON s{at}.visits FOR EACH ROW SET NEW.n = 1")).await;
     }

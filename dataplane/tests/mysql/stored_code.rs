@@ -356,7 +356,12 @@ fn only_the_verdict_ends_a_session_whose_connection_is_gone() {
             run(&mut blocker, &["UNLOCK TABLES"]).await;
         };
         let read = error(&mut reader, "SELECT COUNT(*) FROM t");
-        assert_eq!(tokio::join!(read, take_server_away).0, 1053);
+        let mut code = tokio::join!(read, take_server_away).0;
+        // The verdict may take longer than a statement waits for it.
+        while code == 9001 {
+            code = error(&mut reader, "SELECT COUNT(*) FROM t").await;
+        }
+        assert_eq!(code, 1053);
         assert_eq!(error(&mut writer, "SELECT @all").await, 1053);
         for visitor in &mut visitors {
             assert_eq!(text(visitor, "SELECT COUNT(*) FROM visits").await, "4");

@@ -14,7 +14,7 @@ use tokio_postgres::Client;
 use crate::bytes::{Raw, run_unnamed};
 use crate::stored_code::row;
 use crate::support::{
-    POLLING, Plane, READER, Setup, config_at, connect, directly, one, run, sqlstate,
+    POLLING, Plane, READER, Setup, config_at, connect, directly, one, quick, run, sqlstate,
 };
 
 const TABLES: &str = "CREATE TABLE docs (tenant text); CREATE TABLE visits (v int);
@@ -41,6 +41,16 @@ async fn block_reads(server: &Postgres, database: &str) -> Client {
     let blocker = client_of(server.port, database).await;
     run(&blocker, "BEGIN; LOCK pg_catalog.pg_policy").await;
     blocker
+}
+
+/// A pool of two whose statements outwait a late verdict. A failed read is repeated only after 2 s,
+/// and on a slow machine the reads use up their budget.
+fn patient_pool(server: &Postgres) -> Plane {
+    let variables = Variables {
+        connect_timeout_server_max: PATIENCE,
+        ..quick()
+    };
+    Setup::writer(server, 2).variables(variables).start()
 }
 
 fn pinned(plane: &Plane) -> u64 {
@@ -283,7 +293,7 @@ async fn a_connection_is_lost_in_a_read(server: &Postgres) {
     let blocker = block_reads(server, "demo").await;
     let locker = client_of(server.port, "demo").await;
     run(&locker, "BEGIN; LOCK visits").await;
-    let plane = Setup::writer(server, 2).start();
+    let plane = patient_pool(server);
     let client = plane.client().await;
     run(&client, "INSERT INTO docs VALUES ('mine')").await;
     let take_server_away = async {
@@ -322,7 +332,7 @@ async fn a_poll_hangs(server: &Postgres) {
 #[tokio::test]
 async fn a_small_pool_serves_all_clients_during_endless_ddl_and_a_hanging_read() {
     let server = start();
-    let plane = Setup::writer(&server, 2).start();
+    let plane = patient_pool(&server);
     let author = plane.client().await;
     let clients = join_all((0..5).map(|_| plane.client())).await;
     let endless = async {

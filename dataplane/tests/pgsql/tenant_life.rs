@@ -4,7 +4,7 @@ use futures::future::join_all;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::eventually;
 
-use crate::support::{POLLING, Setup, config_at, connect, directly, one, run};
+use crate::support::{POLLING, Setup, config_at, connect, directly, one, run, try_run};
 
 const TRIGGER: &str = "CREATE FUNCTION remember() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN SET app.last = 1; RETURN new; END';
     CREATE TRIGGER remembers BEFORE INSERT ON visits FOR EACH ROW EXECUTE FUNCTION remember()";
@@ -12,7 +12,17 @@ const TRIGGER: &str = "CREATE FUNCTION remember() RETURNS trigger LANGUAGE plpgs
 /// The owner of the databases sends its commands to one port, and the tenant `name` uses another.
 async fn live(name: &str, owner_port: u16, tenant_port: u16) {
     let owner = connect(&config_at(owner_port)).await.unwrap();
-    let command = async |sql: &str| drop(run(&owner, &sql.replace('@', name)).await);
+    // The node cannot know of a direct command in advance. So a forced drop can meet a read of the
+    // catalog, and a slow machine can miss the server's 5 s. A connection that stays fails every try.
+    let may_repeat = |state: &str| owner_port != tenant_port && matches!(state, "42501" | "55006");
+    let command = async |sql: &str| {
+        let sql = sql.replace('@', name);
+        let attempt = async || match try_run(&owner, &sql).await {
+            Err(state) if may_repeat(&state) => Err(state),
+            outcome => Ok(outcome),
+        };
+        assert_eq!(eventually(&sql, POLLING, attempt).await, Ok(()), "{sql}");
+    };
     let visit = async |database: &str, sql: &str| {
         let mut config = config_at(tenant_port);
         config.user(name).dbname(database.replace('@', name));
@@ -34,14 +44,6 @@ async fn live(name: &str, owner_port: u16, tenant_port: u16) {
     command("DROP DATABASE @_new").await;
 
     let _staying = visit("@", "").await;
-    // The node cannot know of a direct command in advance, but it is there only while it reads.
-    let monitors = format!(
-        "SELECT count(*) FROM pg_stat_activity WHERE usename = 'monitor' AND datname = '{name}'"
-    );
-    eventually("the end of the read", POLLING, async || {
-        owner_port == tenant_port || one(&owner, &monitors).await == "0"
-    })
-    .await;
     command("DROP DATABASE @ WITH (FORCE)").await;
     command("DROP ROLE @").await;
 

@@ -170,9 +170,8 @@ async fn assert_hosts_get_no_answer(lab: &Lab, why: &str) {
 
 async fn a_drill_changes_nothing(lab: &mut Lab) {
     let trace = restore(lab, DRILL, &["--drill"]);
-    lab.cluster
-        .wait("SELECT kind FROM stats_problems", "drill")
-        .await;
+    let listed = "SELECT count(*) FROM stats_problems WHERE kind = 'drill'";
+    lab.cluster.wait(listed, "1").await;
     lab.wait_state("phase", "open").await;
     for command in [
         format!("FAILOVER TAKE OVER {}", lab.domain()),
