@@ -21,9 +21,6 @@ use super::link::Link;
 /// The pause between keepalive probes, and the number of probes before the connection is given up.
 const KEEPALIVE_PAUSE: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 4;
-/// Unacknowledged bytes break a connection after this time, so that a silently partitioned peer does not hold a session
-/// until the kernel gives up resending after a quarter of an hour.
-const USER_TIMEOUT_MS: u32 = 60_000;
 /// The most concurrent DNS lookups. Each has a thread of its own, so a hanging resolver must not
 /// exhaust the process. Further lookups wait.
 const MAX_LOOKUPS: usize = 64;
@@ -136,10 +133,14 @@ pub fn tune_accepted(socket: impl AsFd, keepalive: Keepalive) {
 }
 
 /// Sets the options that a listener passes on to its clients: small writes are not delayed, and a
-/// peer may leave bytes and keepalive probes unanswered only for so long.
+/// peer may leave keepalive probes unanswered only for so long.
+///
+/// `TCP_USER_TIMEOUT` is off, because it also ends the connection of a live peer that does not
+/// read (tcp(7)): a client that works through a large result, or a server that waits for a lock.
 pub(crate) fn set_inherited(socket: impl AsFd) {
     let _ = sockopt::set_tcp_nodelay(&socket, true);
-    let _ = sockopt::set_tcp_user_timeout(&socket, USER_TIMEOUT_MS);
+    // A listener that an earlier build has handed over has the option set.
+    let _ = sockopt::set_tcp_user_timeout(&socket, 0);
     let _ = sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_PAUSE);
     let _ = sockopt::set_tcp_keepcnt(&socket, KEEPALIVE_PROBES);
 }

@@ -192,7 +192,9 @@ mod tests {
     fn a_client_inherits_the_options_that_a_server_connection_is_given() {
         let options = |socket: OwnedFd| {
             let probes = (tcp_keepintvl(&socket), tcp_keepcnt(&socket));
-            (tcp_nodelay(&socket), tcp_user_timeout(&socket), probes)
+            // Any such limit would end the connection of a peer that only pauses its reading.
+            assert_eq!(tcp_user_timeout(&socket), Ok(0));
+            (tcp_nodelay(&socket), probes)
         };
         let listener = Listener::open("127.0.0.1:0", None).unwrap();
         let dialed = TcpStream::connect(listener.bound().unwrap()).unwrap();
