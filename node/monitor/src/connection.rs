@@ -119,8 +119,10 @@ impl MonitorConnection {
         self.recovery.on_connect();
         for statement in setup(&self.target) {
             match connection.query(&statement).await {
-                // The checks work without these settings.
-                Ok(_) | Err(ConnectError::Server { .. }) => {}
+                Ok(_) => {}
+                // The checks work without these settings. But a server whose `init_connect` has
+                // failed says so here and closes, so it would look absent to the next statement.
+                Err(ConnectError::Server { error, .. }) if !error.is_refusal() => {}
                 Err(error) => return Err(error),
             }
         }

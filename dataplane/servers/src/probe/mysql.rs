@@ -46,8 +46,8 @@ pub(super) async fn log_in(
                     .any(|modes| has_mode(modes, "ANSI_QUOTES"));
                 (target.dialer.versions).note_global_quotes(target.address, is_ansi);
             }
-            // The server may only imitate MySQL.
-            Err(ConnectError::Server { .. }) => {}
+            // The server may only imitate MySQL. But a refusal of the account ends the connection.
+            Err(ConnectError::Server { error, .. }) if !error.is_refusal() => {}
             Err(error) => return Err(error),
         }
     }

@@ -163,6 +163,11 @@ async fn mariadb_replicates_hangs_dies_and_returns() {
         "no Galera node",
         |facts| matches!(facts, ServerFacts::Galera(facts) if !facts.primary),
     );
+
+    let _set = writer.root("SET GLOBAL init_connect = 'CALL gone()'");
+    node.observed(writer.port, "a refusal after the login", |seen| {
+        seen.vote == Vote::UpUnknown && has_error(seen, "1184") && seen.local.unreachable.is_none()
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
