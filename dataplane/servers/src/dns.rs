@@ -18,6 +18,10 @@ use quorumsql_io::{ChunkPool, Link, connect};
 /// Lookup interval for a name whose addresses accept no connection: the server may have moved.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long connections use the old addresses after a lookup that has no answer yet. A connection
+/// that waits for a hanging resolver times out, and its retry must not wait again.
+const UNANSWERED_PAUSE: Duration = Duration::from_secs(10);
+
 /// With the cache disabled, an address counts as removed from its name only after it has been
 /// missing from all answers for this long. Every connection then does its own lookup, and DNS
 /// answers may rotate.
@@ -89,6 +93,8 @@ struct CachedName {
     asked: Instant,
     /// The latest connection attempt has failed or is still running.
     in_doubt: bool,
+    /// The last lookup is still running, or its caller has given up.
+    is_unanswered: bool,
 }
 
 impl NameCache {
@@ -175,6 +181,9 @@ impl NameCache {
                 {
                     return Ok(entry.addresses.clone());
                 }
+                Some(entry) if entry.is_unanswered && now - entry.asked < UNANSWERED_PAUSE => {
+                    return Ok(entry.addresses.clone());
+                }
                 Some(entry) => {
                     entry.asked = now;
                     Some(entry.addresses.clone())
@@ -182,11 +191,33 @@ impl NameCache {
                 None => None,
             }
         };
-        let store = |found: &Vec<SocketAddr>| self.store_lookup(server, found, now);
-        lookup
-            .await
-            .inspect(store)
-            .or_else(|error| old.ok_or(error))
+        let found = self.look_up(server, now, lookup).await;
+        found.or_else(|error| old.ok_or(error))
+    }
+
+    /// Runs a lookup that begins at `now`, and caches its result.
+    async fn look_up(
+        &self,
+        server: &ServerAddress,
+        now: Instant,
+        lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,
+    ) -> io::Result<Vec<SocketAddr>> {
+        self.set_unanswered(server, true);
+        let found = lookup.await;
+        match &found {
+            Ok(addresses) => self.store_lookup(server, addresses, now),
+            Err(_) => self.set_unanswered(server, false),
+        }
+        found
+    }
+
+    /// Whether a connection attempt that began at `since` has got no address from the resolver.
+    pub(crate) fn is_unresolved(&self, server: &ServerAddress, since: Instant) -> bool {
+        let names = self.names.lock();
+        let is_missing = |entry: &CachedName| {
+            entry.resolved + names.ttl < since || entry.is_unanswered && entry.asked >= since
+        };
+        is_name(server) && names.entries.get(server).is_none_or(is_missing)
     }
 
     /// Refreshes a name that is due, without opening a connection. If `urgent`, a lookup is due
@@ -206,9 +237,8 @@ impl NameCache {
                 None => {}
             }
         }
-        if let Ok(found) = connect::addresses(&server.host, server.port).await {
-            self.store_lookup(server, &found, now);
-        }
+        let lookup = connect::addresses(&server.host, server.port);
+        drop(self.look_up(server, now, lookup).await);
     }
 
     /// Caches the result of a lookup that began at `now`, and updates the name's watches.
@@ -219,6 +249,7 @@ impl NameCache {
             resolved: now,
             asked: now,
             in_doubt: false,
+            is_unanswered: false,
         };
         names.entries.insert(server.clone(), entry);
         let Some(watched) = names.watched.get_mut(server) else {
@@ -307,6 +338,12 @@ impl NameCache {
         .collect()
     }
 
+    fn set_unanswered(&self, server: &ServerAddress, is_unanswered: bool) {
+        if let Some(entry) = self.names.lock().entries.get_mut(server) {
+            entry.is_unanswered = is_unanswered;
+        }
+    }
+
     fn set_in_doubt(&self, server: &ServerAddress, in_doubt: bool) {
         if let Some(entry) = self.names.lock().entries.get_mut(server) {
             entry.in_doubt = in_doubt;
@@ -372,6 +409,31 @@ mod tests {
 
         cache.store_lookup(&server, &[old], now);
         assert!(!watch.is_down() && cache.down().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_resolver_that_hangs_holds_up_few_attempts_and_is_blamed_for_them() {
+        let (cache, server, start) = (
+            NameCache::default(),
+            server(1, "db", 1).address,
+            Instant::now(),
+        );
+        cache.configure(&Variables {
+            dns_refresh_interval: Duration::from_secs(1),
+            ..Variables::default()
+        });
+        cache.store_lookup(&server, &[SocketAddr::from(([127, 0, 0, 1], 1))], start);
+        // The last two attempts come after the TTL.
+        for (second, waits) in [(2, true), (5, false), (12, true), (301, true), (302, true)] {
+            let now = start + Duration::from_secs(second);
+            let has_waited = tokio::select! {
+                biased;
+                _ = cache.addresses(&server, now, std::future::pending()) => false,
+                () = std::future::ready(()) => true,
+            };
+            let is_blamed = cache.is_unresolved(&server, now);
+            assert_eq!((has_waited, is_blamed), (waits, waits), "second {second}");
+        }
     }
 
     #[tokio::test]

@@ -26,6 +26,10 @@ pub(super) struct MonitorConnection {
     sighting: Sighting,
     /// The last role check found the server writable.
     is_writable: bool,
+    /// When the connection attempt began, until it has ended.
+    connecting_since: Option<Instant>,
+    /// The server itself has let a check time out, and has answered none since.
+    is_silent: bool,
 }
 
 impl Probe for MonitorConnection {
@@ -48,8 +52,10 @@ impl Probe for MonitorConnection {
                 Err(failure) => self.sighting.shut_down |= failure.is_shutdown,
             }
         }
+        self.connecting_since = Some(Instant::now());
         // Boxed, as the state of a login would make every probe several times larger.
         let connection = Box::pin(self.connect()).await.map_err(Failure::from);
+        self.connecting_since = None;
         let connection =
             connection.inspect_err(|failure| self.sighting.shut_down |= failure.is_shutdown)?;
         self.refresh_name(&connection, cause);
@@ -73,6 +79,16 @@ impl Probe for MonitorConnection {
         self.open = None;
     }
 
+    fn blames_resolver(&mut self) -> bool {
+        let (protocol, address) = &self.target.server;
+        let is_unresolved = self.connecting_since.take().is_some_and(|since| {
+            (self.connector).is_unresolved(*protocol, address, since.into_std())
+        });
+        // A partition takes the resolver along, which must not excuse a server that fell silent.
+        self.is_silent |= !is_unresolved;
+        !self.is_silent
+    }
+
     fn sighting(&self) -> Sighting {
         self.sighting.clone()
     }
@@ -89,6 +105,8 @@ impl MonitorConnection {
             recovery: pgsql::Recovery::default(),
             sighting: Sighting::default(),
             is_writable: false,
+            connecting_since: None,
+            is_silent: false,
         }
     }
 
@@ -167,6 +185,7 @@ impl MonitorConnection {
             self.sighting = Sighting::new(server.machine.as_deref(), server.connection.address());
         }
         self.open = Some(connection);
+        self.is_silent = false;
         Ok(answer)
     }
 }

@@ -37,6 +37,12 @@ pub(super) trait Probe {
     /// Makes the next check use a new connection.
     fn close(&mut self);
 
+    /// Notes that the check has timed out. Returns whether it was still waiting for the resolver,
+    /// which says nothing about the server.
+    fn blames_resolver(&mut self) -> bool {
+        false
+    }
+
     /// The machine's identity and state, according to the checks so far.
     fn sighting(&self) -> Sighting {
         Sighting::default()
@@ -110,13 +116,15 @@ async fn run_checks(
         let asked = probe
             .ask(check, cause, deadline)
             .instrument(tracing::debug_span!("monitor.probe", check = check.name()));
-        let timeout = |_| {
-            Err(Failure::new(
-                Sign::Silent,
-                &format!("timeout after {} ms", (deadline - started).as_millis()),
-            ))
-        };
-        let answer = timeout_at(deadline, asked).await.unwrap_or_else(timeout);
+        let answer = timeout_at(deadline, asked).await;
+        let answer = answer.unwrap_or_else(|_| {
+            let text = format!("timeout after {} ms", (deadline - started).as_millis());
+            Err(if probe.blames_resolver() {
+                Failure::new(Sign::Local, &format!("{text} in the lookup of its name"))
+            } else {
+                Failure::new(Sign::Silent, &text)
+            })
+        });
         let ended = Instant::now();
         let delay = (started - due.max(free_since)).max(ended - deadline);
         let result = ProbeResult {

@@ -313,6 +313,17 @@ impl ProbeConnector {
         })
     }
 
+    /// Whether a connection attempt that began at `since` has got no address from the resolver.
+    #[must_use]
+    pub fn is_unresolved(
+        &self,
+        protocol: Protocol,
+        server: &ServerAddress,
+        since: Instant,
+    ) -> bool {
+        self.dialer.names[protocol.index()].is_unresolved(server, since)
+    }
+
     /// Resolves a server's host name again if that is due, or once a second if `urgent`. The lookup
     /// runs in the background, so that a slow resolver does not make the server look unresponsive.
     pub fn refresh_name(&self, protocol: Protocol, server: &ServerAddress, urgent: bool) {
