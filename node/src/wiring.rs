@@ -23,7 +23,7 @@ use quorumsql_raft::{Consensus, LogStoreKind, RaftOptions, Timings};
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_runtime::{LocalOverrides, Runtime};
 use quorumsql_stats::Statistics;
-use quorumsql_tasks::boxed;
+use quorumsql_tasks::{boxed, restart_on_panic};
 use quorumsql_topology::Observations;
 use quorumsql_web::Web;
 use tokio::sync::watch;
@@ -169,9 +169,12 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         runtime.clone(),
         programs.clone(),
     )));
-    tasks.spawn(boxed(
-        Discovery::new(consensus.clone(), runtime.clone(), monitor.clone()).run(),
-    ));
+    {
+        let (consensus, runtime, monitor) = (consensus.clone(), runtime.clone(), monitor.clone());
+        tasks.spawn(boxed(restart_on_panic(move || {
+            Discovery::new(consensus.clone(), runtime.clone(), monitor.clone()).run()
+        })));
+    }
     tasks.spawn(boxed(admin_port::report(
         config.listen.clone(),
         consensus.clone(),
@@ -362,9 +365,10 @@ fn follow(
             .await
     }));
     let (steered, seen) = (node.clone(), observed.clone());
-    tasks.spawn(boxed(async move {
-        steered.runtime.steer(&steered.dataplane, seen).await
-    }));
+    tasks.spawn(boxed(restart_on_panic(move || {
+        let (steered, seen) = (steered.clone(), seen.clone());
+        async move { steered.runtime.steer(&steered.dataplane, seen).await }
+    })));
     following.spawn(boxed(
         monitor.clone().probe_suspects(node.dataplane.suspects()),
     ));

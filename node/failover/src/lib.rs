@@ -118,7 +118,8 @@ impl Failover {
         tasks.spawn(boxed(restart_on_panic(move || {
             first.take().unwrap_or_else(&new_reporter).run()
         })));
-        tasks.spawn(boxed(term::run(exchange.clone())));
+        let own = exchange.clone();
+        tasks.spawn(boxed(restart_on_panic(move || term::run(own.clone()))));
         Self { exchange }
     }
 

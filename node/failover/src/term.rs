@@ -29,6 +29,8 @@ const FIRST_REPORTS: Duration = Duration::from_millis(300);
 
 /// Holds the locks in every term in which this node leads.
 pub(super) async fn run(exchange: Arc<Exchange>) {
+    // A holder that a panic has left behind would grant leases of which the next one knows nothing.
+    exchange.holder.store(None);
     let mut leadership = exchange.node.consensus.leadership();
     let leads = |now: &Leadership| now.leader == Some(exchange.node.id);
     loop {
