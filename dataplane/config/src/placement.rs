@@ -126,11 +126,23 @@ impl Placement {
     /// Whether `hostgroup` has a server that may be chosen for new statements.
     #[must_use]
     pub fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
-        self.servers(protocol).iter().any(|server| {
-            server.hostgroup == hostgroup
-                && server.status == ServerStatus::Online
-                && server.weight > 0
-        })
+        let mut servers = self.online(protocol, hostgroup);
+        servers.any(|server| server.weight > 0)
+    }
+
+    /// The ONLINE servers of a hostgroup.
+    pub fn online(
+        &self,
+        protocol: Protocol,
+        hostgroup: HostgroupId,
+    ) -> impl Iterator<Item = &Server> {
+        let all = self.servers(protocol);
+        let start = all.partition_point(|server| server.hostgroup < hostgroup);
+        all[start..]
+            .iter()
+            .map(|server| &**server)
+            .take_while(move |server| server.hostgroup == hostgroup)
+            .filter(|server| server.status == ServerStatus::Online)
     }
 }
 

@@ -67,7 +67,7 @@ pub struct ProtocolConfig {
     /// Workload routes, limits, tenants and breakers; `None` if there is no active row.
     pub workload: Option<Arc<WorkloadConfig>>,
     /// The writer and reader hostgroups of each failover domain: a replication pair, a Galera
-    /// cluster or a replication group.
+    /// cluster or a replication group. Sorted by the writer hostgroup.
     pub pairs: Vec<ReplicationPair>,
     /// Attributes by hostgroup.
     pub hostgroups: Hostgroups,
@@ -88,7 +88,13 @@ impl ProtocolConfig {
 
     /// Whether `hostgroup` is the writer hostgroup of a failover domain.
     pub fn is_writer(&self, hostgroup: HostgroupId) -> bool {
-        self.pairs.iter().any(|pair| pair.writer == hostgroup)
+        self.pair_of_writer(hostgroup).is_some()
+    }
+
+    /// The hostgroups of the failover domain whose writer hostgroup is `writer`.
+    pub fn pair_of_writer(&self, writer: HostgroupId) -> Option<ReplicationPair> {
+        let at = self.pairs.binary_search_by_key(&writer, |pair| pair.writer);
+        Some(self.pairs[at.ok()?])
     }
 
     /// The writer hostgroup of a reader hostgroup. Any other hostgroup is its own writer.

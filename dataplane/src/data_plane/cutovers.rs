@@ -1,5 +1,6 @@
 //! The sessions that a cutover waits for or ends, and the caches that it outdates.
 
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -99,8 +100,11 @@ impl DataPlane {
     /// have answered.
     pub(super) fn leave_former_sides(&self, next: &Placement) {
         let (shared, current) = (&self.plane.shared, self.placement());
+        let sides = current.sides().iter();
+        let formers: HashMap<_, _> = sides.map(|it| (it.pair.writer, it)).collect();
         for side in next.sides() {
-            let Some(former) = current.sides().iter().find(|it| it.pair == side.pair) else {
+            let former = formers.get(&side.pair.writer);
+            let Some(former) = former.filter(|it| it.pair == side.pair) else {
                 continue;
             };
             let is_replaced = former.identity.is_some() && former.identity != side.identity;

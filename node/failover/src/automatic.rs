@@ -30,9 +30,7 @@ struct Steps {
 }
 
 /// Runs until the leader's lock of the domain is no longer `held`.
-pub(super) async fn run(holder: Arc<Holder>, id: DomainId, held: Arc<HeldDomain>) {
-    let consensus = holder.node.consensus.clone();
-    let timers = Timers::resume(consensus, id, holder.effective().states.record(id)).await;
+pub(super) async fn run(holder: Arc<Holder>, id: DomainId, held: Arc<HeldDomain>, timers: Timers) {
     let mut steps = Steps {
         timers,
         ..Steps::default()

@@ -13,7 +13,7 @@ use quorumsql_topology::decide::{Alert, AlertKind, RoundMemory, decide};
 use quorumsql_topology::management::Management;
 use quorumsql_topology::promotion::{Diagnoses, Inspections, Rehearsal, explain_alerts};
 use quorumsql_topology::{DomainId, Executor, ServerId};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
 use super::bursts::Bursts;
 use super::executor::Evidence;
@@ -28,6 +28,10 @@ use super::view::DomainView;
 /// Changes that follow each other within this time are one incident.
 const INCIDENT_GAP: Duration = Duration::from_secs(10);
 
+/// The most decisions that wait for the log at once. The proposer commits them in batches, and
+/// refuses those that its queue has no room for.
+const PROPOSALS: usize = 128;
+
 /// The leader's failover state for one term.
 pub struct Holder {
     pub(super) node: Arc<LocalNode>,
@@ -39,6 +43,7 @@ pub struct Holder {
     /// The voters have sent their first reports, or the wait for those reports has ended.
     pub(super) has_listened: AtomicBool,
     pub(super) equal_schemas: Arc<EqualSchemas>,
+    pub(super) proposal_places: Semaphore,
 }
 
 /// A domain whose lock this leader holds.
@@ -119,6 +124,7 @@ impl Holder {
             bursts,
             has_listened: AtomicBool::new(false),
             equal_schemas: Arc::default(),
+            proposal_places: Semaphore::new(PROPOSALS),
         }
     }
 
@@ -131,11 +137,7 @@ impl Holder {
     /// and never waits.
     pub fn view(&self, id: DomainId) -> Option<DomainView> {
         let (effective, now) = (self.effective(), Instant::now());
-        let domain = effective
-            .committed
-            .domains
-            .iter()
-            .find(|domain| domain.id == id)?;
+        let domain = effective.committed.domain(id)?;
         let (state, record) = (
             effective.states.of(domain).clone(),
             effective
@@ -151,7 +153,7 @@ impl Holder {
             .failover()
             .observation_interval;
         self.reports
-            .send_modify(|reports| reports.forget_silent(interval, now));
+            .send_if_modified(|reports| reports.forget_silent(interval, now));
         let survey = self.reports.borrow().survey(domain, &voters, now);
         let (mut memory, findings, host_reports, follower, management) = self
             .domains
@@ -254,15 +256,12 @@ impl Holder {
     }
 
     fn on_news(&self, probed: &HashSet<ServerId>, changed: &HashSet<ServerId>, now: Instant) {
-        if probed.is_empty() {
-            return;
-        }
-        for domain in self
-            .effective()
-            .committed
-            .domains
-            .iter()
-            .filter(|domain| domain.servers().any(|server| probed.contains(&server)))
+        let (effective, targets) = (self.effective(), self.node.runtime.current_targets());
+        let probed = probed.iter().filter_map(|server| targets.get(server));
+        let ids: HashSet<_> = probed.flat_map(|target| &target.domains).collect();
+        for domain in ids
+            .into_iter()
+            .filter_map(|id| effective.committed.domain(*id))
         {
             let Some(held) = self.domains.borrow().get(&domain.id).cloned() else {
                 continue;

@@ -97,7 +97,7 @@ impl Reporter {
         leadership.mark_changed();
         loop {
             let now = self.set_fences();
-            let reports = now.states.records.is_some() && !now.committed.domains.is_empty();
+            let reports = now.states.has_failover && !now.committed.domains.is_empty();
             let pause = if reports {
                 self.report(&now).await
             } else {
@@ -137,12 +137,9 @@ impl Reporter {
     /// Probes the writers that promotions have opened, because this node sends no writes to a
     /// server that it last saw read-only.
     fn probe_opened(&self, before: &Effective, now: &Effective) {
-        for domain in now
-            .committed
-            .domains
-            .iter()
-            .filter(|domain| domain.is_managed())
-        {
+        let changed = now.states.changed_since(&before.states);
+        let changed = changed.filter_map(|id| now.committed.domain(id));
+        for domain in changed.filter(|domain| domain.is_managed()) {
             let writer = now.states.of(domain).writers().next();
             if let Some(writer) =
                 writer.filter(|_| before.states.of(domain).writers().next() != writer)
@@ -280,8 +277,7 @@ impl Reporter {
         }
         let holds = guidance.iter().flat_map(|all| &all.holds);
         self.dataplane.set_holds(holds.filter_map(|(name, alert)| {
-            let mut domains = effective.committed.domains.iter().map(|domain| domain.id);
-            let id = domains.find(|id| id.to_string() == *name)?;
+            let id = effective.committed.domain(DomainId::named(name)?)?.id;
             Some(((id.protocol, id.writer), alert.clone()))
         }));
     }

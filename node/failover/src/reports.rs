@@ -171,11 +171,13 @@ impl Reports {
     }
 
     /// Drops the nodes that have missed three reports in a row and were silent for at least a
-    /// second. Such nodes abstain.
-    pub(super) fn forget_silent(&mut self, interval: Duration, now: Instant) {
+    /// second. Such nodes abstain. Returns whether there was one.
+    pub(super) fn forget_silent(&mut self, interval: Duration, now: Instant) -> bool {
+        let before = self.observers.len();
         self.observers.retain(|_, observer| {
             now.duration_since(observer.heard) < (3 * interval).max(Duration::from_secs(1))
         });
+        self.observers.len() < before
     }
 
     /// The voters' observations of a domain's members, with ages as of `now`.

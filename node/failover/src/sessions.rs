@@ -111,7 +111,7 @@ impl LocalNode {
             writer: pair.writer,
         };
         let effective = self.runtime.effective();
-        let Some(domain) = effective.committed.domains.iter().find(|own| own.id == id) else {
+        let Some(domain) = effective.committed.domain(id) else {
             return Vec::new();
         };
         let limit = domain.policy.drain.max(SHORTEST_LONG_STATEMENT);

@@ -6,13 +6,14 @@
 //! All tasks end with the term. While no quorum confirms the leader, the leader decides nothing and
 //! grants no lease.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorumsql_raft::Leadership;
+use quorumsql_runtime::Effective;
 use quorumsql_tasks::boxed;
+use quorumsql_topology::DomainId;
 use tokio::task::JoinSet;
 
 use super::automatic;
@@ -22,6 +23,7 @@ use super::holder::{HeldDomain, Holder};
 use super::lease::Grants;
 use super::local::{PATIENCE, RETRY};
 use super::message::{PeerCall, ReportedServer};
+use super::timers::{self, Timers};
 
 /// How long a new leader waits for the first report of every voter. Without the wait, a writer that
 /// one node still reaches would count as down until that node's report arrives.
@@ -88,63 +90,72 @@ async fn wake_domains(holder: &Holder) {
 /// Keeps a lock and a task for each domain.
 async fn keep_locks(holder: &Arc<Holder>) {
     let (mut effective, mut tasks) = (holder.node.runtime.watch(), JoinSet::new());
-    let (mut configured, mut executors) = (0, Executors::default());
+    let (mut before, mut executors) = (Arc::<Effective>::default(), Executors::default());
+    let mut window_ages = Some(timers::window_ages(&holder.node).await);
+    let indexes = |effective: &Effective| (effective.committed.index, effective.states.index);
     loop {
         let now = effective.borrow_and_update().clone();
-        let locks = now
-            .committed
-            .domains
-            .iter()
-            .filter_map(|domain| Some((domain.id, now.states.record(domain.id)?.lock)));
-        let own: Option<Vec<_>> = locks
-            .map(|(id, lock)| Some((id, lock.filter(|lock| lock.term == holder.term)?.token)))
-            .collect();
-        let Some(own) = own else {
-            let locks = now
-                .states
-                .records
-                .iter()
-                .flat_map(|records| records.domains.values())
-                .filter_map(|record| record.lock);
-            let highest = locks.map(|lock| lock.token).max();
-            acquire(holder, highest.unwrap_or(0)).await;
+        let is_configured = now.committed.index != before.committed.index;
+        let changed: Vec<_> = if is_configured {
+            now.committed.domains.iter().map(|it| it.id).collect()
+        } else {
+            now.states.changed_since(&before.states).collect()
+        };
+        let Some(tokens) = own_tokens(&now, &changed, holder.term) else {
+            let locks = now.states.records().filter_map(|record| record.lock);
+            acquire(holder, locks.map(|lock| lock.token).max().unwrap_or(0)).await;
             continue;
         };
-        holder.domains.send_modify(|domains| {
-            let mut before: HashMap<_, _> = std::mem::take(domains);
-            for (id, token) in own {
-                let is_kept = before.get(&id).is_some_and(|held| held.token == token);
-                let held = if is_kept { before.remove(&id) } else { None };
-                let held = held.unwrap_or_else(|| {
+        let ages = window_ages.take().unwrap_or_default();
+        holder.domains.send_if_modified(|domains| {
+            // The task of a dropped lock ends when it wakes.
+            let mut dropped = Vec::new();
+            if is_configured {
+                let is_gone = |id: &DomainId, _: &mut _| now.committed.domain(*id).is_none();
+                dropped.extend(domains.extract_if(is_gone).map(|(_, held)| held));
+            }
+            let mut has_new_lock = false;
+            for (id, token) in tokens {
+                if domains.get(&id).is_none_or(|held| held.token != token) {
                     let held = Arc::new(HeldDomain {
                         token,
                         ..HeldDomain::default()
                     });
-                    tasks.spawn(boxed(automatic::run(holder.clone(), id, held.clone())));
-                    held
-                });
-                if configured != now.committed.index {
-                    held.wake.notify_one();
+                    let timers = Timers::resume(ages.get(&id).copied());
+                    tasks.spawn(boxed(automatic::run(
+                        holder.clone(),
+                        id,
+                        held.clone(),
+                        timers,
+                    )));
+                    dropped.extend(domains.insert(id, held));
+                    has_new_lock = true;
                 }
-                held.wake_executor.notify_one();
-                domains.insert(id, held);
+                if is_configured {
+                    domains[&id].wake.notify_one();
+                }
+                domains[&id].wake_executor.notify_one();
             }
-            // Wake the tasks of the dropped locks, so that those tasks end.
-            before.values().for_each(|held| held.wake.notify_one());
+            dropped.iter().for_each(|held| held.wake.notify_one());
+            has_new_lock || !dropped.is_empty()
         });
-        executors.follow(holder, &now);
-        configured = now.committed.index;
+        executors.follow(holder, &now, &changed);
         while tasks.try_join_next().is_some() {}
-        if effective
-            .wait_for(|next| {
-                (next.committed.index, next.states.index) != (configured, now.states.index)
-            })
-            .await
-            .is_err()
-        {
+        let next = effective.wait_for(|next| indexes(next) != indexes(&now));
+        if next.await.is_err() {
             return;
         }
+        before = now;
     }
+}
+
+/// The tokens of the configured domains among `ids`; `None` if a lock is not of this `term`.
+fn own_tokens(effective: &Effective, ids: &[DomainId], term: u64) -> Option<Vec<(DomainId, u64)>> {
+    let configured = ids.iter().filter_map(|id| effective.committed.domain(*id));
+    configured
+        .filter_map(|domain| Some((domain.id, effective.states.record(domain.id)?.lock)))
+        .map(|(id, lock)| Some((id, lock.filter(|lock| lock.term == term)?.token)))
+        .collect()
 }
 
 async fn acquire(holder: &Holder, expected_token: u64) {

@@ -9,13 +9,13 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::ServerAddress;
-use quorumsql_raft::Consensus;
 use quorumsql_store::command::now_ms;
 use quorumsql_store::failover::{DomainRecord, Pause};
 use quorumsql_topology::DomainId;
-use rusqlite::{Connection, params};
+use rusqlite::Connection;
 
 use super::entry::DomainChange;
+use super::local::LocalNode;
 
 /// The timers of one domain.
 #[derive(Debug, Default)]
@@ -44,34 +44,48 @@ fn has_window(record: &DomainRecord) -> bool {
     record.openings_in_window > 0 || block_expires(record)
 }
 
-/// The time since the domain's writers last changed, by the leaders' clocks. A wrong clock can only
-/// shorten a window, or start it again.
-fn since_writer_change(connection: &Connection, id: DomainId, now_ms: u64) -> Option<Duration> {
-    let sql = "SELECT proposed_at_unix_ms FROM main.failover_decisions \
-        WHERE protocol = ?1 AND writer_hostgroup = ?2 AND writers_before != writers_after \
-        ORDER BY seq DESC LIMIT 1";
-    let key = params![id.protocol_name(), id.writer.0];
-    let changed_ms: i64 = connection.query_row(sql, key, |row| row.get(0)).ok()?;
-    now_ms
-        .checked_sub(changed_ms.try_into().ok()?)
-        .map(Duration::from_millis)
+/// The time since the writers of each domain last changed, by the leaders' clocks. A wrong clock
+/// can only shorten a window, or start it again.
+fn since_writer_changes(
+    connection: &Connection,
+    now_ms: u64,
+) -> rusqlite::Result<HashMap<DomainId, Duration>> {
+    // SQLite takes the other columns from the row that has the maximum.
+    let sql = "SELECT protocol, writer_hostgroup, proposed_at_unix_ms, max(seq) \
+        FROM main.failover_decisions WHERE writers_before != writers_after GROUP BY 1, 2";
+    let (mut statement, mut ages) = (connection.prepare(sql)?, HashMap::new());
+    for row in statement.query_map([], |row| <(String, u32, i64)>::try_from(row))? {
+        let (protocol, writer, changed_ms) = row?;
+        let age = now_ms.checked_sub(changed_ms.cast_unsigned());
+        ages.extend(DomainId::of_columns(&protocol, writer).zip(age.map(Duration::from_millis)));
+    }
+    Ok(ages)
+}
+
+/// The part of each running window that has passed under earlier leaders. Without a readable
+/// history, the windows start again.
+pub(super) async fn window_ages(node: &LocalNode) -> HashMap<DomainId, Duration> {
+    let (states, consensus) = (
+        node.runtime.effective().states.clone(),
+        node.consensus.clone(),
+    );
+    if !states.records().any(has_window) {
+        return HashMap::new();
+    }
+    let read = move || since_writer_changes(&consensus.reader().ok()?, now_ms()).ok();
+    let ages = quorumsql_tasks::spawn_blocking(read).await.ok().flatten();
+    let mut ages = ages.unwrap_or_default();
+    ages.retain(|id, _| states.record(*id).is_some_and(has_window));
+    ages
 }
 
 impl Timers {
-    /// The timers of a new leader. Without a readable history, a running window starts again.
-    pub(super) async fn resume(
-        consensus: Consensus,
-        id: DomainId,
-        record: Option<&DomainRecord>,
-    ) -> Self {
-        let mut timers = Self::default();
-        if record.is_some_and(has_window) {
-            let read = move || since_writer_change(&consensus.reader().ok()?, id, now_ms());
-            if let Ok(Some(passed)) = quorumsql_tasks::spawn_blocking(read).await {
-                timers.inherited = passed;
-            }
+    /// The timers of a new leader, with the domain's entry of [`window_ages`].
+    pub(super) fn resume(window_age: Option<Duration>) -> Self {
+        Self {
+            inherited: window_age.unwrap_or_default(),
+            ..Self::default()
         }
-        timers
     }
 
     /// Gives the next window its full duration.
@@ -162,11 +176,13 @@ mod tests {
             protocol: Protocol::Mysql,
             writer: HostgroupId(10),
         };
-        assert_eq!(since_writer_change(&connection, id, 49_000), None);
-        let mut timers = Timers {
-            inherited: since_writer_change(&connection, id, 250_000).unwrap(),
-            ..Timers::default()
+        let age_at = |now_ms| {
+            since_writer_changes(&connection, now_ms)
+                .unwrap()
+                .remove(&id)
         };
+        assert_eq!(age_at(49_000), None);
+        let mut timers = Timers::resume(age_at(250_000));
         let record = DomainRecord {
             openings_in_window: 1,
             ..DomainRecord::default()

@@ -250,6 +250,7 @@ impl DecisionTurn<'_> {
         };
         let (action, reason, started) =
             (entry.action.clone(), entry.reason.clone(), Instant::now());
+        let place = self.holder.proposal_places.acquire().await;
         self.progress.unsure = true;
         let outcome = node
             .consensus
@@ -257,6 +258,7 @@ impl DecisionTurn<'_> {
             .await
             .map_err(CommitError::from)
             .and_then(|receipt| decided(&id, receipt));
+        drop(place);
         let took = started.elapsed();
         self.held.wake.notify_one();
         let done =

@@ -13,8 +13,9 @@ use rusqlite::types::Value as SqlValue;
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::check::{Cause, Check, ProbeResult, Sign};
+use super::check::{Cause, Check, CheckAnswer, Failure, ProbeResult, Sign};
 use super::history::History;
+use super::load;
 use super::record::{ObservedChange, Record};
 use super::stats::MonitorStats;
 
@@ -65,6 +66,8 @@ struct State {
     publish_at: Option<Instant>,
     /// A leader rules on the machines behind names.
     is_supervised: bool,
+    /// The end of the last period in which the checks took all the time of their thread.
+    overloaded_at: Option<Instant>,
     stats: MonitorStats,
 }
 
@@ -127,9 +130,14 @@ impl Board {
     }
 
     /// Records the result of a probe. A result for a target that has been replaced changes nothing.
-    pub(super) fn record(&self, target: &Arc<Target>, result: ProbeResult) -> FollowUp {
+    pub(super) fn record(&self, target: &Arc<Target>, mut result: ProbeResult) -> FollowUp {
         let state = &mut *self.state.lock();
         let (servers, now) = (state.servers.len(), result.started + result.took);
+        let is_overloaded = state.is_overloaded_since(result.started);
+        if is_overloaded && result.sign() == Some(Sign::Silent) {
+            let text = "this node cannot keep up with its health checks";
+            result.answer = Err(Failure::new(Sign::Local, text));
+        }
         let Some(entry) = state
             .servers
             .get_mut(&target.server)
@@ -139,6 +147,10 @@ impl Board {
         };
         state.stats.add(target, &result);
         entry.history.add(target, &result, servers);
+        // The time of such a ping is mostly this node's, and could exceed `max_latency_ms`.
+        if is_overloaded && let Ok(answer @ CheckAnswer::Ping(_)) = &mut result.answer {
+            *answer = CheckAnswer::Connected;
+        }
         let (is_role, cause, sign) = (
             matches!(result.check, Check::Role(_)),
             result.cause,
@@ -276,6 +288,14 @@ impl Board {
         }
     }
 
+    pub(super) fn note_overload(&self, now: Instant) {
+        self.state.lock().overloaded_at = Some(now);
+    }
+
+    pub(super) fn is_overloaded(&self) -> bool {
+        self.state.lock().is_overloaded_since(Instant::now())
+    }
+
     pub(super) fn stats(&self) -> MonitorStats {
         self.state.lock().stats.clone()
     }
@@ -306,6 +326,11 @@ impl Board {
 }
 
 impl State {
+    /// Whether an overload may have lasted beyond `time`. The next sample may itself be late.
+    fn is_overloaded_since(&self, time: Instant) -> bool {
+        (self.overloaded_at).is_some_and(|at| at + 2 * load::PERIOD >= time)
+    }
+
     /// When several hosts are all silent, the fault is more likely this node's. A refusal shows that the network works.
     fn is_isolated(&self) -> bool {
         self.hosts >= 2 && self.silent == self.servers.len()

@@ -27,6 +27,7 @@ mod former;
 mod galera;
 mod group;
 mod history;
+mod load;
 mod machine;
 mod mysql;
 mod parts;
@@ -72,7 +73,7 @@ const START_GAP: Duration = Duration::from_millis(1);
 pub struct Monitor {
     board: Arc<Board>,
     phase: Arc<Phase>,
-    _tasks: Arc<[AbortOnDrop; 2]>,
+    _tasks: Arc<[AbortOnDrop; 3]>,
 }
 
 impl Monitor {
@@ -82,27 +83,36 @@ impl Monitor {
         targets: watch::Receiver<Arc<Targets>>,
         prober: Prober,
     ) -> (Self, watch::Receiver<Observations>) {
-        Self::start_with(targets, Phase::of_wall_clock(), move |rounds| {
-            AbortOnDrop::spawn_on(&prober, |connector| async move {
-                let (connector, target) =
-                    (connector.for_health_checks(), Arc::clone(&rounds.target));
-                let new_connection =
-                    || MonitorConnection::new(connector.clone(), Arc::clone(&target));
-                join(
-                    rounds::run(rounds, new_connection),
-                    restart_on_panic(|| former::run(connector.clone(), &target)),
-                )
-                .await;
-            })
-        })
+        let board = Arc::new(Board::new());
+        let watched = Arc::clone(&board);
+        let load = AbortOnDrop::spawn_on(&prober, |_| load::watch(watched));
+        Self::start_with(
+            targets,
+            (board, load),
+            Phase::of_wall_clock(),
+            move |rounds| {
+                AbortOnDrop::spawn_on(&prober, |connector| async move {
+                    let (connector, target) =
+                        (connector.for_health_checks(), Arc::clone(&rounds.target));
+                    let new_connection =
+                        || MonitorConnection::new(connector.clone(), Arc::clone(&target));
+                    join(
+                        rounds::run(rounds, new_connection),
+                        restart_on_panic(|| former::run(connector.clone(), &target)),
+                    )
+                    .await;
+                })
+            },
+        )
     }
 
     fn start_with(
         targets: watch::Receiver<Arc<Targets>>,
+        (board, load): (Arc<Board>, AbortOnDrop),
         phase: Phase,
         spawn: impl Fn(Rounds) -> AbortOnDrop + Send + 'static,
     ) -> (Self, watch::Receiver<Observations>) {
-        let (board, phase) = (Arc::new(Board::new()), Arc::new(phase));
+        let phase = Arc::new(phase);
         let (placement, observed) = watch::channel(Observations::new());
         let supervisor = AbortOnDrop::spawn(supervise(
             targets,
@@ -115,7 +125,7 @@ impl Monitor {
             Self {
                 board,
                 phase,
-                _tasks: Arc::new([supervisor, publisher]),
+                _tasks: Arc::new([supervisor, publisher, load]),
             },
             observed,
         )
@@ -168,6 +178,11 @@ impl Monitor {
     /// Rows of a `monitor.*_log` table, each server's oldest first.
     pub fn log_table(&self, table: &str) -> Vec<Vec<SqlValue>> {
         self.board.log_table(table)
+    }
+
+    /// Whether the checks need more time than this node has for them.
+    pub fn is_behind(&self) -> bool {
+        self.board.is_overloaded()
     }
 
     /// Counters since the start of the process.

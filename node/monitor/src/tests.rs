@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, advance, sleep};
 
 use crate::Monitor;
+use crate::board::Board;
 use crate::check::{Cause, Check, CheckAnswer, Failure};
 use crate::phase::Phase;
 use crate::rounds::{self, Probe, Rounds};
@@ -165,8 +166,15 @@ impl Node {
             let script = Arc::clone(&scripts[usize::from(rounds.target.server.1.port)].1);
             AbortOnDrop::spawn(rounds::run(rounds, move || Arc::clone(&script)))
         };
+        let board = (Arc::new(Board::new()), AbortOnDrop::spawn(async {}));
         Self {
-            monitor: Monitor::start_with(targets.subscribe(), Phase::at(Duration::ZERO), script).0,
+            monitor: Monitor::start_with(
+                targets.subscribe(),
+                board,
+                Phase::at(Duration::ZERO),
+                script,
+            )
+            .0,
             servers,
             _targets: targets,
         }
@@ -191,6 +199,22 @@ impl Node {
             .expect("the monitor runs");
         self.sees(0)
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_cannot_keep_up_blames_no_server_until_it_can() {
+    let node = Node::start(&["db", "db"], &[]).await;
+    node.script(0, [Reply::Silence]);
+    for _ in 0..100 {
+        node.monitor.board.note_overload(Instant::now());
+        sleep(SECOND / 2).await;
+    }
+    let seen = node.sees(0);
+    assert!(node.monitor.is_behind());
+    assert_eq!((seen.vote, seen.local.unreachable), (Vote::Abstain, None));
+    sleep(SECOND * 20).await;
+    assert!(!node.monitor.is_behind());
+    assert_eq!(node.sees(0).vote, Vote::DownSilent);
 }
 
 #[tokio::test(start_paused = true)]

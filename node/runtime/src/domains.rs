@@ -49,8 +49,12 @@ pub(super) fn parse(
 ) -> Result<Vec<Domain>, String> {
     let (mut domains, _) = without_members(protocol, module)?;
     domains.retain(|domain| domain.policy.active);
+    let mut by_hostgroup = HashMap::<_, Vec<_>>::new();
+    for row in servers {
+        by_hostgroup.entry(row.hostgroup).or_default().push(row);
+    }
     for domain in &mut domains {
-        domain.members = members(domain, servers);
+        domain.members = members(domain, &by_hostgroup);
     }
     Ok(domains)
 }
@@ -131,10 +135,10 @@ fn check_hostgroups(domains: &[Domain]) -> Result<(), String> {
     Ok(())
 }
 
-fn members(domain: &Domain, servers: &[ServerRow]) -> Vec<DomainMember> {
+fn members(domain: &Domain, rows: &HashMap<HostgroupId, Vec<&ServerRow>>) -> Vec<DomainMember> {
     let mut first_rows = BTreeMap::new();
     for hostgroup in domain.hostgroups() {
-        for row in servers.iter().filter(|row| row.hostgroup == hostgroup) {
+        for &row in rows.get(&hostgroup).into_iter().flatten() {
             first_rows.entry(&row.address).or_insert(row);
         }
     }

@@ -329,7 +329,7 @@ impl Runtime {
         let mut effective = effective.clone();
         let has_new_roles = failover_index > effective.states.index;
         if has_new_roles {
-            effective.states = Arc::new(tokio::task::block_in_place(|| self.read(States::read))?);
+            effective.states = tokio::task::block_in_place(|| self.refreshed(&effective.states))?;
         }
         let ends = self.phase_ends.borrow().clone();
         let before = self.effective();
@@ -371,6 +371,11 @@ impl Runtime {
         if mcp_live.is_none_or(|index| index >= effective.committed.mcp_index) {
             self.consensus.runtime_live(effective.committed.index);
         }
+    }
+
+    fn refreshed(&self, states: &States) -> Result<Arc<States>, String> {
+        self.read(|connection| states.refresh(connection))
+            .map(Arc::new)
     }
 
     fn read<T>(
@@ -495,6 +500,11 @@ impl Runtime {
         self.changes.subscribe()
     }
 
+    /// The monitor's present targets, which also tell the domains of each server.
+    pub fn current_targets(&self) -> Arc<Targets> {
+        Arc::clone(&self.targets.borrow())
+    }
+
     /// Subscribes to changes of the monitor's targets.
     pub fn targets(&self) -> watch::Receiver<Arc<Targets>> {
         self.targets.subscribe()
@@ -540,7 +550,7 @@ impl Runtime {
                 .override_variables(local)
                 .map_err(|error| error.to_string())?;
         }
-        effective.states = Arc::new(self.read(States::read)?);
+        effective.states = self.refreshed(&effective.states)?;
         let (config, server_tls) = build::build(
             &committed,
             Some(&self.certificates.current()),

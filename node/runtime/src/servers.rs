@@ -88,7 +88,7 @@ pub(super) fn place(
         .iter()
         .filter(|domain| domain.id.protocol == protocol);
     let domains: Vec<_> = domains
-        .map(|domain| (domain, states.records.is_some().then(|| states.of(domain))))
+        .map(|domain| (domain, states.has_failover.then(|| states.of(domain))))
         .collect();
     let mut layout = placement::place(&servers.rows, &domains, &conditions);
     overrides
@@ -167,13 +167,14 @@ fn close_overfull(
     attributes: &AttributeRows,
     prefix: &str,
 ) -> Vec<String> {
-    let mut overfull = Vec::new();
+    let (mut overfull, mut online) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    for one in layout.servers.values_mut() {
+        if one.status == ServerStatus::Online && attributes.contains_key(&one.hostgroup) {
+            online.entry(one.hostgroup).or_default().push(one);
+        }
+    }
     for (hostgroup, row) in attributes {
-        let online: Vec<_> = layout
-            .servers
-            .values_mut()
-            .filter(|one| one.hostgroup == *hostgroup && one.status == ServerStatus::Online)
-            .collect();
+        let online = online.remove(hostgroup).unwrap_or_default();
         if online.len() > row.max_online_servers {
             let why = format!(
                 "{} servers would be ONLINE, and max_num_online_servers is {}",

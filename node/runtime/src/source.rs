@@ -10,8 +10,8 @@ use quorumsql_config::{Accounts, Protocol, User};
 use quorumsql_store::command::{TableRows, Value};
 use quorumsql_store::discovery::MODULE as DISCOVERY;
 use quorumsql_store::tables::{MCP_PROFILES, ModuleDescription, Schema};
-use quorumsql_topology::Domain;
 use quorumsql_topology::discovery::Source;
+use quorumsql_topology::{Domain, DomainId};
 use rusqlite::Connection;
 
 use super::attributes::AttributeRows;
@@ -29,7 +29,7 @@ use crate::{aurora, discovery};
 
 /// Why the committed configuration cannot be applied at all.
 #[derive(thiserror::Error, Debug)]
-pub enum SourceError {
+pub(crate) enum SourceError {
     /// SQLite failed to read the tables.
     #[error("cannot read the committed configuration: {0}")]
     Sqlite(#[from] rusqlite::Error),
@@ -105,6 +105,12 @@ impl Committed {
             check_mcp_rules: Some(check_mcp_rules),
             ..Self::default()
         }
+    }
+
+    /// The domain with this id.
+    pub fn domain(&self, id: DomainId) -> Option<&Domain> {
+        let at = self.domains.binary_search_by_key(&id, |domain| domain.id);
+        self.domains.get(at.ok()?)
     }
 
     /// Reads the committed configuration, and reuses the parts of `self` whose module has not

@@ -1,10 +1,10 @@
 //! The committed failover state of all domains, read from the tables that decisions write.
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use quorumsql_config::ServerAddress;
-use quorumsql_store::failover::{self, DomainRecord, Records};
+use quorumsql_store::failover::{self, Bookmark, DomainRecord};
 use quorumsql_topology::promotion::rebuild::{Order, Orders};
 use quorumsql_topology::promotion::{Promotion, Step};
 use quorumsql_topology::{Assignment, Domain, DomainId, DomainState, Position, Role};
@@ -19,40 +19,68 @@ static UNDECIDED: LazyLock<DomainState> = LazyLock::new(DomainState::default);
 pub struct States {
     /// The index of the last log entry that changed any domain.
     pub index: u64,
-    /// `None` if the cluster has not finalized the upgrade that brings failover.
-    pub records: Option<Records>,
-    parsed: BTreeMap<(String, u32), DomainState>,
+    /// `false` if the cluster has not finalized the upgrade that brings failover.
+    pub has_failover: bool,
+    /// Later states share the domains that have not changed.
+    domains: BTreeMap<DomainId, Arc<Stored>>,
+    bookmark: Option<Bookmark>,
+}
+
+/// One domain's rows, and their meaning.
+#[derive(Clone, Debug)]
+struct Stored {
+    record: DomainRecord,
+    state: DomainState,
 }
 
 impl States {
-    /// Reads the committed state.
-    pub fn read(connection: &Connection) -> Result<Self, SourceError> {
-        let records = failover::read(&*connection.unchecked_transaction()?)?;
-        let parsed = records
-            .iter()
-            .flat_map(|records| &records.domains)
-            .map(|(key, record)| {
-                let state = parse(record).map_err(|error| {
-                    SourceError::Row(format!("failover_roles ({}, {}): {error}", key.0, key.1))
-                })?;
-                Ok((key.clone(), state))
-            });
-        let parsed = parsed.collect::<Result<_, SourceError>>()?;
+    /// Reads the committed state. After decisions, only their domains are read again.
+    pub(crate) fn refresh(&self, connection: &Connection) -> Result<Self, SourceError> {
+        let transaction = connection.unchecked_transaction()?;
+        let changes = self.bookmark.map(|it| it.read_changes(&transaction));
+        let (records, mut domains) = match changes.transpose()?.flatten() {
+            Some(changes) => (Some(changes), self.domains.clone()),
+            None => (failover::read(&transaction)?, BTreeMap::new()),
+        };
+        let Some(records) = records else {
+            return Ok(Self::default());
+        };
+        let bookmark = Bookmark::of(&transaction, &records)?;
+        for ((protocol, writer), record) in records.domains {
+            let state = parse(&record).map_err(|error| {
+                SourceError::Row(format!("failover_roles ({protocol}, {writer}): {error}"))
+            })?;
+            let stored = Arc::new(Stored { record, state });
+            domains.extend(DomainId::of_columns(&protocol, writer).map(|id| (id, stored)));
+        }
         Ok(Self {
-            index: records.as_ref().map_or(0, |records| records.index),
-            records,
-            parsed,
+            index: records.index,
+            has_failover: true,
+            domains,
+            bookmark,
         })
     }
 
     /// The rows of one domain, with its lock, freeze and downtimes.
     pub fn record(&self, id: DomainId) -> Option<&DomainRecord> {
-        self.records.as_ref()?.domains.get(&key(id))
+        self.domains.get(&id).map(|stored| &stored.record)
+    }
+
+    /// The rows of all domains.
+    pub fn records(&self) -> impl Iterator<Item = &DomainRecord> {
+        self.domains.values().map(|stored| &stored.record)
+    }
+
+    /// The domains that have been read again since the earlier states `before`.
+    pub fn changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = DomainId> {
+        let is_kept = |id, now| (before.domains.get(id)).is_some_and(|then| Arc::ptr_eq(then, now));
+        let all = self.domains.iter();
+        all.filter_map(move |(id, now)| (!is_kept(id, now)).then_some(*id))
     }
 
     /// Gives the old writer of a switchover in step `drain` its role back, unless it has failed.
     pub(crate) fn keep_old_writer(&mut self, id: DomainId) {
-        if let Some(state) = self.parsed.get_mut(&key(id))
+        if let Some(Stored { state, .. }) = self.domains.get_mut(&id).map(Arc::make_mut)
             && state.promotion.step == Some(Step::Drain)
             && let Some(old) = &state.promotion.old_writer
             && let Some(assignment) = state.roles.get_mut(old)
@@ -64,18 +92,10 @@ impl States {
 
     /// The state of one domain.
     pub fn of(&self, domain: &Domain) -> &DomainState {
-        let same_kind = self
-            .record(domain.id)
-            .is_some_and(|record| record.kind == domain.kind.as_str());
-        self.parsed
-            .get(&key(domain.id))
-            .filter(|_| same_kind)
-            .unwrap_or(&UNDECIDED)
+        (self.domains.get(&domain.id))
+            .filter(|stored| stored.record.kind == domain.kind.as_str())
+            .map_or(&UNDECIDED, |stored| &stored.state)
     }
-}
-
-fn key(id: DomainId) -> (String, u32) {
-    (id.protocol_name().to_owned(), id.writer.0)
 }
 
 fn parse(record: &DomainRecord) -> Result<DomainState, String> {

@@ -196,8 +196,7 @@ impl Statistics {
             }
         }
         let domains = effective.committed.domains.iter();
-        let domains = Vec::from_iter(domains.filter(|domain| domain.id.protocol == protocol));
-        for domain in &domains {
+        for domain in domains.filter(|domain| domain.id.protocol == protocol) {
             for member in &domain.members {
                 let server = servers.get_mut(&member.address);
                 if let Some(server) = server.filter(|server| server.domain.is_none()) {
@@ -206,8 +205,8 @@ impl Statistics {
             }
         }
         // A Galera backup is shunned in the writer hostgroup because it stands by.
-        let stands_by = |hostgroup: HostgroupId, address: &ServerAddress| {
-            let domain = domains.iter().find(|domain| domain.id.writer == hostgroup);
+        let stands_by = |writer: HostgroupId, address: &ServerAddress| {
+            let domain = effective.committed.domain(DomainId { protocol, writer });
             let role = domain.and_then(|domain| effective.states.of(domain).roles.get(address));
             role.is_some_and(|assignment| assignment.role == Role::Backup)
         };

@@ -23,6 +23,23 @@ impl DomainId {
         self.to_string().to_uppercase()
     }
 
+    /// The id that is displayed as `name`.
+    pub fn named(name: &str) -> Option<Self> {
+        let (protocol, writer) = name.split_once(" hostgroup ")?;
+        Self::of_columns(protocol, writer.parse().ok()?)
+    }
+
+    /// The id in the columns `protocol` and `writer_hostgroup`.
+    pub fn of_columns(protocol: &str, writer: u32) -> Option<Self> {
+        let protocol = match protocol {
+            "mysql" => Protocol::Mysql,
+            "pgsql" => Protocol::Pgsql,
+            _ => return None,
+        };
+        let writer = HostgroupId(writer);
+        Some(Self { protocol, writer })
+    }
+
     /// The column `protocol`: `mysql` or `pgsql`.
     pub const fn protocol_name(self) -> &'static str {
         match self.protocol {

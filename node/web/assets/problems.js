@@ -40,6 +40,7 @@ const KINDS = {
     "node_trouble",
     "node_cloned",
     "node_behind",
+    "checks_behind",
     "bootstrap_ignored",
     "node_not_serving",
     "local_override",

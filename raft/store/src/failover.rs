@@ -1,13 +1,14 @@
 //! Reads the replicated failover state. Only log entries write this state. Roles, phases and
 //! reasons are plain text here; the node's failover crates interpret them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_proto::log::Promotion;
 use rusqlite::types::{FromSql, FromSqlError, FromSqlResult, ValueRef};
 use rusqlite::{Connection, OptionalExtension, Row, ToSql};
 
 use crate::integer::unsigned;
+use crate::meta::Meta;
 
 /// The feature level that introduced failover.
 pub const LEVEL: u32 = 3;
@@ -26,6 +27,9 @@ pub const CUTOVER_LEVEL: u32 = 8;
 
 /// The `cutover_step` of a record that a new cluster has inherited.
 pub(crate) const ABANDONED: &str = "abandoned";
+
+/// Selects the rows of the domain that the first two parameters name.
+pub(crate) const OF_DOMAIN: &str = "WHERE protocol = ?1 AND writer_hostgroup = ?2";
 
 /// The tables of the failover state. Admin sessions may read them.
 pub const TABLES: [&str; 5] = [
@@ -213,17 +217,76 @@ pub fn read(connection: &Connection) -> rusqlite::Result<Option<Records>> {
     }))
 }
 
+/// A point in the history of decisions at which one leader had the locks of all domains.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Bookmark {
+    /// The last change of RUNTIME, and the schema version. Each can change any domain.
+    config: (u64, u32),
+    /// The holder and the term of the locks.
+    leader: (u64, u64),
+    /// The `seq` and the index of the last decision.
+    decision: (i64, i64),
+}
+
+impl Bookmark {
+    /// The point that `records` have reached. They must come from the open transaction of
+    /// `connection`. `None` if a lock is missing, or nothing is decided yet.
+    pub fn of(connection: &Connection, records: &Records) -> rusqlite::Result<Option<Self>> {
+        let sql = r#"SELECT seq, "index" FROM main.failover_decisions ORDER BY seq DESC LIMIT 1"#;
+        let mut last = connection.prepare_cached(sql)?;
+        let decision = last.query_row([], |row| row.try_into()).optional()?;
+        let config = config(connection)?;
+        let both = leader(&records.domains).zip(decision);
+        Ok(both.map(|(leader, decision)| Self {
+            config,
+            leader,
+            decision,
+        }))
+    }
+
+    /// Reads the domains that decisions have changed since this point. `None` if other domains may
+    /// have changed too, so that [`read`] is needed. The caller must hold a transaction.
+    pub fn read_changes(self, connection: &Connection) -> rusqlite::Result<Option<Records>> {
+        let sql = r#"SELECT seq, "index", protocol, writer_hostgroup FROM main.failover_decisions WHERE seq >= ?1 ORDER BY seq"#;
+        let mut statement = connection.prepare_cached(sql)?;
+        let mut rows = statement.query([self.decision.0])?;
+        // The history may have been trimmed beyond this point.
+        let first = rows.next()?.map(<(i64, i64)>::try_from).transpose()?;
+        if first != Some(self.decision) || config(connection)? != self.config {
+            return Ok(None);
+        }
+        let mut decided = BTreeSet::<(String, u32)>::new();
+        while let Some(row) = rows.next()? {
+            decided.insert((row.get(2)?, row.get(3)?));
+        }
+        let mut domains = BTreeMap::new();
+        for (protocol, writer) in &decided {
+            domains.extend(select(connection, OF_DOMAIN, &[protocol, writer])?);
+        }
+        let index = index(connection, self.config.1)?;
+        // Another leader takes all locks with one entry, so any domain shows that.
+        Ok((leader(&domains) == Some(self.leader)).then_some(Records { index, domains }))
+    }
+}
+
+fn config(connection: &Connection) -> rusqlite::Result<(u64, u32)> {
+    Meta::read(connection).map(|meta| (meta.runtime_index, meta.schema_version))
+}
+
+/// The holder and the term of the locks, if all `domains` have the same.
+fn leader(domains: &BTreeMap<(String, u32), DomainRecord>) -> Option<(u64, u64)> {
+    let mut all = (domains.values()).map(|it| it.lock.map(|lock| (lock.holder, lock.term)));
+    let first = all.next()?;
+    first.filter(|_| all.all(|other| other == first))
+}
+
 /// Reads one domain. An unknown domain reads as the default record, which has no lock.
 pub fn read_domain(
     connection: &Connection,
     protocol: &str,
     writer_hostgroup: u32,
 ) -> rusqlite::Result<DomainRecord> {
-    let found = select(
-        connection,
-        "WHERE protocol = ?1 AND writer_hostgroup = ?2",
-        &[&protocol, &writer_hostgroup],
-    )?;
+    let found = select(connection, OF_DOMAIN, &[&protocol, &writer_hostgroup])?;
     Ok(found.into_values().next().unwrap_or_default())
 }
 

@@ -1,7 +1,7 @@
 //! The domains whose replication positions are tracked. A *domain* here is one writer hostgroup with
 //! its readers and followers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -26,6 +26,7 @@ use crate::probe::{Identity, ProbedServer};
 /// All writer hostgroups with their readers, shared by the workers and the watcher.
 #[derive(Debug, Default)]
 pub struct Domains {
+    /// Sorted by protocol and writer hostgroup.
     pub(super) all: ArcSwap<Vec<Arc<Domain>>>,
     /// The watcher may query servers.
     pub(super) is_watched: AtomicBool,
@@ -105,7 +106,7 @@ impl Domains {
             let moves = followers::moves(state.config.side(protocol));
             if moves
                 .iter()
-                .any(|(_, to)| online(state, protocol, *to).any(is_new))
+                .any(|(_, to)| state.placement.online(protocol, *to).any(is_new))
             {
                 self.survey_demands[protocol.index()].notify_one();
             }
@@ -149,7 +150,7 @@ impl Domains {
     fn derive(&self, inputs: &Inputs, rows: &ServerRows) {
         let before = self.all.load_full();
         let mut all: Vec<Arc<Domain>> = Vec::new();
-        let mut readers_on_writer = Vec::new();
+        let mut readers_on_writer = HashMap::new();
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let followers = inputs.followers(protocol, rows);
             inputs.mark_sole_writers(protocol, rows, &followers);
@@ -171,13 +172,14 @@ impl Domains {
                     (writer, own),
                     &mut readers_on_writer,
                 );
-                let known = before.iter().find(|known| known.members == domain.members);
+                let known = of_writer(&before, protocol, writer);
+                let known = known.filter(|known| known.members == domain.members);
                 let known = known.filter(|known| ids(&known.rows).eq(ids(&domain.rows)));
                 all.push(known.map_or_else(|| Arc::new(domain), Arc::clone));
             }
         }
         for former in before.iter() {
-            if !all.iter().any(|domain| Arc::ptr_eq(domain, former)) {
+            if !former.is_among(&all) {
                 former.is_replaced.send_replace(true);
             }
         }
@@ -187,7 +189,7 @@ impl Domains {
         let mut watched: Vec<u64> = watched.map(|(row, _)| row).collect();
         watched.sort_unstable();
         rows.for_each(|row| {
-            if let Some((_, only)) = readers_on_writer.iter().find(|(id, _)| *id == row.id) {
+            if let Some(only) = readers_on_writer.get(&row.id) {
                 row.progress.set_writer(*only);
             } else if row.progress.has(Progress::WRITER) || watched.binary_search(&row.id).is_err()
             {
@@ -225,9 +227,7 @@ impl Domains {
     }
 
     pub(super) fn find(&self, protocol: Protocol, writer: HostgroupId) -> Option<Arc<Domain>> {
-        let all = self.all.load();
-        let found = all.iter().find(|domain| domain.serves(protocol, writer));
-        found.cloned()
+        serving(&self.all.load(), protocol, writer).cloned()
     }
 
     /// Calls `signal` with the signals of the domain of `writer`, if there is one.
@@ -237,9 +237,7 @@ impl Domains {
         writer: HostgroupId,
         signal: impl FnOnce(&Signals) -> T,
     ) -> Option<T> {
-        let all = self.all.load();
-        let found = all.iter().find(|domain| domain.serves(protocol, writer));
-        found.map(|domain| signal(&domain.signals))
+        serving(&self.all.load(), protocol, writer).map(|domain| signal(&domain.signals))
     }
 
     /// Makes the watcher query the position of `writer` after this call.
@@ -321,18 +319,21 @@ impl Domain {
         rows: &ServerRows,
         protocol: Protocol,
         (hostgroup, followers): (HostgroupId, BTreeSet<HostgroupId>),
-        readers_on_writer: &mut Vec<(u64, Option<Machine>)>,
+        readers_on_writer: &mut HashMap<u64, Option<Machine>>,
     ) -> Self {
         let (state, side) = (&inputs.state, inputs.state.config.side(protocol));
         let probed = |server: &Server| ProbedServer::of(protocol, server);
-        let writers: Vec<_> = online(state, protocol, hostgroup).map(probed).collect();
-        let pairs = side.pairs.iter().filter(|pair| pair.writer == hostgroup);
+        let writers: Vec<_> = state
+            .placement
+            .online(protocol, hostgroup)
+            .map(probed)
+            .collect();
         let (mut readers, mut readers_rows) = (Vec::new(), Vec::new());
         let mut vouched = BTreeSet::new();
-        let hostgroups = pairs
+        let hostgroups = (side.pair_of_writer(hostgroup).into_iter())
             .map(|pair| pair.reader)
             .chain(followers.iter().copied());
-        for server in hostgroups.flat_map(|id| online(state, protocol, id)) {
+        for server in hostgroups.flat_map(|id| state.placement.online(protocol, id)) {
             let row = rows.row(protocol, server);
             let as_writer = match &writers[..] {
                 [only] if only.address == server.address => Some(None),
@@ -340,7 +341,7 @@ impl Domain {
                 _ => None,
             };
             if let Some(machine) = as_writer {
-                readers_on_writer.push((row.id, machine));
+                readers_on_writer.insert(row.id, machine);
             } else {
                 if server
                     .attributes
@@ -369,7 +370,9 @@ impl Domain {
                 account: side.monitor.clone(),
             },
             rows: readers_rows,
-            writer_rows: (online(state, protocol, hostgroup)
+            writer_rows: (state
+                .placement
+                .online(protocol, hostgroup)
                 .map(|server| rows.row(protocol, server)))
             .collect(),
             signals,
@@ -388,6 +391,12 @@ impl Domain {
                 () = task => {}
             }
         });
+    }
+
+    /// Whether the sorted `domains` have this very value, and not a replacement.
+    pub(super) fn is_among(self: &Arc<Self>, domains: &[Arc<Self>]) -> bool {
+        of_writer(domains, self.members.protocol, self.members.hostgroup)
+            .is_some_and(|found| Arc::ptr_eq(found, self))
     }
 
     /// Whether `hostgroup` is this domain's writer hostgroup or one of its followers.
@@ -409,6 +418,29 @@ impl Domain {
     }
 }
 
+fn of_writer(
+    domains: &[Arc<Domain>],
+    protocol: Protocol,
+    writer: HostgroupId,
+) -> Option<&Arc<Domain>> {
+    let key = |domain: &Arc<Domain>| (domain.members.protocol, domain.members.hostgroup);
+    domains.get(
+        domains
+            .binary_search_by_key(&(protocol, writer), key)
+            .ok()?,
+    )
+}
+
+/// The domain that has `hostgroup` as its writer hostgroup or, rarely, as a follower.
+fn serving(
+    domains: &[Arc<Domain>],
+    protocol: Protocol,
+    hostgroup: HostgroupId,
+) -> Option<&Arc<Domain>> {
+    of_writer(domains, protocol, hostgroup)
+        .or_else(|| domains.iter().find(|it| it.serves(protocol, hostgroup)))
+}
+
 fn rows_with_writers(domains: &[Arc<Domain>]) -> impl Iterator<Item = (u64, HostgroupId)> {
     domains
         .iter()
@@ -417,18 +449,4 @@ fn rows_with_writers(domains: &[Arc<Domain>]) -> impl Iterator<Item = (u64, Host
 
 fn ids(rows: &[Arc<ServerRow>]) -> impl Iterator<Item = u64> {
     rows.iter().map(|row| row.id)
-}
-
-fn online(
-    state: &RuntimeState,
-    protocol: Protocol,
-    hostgroup: HostgroupId,
-) -> impl Iterator<Item = &Server> {
-    let all = state.placement.servers(protocol);
-    let start = all.partition_point(|server| server.hostgroup < hostgroup);
-    all[start..]
-        .iter()
-        .map(|server| &**server)
-        .take_while(move |server| server.hostgroup == hostgroup)
-        .filter(|server| server.status == ServerStatus::Online)
 }

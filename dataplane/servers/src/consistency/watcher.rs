@@ -50,7 +50,7 @@ impl Readers {
         loop {
             let all = domains.all.load_full();
             for domain in all.iter() {
-                if !started.iter().any(|known| Arc::ptr_eq(known, domain)) {
+                if !domain.is_among(&started) {
                     start_tasks(domain, &connector, worker);
                 }
             }

@@ -70,11 +70,11 @@ groups:
           runbook_url: "file:///usr/share/doc/quorumsql/manual/operate/alerts.md#quorumsqlconfigdiverged"
       - alert: QuorumsqlNodeDegraded
         expr: >-
-          max by (job, severity, kind, subject) (quorumsql_problem{kind=~"node_not_serving|config_refused|node_cloned|node_behind|bootstrap_ignored"}
+          max by (job, severity, kind, subject) (quorumsql_problem{kind=~"node_not_serving|config_refused|node_cloned|node_behind|checks_behind|bootstrap_ignored"}
           or quorumsql_problem{name=~"config_not_in_force|interfaces_unbound|reverted"}) > 0
         for: 5m
         annotations:
-          summary: "{{ $labels.subject }} takes no new clients, or has an outdated configuration."
+          summary: "{{ $labels.subject }} takes no new clients, or is behind with its configuration or its health checks."
           runbook_url: "file:///usr/share/doc/quorumsql/manual/operate/alerts.md#quorumsqlnodedegraded"
       - alert: QuorumsqlMemberBehind
         expr: max by (job, peer) (quorumsql_raft_peer_lag_entries) > 1000

@@ -25,11 +25,7 @@ pub(super) fn login(
     server: &ServerAddress,
 ) -> Result<Login, String> {
     let account = effective.executor_account(id.protocol);
-    let domain = effective
-        .committed
-        .domains
-        .iter()
-        .find(|domain| domain.id == id);
+    let domain = effective.committed.domain(id);
     Ok(Login {
         account: account
             .ok_or_else(|| format!("{}-executor_username is empty", id.protocol_name()))?,

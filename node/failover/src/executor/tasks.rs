@@ -34,15 +34,24 @@ struct Task {
 }
 
 impl Executors {
-    /// Keeps one task running for each domain that needs one, and whose lock `holder` has.
-    /// A drill has no task.
-    pub(crate) fn follow(&mut self, holder: &Arc<Holder>, effective: &Effective) {
+    /// Keeps one task running for each domain that needs one, and whose lock `holder` has. Only
+    /// the `changed` domains can need a new task. A drill has no task.
+    pub(crate) fn follow(
+        &mut self,
+        holder: &Arc<Holder>,
+        effective: &Effective,
+        changed: &[DomainId],
+    ) {
         if holder.node.consensus.identity().is_drill() {
             return;
         }
-        let mut before = std::mem::take(&mut self.running);
-        for domain in effective.committed.domains.iter() {
+        (self.running).retain(|id, _| effective.committed.domain(*id).is_some());
+        for domain in changed
+            .iter()
+            .filter_map(|id| effective.committed.domain(*id))
+        {
             let (id, is_managed) = (domain.id, domain.is_managed());
+            let before = self.running.remove(&id);
             if !is_managed && !follower::has_second_side(effective, domain) {
                 continue;
             }
@@ -50,7 +59,6 @@ impl Executors {
                 continue;
             };
             let kept = before
-                .remove(&id)
                 .filter(|task| Arc::ptr_eq(&task.held, &held) && task.is_managed == is_managed);
             if let Some(task) = kept.or_else(|| self.start(holder, id, held, is_managed)) {
                 self.running.insert(id, task);

@@ -45,14 +45,7 @@ impl From<CommitError> for CommandError {
 pub(super) async fn carry_out(holder: &Arc<Holder>, request: HolderRequest) -> Reply {
     // The asking node may have put a LOAD in force before the leader has.
     let effective = holder.node.runtime.current().await;
-    let id = |name: &String| {
-        effective
-            .committed
-            .domains
-            .iter()
-            .map(|domain| domain.id)
-            .find(|id| id.to_string() == *name)
-    };
+    let id = |name: &String| Some(effective.committed.domain(DomainId::named(name)?)?.id);
     let views = |names: &[String]| {
         names
             .iter()

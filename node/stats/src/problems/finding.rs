@@ -53,6 +53,7 @@ words! {
         NodeTrouble = "node_trouble",
         NodeCloned = "node_cloned",
         NodeBehind = "node_behind",
+        ChecksBehind = "checks_behind",
         BootstrapIgnored = "bootstrap_ignored",
         NodeNotServing = "node_not_serving",
         LocalOverride = "local_override",
@@ -74,7 +75,9 @@ impl Kind {
     /// pool all cause brief findings.
     pub(super) fn patience(self) -> Duration {
         Duration::from_millis(match self {
-            Self::NodeNotServing | Self::NodeBehind | Self::CatalogUnread => 9500,
+            Self::NodeNotServing | Self::NodeBehind | Self::ChecksBehind | Self::CatalogUnread => {
+                9500
+            }
             // The other nodes may take some seconds longer to notice a death.
             Self::NodeCutOff => 5500,
             // A single failed lookup at the default interval is no problem.
@@ -115,6 +118,9 @@ impl Kind {
         )
     }
 }
+
+/// The subject of a problem that stands for many. It has no count, so that it is equal on all nodes.
+pub(super) const MANY: &str = "Many";
 
 /// The thing that a problem is about.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -231,6 +237,14 @@ impl Cause {
     pub(super) fn named(self, name: &str) -> Self {
         let name = name.into();
         Self { name, ..self }
+    }
+
+    /// The single problem that stands for many of this kind and name.
+    pub(super) fn group(&self) -> Self {
+        Self {
+            subject: MANY.into(),
+            ..self.clone()
+        }
     }
 
     pub(super) fn of(problem: &Problem) -> Self {

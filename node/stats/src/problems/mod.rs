@@ -11,6 +11,7 @@
 
 mod dns;
 mod finding;
+mod groups;
 mod merge;
 mod observations;
 mod observer;

@@ -32,14 +32,17 @@ pub(super) const WINDOW: Duration = Duration::from_secs(15);
 pub(super) struct Observations {
     pub(super) now_ms: u64,
     pub(super) node: NodeState,
+    /// Sorted by id.
     pub(super) domains: Vec<DomainState>,
     /// `failover-write_stall_ms`.
     pub(super) write_stall: Duration,
     /// The failing discovery sources; empty unless this node is the leader.
     pub(super) discovery_faults: Vec<(Source, DiscoveryFault)>,
     /// The hostgroups that have no server for new statements on this node.
-    pub(super) empty_hostgroups: Vec<EmptyHostgroup>,
+    pub(super) empty_hostgroups: EmptyHostgroups,
     pub(super) servers: Vec<ServerState>,
+    /// The health checks take all the time of their thread.
+    pub(super) is_monitor_behind: bool,
     pub(super) unproven_replicas: Vec<UnprovenReplica>,
     /// Sorted by protocol and hostgroup.
     pub(super) unread_catalogs: Vec<UnreadCatalog>,
@@ -128,6 +131,7 @@ pub(super) struct DomainState {
     /// Empty unless this node is the leader.
     pub(super) alerts: Vec<Alert>,
     pub(super) last_change: Option<WriterChange>,
+    pub(super) members: Vec<ServerAddress>,
 }
 
 /// A decision that has replaced a writer.
@@ -149,6 +153,47 @@ pub(super) struct EmptyHostgroup {
     pub(super) purpose: Purpose,
     /// The servers that could serve the hostgroup. For a domain's hostgroup, these are all members.
     pub(super) servers: Vec<ServerAddress>,
+}
+
+/// The empty hostgroups, which are also found by their servers.
+#[derive(Debug, Default)]
+pub(super) struct EmptyHostgroups {
+    all: Vec<EmptyHostgroup>,
+    /// Positions in `all`.
+    by_server: BTreeMap<(Protocol, ServerAddress), Vec<usize>>,
+}
+
+impl EmptyHostgroups {
+    pub(super) fn push(&mut self, hostgroup: EmptyHostgroup) {
+        for server in &hostgroup.servers {
+            let key = (hostgroup.protocol, server.clone());
+            self.by_server.entry(key).or_default().push(self.all.len());
+        }
+        self.all.push(hostgroup);
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &EmptyHostgroup> {
+        self.all.iter()
+    }
+
+    /// The hostgroups that one of `servers` could serve.
+    pub(super) fn of_servers(
+        &self,
+        protocol: Protocol,
+        servers: &[ServerAddress],
+    ) -> impl Iterator<Item = &EmptyHostgroup> {
+        let found =
+            (servers.iter()).filter_map(move |it| self.by_server.get(&(protocol, it.clone())));
+        found.flatten().map(|at| &self.all[*at])
+    }
+}
+
+impl FromIterator<EmptyHostgroup> for EmptyHostgroups {
+    fn from_iter<I: IntoIterator<Item = EmptyHostgroup>>(hostgroups: I) -> Self {
+        let mut all = Self::default();
+        hostgroups.into_iter().for_each(|one| all.push(one));
+        all
+    }
 }
 
 /// Why clients need a hostgroup, the strongest need first.
@@ -241,12 +286,23 @@ impl Observations {
     }
 
     pub(super) fn domain(&self, id: DomainId) -> Option<&DomainState> {
-        self.domains.iter().find(|domain| domain.id == id)
+        let at = self.domains.binary_search_by_key(&id, |domain| domain.id);
+        self.domains.get(at.ok()?)
+    }
+
+    /// The servers whose first domain is `domain`.
+    pub(super) fn members<'a>(
+        &'a self,
+        domain: &DomainState,
+    ) -> impl Iterator<Item = &'a ServerState> + Clone {
+        let members = (domain.members.iter()).filter_map(|it| self.server(domain.id.protocol, it));
+        members.filter(|server| server.domain == Some(domain.id))
     }
 
     /// Whether this node has no server for the writes of a domain.
     pub(super) fn lacks_writer(&self, id: DomainId) -> bool {
-        let mut empty = self.empty_hostgroups.iter();
-        empty.any(|hostgroup| (hostgroup.protocol, hostgroup.id) == (id.protocol, id.writer))
+        let members = self.domain(id).map_or(&[][..], |domain| &domain.members);
+        let mut empty = self.empty_hostgroups.of_servers(id.protocol, members);
+        empty.any(|hostgroup| hostgroup.id == id.writer)
     }
 }

@@ -1,7 +1,7 @@
 //! Reads the node's state and counters into [`Observations`], without waiting for a worker or a
 //! peer.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,11 +15,11 @@ use quorumsql_store::tables::newest_level;
 use quorumsql_topology::{Domain, DomainId, Phase};
 
 use super::observations::{
-    BreakerState, ClientActivity, DomainState, EmptyHostgroup, LimitState, NodeState, Observations,
-    PoolState, Purpose, WINDOW, WriterChange,
+    BreakerState, ClientActivity, DomainState, EmptyHostgroup, EmptyHostgroups, LimitState,
+    NodeState, Observations, PoolState, Purpose, WINDOW,
 };
 use super::peers::MAX_DOUBTED;
-use super::writers;
+use super::writers::WriterHistory;
 use crate::masking::mask_quoted;
 use crate::{PROTOCOLS, Statistics};
 
@@ -39,9 +39,9 @@ pub(super) struct Observer {
     alerts: AlertSource,
     /// The samples, the oldest first.
     samples: VecDeque<Sample>,
-    /// The index of the failover state for which `changes` were read.
-    changes_index: u64,
-    changes: BTreeMap<DomainId, WriterChange>,
+    /// The index of the failover state up to which `writers` was read.
+    writers_index: u64,
+    writers: WriterHistory,
     /// Since when each silent server has been silent.
     silent_since: BTreeMap<(Protocol, ServerAddress), Instant>,
 }
@@ -105,8 +105,8 @@ impl Observer {
             runtime,
             alerts,
             samples: VecDeque::new(),
-            changes_index: 0,
-            changes: BTreeMap::new(),
+            writers_index: 0,
+            writers: WriterHistory::default(),
             silent_since: BTreeMap::new(),
         }
     }
@@ -140,7 +140,7 @@ impl Observer {
             domains: self.domains(&effective),
             write_stall: effective.committed.variables.failover().write_stall,
             discovery_faults: self.runtime.discovery_faults(),
-            empty_hostgroups: Vec::new(),
+            empty_hostgroups: EmptyHostgroups::default(),
             servers: self.statistics.servers(&effective),
             unproven_replicas: self.statistics.dataplane.unproven_replicas(),
             unread_catalogs: self.statistics.dataplane.unread_catalogs(),
@@ -150,6 +150,7 @@ impl Observer {
             clients: PROTOCOLS.map(|protocol| self.clients(protocol, window)),
             breakers: self.breakers(),
             silences: BTreeMap::new(),
+            is_monitor_behind: self.statistics.monitor.is_behind(),
             peers,
             resources: self.statistics.resources(),
             expiries,
@@ -208,19 +209,14 @@ impl Observer {
     /// Reads the writer changes. A failure keeps the earlier changes, and the next check tries
     /// again.
     fn read_changes(&mut self, effective: &Effective) {
-        if self.changes_index == effective.states.index {
+        if self.writers_index == effective.states.index {
             return;
         }
-        let changes = self.statistics.consensus.reader().and_then(|state| {
-            let mut changes = BTreeMap::new();
-            for domain in effective.committed.domains.iter() {
-                let change = writers::last_change(&state, domain.id)?;
-                changes.extend(change.map(|change| (domain.id, change)));
-            }
-            Ok(changes)
-        });
-        if let Ok(changes) = changes {
-            (self.changes, self.changes_index) = (changes, effective.states.index);
+        let domains = BTreeSet::from_iter(effective.committed.domains.iter().map(|it| it.id));
+        if let Ok(state) = self.statistics.consensus.reader()
+            && self.writers.read(&state, &domains).is_ok()
+        {
+            self.writers_index = effective.states.index;
         }
     }
 
@@ -253,19 +249,20 @@ impl Observer {
     fn domains(&self, effective: &Effective) -> Vec<DomainState> {
         let mut alerts = BTreeMap::from_iter((self.alerts)());
         let fences = self.statistics.dataplane.fences();
+        let ended = fences.iter().filter(|fence| fence.remaining().is_zero());
+        let fenced = BTreeSet::from_iter(ended.map(|fence| (fence.protocol, fence.writer)));
         let describe = |domain: &Domain| {
             let (id, state) = (domain.id, effective.states.of(domain));
-            let fence =
-                (fences.iter()).find(|it| (it.protocol, it.writer) == (id.protocol, id.writer));
             DomainState {
                 id,
                 kind: domain.kind,
                 is_managed: state.is_managed(domain),
                 is_frozen: state.frozen,
-                is_fenced: fence.is_some_and(|fence| fence.remaining().is_zero()),
+                is_fenced: fenced.contains(&(id.protocol, id.writer)),
                 is_undecided: state.phase == Phase::Closed && state.writers().next().is_some(),
                 alerts: alerts.remove(&id).unwrap_or_default(),
-                last_change: self.changes.get(&id).cloned(),
+                last_change: self.writers.last_change(id),
+                members: domain.members.iter().map(|it| it.address.clone()).collect(),
             }
         };
         effective.committed.domains.iter().map(describe).collect()
@@ -337,12 +334,18 @@ impl Observer {
                 candidates.remove(&server.hostgroup);
             }
         }
+        if candidates.is_empty() {
+            return Vec::new();
+        }
+        let defaults = HashSet::<_>::from_iter(side.users.values().map(|it| it.default_hostgroup));
+        let writers = HashSet::<_>::from_iter(domains.clone().map(|domain| domain.id.writer));
+        let in_domains = HashSet::<_>::from_iter(domains.flat_map(Domain::hostgroups));
         let purpose = |id: HostgroupId| {
-            let is_default = side.users.values().any(|user| user.default_hostgroup == id);
+            let is_default = defaults.contains(&id);
             let waits = window.now.waits[protocol.index()].get(&id);
-            if domains.clone().any(|domain| domain.id.writer == id) {
+            if writers.contains(&id) {
                 Purpose::Writer
-            } else if is_default && !domains.clone().any(|it| it.hostgroups().contains(&id)) {
+            } else if is_default && !in_domains.contains(&id) {
                 Purpose::Default
             } else if is_default
                 || (side.rules.rows.iter()).any(|rule| rule.destination_hostgroup == Some(id))

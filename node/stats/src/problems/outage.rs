@@ -60,10 +60,16 @@ pub(super) fn lead_with_impact(
     let all = std::iter::once(&*root).chain(consequences);
     let felt = all.min_by_key(|it| Impact::of(it)).unwrap_or(&*root);
     let summary = match Impact::of(felt) {
+        Impact::Unfelt => return,
+        // A problem that stands for many has no single hostgroup.
+        impact if impact == Impact::Errors || felt.hostgroup.is_none() => {
+            if felt.summary == root.summary {
+                return;
+            }
+            felt.summary.clone()
+        }
         Impact::WritesStopped => stopped("Writes to", felt, nodes, now_ms),
-        Impact::StatementsStopped => stopped("Statements for", felt, nodes, now_ms),
-        Impact::Errors if felt.summary != root.summary => felt.summary.clone(),
-        Impact::Errors | Impact::Unfelt => return,
+        _ => stopped("Statements for", felt, nodes, now_ms),
     };
     // Commits go on with any replica, which may be sooner than the repair of the root cause.
     let lacks_acks = |it: &&Problem| it.name == AlertKind::AcksMissing.as_str();

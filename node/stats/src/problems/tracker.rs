@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use quorumsql_proto::admin::Problem;
 
 use super::finding::{Cause, Finding, Kind, Severity, Subject, prefix};
+use super::groups;
 use super::merge::Reported;
 
 /// The most problems of one node; the least severe are left out.
@@ -61,7 +62,6 @@ impl Tracker {
         now_ms: u64,
     ) -> Vec<Reported> {
         findings.sort_by_key(|finding| (finding.severity, finding.kind));
-        findings.truncate(MAX_PROBLEMS);
         let key = |finding: &Finding| (finding.kind, finding.subject.clone(), finding.name.clone());
         let (mut earlier, mut problems) = (std::mem::take(&mut self.0), Vec::new());
         let mut current = Vec::new();
@@ -96,6 +96,8 @@ impl Tracker {
                 tracing::info!(%kind, subject, lasted_s, "problem ends");
             }
         }
+        let mut problems = groups::fold(problems);
+        problems.truncate(MAX_PROBLEMS);
         problems
     }
 }

@@ -1,38 +1,64 @@
 //! Finds the last change of a domain's writer in the committed decisions.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorumsql_topology::DomainId;
 use rusqlite::Connection;
 
 use super::observations::WriterChange;
 
-/// The most decisions that are searched for each domain.
-const DEPTH: u32 = 20;
+/// The most decisions that are kept for each domain.
+const DEPTH: usize = 20;
 
-/// The last decision that has given the writer role to another server.
-pub(super) fn last_change(
-    state: &Connection,
-    domain: DomainId,
-) -> rusqlite::Result<Option<WriterChange>> {
-    let mut statement = state.prepare_cached(
-        "SELECT proposed_at_unix_ms, writers_before, writers_after, reason, actor \
-         FROM main.failover_decisions WHERE protocol = ?1 AND writer_hostgroup = ?2 \
-         AND result = 'committed' AND writers_before <> writers_after ORDER BY seq DESC LIMIT ?3",
-    )?;
-    let key = (domain.protocol_name(), domain.writer.0, DEPTH);
-    let steps = statement.query_map(key, |row| {
-        let servers = |at| {
-            let json = row.get::<_, String>(at);
-            json.map(|json| serde_json::from_str(&json).unwrap_or_default())
-        };
-        Ok(WriterChange {
-            time_ms: row.get::<_, i64>(0)?.cast_unsigned(),
-            former: servers(1)?,
-            present: servers(2)?,
-            reason: row.get(3)?,
-            actor: row.get(4)?,
-        })
-    })?;
-    Ok(replacement(&steps.collect::<Result<Vec<_>, _>>()?))
+/// The recent changes of each domain's writers.
+#[derive(Default)]
+pub(super) struct WriterHistory {
+    /// The last decision that was read.
+    seq: i64,
+    /// The newest first.
+    steps: BTreeMap<DomainId, Vec<WriterChange>>,
+}
+
+impl WriterHistory {
+    /// Reads the new decisions, and forgets the domains that no longer `exist`.
+    pub(super) fn read(
+        &mut self,
+        state: &Connection,
+        exist: &BTreeSet<DomainId>,
+    ) -> rusqlite::Result<()> {
+        let mut statement = state.prepare(
+            "SELECT proposed_at_unix_ms, writers_before, writers_after, reason, actor, seq, \
+             protocol, writer_hostgroup FROM main.failover_decisions WHERE seq > ?1 \
+             AND result = 'committed' AND writers_before <> writers_after ORDER BY seq",
+        )?;
+        self.steps.retain(|id, _| exist.contains(id));
+        let mut rows = statement.query([self.seq])?;
+        while let Some(row) = rows.next()? {
+            let servers = |at| {
+                let json = row.get::<_, String>(at);
+                json.map(|json| serde_json::from_str(&json).unwrap_or_default())
+            };
+            let step = WriterChange {
+                time_ms: row.get::<_, i64>(0)?.cast_unsigned(),
+                former: servers(1)?,
+                present: servers(2)?,
+                reason: row.get(3)?,
+                actor: row.get(4)?,
+            };
+            if let Some(id) = DomainId::of_columns(&row.get::<_, String>(6)?, row.get(7)?) {
+                let steps = self.steps.entry(id).or_default();
+                steps.truncate(DEPTH - 1);
+                steps.insert(0, step);
+            }
+            self.seq = row.get(5)?;
+        }
+        Ok(())
+    }
+
+    /// The last decision that has given the writer role to another server.
+    pub(super) fn last_change(&self, domain: DomainId) -> Option<WriterChange> {
+        replacement(self.steps.get(&domain)?)
+    }
 }
 
 /// Finds the last replacement in `steps`, which has the newest first, by joining a close with the

@@ -113,6 +113,7 @@ impl Source<'_> {
             .map(|server| ((server.hostgroup, &server.address), server))
             .collect();
         let waits = self.node.dataplane.connection_waits(protocol);
+        let domains = roles::domains(&effective, protocol);
         let row = |row: &PoolRow| {
             let state = states.get(&row.address);
             let millis = |time: Option<Duration>| time.map(|time| time.as_millis());
@@ -139,7 +140,7 @@ impl Source<'_> {
                 "replication": state.map_or("", |state| replication(state)),
                 "sources": state.map_or(&[][..], |state| &state.sources),
             }));
-            columns.extend(object(roles::columns(&effective, row)));
+            columns.extend(object(roles::columns(&effective, &domains, row)));
             columns
         };
         let own = pool.iter().filter(|row| row.protocol == protocol);

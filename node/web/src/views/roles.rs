@@ -1,16 +1,29 @@
 //! The columns of `stats/servers` that show a server's part in its failover domain. The values come
 //! from committed state, so the console can draw a topology without a leader.
 
+use std::collections::HashMap;
+
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_observe::stats::PoolRow;
 use quorumsql_runtime::Effective;
+use quorumsql_topology::Domain;
 use serde_json::{Value, json};
 
+type DomainsByHostgroup<'a> = HashMap<HostgroupId, &'a Domain>;
+
+pub(super) fn domains(effective: &Effective, protocol: Protocol) -> DomainsByHostgroup<'_> {
+    let own = (effective.committed.domains.iter()).filter(|it| it.id.protocol == protocol);
+    own.flat_map(|domain| domain.hostgroups().into_iter().map(move |id| (id, domain)))
+        .collect()
+}
+
 /// A server has no role outside a domain, or before the domain's first decision.
-pub(super) fn columns(effective: &Effective, row: &PoolRow) -> Value {
-    let domains = effective.committed.domains.iter();
-    let domain = domains
-        .filter(|domain| domain.id.protocol == row.protocol)
-        .find(|domain| domain.hostgroups().contains(&row.hostgroup));
+pub(super) fn columns(
+    effective: &Effective,
+    domains: &DomainsByHostgroup<'_>,
+    row: &PoolRow,
+) -> Value {
+    let domain = domains.get(&row.hostgroup).copied();
     let hostgroup_role = domain.map(|domain| match domain.kind.group() {
         _ if row.hostgroup == domain.id.writer => "writer",
         _ if row.hostgroup == domain.reader => "reader",

@@ -1,6 +1,7 @@
 //! Locks and decisions in the state machine.
 
 mod cutover;
+mod fleet;
 
 use pb::decision::Effect;
 use pb::log_entry::Op as LogOp;

@@ -187,7 +187,9 @@ pub fn apply_entry(
             failover::sync_with_runtime(&mut context)?;
             mcp_tokens::revoke_orphans(&context)?;
         }
-        if context.meta.failover_index != before.failover_index {
+        // A decision has hashed its own domain.
+        let is_decision = matches!(entry.op, Some(pb::log_entry::Op::Decision(_)));
+        if context.meta.failover_index != before.failover_index && !is_decision {
             context
                 .changes
                 .hashes

@@ -81,10 +81,14 @@ pub(crate) fn read(
     module: &str,
     table: &str,
 ) -> rusqlite::Result<TableHash> {
+    read_by_name(connection, (layer_name(layer), module, table))
+}
+
+fn read_by_name(connection: &Connection, key: (&str, &str, &str)) -> rusqlite::Result<TableHash> {
     let sql = r#"SELECT rows, hash, counter FROM table_hash WHERE layer = ?1 AND module = ?2 AND "table" = ?3"#;
     let found = connection
         .prepare_cached(sql)?
-        .query_row((layer_name(layer), module, table), table_hash)
+        .query_row(key, table_hash)
         .optional()?;
     Ok(found.unwrap_or_default())
 }
@@ -157,7 +161,7 @@ pub(crate) fn recompute(connection: &Connection, schema: &Schema) -> rusqlite::R
     }
     if schema.version >= crate::failover::LEVEL {
         found.extend(
-            failover_hashes(connection)?
+            failover_hashes(connection, None)?
                 .into_iter()
                 .filter(|(_, hash)| hash.rows > 0),
         );
@@ -165,10 +169,14 @@ pub(crate) fn recompute(connection: &Connection, schema: &Schema) -> rusqlite::R
     Ok(found)
 }
 
-/// Hashes the failover tables that routing depends on. `failover_decisions` is left out: it is
-/// large and does not affect routing.
-fn failover_hashes(connection: &Connection) -> rusqlite::Result<TableHashes> {
+/// Hashes the failover tables that routing depends on, or only their rows of one `domain`.
+/// `failover_decisions` is left out: it is large and does not affect routing.
+pub(crate) fn failover_hashes(
+    connection: &Connection,
+    domain: Option<(&str, u32)>,
+) -> rusqlite::Result<TableHashes> {
     let mut found = TableHashes::new();
+    let filter = domain.map_or("", |_| crate::failover::OF_DOMAIN);
     for table in [
         "failover_downtimes",
         "failover_locks",
@@ -178,24 +186,48 @@ fn failover_hashes(connection: &Connection) -> rusqlite::Result<TableHashes> {
         let hash = found
             .entry(("decided".to_owned(), String::new(), table.to_owned()))
             .or_default();
-        let mut statement = connection.prepare_cached(&format!("SELECT * FROM main.{table}"))?;
-        for values in statement.query_map([], |row| {
-            row::values_of(row, 0, row.as_ref().column_count())
-        })? {
+        let sql = format!("SELECT * FROM main.{table} {filter}");
+        let mut statement = connection.prepare_cached(&sql)?;
+        let mut rows = match domain {
+            Some(domain) => statement.query(domain)?,
+            None => statement.query([])?,
+        };
+        while let Some(row) = rows.next()? {
+            let values = row::values_of(row, 0, row.as_ref().column_count())?;
             hash.rows += 1;
-            hash.hash = hash.hash.wrapping_add(row_hash(table, &values?));
+            hash.hash = hash.hash.wrapping_add(row_hash(table, &values));
         }
     }
     Ok(found)
 }
 
-/// Recomputes, stores and returns the hashes of the failover tables, which are small and change
-/// seldom.
+/// Recomputes, stores and returns the hashes of the failover tables. Reads the rows of all domains.
 pub(crate) fn rehash_failover(connection: &Connection) -> rusqlite::Result<TableHashes> {
-    let now = failover_hashes(connection)?;
+    let now = failover_hashes(connection, None)?;
     now.iter()
         .try_for_each(|(key, hash)| write(connection, key, *hash))?;
     Ok(now)
+}
+
+/// Has the result of [`rehash_failover`] if only one `domain` has changed. `before` is that
+/// domain's [`failover_hashes`] from before the change.
+pub(crate) fn rehash_domain(
+    connection: &Connection,
+    domain: (&str, u32),
+    before: &TableHashes,
+) -> rusqlite::Result<TableHashes> {
+    let mut changed = TableHashes::new();
+    for (key, now) in failover_hashes(connection, Some(domain))? {
+        let was = before.get(&key).copied().unwrap_or_default();
+        if now != was {
+            let mut table = read_by_name(connection, (&key.0, &key.1, &key.2))?;
+            table.rows += now.rows - was.rows;
+            table.hash = table.hash.wrapping_sub(was.hash).wrapping_add(now.hash);
+            write(connection, &key, table)?;
+            changed.insert(key, table);
+        }
+    }
+    Ok(changed)
 }
 
 /// Recomputes and stores all hashes after a schema change. Returns the new hashes, with the default

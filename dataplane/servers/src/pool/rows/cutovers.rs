@@ -1,6 +1,7 @@
 //! The effects of cutovers on one protocol's sessions: held hostgroups, and types with new OIDs.
 //! A switchover shares the first phase of a cutover's drain, which holds only new transactions.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -97,8 +98,9 @@ impl Cutovers {
         retire: impl Fn(ReplicationPair),
     ) {
         let (before, mut domains) = (self.domains.load_full(), Vec::new());
+        let by_writer: HashMap<_, _> = before.iter().map(|it| (it.pair.writer, it)).collect();
         for side in sides {
-            let known = before.iter().find(|it| it.pair.writer == side.pair.writer);
+            let known = by_writer.get(&side.pair.writer);
             let held = known.and_then(|known| known.hold);
             // A node that applies several entries at once may see the end of a hold, but no fence.
             if held != side.hold && (held.is_some() || side.hold == Some(CutoverHold::Closing)) {

@@ -7,6 +7,7 @@ pub(super) mod handover;
 pub(super) mod health;
 pub(super) mod ledger;
 pub(super) mod progress;
+mod remains;
 pub(super) mod row;
 pub(super) mod stall;
 pub(super) mod turnover;
@@ -19,7 +20,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use quorumsql_config::{
-    HostgroupId, Protocol, ReplicationPair, RuntimeState, Server, ServerAddress, ServerStatus,
+    HostgroupId, Protocol, ReplicationPair, RuntimeState, Server, ServerAddress,
 };
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::stats::{LimitRow, PoolRow};
@@ -32,6 +33,7 @@ use cutovers::Cutovers;
 use gate::Gate;
 use handover::Handover;
 use ledger::Ledger;
+use remains::Remains;
 use row::ServerRow;
 use stall::WriteStall;
 
@@ -230,6 +232,7 @@ impl ServerRows {
                 )
             })
             .collect();
+        let mut remains = None;
         for (key, row) in all.iter() {
             let has_stale_address = !present.contains(&row.id);
             // Depose a server that has left a writer hostgroup without a drain time, or its open
@@ -243,20 +246,10 @@ impl ServerRows {
                 .or(has_left_domain.then_some(Duration::ZERO));
             row.hand_over(now, |handover| handover.placed(drain, now));
             if has_stale_address {
-                let pair = state
-                    .config
-                    .side(row.protocol)
-                    .pairs
-                    .iter()
-                    .find(|pair| pair.reader == row.hostgroup());
-                let of_reader = pair.and_then(|pair| {
-                    drains.get(&(row.protocol, pair.writer, row.address().clone()))
-                });
-                row.leave(status_after_removal(
-                    row,
-                    drain.or(of_reader.copied()),
-                    state,
-                ));
+                let remains = remains.get_or_insert_with(|| Remains::of(state));
+                let of_reader = (remains.writer_of(row))
+                    .and_then(|writer| drains.get(&(row.protocol, writer, row.address().clone())));
+                row.leave(remains.status_after_removal(row, drain.or(of_reader.copied())));
             }
         }
         self.has_handovers.store(true, Ordering::Relaxed);
@@ -438,32 +431,5 @@ impl ServerRows {
             .filter(|row| row.is_shown())
             .map(|row| row.stats())
             .collect()
-    }
-}
-
-/// The status of a row that has left its hostgroup: OFFLINE_SOFT if running work may finish, else
-/// OFFLINE_HARD. On a demoted writer, work may finish if the server has a `drain` time and is
-/// reachable. On any other server, it may finish if the server is still ONLINE in another
-/// hostgroup.
-fn status_after_removal(
-    row: &ServerRow,
-    drain: Option<Duration>,
-    state: &RuntimeState,
-) -> ServerStatus {
-    let is = |status| {
-        state
-            .placement
-            .servers(row.protocol)
-            .iter()
-            .any(|server| server.address == *row.address() && server.status == status)
-    };
-    let may_finish = drain.map_or_else(
-        || is(ServerStatus::Online),
-        |drain| !drain.is_zero() && !is(ServerStatus::Unreachable),
-    );
-    if may_finish {
-        ServerStatus::OfflineSoft
-    } else {
-        ServerStatus::OfflineHard
     }
 }

@@ -87,7 +87,7 @@ impl Watch<'_> {
     /// The view of the domain, if it has a second side.
     fn view(&self) -> Option<DomainView> {
         let effective = self.holder.effective();
-        let domain = (effective.committed.domains.iter()).find(|it| it.id == self.id)?;
+        let domain = effective.committed.domain(self.id)?;
         has_second_side(&effective, domain).then(|| self.holder.view(self.id))?
     }
 

@@ -88,7 +88,7 @@ impl<S: Profiled> Verifier<S> {
     ) {
         let (request, satisfied) = (*evidence.request.lock(), evidence.report.borrow().request);
         let effective = holder.effective();
-        let Some(domain) = effective.committed.domains.iter().find(|one| one.id == id) else {
+        let Some(domain) = effective.committed.domain(id) else {
             return;
         };
         let pass = Pass {

@@ -14,8 +14,7 @@ fn lost_replica<'a>(
     seen: &'a Observations,
     domain: &DomainState,
 ) -> Option<(&'a ServerState, Kind)> {
-    let replicas =
-        (seen.servers.iter()).filter(|it| it.domain == Some(domain.id) && !it.was_primary);
+    let replicas = seen.members(domain).filter(|it| !it.was_primary);
     let lost = replicas.filter_map(|server| match (server.answers, &server.replication_fault) {
         (Some(false), _) => Some((server, Kind::ServerDown)),
         (_, Some(_)) => Some((server, Kind::ReplicaStopped)),

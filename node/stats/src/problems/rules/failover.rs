@@ -86,8 +86,7 @@ fn writer_change(seen: &Observations, domain: &DomainState) -> Option<Finding> {
         actor if actor.starts_with("auto:") => "the cluster",
         actor => actor,
     };
-    let shares_storage =
-        (seen.servers.iter()).any(|it| it.domain == Some(domain.id) && it.shares_storage);
+    let shares_storage = seen.members(domain).any(|it| it.shares_storage);
     let way_back = match domain.kind {
         _ if change.reason == Reason::Cutover.as_str() => {
             "stays closed to clients, and follows for as long as you need the way back"
@@ -238,9 +237,7 @@ fn faults_of(
     kinds: &[Kind],
     is_chosen: impl Fn(&str) -> bool,
 ) -> Vec<Cause> {
-    let members = (seen.servers.iter()).filter(|server| {
-        server.domain == Some(domain.id) && is_chosen(&server.address.to_string())
-    });
+    let members = (seen.members(domain)).filter(|server| is_chosen(&server.address.to_string()));
     let of_kind = |kind: &Kind| {
         Vec::from_iter(
             members

@@ -22,9 +22,7 @@ pub(super) fn lacking(
     protocol: Protocol,
     servers: &[ServerAddress],
 ) -> Option<Cause> {
-    let empty = seen.empty_hostgroups.iter().filter(|hostgroup| {
-        hostgroup.protocol == protocol && hostgroup.servers.iter().any(|it| servers.contains(it))
-    });
+    let empty = seen.empty_hostgroups.of_servers(protocol, servers);
     let hostgroup = empty.min_by_key(|hostgroup| (hostgroup.purpose, hostgroup.id))?;
     let kind = match hostgroup.purpose {
         Purpose::Writer | Purpose::Default => Kind::NoWriter,

@@ -27,7 +27,25 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
     all.extend(refused_config(node));
     all.extend(unfinished_upgrade(node));
     all.extend(drill(node));
+    all.extend(checks_behind(seen));
     all
+}
+
+fn checks_behind(seen: &Observations) -> Option<Finding> {
+    seen.is_monitor_behind.then(|| Finding {
+        summary: format!(
+            "Node {} cannot keep up with its health checks, so it misses servers that fall silent.",
+            seen.node.name
+        ),
+        cause: format!(
+            "The checks of {} servers take all the time of their thread.",
+            seen.servers.len()
+        ),
+        action: "Raise the monitor's intervals, such as *-monitor_read_only_interval, or give the \
+                 node a core that is faster or less busy."
+            .into(),
+        ..Finding::new(Kind::ChecksBehind, Warning, own(&seen.node))
+    })
 }
 
 fn drill(node: &NodeState) -> Option<Finding> {

@@ -91,6 +91,7 @@ fn healthy() -> Observations {
             is_undecided: false,
             alerts: Vec::new(),
             last_change: None,
+            members: ["a", "b", "c"].map(address).into(),
         }],
         servers: vec![server("a", true), server("b", false)],
         pools: vec![PoolState {
@@ -305,6 +306,7 @@ fn each_condition_has_the_severity_of_its_harm() {
         (|it| { lose_password(it); fail_logins(it, 9, LoginFailureKind::UnreadablePassword, ""); it.clients[1].outages = 9; }, "critical password_unreadable: statements_failing"),
         (|it| { fail_catalog(it, "blog"); fail_catalog(it, "shop"); }, "warning catalog_unread"),
         (warn_at_login, "warning server_warning"),
+        (|seen| seen.is_monitor_behind = true, "warning checks_behind"),
         // Agents.
         (|it| fail_target(it, LoginFault::NoPassword), "warning target_failing"),
         (|it| { fail_target(it, LoginFault::Refused); fail_logins(it, 1, LoginFailureKind::AccessDenied, "db"); }, "warning target_failing: server_logins_refused"),
@@ -468,4 +470,45 @@ fn a_failing_name_is_blamed_only_for_connections_that_fail() {
     kill_primary(&mut seen);
     seen.servers[0].error = "no such name".into();
     assert!(blames(&seen));
+}
+
+#[test]
+fn a_lost_zone_is_one_problem_with_its_count() {
+    let mut seen = healthy();
+    (seen.servers, seen.pools) = Default::default();
+    let template = seen.domains.remove(0);
+    for number in 1000..1500 {
+        let id = DomainId {
+            writer: HostgroupId(number),
+            ..DOMAIN
+        };
+        let primary = address(&format!("db{number}"));
+        seen.servers.push(ServerState {
+            domain: Some(id),
+            answers: Some(false),
+            was_primary: true,
+            ..ServerState::new(id.protocol, primary.clone())
+        });
+        seen.empty_hostgroups.push(EmptyHostgroup {
+            protocol: id.protocol,
+            id: id.writer,
+            purpose: Purpose::Writer,
+            servers: vec![primary.clone()],
+        });
+        seen.domains.push(DomainState {
+            id,
+            members: vec![primary],
+            alerts: Vec::new(),
+            last_change: None,
+            ..template
+        });
+    }
+    let [only] = &problems(&seen)[..] else {
+        panic!("{:?}", problems(&seen));
+    };
+    let summary = "500 problems of this kind, such as: PostgreSQL hostgroup 1000 has no writer";
+    assert!(only.summary.starts_with(summary), "{only:?}");
+    let effects = Vec::from_iter(only.consequences.iter().map(|it| &it.summary));
+    let down = "500 problems of this kind, such as: PostgreSQL server db1000:5432 does not answer.";
+    assert_eq!(effects, [down]);
 }

@@ -11,25 +11,30 @@ use crate::failover::{ABANDONED, CUTOVER_LEVEL};
 use crate::state_machine::apply::Context;
 use crate::state_machine::{ApplyOutcome, ApplyResult, transaction};
 
-/// Runs `write`, for which `step` and `target` hold only the promotion's values.
+/// Runs `write`, for which `step` and `target` hold only the promotion's values: in the domain of
+/// `decision`, or else in all domains.
 pub(super) fn with_step_hidden<T>(
     context: &Context<'_>,
+    decision: Option<&pb::Decision>,
     write: impl FnOnce() -> rusqlite::Result<T>,
 ) -> rusqlite::Result<T> {
     if context.meta.schema_version < CUTOVER_LEVEL {
         return write();
     }
-    let hide =
-        "UPDATE failover_state SET step = NULL, target = NULL, in_cutover = 0 WHERE in_cutover";
-    let show =
-        "UPDATE failover_state SET step = cutover_step, target = cutover_target, in_cutover = 1
-                WHERE step IS NULL AND cutover_step <> ?1";
-    context.connection.prepare_cached(hide)?.execute([])?;
+    let update = |change: &str| {
+        let sql = format!("UPDATE failover_state SET {change}");
+        let Some(op) = decision else {
+            return context.connection.prepare_cached(&sql)?.execute([]);
+        };
+        let sql = format!("{sql} AND protocol = ?1 AND writer_hostgroup = ?2");
+        let domain = params![op.protocol, op.writer_hostgroup];
+        context.connection.prepare_cached(&sql)?.execute(domain)
+    };
+    update("step = NULL, target = NULL, in_cutover = 0 WHERE in_cutover")?;
     let result = write()?;
-    context
-        .connection
-        .prepare_cached(show)?
-        .execute([ABANDONED])?;
+    update(&format!(
+        "step = cutover_step, target = cutover_target, in_cutover = 1 WHERE step IS NULL AND cutover_step <> '{ABANDONED}'"
+    ))?;
     Ok(result)
 }
 

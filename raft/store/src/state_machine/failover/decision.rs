@@ -14,9 +14,9 @@ use rusqlite::{OptionalExtension, ToSql, params, params_from_iter};
 use super::{cutover, promotion};
 use crate::failover::{self, DecisionResult, DomainRecord};
 use crate::integer::signed;
-use crate::state_machine::StorageError;
 use crate::state_machine::apply::Context;
 use crate::state_machine::result::ApplyResult;
+use crate::state_machine::{StorageError, hash};
 
 /// The condition that selects the decision's domain, in statements that [`execute`] runs.
 const DOMAIN: &str = "protocol = ?1 AND writer_hostgroup = ?2";
@@ -33,7 +33,8 @@ pub(crate) fn apply(
         .as_ref()
         .ok_or_else(|| context.damaged("a decision without an effect"))?;
     let read = || failover::read_domain(context.connection, &op.protocol, op.writer_hostgroup);
-    let before = read()?;
+    let (before, domain) = (read()?, (op.protocol.as_str(), op.writer_hostgroup));
+    let hashed = hash::failover_hashes(context.connection, Some(domain))?;
     let result = if promotion::of(op).is_some() && !promotion::is_managed(context.connection, op)? {
         DecisionResult::VersionConflict
     } else {
@@ -70,6 +71,8 @@ pub(crate) fn apply(
         )?;
     }
     audit(context, op, result, [&before, &after])?;
+    let hashes = hash::rehash_domain(context.connection, domain, &hashed)?;
+    context.changes.hashes.extend(hashes);
     context.meta.failover_index = context.index;
     Ok(ApplyResult::ok(context.index))
 }
@@ -109,7 +112,7 @@ fn apply_effect(
 ) -> rusqlite::Result<()> {
     let (author, index) = (context.author(), signed(context.index));
     match effect {
-        Effect::Roles(change) => cutover::with_step_hidden(context, || {
+        Effect::Roles(change) => cutover::with_step_hidden(context, Some(op), || {
             change_roles(context, op, change, before.role_version + 1)
         }),
         Effect::Freeze(pb::Freeze { reason, duration_s }) => {

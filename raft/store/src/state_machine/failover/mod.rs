@@ -52,8 +52,9 @@ pub(super) fn sync_with_runtime(context: &mut Context<'_>) -> Result<(), Storage
         "INSERT OR IGNORE INTO failover_state (protocol, writer_hostgroup, kind) {CONFIGURED}{aurora}"
     ))?;
     let is_cleared = context.meta.schema_version >= PROMOTION_LEVEL
-        && cutover::with_step_hidden(context, || promotion::clear_unmanaged(context.connection))?
-            > 0;
+        && cutover::with_step_hidden(context, None, || {
+            promotion::clear_unmanaged(context.connection)
+        })? > 0;
     // The entry that creates the tables counts as their first change.
     if deleted + added > 0 || is_cleared || context.meta.failover_index == 0 {
         context.meta.failover_index = context.index;

@@ -20,7 +20,9 @@ pub(crate) fn of(op: &pb::Decision) -> Option<&pb::Promotion> {
 /// Whether the decision's domain is managed. A LOAD may have overtaken the decision.
 pub(super) fn is_managed(connection: &Connection, op: &pb::Decision) -> rusqlite::Result<bool> {
     connection
-        .prepare_cached(&format!("SELECT (?1, ?2) IN ({MANAGED})"))?
+        .prepare_cached(&format!(
+            "SELECT EXISTS ({MANAGED} AND protocol = ?1 AND writer_hostgroup = ?2)"
+        ))?
         .query_row(params![op.protocol, op.writer_hostgroup], |row| row.get(0))
 }
 
