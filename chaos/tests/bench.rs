@@ -1,4 +1,5 @@
-//! Parts of `quorumsql-chaos bench`, on real servers. Runs only with `--long`.
+//! Parts of `quorumsql-chaos bench`, on real servers. All but the test of the scripted fleet run only
+//! with `--long`.
 
 use quorumsql_harness::cluster::SLOW_TIMINGS;
 use quorumsql_harness::process::run;
@@ -86,6 +87,24 @@ fn a_crowd_stays_through_loads_a_promotion_and_restarts() {
     let printed = run_patiently(arguments);
     assert!(printed.contains("All conditions hold"));
     assert!(printed.contains("### 600 clients on 3 nodes"));
+}
+
+#[test]
+fn a_scripted_fleet_answers_the_monitor_and_fails_over() {
+    let output = run_patiently(
+        "bench fleet --fleet-servers 20 --managed-domains 0 --failovers 1 --seconds 0.1",
+    );
+    for column in [
+        "at rest, % of a core",
+        "RSS, MiB",
+        "/metrics, ms",
+        "one pair, s",
+        "all pairs, s",
+    ] {
+        assert_eq!(figures(&output, &["20"], column).len(), 1, "{column}");
+    }
+    // A new statement of the monitor needs an answer in chaos/bench/src/fleet/servers.
+    assert!(!output.contains("could not serve"));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! `idle-crowd` and `tenants` and the option `--stored` judge; elsewhere only a set-up that fails is an error.
 #![forbid(unsafe_code)]
 
+mod admin_port;
 mod ai;
 mod bulk;
 mod clients;
@@ -12,6 +13,7 @@ mod consensus;
 mod consoles;
 mod crowd;
 mod delay;
+mod fleet;
 mod flood;
 mod generator;
 mod idle_crowd;
@@ -115,6 +117,8 @@ enum Part {
     Snapshot,
     /// One node that monitors 1,000 servers.
     Monitor,
+    /// Three nodes with up to 5,000 scripted servers, and with real managed domains: their cost at rest, one failover, and all at once.
+    Fleet,
     /// Writers of MariaDB and PostgreSQL change: the time until all nodes follow and writes succeed again.
     Failover,
     /// The same for killed writers of Galera, each of which takes seconds to rejoin.
@@ -177,13 +181,15 @@ pub struct BenchArgs {
         default_value = "switchover,killed,killed-with-patroni,silent"
     )]
     events: Vec<promotion::managed::Event>,
-    /// All figures sooner: turns of half a second, a budget of 15 s, no cluster of five, one end of a leader of each kind, 21,000 users, 5 failovers.
+    /// All figures sooner: turns of half a second, a budget of 15 s, no cluster of five, one end of a leader of each kind, 21,000 users, 5 failovers, a smaller fleet.
     #[arg(long, conflicts_with_all = ["seconds", "budget", "users", "failovers"])]
     short: bool,
     #[command(flatten)]
     field: Field,
     #[command(flatten)]
     crowd: idle_crowd::CrowdArgs,
+    #[command(flatten)]
+    fleet: fleet::FleetArgs,
     /// For the part ai: Chinook_PostgreSql.sql of the Chinook database, plain or compressed by gzip.
     #[arg(long, value_name = "FILE")]
     chinook: Option<PathBuf>,
@@ -339,6 +345,12 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<()> {
             ))],
             Part::Cutover => vec![runtime.block_on(promotion::cutover::run(extent.failovers))],
             Part::Monitor => vec![runtime.block_on(monitor::run())],
+            Part::Fleet => runtime.block_on(fleet::run(
+                &args.fleet,
+                args.short,
+                limits.seconds,
+                extent.failovers,
+            )),
             Part::Snapshot => vec![runtime.block_on(snapshot::run(extent.users))],
         };
         for error in outcomes.into_iter().filter_map(Result::err) {

@@ -60,6 +60,7 @@ struct PatientClient {
     protocol: Protocol,
     host: String,
     port: u16,
+    user: String,
     connection: Option<DemoClient>,
 }
 
@@ -67,7 +68,9 @@ impl Writer for PatientClient {
     async fn write(&mut self, sql: &str) -> anyhow::Result<()> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => DemoClient::connect(self.protocol, &self.host, self.port).await?,
+            None => {
+                DemoClient::connect_as(self.protocol, &self.host, self.port, &self.user).await?
+            }
         };
         connection.read(sql).await?;
         self.connection = Some(connection);
@@ -78,10 +81,23 @@ impl Writer for PatientClient {
 impl Ledger {
     /// Starts one more client that waits for every answer.
     pub fn add_client(&mut self, protocol: Protocol, host: String, port: u16, pace: Pace) {
+        self.add_client_as(protocol, host, port, "demo".into(), pace);
+    }
+
+    /// Like [`Self::add_client`], as a user whose password is the user's name.
+    pub fn add_client_as(
+        &mut self,
+        protocol: Protocol,
+        host: String,
+        port: u16,
+        user: String,
+        pace: Pace,
+    ) {
         let client = PatientClient {
             protocol,
             host,
             port,
+            user,
             connection: None,
         };
         self.add_writer(client, pace);

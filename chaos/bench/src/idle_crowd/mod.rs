@@ -2,7 +2,6 @@
 //! promotion and two restarts. Unlike the other parts, this one judges: no idle client of another
 //! node may be dropped, and health checks, Raft, `ctl` and the console must keep answering.
 
-mod admin;
 pub(crate) mod clients;
 mod connection;
 mod probes;

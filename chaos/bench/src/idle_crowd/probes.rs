@@ -13,8 +13,8 @@ use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::admin::AdminPort;
 use super::retry;
+use crate::admin_port::AdminPort;
 
 #[derive(Clone, Copy)]
 pub(super) enum Probe {

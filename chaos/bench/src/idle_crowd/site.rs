@@ -10,9 +10,9 @@ use quorumsql_harness::own_file;
 use quorumsql_harness::servers::{ManagedServer, Product};
 use quorumsql_harness::wait::wait_for;
 
-use super::admin::AdminPort;
 use super::clients::ROWS;
 use super::{HANG, retry};
+use crate::admin_port::AdminPort;
 use crate::usage::{Cpu, anonymous_rss};
 
 const PRODUCTS: [Product; 2] = [Product::MariaDb, Product::Postgres];

@@ -46,11 +46,11 @@ impl Event {
 }
 
 /// The measurements of one change of the writer.
-pub(super) struct Sample {
+pub(crate) struct Sample {
     /// The longest time between two acknowledged writes through any one node.
-    gap_ms: f64,
+    pub(crate) gap_ms: f64,
     errors: usize,
-    lost: usize,
+    pub(crate) lost: usize,
 }
 
 /// Makes each event happen `runs` times.
@@ -189,7 +189,7 @@ async fn patroni(table: &mut Table, events: &[Event], runs: usize) -> anyhow::Re
 }
 
 /// Ends the ledger. `rows` reads the ledger's table on the new writer.
-pub(super) fn sample(ledger: Ledger, rows: impl FnOnce() -> String) -> Sample {
+pub(crate) fn sample(ledger: Ledger, rows: impl FnOnce() -> String) -> Sample {
     let writes = ledger.writes();
     drop(ledger);
     let gaps = NODES.map(|node| ledger::longest_gap(&writes, node));

@@ -23,7 +23,7 @@ const CREATE: &str = "CREATE TABLE writes (id SERIAL PRIMARY KEY)";
 const INSERT: &str = "INSERT INTO writes VALUES (DEFAULT)";
 /// A time limit that only a hang exceeds.
 const HANG: Duration = Duration::from_secs(60);
-const DAY_MS: f64 = 86_400_000.0;
+pub(crate) const DAY_MS: f64 = 86_400_000.0;
 
 /// The measurements of one change of the writer, until every node has acknowledged a write.
 struct Sample {
@@ -290,7 +290,7 @@ async fn first_write(protocol: Protocol, host: String, port: u16) -> anyhow::Res
 }
 
 /// When a node began to route by the failover state of `index` or a later one, in milliseconds of the day (UTC).
-fn in_force_at(log: &str, index: f64) -> Option<f64> {
+pub(crate) fn in_force_at(log: &str, index: f64) -> Option<f64> {
     let index_of = |line: &str| {
         line.split_once("failover state in force index=")?
             .1
@@ -305,6 +305,6 @@ fn in_force_at(log: &str, index: f64) -> Option<f64> {
 }
 
 /// The clock of the nodes' audit rows.
-fn unix_ms() -> f64 {
+pub(crate) fn unix_ms() -> f64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64() * 1000.0
 }

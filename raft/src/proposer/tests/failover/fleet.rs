@@ -5,7 +5,7 @@ use quorumsql_store::failover::Bookmark;
 use super::*;
 
 /// Counts the steps of SQLite's virtual machine on `connection` from now on.
-fn count_steps(connection: &Connection) -> Arc<AtomicU64> {
+fn count_steps(connection: &mut Connection) -> Arc<AtomicU64> {
     let steps = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&steps);
     let count = move || counter.fetch_add(1, Ordering::Relaxed) == u64::MAX;
@@ -40,10 +40,10 @@ async fn a_decision_is_applied_and_read_without_work_for_other_domains() {
     for count in [5, 500] {
         let lab = Lab::with_domains().await;
         lab.add_domains(count).await;
-        let (bookmark, reader) = (lab.bookmark(), lab.reader());
-        let applying = lab.state.on_writer(|writer| count_steps(writer));
+        let (bookmark, mut reader) = (lab.bookmark(), lab.reader());
+        let applying = lab.state.on_writer(count_steps);
         assert_eq!(lab.decide(writer(Some("b"))).await, Committed);
-        let reading = count_steps(&reader);
+        let reading = count_steps(&mut reader);
         let changes = bookmark.read_changes(&reader).unwrap().unwrap();
         work.push([applying, reading].map(|steps| steps.load(Ordering::Relaxed)));
 

@@ -6,13 +6,13 @@ use parking_lot::Mutex;
 use quorumsql_harness::admin;
 
 /// The admin port of one node.
-pub(super) struct AdminPort {
-    pub(super) host: String,
+pub(crate) struct AdminPort {
+    pub(crate) host: String,
     idle: Mutex<Option<Conn>>,
 }
 
 impl AdminPort {
-    pub(super) fn new(host: String) -> Self {
+    pub(crate) fn new(host: String) -> Self {
         Self {
             host,
             idle: Mutex::default(),
@@ -20,7 +20,7 @@ impl AdminPort {
     }
 
     /// Returns the statement's first row. After an error, the next call logs in anew.
-    pub(super) async fn ask<T: FromRow + Send + 'static>(
+    pub(crate) async fn ask<T: FromRow + Send + 'static>(
         &self,
         sql: &str,
     ) -> anyhow::Result<Option<T>> {
