@@ -1,7 +1,9 @@
 //! The monitor's single connection to a server, reopened when needed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use quorumsql_config::Protocol;
 use quorumsql_runtime::{RoleCheck, Target};
 use quorumsql_servers::pool::ConnectError;
@@ -14,12 +16,23 @@ use super::querier::{Abandoned, Querier};
 use super::rounds::Probe;
 use super::{aurora, galera, group, mysql, pgsql};
 
+/// A login that has taken this long is begun anew by the next probe.
+const LOGIN_LIMIT: Duration = Duration::from_secs(3);
+
+/// A login in progress. It outlasts a probe that times out, and the next probe takes it over.
+/// Otherwise a server whose logins take longer than one check would stay silent for ever.
+struct Login {
+    since: Instant,
+    attempt: LocalBoxFuture<'static, Result<ProbeConnection, ConnectError>>,
+}
+
 pub(super) struct MonitorConnection {
     connector: ProbeConnector,
     target: Arc<Target>,
     /// The idle connection. A probe takes the connection out, so that a failed or abandoned probe
     /// closes it.
     open: Option<ProbeConnection>,
+    login: Option<Login>,
     abandoned: Abandoned,
     replication: mysql::Replication,
     recovery: pgsql::Recovery,
@@ -52,12 +65,25 @@ impl Probe for MonitorConnection {
                 Err(failure) => self.sighting.shut_down |= failure.is_shutdown,
             }
         }
-        self.connecting_since = Some(Instant::now());
-        // Boxed, as the state of a login would make every probe several times larger.
-        let connection = Box::pin(self.connect()).await.map_err(Failure::from);
-        self.connecting_since = None;
+        let begun = self
+            .login
+            .take()
+            .filter(|login| login.since.elapsed() < LOGIN_LIMIT);
+        let login = begun.unwrap_or_else(|| Login {
+            since: Instant::now(),
+            attempt: Box::pin(Self::connect(
+                self.connector.clone(),
+                Arc::clone(&self.target),
+            )),
+        });
+        self.connecting_since = Some(login.since);
+        let attempt = self.login.insert(login).attempt.as_mut();
+        let connection = attempt.await.map_err(Failure::from);
+        (self.login, self.connecting_since) = (None, None);
         let connection =
             connection.inspect_err(|failure| self.sighting.shut_down |= failure.is_shutdown)?;
+        self.replication.on_connect();
+        self.recovery.on_connect();
         self.refresh_name(&connection, cause);
         // A server that has just accepted a login is not absent.
         let alive = |failure: Failure| {
@@ -100,6 +126,7 @@ impl MonitorConnection {
             connector,
             target,
             open: None,
+            login: None,
             abandoned: Abandoned::new(),
             replication: mysql::Replication::default(),
             recovery: pgsql::Recovery::default(),
@@ -120,22 +147,23 @@ impl MonitorConnection {
         }
     }
 
-    async fn connect(&mut self) -> Result<ProbeConnection, ConnectError> {
+    async fn connect(
+        connector: ProbeConnector,
+        target: Arc<Target>,
+    ) -> Result<ProbeConnection, ConnectError> {
         let Target {
             server: (protocol, address),
             tls,
             settings,
             ..
-        } = &*self.target;
+        } = &*target;
         let server = ProbedServer {
             protocol: *protocol,
             address: address.clone(),
             tls: tls.clone(),
         };
-        let mut connection = self.connector.connect(&server, &settings.account).await?;
-        self.replication.on_connect();
-        self.recovery.on_connect();
-        for statement in setup(&self.target) {
+        let mut connection = connector.connect(&server, &settings.account).await?;
+        for statement in setup(&target) {
             match connection.query(&statement).await {
                 Ok(_) => {}
                 // The checks work without these settings. But a server whose `init_connect` has

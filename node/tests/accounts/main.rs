@@ -66,6 +66,23 @@ async fn accounts_on_postgresql() {
 }
 
 #[tokio::test]
+async fn the_monitor_s_login_may_take_longer_than_a_check() {
+    let lab = Lab::start(Server::Postgres(Postgres::start(&[])));
+    lab.set("monitor_ping_interval", "100").await;
+    lab.set("monitor_ping_timeout", "500").await;
+    lab.set("monitor_read_only_timeout", "500").await;
+    lab.root("ALTER SYSTEM SET post_auth_delay = 1");
+    lab.root("SELECT pg_reload_conf()");
+    // The monitor logs in anew every ten rounds.
+    let recovered = "WITH checks AS (\
+           SELECT time_start_us AS t, error FROM monitor.pgsql_server_read_only_log \
+           UNION ALL SELECT time_start_us, ping_error FROM monitor.pgsql_server_ping_log) \
+         SELECT count(*) > 0 FROM checks WHERE error IS NULL \
+           AND t > (SELECT min(t) FROM checks WHERE error LIKE 'timeout%')";
+    lab.await_admin(1, recovered, "1").await;
+}
+
+#[tokio::test]
 async fn accounts_on_mysql_9() {
     let lab = &mut lab::start(Server::Mysql9(Mysql9::start(1, &[])), NODES.len()).await;
     Box::pin(rotation::check(lab)).await;
