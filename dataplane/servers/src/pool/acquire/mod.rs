@@ -107,7 +107,8 @@ impl<D: Dialect> Pool<D> {
     /// Takes an idle connection, opens a new one, or waits, for at most
     /// `connect_timeout_server_max` in total. The caller counts failures.
     ///
-    /// Dropping the future gives up its place in the queue, its slot or its half-open connection.
+    /// Dropping the future gives up its place in the queue or its slot. A login that has begun
+    /// continues, and its connection goes to the pool.
     pub async fn acquire(
         self: &Rc<Self>,
         config: &Snapshot,

@@ -5,6 +5,9 @@
 //! and takes a released connection if that comes first. A login that has begun then continues as a
 //! *background login*. A later request gives up its slot and waits for such a login instead of
 //! starting another, so the pool does not grow beyond the number of requests.
+//!
+//! A login also continues if its request is cancelled. Otherwise clients whose deadline is shorter
+//! than a login would never fill an empty pool.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -16,6 +19,7 @@ use std::task::{Poll, Waker};
 
 use quorumsql_config::Server;
 use quorumsql_io::driver;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::pacing::LONGEST_WAIT;
 use crate::pool::error::ConnectError;
@@ -48,6 +52,37 @@ struct BackgroundLogin<D: Dialect> {
     key: PoolKey,
     /// The request that waits for this login instead of starting its own.
     claimant: RefCell<Weak<Waiter<D>>>,
+}
+
+/// A request's own login. Dropping it before its end makes it a background login.
+struct BegunLogin<D: Dialect> {
+    pool: Rc<Pool<D>>,
+    row: Arc<ServerRow>,
+    server: Arc<Server>,
+    key: PoolKey,
+    /// `None` once the login has ended.
+    attempt: Option<Attempt<D>>,
+    turn: Option<OwnedSemaphorePermit>,
+}
+
+impl<D: Dialect> Drop for BegunLogin<D> {
+    fn drop(&mut self) {
+        let Some(attempt) = self.attempt.take() else {
+            return;
+        };
+        let background = Rc::new(BackgroundLogin {
+            row: Arc::clone(&self.row),
+            key: self.key.clone(),
+            claimant: RefCell::default(),
+        });
+        (self.pool.line.borrow_mut().background).push(Rc::clone(&background));
+        let finish = Rc::clone(&self.pool).finish(attempt, background, Arc::clone(&self.server));
+        let turn = self.turn.take();
+        driver::spawn(async move {
+            finish.await;
+            drop(turn);
+        });
+    }
 }
 
 /// The outcome of a request's turn to log in.
@@ -152,7 +187,7 @@ impl<D: Dialect> Pool<D> {
     ) -> Opened<D> {
         let row = Arc::clone(&slot);
         let was_shunned = row.health.is_shunned();
-        let mut turn = tokio::select! {
+        let turn = tokio::select! {
             biased;
             // Give up a login that has not begun, which would delay other users' logins.
             Some(connection) = place.released() => return Opened::Without(Some(connection)),
@@ -165,30 +200,25 @@ impl<D: Dialect> Pool<D> {
         if self.rotation(server, request).is_none() {
             self.close_replaced(&row, server, request);
         }
-        let mut attempt = self.attempt(slot, server, request);
-        let released = loop {
+        let mut begun = BegunLogin {
+            pool: Rc::clone(self),
+            row,
+            server: Arc::clone(server),
+            key: request.key.clone(),
+            attempt: None,
+            turn,
+        };
+        let attempt = begun.attempt.insert(self.attempt(slot, server, request));
+        let opened = loop {
             tokio::select! {
                 biased;
-                opened = &mut attempt => return Opened::New(opened),
-                Some(connection) = place.released() => break connection,
-                () = driver::sleep(LONGEST_WAIT), if turn.is_some() => turn = None,
+                opened = &mut *attempt => break opened,
+                Some(connection) = place.released() => return Opened::Without(Some(connection)),
+                () = driver::sleep(LONGEST_WAIT), if begun.turn.is_some() => begun.turn = None,
             }
         };
-        let background = Rc::new(BackgroundLogin {
-            row,
-            key: request.key.clone(),
-            claimant: RefCell::default(),
-        });
-        self.line
-            .borrow_mut()
-            .background
-            .push(Rc::clone(&background));
-        let finish = Rc::clone(self).finish(attempt, background, Arc::clone(server));
-        driver::spawn(async move {
-            finish.await;
-            drop(turn);
-        });
-        Opened::Without(Some(released))
+        begun.attempt = None;
+        Opened::New(opened)
     }
 
     /// A place in the line for a request that may not log in now. Without one, later requests would
@@ -255,7 +285,10 @@ impl<D: Dialect> Pool<D> {
             opened = attempt => opened.ok(),
         };
         (self.line.borrow_mut().background).retain(|other| !Rc::ptr_eq(other, &background));
-        if let Some(unwanted) = opened.take_if(|opened| !self.keeps_opened(opened, &server)) {
+        // A dedicated connection has no evidence that it is clean.
+        if let Some(unwanted) = opened.take_if(|opened| {
+            !self.keeps_opened(opened, &server) || D::evidence(&mut opened.backend).judge().is_err()
+        }) {
             drop(unwanted.close());
         }
         let claimant = background.claimant.take().upgrade();

@@ -166,6 +166,27 @@ fn a_login_that_outlasts_its_request_serves_the_next() {
     });
 }
 
+/// Each client gives up sooner than a login ends.
+#[test]
+fn impatient_clients_fill_an_empty_pool() {
+    block_on(async {
+        let workers = Workers::with_limit(1, 10);
+        let mut user = User::new(&workers, 0, "u");
+        let mut logins = slow_logins(&workers, 2);
+        for _ in 0..3 {
+            waits(&mut user.acquire(1));
+        }
+        assert_eq!(
+            logins_left(&workers),
+            1,
+            "later clients await the first login"
+        );
+        logins.pop_front().unwrap().send(()).unwrap();
+        next_turn().await;
+        assert_eq!(user.take(1).number, 0);
+    });
+}
+
 #[test]
 fn a_request_logs_in_itself_if_the_awaited_login_fails_or_does_not_fit() {
     for fails in [true, false] {
