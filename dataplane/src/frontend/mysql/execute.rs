@@ -148,8 +148,8 @@ impl MysqlSession {
         )
     }
 
-    /// Handles COM_STMT_CLOSE. The statement stays prepared on the servers for other sessions,
-    /// unless it has an open cursor.
+    /// Handles COM_STMT_CLOSE. The statement stays on each server connection until a client
+    /// prepares another there, unless it has an open cursor.
     pub(super) fn close_statement(&mut self, id: u32) -> Next {
         self.core.stats().closes.add(1);
         self.state.statements.close(id);

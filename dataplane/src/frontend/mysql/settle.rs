@@ -275,6 +275,7 @@ impl SessionState {
                     Rc::clone(&request.facts).kept(),
                     answer.parameters,
                 );
+                server.state.prepared.claim_last(&statement.bound);
                 self.statements.insert(ClientStatement {
                     columns: answer.columns,
                     ..statement

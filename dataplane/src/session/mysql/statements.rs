@@ -47,6 +47,7 @@ impl ClientStatement {
             id,
             text,
             kinds: Vec::new(),
+            open: Arc::default(),
         };
         Self {
             bound,

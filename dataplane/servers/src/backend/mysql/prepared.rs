@@ -2,7 +2,7 @@
 //! sessions.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use quorumsql_wire::mysql::params::ParameterKind;
 
@@ -67,6 +67,8 @@ pub struct BoundStatement {
     pub text: Arc<StatementText>,
     /// The kinds of the bound values.
     pub kinds: Vec<ParameterKind>,
+    /// Lives until the client closes the statement, which connections on any worker can see.
+    pub open: Arc<()>,
 }
 
 #[derive(Debug)]
@@ -83,6 +85,8 @@ struct ServerStatement {
     /// The client's id of the statement that has a cursor open here. Only that statement may use
     /// this entry, and the entry is never evicted. Such a connection is pinned to one session.
     cursor: Option<u32>,
+    /// [`BoundStatement::open`] of the client's statement that has last used this one.
+    user: Weak<()>,
 }
 
 impl ServerStatement {
@@ -149,16 +153,18 @@ impl PreparedStatements {
         let at = self.position(statement)?;
         self.prepared[at..].rotate_left(1);
         let prepared = self.prepared.last_mut()?;
+        prepared.user = Arc::downgrade(&statement.open);
         if self.keeps_types {
             prepared.record_kinds(&statement.kinds);
         }
         Some(prepared.id)
     }
 
-    /// Removes the statements with this text, which a client has prepared again. Returns the
-    /// server's ids to close. Statements with an open cursor stay.
+    /// Removes the statements with this text, which a client has prepared again, and those that
+    /// their last client has closed: they count against the `max_prepared_stmt_count` of the whole
+    /// server. Returns the server's ids to close. Statements with an open cursor stay.
     pub fn take(&mut self, text: &StatementText) -> Vec<u32> {
-        self.remove_where(|prepared| *prepared.text == *text)
+        self.remove_where(|prepared| *prepared.text == *text || prepared.user.strong_count() == 0)
     }
 
     /// Removes all statements without an open cursor, for a server that has too many. Returns the
@@ -175,6 +181,7 @@ impl PreparedStatements {
     }
 
     /// Adds a statement. Returns the server's id of the evicted statement, which must be closed.
+    /// The statement counts as closed until it is executed or [claimed](Self::claim_last).
     pub fn add(&mut self, text: Arc<StatementText>, id: u32) -> Option<u32> {
         let length = |at: usize| self.prepared[at].text.sql.len();
         let mut spare = (0..self.prepared.len()).filter(|at| self.prepared[*at].cursor.is_none());
@@ -189,8 +196,16 @@ impl PreparedStatements {
             id,
             kinds: Vec::new(),
             cursor: None,
+            user: Weak::new(),
         });
         closed
+    }
+
+    /// Keeps the statement that was added last for the client that has prepared it.
+    pub fn claim_last(&mut self, statement: &BoundStatement) {
+        if let Some(last) = (self.prepared.last_mut()).filter(|last| last.text == statement.text) {
+            last.user = Arc::downgrade(&statement.open);
+        }
     }
 
     /// Records whether the last execution, of the client's statement `id`, opened a cursor.
@@ -254,6 +269,7 @@ mod tests {
             id: LAST.get(),
             text: StatementText::of(sql.as_bytes()),
             kinds: Vec::new(),
+            open: Arc::default(),
         }
     }
 
@@ -269,6 +285,16 @@ mod tests {
             registry.add(Arc::clone(&client.text), id);
             registry.execute(client).expect("it is there now")
         })
+    }
+
+    #[test]
+    fn closed_statements_do_not_pile_up() {
+        let mut registry = PreparedStatements::new(Product::Mariadb);
+        let mut open = client("open");
+        assert_eq!(execute(&mut registry, &mut open, &[], 1), 1);
+        assert_eq!(execute(&mut registry, &mut client("closed"), &[], 2), 2);
+        assert_eq!(registry.take(&client("next").text), [2]);
+        assert!(registry.has(&open));
     }
 
     #[test]
@@ -294,6 +320,7 @@ mod tests {
             .collect();
         for (number, client) in clients[..MAX_PREPARED].iter().enumerate() {
             assert_eq!(registry.add(Arc::clone(&client.text), number as u32), None);
+            registry.claim_last(client);
         }
         assert_eq!(registry.execute(&clients[0]), Some(0));
         let more = Arc::clone(&clients[MAX_PREPARED].text);
