@@ -4,11 +4,15 @@
 //! stays until another login has ended, and asks for one: a *renewal*. If the server refuses that
 //! login, the connections stay, and the sessions of all workers queue for them. Renewals then go on
 //! at each sweep, but reach the server only when [`crate::passwords`] allows it.
+//!
+//! Without a reference, only a user's last connection waits for a renewal, and only while it is in
+//! use: a server that other programs have filled would not replace it.
 
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use quorumsql_config::Server;
 use quorumsql_io::driver;
@@ -22,12 +26,13 @@ use crate::passwords::{Health, ServerUser, Standing};
 
 /// The ticks for which a request queues before it picks a server again.
 const QUEUE_TICKS: u64 = 10;
+/// The ticks after its last use for which a connection counts as being in use.
+const IN_USE_TICKS: u64 = 100;
 
 /// The part of a connection that has logged in with a reference.
-pub(crate) struct Referenced<D: Dialect> {
+pub(crate) struct Referenced {
     standing: Arc<Standing>,
     _counted: Arc<()>,
-    login: D::Login,
     /// [`Standing::logins`] when the connection was first found too old.
     aged_at: Cell<Option<u64>>,
 }
@@ -43,12 +48,11 @@ pub(super) struct Renewal<D: Dialect> {
     last_used: u64,
 }
 
-impl<D: Dialect> Referenced<D> {
-    pub(super) fn new(standing: Arc<Standing>, login: &D::Login) -> Box<Self> {
+impl Referenced {
+    pub(super) fn new(standing: Arc<Standing>) -> Box<Self> {
         Box::new(Self {
             _counted: Arc::clone(&standing.connections),
             standing,
-            login: login.clone(),
             aged_at: Cell::new(None),
         })
     }
@@ -103,7 +107,7 @@ impl<D: Dialect> Pool<D> {
     pub(super) fn has_expired(&self, connection: &ServerConnection<D>, now: u64) -> bool {
         let is_too_old = connection.is_too_old(now, self.max_age.get());
         let Some(own) = &connection.referenced else {
-            return is_too_old;
+            return is_too_old && !self.awaits_successor(connection, now);
         };
         // A login sets the health before it is counted, so read them the other way round.
         let logins = own.standing.logins();
@@ -114,18 +118,34 @@ impl<D: Dialect> Pool<D> {
             Health::Working | Health::Rotating => {}
         }
         own.aged_at.set(is_too_old.then_some(logins));
-        self.ask_for_renewal(connection, &own.login);
+        self.ask_for_renewal(connection);
         false
     }
 
+    /// Whether a connection that is too old stays, because it is its user's last one and the server
+    /// has judged no login since it became too old. Asks for a renewal if so.
     #[cold]
-    fn ask_for_renewal(&self, connection: &ServerConnection<D>, login: &D::Login) {
+    fn awaits_successor(&self, connection: &ServerConnection<D>, now: u64) -> bool {
+        let row = &connection.slot;
+        let judged_at = row.login_judged_at.load(Ordering::Relaxed);
+        // The logins that are under way may all be refused.
+        let stays = now < connection.last_used + IN_USE_TICKS
+            && !connection.is_too_old(judged_at, self.max_age.get())
+            && row.slots.connections(connection.key.hash()) <= 1 + u64::from(row.logins());
+        if stays {
+            self.ask_for_renewal(connection);
+        }
+        stays
+    }
+
+    #[cold]
+    fn ask_for_renewal(&self, connection: &ServerConnection<D>) {
         let id = (connection.slot.id, connection.key.hash());
         self.renewals.borrow_mut().entry(id).or_insert_with(|| {
             Some(Renewal {
                 row: Arc::clone(&connection.slot),
                 key: connection.key.clone(),
-                login: login.clone(),
+                login: connection.login.clone(),
                 last_used: connection.last_used,
             })
         });

@@ -39,7 +39,9 @@ pub(crate) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     pub(crate) slot: Slot,
     pub(crate) tls: ServerTls,
     pub(crate) key: PoolKey,
-    pub(crate) referenced: Option<Box<Referenced<D>>>,
+    /// The credentials for a renewal.
+    pub(crate) login: D::Login,
+    pub(crate) referenced: Option<Box<Referenced>>,
     pub(crate) setup: Option<Arc<ConnectionSetup>>,
     /// The connection was opened for session mode: each session keeps it until that session ends.
     pub(crate) is_reserved: bool,
@@ -91,6 +93,7 @@ impl<D: Dialect, B> ServerConnection<D, B> {
             slot: self.slot,
             tls: self.tls,
             key: self.key,
+            login: self.login,
             referenced: self.referenced,
             setup: self.setup,
             is_reserved: self.is_reserved,

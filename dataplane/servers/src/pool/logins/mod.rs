@@ -112,9 +112,8 @@ impl<D: Dialect> Pool<D> {
             has_minimum: server.attributes.min_pool_size > 0,
             slot,
             tls,
-            referenced: self
-                .standing(server, &key, login)
-                .map(|it| Referenced::new(it, login)),
+            login: login.clone(),
+            referenced: self.standing(server, &key, login).map(Referenced::new),
             is_reserved: key.reserves(server),
             key,
             setup: server.attributes.setup.clone(),
@@ -197,6 +196,9 @@ impl<D: Dialect> Pool<D> {
             Err(ConnectError::Withheld(earlier)) => Some(&**earlier),
             outcome => outcome.as_ref().err(),
         };
+        if error.is_none_or(|error| error.fault() == Fault::Client) {
+            (row.login_judged_at).fetch_max(self.worker.ticker().now(), Ordering::Relaxed);
+        }
         let refusal = error.filter(|error| error.is_refusal());
         if outcome.is_ok() || refusal.is_some() {
             let denial = refusal.and_then(ConnectError::denial);

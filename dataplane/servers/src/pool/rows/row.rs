@@ -41,6 +41,8 @@ pub struct ServerRow {
     /// The requests that wait for an open connection because the server is full. Has no permits.
     pub(crate) overflow: Arc<Limit>,
     pub(crate) health: Health,
+    /// The tick at which the server last admitted a login of the pool, or refused one for good.
+    pub(crate) login_judged_at: AtomicU64,
     pub(crate) progress: Progress,
     /// A [`ServerStatus`]: the one in the placement, or the one given to the row when it was
     /// removed.
@@ -82,6 +84,7 @@ impl ServerRow {
             slots: Arc::new(Limit::new(server.max_connections)),
             overflow: Arc::default(),
             health: Health::default(),
+            login_judged_at: AtomicU64::new(0),
             progress: Progress::default(),
             status: AtomicU8::new(ServerStatus::OfflineHard as u8),
             present: AtomicBool::new(false),

@@ -180,6 +180,35 @@ fn a_worker_that_ends_leaves_no_slot_taken() {
 }
 
 #[test]
+fn the_last_connection_outlives_its_age_while_the_server_is_full() {
+    block_on(async {
+        let mut state = config(1, &[server(1, "a", 5)]);
+        let mysql = Arc::make_mut(&mut Arc::make_mut(&mut state.config).mysql);
+        Arc::make_mut(&mut mysql.variables).connection_max_age = Duration::from_secs(1);
+        let workers = Workers::new(1, state);
+        let mut user = User::new(&workers, 0, "u");
+        user.take(1).release();
+        (workers.script.answers.lock()).extend((0..100).map(|_| Answer::Refuse(Fault::Full)));
+        for _ in 0..3 {
+            workers.advance(10);
+            next_turn().await;
+            let kept = user.take(1);
+            assert_eq!(kept.number, 0);
+            kept.release();
+        }
+        assert!(row(&workers, 0).err > 0, "renewals are tried");
+        workers.script.answers.lock().clear();
+        workers.advance(10);
+        next_turn().await;
+        for held in [user.take(1), user.take(1)] {
+            held.release();
+        }
+        assert_eq!(counts(&workers, 0), (0, 1, 2));
+        assert_eq!(user.take(1).number, 1);
+    });
+}
+
+#[test]
 fn a_connection_that_nobody_uses_ends() {
     with_runtime(|| {
         let mut state = config(1, &[server(1, "a", 100)]);
