@@ -59,7 +59,8 @@ pub(super) enum Sign {
     Barred,
     /// The server is starting or shutting down.
     Starting,
-    /// The connection was refused, or ended before the login did.
+    /// The connection was refused, or ended before the login did, or the server cannot read the
+    /// files that every login needs.
     Refused,
     /// Nothing came in time, or there is no route.
     Silent,
@@ -251,6 +252,9 @@ fn sign_of_answer(error: &ServerError) -> Sign {
         (1047 | 1053 | 3168 | 3032, _) | (0, b"57P01" | b"57P02" | b"57P03") => Sign::Starting,
         // The host is blocked, or not allowed.
         (1129 | 1130, _) => Sign::Barred,
+        // A file is missing, unreadable or damaged. Only the directory `global` concerns all
+        // accounts and databases; the same codes for another file may be the monitor's own trouble.
+        (0, b"58P01" | b"58030" | b"XX001") if error.message.contains("global/") => Sign::Refused,
         _ => Sign::Answered,
     }
 }
@@ -272,6 +276,26 @@ fn sign_of_socket(error: &io::Error) -> Sign {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_server_without_its_shared_files_refuses_everybody() {
+        for (sqlstate, file, expected) in [
+            (b"58P01", "global/pg_filenode.map", Sign::Refused),
+            (b"58030", "global/1262", Sign::Refused),
+            (b"58P01", "base/5/2601", Sign::Answered),
+            (b"58P01", "$libdir/auto_explain", Sign::Answered),
+            // Too many open files.
+            (b"53000", "global/pg_filenode.map", Sign::Answered),
+        ] {
+            let error = ServerError {
+                code: 0,
+                sqlstate: *sqlstate,
+                message: format!("could not open file \"{file}\""),
+                raw: Vec::new(),
+            };
+            assert_eq!(sign_of_answer(&error), expected, "{file}");
+        }
+    }
 
     #[test]
     fn a_killed_postmaster_has_announced_no_shutdown() {
