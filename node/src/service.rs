@@ -1,6 +1,7 @@
 //! The main loop of a started node, which pauses, resumes, restarts and stops on command.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -10,6 +11,7 @@ use quorumsql_host::config::NodeConfig;
 use quorumsql_host::lifecycle::{Lifecycle, ProcessCommand, Stage};
 use quorumsql_host::process::PidFile;
 use quorumsql_host::systemd::{self, Notice};
+use quorumsql_raft::Consensus;
 use quorumsql_stats::Statistics;
 use tokio::task::JoinSet;
 
@@ -22,6 +24,8 @@ const LAST_ANSWERS: Duration = Duration::from_millis(200);
 /// The time for the last clients of an old process to log in, even if `[drain]` waits for no load
 /// balancer.
 const LAST_LOGINS: Duration = Duration::from_secs(1);
+/// The pause after a refused [`ProcessCommand::Recover`].
+const RECOVERY_PAUSE: Duration = Duration::from_secs(30);
 
 /// A running node.
 pub(crate) struct Service<'a> {
@@ -148,12 +152,14 @@ impl Service<'_> {
                     OnUnbound::Fail,
                 )?;
             }
-            (ProcessCommand::Restart, Stage::Serving) => {
+            (ProcessCommand::Restart | ProcessCommand::Recover, Stage::Serving) => {
                 // The new process could not write the file either.
                 if let Some(file) = self.pid_file {
                     file.renew().map_err(|why| format!("{why:#}"))?;
                 }
-                return Successor::start(&self.node, self.config, self.interfaces, &self.sockets)
+                let (node, sockets) = (&self.node, &self.sockets);
+                let keeps_build = command == ProcessCommand::Recover;
+                return Successor::start(node, self.config, self.interfaces, sockets, keeps_build)
                     .await
                     .map(Some)
                     .map_err(|why| format!("{why:#}"));
@@ -167,12 +173,23 @@ impl Service<'_> {
             (ProcessCommand::Start, Stage::Serving) => {
                 return Err("ProxySQL already started".into());
             }
-            (ProcessCommand::Restart, Stage::Paused) => {
+            (ProcessCommand::Restart | ProcessCommand::Recover, Stage::Paused) => {
                 return Err("this node is paused: PROXYSQL RESUME first".into());
             }
             _ => return Err("this node is still starting: /readyz says what it waits for".into()),
         }
         Ok(None)
+    }
+}
+
+/// Hands over to a new process when a full disk, which has stopped consensus, has room again.
+/// Neither openraft nor the log store goes on after a failed write.
+pub(crate) async fn recover_from_full_disk(consensus: Consensus, life: Arc<Lifecycle>) {
+    consensus.room_regained().await;
+    tracing::info!("the disk has room again: the node restarts to take part in consensus");
+    // The service logs a refusal.
+    while life.carry_out(ProcessCommand::Recover).await.is_err() {
+        tokio::time::sleep(RECOVERY_PAUSE).await;
     }
 }
 

@@ -42,7 +42,7 @@ use crate::local::NodeFacts;
 use crate::logs;
 use crate::passwords::PasswordReader;
 use crate::scheduler;
-use crate::service::Service;
+use crate::service::{Service, recover_from_full_disk};
 use crate::shutdown::Signals;
 use crate::unused_values;
 use crate::web_port::WebPort;
@@ -234,6 +234,9 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         life.clone(),
         statistics.clone(),
     )));
+
+    let recovery = recover_from_full_disk(consensus.clone(), life.clone());
+    tasks.spawn(boxed(recovery));
 
     predecessor.inspect(|predecessor| predecessor.relieve(&mut sockets));
     Service {

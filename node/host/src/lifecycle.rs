@@ -36,6 +36,9 @@ pub enum ProcessCommand {
     Start,
     /// Hand over to a new process.
     Restart,
+    /// Like `Restart`, but with the running build and bootstrap settings. The node gives this
+    /// command itself, so it must not put a waiting upgrade or edit into force.
+    Recover,
 }
 
 /// A command, and the channel for its answer.

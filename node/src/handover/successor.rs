@@ -1,7 +1,7 @@
 //! The old process's side of a restart.
 
 use std::env;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
@@ -17,6 +17,8 @@ use crate::interfaces::Interfaces;
 
 /// The time that the new process has to open the data directory and start serving.
 const START_LIMIT: Duration = Duration::from_secs(60);
+/// The program of this process, even if its file has been replaced.
+const RUNNING_BUILD: &str = "/proc/self/exe";
 
 /// The new process, which replaces this process.
 pub(crate) struct Successor {
@@ -28,12 +30,14 @@ pub(crate) struct Successor {
 
 impl Successor {
     /// Starts the binary at the path by which this process was started, and waits until the new
-    /// process holds its listeners. An error changes nothing.
+    /// process holds its listeners. An error changes nothing. With `keeps_build`, the new process
+    /// has the running build and `config` instead.
     pub(crate) async fn start(
         node: &Operator,
         config: &NodeConfig,
         interfaces: &Interfaces,
         sockets: &Sockets,
+        keeps_build: bool,
     ) -> anyhow::Result<Self> {
         anyhow::ensure!(
             !node.runtime.has_predecessor(),
@@ -49,8 +53,12 @@ impl Successor {
             !is_service || env::var_os("NOTIFY_SOCKET").is_some(),
             "systemd would stop the service: it needs NotifyAccess=main"
         );
-        let program = env::args_os().next().unwrap_or_default();
-        let started = Self::start_program(&program, None, node).await;
+        let program = if keeps_build {
+            OsString::from(RUNNING_BUILD)
+        } else {
+            env::args_os().next().unwrap_or_default()
+        };
+        let started = Self::start_program(&program, keeps_build.then_some(config), node).await;
         let mut successor = started.with_context(|| {
             format!(
                 "{} does not start (see its standard error)",
@@ -165,7 +173,7 @@ impl Successor {
             tracing::error!(
                 "restart: the new process failed ({error:#}); the present build is started in its place, with the present bootstrap settings"
             );
-            self = Self::start_program("/proc/self/exe".as_ref(), Some(config), node).await?;
+            self = Self::start_program(RUNNING_BUILD.as_ref(), Some(config), node).await?;
             self.pass_on(node, sockets).await?;
         }
         sockets.kept.clear();

@@ -1,5 +1,6 @@
 //! The leader's disk hangs, and then the next leader's disk is full. The first node goes on by
-//! itself, and the second after a restart. Both report their fault and keep serving.
+//! itself, and the second once it has room, with or without a restart. Both report their fault and
+//! keep serving.
 
 use std::fs;
 use std::io::Write;
@@ -60,6 +61,19 @@ async fn a_leader_whose_disk_hangs_or_is_full_steps_down_and_serves_on() {
     );
     fs::remove_file(&filler).expect("the disk has space again");
     started(&mut demo, full).await;
+
+    fill(&filler);
+    // A store may have room for one such change in its files.
+    for name in ["full again", "still full"] {
+        acknowledged.push(add(&demo, full % 3 + 1, name, 300_000).await);
+    }
+    says_that_it_stopped(&demo, full, "").await;
+    fs::remove_file(&filler).expect("the disk has space again");
+    eventually("the node to restart by itself", LIMIT, async || {
+        demo.logs(full).contains("node drains")
+    })
+    .await;
+    takes_part(&demo, full).await;
 
     let mut all = Vec::new();
     for node in 1..=3 {

@@ -1,7 +1,9 @@
-//! Backups and peer certificates of a running node.
+//! Backups, peer certificates and the disk of a running node.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use quorumsql_store::command::{Origin, Rejection};
 use quorumsql_tasks::BoxFuture;
@@ -9,11 +11,41 @@ use rustls::pki_types::CertificateDer;
 
 use super::{Consensus, ended};
 use crate::{
-    error::StartError, identity::Layout, membership::rotation, network::certificates::PeerFiles,
-    recovery::backup,
+    blocking, error::StartError, full_disk, identity::Layout, membership::rotation,
+    network::certificates::PeerFiles, recovery::backup,
 };
 
+/// The pause between two probes of a full disk.
+const ROOM_PROBE_PAUSE: Duration = Duration::from_secs(2);
+/// The room must last, because a restart ends sessions. An operator who makes room and then restarts
+/// the node also comes first this way.
+const PROBES_WITH_ROOM: u32 = 6;
+
 impl Consensus {
+    /// Waits until consensus has stopped on a full disk, and that disk has room again. A new
+    /// process can then go on with the same files. After any other stop, this waits for ever.
+    pub fn room_regained(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let core = &self.inner.core;
+            let is_full = || {
+                let directory = core.layout.root().to_owned();
+                blocking::run(move || full_disk::is_full(&directory))
+            };
+            let mut stopped = core.stopped.subscribe();
+            // `core` keeps the sender alive.
+            let _has_stopped = stopped.wait_for(Option::is_some).await.is_ok();
+            if core.expelled.load(Ordering::Relaxed) || !is_full().await.unwrap_or(false) {
+                return std::future::pending().await;
+            }
+            let mut with_room = 0;
+            while with_room < PROBES_WITH_ROOM {
+                tokio::time::sleep(ROOM_PROBE_PAUSE).await;
+                let has_room = is_full().await.is_ok_and(|is_full| !is_full);
+                with_room = if has_room { with_room + 1 } else { 0 };
+            }
+        })
+    }
+
     /// Writes a backup of the applied state to an unlinked file. Blocks the caller, but no writes.
     ///
     /// # Errors
