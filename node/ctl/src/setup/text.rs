@@ -100,7 +100,6 @@ fn findings(all: &[Finding], shown: &[Finding]) -> String {
             new.severity == "warning"
                 && known.severity == new.severity
                 && known.message == new.message
-                && known.action == new.action
                 && known.nodes == new.nodes
                 && known.server.is_empty() == new.server.is_empty()
         };
@@ -110,10 +109,16 @@ fn findings(all: &[Finding], shown: &[Finding]) -> String {
         {
             continue;
         }
-        match merged.iter_mut().find(|known| is_same_warning(known)) {
-            Some(known) if known.server == new.server => {}
-            Some(known) => known.server += &format!(", {}", new.server),
-            None => merged.push(new.clone()),
+        let Some(known) = merged.iter_mut().find(|known| is_same_warning(known)) else {
+            merged.push(new.clone());
+            continue;
+        };
+        if known.server != new.server {
+            known.server += &format!(", {}", new.server);
+        }
+        // A remedy may name its server.
+        if !known.action.contains(&new.action) {
+            known.action += &format!("\n{}", new.action);
         }
     }
     merged.iter().map(finding).collect()
@@ -157,8 +162,8 @@ fn finding(finding: &Finding) -> String {
         "\n{}",
         line(&format!("{}: {place}{}", finding.severity, finding.message))
     );
-    if !finding.action.is_empty() {
-        text += &line(&format!("  {}", finding.action));
+    for action in finding.action.lines() {
+        text += &line(&format!("  {action}"));
     }
     text
 }
@@ -219,17 +224,18 @@ mod tests {
                     severity: severity.into(),
                     server: server.into(),
                     message: "slow".into(),
+                    action: format!("Tune {server}."),
                     ..Finding::default()
                 }
             });
-        let error = "\nerror: a:1: slow\n";
+        let error = "\nerror: a:1: slow\n  Tune a:1.\n";
         assert_eq!(
             findings(&all, &[]),
-            format!("{error}\nwarning: a:1, b:1: slow\n")
+            format!("{error}\nwarning: a:1, b:1: slow\n  Tune a:1.\n  Tune b:1.\n")
         );
         assert_eq!(
             findings(&all, &all[..2]),
-            format!("{error}\nwarning: b:1: slow\n")
+            format!("{error}\nwarning: b:1: slow\n  Tune b:1.\n")
         );
         assert_eq!(findings(&all, &all), error);
     }
