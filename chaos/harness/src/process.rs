@@ -20,6 +20,8 @@ use crate::reservation::{can_listen, reserve};
 const PORTS: Range<u16> = 20_000..32_000;
 /// The time between SIGTERM and SIGKILL.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
+/// The longest wait for SIGSTOP to take effect.
+const PAUSE_LIMIT: Duration = Duration::from_secs(2);
 
 /// The ids of the processes whose directory in `/proc` meets a condition.
 pub fn processes_where(condition: impl Fn(&Path) -> bool) -> Vec<u32> {
@@ -226,10 +228,24 @@ impl Drop for Process {
 }
 
 /// Sends `signal` to a process that is not our child (a node of a demo); a process that is gone is no error.
+///
+/// `STOP` returns when it has taken effect. Until one thread gets a core to take the signal, the
+/// others go on working.
 pub fn signal_pid(pid: u32, signal: Signal) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
         let _gone = kill_process(pid, signal);
     }
+    let end = Instant::now() + PAUSE_LIMIT;
+    while signal == Signal::STOP && is_yet_to_stop(pid) && Instant::now() < end {
+        thread::sleep(Duration::from_micros(200));
+    }
+}
+
+/// Whether the process lives and its first thread has not stopped.
+fn is_yet_to_stop(pid: u32) -> bool {
+    let stat = own_file::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    stat.rsplit_once(") ")
+        .is_some_and(|(_, fields)| fields.starts_with(['R', 'S']))
 }
 
 /// The Python that has the client libraries: `QUORUMSQL_PYTHON`, which `deploy/test` sets.

@@ -367,8 +367,9 @@ impl Lab {
         };
         let waiting = format!("SELECT COUNT(*) FROM {sessions} = '{insert}'");
         let commit = tokio::spawn(async move { client.try_query(&insert).await.map(drop) });
-        let waits = async || writer.query(&waiting) == "1";
+        let waits = async || commit.is_finished() || writer.query(&waiting) == "1";
         eventually("a commit to wait", LIMIT, waits).await;
+        assert!(!commit.is_finished(), "{:?}", commit.await);
         commit
     }
 
