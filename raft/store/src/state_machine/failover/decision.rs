@@ -12,14 +12,11 @@ use quorumsql_proto::log::{self as pb, decision::Effect};
 use rusqlite::{OptionalExtension, ToSql, params, params_from_iter};
 
 use super::{cutover, promotion};
-use crate::failover::{self, DecisionResult, DomainRecord};
+use crate::failover::{self, DecisionResult, DomainRecord, OF_DOMAIN};
 use crate::integer::signed;
 use crate::state_machine::apply::Context;
 use crate::state_machine::result::ApplyResult;
 use crate::state_machine::{StorageError, hash};
-
-/// The condition that selects the decision's domain, in statements that [`execute`] runs.
-const DOMAIN: &str = "protocol = ?1 AND writer_hostgroup = ?2";
 
 pub(crate) fn apply(
     context: &mut Context<'_>,
@@ -300,7 +297,7 @@ fn update_state(
     execute(
         context,
         op,
-        &format!("UPDATE failover_state SET {columns} WHERE {DOMAIN}"),
+        &format!("UPDATE failover_state SET {columns} {OF_DOMAIN}"),
         values,
     )
 }
@@ -314,7 +311,7 @@ fn delete_server(
     execute(
         context,
         op,
-        &format!("DELETE FROM {table} WHERE {DOMAIN} AND hostname = ?3 AND port = ?4"),
+        &format!("DELETE FROM {table} {OF_DOMAIN} AND hostname = ?3 AND port = ?4"),
         params![server.hostname, server.port],
     )
 }
