@@ -3,7 +3,7 @@
 //!
 //! A refusal concerns the connections that were dialled before it. Each is closed as soon as it is
 //! idle, however long the burst lasts, and later connections are kept as usual. A user's last
-//! connection closes only for a client that still waits: if other programs have filled the server,
+//! connection closes only for another user that still waits: if other programs have filled the server,
 //! the user would get no new one.
 
 use std::collections::HashMap;
@@ -24,6 +24,14 @@ pub(crate) enum Refused {
     Node,
     /// A client, which may need the place of any other connection.
     Client,
+}
+
+/// A refusal that concerns a connection.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Refusal {
+    pub(crate) who: Refused,
+    /// The limit is that of the connection's user or database, and not the whole server's.
+    pub(crate) is_own_limit: bool,
 }
 
 /// The connections that count against the limit that was reached.
@@ -99,7 +107,7 @@ impl FullServers {
         dialled: u64,
         server: (Protocol, &ServerAddress),
         key: &KeyParts,
-    ) -> Option<Refused> {
+    ) -> Option<Refusal> {
         if dialled == self.count() {
             return None;
         }
@@ -109,7 +117,11 @@ impl FullServers {
             .filter(|((protocol, address, limit, _), count)| {
                 **count > dialled && (*protocol, address) == server && limit.counts(key)
             });
-        relevant.map(|((.., who), _)| *who).max()
+        let refusals = relevant.map(|((.., limit, who), _)| Refusal {
+            who: *who,
+            is_own_limit: *limit != Limit::Server,
+        });
+        refusals.max()
     }
 }
 

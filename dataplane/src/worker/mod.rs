@@ -138,6 +138,7 @@ impl WorkerContext {
             catalogs: Rc::new(Catalogs::new(
                 worker(),
                 Arc::clone(&shared.databases),
+                Rc::clone(&mysql_pool),
                 Rc::clone(&pgsql_pool),
             )),
             workload: Rc::new(WorkerAdmission::new(worker(), Arc::clone(&shared.workload))),

@@ -6,6 +6,7 @@ mod failures;
 mod firewall;
 #[path = "../fixtures/mod.rs"]
 mod fixtures;
+mod full_server;
 mod imitation;
 mod isolation;
 mod large;

@@ -17,6 +17,7 @@ mod firewall;
 #[path = "../fixtures/mod.rs"]
 mod fixtures;
 mod full_pool;
+mod full_server;
 mod hostile;
 mod isolation;
 mod kill;

@@ -79,6 +79,7 @@ pub use connection::holder::{CutServers, Holder};
 pub use connection::moving::PoolShare;
 pub use error::{AcquireError, ConnectError, Fault, ServerError};
 pub(crate) use idle::claims::CLAIMED_DATABASES;
+pub(crate) use idle::loans::Lender;
 pub use idle::upkeep::Upkeep;
 pub use key::{KeyParts, PoolKey};
 pub(crate) use limits::permits::Limit;
@@ -101,9 +102,6 @@ pub const DEDICATED: u64 = u64::MAX;
 pub trait Dialect: Sized + 'static {
     /// The protocol that this dialect speaks.
     const PROTOCOL: Protocol;
-    /// Whether [`Self::reset`] removes all that unknown stored code can leave. PostgreSQL keeps the names
-    /// of custom settings, and the variables of libraries and languages.
-    const RESET_CLEARS_ALL: bool = false;
     /// A logged-in server connection. Each statement moves the value, so box a large one.
     type Backend: 'static;
     /// The data that a login needs besides the key (secrets, the client's TLS details), and any
@@ -176,6 +174,29 @@ pub trait Dialect: Sized + 'static {
     /// Clears all session state, so that the backend can serve another client. `false` or a timeout
     /// closes the connection.
     fn reset(backend: &mut Self::Backend) -> impl Future<Output = bool>;
+
+    /// Whether [`Self::reset`] removes all that unknown stored code can leave, so that the backend is as
+    /// good as new. PostgreSQL keeps the names of custom settings, and the variables of libraries and
+    /// languages.
+    fn is_reset_as_new(_backend: &Self::Backend) -> bool {
+        false
+    }
+
+    /// The value of `Dialer::new_defaults` when the backend was new, if a reset can make it so again.
+    fn born(_backend: &mut Self::Backend) -> Option<&mut u64> {
+        None
+    }
+
+    /// Runs a query of the catalog whatever the last session has set, and reads at most `limit` bytes.
+    /// NULL becomes the empty string. Yields `None` if the server rejects the query. An error closes the
+    /// connection.
+    fn read_catalog(
+        _backend: &mut Self::Backend,
+        _sql: &str,
+        _limit: usize,
+    ) -> impl Future<Output = io::Result<Option<Vec<Vec<String>>>>> {
+        async { Ok(None) }
+    }
 
     /// Asks the server for session state that no statement has shown. `None` closes the connection.
     fn shows_state(_backend: &mut Self::Backend) -> impl Future<Output = Option<bool>> {

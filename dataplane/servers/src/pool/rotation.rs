@@ -76,6 +76,17 @@ impl<D: Dialect> ServerConnection<D> {
     pub(super) fn is_wanted(&self) -> bool {
         self.slot.is_wanted() || self.refused_queue().is_some()
     }
+
+    /// Whether the user has no other connection to the server. The logins that are under way may all
+    /// be refused.
+    pub(super) fn is_last(&self) -> bool {
+        let row = &self.slot;
+        row.slots.connections(self.key.hash()) <= 1 + u64::from(row.logins())
+    }
+
+    pub(super) fn is_in_use(&self, now: u64) -> bool {
+        now < self.last_used + IN_USE_TICKS
+    }
 }
 
 impl<D: Dialect> Pool<D> {
@@ -126,12 +137,10 @@ impl<D: Dialect> Pool<D> {
     /// has judged no login since it became too old. Asks for a renewal if so.
     #[cold]
     fn awaits_successor(&self, connection: &ServerConnection<D>, now: u64) -> bool {
-        let row = &connection.slot;
-        let judged_at = row.login_judged_at.load(Ordering::Relaxed);
-        // The logins that are under way may all be refused.
-        let stays = now < connection.last_used + IN_USE_TICKS
+        let judged_at = connection.slot.login_judged_at.load(Ordering::Relaxed);
+        let stays = connection.is_in_use(now)
             && !connection.is_too_old(judged_at, self.max_age.get())
-            && row.slots.connections(connection.key.hash()) <= 1 + u64::from(row.logins());
+            && connection.is_last();
         if stays {
             self.ask_for_renewal(connection);
         }

@@ -1,21 +1,26 @@
 //! A catalog reader's one connection to a server: as the monitor's account, or as a client's.
 
 use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::{Password, ProbeAccount, Protocol};
 
-use super::Catalogs;
 use super::database::Database;
+use super::{Catalogs, MAX_ANSWER, errand};
 use crate::backend::mysql::ServerLogin;
+use crate::backend::mysql::call::CATALOG_SETTINGS;
 use crate::passwords::ServerUser;
-use crate::pool::{CLAIMED_DATABASES, ConnectError, Fault, PoolKey, ServerError};
+use crate::pool::{CLAIMED_DATABASES, ConnectError, Fault, Lender, PoolKey, ServerError};
 use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 
-/// The most bytes of a response.
-const MAX_ANSWER: usize = 256 << 20;
 /// The time after which a refused monitor login is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
+/// The time after which a login is tried again on a full server.
+const RETRY_FULL_AFTER: Duration = Duration::from_secs(2);
+/// MySQL's `ER_CON_COUNT_ERROR`.
+const TOO_MANY_CONNECTIONS: u16 = 1040;
 /// How long the monitor stays out of a database that a client is about to drop, rename or copy.
 const VACATED_FOR: Duration = Duration::from_secs(3);
 
@@ -126,12 +131,21 @@ pub(super) struct Account {
     grants: Vec<String>,
     /// The last refusal: the login (`None` for a client's), the time and the message.
     refused: Option<(Option<ProbeAccount>, Instant, String)>,
+    no_room: Option<NoRoom>,
+}
+
+/// An account's last login, which has met a limit of connections.
+struct NoRoom {
+    at: Instant,
+    failure: Failure,
+    /// MySQL: the limit is not the account's own.
+    is_of_server: bool,
 }
 
 /// The monitor's and a client's account on one server. Only one is logged in at a time.
 pub(super) struct Accounts<'a> {
-    pub(super) catalogs: &'a Catalogs,
-    pub(super) database: &'a Database,
+    pub(super) catalogs: &'a Rc<Catalogs>,
+    pub(super) database: &'a Arc<Database>,
     /// The time of the queries and logins so far.
     pub(super) spent: Duration,
     pub(super) server: &'a ProbedServer,
@@ -141,8 +155,8 @@ pub(super) struct Accounts<'a> {
 
 impl<'a> Accounts<'a> {
     pub(super) fn new(
-        catalogs: &'a Catalogs,
-        database: &'a Database,
+        catalogs: &'a Rc<Catalogs>,
+        database: &'a Arc<Database>,
         server: &'a ProbedServer,
         both: &'a mut [Account; 2],
     ) -> Self {
@@ -163,6 +177,12 @@ impl<'a> Accounts<'a> {
 
     pub(super) fn has_catalog(&self) -> bool {
         self.database.state.lock().catalog.is_read()
+    }
+
+    /// MySQL: why the monitor cannot log in, if that is only because the whole server is full.
+    pub(super) fn monitor_crowded_out(&self) -> Option<&str> {
+        let no_room = self.both[AccountKind::Monitor as usize].no_room.as_ref()?;
+        no_room.is_of_server.then(|| no_room.failure.text())
     }
 
     pub(super) fn is_connected(&self) -> bool {
@@ -246,7 +266,12 @@ impl<'a> Accounts<'a> {
                 Some((_, connection)) => connection,
                 None => {
                     is_new = true;
-                    self.connect(who).await?
+                    match self.connect(who).await {
+                        Err(full @ Failure::Full(_)) => {
+                            return self.run_as_errand(who, sql).await.ok_or(full);
+                        }
+                        connection => connection?,
+                    }
                 }
             };
             let answer = match connection.query_up_to(sql, MAX_ANSWER).await {
@@ -263,6 +288,18 @@ impl<'a> Accounts<'a> {
                 |row: Vec<Option<String>>| row.into_iter().map(Option::unwrap_or_default).collect();
             return Ok(answer?.into_iter().map(texts).collect());
         }
+    }
+
+    async fn run_as_errand(&self, who: AccountKind, sql: &str) -> Option<Rows> {
+        let key = &self.database.key;
+        let lender = Lender {
+            address: self.server.address.clone(),
+            scope: match key.protocol {
+                Protocol::Mysql => self.user(who).into(),
+                Protocol::Pgsql => key.scope.to_string(),
+            },
+        };
+        errand::ask(self.catalogs, self.database, lender, sql).await
     }
 
     async fn connect(&mut self, who: AccountKind) -> Result<ProbeConnection, Failure> {
@@ -302,8 +339,11 @@ impl<'a> Accounts<'a> {
         if known.refused.as_ref().is_some_and(is_recent) {
             return Err(known.last_refusal());
         }
+        (known.no_room).take_if(|last| last.at.elapsed() >= RETRY_FULL_AFTER);
+        if let Some(last) = &known.no_room {
+            return Err(last.failure.clone());
+        }
         known.user.clone_from(&login.user);
-        self.disconnect().await;
         let connector = ProbeConnector::of_worker(&self.catalogs.worker);
         let connector = match who {
             AccountKind::Monitor => connector,
@@ -317,27 +357,47 @@ impl<'a> Accounts<'a> {
             .guard(side.variables.connect_timeout_server, attempt)
             .await;
         match outcome.unwrap_or(Err(ConnectError::Timeout)) {
-            Ok(connection) => Ok(set_up(key.protocol, connection).await),
+            Ok(connection) => {
+                // Only now, because a full server would not give the place back.
+                self.disconnect().await;
+                Ok(set_up(key.protocol, connection).await)
+            }
+            Err(error) => Err(self.note_refusal(who, &login, &error)),
+        }
+    }
+
+    fn note_refusal(
+        &mut self,
+        who: AccountKind,
+        login: &ProbeAccount,
+        error: &ConnectError,
+    ) -> Failure {
+        let known = &mut self.both[who as usize];
+        let text = format!("{} cannot log in: {error}", login.user);
+        let failure = match (who, error.fault()) {
             // The monitor may have a limit or a way of logging in that the client has not.
-            Err(error) if who == AccountKind::Monitor && may_concern_account(&error) => Err(
-                Failure::Denied(format!("{} cannot log in: {error}", login.user)),
-            ),
-            Err(error) if error.fault() == Fault::Full => Err(Failure::Full(error.to_string())),
-            Err(error) if error.fault() == Fault::Client => {
-                let text = format!("{} cannot log in: {error}", login.user);
-                let known = &mut self.both[who as usize];
-                known.refused = Some((
-                    (who == AccountKind::Monitor).then(|| login.clone()),
-                    Instant::now(),
-                    text,
-                ));
+            (AccountKind::Monitor, _) if may_concern_account(error) => Failure::Denied(text),
+            (_, Fault::Full) => Failure::Full(error.to_string()),
+            (_, Fault::Client) => {
+                let same = (who == AccountKind::Monitor).then(|| login.clone());
+                known.refused = Some((same, Instant::now(), text));
                 if who == AccountKind::Client {
                     self.database.state.lock().clients.login = None;
                 }
-                Err(known.last_refusal())
+                known.last_refusal()
             }
-            Err(error) => Err(Failure::of_connect(&error)),
+            _ => Failure::of_connect(error),
+        };
+        if let ConnectError::Server { error, fault } = error
+            && *fault == Fault::Full
+        {
+            known.no_room = Some(NoRoom {
+                at: Instant::now(),
+                failure: failure.clone(),
+                is_of_server: error.code == TOO_MANY_CONNECTIONS,
+            });
         }
+        failure
     }
 }
 
@@ -366,10 +426,7 @@ fn ends_connection(error: &ServerError) -> bool {
 /// next query.
 async fn set_up(protocol: Protocol, mut connection: ProbeConnection) -> ProbeConnection {
     let statements: &[&str] = match protocol {
-        Protocol::Mysql => &[
-            "SET NAMES utf8mb4, sql_mode = '', sql_select_limit = 18446744073709551615, autocommit = 1, sql_big_selects = 1 \
-             /*M! , max_statement_time = 0 */ /*!50708 , max_execution_time = 0 */",
-        ],
+        Protocol::Mysql => &[CATALOG_SETTINGS],
         Protocol::Pgsql => &[
             "SET search_path = pg_catalog; SET statement_timeout = 0",
             "SET jit = off",

@@ -245,6 +245,14 @@ impl Catalog {
             || self.routines.iter().any(|(key, now)| is_worse((key, now)))
     }
 
+    /// Whether a MySQL schema is unverified that `older` has verified, or has not read.
+    pub(super) fn sees_less_than(&self, older: &Self) -> bool {
+        let is_unverified = |schema: &Schema| schema.problem.is_some();
+        (self.schemas.iter()).any(|(key, schema)| {
+            is_unverified(schema) && !older.schemas.get(key).is_some_and(is_unverified)
+        })
+    }
+
     /// Whether dynamic SQL may call a routine whose state the server can neither show nor reset.
     pub fn may_hide_state(&self) -> bool {
         self.hiding_routine.is_some() || self.source == Source::NotGranted

@@ -3,6 +3,7 @@
 //! 1. Between statements such a connection is *set aside*, and its session gets it back unchanged.
 //! 2. When another client needs its place, it is reset or replaced, so nothing leaks. It stays if it
 //!    has called a routine, or if the server shows state on it.
+//!    On a full server it also runs the reader's queries (`errand`).
 //! 3. A session that has written on a connection which is gone runs nothing until the verdict.
 //! 4. The verdict pins the session or frees the connection. If it would pin the session to a
 //!    connection that is gone, the session has lost state, and ends.
@@ -12,12 +13,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumsql_config::HostgroupId;
 use quorumsql_config::origin::Origin;
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::driver;
 use quorumsql_observe::statement::KnownStatement;
 use tokio::sync::Notify;
 
+use super::errand::Errand;
 use super::record::{Outcome, Record};
 use super::{Catalogs, View, reader};
 use crate::pins::{DYNAMIC_SQL, PinCauses, PinTickets, PinnedSession};
@@ -44,7 +46,7 @@ struct Held<D: Dialect> {
     /// The record of the connection that the session is using.
     in_use: Option<Record>,
     aside: Vec<(Record, Aside<D>)>,
-    /// The record of the connection that the task is cleaning.
+    /// The record of the connection that the task is cleaning, or uses for an errand.
     cleaning: Option<Record>,
     /// The records of connections that are gone, one for each catalog.
     gone: Vec<Record>,
@@ -63,6 +65,26 @@ struct Aside<D: Dialect> {
     /// False for a reader's connection: a session that is pinned there could not write.
     may_pin: bool,
     shows_state: bool,
+}
+
+impl<D: Dialect> Aside<D> {
+    /// Whether the connection stays with a living session although others need it.
+    fn stays(&self, record: &Record) -> bool {
+        record.has_call || self.shows_state
+    }
+
+    /// Whether the connection can run an errand. On MySQL that takes a reset.
+    fn can_run_errands(&self, record: &Record) -> bool {
+        match D::PROTOCOL {
+            Protocol::Mysql => D::is_reset_as_new(&self.connection) && !self.stays(record),
+            Protocol::Pgsql => !self.shows_state,
+        }
+    }
+
+    fn has_errand(&self, record: &Record) -> bool {
+        let errand = &record.database.state.lock().errand;
+        errand.as_ref().is_some_and(|it| it.suits(&self.connection))
+    }
 }
 
 impl<D: Dialect> Default for Hold<D> {
@@ -274,29 +296,34 @@ fn set_aside<D: Dialect>(shared: &Rc<RefCell<Held<D>>>, mut aside: Aside<D>) {
 
 /// Applies verdicts and cleans connections while any is set aside. The session may be idle or gone.
 async fn attend<D: Dialect>(shared: Rc<RefCell<Held<D>>>, woken: Rc<Notify>) {
+    let worker = Rc::clone(&shared.borrow().catalogs.worker);
     let hold = Hold(Some(shared));
     let has_session = || hold.0.iter().any(|shared| Rc::strong_count(shared) > 1);
     while let Some(attempt) =
         hold.with(|held| Some(next_attempt(&held.catalogs, &held.aside.first()?.0)))
     {
-        let Some(aside) = hold.with(|held| held.take_wanted(has_session())) else {
+        let (may_pin, kept) = if let Some((mut aside, errand)) = hold.with(Held::take_for_errand) {
+            let is_usable = errand.run(worker.ticker(), &mut aside.connection).await;
+            (aside.may_pin, is_usable.then_some(aside))
+        } else if let Some(aside) = hold.with(|held| held.take_wanted(has_session())) {
+            let kept = aside.connection.clean(aside.may_pin && has_session()).await;
+            let with_state = |connection| Aside {
+                connection,
+                born: aside.born,
+                may_pin: aside.may_pin,
+                shows_state: true,
+            };
+            (aside.may_pin, kept.map(with_state))
+        } else {
             tokio::select! {
                 () = attempt => {}
                 () = woken.notified() => {}
             }
             continue;
         };
-        let kept = aside.connection.clean(aside.may_pin && has_session()).await;
         hold.with(|held| match (held.cleaning.take(), kept) {
-            (Some(record), Some(connection)) => held.aside.push((
-                record,
-                Aside {
-                    connection,
-                    shows_state: true,
-                    ..aside
-                },
-            )),
-            (Some(record), None) if aside.may_pin => held.note_gone(record),
+            (Some(record), Some(aside)) => held.aside.push((record, aside)),
+            (Some(record), None) if may_pin => held.note_gone(record),
             _ => {}
         });
     }
@@ -336,23 +363,47 @@ impl<D: Dialect> Held<D> {
         records.find(|record| record.has_write)
     }
 
-    /// Takes out a connection whose place another client needs.
+    /// Takes out a connection that another client or the reader needs, or whose place they need.
     fn take_wanted(&mut self, has_session: bool) -> Option<Aside<D>> {
         let at = self.aside.iter().position(|(record, aside)| {
-            aside.connection.is_wanted() && !(has_session && (record.has_call || aside.shows_state))
+            let connection = &aside.connection;
+            let is_wanted = if D::is_reset_as_new(connection) {
+                connection.is_wanted() || aside.has_errand(record)
+            } else {
+                connection.is_place_wanted()
+            };
+            is_wanted && !(has_session && aside.stays(record))
         })?;
+        Some(self.take_aside(at))
+    }
+
+    /// PostgreSQL: takes out a connection with the errand that it can run. The errand changes nothing
+    /// that the session would notice.
+    fn take_for_errand(&mut self) -> Option<(Aside<D>, Errand)> {
+        let mut all = self.aside.iter().enumerate();
+        let (at, errand) = all.find_map(|(at, (record, aside))| {
+            let is_able = D::PROTOCOL == Protocol::Pgsql && aside.can_run_errands(record);
+            let errand = &mut record.database.state.lock().errand;
+            Some((at, errand.take_if(|it| is_able && it.suits(&aside.connection))?))
+        })?;
+        Some((self.take_aside(at), errand))
+    }
+
+    fn take_aside(&mut self, at: usize) -> Aside<D> {
         let (record, aside) = self.aside.remove(at);
         self.cleaning = Some(record);
-        Some(aside)
+        aside
     }
 
     #[cold]
     fn resolve(&mut self) -> &mut Self {
         for (record, mut aside) in std::mem::take(&mut self.aside) {
+            let is_in_the_way = !(aside.can_run_errands(&record) && aside.connection.is_last());
             let connection = &mut aside.connection;
+            let is_given_up = !connection.is_current() || connection.is_retired();
             if !connection.is_alive()
                 || connection.is_cut()
-                || record.must_give_way(!connection.is_current() || connection.is_retired())
+                || record.must_give_way(is_given_up, is_in_the_way)
             {
                 aside.connection.close();
                 self.note_gone(record);
@@ -383,7 +434,7 @@ impl<D: Dialect> Held<D> {
                     connection.set_withheld(false);
                     aside.connection.release();
                 }
-                Some(_) => aside.connection.close(),
+                Some(_) => aside.connection.reset_or_close(),
             }
         }
         self.gone.retain(|record| {

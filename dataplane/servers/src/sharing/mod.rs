@@ -3,7 +3,8 @@
 //! Triggers, policies, views, defaults and routines can leave session state that a statement's text
 //! does not show. So each database in use has a catalog reader, a task that polls the writer. The
 //! readers of one server take turns at a few connections (`quota`). A PostgreSQL reader without a
-//! turn polls on an idle connection of the pool (`borrowed`).
+//! turn polls on an idle connection of the pool (`borrowed`). On a full server, any reader's queries run
+//! on the clients' connections (`errand`).
 //!
 //! ```text
 //! session ─► Lookup ─► View (per worker) ─► Database (per node) ◄─ reader ─► mysql, pgsql
@@ -24,6 +25,7 @@ mod budget;
 mod catalog;
 mod database;
 mod dependents;
+mod errand;
 mod graph;
 mod hold;
 mod mysql;
@@ -54,6 +56,9 @@ pub use hold::{Hold, NO_VERDICT, STATE_LOST};
 pub use mysql::grants::Grants;
 pub use sequences::SequenceUse;
 pub use view::{Basis, CatalogWait, Catalogs, Lookup, View};
+
+/// The most bytes of the response to a catalog query.
+const MAX_ANSWER: usize = 256 << 20;
 
 /// A row of `stats_*_sharing`.
 #[derive(Clone, PartialEq, Eq, Debug)]

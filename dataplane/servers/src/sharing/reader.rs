@@ -26,9 +26,9 @@ use super::progress::Progress;
 use super::quota::{Quota, Snapshot};
 use super::state::{Freshness, ReaderEvent, ReaderPhase, State};
 use super::verdicts::{Attempt, publish};
-use super::{Catalogs, mysql, pgsql};
+use super::{Catalogs, errand, mysql, pgsql};
 use crate::backend::pgsql::Pgsql;
-use crate::pool::{DatabaseUse, PooledConnection};
+use crate::pool::{DatabaseUse, Lender, PooledConnection};
 use crate::probe::ProbedServer;
 
 /// Ticks between two polls (two seconds).
@@ -98,8 +98,10 @@ pub(super) fn note_name(catalogs: &Catalogs, database: &Database, state: &mut St
     }
 }
 
-/// Starts a reader of `database` on this worker, if there is work and no reader.
+/// Starts a reader of `database` on this worker, if there is work and no reader. Helps a reader that
+/// has no connection.
 pub(super) fn ensure(catalogs: &Rc<Catalogs>, database: &Arc<Database>, state: &mut State) {
+    errand::look_in_pool(catalogs, database, state);
     if !state.needs_reader() {
         return;
     }
@@ -297,20 +299,20 @@ impl Reader<'_> {
             () = ticker.next_tick() => {}
         }
         let given_up = async {
-            // A login is quicker than the wait, unless the server has no room for it.
-            let is_full = self.database.state.lock().is_server_full();
             while ticker.now() < until {
                 tokio::select! {
                     biased;
-                    () = self.urgent(), if !is_full => return,
+                    // A login is quicker than the wait.
+                    () = self.urgent() => return,
                     () = ticker.next_tick() => {}
                 }
             }
         };
-        self.catalogs
-            .pool
-            .borrow(&server.address, &self.database.key.scope, given_up)
-            .await
+        let lender = Lender {
+            address: server.address.clone(),
+            scope: self.database.key.scope.to_string(),
+        };
+        self.catalogs.pgsql_pool.borrow(&lender, given_up).await
     }
 
     /// Waits for a turn, and polls until the turn is needed elsewhere or no longer here.
@@ -504,13 +506,9 @@ impl Reader<'_> {
     fn server(&self) -> Option<ProbedServer> {
         let (worker, key) = (&self.catalogs.worker, &self.database.key);
         let (config, candidates) = (worker.config(), worker.candidates());
-        let pairs = &config.side(key.protocol).pairs;
-        let readers = pairs
-            .iter()
-            .filter(|pair| pair.writer == key.hostgroup)
-            .map(|pair| pair.reader);
+        let pair = config.side(key.protocol).pair_of_writer(key.hostgroup);
         let online = std::iter::once(key.hostgroup)
-            .chain(readers)
+            .chain(pair.map(|pair| pair.reader))
             .flat_map(|hostgroup| candidates.of(key.protocol, hostgroup))
             .filter(|candidate| candidate.open && candidate.server.status == ServerStatus::Online);
         let best = (online.clone()).min_by_key(|candidate| candidate.row.health.is_shunned())?;

@@ -105,12 +105,12 @@ impl Record {
     }
 
     /// Whether the connection must close without a verdict, because the verdict is late and the pool
-    /// has given the connection up, or because the reader needs its place on the server.
-    pub(super) fn must_give_way(&self, is_given_up: bool) -> bool {
+    /// has given the connection up, or because it `is_in_the_way` of the reader's login.
+    pub(super) fn must_give_way(&self, is_given_up: bool, is_in_the_way: bool) -> bool {
         let state = self.database.state.lock();
         let is_late =
             self.ticket > state.requests.cleared && state.requests.is_late(Instant::now());
-        is_late && (is_given_up || state.is_server_full())
+        is_late && (is_given_up || is_in_the_way && state.is_server_full())
     }
 
     fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>) {

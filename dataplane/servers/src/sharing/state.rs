@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::accounts::{ClientLogin, Failure};
 use super::catalog::Catalog;
+use super::errand::Errand;
 use super::mysql::demand::Demand;
 use super::pgsql::ddl::UnreadDdl;
 use super::quota::{Quota, Snapshot};
@@ -48,6 +49,7 @@ pub(super) struct State {
     pub(super) demand: Demand,
     /// The last reader's knowledge of the server.
     pub(super) memory: Option<Box<Memory>>,
+    pub(super) errand: Option<Errand>,
     pub(super) clients: Clients,
     pub(super) connections: Connections,
 }

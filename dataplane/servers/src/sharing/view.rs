@@ -17,10 +17,11 @@ use super::catalog::{Catalog, Judgement, MissingName};
 use super::database::{Database, Databases, Key};
 use super::mysql::ddl::{only_defines, schemas_of};
 use super::object::routine_key;
-use super::reader;
 use super::requests::Requests;
 use super::state::State;
 use super::verdicts::retire_unchecked;
+use super::{errand, reader};
+use crate::backend::mysql::Mysql;
 use crate::backend::pgsql::Pgsql;
 use crate::pool::{Pool, WorkerResources};
 
@@ -42,8 +43,9 @@ pub struct Lookup {
 pub struct Catalogs {
     pub(super) worker: Rc<WorkerResources>,
     pub(super) databases: Arc<Databases>,
-    /// The pool that lends idle connections to readers without a turn.
-    pub(super) pool: Rc<Pool<Pgsql>>,
+    /// The pools lend connections to readers that have none.
+    pub(super) mysql_pool: Rc<Pool<Mysql>>,
+    pub(super) pgsql_pool: Rc<Pool<Pgsql>>,
     views: RefCell<HashMap<Key, Rc<View>>>,
 }
 
@@ -53,12 +55,14 @@ impl Catalogs {
     pub fn new(
         worker: Rc<WorkerResources>,
         databases: Arc<Databases>,
-        pool: Rc<Pool<Pgsql>>,
+        mysql_pool: Rc<Pool<Mysql>>,
+        pgsql_pool: Rc<Pool<Pgsql>>,
     ) -> Self {
         Self {
             worker,
             databases,
-            pool,
+            mysql_pool,
+            pgsql_pool,
             views: RefCell::default(),
         }
     }
@@ -103,10 +107,14 @@ pub struct CatalogWait {
 
 impl CatalogWait {
     /// Waits, for a limited time, until the read has finished.
-    pub async fn finish(&self, catalogs: &Catalogs) {
+    pub async fn finish(&self, catalogs: &Rc<Catalogs>) {
         let database = Arc::clone(&self.view.database.borrow());
         let mut attempts = database.attempts.subscribe();
-        let wait = || (database.state.lock().requests).wait(self.ticket, Instant::now());
+        let wait = || {
+            let state = &mut *database.state.lock();
+            errand::look_in_pool(catalogs, &database, state);
+            state.requests.wait(self.ticket, Instant::now())
+        };
         while let Some(limit) = wait() {
             let ticker = catalogs.worker.ticker();
             let _is_late = ticker.guard(limit, pin!(attempts.changed())).await;

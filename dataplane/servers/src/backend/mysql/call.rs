@@ -20,6 +20,14 @@ use crate::backend::AckWait;
 /// `ER_NEW_ABORTING_CONNECTION`.
 const ABORTED: u16 = 1184;
 
+/// Overrides the settings that would affect the queries of the catalog.
+pub(crate) const CATALOG_SETTINGS: &str = "SET NAMES utf8mb4, sql_mode = '', \
+    sql_select_limit = 18446744073709551615, autocommit = 1, sql_big_selects = 1 \
+    /*M! , max_statement_time = 0 */ /*!50708 , max_execution_time = 0 */";
+
+/// The values of a text row.
+type Row = Vec<Option<String>>;
+
 /// An error after which a server connection is unusable.
 #[derive(Debug, Error)]
 pub enum BrokenBackend {
@@ -55,7 +63,7 @@ impl Backend {
     ) -> Result<Outcome, BrokenBackend> {
         self.send_commands(&[payload]).await?;
         let mut unread = Vec::new();
-        let (outcome, _) = self.read_response(kind, &mut unread).await?;
+        let (outcome, _) = self.read_response(kind, MAX_CONTROL, &mut unread).await?;
         expect_end(&unread)?;
         Ok(outcome)
     }
@@ -72,7 +80,7 @@ impl Backend {
         let mut outcomes = Vec::with_capacity(payloads.len());
         for _ in payloads {
             outcomes.push(
-                self.read_response(ResponseKind::Simple, &mut unread)
+                self.read_response(ResponseKind::Simple, MAX_CONTROL, &mut unread)
                     .await?
                     .0,
             );
@@ -100,18 +108,19 @@ impl Backend {
     /// Reads one response, and also returns the payloads of its packets. Later bytes stay in
     /// `unread`.
     ///
-    /// The size is capped, because internal commands have short responses. A prepare may be a
+    /// The response may have `limit` bytes. A prepare may be a
     /// client's, whose response has up to 65,535 definitions of parameters and as many of columns.
     /// Of that response only the last packet is kept, so the cap applies to each packet.
     async fn read_response(
         &mut self,
         kind: ResponseKind,
+        limit: usize,
         unread: &mut Vec<u8>,
     ) -> Result<(Outcome, Vec<Vec<u8>>), BrokenBackend> {
         let capabilities = self.state.capabilities;
         let mut scanner = ResponseScanner::new(kind, capabilities, capabilities);
         let mut payloads = Vec::new();
-        let mut left = MAX_CONTROL;
+        let mut left = limit;
         let mut at = 0;
         while !scanner.is_done() {
             let Some(packet) = decode_packet(&unread[at..], left)? else {
@@ -224,46 +233,62 @@ impl Backend {
             .await?;
         let (mut unread, mut rows) = (Vec::new(), Vec::new());
         for _ in queries {
-            rows.push(self.read_first_row(&mut unread).await?);
+            let all = self.read_rows(MAX_CONTROL, &mut unread).await?;
+            rows.push(all.into_iter().flatten().next().unwrap_or_default());
         }
         expect_end(&unread)?;
         Ok(rows)
     }
 
-    async fn read_first_row(
+    /// See [`Dialect::read_catalog`](crate::pool::Dialect::read_catalog). A reset must follow.
+    pub(super) async fn select_catalog(
         &mut self,
+        sql: &str,
+        limit: usize,
+    ) -> Result<Option<Vec<Vec<String>>>, BrokenBackend> {
+        // The timeout bounds the time for which a locked table takes the connection from the clients.
+        let settings = [CATALOG_SETTINGS, "SET lock_wait_timeout = 1"].map(query);
+        if !self.pipeline(&settings).await?.iter().all(Result::is_ok) {
+            return Ok(None);
+        }
+        self.send_commands(&[&query(sql)]).await?;
+        let mut unread = Vec::new();
+        let rows = self.read_rows(limit, &mut unread).await?;
+        expect_end(&unread)?;
+        let texts = |row: Row| row.into_iter().map(Option::unwrap_or_default).collect();
+        Ok(rows.map(|rows| rows.into_iter().map(texts).collect()))
+    }
+
+    /// Reads a result set. `None` stands for an error.
+    async fn read_rows(
+        &mut self,
+        limit: usize,
         unread: &mut Vec<u8>,
-    ) -> Result<Vec<Option<String>>, BrokenBackend> {
-        let (outcome, payloads) = self.read_response(ResponseKind::Results, unread).await?;
-        // Before the row come the column count, the definitions and, without DEPRECATE_EOF, an EOF.
+    ) -> Result<Option<Vec<Row>>, BrokenBackend> {
+        let response = self.read_response(ResponseKind::Results, limit, unread);
+        let (Ok(answer), payloads) = response.await? else {
+            return Ok(None);
+        };
+        // Before the rows come the column count, the definitions and, without DEPRECATE_EOF, an EOF.
         let columns = payloads
             .first()
             .and_then(|count| count.first())
             .copied()
             .filter(|count| *count < 0xfb)
             .map_or(0, usize::from);
-        let before = if self
-            .state
-            .capabilities
-            .contains(Capabilities::DEPRECATE_EOF)
-        {
-            1 + columns
-        } else {
-            2 + columns
+        let has_eof = !(self.state.capabilities).contains(Capabilities::DEPRECATE_EOF);
+        let count = usize::try_from(answer.rows).unwrap_or(usize::MAX);
+        let rows = payloads.iter().skip(1 + columns + usize::from(has_eof));
+        let decode = |row: &Vec<u8>| {
+            let mut reader = Reader::new(row);
+            let cells = (0..columns).map(|_| {
+                Ok(reader
+                    .nullable_bytes("value")?
+                    .map(|text| String::from_utf8_lossy(text).into_owned()))
+            });
+            cells.collect::<Result<Row, WireError>>()
         };
-        let Some(row) = payloads
-            .get(before)
-            .filter(|_| outcome.is_ok_and(|answer| answer.rows > 0))
-        else {
-            return Ok(Vec::new());
-        };
-        let mut reader = Reader::new(row);
-        let cells = (0..columns).map(|_| {
-            Ok(reader
-                .nullable_bytes("value")?
-                .map(|text| String::from_utf8_lossy(text).into_owned()))
-        });
-        Ok(cells.collect::<Result<_, WireError>>()?)
+        Ok(Some(rows.take(count).map(decode).collect::<Result<_, _>>()?))
     }
 
     /// Asks whether commits of this user, and the commit of connection `thread` in particular, are

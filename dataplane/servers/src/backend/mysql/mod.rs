@@ -163,7 +163,7 @@ pub struct BackendState {
     /// The connection must never serve another session, even after a reset: for example, a client
     /// has learned its id, or it keeps statement texts.
     pub is_dedicated: bool,
-    /// The value of `Dialer::new_defaults` when the connection was opened.
+    /// The value of `Dialer::new_defaults` when the connection was opened, or reset between clients.
     pub born: u64,
     /// The statements prepared on the connection.
     pub prepared: PreparedStatements,
@@ -246,7 +246,6 @@ fn is_tracked(name: &[u8]) -> bool {
 
 impl Dialect for Mysql {
     const PROTOCOL: Protocol = Protocol::Mysql;
-    const RESET_CLEARS_ALL: bool = true;
     type Backend = Backend;
     type Login = ServerLogin;
     type State = BackendState;
@@ -328,6 +327,28 @@ impl Dialect for Mysql {
 
     async fn reset(backend: &mut Backend) -> bool {
         matches!(backend.reset().await, Ok(true))
+    }
+
+    fn is_reset_as_new(backend: &Backend) -> bool {
+        backend.may_be_reset_for_others()
+    }
+
+    fn born(backend: &mut Backend) -> Option<&mut u64> {
+        (backend.may_be_reset_for_others()).then_some(&mut backend.state.born)
+    }
+
+    async fn read_catalog(
+        backend: &mut Backend,
+        sql: &str,
+        limit: usize,
+    ) -> io::Result<Option<Vec<Vec<String>>>> {
+        let rows = backend.select_catalog(sql, limit).await;
+        let rows = rows.map_err(io::Error::other)?;
+        if Self::reset(backend).await {
+            Ok(rows)
+        } else {
+            Err(io::Error::other("the connection cannot be reset"))
+        }
     }
 
     /// Only MariaDB shows user variables to every account.

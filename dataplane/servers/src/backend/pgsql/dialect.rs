@@ -183,6 +183,15 @@ impl Dialect for Pgsql {
         backend.reset().await.is_ok()
     }
 
+    async fn read_catalog(
+        backend: &mut Self::Backend,
+        sql: &str,
+        limit: usize,
+    ) -> io::Result<Option<Vec<Vec<String>>>> {
+        let rows = backend.select_catalog(sql, limit).await;
+        rows.map_err(io::Error::other)
+    }
+
     async fn shows_state(backend: &mut Self::Backend) -> Option<bool> {
         let mut batch = Vec::new();
         backend.state.encode_check(&mut batch);

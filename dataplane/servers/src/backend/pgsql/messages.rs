@@ -191,6 +191,38 @@ impl PgBackend {
         }
     }
 
+    /// See [`Dialect::read_catalog`](crate::pool::Dialect::read_catalog).
+    pub(super) async fn select_catalog(
+        &mut self,
+        sql: &str,
+        limit: usize,
+    ) -> Result<Option<Vec<Vec<String>>>, BackendError> {
+        // A message of its own, because some of these settings decide how the query is parsed. The
+        // timeout bounds the time for which a locked catalog takes the connection from the clients.
+        const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL role = none; \
+            SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL client_encoding = UTF8; \
+            SET LOCAL standard_conforming_strings = on; SET LOCAL quote_all_identifiers = off; \
+            SET LOCAL jit = off; SET LOCAL statement_timeout = 5000";
+        let (mut request, mut rows) = (Vec::new(), Vec::new());
+        frontend::query(&mut request, sql.as_bytes());
+        let keep = |body: &[u8]| {
+            let text = |value: Option<&[u8]>| String::from_utf8_lossy(value.unwrap_or_default()).into();
+            rows.push(backend::decode_data_row(body)?.into_iter().map(text).collect());
+            Ok(())
+        };
+        let mut outcome = self.query(BEGIN).await;
+        if outcome.is_ok() {
+            outcome = self.run_with(&request, limit, keep).await;
+        }
+        let rows = match outcome {
+            Ok(()) => Some(rows),
+            Err(BackendError::Server(fields)) if !ends_connection(fields.severity) => None,
+            Err(error) => return Err(error),
+        };
+        self.query("ROLLBACK").await?;
+        Ok(rows)
+    }
+
     /// Runs `init_connect` if it does more than set parameters. Then restores the client's start-up
     /// parameters, which take precedence.
     pub(super) async fn run_init_connect(&mut self) -> Result<(), BackendError> {
@@ -215,6 +247,21 @@ impl PgBackend {
 
     /// Sends a request that yields one ReadyForQuery and waits for it. Returns the last row.
     pub(super) async fn run(&mut self, request: &[u8]) -> Result<Vec<u8>, BackendError> {
+        let mut row = Vec::new();
+        let keep = |body: &[u8]| {
+            row = body.to_vec();
+            Ok(())
+        };
+        self.run_with(request, ANSWER_LIMIT, keep).await?;
+        Ok(row)
+    }
+
+    async fn run_with(
+        &mut self,
+        request: &[u8],
+        limit: usize,
+        mut on_row: impl FnMut(&[u8]) -> Result<(), WireError>,
+    ) -> Result<(), BackendError> {
         // The pending entry keeps the connection from being reused if the caller stops waiting.
         self.due.push(PendingResponse::own(
             Expects::OwnCommands,
@@ -229,11 +276,10 @@ impl PgBackend {
             ..
         } = self;
         state.prepared.unnamed = 0;
-        let mut row = Vec::new();
-        let answer = MessageReader::new(link, ANSWER_LIMIT).answer(|message, body| {
+        let answer = MessageReader::new(link, limit).answer(|message, body| {
             match message {
                 tag::PARAMETER_STATUS => state.on_parameter_status(body),
-                tag::DATA_ROW => row = body.to_vec(),
+                tag::DATA_ROW => on_row(body)?,
                 tag::READY => {
                     *status = TransactionStatus::decode(body)?;
                     let _answered = due.take(message);
@@ -242,6 +288,6 @@ impl PgBackend {
             }
             Ok(())
         });
-        answer.await.map(|()| row)
+        answer.await
     }
 }

@@ -365,8 +365,7 @@ impl<D: Dialect> PooledConnection<D> {
         self.release_as(false, None);
     }
 
-    /// Releases a connection from [`Pool::borrow`]. A loan is no use: regular polls would otherwise
-    /// keep the connection from ever counting as idle, and so from yielding to `DROP DATABASE`.
+    /// Releases a connection from [`Pool::on_loan`].
     pub(crate) fn end_loan(self) {
         let last_used = self.inner().last_used;
         self.release_as(false, Some(last_used));

@@ -2,7 +2,10 @@
 //! pool neither swaps nor takes back such a connection, so a session that forgets one closes it.
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+use quorumsql_io::driver;
 
 use crate::pool::{ConnectionRequest, Dialect, Holder, PoolKey, PooledConnection};
 
@@ -62,19 +65,43 @@ impl<D: Dialect> PooledConnection<D> {
         {
             return Some(self);
         }
-        if D::RESET_CLEARS_ALL
+        let defaults = worker.dialer.new_defaults.load(Ordering::Relaxed);
+        if D::is_reset_as_new(&self)
             && ticker
                 .guard(CLEAN_LIMIT, Box::pin(D::reset(&mut self)))
                 .await
                 .ok()?
         {
             worker.stats(D::PROTOCOL).resets.add(1);
+            if let Some(born) = D::born(&mut self) {
+                *born = defaults;
+            }
             self.set_withheld(false);
             self.release();
         } else {
             self.close();
         }
         None
+    }
+
+    /// Makes a connection that no session needs fit for others, if a reset can do that.
+    pub(crate) fn reset_or_close(self) {
+        if D::is_reset_as_new(&self) {
+            driver::spawn(async move { drop(self.clean(false).await) });
+        } else {
+            self.close();
+        }
+    }
+
+    /// Whether this is its user's last connection to the server.
+    pub(crate) fn is_last(&self) -> bool {
+        self.inner().is_last()
+    }
+
+    /// Whether closing the connection would help a waiter. One whose logins the server refuses may
+    /// not get the place, so the last connection stays.
+    pub(crate) fn is_place_wanted(&self) -> bool {
+        self.inner().slot.is_wanted() || self.is_wanted() && !self.is_last()
     }
 
     /// Closes an idle connection with the protocol's quit message.

@@ -13,7 +13,7 @@ use quorumsql_config::Protocol;
 use quorumsql_io::driver;
 
 use super::ticks;
-use crate::pool::{Dialect, Pool, PoolKey, PooledConnection};
+use crate::pool::{Dialect, Pool, PoolKey};
 
 /// A query for the OIDs of the databases that such a command has locked. 1262 is `pg_database`.
 pub(crate) const CLAIMED_DATABASES: &str = "SELECT objid FROM pg_lock_status() \
@@ -60,19 +60,16 @@ impl<D: Dialect> Pool<D> {
         drop(claims);
         for asker in askers {
             let pool = Rc::clone(self);
-            let last_used = asker.last_used;
-            let mut asker = PooledConnection::new(Rc::clone(self), Rc::default(), asker);
+            let mut asker = self.on_loan(asker);
             driver::spawn(async move {
                 let question = Box::pin(D::claimed_databases(&mut asker));
                 let Ok(Some(claimed)) = pool.worker.ticker().guard(INTERVAL, question).await else {
                     return;
                 };
-                let Some(mut asker) = asker.take() else {
+                let Some(asker) = asker.take() else {
                     return;
                 };
                 let server = asker.slot.peer;
-                // The question must not keep the connection from expiring.
-                asker.last_used = last_used;
                 if pool.is_unwanted(&asker, now) {
                     drop(asker.close());
                 } else {

@@ -1,47 +1,71 @@
-//! Lends a connection of any user for a query of the node's own.
+//! Lends a client's connection for a query of the node's own.
 
 use std::rc::Rc;
 
-use quorumsql_config::ServerAddress;
+use quorumsql_config::{Protocol, ServerAddress};
 use tokio::sync::oneshot;
 
+use crate::pool::connection::ServerConnection;
 use crate::pool::limits::wait::Connection;
 use crate::pool::{Dialect, Pool, PooledConnection};
 
-/// A request for the next released connection to a database.
+/// The connections that can serve a borrower.
+#[derive(Clone)]
+pub(crate) struct Lender {
+    pub(crate) address: ServerAddress,
+    /// PostgreSQL: the database. MySQL: the user.
+    pub(crate) scope: String,
+}
+
+/// A request for the next released connection of a lender.
 pub(crate) struct Borrower<D: Dialect> {
-    address: ServerAddress,
-    database: String,
+    lender: Lender,
     loan: oneshot::Sender<Connection<D>>,
 }
 
-fn leads_to<D: Dialect>(
-    connection: &Connection<D>,
-    address: &ServerAddress,
-    database: &str,
-) -> bool {
-    connection.key.parts().database == database
-        && connection.slot.address() == address
-        && !connection.has_stale_address()
+impl Lender {
+    fn has<D: Dialect>(&self, connection: &ServerConnection<D>) -> bool {
+        let key = connection.key.parts();
+        let is_in_scope = match D::PROTOCOL {
+            // Only a reset takes the borrower's settings off again.
+            Protocol::Mysql => key.user == self.scope && D::is_reset_as_new(&connection.backend),
+            Protocol::Pgsql => key.database == self.scope,
+        };
+        is_in_scope && *connection.slot.address() == self.address && !connection.has_stale_address()
+    }
+}
+
+impl<D: Dialect> PooledConnection<D> {
+    pub(crate) fn is_of(&self, lender: &Lender) -> bool {
+        lender.has(self.inner())
+    }
 }
 
 impl<D: Dialect> Pool<D> {
-    /// Takes an idle connection to `database` at `address`, or else one that is released before `given_up`.
-    /// A busy pool has no idle connection. [`PooledConnection::end_loan`] gives it back.
+    /// Wraps a connection that was idle, for the node's own commands. These are no use: a connection
+    /// that gets them regularly would otherwise never count as idle.
+    pub(crate) fn on_loan(self: &Rc<Self>, idle: Connection<D>) -> PooledConnection<D> {
+        let last_used = idle.last_used;
+        let mut lent = PooledConnection::new(Rc::clone(self), Rc::default(), idle);
+        if let Some(connection) = &mut lent.connection {
+            connection.last_used = last_used;
+        }
+        lent
+    }
+
+    /// Takes an idle connection of `lender`, or else one that is released before `given_up`. A busy
+    /// pool has no idle connection. [`PooledConnection::end_loan`] gives it back.
     pub(crate) async fn borrow(
         self: &Rc<Self>,
-        address: &ServerAddress,
-        database: &str,
+        lender: &Lender,
         given_up: impl Future,
     ) -> Option<PooledConnection<D>> {
-        let mut found = self.take_idle_by(|lists| {
-            lists.pop_last(|idle| leads_to(idle, address, database) && idle.is_alive())
-        });
+        let mut found =
+            self.take_idle_by(|lists| lists.pop_last(|idle| lender.has(idle) && idle.is_alive()));
         if found.is_none() {
             let (loan, released) = oneshot::channel();
             self.borrowers.borrow_mut().push(Borrower {
-                address: address.clone(),
-                database: database.into(),
+                lender: lender.clone(),
                 loan,
             });
             tokio::select! {
@@ -53,11 +77,7 @@ impl<D: Dialect> Pool<D> {
                 .borrow_mut()
                 .retain(|it| !it.loan.is_closed());
         }
-        let found = found?;
-        let last_used = found.last_used;
-        let mut lent = PooledConnection::new(Rc::clone(self), Rc::default(), found);
-        lent.connection.as_mut()?.last_used = last_used;
-        Some(lent)
+        Some(self.on_loan(found?))
     }
 
     /// Returns the connection unless a borrower takes it.
@@ -66,7 +86,7 @@ impl<D: Dialect> Pool<D> {
         let mut borrowers = self.borrowers.borrow_mut();
         match borrowers
             .iter()
-            .position(|it| leads_to(&connection, &it.address, &it.database))
+            .position(|it| it.lender.has(&connection))
         {
             Some(at) => borrowers.swap_remove(at).loan.send(connection).err(),
             None => Some(connection),

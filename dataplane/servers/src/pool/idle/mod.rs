@@ -8,6 +8,7 @@ pub(super) mod upkeep;
 
 use std::collections::HashMap;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::intern::HashedMap;
@@ -16,12 +17,12 @@ use quorumsql_config::{Protocol, Server};
 use quorumsql_io::{TICK, driver};
 use quorumsql_observe::stats::inventory::{ConnectionEnds, IdleRow};
 
-use super::connection::{PooledConnection, ServerConnection};
+use super::connection::ServerConnection;
 use super::key::PoolKey;
 use super::rows::row::ServerRow;
 use super::snapshot::Snapshot;
 use super::{ConnectionRequest, Dialect, Pool};
-use crate::full_servers::Refused;
+use crate::full_servers::{Refusal, Refused};
 
 /// Lower bound of the ping timeout. With ProxySQL's default of 200 ms, a distant or busy server
 /// would lose its connections.
@@ -198,6 +199,7 @@ impl<D: Dialect> Sweep for Pool<D> {
         });
         // A connection that fits a waiter must not be closed to make room for that waiter.
         self.offer_idle();
+        self.reset_for_refused();
         let mut closing = Closing::default();
         let unwanted = self.take_all_idle(|idle| {
             let minimum = server_of(idle).map_or(0, |server| server.attributes.min_pool_size);
@@ -280,6 +282,19 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
+    /// Resets the idle connections that are too old for their sessions, if the server refuses the
+    /// logins that would replace them.
+    fn reset_for_refused(self: &Rc<Self>) {
+        let defaults = self.worker.dialer.new_defaults.load(Ordering::Relaxed);
+        let outdated = self.take_all_idle(|idle| {
+            idle.refused_queue().is_some()
+                && D::born(&mut idle.backend).is_some_and(|born| *born < defaults)
+        });
+        for idle in outdated {
+            self.on_loan(idle).reset_or_close();
+        }
+    }
+
     /// Lets `remove` take one connection from the lists, and stops counting it as idle.
     fn take_idle_by(
         &self,
@@ -354,22 +369,27 @@ impl<D: Dialect> Pool<D> {
             (D::PROTOCOL, row.address()),
             idle.key.parts(),
         );
-        let is_awaited = || {
+        let is_awaited_by_others = || {
             let candidates = self.worker.candidates();
             let mut rows = candidates.all(D::PROTOCOL).iter().map(|it| &it.row);
             // The same user's request in another hostgroup takes the connection at its next attempt.
-            row.overflow.has_waiters()
-                || rows.any(|other| {
-                    other.peer == row.peer
-                        && other
-                            .overflow
-                            .with_queue(|queue| queue.waits_for_other_than(kind))
-                })
+            rows.any(|other| {
+                other.peer == row.peer
+                    && other
+                        .overflow
+                        .with_queue(|queue| queue.waits_for_other_than(kind))
+            })
+        };
+        // A waiter of the same user needs a new connection. Other programs may take its place first,
+        // so the sessions that use this one come first, unless the limit is the user's own.
+        let is_awaited = |is_own_limit: bool| {
+            (is_own_limit || !idle.is_in_use(now)) && row.overflow.has_waiters()
+                || is_awaited_by_others()
         };
         // The logins that are under way may all be refused.
-        let must_close = |who| {
+        let must_close = |refusal: Refusal| {
             !is_within(1 + row.logins().saturating_sub(of_row))
-                || who == Refused::Client && is_awaited()
+                || refusal.who == Refused::Client && is_awaited(refusal.is_own_limit)
         };
         if !is_needed && refused.is_some_and(must_close) {
             return true;
@@ -450,7 +470,7 @@ impl<D: Dialect> Pool<D> {
         let now = self.worker.ticker().now();
         for silent in self.take_all_idle(|idle| now - idle.last_heard >= interval) {
             let pool = Rc::clone(&self);
-            let mut pinged = PooledConnection::new(Rc::clone(&self), Rc::default(), silent);
+            let mut pinged = self.on_loan(silent);
             driver::spawn(async move {
                 match pool
                     .worker

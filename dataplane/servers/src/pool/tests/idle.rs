@@ -345,6 +345,33 @@ fn on_a_full_server_the_last_connection_serves_all_workers_until_another_user_wa
 }
 
 #[test]
+fn on_a_full_server_a_connection_in_use_is_not_closed_for_a_session_that_needs_a_new_one() {
+    block_on(async {
+        let workers = Workers::with_limit(1, 100);
+        let [mut open, mut new] = users(&workers);
+        new.login.flavour = 1;
+        open.take(1).release();
+        workers.advance(3);
+        let waiting = refuse(&workers, &mut new).await;
+        workers.advance(1);
+        assert_eq!(counts(&workers, 0), (0, 1, 1));
+        drop(waiting);
+
+        workers.advance(100);
+        let _waiting = refuse(&workers, &mut new).await;
+        workers.advance(1);
+        assert_eq!(counts(&workers, 0), (0, 0, 1), "unused for ten seconds");
+    });
+}
+
+fn lender(row: &ServerRow) -> Lender {
+    Lender {
+        address: row.address().clone(),
+        scope: "u".into(),
+    }
+}
+
+#[test]
 fn a_busy_pool_lends_its_next_released_connection() {
     with_runtime(|| {
         let workers = Workers::with_limit(1, 1);
@@ -352,7 +379,8 @@ fn a_busy_pool_lends_its_next_released_connection() {
         let (busy, row) = (first.take(1), workers.first_row());
         let mut waiting = second.acquire(1);
         waits(&mut waiting);
-        let mut loan = Box::pin(first.pool.borrow(row.address(), "", pending::<()>()));
+        let lender = lender(&row);
+        let mut loan = Box::pin(first.pool.borrow(&lender, pending::<()>()));
         assert!(poll_once(loan.as_mut()).is_pending());
         busy.release();
         let Poll::Ready(Some(lent)) = poll_once(loan.as_mut()) else {
@@ -370,9 +398,10 @@ fn a_loan_does_not_count_as_a_use() {
         let mut user = User::new(&workers, 0, "u");
         user.take(1).release();
         let (released, row) = (user.ctx.ticker().now(), workers.first_row());
+        let lender = lender(&row);
         for _ in 0..2 {
             workers.advance(5);
-            let mut loan = Box::pin(user.pool.borrow(row.address(), "", pending::<()>()));
+            let mut loan = Box::pin(user.pool.borrow(&lender, pending::<()>()));
             let Poll::Ready(Some(lent)) = poll_once(loan.as_mut()) else {
                 panic!("no loan")
             };

@@ -120,6 +120,10 @@ impl Dialect for Fake {
         })
     }
 
+    fn is_reset_as_new(_: &Backend) -> bool {
+        true
+    }
+
     fn link(backend: &mut Backend) -> &mut Link {
         &mut backend.link
     }

@@ -178,7 +178,14 @@ impl Schemas {
                 .filter_map(|listed| listed.code.clone())
                 .collect();
             let judge = move || objects::catalog(&readers, &read);
-            result.catalog = Some(judge_off_worker(accounts.catalogs, judge).await?);
+            let catalog = judge_off_worker(accounts.catalogs, judge).await?;
+            // Only a missing grant may leave a schema unverified, and the monitor may have it.
+            if let Some(text) = accounts.monitor_crowded_out()
+                && catalog.sees_less_than(&accounts.database.state.lock().catalog)
+            {
+                return Err(Failure::Full(text.into()));
+            }
+            result.catalog = Some(catalog);
             result.has_only_unused_code = std::mem::take(&mut self.news) == News::UnusedCode;
         }
         Ok(result)

@@ -1,0 +1,59 @@
+//! A server that admits no new login: open sessions go on, and the catalog is read on their connections.
+
+use quorumsql_config::Protocol;
+use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::{equal, eventually};
+
+use crate::support::{POLLING, Setup, directly, one, run};
+
+#[tokio::test]
+async fn open_sessions_need_no_login_for_a_new_verdict() {
+    let server = Postgres::start(&[]);
+    // With so many schemas, statements do not wait for their verdicts.
+    let schemas: String = (0..21).map(|n| format!("CREATE SCHEMA s{n}; ")).collect();
+    let setup = "ALTER ROLE demo NOSUPERUSER; CREATE TABLE visits (n int); GRANT ALL ON visits TO demo";
+    directly(&server, &format!("{schemas} {setup}"));
+    let plane = Setup::writer(&server, 5).start_on(2);
+    let clients = [plane.client().await, plane.client().await];
+    let row = || plane.plane.sharing(Protocol::Pgsql).pop();
+    let write_until = async |routines: usize| {
+        let has_verdict = async || {
+            for client in &clients {
+                run(client, "INSERT INTO visits VALUES (1)").await;
+            }
+            let found = row().map(|row| (row.verdict, row.routines.len()));
+            equal(found, Some(("shared", routines)))
+        };
+        eventually("the verdict", POLLING, has_verdict).await;
+    };
+    // Settings that would change the meaning of the catalog's queries.
+    for client in &clients {
+        run(client, "SET standard_conforming_strings = off").await;
+        run(client, "SET search_path = public, pg_catalog").await;
+    }
+    write_until(0).await;
+    let pins = |name: &str| {
+        format!("CREATE FUNCTION {name}() RETURNS void LANGUAGE plpgsql AS 'BEGIN SET app.x = 1; END'")
+    };
+    directly(&server, &pins("first"));
+    write_until(1).await;
+
+    directly(
+        &server,
+        "ALTER DATABASE demo CONNECTION LIMIT 0;
+         SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'monitor'",
+    );
+    let opened = plane.opened();
+    directly(&server, &pins("second"));
+    write_until(2).await;
+
+    // Each session keeps its connection until the verdict on the new function, so the pool has none.
+    let harmless = "CREATE FUNCTION seven() RETURNS int LANGUAGE sql AS 'SELECT 7'";
+    directly(&server, &format!("{harmless}; {}", pins("third")));
+    for client in &clients {
+        assert_eq!(one(client, "SELECT seven()").await, "7");
+    }
+    write_until(3).await;
+    let setting = one(&clients[0], "SHOW standard_conforming_strings").await;
+    assert_eq!((&*setting, plane.opened()), ("off", opened));
+}
