@@ -5,6 +5,7 @@
 mod clients;
 #[path = "../fixtures/mod.rs"]
 mod fixtures;
+mod groups;
 mod known_servers;
 mod resumption;
 mod servers;

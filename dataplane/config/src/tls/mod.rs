@@ -17,13 +17,17 @@ use quorumsql_wire::pgsql::channel_binding::server_end_point;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{KeyLog, ServerConfig};
+use rustls::server::Acceptor;
+use rustls::{KeyLog, NamedGroup, ServerConfig};
 
 pub use client_certificates::{ClientAuthorities, NoIdentity};
 pub use servers::{Connector, ServerTls, TlsVersions, Trust};
 
 /// The ALPN name of PostgreSQL.
 pub const ALPN_POSTGRESQL: &[u8] = b"postgresql";
+
+/// The groups on which ring exchanges keys over ten times as fast as on P-384.
+const CHEAP_GROUPS: [NamedGroup; 2] = [NamedGroup::X25519, NamedGroup::secp256r1];
 
 /// A certificate chain and its private key.
 #[derive(Debug)]
@@ -107,6 +111,8 @@ fn provider() -> Arc<CryptoProvider> {
 /// client certificates.
 pub struct ClientTls {
     config: Arc<ServerConfig>,
+    /// Like `config`, without the key exchange on P-384.
+    cheap_config: Arc<ServerConfig>,
     end_point: Option<Box<[u8]>>,
     authorities: Option<Arc<ClientAuthorities>>,
 }
@@ -137,29 +143,35 @@ impl ClientTls {
         key_log: Arc<dyn KeyLog>,
     ) -> Result<Self, TlsError> {
         let authorities = authorities.map(Arc::new);
-        let TlsIdentity { chain, key } = identity.clone();
-        let end_point = chain
-            .first()
+        let end_point = (identity.chain.first())
             .and_then(|leaf| server_end_point(leaf))
             .map(Vec::into_boxed_slice);
-        let builder = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?;
-        let builder = match authorities.clone() {
-            Some(authorities) => builder.with_client_cert_verifier(authorities),
-            None => builder.with_no_client_auth(),
-        };
-        let mut config = builder.with_single_cert(chain, key)?;
-        config.key_log = key_log;
         // Session tickets need no state in the proxy, so any number of clients can resume. The
         // ticket keys rotate every six hours and never leave this object.
-        config.ticketer = ring::Ticketer::new()?;
-        // One ticket is enough, because each resumption issues the next.
-        config.send_tls13_tickets = 1;
-        if protocol == Protocol::Pgsql {
-            config.alpn_protocols = vec![ALPN_POSTGRESQL.to_vec()];
-        }
+        let ticketer = ring::Ticketer::new()?;
+        let build = |provider: Arc<CryptoProvider>| {
+            let builder = ServerConfig::builder_with_provider(provider)
+                .with_safe_default_protocol_versions()?;
+            let builder = match authorities.clone() {
+                Some(authorities) => builder.with_client_cert_verifier(authorities),
+                None => builder.with_no_client_auth(),
+            };
+            let TlsIdentity { chain, key } = identity.clone();
+            let mut config = builder.with_single_cert(chain, key)?;
+            config.key_log = Arc::clone(&key_log);
+            config.ticketer = Arc::clone(&ticketer);
+            // One ticket is enough, because each resumption issues the next.
+            config.send_tls13_tickets = 1;
+            if protocol == Protocol::Pgsql {
+                config.alpn_protocols = vec![ALPN_POSTGRESQL.to_vec()];
+            }
+            Ok::<_, TlsError>(Arc::new(config))
+        };
+        let mut cheap = ring::default_provider();
+        (cheap.kx_groups).retain(|group| CHEAP_GROUPS.contains(&group.name()));
         Ok(Self {
-            config: Arc::new(config),
+            config: build(provider())?,
+            cheap_config: build(Arc::new(cheap))?,
             end_point,
             authorities,
         })
@@ -174,6 +186,25 @@ impl ClientTls {
     #[must_use]
     pub fn config(&self) -> &Arc<ServerConfig> {
         &self.config
+    }
+
+    /// The rustls configuration for a client whose first bytes are `hello`.
+    ///
+    /// rustls follows the client's order of groups, and P-384 costs more than all the rest of a
+    /// login. So a client that also offers a cheap group gets that one, as from PostgreSQL itself.
+    #[must_use]
+    pub fn config_for(&self, mut hello: &[u8]) -> &Arc<ServerConfig> {
+        let mut acceptor = Acceptor::default();
+        let accepted = (acceptor.read_tls(&mut hello).ok()).and_then(|_| acceptor.accept().ok()?);
+        let offers_cheap = accepted.is_some_and(|accepted| {
+            let groups = accepted.client_hello().named_groups().unwrap_or_default();
+            groups.iter().any(|group| CHEAP_GROUPS.contains(group))
+        });
+        if offers_cheap {
+            &self.cheap_config
+        } else {
+            &self.config
+        }
     }
 
     /// The certificate's `tls-server-end-point` channel binding (RFC 5929), for SCRAM-SHA-256-PLUS;
