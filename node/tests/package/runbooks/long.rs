@@ -1,4 +1,4 @@
-//! The runbook of the upgrade, from the last commit of the previous feature level, while clients write.
+//! The runbook of the upgrade, from the commit of the last closed feature level, while clients write.
 
 use std::process::Command;
 use std::thread;
@@ -18,6 +18,8 @@ use crate::machine::{PACKAGE, on_own_machine, quote, script};
 use crate::pages::{Part, repository};
 use crate::sandbox::is_sandboxed;
 
+/// The level of the commit in `old-package.sh`.
+const OLD_LEVEL: u32 = 9;
 const CREATE: &str = "CREATE TABLE ledger (id BIGINT PRIMARY KEY)";
 
 /// The hosts of other tests share `/usr`, where one host's upgrade would replace the program of all.
@@ -30,7 +32,7 @@ quorumsql ctl sql -e "INSERT INTO mysql_servers (hostname) VALUES ('db1');
     LOAD MYSQL SERVERS TO RUNTIME; LOAD MYSQL USERS TO RUNTIME""#;
 
 #[test]
-fn a_rolling_upgrade_from_the_previous_level_loses_no_write() {
+fn a_rolling_upgrade_from_the_last_closed_level_loses_no_write() {
     let old_package = old_package();
     on_own_machine(|workspace| {
         let mariadb = MariaDb::start(1, &[]);
@@ -41,7 +43,7 @@ fn a_rolling_upgrade_from_the_previous_level_loses_no_write() {
         cluster.provide(&old_package);
         cluster.form(|| {});
         cluster.run("node1", ADD_MARIADB);
-        assert_level(&cluster, newest_level() - 1);
+        assert_level(&cluster, OLD_LEVEL);
 
         cluster.provide(PACKAGE);
         let ledgers = ["MySQL", "PostgreSQL", "ctl"].map(Ledger::new);

@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# Builds the Debian package of the previous feature level's last commit into $1/packages, with that
+# Builds the Debian package of the last closed feature level's commit into $1/packages, with that
 # commit's own scripts. QUORUMSQL_OLD_BIN names a build of the commit, which saves compiling it.
 set -o pipefail
-commit=90510bed
+commit=18bbb1d6
 source=$1/$commit
 if [ ! -e "$source/unpacked" ]; then
     mkdir -p "$source"
