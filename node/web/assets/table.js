@@ -1,6 +1,6 @@
 // A table that is refreshed in place, so that focus, selection and scrolling stay.
 
-/** @import { Column, TableOptions } from "./types.d.ts" */
+/** @import { Column, Content, TableOptions } from "./types.d.ts" */
 /** @import { Group } from "./rows.js" */
 import { arrange, button, element, fill, panel, quiet } from "./dom.js";
 import { count } from "./format.js";
@@ -53,10 +53,20 @@ export class Table {
     this.bare = element("div", {}, this.#scroller, this.#footer, this.#legend);
   }
 
-  /** The table under its title. */
-  panel() {
+  /**
+   * The table under its title.
+   * @param {Content} [below]
+   */
+  panel(below) {
     const { title, hint, search } = this.#options;
-    return panel(title, [hint && quiet(hint), search && this.#search], this.bare);
+    return panel(title, [hint && quiet(hint), search && this.#search], this.bare, below);
+  }
+
+  /** The rows that pass the filter. */
+  get matches() {
+    const wanted = this.#search.value.trim().toLowerCase();
+    const { search } = this.#options;
+    return this.#rows.filter((row) => !wanted || search?.(row).toLowerCase().includes(wanted));
   }
 
   /** @param {R[]} rows */
@@ -77,11 +87,8 @@ export class Table {
   }
 
   #draw() {
-    const { columns, search, key, empty } = this.#options;
-    const wanted = this.#search.value.trim().toLowerCase();
-    const rows = this.#rows.filter(
-      (row) => !wanted || search?.(row).toLowerCase().includes(wanted),
-    );
+    const { columns, key, empty } = this.#options;
+    const rows = this.matches;
     const order = this.#sortedBy?.order;
     if (order) rows.sort((a, b) => order(b) - order(a));
     this.#headings.forEach((heading, at) => {
@@ -102,7 +109,7 @@ export class Table {
     this.#scroller.hidden = rows.length === 0;
     this.#footer.hidden = rows.length > 0 && rows.length <= MAX_ROWS;
     if (rows.length > 0) fill(this.#footer, `The first ${MAX_ROWS} of ${count(rows.length)} rows.`);
-    else fill(this.#footer, wanted ? "Nothing matches the filter." : empty);
+    else fill(this.#footer, this.#rows.length > 0 ? "Nothing matches the filter." : empty);
   }
 
   /**

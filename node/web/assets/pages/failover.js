@@ -17,6 +17,8 @@ import { cutovers } from "./cutover.js";
 import { halt, promotions, showLacks } from "./promotion.js";
 
 const DECISION_LIMIT = 50;
+/** Hundreds of pictures would stop the page for a second at each refresh. */
+const MAX_PICTURES = 20;
 
 const EXPLANATIONS = {
   Freeze: "Stops automatic role changes, even if the writer dies.",
@@ -128,6 +130,15 @@ function domainState(domain, problems) {
     blocked && line("blocked", "bad"),
     fenced && line("fenced", "bad"),
   ]);
+}
+
+/**
+ * In a fleet, the domains that take no writes come first. A short list keeps its order.
+ * @param {Domain[]} domains
+ */
+export function closedFirst(domains) {
+  if (domains.length <= MAX_PICTURES) return domains;
+  return domains.toSorted((a, b) => Number(a.phase === "open") - Number(b.phase === "open"));
 }
 
 /** @param {Domain} domain */
@@ -304,11 +315,14 @@ function pictures(context) {
   /** @param {string} name */
   const frame = (name) =>
     element("figure", { class: "domain", tabindex: "0", "aria-label": `Topology of ${name}` });
-  /** @type {(pools: Pool[], verdicts: Verdict[]) => void} */
-  const show = (pools, verdicts) => {
-    const { failover, problems } = context.overview();
+  const rest = element("p", { class: "empty" });
+  /** @type {(domains: Domain[], pools: Pool[], verdicts: Verdict[]) => void} */
+  const show = (domains, pools, verdicts) => {
+    const { problems } = context.overview();
+    rest.hidden = domains.length <= MAX_PICTURES;
+    fill(rest, `The first ${MAX_PICTURES} of ${domains.length} domains. Filter the domains above.`);
     figures = new Map(
-      failover.domains.map((domain) => {
+      domains.slice(0, MAX_PICTURES).map((domain) => {
         const name = nameOf(domain);
         const figure = figures.get(name) ?? frame(name);
         const own = pools.filter((row) => belongsTo(row, domain));
@@ -325,7 +339,7 @@ function pictures(context) {
   const hint = quiet(
     "An arrow leads from a source to its replica. A dashed line carries no changes.",
   );
-  const root = panel("Topology", hint, box, terms);
+  const root = panel("Topology", hint, box, rest, terms);
   root.hidden = true;
   return { root, show };
 }
@@ -389,6 +403,7 @@ export function failoverPage(context) {
     title: "Domains",
     empty: "No replication, Galera or Group Replication hostgroups are configured.",
     key: (domain) => [domain.protocol, domain.writer_hostgroup],
+    search: (domain) => `${nameOf(domain)} ${domain.writers.join(" ")}`,
     columns: [
       ...domainColumns(context),
       { title: "Kind", cell: (domain) => words(domain.kind) },
@@ -407,6 +422,7 @@ export function failoverPage(context) {
     title: "What the nodes see",
     empty: "There are no verdicts: they need a domain and a leader.",
     key: (row) => [row.protocol, row.writer_hostgroup, row.server],
+    search: (row) => `${nameOf(row)} ${row.server} ${row.verdict} ${row.role}`,
     columns: [
       { title: "Hostgroup", cell: (row) => hostgroup(row.protocol, row.writer_hostgroup) },
       { title: "Server", cell: (row) => code(row.server) },
@@ -445,15 +461,15 @@ export function failoverPage(context) {
   const risks = element("ul", { class: "risks" });
   const draw = () => {
     const { failover } = context.overview();
-    domains.show(failover.domains);
+    domains.show(closedFirst(failover.domains));
     fill(risks, failover.domains.map(risksOf));
     managed.show(history);
     moving.show(history);
-    if (pools) topologies.show(pools, judged);
+    if (pools) topologies.show(domains.matches, pools, judged);
   };
   return {
     content: [
-      panel("Domains", null, domains.bare, risks),
+      domains.panel(risks),
       moving.root,
       managed.root,
       topologies.root,

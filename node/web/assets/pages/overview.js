@@ -9,7 +9,7 @@ import { groupBy, whenChanged } from "../rows.js";
 import { isOnline, serverKey } from "../servers.js";
 import { Table } from "../table.js";
 import { writerChanges } from "../writers.js";
-import { domainColumns } from "./failover.js";
+import { closedFirst, domainColumns } from "./failover.js";
 import { NODE_COLUMNS, nodeRows } from "./nodes.js";
 
 const SPANS = { 60000: "Last minute", 300000: "Last 5 minutes", 900000: "Last 15 minutes" };
@@ -156,7 +156,7 @@ export function overviewPage(context) {
     const overview = context.overview();
     drawCharts();
     nodes.show(nodeRows(overview));
-    writers.show(overview.failover.domains);
+    writers.show(closedFirst(overview.failover.domains));
     fill(notices, oldSampleNotice(overview), recentChanges(changes, overview.traffic.time_ms));
     fill(tileBox, tiles(overview, pools));
   };

@@ -25,6 +25,8 @@ use crate::traffic::NodeSample;
 
 /// The most rows of a ranked list, for each node and protocol.
 const TOP: usize = 100;
+/// The most rows of servers, for each protocol.
+const MAX_SERVERS: usize = 10_000;
 /// The most rows of any other list.
 const MAX_ROWS: usize = 2000;
 
@@ -144,7 +146,7 @@ impl Source<'_> {
             columns
         };
         let own = pool.iter().filter(|row| row.protocol == protocol);
-        own.take(MAX_ROWS).map(row).collect()
+        own.take(MAX_SERVERS).map(row).collect()
     }
 
     /// The sessions that wait, work or hold a connection come first, ordered by falling time.
