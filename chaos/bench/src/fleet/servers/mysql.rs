@@ -59,6 +59,8 @@ fn answer(server: &Server, sql: &[u8], packets: &mut PacketWriter<'_>) {
     } else if sql == b"SELECT @@global.sql_mode" {
         let mode = vec![("sql_mode", Some("STRICT_TRANS_TABLES".to_owned()))];
         write_result(&mode, true, packets);
+    } else if sql.starts_with(b"SELECT 1 FROM information_schema.processlist ") {
+        write_result(&vec![("1", None)], false, packets);
     } else if sql.starts_with(b"SET lock_wait_timeout = ") {
         write_ok(packets);
     } else {

@@ -57,7 +57,8 @@ fn log_in(is_logged_in: &mut bool, input: &[u8], output: &mut Vec<u8>) -> anyhow
 fn answer(server: &Server, sql: &[u8], output: &mut Vec<u8>) {
     if sql.starts_with(b"SELECT in_recovery, ") {
         write_result(&role(server), output);
-    } else if sql.is_empty() {
+    } else if sql.is_empty() || sql.starts_with(b"SELECT 1 FROM pg_stat_activity ") {
+        // The monitor asks only whether an abandoned check has a row there.
         backend::empty_query(output);
     } else if sql.starts_with(b"SELECT set_config('idle_session_timeout', ") {
         let unread = vec![("set_config", None)];
