@@ -13,7 +13,7 @@ use quorumsql_proto::ai::{RuleQuestion, RuleStep};
 use quorumsql_runtime::LocalOverride;
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_stats::Statistics;
-use quorumsql_store::command::{TableRows, Value};
+use quorumsql_store::command::Value;
 use rusqlite::types::Value as SqlValue;
 
 use crate::{logs, scheduler};
@@ -39,8 +39,8 @@ impl LocalTables for NodeFacts {
         let effective = self.health.runtime.effective();
         let [mysql, pgsql] = &effective.servers;
         match table {
-            "runtime_mysql_servers" => mysql.rows.as_ref().map(values),
-            "runtime_pgsql_servers" => pgsql.rows.as_ref().map(values),
+            "runtime_mysql_servers" => Some(mysql.rows().map(values).collect()),
+            "runtime_pgsql_servers" => Some(pgsql.rows().map(values).collect()),
             "local_overrides" => Some(effective.overrides.iter().map(override_row).collect()),
             _ => None,
         }
@@ -147,7 +147,7 @@ fn override_row(
     ]
 }
 
-fn values(table: &TableRows) -> Vec<Vec<SqlValue>> {
+fn values(row: &[Value]) -> Vec<SqlValue> {
     let value = |value: &Value| match value {
         Value::Null => SqlValue::Null,
         Value::Integer(number) => SqlValue::Integer(*number),
@@ -155,9 +155,5 @@ fn values(table: &TableRows) -> Vec<Vec<SqlValue>> {
         Value::Text(text) => SqlValue::Text(text.clone()),
         Value::Blob(bytes) => SqlValue::Blob(bytes.clone()),
     };
-    table
-        .rows
-        .iter()
-        .map(|row| row.iter().map(value).collect())
-        .collect()
+    row.iter().map(value).collect()
 }

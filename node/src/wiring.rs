@@ -24,7 +24,7 @@ use quorumsql_runtime::tls::Certificates;
 use quorumsql_runtime::{LocalOverrides, Runtime};
 use quorumsql_stats::Statistics;
 use quorumsql_tasks::{boxed, restart_on_panic};
-use quorumsql_topology::Observations;
+use quorumsql_topology::Published;
 use quorumsql_web::Web;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -355,7 +355,7 @@ fn start_dataplane(
 fn follow(
     node: &Operator,
     monitor: &Monitor,
-    observed: watch::Receiver<Observations>,
+    observed: watch::Receiver<Published>,
     tasks: &mut JoinSet<()>,
 ) -> JoinSet<()> {
     let (mut following, member, node) = (JoinSet::new(), node.clone(), node.clone());

@@ -17,6 +17,7 @@ pub mod intern;
 pub mod logs;
 pub mod mapping;
 pub mod origin;
+mod pairs;
 mod password;
 mod placement;
 mod pools;
@@ -35,8 +36,11 @@ pub use hostgroups::{
     Balance, ConnectionSetup, HostgroupAttributes, Hostgroups, ReplicationPair, ServerChoice,
     ZoneMember,
 };
+pub use pairs::Pairs;
 pub use password::{MAX_PASSWORD_BYTES, MalformedReference, Password, PasswordRef};
-pub use placement::{CutoverHold, Demotion, Placement, Server, ServingSide};
+pub use placement::{
+    CutoverHold, Demotion, HostgroupSet, Placement, Server, ServingSide, replace_groups,
+};
 pub use pools::{PoolSettings, Pools};
 pub use quorumsql_types::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus, TlsMode};
 pub use runtime::{ProtocolConfig, RuntimeConfig, RuntimeState};

@@ -1,5 +1,6 @@
 //! The current assignment of servers to hostgroups.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,9 +15,33 @@ use crate::tls::ServerTls;
 pub struct Placement {
     /// MySQL's and PostgreSQL's servers, sorted by hostgroup, hostname and port.
     servers: [Vec<Arc<Server>>; 2],
+    /// Sorted by protocol, hostgroup and address.
     demotions: Vec<Demotion>,
-    sides: Vec<ServingSide>,
+    sides: Arc<[ServingSide]>,
     transaction_holds: Vec<(Protocol, HostgroupId)>,
+}
+
+/// Hostgroups of both protocols.
+pub type HostgroupSet = BTreeSet<(Protocol, HostgroupId)>;
+
+/// Returns `all` with the items of `hostgroups` taken from `new` instead. Both lists are sorted by
+/// `hostgroup_of`. The other items are only copied.
+pub fn replace_groups<T: Clone>(
+    mut all: &[T],
+    hostgroups: &HostgroupSet,
+    mut new: &[T],
+    hostgroup_of: impl Fn(&T) -> (Protocol, HostgroupId),
+) -> Vec<T> {
+    let mut merged = Vec::with_capacity(all.len() + new.len());
+    for hostgroup in hostgroups {
+        let start = all.partition_point(|item| hostgroup_of(item) < *hostgroup);
+        let end = |items: &[T]| items.partition_point(|item| hostgroup_of(item) <= *hostgroup);
+        merged.extend_from_slice(&all[..start]);
+        merged.extend_from_slice(&new[..end(new)]);
+        (all, new) = (&all[end(all)..], &new[end(new)..]);
+    }
+    merged.extend_from_slice(all);
+    merged
 }
 
 /// The database cluster that serves a failover domain, and that a cutover replaces.
@@ -59,6 +84,12 @@ pub struct Demotion {
     pub drain: Duration,
 }
 
+impl Demotion {
+    fn key(&self) -> (Protocol, HostgroupId, &ServerAddress) {
+        (self.protocol, self.hostgroup, &self.address)
+    }
+}
+
 impl Placement {
     /// Creates a placement from servers in any order.
     #[must_use]
@@ -70,32 +101,58 @@ impl Placement {
         Self {
             servers: [sorted(mysql), sorted(pgsql)],
             demotions: Vec::new(),
-            sides: Vec::new(),
+            sides: Arc::default(),
             transaction_holds: Vec::new(),
+        }
+    }
+
+    /// Takes the servers and demotions outside `hostgroups` from `rest`.
+    #[must_use]
+    pub fn with_rest_of(self, rest: &Self, hostgroups: &HostgroupSet) -> Self {
+        let servers = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| {
+            let (all, new) = (rest.servers(protocol), self.servers(protocol));
+            replace_groups(all, hostgroups, new, |server| (protocol, server.hostgroup))
+        });
+        let hostgroup_of = |one: &Demotion| (one.protocol, one.hostgroup);
+        Self {
+            servers,
+            demotions: replace_groups(&rest.demotions, hostgroups, &self.demotions, hostgroup_of),
+            ..self
         }
     }
 
     /// Sets the members of failover domains that are not writers.
     #[must_use]
-    pub fn with_demotions(self, demotions: Vec<Demotion>) -> Self {
+    pub fn with_demotions(self, mut demotions: Vec<Demotion>) -> Self {
+        demotions.sort_by(|a, b| a.key().cmp(&b.key()));
         Self { demotions, ..self }
     }
 
-    /// The members of failover domains that are not writers.
+    /// The [`Demotion::drain`] of a member of the domain of `writer`; `None` unless it is demoted.
     #[must_use]
-    pub fn demotions(&self) -> &[Demotion] {
-        &self.demotions
+    pub fn drain(
+        &self,
+        protocol: Protocol,
+        writer: HostgroupId,
+        server: &ServerAddress,
+    ) -> Option<Duration> {
+        let wanted = (protocol, writer, server);
+        let at = self
+            .demotions
+            .binary_search_by(|one| one.key().cmp(&wanted));
+        Some(self.demotions[at.ok()?].drain)
     }
 
-    /// Sets the serving sides of the domains that can have a cutover.
+    /// Sets the serving sides of the domains that can have a cutover, sorted by writer hostgroup.
     #[must_use]
-    pub fn with_sides(self, sides: Vec<ServingSide>) -> Self {
+    pub fn with_sides(self, sides: impl Into<Arc<[ServingSide]>>) -> Self {
+        let sides = sides.into();
         Self { sides, ..self }
     }
 
     /// The serving sides of the domains that can have a cutover.
     #[must_use]
-    pub fn sides(&self) -> &[ServingSide] {
+    pub fn sides(&self) -> &Arc<[ServingSide]> {
         &self.sides
     }
 
@@ -130,19 +187,35 @@ impl Placement {
         servers.any(|server| server.weight > 0)
     }
 
+    /// The servers of a hostgroup, sorted by address.
+    #[must_use]
+    pub fn of(&self, protocol: Protocol, hostgroup: HostgroupId) -> &[Arc<Server>] {
+        let all = self.servers(protocol);
+        let rest = &all[all.partition_point(|server| server.hostgroup < hostgroup)..];
+        &rest[..rest.partition_point(|server| server.hostgroup == hostgroup)]
+    }
+
+    /// The server with this address in a hostgroup.
+    #[must_use]
+    pub fn server(
+        &self,
+        protocol: Protocol,
+        hostgroup: HostgroupId,
+        address: &ServerAddress,
+    ) -> Option<&Server> {
+        let own = self.of(protocol, hostgroup);
+        let at = own.binary_search_by(|server| server.address.cmp(address));
+        Some(&own[at.ok()?])
+    }
+
     /// The ONLINE servers of a hostgroup.
     pub fn online(
         &self,
         protocol: Protocol,
         hostgroup: HostgroupId,
     ) -> impl Iterator<Item = &Server> {
-        let all = self.servers(protocol);
-        let start = all.partition_point(|server| server.hostgroup < hostgroup);
-        all[start..]
-            .iter()
-            .map(|server| &**server)
-            .take_while(move |server| server.hostgroup == hostgroup)
-            .filter(|server| server.status == ServerStatus::Online)
+        let own = self.of(protocol, hostgroup).iter().map(|server| &**server);
+        own.filter(|server| server.status == ServerStatus::Online)
     }
 }
 

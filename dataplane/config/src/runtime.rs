@@ -9,6 +9,7 @@ use quorumsql_types::{HostgroupId, Protocol};
 use crate::accounts::{ANY_NAME, Accounts, ProbeAccount};
 use crate::hostgroups::{Hostgroups, ReplicationPair};
 use crate::origin::Origin;
+use crate::pairs::Pairs;
 use crate::placement::Placement;
 use crate::rules::RuleSet;
 use crate::tls::ClientTls;
@@ -67,8 +68,8 @@ pub struct ProtocolConfig {
     /// Workload routes, limits, tenants and breakers; `None` if there is no active row.
     pub workload: Option<Arc<WorkloadConfig>>,
     /// The writer and reader hostgroups of each failover domain: a replication pair, a Galera
-    /// cluster or a replication group. Sorted by the writer hostgroup.
-    pub pairs: Vec<ReplicationPair>,
+    /// cluster or a replication group.
+    pub pairs: Pairs,
     /// Attributes by hostgroup.
     pub hostgroups: Hostgroups,
     /// The global variables.
@@ -93,20 +94,19 @@ impl ProtocolConfig {
 
     /// The hostgroups of the failover domain whose writer hostgroup is `writer`.
     pub fn pair_of_writer(&self, writer: HostgroupId) -> Option<ReplicationPair> {
-        let at = self.pairs.binary_search_by_key(&writer, |pair| pair.writer);
-        Some(self.pairs[at.ok()?])
+        self.pairs.of_writer(writer)
     }
 
     /// The writer hostgroup of a reader hostgroup. Any other hostgroup is its own writer.
     #[inline]
     pub fn writer_of(&self, hostgroup: HostgroupId) -> HostgroupId {
-        let pair = self.pairs.iter().find(|pair| pair.reader == hostgroup);
+        let pair = self.pairs.of_reader(hostgroup);
         pair.map_or(hostgroup, |pair| pair.writer)
     }
 
     /// Whether `hostgroup` is the writer or the reader hostgroup of a failover domain.
     pub fn is_in_domain(&self, hostgroup: HostgroupId) -> bool {
-        self.pairs.iter().any(|pair| pair.includes(hostgroup))
+        self.pairs.of(hostgroup).is_some()
     }
 
     /// The time limit of a statement: `rule` (the rules' `timeout` in milliseconds), else the

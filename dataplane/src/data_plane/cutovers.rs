@@ -102,7 +102,7 @@ impl DataPlane {
         let (shared, current) = (&self.plane.shared, self.placement());
         let sides = current.sides().iter();
         let formers: HashMap<_, _> = sides.map(|it| (it.pair.writer, it)).collect();
-        for side in next.sides() {
+        for side in next.sides().iter() {
             let former = formers.get(&side.pair.writer);
             let Some(former) = former.filter(|it| it.pair == side.pair) else {
                 continue;

@@ -19,7 +19,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorumsql_config::{
-    HostgroupId, Placement, Protocol, RuntimeConfig, RuntimeState, Server, ServerAddress,
+    HostgroupId, HostgroupSet, Placement, Protocol, RuntimeConfig, RuntimeState, Server,
+    ServerAddress,
 };
 use quorumsql_io::Listener;
 use quorumsql_observe::stats::Stats;
@@ -183,6 +184,34 @@ impl DataPlane {
         self.configure_logins();
         self.configure_logs();
         self.plane.shared.rows.wake_workers();
+    }
+
+    /// Like [`Self::swap`], for a `placement` whose servers differ from those in force only in
+    /// `hostgroups`. These include all hostgroups of a failover domain, or none.
+    pub fn swap_in(&self, placement: Placement, hostgroups: &HostgroupSet) {
+        let _turn = self.plane.swaps.lock();
+        let (shared, before) = (&self.plane.shared, self.placement());
+        let has_other_holds = !Arc::ptr_eq(placement.sides(), before.sides())
+            || placement.transaction_holds() != before.transaction_holds();
+        let state = RuntimeState {
+            config: self.config(),
+            placement: Arc::new(placement),
+        };
+        shared.dialer.passwords.follow(&state);
+        if has_other_holds {
+            self.leave_former_sides(&state.placement);
+        }
+        shared.rows.apply_in(&state, hostgroups);
+        if has_other_holds {
+            shared.rows.follow_cutovers(&state);
+        }
+        shared.domains.follow_in(&state, &shared.rows, hostgroups);
+        let has_workload = |(of, _): &(Protocol, _)| state.config.side(*of).workload.is_some();
+        if hostgroups.iter().any(has_workload) {
+            shared.workload.follow(&state);
+        }
+        shared.state.store(Arc::new(state));
+        shared.rows.wake_workers();
     }
 
     /// Replaces the route leases of all domains. A domain that is not named is never fenced.

@@ -166,10 +166,13 @@ async fn accept_tls(
     ctx: &WorkerContext,
     protocol: Protocol,
 ) -> Result<(), TlsError> {
-    let done = link
-        .start_tls(TlsRole::Server(tls.config()))
-        .await
-        .map_err(TlsError::from);
+    let handshake = async {
+        let hello = link.recv().await?;
+        let config = tls.config_for(&hello);
+        link.unread(hello);
+        link.start_tls(TlsRole::Server(config)).await
+    };
+    let done = handshake.await.map_err(TlsError::from);
     let cells = ctx.stats(protocol);
     match &done {
         Ok(()) => cells.tls_handshakes.add(1),

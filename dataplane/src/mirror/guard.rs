@@ -136,11 +136,9 @@ impl WriteGuard {
 /// Whether the configuration has `target` as the original's server, or in that server's domain.
 fn is_in_domain<R: Request>(ctx: &WorkerContext, original: &Server, target: &Server) -> bool {
     let (config, candidates) = (ctx.config(), ctx.candidates());
-    let pairs = config.side(R::Dialect::PROTOCOL).pairs.iter();
-    let mut members = pairs
-        .map(|pair| [pair.writer, pair.reader])
-        .filter(|hostgroups| hostgroups.contains(&original.hostgroup))
-        .flatten()
+    let pairs = &config.side(R::Dialect::PROTOCOL).pairs;
+    let mut members = (pairs.of(original.hostgroup).into_iter())
+        .flat_map(|pair| [pair.writer, pair.reader])
         .flat_map(|hostgroup| candidates.of(R::Dialect::PROTOCOL, hostgroup));
     original.address == target.address
         || members.any(|member| member.server.address == target.address)

@@ -21,7 +21,9 @@ async fn run_until(proxy: &Proxy, clients: &mut [Conn; 2], sql: &str, verdict: &
             run(client, &[sql]).await;
         }
         let mut rows = proxy.plane.sharing(Protocol::Mysql).into_iter();
-        let found = rows.find(|row| row.database == "demo").map(|row| row.verdict);
+        let found = rows
+            .find(|row| row.database == "demo")
+            .map(|row| row.verdict);
         assert_ne!(found, Some("not verified"));
         equal(found, Some(verdict))
     };
@@ -31,7 +33,7 @@ async fn run_until(proxy: &Proxy, clients: &mut [Conn; 2], sql: &str, verdict: &
 #[test]
 fn open_sessions_need_no_login_for_a_new_verdict() {
     let server = MariaDb::start(1, &[]);
-    server.root(
+    let _created = server.root(
         "CREATE TABLE demo.visits (n INT); CREATE TABLE demo.notes (n INT);
          GRANT TRIGGER, SELECT, SHOW VIEW ON *.* TO monitor@'%';
          CREATE USER owner@'%' IDENTIFIED BY 'owner'; GRANT ALL ON demo.* TO owner@'%';

@@ -101,10 +101,11 @@ impl Setup {
         let side = ProtocolConfig {
             users,
             rules: Arc::new(rules),
-            pairs: vec![ReplicationPair {
+            pairs: ReplicationPair {
                 writer: HostgroupId(WRITER),
                 reader: HostgroupId(READER),
-            }],
+            }
+            .into(),
             variables: Arc::new(self.variables),
             monitor: Some(Arc::new(ProbeAccount {
                 user: "monitor".into(),

@@ -11,7 +11,10 @@ async fn open_sessions_need_no_login_for_a_new_verdict() {
     let server = Postgres::start(&[]);
     // With so many schemas, statements do not wait for their verdicts.
     let schemas: String = (0..21).map(|n| format!("CREATE SCHEMA s{n}; ")).collect();
-    let setup = "ALTER ROLE demo NOSUPERUSER; CREATE TABLE visits (n int); GRANT ALL ON visits TO demo";
+    // The role's setting would change the meaning of the catalog's queries.
+    let setup =
+        "ALTER ROLE demo NOSUPERUSER; ALTER ROLE demo SET standard_conforming_strings = off;
+        CREATE TABLE visits (n int); GRANT ALL ON visits TO demo";
     directly(&server, &format!("{schemas} {setup}"));
     let plane = Setup::writer(&server, 5).start_on(2);
     let clients = [plane.client().await, plane.client().await];
@@ -22,18 +25,15 @@ async fn open_sessions_need_no_login_for_a_new_verdict() {
                 run(client, "INSERT INTO visits VALUES (1)").await;
             }
             let found = row().map(|row| (row.verdict, row.routines.len()));
-            equal(found, Some(("shared", routines)))
+            equal(found, Some(("shared", routines))).map_err(|text| format!("{text}: {:?}", row()))
         };
         eventually("the verdict", POLLING, has_verdict).await;
     };
-    // Settings that would change the meaning of the catalog's queries.
-    for client in &clients {
-        run(client, "SET standard_conforming_strings = off").await;
-        run(client, "SET search_path = public, pg_catalog").await;
-    }
     write_until(0).await;
     let pins = |name: &str| {
-        format!("CREATE FUNCTION {name}() RETURNS void LANGUAGE plpgsql AS 'BEGIN SET app.x = 1; END'")
+        format!(
+            "CREATE FUNCTION {name}() RETURNS void LANGUAGE plpgsql AS 'BEGIN SET app.x = 1; END'"
+        )
     };
     directly(&server, &pins("first"));
     write_until(1).await;

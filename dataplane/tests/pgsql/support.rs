@@ -81,10 +81,11 @@ impl Setup {
             users,
             rules: Arc::new(rules),
             firewall: self.firewall,
-            pairs: vec![ReplicationPair {
+            pairs: ReplicationPair {
                 writer: WRITER,
                 reader: READER,
-            }],
+            }
+            .into(),
             variables: Arc::new(variables),
             monitor: Some(Arc::new(ProbeAccount {
                 user: "monitor".into(),

@@ -76,10 +76,11 @@ impl Proxy {
                     .expect("the rules are good")
                     .0,
             ),
-            pairs: vec![ReplicationPair {
+            pairs: ReplicationPair {
                 writer: WRITER,
                 reader: READER,
-            }],
+            }
+            .into(),
             variables: Arc::new(variables),
             ..ProtocolConfig::default()
         };

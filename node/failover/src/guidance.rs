@@ -46,7 +46,14 @@ impl Holder {
             guidance.drain_orders = Some(reports.take_drain_orders(node));
             false
         });
-        for (id, held) in self.domains.borrow().iter() {
+        let targets = self.node.runtime.current_targets();
+        let of_withheld = withheld
+            .iter()
+            .filter_map(|(server, _)| targets.get(server));
+        let mut ids = self.guiding.lock().clone();
+        ids.extend(of_withheld.flat_map(|target| &target.domains));
+        let domains = self.domains.borrow();
+        for (id, held) in ids.iter().filter_map(|id| domains.get_key_value(id)) {
             let hold = held
                 .hold
                 .lock()

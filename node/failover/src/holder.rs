@@ -40,6 +40,8 @@ pub struct Holder {
     pub(super) reports: watch::Sender<Reports>,
     pub(super) grants: watch::Sender<Grants>,
     pub(super) bursts: watch::Sender<Bursts>,
+    /// The domains whose last evaluation has found a hold or an admission.
+    pub(super) guiding: Mutex<HashSet<DomainId>>,
     /// The voters have sent their first reports, or the wait for those reports has ended.
     pub(super) has_listened: AtomicBool,
     pub(super) equal_schemas: Arc<EqualSchemas>,
@@ -122,6 +124,7 @@ impl Holder {
             reports,
             grants: watch::Sender::new(grants),
             bursts,
+            guiding: Mutex::default(),
             has_listened: AtomicBool::new(false),
             equal_schemas: Arc::default(),
             proposal_places: Semaphore::new(PROPOSALS),

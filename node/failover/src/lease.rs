@@ -22,6 +22,13 @@ pub struct Renewal {
     pub(super) confirmed_ago: Duration,
 }
 
+impl Renewal {
+    /// The part of each lease that has passed.
+    pub(super) fn age(self) -> Duration {
+        BootTime(self.sent).elapsed() + self.confirmed_ago
+    }
+}
+
 /// The fences for the data plane to enforce. A local override that names a domain's writer lifts
 /// the fence of that domain.
 pub fn fences(effective: &Effective, renewal: Option<Renewal>) -> Vec<Fence> {

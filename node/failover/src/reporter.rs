@@ -36,7 +36,7 @@ const CUT_OFF: Duration = Duration::from_secs(10);
 
 /// The domains in step `drain`, each with its old writer.
 fn drains(effective: &Effective) -> Vec<(DomainId, &ServerAddress)> {
-    let drains = effective.committed.domains.iter().filter_map(|domain| {
+    let drains = effective.draining().filter_map(|domain| {
         let promotion = &effective.states.of(domain).promotion;
         let old = promotion.old_writer.as_ref()?;
         (promotion.step == Some(Step::Drain)).then_some((domain.id, old))
@@ -59,6 +59,28 @@ pub(super) struct Reporter {
     guided_at: Instant,
     /// The domains that are logged as fenced.
     fenced: HashSet<DomainId>,
+    fences: Option<FencesInForce>,
+}
+
+/// What the data plane's fences were made of.
+struct FencesInForce {
+    effective: Arc<Effective>,
+    renewal: Option<Renewal>,
+    /// `None` if no domain needs a lease.
+    shortest_lease: Option<Duration>,
+}
+
+impl FencesInForce {
+    /// Whether new fences would gain nothing. A burst of reports renews the lease far more often than
+    /// is of use, and new fences are work for every domain.
+    fn suffice(&self, effective: &Effective) -> bool {
+        let is_fresh = |lease: Duration| {
+            (self.renewal).is_some_and(|renewal| renewal.age() < lease / RENEWALS / 2)
+        };
+        Arc::ptr_eq(&self.effective.committed, &effective.committed)
+            && self.effective.overrides == effective.overrides
+            && self.shortest_lease.is_none_or(is_fresh)
+    }
 }
 
 impl Reporter {
@@ -75,6 +97,7 @@ impl Reporter {
             unanswered_since: None,
             guided_at: Instant::now(),
             fenced,
+            fences: None,
         };
         reporter.set_fences();
         reporter
@@ -232,14 +255,8 @@ impl Reporter {
             pause
         };
         self.set_fences();
-        let policies = effective
-            .committed
-            .domains
-            .iter()
-            .map(|domain| &domain.policy);
-        let fencing = policies.filter(|policy| policy.minority != MinorityPolicy::ServeLastKnown);
-        fencing
-            .map(|policy| policy.route_lease / RENEWALS)
+        let lease = self.fences.as_ref().and_then(|it| it.shortest_lease);
+        (lease.map(|lease| lease / RENEWALS).into_iter())
             .chain(is_draining.then_some(DRAIN_REPORTS))
             .fold(pause, Duration::min)
     }
@@ -328,7 +345,18 @@ impl Reporter {
     /// Sets the data plane's fences for the state in force, and returns that state.
     fn set_fences(&mut self) -> Arc<Effective> {
         let effective = self.exchange.node.runtime.effective();
-        let fences = lease::fences(&effective, *self.exchange.node.renewal.lock());
+        if (self.fences.as_ref()).is_some_and(|fences| fences.suffice(&effective)) {
+            return effective;
+        }
+        let renewal = *self.exchange.node.renewal.lock();
+        let policies = effective.committed.domains.iter().map(|it| &it.policy);
+        let fencing = policies.filter(|policy| policy.minority != MinorityPolicy::ServeLastKnown);
+        self.fences = Some(FencesInForce {
+            effective: Arc::clone(&effective),
+            renewal,
+            shortest_lease: fencing.map(|policy| policy.route_lease).min(),
+        });
+        let fences = lease::fences(&effective, renewal);
         let expired = fences.iter().filter(|fence| fence.remaining().is_zero());
         let fenced: HashSet<_> = expired
             .map(|fence| DomainId {

@@ -71,7 +71,7 @@ async fn ask(node: &LocalNode, member: u64, writer: HostgroupId) -> Option<NodeS
 
 /// The cutovers that wait for the nodes' sessions.
 pub(super) fn draining(effective: &Effective) -> Vec<(DomainId, &Cutover)> {
-    let cutovers = effective.committed.domains.iter().filter_map(|domain| {
+    let cutovers = effective.draining().filter_map(|domain| {
         let cutover = effective.states.of(domain).cutover.as_ref()?;
         cutover.is_draining().then_some((domain.id, cutover))
     });

@@ -107,7 +107,13 @@ impl Holder {
             held.note_incident(view.survey.at);
         }
         held.memory.lock().clone_from(&view.memory);
-        *held.hold.lock() = guidance::hold(&view.alerts);
+        let hold = guidance::hold(&view.alerts);
+        *held.hold.lock() = hold;
+        if hold.is_some() || !view.memory.admissions.is_empty() {
+            self.guiding.lock().insert(id);
+        } else {
+            self.guiding.lock().remove(&id);
+        }
         Ok(view)
     }
 }

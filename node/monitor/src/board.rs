@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorumsql_config::Protocol;
 use quorumsql_runtime::{Target, Targets};
-use quorumsql_topology::{DomainId, Observation, Observations, ServerId, Vote};
+use quorumsql_topology::{DomainId, Observation, Observations, Published, ServerId, Vote};
 use rusqlite::types::Value as SqlValue;
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::{Instant, timeout_at};
@@ -48,7 +48,7 @@ pub(super) struct FollowUp {
 pub(super) struct Board {
     state: Mutex<State>,
     reports: broadcast::Sender<ProbeNotice>,
-    /// Signals that `State::publish_at` has become earlier.
+    /// Signals that a publication has become due earlier.
     publication: Notify,
 }
 
@@ -64,6 +64,10 @@ struct State {
     silent: usize,
     /// When new observations must be published for placement.
     publish_at: Option<Instant>,
+    /// The servers whose observations are due by then.
+    changed: HashSet<ServerId>,
+    /// When the observations of all servers are due.
+    publish_all_at: Option<Instant>,
     /// A leader rules on the machines behind names.
     is_supervised: bool,
     /// The end of the last period in which the checks took all the time of their thread.
@@ -125,7 +129,7 @@ impl Board {
             .values()
             .filter(|entry| entry.record.is_silent())
             .count();
-        self.publish_soon(state, ObservedChange::Status, Instant::now());
+        self.publish_soon(state, None, ObservedChange::Status, Instant::now());
         changed
     }
 
@@ -169,7 +173,11 @@ impl Board {
         let reconnect = is_role && record.is_unconfirmed();
 
         if was_silent != is_silent {
+            let was_isolated = state.is_isolated();
             state.count_silent(state.silent + usize::from(is_silent) - usize::from(was_silent));
+            if was_isolated != state.is_isolated() {
+                self.publish_soon(state, None, ObservedChange::Status, now);
+            }
         }
         if was_writable != is_writable {
             target
@@ -177,7 +185,7 @@ impl Board {
                 .iter()
                 .for_each(|domain| state.update_search(*domain, now));
         }
-        self.publish_soon(state, change, now);
+        self.publish_soon(state, Some(&target.server), change, now);
         let is_news = change == ObservedChange::Opinion;
         if is_role && (is_news || matches!(cause, Cause::Request | Cause::Recheck)) {
             // There may be no receiver.
@@ -206,48 +214,79 @@ impl Board {
         }
     }
 
-    /// Schedules a publication. Placing servers takes time in proportion to their number, so
-    /// changes are batched for a proportional time.
-    fn publish_soon(&self, state: &mut State, change: ObservedChange, now: Instant) {
+    /// Schedules the publication of a `change` of one `server`, or else of all. Latency and lag change
+    /// all the time, so they are published for all servers together, and more rarely in a large fleet.
+    fn publish_soon(
+        &self,
+        state: &mut State,
+        server: Option<&ServerId>,
+        change: ObservedChange,
+        now: Instant,
+    ) {
         let for_each_server = |micros| Duration::from_micros(micros * state.servers.len() as u64);
-        let at = match change {
+        let (server, delay) = match change {
             ObservedChange::Nothing => return,
-            ObservedChange::Latency => now + for_each_server(10_000).max(Duration::from_secs(2)),
-            ObservedChange::Lag => now + for_each_server(2_000),
-            ObservedChange::Status | ObservedChange::Opinion => now + for_each_server(50),
+            ObservedChange::Latency => (None, for_each_server(10_000).max(Duration::from_secs(2))),
+            ObservedChange::Lag => (None, for_each_server(2_000)),
+            // Each placement copies the list of all servers, so changes that come together are batched.
+            ObservedChange::Status | ObservedChange::Opinion => (server, for_each_server(5)),
         };
-        if state.publish_at.is_none_or(|planned| at < planned) {
-            state.publish_at = Some(at);
+        state.changed.extend(server.cloned());
+        let planned = match server {
+            Some(_) => &mut state.publish_at,
+            None => &mut state.publish_all_at,
+        };
+        if planned.is_none_or(|planned| now + delay < planned) {
+            *planned = Some(now + delay);
             self.publication.notify_one();
         }
     }
 
     /// Keeps `placement` up to date until the task is aborted.
-    pub(super) async fn publish(self: Arc<Self>, placement: watch::Sender<Observations>) {
+    pub(super) async fn publish(self: Arc<Self>, placement: watch::Sender<Published>) {
         loop {
-            let planned = self.state.lock().publish_at;
+            let planned = {
+                let state = self.state.lock();
+                state
+                    .publish_at
+                    .into_iter()
+                    .chain(state.publish_all_at)
+                    .min()
+            };
             match planned {
                 None => self.publication.notified().await,
                 Some(at) if Instant::now() < at => {
                     drop(timeout_at(at, self.publication.notified()).await)
                 }
                 Some(_) => {
-                    self.state.lock().publish_at = None;
-                    placement.send_replace(self.observations());
+                    let (due, is_all) = self.take_due();
+                    placement.send_modify(|published| {
+                        if is_all {
+                            return published.replace(due);
+                        }
+                        for (server, observation) in due {
+                            published.update(server, observation);
+                        }
+                    });
                 }
             }
         }
     }
 
-    fn observations(&self) -> Observations {
-        let (state, now) = (self.state.lock(), Instant::now());
-        let mut all = Observations::with_capacity(state.servers.len());
-        all.extend(
-            state.servers.iter().filter_map(|(server, entry)| {
-                Some((server.clone(), state.observation(entry, now)?))
-            }),
-        );
-        all
+    /// The observations to publish, and whether they are those of all servers.
+    fn take_due(&self) -> (Observations, bool) {
+        let (state, now) = (&mut *self.state.lock(), Instant::now());
+        let changed = std::mem::take(&mut state.changed);
+        state.publish_at = None;
+        let is_all = state.publish_all_at.take_if(|at| *at <= now).is_some();
+        let observed = |(server, entry): (&ServerId, &BoardEntry)| {
+            Some((server.clone(), state.observation(entry, now)?))
+        };
+        if is_all {
+            return (state.servers.iter().filter_map(observed).collect(), true);
+        }
+        let entries = (changed.iter()).filter_map(|server| state.servers.get_key_value(server));
+        (entries.filter_map(observed).collect(), false)
     }
 
     pub(super) fn observation(&self, server: &ServerId) -> Option<Observation> {
@@ -271,7 +310,7 @@ impl Board {
             for entry in state.servers.values_mut() {
                 entry.record.machine.stop_waiting();
             }
-            self.publish_soon(state, ObservedChange::Status, Instant::now());
+            self.publish_soon(state, None, ObservedChange::Status, Instant::now());
         }
     }
 
@@ -279,7 +318,7 @@ impl Board {
         let state = &mut *self.state.lock();
         let entry = state.servers.get_mut(server);
         if entry.is_some_and(|entry| entry.record.machine.admit(machine, admitted)) {
-            self.publish_soon(state, ObservedChange::Status, Instant::now());
+            self.publish_soon(state, Some(server), ObservedChange::Status, Instant::now());
             // There may be no receiver.
             let _ = self.reports.send(ProbeNotice {
                 server: server.clone(),

@@ -6,7 +6,7 @@
 //!                          │ each probe's result
 //!                          ▼
 //!                        board ─► record (vote, facts, shun) ─► reports ─► failover
-//!                          │                                └─► watch<Observations> ─► runtime
+//!                          │                                └─► watch<Published> ─► runtime
 //!                          └─► history (`monitor.*_log`), stats
 //! ```
 //! Each server has one connection, on which the checks take turns. No check depends on the result
@@ -49,7 +49,7 @@ use futures::future::join;
 use quorumsql_runtime::Targets;
 use quorumsql_servers::probe::Prober;
 use quorumsql_tasks::restart_on_panic;
-use quorumsql_topology::{Observation, Observations, ServerId};
+use quorumsql_topology::{Observation, Published, ServerId};
 use rusqlite::types::Value as SqlValue;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
@@ -82,7 +82,7 @@ impl Monitor {
     pub fn start(
         targets: watch::Receiver<Arc<Targets>>,
         prober: Prober,
-    ) -> (Self, watch::Receiver<Observations>) {
+    ) -> (Self, watch::Receiver<Published>) {
         let board = Arc::new(Board::new());
         let watched = Arc::clone(&board);
         let load = AbortOnDrop::spawn_on(&prober, |_| load::watch(watched));
@@ -111,9 +111,9 @@ impl Monitor {
         (board, load): (Arc<Board>, AbortOnDrop),
         phase: Phase,
         spawn: impl Fn(Rounds) -> AbortOnDrop + Send + 'static,
-    ) -> (Self, watch::Receiver<Observations>) {
+    ) -> (Self, watch::Receiver<Published>) {
         let phase = Arc::new(phase);
-        let (placement, observed) = watch::channel(Observations::new());
+        let (placement, observed) = watch::channel(Published::default());
         let supervisor = AbortOnDrop::spawn(supervise(
             targets,
             Arc::clone(&board),

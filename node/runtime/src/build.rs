@@ -94,7 +94,7 @@ mod tests {
         let (config, _) = build(&committed, None, &mut Default::default());
         assert_eq!((config.index, config.revision), (30, 3));
         assert_eq!(
-            config.mysql.pairs,
+            *config.mysql.pairs,
             [ReplicationPair {
                 writer: HostgroupId(10),
                 reader: HostgroupId(20)

@@ -6,11 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::{Demotion, HostgroupId, Protocol};
-use quorumsql_topology::cutover::Cutover;
-use quorumsql_topology::promotion::Step;
 use quorumsql_topology::{Domain, DomainId};
 
-use crate::{Effective, States};
+use crate::{Effective, States, states};
 
 /// The first phase of one drain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,14 +31,18 @@ impl Effective {
 
     /// The domains in the first phase of a drain, each with the time at which that phase began.
     pub fn transaction_holds(&self) -> impl Iterator<Item = (&Domain, Instant)> {
-        (self.committed.domains.iter())
+        (self.draining())
             .filter_map(|domain| Some((domain, self.holds_transactions_since(domain.id)?)))
     }
 
+    /// The domains whose switchover or cutover waits for the nodes' running work.
+    pub fn draining(&self) -> impl Iterator<Item = &Domain> {
+        let stored = self.states.draining();
+        (stored.filter_map(|id| self.committed.domain(id))).filter(|it| self.is_draining(it))
+    }
+
     fn is_draining(&self, domain: &Domain) -> bool {
-        let state = self.states.of(domain);
-        state.promotion.step == Some(Step::Drain)
-            || state.cutover.as_ref().is_some_and(Cutover::is_draining)
+        states::is_draining(self.states.of(domain))
     }
 }
 
@@ -70,9 +72,7 @@ pub(super) fn first_phases(
         }
         Some((domain.id, phase))
     };
-    let domains = next.committed.domains.iter();
-    let draining = domains.filter(|domain| next.is_draining(domain));
-    draining.filter_map(phase_of).collect()
+    next.draining().filter_map(phase_of).collect()
 }
 
 /// Logs the first phases that have ended since `before`. Call it when `now` is in force.

@@ -8,9 +8,9 @@
 //! monitor ─► Observations ────────────────┘                                        Effective, Consensus::runtime_live
 //! ```
 //!
-//! The configuration is rebuilt when `Applied::runtime_index` advances. Servers are placed after
-//! each rebuild, and also when a role or an observation changes. Placing servers touches neither
-//! users nor rules.
+//! The configuration is rebuilt when `Applied::runtime_index` advances. All servers are placed
+//! after each rebuild. When a role or an observation changes, only the hostgroups that it concerns
+//! are placed anew (`scope`). Placing servers touches neither users nor rules.
 //!
 //! Each module is built separately (`modules`), by the same code with which the leader checked it.
 //! If a module still cannot be built, it gets a substitute (`faults`) and the other modules take
@@ -41,12 +41,14 @@ mod narrowing;
 mod options;
 mod overrides;
 mod passwords;
+mod placed;
 mod placement;
 mod routes;
 mod row;
 mod rows;
 mod rule_attributes;
 mod rules;
+mod scope;
 mod servers;
 mod sides;
 mod source;
@@ -78,12 +80,14 @@ use quorumsql_dataplane::DataPlane;
 use quorumsql_raft::Consensus;
 use quorumsql_store::command::Applied;
 use quorumsql_topology::discovery::Source;
-use quorumsql_topology::{DomainId, Observations};
+use quorumsql_topology::{DomainId, Observations, Published};
 use tokio::sync::watch;
 
 use self::build::Carried;
 use self::drains::{FirstPhase, PhaseEnds};
-use self::servers::PlacedServers;
+use self::placed::PlacedServers;
+use self::scope::Scope;
+use self::servers::Inputs;
 use self::source::{Committed, SourceError};
 use crate::tls::{Certificates, TlsByServer};
 
@@ -136,6 +140,21 @@ impl Effective {
         } else {
             0
         }
+    }
+}
+
+/// The inputs of a placement that concern all hostgroups, and the version of its observations.
+struct Basis {
+    config: Arc<RuntimeConfig>,
+    observed: u64,
+    live_nodes: u32,
+    is_cut_off: bool,
+}
+
+impl Basis {
+    fn differs_only_in_observations(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.config, &other.config)
+            && (self.live_nodes, self.is_cut_off) == (other.live_nodes, other.is_cut_off)
     }
 }
 
@@ -207,8 +226,15 @@ impl Runtime {
             tracing::error!(error, "starting without a configuration");
             RuntimeConfig::default()
         });
-        let placement = place(&mut effective, &Observations::default(), members.max(1))
-            .with_sides(sides::serving(&effective, false));
+        let inputs = Inputs {
+            config: &config,
+            observations: &Observations::default(),
+            live_nodes: members.max(1),
+            is_cut_off: false,
+            scope: None,
+            before: &Placement::default(),
+        };
+        let placement = servers::place(&mut effective, &inputs);
         runtime.publish(effective);
         (
             runtime,
@@ -221,7 +247,7 @@ impl Runtime {
 
     /// Applies each committed configuration, role and observation to `dataplane`, for as long as
     /// the future is polled.
-    pub async fn follow(&self, dataplane: &DataPlane, mut observed: watch::Receiver<Observations>) {
+    pub async fn follow(&self, dataplane: &DataPlane, mut observed: watch::Receiver<Published>) {
         let mut applied = self.consensus.watch();
         let (mut certificates, mut overrides) =
             (self.certificates.watch(), self.overrides.list.subscribe());
@@ -230,6 +256,7 @@ impl Runtime {
         let mut is_cut_off = self.is_cut_off.subscribe();
         let mut phase_ends = self.phase_ends.subscribe();
         let mut reread_at = Instant::now() + RETRY_INTERVAL;
+        let mut basis = None;
         self.consensus.runtime_live(config.index);
         loop {
             let Applied {
@@ -285,17 +312,12 @@ impl Runtime {
                 }
             }
             if configures || observed_anew || failover_index > effective.states.index {
-                let observations = observed.borrow_and_update().clone();
-                if let Err(error) = caught(|| {
-                    self.put_in_force(
-                        dataplane,
-                        &config,
-                        &effective,
-                        failover_index,
-                        &observations,
-                    )
-                }) {
-                    trouble = Some(format!("servers stay where they were: {error}"));
+                let roles = (&*effective, failover_index);
+                let known = basis.take();
+                match caught(|| self.put_in_force(dataplane, &config, roles, &mut observed, known))
+                {
+                    Ok(now) => basis = Some(now),
+                    Err(error) => trouble = Some(format!("servers stay where they were: {error}")),
                 }
             }
             let troubled = trouble.is_some();
@@ -317,15 +339,16 @@ impl Runtime {
         }
     }
 
-    /// Places servers by the roles of `failover_index` or later, and hands them to the data plane together with `config`.
+    /// Places servers by the roles of `failover_index` or later, and hands them to the data plane together
+    /// with `config`. `known` is the basis of the placement in force.
     fn put_in_force(
         &self,
         dataplane: &DataPlane,
         config: &Arc<RuntimeConfig>,
-        effective: &Effective,
-        failover_index: u64,
-        observations: &Observations,
-    ) -> Result<(), String> {
+        (effective, failover_index): (&Effective, u64),
+        observed: &mut watch::Receiver<Published>,
+        known: Option<Basis>,
+    ) -> Result<Basis, String> {
         let mut effective = effective.clone();
         let has_new_roles = failover_index > effective.states.index;
         if has_new_roles {
@@ -334,12 +357,34 @@ impl Runtime {
         let ends = self.phase_ends.borrow().clone();
         let before = self.effective();
         effective.first_phases = drains::first_phases(&before, &effective, ends.as_ref());
-        let placement = place(&mut effective, observations, *self.live_nodes.borrow())
-            .with_sides(sides::serving(&effective, *self.is_cut_off.borrow()));
-        dataplane.swap(RuntimeState {
+        let observations = observed.borrow_and_update();
+        let basis = Basis {
             config: Arc::clone(config),
-            placement: Arc::new(placement),
-        });
+            observed: observations.version(),
+            live_nodes: *self.live_nodes.borrow(),
+            is_cut_off: *self.is_cut_off.borrow(),
+        };
+        let scope = known
+            .filter(|known| known.differs_only_in_observations(&basis))
+            .and_then(|known| observations.changed_since(known.observed))
+            .and_then(|servers| Scope::of_change(&before, &effective, servers));
+        let inputs = Inputs {
+            config,
+            observations: &observations,
+            live_nodes: basis.live_nodes,
+            is_cut_off: basis.is_cut_off,
+            scope: scope.as_ref(),
+            before: &dataplane.placement(),
+        };
+        let placement = servers::place(&mut effective, &inputs);
+        drop(observations);
+        match scope {
+            Some(scope) => dataplane.swap_in(placement, &scope.hostgroups),
+            None => dataplane.swap(RuntimeState {
+                config: Arc::clone(config),
+                placement: Arc::new(placement),
+            }),
+        }
         if has_new_roles {
             tracing::info!(index = effective.states.index, "failover state in force");
         }
@@ -348,7 +393,7 @@ impl Runtime {
         // lets LOAD answer.
         self.publish(effective);
         self.declare_live();
-        Ok(())
+        Ok(basis)
     }
 
     /// Records the index of the MCP server's configuration. After the first call, a change that
@@ -528,10 +573,7 @@ impl Runtime {
         if effective.committed.index == 0 {
             return Some("no configuration has been applied".into());
         }
-        effective
-            .servers
-            .iter()
-            .find_map(|servers| servers.unprobed.clone())
+        effective.servers.iter().find_map(PlacedServers::unprobed)
     }
 
     /// Reads the committed rows into `effective`, and builds the data plane's configuration.
@@ -605,52 +647,6 @@ fn log_news(before: &Committed, now: &Committed) {
             tracing::warn!("{text}; the stored rule uses that engine all the same");
         }
     }
-}
-
-/// Places the servers of `effective`, and records the result in `effective.servers`.
-fn place(effective: &mut Effective, observations: &Observations, live_nodes: u32) -> Placement {
-    let mut demotions = Vec::new();
-    let states = drains::routing_states(effective);
-    let [mysql, pgsql] = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| {
-        let (tls, before) = (
-            &effective.server_tls[protocol.index()],
-            &mut effective.servers[protocol.index()],
-        );
-        let (mut servers, demoted, shown) = servers::place(
-            &effective.committed,
-            &states,
-            &effective.overrides,
-            protocol,
-            observations,
-            tls,
-        );
-        let rows = &effective.committed.side(protocol).servers.attributes;
-        servers::divide_connections(&mut servers, rows, live_nodes);
-        for writers in shown
-            .several_writers
-            .iter()
-            .filter(|writers| !before.several_writers.contains(writers))
-        {
-            tracing::error!(writers, "more than one server of a pair accepts writes");
-        }
-        for text in shown
-            .overfull
-            .iter()
-            .filter(|text| !before.overfull.contains(text))
-        {
-            tracing::error!("{text}");
-        }
-        shown.log_changes(before);
-        demotions.extend(demoted);
-        *before = shown;
-        servers
-    });
-    for demotion in &mut demotions {
-        drains::shorten(demotion, effective);
-    }
-    Placement::new(mysql, pgsql)
-        .with_demotions(demotions)
-        .with_transaction_holds(drains::held_hostgroups(effective))
 }
 
 /// Turns a panic in `work` into an error, because the task that follows the cluster must keep

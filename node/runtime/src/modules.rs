@@ -19,6 +19,7 @@ use crate::domains::{self, Policies};
 use crate::mcp::Mcp;
 use crate::row::{each, find_table};
 use crate::rules::Rules;
+use crate::scope::RowIndex;
 use crate::source::Servers;
 use crate::tls::params;
 use crate::variable_map::{VariableMap, prefix};
@@ -154,6 +155,7 @@ fn servers(
         (servers.rows, servers.columns) = (rows::servers(table)?, table.columns.clone());
     }
     servers.domains = domains::parse(protocol, tables, &servers.rows)?;
+    servers.index = RowIndex::new(&servers.rows, &servers.domains);
     if let Some(table) = table("hostgroup_attributes") {
         servers.attributes = attributes::parse(table, protocol, warnings)?;
     }

@@ -24,6 +24,7 @@ use super::tls::params::SslParams;
 use crate::faults::{ModuleFault, Substitute};
 use crate::modules::{Module, split_name};
 use crate::rules::Rules;
+use crate::scope::RowIndex;
 use crate::variable_map::VariableMap;
 use crate::{aurora, discovery};
 
@@ -61,6 +62,7 @@ pub struct Servers {
     pub tables: Vec<TableRows>,
     /// The domains, still with the default policy.
     pub(super) domains: Vec<Domain>,
+    pub(super) index: RowIndex,
     pub(super) attributes: AttributeRows,
     pub(super) ssl_params: SslParams,
 }

@@ -1,10 +1,11 @@
 //! The committed failover state of all domains, read from the tables that decisions write.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use quorumsql_config::ServerAddress;
 use quorumsql_store::failover::{self, Bookmark, DomainRecord};
+use quorumsql_topology::cutover::Cutover;
 use quorumsql_topology::promotion::rebuild::{Order, Orders};
 use quorumsql_topology::promotion::{Promotion, Step};
 use quorumsql_topology::{Assignment, Domain, DomainId, DomainState, Position, Role};
@@ -21,8 +22,10 @@ pub struct States {
     pub index: u64,
     /// `false` if the cluster has not finalized the upgrade that brings failover.
     pub has_failover: bool,
-    /// Later states share the domains that have not changed.
-    domains: BTreeMap<DomainId, Arc<Stored>>,
+    /// Sorted by id. Later states share the domains that have not changed.
+    domains: Vec<(DomainId, Arc<Stored>)>,
+    /// The domains whose switchover or cutover drains.
+    draining: BTreeSet<DomainId>,
     bookmark: Option<Bookmark>,
 }
 
@@ -38,49 +41,84 @@ impl States {
     pub(crate) fn refresh(&self, connection: &Connection) -> Result<Self, SourceError> {
         let transaction = connection.unchecked_transaction()?;
         let changes = self.bookmark.map(|it| it.read_changes(&transaction));
-        let (records, mut domains) = match changes.transpose()?.flatten() {
-            Some(changes) => (Some(changes), self.domains.clone()),
-            None => (failover::read(&transaction)?, BTreeMap::new()),
+        let (records, mut next) = match changes.transpose()?.flatten() {
+            Some(changes) => (Some(changes), self.clone()),
+            None => (failover::read(&transaction)?, Self::default()),
         };
         let Some(records) = records else {
             return Ok(Self::default());
         };
-        let bookmark = Bookmark::of(&transaction, &records)?;
+        next.bookmark = Bookmark::of(&transaction, &records)?;
+        (next.index, next.has_failover) = (records.index, true);
         for ((protocol, writer), record) in records.domains {
             let state = parse(&record).map_err(|error| {
                 SourceError::Row(format!("failover_roles ({protocol}, {writer}): {error}"))
             })?;
-            let stored = Arc::new(Stored { record, state });
-            domains.extend(DomainId::of_columns(&protocol, writer).map(|id| (id, stored)));
+            if let Some(id) = DomainId::of_columns(&protocol, writer) {
+                next.insert(id, record, state);
+            }
         }
-        Ok(Self {
-            index: records.index,
-            has_failover: true,
-            domains,
-            bookmark,
-        })
+        Ok(next)
+    }
+
+    pub(crate) fn insert(&mut self, id: DomainId, record: DomainRecord, state: DomainState) {
+        if is_draining(&state) {
+            self.draining.insert(id);
+        } else {
+            self.draining.remove(&id);
+        }
+        let stored = Arc::new(Stored { record, state });
+        match self.position(id) {
+            Ok(at) => self.domains[at].1 = stored,
+            Err(at) => self.domains.insert(at, (id, stored)),
+        }
+    }
+
+    fn position(&self, id: DomainId) -> Result<usize, usize> {
+        self.domains.binary_search_by_key(&id, |(id, _)| *id)
+    }
+
+    fn get(&self, id: DomainId) -> Option<&Arc<Stored>> {
+        Some(&self.domains[self.position(id).ok()?].1)
+    }
+
+    /// The ids of the stored domains that drain.
+    pub(crate) fn draining(&self) -> impl Iterator<Item = DomainId> {
+        self.draining.iter().copied()
     }
 
     /// The rows of one domain, with its lock, freeze and downtimes.
     pub fn record(&self, id: DomainId) -> Option<&DomainRecord> {
-        self.domains.get(&id).map(|stored| &stored.record)
+        self.get(id).map(|stored| &stored.record)
     }
 
     /// The rows of all domains.
     pub fn records(&self) -> impl Iterator<Item = &DomainRecord> {
-        self.domains.values().map(|stored| &stored.record)
+        self.domains.iter().map(|(_, stored)| &stored.record)
     }
 
     /// The domains that have been read again since the earlier states `before`.
     pub fn changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = DomainId> {
-        let is_kept = |id, now| (before.domains.get(id)).is_some_and(|then| Arc::ptr_eq(then, now));
-        let all = self.domains.iter();
-        all.filter_map(move |(id, now)| (!is_kept(id, now)).then_some(*id))
+        let all = self.domains.iter().enumerate();
+        all.filter_map(move |(at, (id, now))| {
+            let in_place = before.domains.get(at).filter(|(then, _)| then == id);
+            let then = in_place.map(|(_, then)| then).or_else(|| before.get(*id));
+            (!then.is_some_and(|then| Arc::ptr_eq(then, now))).then_some(*id)
+        })
+    }
+
+    /// Whether [`Self::changed_since`] tells all differences from `before`, which it cannot after the
+    /// removal of a domain.
+    pub(crate) fn continues(&self, before: &Self) -> bool {
+        let mut ids = self.domains.iter().map(|(id, _)| id);
+        self.has_failover == before.has_failover
+            && (before.domains.iter()).all(|(id, _)| ids.any(|own| own == id))
     }
 
     /// Gives the old writer of a switchover in step `drain` its role back, unless it has failed.
     pub(crate) fn keep_old_writer(&mut self, id: DomainId) {
-        if let Some(Stored { state, .. }) = self.domains.get_mut(&id).map(Arc::make_mut)
+        if let Ok(at) = self.position(id)
+            && let Stored { state, .. } = Arc::make_mut(&mut self.domains[at].1)
             && state.promotion.step == Some(Step::Drain)
             && let Some(old) = &state.promotion.old_writer
             && let Some(assignment) = state.roles.get_mut(old)
@@ -92,10 +130,16 @@ impl States {
 
     /// The state of one domain.
     pub fn of(&self, domain: &Domain) -> &DomainState {
-        (self.domains.get(&domain.id))
+        self.get(domain.id)
             .filter(|stored| stored.record.kind == domain.kind.as_str())
             .map_or(&UNDECIDED, |stored| &stored.state)
     }
+}
+
+/// Whether a switchover or a cutover waits for the nodes' running work.
+pub(crate) fn is_draining(state: &DomainState) -> bool {
+    state.promotion.step == Some(Step::Drain)
+        || state.cutover.as_ref().is_some_and(Cutover::is_draining)
 }
 
 fn parse(record: &DomainRecord) -> Result<DomainState, String> {

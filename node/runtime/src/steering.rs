@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorumsql_config::{Protocol, Server};
 use quorumsql_dataplane::DataPlane;
 use quorumsql_raft::MemberStatus;
-use quorumsql_topology::{Observations, Vote};
+use quorumsql_topology::{Observations, Published, Vote};
 use tokio::sync::watch;
 
 use crate::Runtime;
@@ -17,7 +17,7 @@ const STEPS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)
 
 impl Runtime {
     /// Updates workload admission for as long as the future is polled.
-    pub async fn steer(&self, dataplane: &DataPlane, observed: watch::Receiver<Observations>) {
+    pub async fn steer(&self, dataplane: &DataPlane, observed: watch::Receiver<Published>) {
         let mut changes = self.watch();
         loop {
             let committed = changes.borrow_and_update().committed.clone();

@@ -42,6 +42,7 @@ mod facts;
 mod fault;
 pub mod management;
 pub mod promotion;
+mod published;
 pub mod rejoin;
 mod roles;
 pub mod verdict;
@@ -50,4 +51,5 @@ mod words;
 
 pub use quorumsql_positions::{Gtid, Position, proof};
 
+pub use self::published::Published;
 pub use self::{domain::*, facts::*, fault::*, roles::*, vote::*};

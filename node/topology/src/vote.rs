@@ -54,19 +54,20 @@ pub struct Observation {
     /// one node needs this confirmation to close a writer.
     pub confirmed: bool,
     /// Why the newest probe failed. With [`Vote::Up`]: why replication or lag cannot be read.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// The identity of the machine that gave `facts`, which does not depend on the name or address
     /// used. `None` if the server does not tell, or the node's build does not ask.
     #[serde(default)]
     pub machine: Option<String>,
     /// This node sends no writes to `machine` until the leader admits that machine.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub withheld: bool,
     /// The server has announced a shutdown or `offline_mode` since it gave `facts`.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shut_down: bool,
     /// A local override makes the server this node's writer.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overridden: bool,
     /// State for this node's own routing, which is not sent to the leader.
     #[serde(skip)]

@@ -210,6 +210,9 @@ pub struct RowCells {
     pub bytes_recv: Counter,
     /// When the worker last read from the server, by [`quorumsql_io::ticker::micros`].
     pub last_read: Counter,
+    /// For a writer among the readers: the reads that it has taken beyond its share, because no replica
+    /// was current enough.
+    pub extra_reads: Counter,
 }
 
 /// All counters of one worker.

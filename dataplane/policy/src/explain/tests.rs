@@ -58,7 +58,7 @@ fn state(mode: GuardMode) -> RuntimeState {
                 .unwrap()
                 .0,
         ),
-        pairs: vec![ReplicationPair { writer, reader }],
+        pairs: ReplicationPair { writer, reader }.into(),
         variables: Arc::new(Variables {
             routing_guard: mode,
             ..Variables::default()

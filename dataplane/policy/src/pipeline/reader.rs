@@ -147,7 +147,7 @@ pub(super) fn reason_not_to_move(
     }
     let actions = input.rules.actions.as_deref();
     let has_gtid = actions.is_some_and(|actions| actions.gtid_from_hostgroup.is_some());
-    if has_gtid && !side.pairs.contains(&pair) {
+    if has_gtid && !side.pairs.has(pair) {
         return Some(MUST_SEE_WRITES);
     }
     let is_serializable = own.is_serializable || refusals.has_account(origin);
@@ -182,7 +182,7 @@ pub(super) fn choose_follower(
     pair: ReplicationPair,
 ) -> ReaderChoice {
     let (protocol, (level, since)) = (session.protocol(), requirement(side, session, input));
-    if since == 0 || pair.reader == pair.writer || side.pairs.contains(&pair) {
+    if since == 0 || pair.reader == pair.writer || side.pairs.has(pair) {
         ReaderChoice::Ready(0)
     } else if context.is_followed(protocol, pair) {
         context.choose_reader(protocol, pair, level, since)
@@ -209,7 +209,7 @@ pub(super) fn since_if_confined(
         Some(source) if source == pair.writer => since.max(session.reader_facts().wrote),
         Some(_) => return None,
     };
-    (since == 0 || side.pairs.contains(&pair) || context.is_followed(session.protocol(), pair))
+    (since == 0 || side.pairs.has(pair) || context.is_followed(session.protocol(), pair))
         .then_some(since)
 }
 
@@ -223,7 +223,7 @@ pub(super) fn since_if_diverted(
     mut targets: impl Iterator<Item = ReplicationPair>,
 ) -> Option<u64> {
     let (protocol, (_, since)) = (session.protocol(), requirement(side, session, input));
-    let is_followed = |pair| side.pairs.contains(&pair) || context.is_followed(protocol, pair);
+    let is_followed = |pair| side.pairs.has(pair) || context.is_followed(protocol, pair);
     let is_current = |pair: ReplicationPair| {
         pair.reader == pair.writer
             || is_followed(pair) && context.has_caught_up(protocol, pair, since)

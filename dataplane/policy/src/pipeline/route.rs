@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorumsql_config::rules::RuleOutcome;
 use quorumsql_config::workload::Class;
-use quorumsql_config::{GuardMode, HostgroupId, ProtocolConfig, ReplicationPair};
+use quorumsql_config::{GuardMode, HostgroupId, Pairs, ProtocolConfig, ReplicationPair};
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 /// Everything that the route step reads.
@@ -31,7 +31,7 @@ pub struct RouteInput<'a> {
     /// The statement calls functions that are not known to be read-only.
     pub functions_may_write: bool,
     /// The configured pairs of writer and reader hostgroups.
-    pub pairs: &'a [ReplicationPair],
+    pub pairs: &'a Pairs,
     /// The `routing_guard` variable.
     pub guard: GuardMode,
 }
@@ -233,9 +233,7 @@ impl<'a> RouteInput<'a> {
     /// The pair whose reader is `hostgroup`, unless that hostgroup is also the pair's writer.
     #[inline]
     pub(crate) fn pair_of_reader(&self, hostgroup: HostgroupId) -> Option<ReplicationPair> {
-        let is_reader =
-            |pair: &&ReplicationPair| pair.reader == hostgroup && pair.writer != hostgroup;
-        self.pairs.iter().find(is_reader).copied()
+        (self.pairs.of_reader(hostgroup)).filter(|pair| pair.writer != hostgroup)
     }
 
     /// Like [`Self::pair_of_reader`], but `None` while the routing guard is off.
@@ -270,14 +268,8 @@ impl<'a> RouteInput<'a> {
         if is_own {
             return None;
         }
-        let has = |pair: &ReplicationPair, hostgroup| {
-            pair.writer == hostgroup || pair.reader == hostgroup
-        };
-        let is_same_pair = wanted == here
-            || self
-                .pairs
-                .iter()
-                .any(|pair| has(pair, here) && has(pair, wanted));
+        let is_same_pair =
+            wanted == here || (self.pairs.of(here)).is_some_and(|pair| pair.includes(wanted));
         (!is_same_pair).then_some(RouteError::Locked { here, wanted })
     }
 
@@ -318,10 +310,12 @@ mod tests {
     const WRITER: HostgroupId = HostgroupId(10);
     const READER: HostgroupId = HostgroupId(20);
     const OTHER: HostgroupId = HostgroupId(30);
-    const PAIRS: [ReplicationPair; 1] = [ReplicationPair {
-        writer: WRITER,
-        reader: READER,
-    }];
+    static PAIRS: std::sync::LazyLock<Pairs> = std::sync::LazyLock::new(|| {
+        Pairs::from(ReplicationPair {
+            writer: WRITER,
+            reader: READER,
+        })
+    });
 
     /// Summarises the route as `20`, `10 instead`, `held 10`, `OK text`, or the error message.
     fn summary(input: &RouteInput<'_>) -> String {

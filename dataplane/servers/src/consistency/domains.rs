@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use quorumsql_config::{
-    HostgroupId, ProbeAccount, Protocol, ReadConsistency, ReplicationPair, RuntimeState, Server,
-    ServerAddress, ServerStatus,
+    HostgroupId, HostgroupSet, ProbeAccount, Protocol, ReadConsistency, ReplicationPair,
+    RuntimeState, Server, ServerAddress, ServerStatus, replace_groups,
 };
 use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
@@ -99,7 +99,7 @@ impl Domains {
     pub fn follow(&self, state: &RuntimeState, rows: &ServerRows) {
         let mut inputs = self.inputs.lock();
         inputs.state = state.clone();
-        self.derive(&inputs, rows);
+        self.derive(&inputs, rows, None);
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let is_new =
                 |server: &Server| !inputs.surveys[protocol.index()].contains_key(&server.address);
@@ -111,6 +111,23 @@ impl Domains {
                 self.survey_demands[protocol.index()].notify_one();
             }
         }
+    }
+
+    /// Like [`Self::follow`], for a `state` that differs from the last only in the servers of
+    /// `hostgroups`. These include both hostgroups of a pair, or neither.
+    pub fn follow_in(&self, state: &RuntimeState, rows: &ServerRows, hostgroups: &HostgroupSet) {
+        let mut inputs = self.inputs.lock();
+        // A follower may belong to any writer.
+        let may_have_followers = |(protocol, _): &(Protocol, HostgroupId)| {
+            !inputs.surveys[protocol.index()].is_empty()
+                || !followers::moves(state.config.side(*protocol)).is_empty()
+        };
+        if hostgroups.iter().any(may_have_followers) {
+            drop(inputs);
+            return self.follow(state, rows);
+        }
+        inputs.state = state.clone();
+        self.derive(&inputs, rows, Some(hostgroups));
     }
 
     /// Lets the watcher query servers from now on.
@@ -144,21 +161,26 @@ impl Domains {
     pub(super) fn learn(&self, protocol: Protocol, survey: Survey, rows: &ServerRows) {
         let mut inputs = self.inputs.lock();
         inputs.surveys[protocol.index()] = survey;
-        self.derive(&inputs, rows);
+        self.derive(&inputs, rows, None);
     }
 
-    fn derive(&self, inputs: &Inputs, rows: &ServerRows) {
+    /// Builds the domains of the hostgroups in `scope`, or else all.
+    fn derive(&self, inputs: &Inputs, rows: &ServerRows, scope: Option<&HostgroupSet>) {
         let before = self.all.load_full();
-        let mut all: Vec<Arc<Domain>> = Vec::new();
+        let mut built: Vec<Arc<Domain>> = Vec::new();
         let mut readers_on_writer = HashMap::new();
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            let followers = inputs.followers(protocol, rows);
-            inputs.mark_sole_writers(protocol, rows, &followers);
-            let pairs = inputs.state.config.side(protocol).pairs.iter();
-            let writers: BTreeSet<_> = pairs
-                .map(|pair| pair.writer)
-                .chain(followers.values().copied())
-                .collect();
+            let side = inputs.state.config.side(protocol);
+            let mut followers = BTreeMap::new();
+            let writers: BTreeSet<_> = if let Some(scope) = scope {
+                let own = scope.iter().filter(|(of, _)| *of == protocol);
+                (own.map(|(_, id)| *id).filter(|id| side.is_writer(*id))).collect()
+            } else {
+                followers = inputs.followers(protocol, rows);
+                inputs.mark_sole_writers(protocol, rows, &followers);
+                let of_pairs = side.pairs.iter().map(|pair| pair.writer);
+                of_pairs.chain(followers.values().copied()).collect()
+            };
             for writer in writers {
                 let own = followers
                     .keys()
@@ -175,20 +197,25 @@ impl Domains {
                 let known = of_writer(&before, protocol, writer);
                 let known = known.filter(|known| known.members == domain.members);
                 let known = known.filter(|known| ids(&known.rows).eq(ids(&domain.rows)));
-                all.push(known.map_or_else(|| Arc::new(domain), Arc::clone));
+                built.push(known.map_or_else(|| Arc::new(domain), Arc::clone));
             }
         }
-        for former in before.iter() {
-            if !former.is_among(&all) {
-                former.is_replaced.send_replace(true);
-            }
+        let key = |domain: &Arc<Domain>| (domain.members.protocol, domain.members.hostgroup);
+        let formers: Vec<_> = match scope {
+            Some(ids) => (ids.iter().filter_map(|id| of_writer(&before, id.0, id.1)))
+                .cloned()
+                .collect(),
+            None => before.to_vec(),
+        };
+        for former in formers.iter().filter(|former| !former.is_among(&built)) {
+            former.is_replaced.send_replace(true);
         }
         // A row's progress is valid only for the writer hostgroup against which it was measured.
-        let measured: BTreeSet<_> = rows_with_writers(&before).collect();
-        let watched = rows_with_writers(&all).filter(|row| measured.contains(row));
+        let measured: BTreeSet<_> = rows_with_writers(&formers).collect();
+        let watched = rows_with_writers(&built).filter(|row| measured.contains(row));
         let mut watched: Vec<u64> = watched.map(|(row, _)| row).collect();
         watched.sort_unstable();
-        rows.for_each(|row| {
+        rows.for_each(scope, |row| {
             if let Some(only) = readers_on_writer.get(&row.id) {
                 row.progress.set_writer(*only);
             } else if row.progress.has(Progress::WRITER) || watched.binary_search(&row.id).is_err()
@@ -197,7 +224,10 @@ impl Domains {
                 row.progress.reset();
             }
         });
-        self.all.store(Arc::new(all));
+        self.all.store(Arc::new(match scope {
+            Some(scope) => replace_groups(&before, scope, &built, key),
+            None => built,
+        }));
         self.changed.notify_one();
     }
 

@@ -150,10 +150,11 @@ mod tests {
         };
         let routes = routes.iter().map(route).collect();
         let side = ProtocolConfig {
-            pairs: vec![ReplicationPair {
+            pairs: ReplicationPair {
                 writer: HostgroupId(10),
                 reader: HostgroupId(20),
-            }],
+            }
+            .into(),
             workload: Some(Arc::new(WorkloadConfig {
                 routes,
                 ..WorkloadConfig::default()

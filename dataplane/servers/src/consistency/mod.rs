@@ -96,6 +96,9 @@ pub use last_write::LastWrite;
 pub use local_index::IfBehind;
 pub use refusals::Refusals;
 
+/// The most reads beyond its share for which a writer is spared later.
+const MAX_EXTRA_READS: u64 = 100;
+
 /// Where a read can run and still see the commits that it must.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReaderChoice {
@@ -227,6 +230,9 @@ impl Readers {
                 {
                     self.count_on_writer(protocol, is_strong);
                 }
+                if !is_strong {
+                    self.note_extra_read(protocol, pair.reader);
+                }
                 ReaderChoice::Writer
             }
         }
@@ -252,6 +258,17 @@ impl Readers {
         let counts =
             |reader: &Candidate| reader.takes_work() && (is_writer(reader) || is_prompt(reader));
         readers.iter().any(is_writer) && self.worker.draw(readers, counts).is_some_and(is_writer)
+    }
+
+    /// Counts a read that only the writer can serve towards its share of the reads of `hostgroup`. A
+    /// later read that a replica can serve makes up for it.
+    fn note_extra_read(&self, protocol: Protocol, hostgroup: HostgroupId) {
+        let candidates = self.worker.candidates();
+        let mut readers = candidates.of(protocol, hostgroup).iter();
+        if let Some(writer) = readers.find(|reader| is_writer(reader)) {
+            let extra = &self.worker.row_cells(&writer.row).extra_reads;
+            extra.add(u64::from(extra.get() < MAX_EXTRA_READS));
+        }
     }
 
     /// Makes the writer the last choice of a read that has waited for a replica, or may run early.

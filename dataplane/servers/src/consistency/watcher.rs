@@ -49,8 +49,9 @@ impl Readers {
         let mut started = Arc::<Vec<Arc<Domain>>>::default();
         loop {
             let all = domains.all.load_full();
-            for domain in all.iter() {
-                if !domain.is_among(&started) {
+            for (at, domain) in all.iter().enumerate() {
+                let is_in_place = started.get(at).is_some_and(|it| Arc::ptr_eq(it, domain));
+                if !is_in_place && !domain.is_among(&started) {
                     start_tasks(domain, &connector, worker);
                 }
             }

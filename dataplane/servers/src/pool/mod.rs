@@ -183,7 +183,7 @@ pub trait Dialect: Sized + 'static {
     }
 
     /// The value of `Dialer::new_defaults` when the backend was new, if a reset can make it so again.
-    fn born(_backend: &mut Self::Backend) -> Option<&mut u64> {
+    fn born_if_resettable(_backend: &mut Self::Backend) -> Option<&mut u64> {
         None
     }
 

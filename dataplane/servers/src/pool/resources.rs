@@ -62,7 +62,11 @@ impl WorkerResources {
     ) -> Self {
         let (newest, state) = (Cache::new(Arc::clone(state)), state.load_full());
         let config = Rc::new(Snapshot::new(Arc::clone(&state.config)));
-        let candidates = Rc::new(Candidates::new(&state.placement, &rows));
+        let candidates = Rc::new(Candidates::new(
+            &state.placement,
+            &rows,
+            &Candidates::default(),
+        ));
         let view = RefCell::new(View {
             newest,
             state,
@@ -103,7 +107,11 @@ impl WorkerResources {
             view.config = Rc::new(Snapshot::new(Arc::clone(&newest.config)));
         }
         if !Arc::ptr_eq(&newest.placement, &view.state.placement) {
-            view.candidates = Rc::new(Candidates::new(&newest.placement, &self.rows));
+            view.candidates = Rc::new(Candidates::new(
+                &newest.placement,
+                &self.rows,
+                &view.candidates,
+            ));
             self.placed.notify_waiters();
         }
         view.state = Arc::clone(newest);
@@ -140,12 +148,7 @@ impl WorkerResources {
     /// keep its connection there.
     pub fn stand_in(&self, protocol: Protocol, wanted: HostgroupId) -> Option<HostgroupId> {
         let (config, candidates) = (self.config(), self.candidates());
-        let reader = config
-            .side(protocol)
-            .pairs
-            .iter()
-            .find(|pair| pair.writer == wanted)?
-            .reader;
+        let reader = config.side(protocol).pair_of_writer(wanted)?.reader;
         let open = |hostgroup| {
             candidates
                 .of(protocol, hostgroup)

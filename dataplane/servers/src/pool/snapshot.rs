@@ -21,7 +21,7 @@ pub struct Snapshot {
 }
 
 /// A server that the pool may pick for a hostgroup.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Candidate {
     /// The server's settings and status in the placement.
     pub server: Arc<Server>,
@@ -62,12 +62,19 @@ impl Candidate {
 }
 
 impl Candidates {
-    pub(super) fn new(placement: &Placement, rows: &ServerRows) -> Self {
+    /// Only the servers that were placed anew since `before` are looked up in `rows`.
+    pub(super) fn new(placement: &Placement, rows: &ServerRows, before: &Self) -> Self {
         Self([Protocol::Mysql, Protocol::Pgsql].map(|protocol| {
-            let candidate = |server: &Arc<Server>| Candidate {
-                server: Arc::clone(server),
-                row: rows.row(protocol, server),
-                open: is_candidate(server),
+            let mut known = before.all(protocol).iter().peekable();
+            let candidate = |server: &Arc<Server>| {
+                let is_earlier = |it: &&Candidate| it.server.hostgroup < server.hostgroup;
+                while known.next_if(is_earlier).is_some() {}
+                let same = known.next_if(|it| Arc::ptr_eq(&it.server, server));
+                same.cloned().unwrap_or_else(|| Candidate {
+                    server: Arc::clone(server),
+                    row: rows.row(protocol, server),
+                    open: is_candidate(server),
+                })
             };
             placement.servers(protocol).iter().map(candidate).collect()
         }))

@@ -384,7 +384,10 @@ impl<D: Dialect> Held<D> {
         let (at, errand) = all.find_map(|(at, (record, aside))| {
             let is_able = D::PROTOCOL == Protocol::Pgsql && aside.can_run_errands(record);
             let errand = &mut record.database.state.lock().errand;
-            Some((at, errand.take_if(|it| is_able && it.suits(&aside.connection))?))
+            Some((
+                at,
+                errand.take_if(|it| is_able && it.suits(&aside.connection))?,
+            ))
         })?;
         Some((self.take_aside(at), errand))
     }

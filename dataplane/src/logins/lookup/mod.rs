@@ -208,10 +208,8 @@ async fn ask_servers(
 /// Shunned servers come last.
 fn servers(worker: &WorkerResources, key: &Key) -> Vec<ProbedServer> {
     let (config, candidates, protocol) = (worker.config(), worker.candidates(), key.protocol);
-    let pairs = config.side(protocol).pairs.iter();
-    let readers = pairs
-        .filter(|pair| pair.writer == key.hostgroup)
-        .map(|pair| pair.reader);
+    let pair = config.side(protocol).pair_of_writer(key.hostgroup);
+    let readers = pair.map(|pair| pair.reader);
     let mut open: Vec<_> = std::iter::once(key.hostgroup)
         .chain(readers)
         .flat_map(|hostgroup| candidates.of(protocol, hostgroup))

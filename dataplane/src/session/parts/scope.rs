@@ -51,7 +51,7 @@ pub(super) mod testing {
                 workers: Workers::new(1, config(1, &[])),
                 origin: Arc::default(),
                 side: ProtocolConfig {
-                    pairs: vec![ReplicationPair { writer, reader }],
+                    pairs: ReplicationPair { writer, reader }.into(),
                     ..ProtocolConfig::default()
                 },
             }

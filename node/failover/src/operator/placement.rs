@@ -23,18 +23,13 @@ impl Operator {
     ) -> Result<Plan, CommandError> {
         let state = effective.states.of(domain);
         options.check_version(state.role_version)?;
-        let placed = effective.servers[domain.id.protocol.index()]
-            .rows
-            .as_ref()
-            .map(|rows| placed(rows, domain, state));
-        let Some(placed) =
-            placed.filter(|placed| !placed.rows.is_empty() && state.writers().next().is_some())
-        else {
+        let placed = placed(effective, domain, state);
+        if placed.rows.is_empty() || state.writers().next().is_none() {
             return Err(CommandError::Refused {
                 reason: "no_writable_server".into(),
                 text: format!("{} has no writer to save", domain.id),
             });
-        };
+        }
         let (table, module) = (
             &placed.table,
             domain.id.protocol_name().to_ascii_uppercase(),
@@ -88,14 +83,14 @@ impl Operator {
 
 /// The domain's rows of `runtime_*_servers`, except the rows that show a backup writer as SHUNNED
 /// in the writer hostgroup.
-fn placed(runtime: &TableRows, domain: &Domain, state: &DomainState) -> TableRows {
-    let belongs = |row: &&Vec<Value>| {
+fn placed(effective: &Effective, domain: &Domain, state: &DomainState) -> TableRows {
+    let belongs = |row: &&[Value]| {
         let [
             Value::Integer(hostgroup),
             Value::Text(host),
             Value::Integer(port),
             ..,
-        ] = &row[..]
+        ] = row
         else {
             return false;
         };
@@ -107,10 +102,12 @@ fn placed(runtime: &TableRows, domain: &Domain, state: &DomainState) -> TableRow
             .iter()
             .any(|own| i64::from(own.0) == *hostgroup && (writes || *own != domain.id.writer))
     };
+    let protocol = domain.id.protocol;
+    let runtime = effective.servers[protocol.index()].rows();
     TableRows {
-        table: runtime.table.clone(),
-        columns: runtime.columns.clone(),
-        rows: runtime.rows.iter().filter(belongs).cloned().collect(),
+        table: format!("{}_servers", domain.id.protocol_name()),
+        columns: effective.committed.side(protocol).servers.columns.clone(),
+        rows: runtime.filter(belongs).map(Vec::from).collect(),
     }
 }
 

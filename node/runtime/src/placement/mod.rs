@@ -51,21 +51,21 @@ pub(super) struct Placed<'a> {
 pub(super) struct ServerLayout<'a> {
     pub(super) servers: BTreeMap<(HostgroupId, &'a ServerAddress), Placed<'a>>,
     pub(super) demotions: Vec<Demotion>,
-    /// A member that this node has not probed yet. Such a member is in no hostgroup, so that a node
-    /// that has just started does not use a stale writer.
-    pub(super) unprobed: Option<&'a ServerAddress>,
+    /// A member of each hostgroup that this node has not probed yet. Such a member is left out, so
+    /// that a node that has just started does not use a stale writer.
+    pub(super) unprobed: BTreeMap<HostgroupId, &'a ServerAddress>,
 }
 
-/// Places all servers. A domain has no state while the cluster has not finalized the upgrade that
+/// Places the servers of `rows`, which include all rows of `domains`. A domain has no state while the cluster has not finalized the upgrade that
 /// brings failover.
 pub(super) fn place<'a>(
-    rows: &'a [ServerRow],
+    rows: &[&'a ServerRow],
     domains: &[(&'a Domain, Option<&DomainState>)],
     conditions: &Conditions<'_>,
 ) -> ServerLayout<'a> {
     let by_key = rows
         .iter()
-        .map(|row| ((row.hostgroup, &row.address), row))
+        .map(|&row| ((row.hostgroup, &row.address), row))
         .collect();
     let mut placer = Placer {
         rows: by_key,
@@ -76,7 +76,7 @@ pub(super) fn place<'a>(
         .iter()
         .flat_map(|(domain, _)| domain.hostgroups())
         .collect();
-    for row in rows.iter().filter(|row| !managed.contains(&row.hostgroup)) {
+    for &row in rows.iter().filter(|row| !managed.contains(&row.hostgroup)) {
         let out = conditions.observed(&row.address).and_then(|seen| {
             narrowing::outside_domains(row, seen, conditions.limits(row.hostgroup))
         });
@@ -331,7 +331,7 @@ impl<'a> Placer<'a, '_> {
         };
         let observed = self.conditions.observed(&member.address);
         if observed.is_none() && self.conditions.observations.is_some() && !row.is_offline() {
-            self.layout.unprobed = Some(&member.address);
+            self.layout.unprobed.insert(hostgroup, &member.address);
             return;
         }
         let attributes = self

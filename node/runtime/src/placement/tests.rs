@@ -128,7 +128,7 @@ fn placed(kind: &str, servers: &str, roles: &str, seen: &str, option: &str) -> S
         },
     };
     let layout = place(
-        &rows,
+        &Vec::from_iter(&rows),
         &[(&domain, (option != "not upgraded").then_some(&state))],
         &conditions,
     );

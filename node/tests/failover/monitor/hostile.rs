@@ -17,7 +17,7 @@ use quorumsql_harness::process::run;
 use quorumsql_monitor::Monitor;
 use quorumsql_runtime::{MonitorSettings, Target};
 use quorumsql_servers::known_servers::Fingerprint;
-use quorumsql_topology::Observations;
+use quorumsql_topology::Published;
 use quorumsql_wire::mysql::error_code::ACCESS_DENIED;
 use quorumsql_wire::mysql::handshake::{AuthSwitch, CACHING_SHA2, Greeting, new_scramble};
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, Status};
@@ -231,7 +231,7 @@ async fn probe(request: Request, encrypted: bool) -> (Vec<u8>, String) {
         Monitor::start(targets.subscribe(), plane.start_prober().expect("a thread"));
     // The server answers and stays in use, because the monitor's login says nothing about the
     // logins of clients.
-    let answers = |now: &Observations| {
+    let answers = |now: &Published| {
         now.get(&server)
             .is_some_and(|one| one.local.unreachable.is_none())
     };

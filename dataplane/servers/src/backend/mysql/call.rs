@@ -288,7 +288,9 @@ impl Backend {
             });
             cells.collect::<Result<Row, WireError>>()
         };
-        Ok(Some(rows.take(count).map(decode).collect::<Result<_, _>>()?))
+        Ok(Some(
+            rows.take(count).map(decode).collect::<Result<_, _>>()?,
+        ))
     }
 
     /// Asks whether commits of this user, and the commit of connection `thread` in particular, are

@@ -333,7 +333,7 @@ impl Dialect for Mysql {
         backend.may_be_reset_for_others()
     }
 
-    fn born(backend: &mut Backend) -> Option<&mut u64> {
+    fn born_if_resettable(backend: &mut Backend) -> Option<&mut u64> {
         (backend.may_be_reset_for_others()).then_some(&mut backend.state.born)
     }
 

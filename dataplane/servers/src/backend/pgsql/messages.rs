@@ -206,8 +206,14 @@ impl PgBackend {
         let (mut request, mut rows) = (Vec::new(), Vec::new());
         frontend::query(&mut request, sql.as_bytes());
         let keep = |body: &[u8]| {
-            let text = |value: Option<&[u8]>| String::from_utf8_lossy(value.unwrap_or_default()).into();
-            rows.push(backend::decode_data_row(body)?.into_iter().map(text).collect());
+            let text =
+                |value: Option<&[u8]>| String::from_utf8_lossy(value.unwrap_or_default()).into();
+            rows.push(
+                backend::decode_data_row(body)?
+                    .into_iter()
+                    .map(text)
+                    .collect(),
+            );
             Ok(())
         };
         let mut outcome = self.query(BEGIN).await;

@@ -73,7 +73,7 @@ impl<D: Dialect> PooledConnection<D> {
                 .ok()?
         {
             worker.stats(D::PROTOCOL).resets.add(1);
-            if let Some(born) = D::born(&mut self) {
+            if let Some(born) = D::born_if_resettable(&mut self) {
                 *born = defaults;
             }
             self.set_withheld(false);

@@ -84,10 +84,7 @@ impl<D: Dialect> Pool<D> {
     #[cold]
     pub(crate) fn lend(&self, connection: Connection<D>) -> Option<Connection<D>> {
         let mut borrowers = self.borrowers.borrow_mut();
-        match borrowers
-            .iter()
-            .position(|it| it.lender.has(&connection))
-        {
+        match borrowers.iter().position(|it| it.lender.has(&connection)) {
             Some(at) => borrowers.swap_remove(at).loan.send(connection).err(),
             None => Some(connection),
         }

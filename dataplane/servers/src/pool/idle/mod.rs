@@ -288,7 +288,7 @@ impl<D: Dialect> Pool<D> {
         let defaults = self.worker.dialer.new_defaults.load(Ordering::Relaxed);
         let outdated = self.take_all_idle(|idle| {
             idle.refused_queue().is_some()
-                && D::born(&mut idle.backend).is_some_and(|born| *born < defaults)
+                && D::born_if_resettable(&mut idle.backend).is_some_and(|born| *born < defaults)
         });
         for idle in outdated {
             self.on_loan(idle).reset_or_close();

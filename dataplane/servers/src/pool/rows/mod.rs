@@ -7,12 +7,13 @@ pub(super) mod handover;
 pub(super) mod health;
 pub(super) mod ledger;
 pub(super) mod progress;
+mod registry;
 mod remains;
 pub(super) mod row;
 pub(super) mod stall;
 pub(super) mod turnover;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -20,7 +21,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use quorumsql_config::{
-    HostgroupId, Protocol, ReplicationPair, RuntimeState, Server, ServerAddress,
+    HostgroupId, HostgroupSet, Protocol, ReplicationPair, RuntimeState, Server, ServerAddress,
 };
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::stats::{LimitRow, PoolRow};
@@ -33,7 +34,7 @@ use cutovers::Cutovers;
 use gate::Gate;
 use handover::Handover;
 use ledger::Ledger;
-use remains::Remains;
+use registry::Registry;
 use row::ServerRow;
 use stall::WriteStall;
 
@@ -44,8 +45,6 @@ const KEEP_REMOVED: usize = 1024;
 const SUSPECT_INTERVAL: Duration = Duration::from_millis(50);
 /// Capacity of the channel that carries probe requests to the monitor.
 const MAX_PENDING_SUSPECTS: usize = 256;
-
-type RowKey = (Protocol, HostgroupId, ServerAddress);
 
 /// One worker's progress in offering its idle connections to waiters.
 #[derive(Debug, Default)]
@@ -63,7 +62,7 @@ struct OfferState {
 /// statement.
 #[derive(Debug)]
 pub struct ServerRows {
-    all: Mutex<BTreeMap<RowKey, Arc<ServerRow>>>,
+    all: Mutex<Registry>,
     /// Wakes a worker when others want its idle connections, or when its sessions must notice a
     /// change.
     wanted: Box<[Notify]>,
@@ -194,73 +193,58 @@ impl ServerRows {
 
     /// Applies the statuses, limits and pauses of `state`. Call this before publishing `state`.
     pub fn apply(&self, state: &RuntimeState) {
-        let mut all = self.all.lock();
-        let (mut present, now) = (HashSet::new(), Instant::now());
-        let used: HashSet<_> = all
-            .values()
-            .filter(|row| row.slots.peak() > 0)
-            .map(|row| (row.protocol, row.hostgroup()))
-            .collect();
+        let mut hostgroups = HostgroupSet::new();
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let side = state.config.side(protocol);
             self.gate(protocol)
                 .follow(&side.variables.paused, state.config.index);
             self.limits[protocol.index()].apply(&side.accounts.pools);
-            for server in state.placement.servers(protocol) {
-                let row = self.find(&mut all, protocol, server);
-                let is_opened = row.update(server);
-                // Ramp up only after a change of writer: the first writer has no backlog of
-                // clients.
-                if is_opened
-                    && side.is_writer(server.hostgroup)
-                    && used.contains(&(protocol, server.hostgroup))
-                {
+            let servers = state.placement.servers(protocol).iter();
+            hostgroups.extend(servers.map(|server| (protocol, server.hostgroup)));
+        }
+        self.for_each(None, |row| {
+            hostgroups.insert((row.protocol, row.hostgroup()));
+        });
+        self.apply_in(state, &hostgroups);
+        // A hold ends only after the rows of the former side are closed.
+        self.follow_cutovers(state);
+    }
+
+    /// Applies the statuses and limits of the servers in `hostgroups`.
+    pub fn apply_in(&self, state: &RuntimeState, hostgroups: &HostgroupSet) {
+        let (mut all, now) = (self.all.lock(), Instant::now());
+        for &(protocol, hostgroup) in hostgroups {
+            let side = state.config.side(protocol);
+            // Ramp up only after a change of writer: the first writer has no backlog of clients.
+            let has_backlog = side.is_writer(hostgroup)
+                && (all.of_hostgroup((protocol, hostgroup))).any(|row| row.slots.peak() > 0);
+            for server in state.placement.of(protocol, hostgroup) {
+                let row = all.find(protocol, server, self.wanted.len());
+                if row.update(server) && has_backlog {
                     row.hand_over(now, |_| Handover::Opening {
                         since: now,
                         burst: side.variables.reconnect_burst,
                     });
                 }
-                present.insert(row.id);
             }
         }
-        let demotions = state.placement.demotions().iter();
-        let drains: HashMap<_, _> = demotions
-            .map(|one| {
-                (
-                    (one.protocol, one.hostgroup, one.address.clone()),
-                    one.drain,
-                )
-            })
-            .collect();
-        let mut remains = None;
-        for (key, row) in all.iter() {
-            let has_stale_address = !present.contains(&row.id);
-            // Depose a server that has left a writer hostgroup without a drain time, or its open
-            // transactions would go on writing to a former writer.
-            let has_left_domain =
-                has_stale_address && state.config.side(row.protocol).is_writer(row.hostgroup());
-            let drain = drains
-                .get(key)
-                .copied()
-                .filter(|_| has_stale_address || !row.is_online())
-                .or(has_left_domain.then_some(Duration::ZERO));
-            row.hand_over(now, |handover| handover.placed(drain, now));
-            if has_stale_address {
-                let remains = remains.get_or_insert_with(|| Remains::of(state));
-                let of_reader = (remains.writer_of(row))
-                    .and_then(|writer| drains.get(&(row.protocol, writer, row.address().clone())));
-                row.leave(remains.status_after_removal(row, drain.or(of_reader.copied())));
+        // The fate of a row that has left depends on its server's rows in other hostgroups.
+        let own = hostgroups.iter().flat_map(|id| all.of_hostgroup(*id));
+        let servers: BTreeMap<_, _> = own.map(|row| (row.peer, row)).collect();
+        for siblings in servers.into_values().map(|row| all.siblings(row)) {
+            for row in siblings {
+                follow_demotion(state, row, siblings, now);
             }
         }
         self.has_handovers.store(true, Ordering::Relaxed);
-        if all.len() > present.len() + KEEP_REMOVED {
-            all.retain(|_, row| row.is_shown());
+        let placed = [Protocol::Mysql, Protocol::Pgsql].map(|it| state.placement.servers(it).len());
+        if all.values().len() > placed[0] + placed[1] + KEEP_REMOVED {
+            all.forget_removed();
         }
-        // A hold ends only after the rows of the former side are closed.
-        self.follow_cutovers(state);
     }
 
-    fn follow_cutovers(&self, state: &RuntimeState) {
+    /// Applies the holds of the cutovers and drains in `state`.
+    pub fn follow_cutovers(&self, state: &RuntimeState) {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let (gate, sides) = (self.gate(protocol), state.placement.sides().iter());
             let own = sides.filter(|side| side.protocol == protocol);
@@ -334,33 +318,7 @@ impl ServerRows {
 
     /// Returns the row of `server`, creating it if necessary.
     pub(crate) fn row(&self, protocol: Protocol, server: &Server) -> Arc<ServerRow> {
-        self.find(&mut self.all.lock(), protocol, server)
-    }
-
-    fn find(
-        &self,
-        all: &mut BTreeMap<RowKey, Arc<ServerRow>>,
-        protocol: Protocol,
-        server: &Server,
-    ) -> Arc<ServerRow> {
-        static LAST_ID: AtomicU64 = AtomicU64::new(0);
-        let key = (protocol, server.hostgroup, server.address.clone());
-        if let Some(row) = all.get(&key) {
-            return Arc::clone(row);
-        }
-        let id = LAST_ID.fetch_add(1, Ordering::Relaxed) + 1;
-        let sibling = all
-            .values()
-            .find(|row| row.protocol == protocol && *row.address() == server.address);
-        let row = Arc::new(ServerRow::new(
-            id,
-            sibling.map(Arc::as_ref),
-            protocol,
-            server,
-            self.wanted.len(),
-        ));
-        all.insert(key, Arc::clone(&row));
-        row
+        self.all.lock().find(protocol, server, self.wanted.len())
     }
 
     /// The id by which sessions name the row whose connection they hold, if the row exists.
@@ -370,23 +328,30 @@ impl ServerRows {
         hostgroup: HostgroupId,
         server: &ServerAddress,
     ) -> Option<u64> {
-        let key = (protocol, hostgroup, server.clone());
-        self.all.lock().get(&key).map(|row| row.id)
+        Some(self.all.lock().get(protocol, hostgroup, server)?.id)
     }
 
     /// Like [`Self::id_of`], for all rows of a failover domain.
     pub fn ids_in(&self, protocol: Protocol, pair: ReplicationPair) -> Vec<u64> {
-        self.all
-            .lock()
-            .values()
-            .filter(|row| row.protocol == protocol && pair.includes(row.hostgroup()))
-            .map(|row| row.id)
-            .collect()
+        let (hostgroups, mut ids) = (
+            [(protocol, pair.writer), (protocol, pair.reader)],
+            Vec::new(),
+        );
+        self.for_each(Some(&hostgroups.into()), |row| ids.push(row.id));
+        ids
     }
 
-    /// Visits every row.
-    pub(crate) fn for_each(&self, mut visit: impl FnMut(&ServerRow)) {
-        self.all.lock().values().for_each(|row| visit(row));
+    /// Visits the rows of `hostgroups`, or else every row.
+    pub(crate) fn for_each(
+        &self,
+        hostgroups: Option<&HostgroupSet>,
+        mut visit: impl FnMut(&ServerRow),
+    ) {
+        let (all, visit) = (self.all.lock(), |row: &Arc<ServerRow>| visit(row));
+        match hostgroups {
+            Some(ids) => (ids.iter().flat_map(|id| all.of_hostgroup(*id))).for_each(visit),
+            None => all.values().for_each(visit),
+        }
     }
 
     /// The ids of the rows whose running work must be aborted.
@@ -431,5 +396,26 @@ impl ServerRows {
             .filter(|row| row.is_shown())
             .map(|row| row.stats())
             .collect()
+    }
+}
+
+/// Begins or ends the handover of a row, and takes the row out of use if it has left its hostgroup.
+fn follow_demotion(
+    state: &RuntimeState,
+    row: &ServerRow,
+    siblings: &[Arc<ServerRow>],
+    now: Instant,
+) {
+    let (placement, protocol, hostgroup) = (&state.placement, row.protocol, row.hostgroup());
+    let has_left = (placement.server(protocol, hostgroup, row.address())).is_none();
+    // Depose a server that has left a writer hostgroup without a drain time, or its open
+    // transactions would go on writing to a former writer.
+    let has_left_domain = has_left && state.config.side(protocol).is_writer(hostgroup);
+    let drain = (placement.drain(protocol, hostgroup, row.address()))
+        .filter(|_| has_left || !row.is_online())
+        .or(has_left_domain.then_some(Duration::ZERO));
+    row.hand_over(now, |handover| handover.placed(drain, now));
+    if has_left {
+        row.leave(remains::status_after_removal(state, row, siblings, drain));
     }
 }

@@ -186,6 +186,12 @@ impl ServerRow {
         self.hostgroup
     }
 
+    /// The monitor's ping time in microseconds; 0 if unknown.
+    #[inline]
+    pub fn latency_us(&self) -> u64 {
+        self.latency_us.load(Ordering::Relaxed)
+    }
+
     /// Whether the server refused the last login with the account of `key`. Usually one atomic
     /// load.
     #[inline]
@@ -299,7 +305,7 @@ impl ServerRow {
             queries: self.sum(|cells| &cells.queries),
             bytes_sent: self.sum(|cells| &cells.bytes_sent),
             bytes_recv: self.sum(|cells| &cells.bytes_recv),
-            latency_us: self.latency_us.load(Ordering::Relaxed),
+            latency_us: self.latency_us(),
             queued: self.slots.queued(),
             refused: self.sum(|cells| &cells.refused),
             last_failure: self.health.last_failure(),

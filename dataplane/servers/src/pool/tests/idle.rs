@@ -82,7 +82,7 @@ fn a_server_that_changes_sides_keeps_reads_running_but_not_writes() {
             let session = Rc::clone(&user.session);
             let mut moved = config(1, &[server(to, "a", 5)]);
             let mysql = &mut Arc::make_mut(&mut moved.config).mysql;
-            Arc::make_mut(mysql).pairs.push(ReplicationPair {
+            Arc::make_mut(mysql).pairs = quorumsql_config::Pairs::from(ReplicationPair {
                 writer: HostgroupId(10),
                 reader: HostgroupId(20),
             });

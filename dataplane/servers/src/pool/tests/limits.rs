@@ -222,3 +222,46 @@ fn in_session_mode_a_connection_serves_the_next_session_only_after_a_reset() {
         assert_eq!(counts(&workers, 0), (0, 1, 3));
     });
 }
+
+#[test]
+fn a_change_in_one_hostgroup_decides_the_work_on_the_same_server_in_another() {
+    with_runtime(|| {
+        let (moved, other) = (server(2, "a", 5), server(3, "b", 5));
+        let workers = Workers::new(1, config(1, &[server(1, "a", 5), other.clone()]));
+        let mut user = User::new(&workers, 0, "u");
+        let held = user.take(1);
+        workers.swap(config(2, &[moved.clone(), other.clone()]));
+        let apply_in = |hostgroup, servers: &[Server]| {
+            let scope = [(Protocol::Mysql, HostgroupId(hostgroup))].into();
+            workers.rows.apply_in(&config(2, servers), &scope);
+        };
+        apply_in(1, &[moved.clone(), other.clone()]);
+        assert!(!held.is_cut());
+        let status = ServerStatus::Unreachable;
+        let servers = [Server { status, ..moved }, other];
+        apply_in(3, &servers);
+        assert!(!held.is_cut(), "the hostgroup was not asked for");
+        apply_in(2, &servers);
+        assert!(held.is_cut());
+    });
+}
+
+#[test]
+fn reads_beyond_the_writers_share_are_made_up_for() {
+    with_runtime(|| {
+        let workers = Workers::new(1, config(1, &[server(1, "a", 5), server(1, "b", 5)]));
+        let (mut user, writer) = (User::new(&workers, 0, "u"), workers.first_row());
+        let extra = &workers.contexts[0].row_cells(&writer).extra_reads;
+        extra.add(20);
+        let mut reads = 0;
+        loop {
+            let held = user.take(1);
+            if held.host == "a" {
+                break;
+            }
+            held.release();
+            reads += 1;
+        }
+        assert!(reads >= 20 && extra.get() == 0, "{reads}");
+    });
+}

@@ -5,69 +5,66 @@ use std::sync::Arc;
 
 use quorumsql_config::tls::ServerTls;
 use quorumsql_config::{
-    Demotion, HostgroupId, Hostgroups, Protocol, Server, ServerAddress, ServerStatus,
+    Demotion, HostgroupId, Hostgroups, Placement, Protocol, RuntimeConfig, Server, ServerStatus,
 };
-use quorumsql_store::command::{TableRows, Value};
+use quorumsql_store::command::Value;
 use quorumsql_topology::{Domain, Observations};
 
-use super::attributes::{self, AttributeRows};
+use super::attributes::AttributeRows;
 use super::narrowing::Limits;
-use super::overrides::LocalOverride;
+use super::placed::PlacedHostgroup;
 use super::placement::{self, Conditions, Placed, ServerLayout};
-use super::source::Committed;
+use super::scope::Scope;
 use super::states::States;
-use super::variables;
+use super::{Effective, drains, sides, variables};
 use crate::tls::TlsByServer;
 use crate::variable_map::prefix;
 
-/// The current placement of one protocol's servers, for the rest of the node.
-#[derive(Clone, Debug, Default)]
-pub struct PlacedServers {
-    /// The rows of `runtime_*_servers`: placed by roles, and SHUNNED by this node's observations.
-    /// `None` until there is a configuration.
-    pub rows: Option<TableRows>,
-    /// Pairs with more than one writer in a cluster that cannot decide yet, e.g. `mysql hostgroup 10: a:3306, b:3306`.
-    pub(crate) several_writers: Vec<String>,
-    /// Log messages about hostgroups that exceed their `max_num_online_servers`.
-    pub(super) overfull: Vec<String>,
-    /// A member of a domain that has neither answered nor timed out yet.
-    pub(crate) unprobed: Option<String>,
-    /// Why each server is out of use in a hostgroup; `None` for a server in use.
-    troubles: BTreeMap<(HostgroupId, ServerAddress), Option<Arc<str>>>,
+/// The inputs of a placement, apart from the rows and roles in [`Effective`].
+pub(super) struct Inputs<'a> {
+    pub(super) config: &'a RuntimeConfig,
+    pub(super) observations: &'a Observations,
+    pub(super) live_nodes: u32,
+    pub(super) is_cut_off: bool,
+    /// The hostgroups to place; `None` stands for all.
+    pub(super) scope: Option<&'a Scope>,
+    /// The placement of the other hostgroups.
+    pub(super) before: &'a Placement,
 }
 
-impl PlacedServers {
-    /// Why this node keeps a server out of use in a hostgroup.
-    pub fn trouble(&self, hostgroup: HostgroupId, server: &ServerAddress) -> Option<&str> {
-        self.troubles.get(&(hostgroup, server.clone()))?.as_deref()
+/// Places the servers of `effective`, and records the result in `effective.servers`.
+pub(super) fn place(effective: &mut Effective, inputs: &Inputs<'_>) -> Placement {
+    let mut demotions = Vec::new();
+    let states = drains::routing_states(effective);
+    let [mysql, pgsql] = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| {
+        let (mut servers, demoted, placed) = place_side(effective, &states, protocol, inputs);
+        let rows = &effective.committed.side(protocol).servers.attributes;
+        divide_connections(&mut servers, rows, inputs.live_nodes);
+        effective.servers[protocol.index()].update(protocol, inputs.scope, placed);
+        demotions.extend(demoted);
+        servers
+    });
+    for demotion in &mut demotions {
+        drains::shorten(demotion, effective);
     }
-
-    /// Logs each server that has gone out of use, or come back, within the same hostgroup. The
-    /// wording is ProxySQL's.
-    pub(super) fn log_changes(&self, before: &Self) {
-        for (place @ (HostgroupId(hostgroup), server), trouble) in &self.troubles {
-            match (before.troubles.get(place), trouble) {
-                (Some(None), Some(why)) => {
-                    tracing::warn!(%server, "Shunning server {server} from HG {hostgroup} on this node: {why}")
-                }
-                (Some(Some(_)), None) => {
-                    tracing::info!(%server, "Re-enabling server {server} from HG {hostgroup} on this node")
-                }
-                _ => {}
-            }
-        }
+    let sides = sides::serving(effective, inputs.is_cut_off, inputs.scope, inputs.before);
+    let placement = Placement::new(mysql, pgsql)
+        .with_demotions(demotions)
+        .with_sides(sides)
+        .with_transaction_holds(drains::held_hostgroups(effective));
+    match inputs.scope {
+        Some(scope) => placement.with_rest_of(inputs.before, &scope.hostgroups),
+        None => placement,
     }
 }
 
-/// Places the servers of `protocol`. `tls` applies to servers with `use_ssl`.
-pub(super) fn place(
-    committed: &Committed,
+fn place_side(
+    effective: &Effective,
     states: &States,
-    overrides: &[LocalOverride],
     protocol: Protocol,
-    observations: &Observations,
-    tls: &TlsByServer,
-) -> (Vec<Server>, Vec<Demotion>, PlacedServers) {
+    inputs: &Inputs<'_>,
+) -> (Vec<Server>, Vec<Demotion>, Vec<PlacedHostgroup>) {
+    let committed = &*effective.committed;
     let (servers, from, prefix) = (
         &committed.side(protocol).servers,
         committed.variables.of(protocol),
@@ -75,7 +72,9 @@ pub(super) fn place(
     );
     let conditions = Conditions {
         protocol,
-        observations: from.flag("monitor_enabled", true).then_some(observations),
+        observations: from
+            .flag("monitor_enabled", true)
+            .then_some(inputs.observations),
         writer_is_also_reader: from.flag("monitor_writer_is_also_reader", true),
         attributes: &servers.attributes,
         limits: Limits {
@@ -83,72 +82,47 @@ pub(super) fn place(
             lag_when_null: from.number("monitor_slave_lag_when_null", 60),
         },
     };
-    let domains = committed
-        .domains
-        .iter()
-        .filter(|domain| domain.id.protocol == protocol);
-    let domains: Vec<_> = domains
+    let domains: Vec<_> = (Scope::domains(inputs.scope, committed, protocol).into_iter())
         .map(|domain| (domain, states.has_failover.then(|| states.of(domain))))
         .collect();
-    let mut layout = placement::place(&servers.rows, &domains, &conditions);
-    overrides
-        .iter()
-        .for_each(|one| one.change.apply(committed, protocol, &mut layout));
-    let overfull = close_overfull(&mut layout, &servers.attributes, prefix);
-    let hostgroups = attributes::resolve(&servers.attributes, &from, protocol);
-    let compression_level =
+    let rows = Scope::rows(inputs.scope, committed, protocol);
+    let mut layout = placement::place(&rows, &domains, &conditions);
+    for one in &effective.overrides {
+        one.change.apply(committed, protocol, &mut layout);
+    }
+    let mut hostgroups = BTreeMap::<HostgroupId, PlacedHostgroup>::new();
+    for (id, text) in close_overfull(&mut layout, &servers.attributes, prefix) {
+        hostgroups.entry(id).or_default().overfull = Some(text);
+    }
+    for (domain, _) in domains.iter().filter(|(_, state)| state.is_none()) {
+        let own = hostgroups.entry(domain.id.writer).or_default();
+        own.several_writers = several_writers(domain, &layout);
+    }
+    for (id, address) in &layout.unprobed {
+        let text = format!("{prefix} {address} has not been probed");
+        hostgroups.entry(*id).or_default().unprobed = Some(text);
+    }
+    let tls = &effective.server_tls[protocol.index()];
+    let attributes = &inputs.config.side(protocol).hostgroups;
+    let level =
         (protocol == Protocol::Mysql).then(|| variables::mysql_protocol(&from).compression_level);
-    let in_force: Vec<_> = layout
-        .servers
-        .values()
-        .map(|placed| {
-            server(
-                placed,
-                tls,
-                compression_level,
-                &servers.attributes,
-                &hostgroups,
-            )
-        })
-        .collect();
-    let rows = layout
-        .servers
-        .values()
-        .zip(&in_force)
-        .map(|(placed, server)| runtime_row(&servers.columns, placed, server))
-        .collect();
-    let shown = PlacedServers {
-        rows: Some(TableRows {
-            table: format!("{prefix}_servers"),
-            columns: servers.columns.clone(),
-            rows,
-        }),
-        several_writers: domains
-            .iter()
-            .filter(|(_, state)| state.is_none())
-            .filter_map(|(domain, _)| several_writers(domain, &layout))
-            .collect(),
-        overfull,
-        troubles: layout
-            .servers
-            .values()
-            .map(|placed| {
-                (
-                    (placed.hostgroup, placed.row.address.clone()),
-                    placed.trouble.clone(),
-                )
-            })
-            .collect(),
-        unprobed: layout
-            .unprobed
-            .map(|address| format!("{prefix} {address} has not been probed")),
-    };
-    (in_force, layout.demotions, shown)
+    let mut in_force = Vec::with_capacity(layout.servers.len());
+    for placed in layout.servers.values() {
+        let server = server(placed, tls, level, &servers.attributes, attributes);
+        let own = hostgroups.entry(placed.hostgroup).or_default();
+        own.rows
+            .push(runtime_row(&servers.columns, placed, &server));
+        (own.troubles).push((server.address.clone(), placed.trouble.clone()));
+        in_force.push(server);
+    }
+    let with_id = |(id, hostgroup)| PlacedHostgroup { id, ..hostgroup };
+    let hostgroups = hostgroups.into_iter().map(with_id).collect();
+    (in_force, layout.demotions, hostgroups)
 }
 
 /// Gives this node its share of each cluster-wide `max_connections`. The share is rounded down so
 /// that the sum fits the server, but every node gets at least one connection.
-pub(super) fn divide_connections(servers: &mut [Server], rows: &AttributeRows, nodes: u32) {
+fn divide_connections(servers: &mut [Server], rows: &AttributeRows, nodes: u32) {
     for server in servers {
         if rows
             .get(&server.hostgroup)
@@ -166,25 +140,26 @@ fn close_overfull(
     layout: &mut ServerLayout<'_>,
     attributes: &AttributeRows,
     prefix: &str,
-) -> Vec<String> {
+) -> Vec<(HostgroupId, String)> {
     let (mut overfull, mut online) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     for one in layout.servers.values_mut() {
         if one.status == ServerStatus::Online && attributes.contains_key(&one.hostgroup) {
             online.entry(one.hostgroup).or_default().push(one);
         }
     }
-    for (hostgroup, row) in attributes {
-        let online = online.remove(hostgroup).unwrap_or_default();
+    for (hostgroup, online) in online {
+        let row = &attributes[&hostgroup];
         if online.len() > row.max_online_servers {
             let why = format!(
                 "{} servers would be ONLINE, and max_num_online_servers is {}",
                 online.len(),
                 row.max_online_servers
             );
-            overfull.push(format!(
+            let text = format!(
                 "{prefix} hostgroup {} takes no statements: {why}",
                 hostgroup.0
-            ));
+            );
+            overfull.push((hostgroup, text));
             for placed in online {
                 (placed.status, placed.trouble) =
                     (ServerStatus::Unreachable, Some(why.as_str().into()));
@@ -257,3 +232,6 @@ fn runtime_row(columns: &[String], placed: &Placed<'_>, server: &Server) -> Vec<
     });
     values.collect()
 }
+
+#[cfg(test)]
+mod tests;
