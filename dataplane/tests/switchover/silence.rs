@@ -1,10 +1,11 @@
 //! The writer falls silent, and closes no connection.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_config::ProtocolConfig;
 use quorumsql_config::workload::{Limit, WorkloadConfig};
+use quorumsql_config::{Pairs, ProtocolConfig, Server};
 use quorumsql_harness::wait::{equal, eventually};
 use quorumsql_servers::fence::FenceScope;
 use tokio::task::JoinHandle;
@@ -261,10 +262,29 @@ pub(crate) async fn only_work_that_could_not_run_again_pings(server: &Database) 
         proxy.client(statements).await;
         assert_eq!(proxy.counters().pinged, pings, "{silence} {statements:?}");
     }
+    // A distant writer has a second of silence. A slow machine can exceed that, but not every time.
+    let proxy = Proxy::start_with(server, ping_after(AT_ONCE));
+    let latency_us = 100_000;
+    change_servers(&proxy.plane, server.protocol(), |server| Server {
+        latency_us,
+        ..server
+    });
+    let mut client = proxy.client(&[WRITE]).await;
+    let pings_after = async |client: &mut Client, pause| {
+        let before = proxy.counters().pinged;
+        tokio::time::sleep(Duration::from_millis(pause)).await;
+        client.run(&[WRITE]).await;
+        proxy.counters().pinged - before
+    };
+    assert_eq!(pings_after(&mut client, 1000).await, 1);
+    eventually("a write without a ping", POLLING, async || {
+        equal(pings_after(&mut client, 20).await, 0)
+    })
+    .await;
     // Outside a failover domain, no other server would take the write.
     let proxy = Proxy::start_with(server, |side| {
         ping_after(AT_ONCE)(side);
-        side.pairs.clear();
+        side.pairs = Pairs::default();
     });
     proxy.client(&[WRITE]).await;
     assert_eq!(proxy.counters().pinged, 0);

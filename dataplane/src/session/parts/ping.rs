@@ -5,7 +5,8 @@
 //!
 //! - it could not run again after a loss;
 //! - its session has no transaction or state on the connection;
-//! - its worker has had no answer from that writer for `ping_after_silence_ms`.
+//! - its worker has had no answer from that writer for `ping_after_silence_ms`, and for several of
+//!   that server's round trips.
 //!
 //! No answer follows a silent server's last one, so each later request pings. The ping is never
 //! answered, so no byte of the request leaves the node. When the server is taken out of service,
@@ -27,6 +28,12 @@ use quorumsql_servers::pool::{Dialect, PooledConnection};
 use super::account::SessionDialect;
 use super::session_core::SessionCore;
 
+/// The round trips for which a server must be silent. Pings thus add at most a tenth to a lone
+/// client's time, however far away the server is.
+const SILENT_ROUND_TRIPS: u64 = 10;
+/// The most microseconds that those round trips count. The monitor's pings also measure overload.
+const MAX_SILENCE: u64 = 1_000_000;
+
 /// Records that `server` has answered at `time`, by [`micros`]. Callers pass the time at which they
 /// have counted the statement, which saves a reading of the clock.
 #[inline]
@@ -34,8 +41,7 @@ pub(crate) fn note_answer<D: Dialect>(server: &PooledConnection<D>, time: u64) {
     server.cells().last_read.set(time);
 }
 
-/// Whether `server` is the writer of a failover domain, and has not answered this worker for
-/// `ping_after_silence_ms`.
+/// Whether `server` is the writer of a failover domain, and has been silent for too long.
 #[inline]
 pub(crate) fn is_silent_writer<D: Dialect>(
     side: &ProtocolConfig,
@@ -43,7 +49,8 @@ pub(crate) fn is_silent_writer<D: Dialect>(
 ) -> bool {
     let limit = side.variables.ping_after_silence_micros;
     let silence = || micros().saturating_sub(server.cells().last_read.get());
-    limit > 0 && side.is_writer(server.hostgroup()) && silence() >= limit
+    let round_trips = || (SILENT_ROUND_TRIPS * server.row().latency_us()).min(MAX_SILENCE);
+    limit > 0 && side.is_writer(server.hostgroup()) && silence() >= limit.max(round_trips())
 }
 
 impl<D: SessionDialect, P> SessionCore<D, P> {
