@@ -85,7 +85,10 @@ impl<D: Dialect> Pool<D> {
                     .choose(choice, candidates, &others, random)
                     .or_else(|| self.worker.choose(choice, candidates, &weight, random)),
             };
-            let Some(index) = picked else { break };
+            let Some(mut index) = picked else { break };
+            if candidates.len() > 1 {
+                index = self.worker.spare_writer(candidates, index, &others);
+            }
             // Only a statement's first attempt warms the pool; a retry takes an idle connection.
             if candidates[index].server.attributes.warming
                 && avoided.is_empty()
@@ -210,11 +213,31 @@ impl WorkerResources {
             let candidate = &candidates[index];
             candidate.server.weight * u32::from(counts(candidate))
         };
-        let picked = match &candidates.first()?.server.attributes.choice {
-            Some(choice) => self.choose(choice, candidates, &weight, self.random()),
+        candidates.get(self.draw_by(candidates, &weight)?)
+    }
+
+    /// Returns the `picked` candidate, or another if that one has taken more than its share of reads.
+    #[inline]
+    fn spare_writer(
+        &self,
+        candidates: &[Candidate],
+        picked: usize,
+        weight: &dyn Fn(usize) -> u32,
+    ) -> usize {
+        let extra = &self.row_cells(&candidates[picked].row).extra_reads;
+        if extra.get() == 0 {
+            return picked;
+        }
+        let other = self.draw_by(candidates, &|at| weight(at) * u32::from(at != picked));
+        extra.sub(u64::from(other.is_some()));
+        other.unwrap_or(picked)
+    }
+
+    fn draw_by(&self, candidates: &[Candidate], weight: &dyn Fn(usize) -> u32) -> Option<usize> {
+        match &candidates.first()?.server.attributes.choice {
+            Some(choice) => self.choose(choice, candidates, weight, self.random()),
             None => pick(candidates.len(), weight, self.random()),
-        };
-        candidates.get(picked?)
+        }
     }
 
     /// Applies the hostgroup's balancing settings to the candidates whose `weight` is not 0.
