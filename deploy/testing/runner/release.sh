@@ -33,6 +33,10 @@ instructions() {
     QUORUMSQL_BIN=$(realpath "$program") TMPDIR=$(data_directory) \
         check instructions target/debug/examples/quorumsql-chaos bench shapes "${options[@]}"
 }
+train() {
+    locate_programs
+    TMPDIR=$(data_directory) check training deploy/pgo/train "$@"
+}
 benchmark_programs() { debian_servers; server_packages sysbench; benchmark_tools; }
 # The image under podman, with the binary of the tests.
 container() {
