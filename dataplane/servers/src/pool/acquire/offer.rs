@@ -158,21 +158,9 @@ impl<D: Dialect> Pool<D> {
                 idle.close();
                 continue;
             }
-            if idle.slot.id != row.id {
-                // The connection belongs to the same server's row in another hostgroup. Move it to
-                // this row, if this row and the limits of its hostgroup have room.
-                let with_permits = |mut slot: Slot| {
-                    let taken =
-                        self.limits()
-                            .take(request.key, request.hostgroup, &mut slot.permits);
-                    taken.ok().map(|()| slot)
-                };
-                let Some(mut slot) = Slot::take(row).and_then(with_permits) else {
-                    self.give_back(idle);
-                    return full();
-                };
-                slot.assign(Some(idle.key.hash()));
-                idle.slot = slot;
+            if idle.slot.id != row.id && !self.move_to(row, &mut idle) {
+                self.give_back(idle);
+                return full();
             }
             return Offer::Connection(idle);
         }

@@ -3,6 +3,7 @@
 pub(super) mod closing;
 pub(super) mod failover;
 pub(super) mod holder;
+mod hostgroups;
 pub(super) mod moving;
 pub(super) mod reserved;
 pub(super) mod withheld;
@@ -399,7 +400,9 @@ impl<D: Dialect> PooledConnection<D> {
             Ok(()) if connection.is_reserved && may_reserve => {
                 pool.reserve(&self.holder, connection)
             }
-            Ok(()) if pool.is_unwanted(&connection, now) => drop(connection.close()),
+            Ok(()) if pool.is_unwanted(&connection, now) => {
+                pool.close_or_return_to_writer(connection);
+            }
             Ok(()) => pool.give_back(connection),
         }
     }

@@ -219,7 +219,9 @@ impl<D: Dialect> Sweep for Pool<D> {
             }
             is_unwanted
         });
-        unwanted.into_iter().for_each(|idle| drop(idle.close()));
+        for idle in unwanted {
+            self.close_or_return_to_writer(idle);
+        }
         self.close_beyond_limits();
         self.serve_waiters();
         self.fill_minimums(has_client);

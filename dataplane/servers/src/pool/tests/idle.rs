@@ -111,6 +111,36 @@ fn hostgroups_share_the_connections_of_a_server_and_keep_their_accounts() {
 }
 
 #[test]
+fn a_writer_that_leaves_the_readers_keeps_a_users_only_connection() {
+    let state = |index, servers: &[Server]| {
+        let mut state = config(index, servers);
+        let mysql = &mut Arc::make_mut(&mut state.config).mysql;
+        Arc::make_mut(mysql).pairs = quorumsql_config::Pairs::from(ReplicationPair {
+            writer: HostgroupId(10),
+            reader: HostgroupId(20),
+        });
+        state
+    };
+    for is_reading in [false, true] {
+        with_runtime(|| {
+            let writer = server(10, "a", 5);
+            let workers = Workers::new(1, state(1, &[writer.clone(), server(20, "a", 5)]));
+            let [one, two] = &mut users(&workers);
+            one.take(10).release();
+            let mut reads = vec![one.take(20), two.take(20)];
+            if !is_reading {
+                reads.drain(..).for_each(PooledConnection::release);
+            }
+            workers.swap(state(2, &[writer, server(20, "b", 5)]));
+            workers.advance(10);
+            reads.into_iter().for_each(PooledConnection::release);
+            assert_eq!(counts(&workers, 0), (0, 1, 1), "the second one is closed");
+            assert_eq!(one.take(10).number, 0);
+        });
+    }
+}
+
+#[test]
 fn surplus_and_old_idle_connections_are_closed() {
     with_runtime(|| {
         let workers = Workers::with_limit(1, 20);
