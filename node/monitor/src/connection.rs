@@ -1,9 +1,7 @@
 //! The monitor's single connection to a server, reopened when needed.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures::future::LocalBoxFuture;
 use quorumsql_config::Protocol;
 use quorumsql_runtime::{RoleCheck, Target};
 use quorumsql_servers::pool::ConnectError;
@@ -11,20 +9,11 @@ use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 use tokio::time::Instant;
 
 use super::check::{Cause, Check, CheckAnswer, Failure, Sign};
+use super::logins::Logins;
 use super::machine::Sighting;
 use super::querier::{Abandoned, Querier};
 use super::rounds::Probe;
 use super::{aurora, galera, group, mysql, pgsql};
-
-/// A login that has taken this long is begun anew by the next probe.
-const LOGIN_LIMIT: Duration = Duration::from_secs(3);
-
-/// A login in progress. It outlasts a probe that times out, and the next probe takes it over.
-/// Otherwise a server whose logins take longer than one check would stay silent for ever.
-struct Login {
-    since: Instant,
-    attempt: LocalBoxFuture<'static, Result<ProbeConnection, ConnectError>>,
-}
 
 pub(super) struct MonitorConnection {
     connector: ProbeConnector,
@@ -32,15 +21,13 @@ pub(super) struct MonitorConnection {
     /// The idle connection. A probe takes the connection out, so that a failed or abandoned probe
     /// closes it.
     open: Option<ProbeConnection>,
-    login: Option<Login>,
+    logins: Logins<ProbeConnection>,
     abandoned: Abandoned,
     replication: mysql::Replication,
     recovery: pgsql::Recovery,
     sighting: Sighting,
     /// The last role check found the server writable.
     is_writable: bool,
-    /// When the connection attempt began, until it has ended.
-    connecting_since: Option<Instant>,
     /// The server itself has let a check time out, and has answered none since.
     is_silent: bool,
 }
@@ -65,21 +52,11 @@ impl Probe for MonitorConnection {
                 Err(failure) => self.sighting.shut_down |= failure.is_shutdown,
             }
         }
-        let begun = self
-            .login
-            .take()
-            .filter(|login| login.since.elapsed() < LOGIN_LIMIT);
-        let login = begun.unwrap_or_else(|| Login {
-            since: Instant::now(),
-            attempt: Box::pin(Self::connect(
-                self.connector.clone(),
-                Arc::clone(&self.target),
-            )),
-        });
-        self.connecting_since = Some(login.since);
-        let attempt = self.login.insert(login).attempt.as_mut();
-        let connection = attempt.await.map_err(Failure::from);
-        (self.login, self.connecting_since) = (None, None);
+        let (connector, target) = (&self.connector, &self.target);
+        let login = self
+            .logins
+            .outcome(|| Box::pin(Self::connect(connector.clone(), Arc::clone(target))));
+        let connection = login.await.map_err(Failure::from);
         let connection =
             connection.inspect_err(|failure| self.sighting.shut_down |= failure.is_shutdown)?;
         self.replication.on_connect();
@@ -107,7 +84,7 @@ impl Probe for MonitorConnection {
 
     fn blames_resolver(&mut self) -> bool {
         let (protocol, address) = &self.target.server;
-        let is_unresolved = self.connecting_since.take().is_some_and(|since| {
+        let is_unresolved = self.logins.since().is_some_and(|since| {
             (self.connector).is_unresolved(*protocol, address, since.into_std())
         });
         // A partition takes the resolver along, which must not excuse a server that fell silent.
@@ -126,13 +103,12 @@ impl MonitorConnection {
             connector,
             target,
             open: None,
-            login: None,
+            logins: Logins::default(),
             abandoned: Abandoned::new(),
             replication: mysql::Replication::default(),
             recovery: pgsql::Recovery::default(),
             sighting: Sighting::default(),
             is_writable: false,
-            connecting_since: None,
             is_silent: false,
         }
     }
