@@ -10,7 +10,7 @@ use quorumsql_host::config::NodeConfig;
 use quorumsql_host::programs::Programs;
 use quorumsql_host::secrets::{self, SecretReader};
 use quorumsql_servers::passwords::{POLL_INTERVAL, PasswordKey, Secret, ServerUser};
-use quorumsql_tasks::{boxed, spawn_blocking};
+use quorumsql_tasks::{keep_running, spawn_blocking};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -52,7 +52,8 @@ impl PasswordReader {
             let due = passwords.due();
             let has_references = due.is_some();
             for key in due.into_iter().flatten() {
-                tasks.spawn(boxed(Arc::clone(&self).read(key)));
+                let read = |(reader, key): (Arc<Self>, _)| reader.read(key);
+                tasks.spawn(keep_running((Arc::clone(&self), key), read));
             }
             tokio::select! {
                 () = passwords.changed() => {}

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorumsql_host::programs::{ProgramError, Programs};
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::{Job, Runtime};
-use quorumsql_tasks::boxed;
+use quorumsql_tasks::keep_running;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -44,14 +44,12 @@ pub(crate) async fn run(consensus: Consensus, runtime: Arc<Runtime>, programs: P
         for job in &changes.borrow_and_update().committed.jobs {
             let row = earlier.remove(&job.id).unwrap_or_else(|| {
                 let (sender, row) = watch::channel(job.clone());
-                tasks.spawn(boxed(
-                    Runner {
-                        consensus: consensus.clone(),
-                        programs: programs.clone(),
-                        row,
-                    }
-                    .run(),
-                ));
+                let runner = Runner {
+                    consensus: consensus.clone(),
+                    programs: programs.clone(),
+                    row,
+                };
+                tasks.spawn(keep_running(runner, Runner::run));
                 sender
             });
             row.send_if_modified(|known| std::mem::replace(known, job.clone()) != *job);
@@ -67,6 +65,7 @@ pub(crate) async fn run(consensus: Consensus, runtime: Arc<Runtime>, programs: P
 }
 
 /// The task of one job.
+#[derive(Clone)]
 struct Runner {
     consensus: Consensus,
     programs: Programs,

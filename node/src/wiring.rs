@@ -23,7 +23,7 @@ use quorumsql_raft::{Consensus, LogStoreKind, RaftOptions, Timings};
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_runtime::{LocalOverrides, Runtime};
 use quorumsql_stats::Statistics;
-use quorumsql_tasks::{boxed, restart_on_panic};
+use quorumsql_tasks::{boxed, keep_running};
 use quorumsql_topology::Published;
 use quorumsql_web::Web;
 use tokio::sync::watch;
@@ -97,7 +97,8 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     // Keep this task out of the tasks that end with a restart: draining sessions still need their
     // passwords.
     let mut passwords = JoinSet::new();
-    passwords.spawn(boxed(PasswordReader::new(&config, dataplane.clone()).run()));
+    let reader = PasswordReader::new(&config, dataplane.clone());
+    passwords.spawn(keep_running(reader, PasswordReader::run));
     crate::spans::connect(&config.otel, &telemetry, &dataplane);
     runtime.set_predecessor(predecessor.as_ref().map(|_| 0));
     let (monitor, observed) = Monitor::start(runtime.targets(), dataplane.start_prober()?);
@@ -116,7 +117,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         dataplane: dataplane.clone(),
         failover,
     };
-    tasks.spawn(boxed(runtime.clone().renew_tls()));
+    tasks.spawn(keep_running(runtime.clone(), Runtime::renew_tls));
     let _following = follow(&operator, &monitor, observed, &mut tasks);
     if let Some(predecessor) = &predecessor {
         tasks.spawn(boxed(predecessor.clone().inform(operator.clone())));
@@ -142,16 +143,16 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
             )
             .map_err(anyhow::Error::msg)?;
     }
-    tasks.spawn(quorumsql_stats::sampler::run(
-        statistics.clone(),
-        runtime.clone(),
+    tasks.spawn(keep_running(
+        (statistics.clone(), runtime.clone()),
+        |(statistics, runtime)| quorumsql_stats::sampler::run(statistics, runtime),
     ));
-    let failover = operator.failover.clone();
-    tasks.spawn(quorumsql_stats::problems::run(
-        statistics.clone(),
-        runtime.clone(),
-        certificates.clone(),
-        move || failover.alerts(),
+    tasks.spawn(keep_running(
+        (statistics.clone(), operator.clone(), certificates.clone()),
+        |(statistics, node, certificates)| {
+            let alerts = move || node.failover.alerts();
+            quorumsql_stats::problems::run(statistics, node.runtime, certificates, alerts)
+        },
     ));
     let health = serve_http(
         &config,
@@ -164,17 +165,14 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     )?;
     let variables = own_variables(&config);
     let programs = Programs(config.node.programs_dir.clone());
-    tasks.spawn(boxed(scheduler::run(
-        consensus.clone(),
-        runtime.clone(),
-        programs.clone(),
-    )));
-    {
-        let (consensus, runtime, monitor) = (consensus.clone(), runtime.clone(), monitor.clone());
-        tasks.spawn(boxed(restart_on_panic(move || {
-            Discovery::new(consensus.clone(), runtime.clone(), monitor.clone()).run()
-        })));
-    }
+    tasks.spawn(keep_running(
+        (operator.clone(), programs.clone()),
+        |(node, programs)| scheduler::run(node.consensus, node.runtime, programs),
+    ));
+    tasks.spawn(keep_running(
+        (operator.clone(), monitor.clone()),
+        |(node, monitor)| Discovery::new(node.consensus, node.runtime, monitor).run(),
+    ));
     tasks.spawn(boxed(admin_port::report(
         config.listen.clone(),
         consensus.clone(),
@@ -358,26 +356,23 @@ fn follow(
     observed: watch::Receiver<Published>,
     tasks: &mut JoinSet<()>,
 ) -> JoinSet<()> {
-    let (mut following, member, node) = (JoinSet::new(), node.clone(), node.clone());
-    tasks.spawn(boxed(async move {
-        let is_needed = |one: &_, back_for| member.failover.needs_override(one, back_for);
-        member
-            .runtime
-            .overrides
-            .supervise(&member.consensus, is_needed)
-            .await
+    tasks.spawn(keep_running(node.clone(), |node| async move {
+        let is_needed = |one: &_, back_for| node.failover.needs_override(one, back_for);
+        let overrides = &node.runtime.overrides;
+        overrides.supervise(&node.consensus, is_needed).await;
     }));
-    let (steered, seen) = (node.clone(), observed.clone());
-    tasks.spawn(boxed(restart_on_panic(move || {
-        let (steered, seen) = (steered.clone(), seen.clone());
-        async move { steered.runtime.steer(&steered.dataplane, seen).await }
-    })));
+    tasks.spawn(keep_running(
+        (node.clone(), observed.clone()),
+        |(node, observed)| async move { node.runtime.steer(&node.dataplane, observed).await },
+    ));
+    let mut following = JoinSet::new();
     following.spawn(boxed(
         monitor.clone().probe_suspects(node.dataplane.suspects()),
     ));
-    following.spawn(boxed(async move {
-        node.runtime.follow(&node.dataplane, observed).await
-    }));
+    following.spawn(keep_running(
+        (node.clone(), observed),
+        |(node, observed)| async move { node.runtime.follow(&node.dataplane, observed).await },
+    ));
     following
 }
 
@@ -394,7 +389,8 @@ async fn leave(consensus: &Consensus, telemetry: &Telemetry) {
     std::process::exit(leave.exit_code.into());
 }
 
-/// Logs each panic with its location. A panic ends only its own task.
+/// Logs each panic with its location. A panic ends only its own task, and the node's lasting
+/// tasks start again.
 fn report_panics() {
     std::panic::set_hook(Box::new(|panic| {
         tracing::error!(thread = std::thread::current().name().unwrap_or("unnamed"), backtrace = %std::backtrace::Backtrace::capture(), "panic: {panic}");

@@ -3,10 +3,12 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
+use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use parking_lot::Mutex;
 use quorumsql_config::Protocol;
 use quorumsql_descriptors::{Position, Share};
@@ -102,7 +104,13 @@ pub(super) async fn serve_ports(ctx: Rc<WorkerContext>) {
 
 async fn serve(ctx: Rc<WorkerContext>, port: Port) {
     let mut told = None::<Instant>;
-    while let Err(error) = accept_all(&ctx, &port).await {
+    loop {
+        let accepting = AssertUnwindSafe(accept_all(&ctx, &port)).catch_unwind();
+        let error = match accepting.await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error,
+            Err(_) => io::Error::other("a panic"),
+        };
         if told.is_none_or(|told| told.elapsed() >= LOG_INTERVAL) {
             told = Some(Instant::now());
             tracing::warn!(%error, "cannot accept a client");

@@ -38,7 +38,7 @@ struct OwnHashes {
 type Contradictions = BTreeMap<u64, TableHashes>;
 
 /// Judges one doubt after the other until consensus ends.
-pub(crate) async fn run(core: Arc<Core>, mut doubts: mpsc::Receiver<Doubt>) {
+pub(crate) async fn run(core: Arc<Core>, doubts: &mut mpsc::Receiver<Doubt>) {
     while let Some(doubt) = doubts.recv().await {
         let Doubt { at, reason, reply } = doubt;
         let stopped = core.stopped.borrow().clone();

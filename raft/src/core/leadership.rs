@@ -96,7 +96,7 @@ pub(crate) async fn follow(
         if let Some(leader) = leader.filter(|_| (former_term, former_leader) != (term, leader)) {
             tracing::info!(node = node_id, leader, term, "leader changed");
         }
-        if leads != led || (leads && former_term != term) {
+        if leads != led || former_term != term {
             proposer.lead(leads.then_some(term));
         }
         if metrics.changed().await.is_err() {

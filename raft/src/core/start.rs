@@ -11,6 +11,7 @@ use std::{
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
 use quorumsql_store::command::Validator;
+use quorumsql_tasks::keep_running;
 use tokio::{
     net::TcpListener,
     sync::{Semaphore, mpsc, watch},
@@ -163,26 +164,24 @@ impl Core {
             tasks.push(serve(self.clone(), listener));
         }
         self.raft.run();
-        tasks.push(quorumsql_tasks::spawn(leadership::run(self.clone())));
-        tasks.push(quorumsql_tasks::spawn(leadership::publish(self.clone())));
-        tasks.push(quorumsql_tasks::spawn(leadership::watch_storage(
-            self.clone(),
-        )));
-        tasks.push(quorumsql_tasks::spawn(leadership::bound_log(self.clone())));
-        tasks.push(quorumsql_tasks::spawn(leadership::flush_ahead(
-            self.clone(),
-        )));
-        tasks.push(quorumsql_tasks::spawn(inquiry::run(self.clone(), doubts)));
-        tasks.push(quorumsql_tasks::spawn(reports::run(self.clone())));
-        tasks.push(quorumsql_tasks::spawn(locate::run(self.clone())));
-        tasks.push(quorumsql_tasks::spawn(membership::supervise(self.clone())));
-        tasks.push(quorumsql_tasks::spawn(membership::inquire(self.clone())));
-        tasks.push(quorumsql_tasks::spawn(membership::satellites::expire(
-            self.clone(),
-        )));
-        tasks.push(quorumsql_tasks::spawn(
-            membership::authorities::fetch_when_promoted(self.clone()),
-        ));
+        let doubts = Arc::new(tokio::sync::Mutex::new(doubts));
+        let background = [
+            keep_running(self.clone(), leadership::run),
+            keep_running(self.clone(), leadership::publish),
+            keep_running(self.clone(), leadership::watch_storage),
+            keep_running(self.clone(), leadership::bound_log),
+            keep_running(self.clone(), leadership::flush_ahead),
+            keep_running((self.clone(), doubts), |(core, doubts)| async move {
+                inquiry::run(core, &mut *doubts.lock().await).await;
+            }),
+            keep_running(self.clone(), reports::run),
+            keep_running(self.clone(), locate::run),
+            keep_running(self.clone(), membership::supervise),
+            keep_running(self.clone(), membership::inquire),
+            keep_running(self.clone(), membership::satellites::expire),
+            keep_running(self.clone(), membership::authorities::fetch_when_promoted),
+        ];
+        tasks.extend(background.map(quorumsql_tasks::spawn));
         *self.tasks.lock() = tasks;
     }
 }

@@ -40,6 +40,18 @@ pub async fn restart_on_panic<F: Future<Output = ()>>(mut start: impl FnMut() ->
     }
 }
 
+/// Like [`restart_on_panic`], for a task that starts from a copy of `state` each time.
+pub fn keep_running<S, F>(
+    state: S,
+    start: impl Fn(S) -> F + Send + 'static,
+) -> BoxFuture<'static, ()>
+where
+    S: Clone + Send + 'static,
+    F: Future<Output = ()> + Send + 'static,
+{
+    boxed(restart_on_panic(move || boxed(start(state.clone()))))
+}
+
 /// Like [`tokio::task::spawn_blocking`]: `work` starts at once, and goes on if the returned future
 /// is dropped.
 pub fn spawn_blocking<T, F>(
@@ -74,6 +86,17 @@ mod tests {
         assert_eq!(spawn_blocking(|| "value").await.unwrap(), "value");
         let panicked = spawn_blocking(|| -> u8 { panic!("on purpose") }).await;
         assert!(panicked.unwrap_err().is_panic());
+    }
+
+    #[tokio::test]
+    async fn a_task_starts_again_after_a_panic_but_not_after_its_end() {
+        let starts = std::sync::Arc::new(std::sync::atomic::AtomicU8::new(0));
+        let count = std::sync::atomic::Ordering::Relaxed;
+        keep_running(starts.clone(), move |starts| async move {
+            assert!(starts.fetch_add(1, count) > 0, "on purpose");
+        })
+        .await;
+        assert_eq!(starts.load(count), 2);
     }
 
     #[tokio::test]

@@ -8,11 +8,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use quorumsql_io::driver::sleep;
 use quorumsql_io::ticker::micros;
 use quorumsql_positions::proof::{self, Doubt, Report};
@@ -139,7 +141,9 @@ impl Replicas {
     }
 
     async fn run(self: Rc<Self>, poller: Rc<Poller>) {
-        self.poll(&poller, self.model.sibling()).await;
+        let polling = AssertUnwindSafe(self.poll(&poller, self.model.sibling()));
+        // After a panic, the next sample starts another poller.
+        drop(polling.catch_unwind().await);
         (self.pollers.borrow_mut()).retain(|other| !Rc::ptr_eq(other, &poller));
         self.leave_machine(&poller);
         self.wake_reads();

@@ -6,10 +6,12 @@
 //! The tasks run on the first worker, onto which sessions are packed. Waking a thread costs more
 //! than a position query, and there the queries share their system calls with the sessions'.
 
+use std::panic::AssertUnwindSafe;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures::FutureExt as _;
 use quorumsql_config::Protocol;
 use quorumsql_io::driver::{self, sleep};
 use quorumsql_io::ticker::micros;
@@ -40,11 +42,12 @@ impl Readers {
         }
         let connector = Rc::new(ProbeConnector::of_worker(worker).with_node_share());
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            driver::spawn(survey::run(
-                (Arc::clone(domains), Rc::clone(worker)),
-                Rc::clone(&connector),
-                protocol,
-            ));
+            let (domains, worker) = (Arc::clone(domains), Rc::clone(worker));
+            let connector = Rc::clone(&connector);
+            driver::spawn(restart_on_panic(move || {
+                let of_node = (Arc::clone(&domains), Rc::clone(&worker));
+                survey::run(of_node, Rc::clone(&connector), protocol)
+            }));
         }
         let mut started = Arc::<Vec<Arc<Domain>>>::default();
         loop {
@@ -72,12 +75,24 @@ fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>, worker: &Rc
     };
     let relays = Rc::default();
     let readers = members.readers.iter().zip(&domain.rows);
-    let readers = readers
+    let readers: Vec<_> = readers
         .map(|((_, server), row)| Replicas::new(domain, row, source(server, Role::Reader), &relays))
         .collect();
     let writers = members.writers.iter();
-    let writers = writers.map(|server| source(server, Role::Writer)).collect();
-    domain.spawn(watch_writers(Arc::clone(domain), writers, readers));
+    let writers: Vec<_> = writers.map(|server| source(server, Role::Writer)).collect();
+    let watched = Arc::clone(domain);
+    domain.spawn(restart_on_panic(move || {
+        // New connections, because an old one may still owe the answer to an earlier query.
+        let writers = writers.iter().map(PositionSource::sibling).collect();
+        watch_writers(Arc::clone(&watched), writers, readers.clone())
+    }));
+}
+
+/// Runs the future that `start` makes, and a new one after each panic. Reads go to the writer meanwhile.
+async fn restart_on_panic<F: Future<Output = ()>>(start: impl Fn() -> F) {
+    while AssertUnwindSafe(start()).catch_unwind().await.is_err() {
+        sleep(RETRY_PAUSE).await;
+    }
 }
 
 /// On demand, samples the writers' positions and passes them to each reader. One query serves all
