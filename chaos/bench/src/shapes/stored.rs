@@ -39,9 +39,13 @@ impl StoredCounts {
     /// Whether `count` is within the noise of the stored count, or below. A shape that has no
     /// stored count never is.
     pub(super) fn admits(&self, protocol: Protocol, shape: Shape, count: f64) -> bool {
-        // The cost of a long message depends on the pieces in which the kernel delivers it.
-        let is_long = shape.is_bulky() || shape == Shape::Vector;
-        let allowance = if is_long { 1.25 } else { 1.05 };
+        // The cost of a long message depends on the pieces in which the kernel delivers it. For a
+        // large result, one program's counts differ by a third between runs, and more between hosts.
+        let allowance = match shape {
+            _ if shape.is_bulky() => 2.0,
+            Shape::Vector => 1.25,
+            _ => 1.05,
+        };
         (self.get(protocol, shape)).is_some_and(|stored| count <= stored * allowance)
     }
 }
