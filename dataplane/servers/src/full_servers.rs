@@ -2,9 +2,8 @@
 //! all workers give their idle connections back.
 //!
 //! A refusal concerns the connections that were dialled before it. Each is closed as soon as it is
-//! idle, however long the burst lasts, and later connections are kept as usual. A user's last
-//! connection closes only for another user that still waits: if other programs have filled the server,
-//! the user would get no new one.
+//! idle, however long the burst lasts, and later connections are kept as usual. The pool makes an
+//! exception for a user's last connection.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,6 +2,7 @@
 //! them. The sweep runs once a second, and at once after a configuration change.
 
 pub(super) mod claims;
+mod full_server;
 pub(super) mod loans;
 pub(super) mod minimum;
 pub(super) mod upkeep;
@@ -22,7 +23,6 @@ use super::key::PoolKey;
 use super::rows::row::ServerRow;
 use super::snapshot::Snapshot;
 use super::{ConnectionRequest, Dialect, Pool};
-use crate::full_servers::{Refusal, Refused};
 
 /// Lower bound of the ping timeout. With ProxySQL's default of 200 ms, a distant or busy server
 /// would lose its connections.
@@ -172,6 +172,19 @@ struct Closing {
     of_kind: HashMap<(u64, u64), u64>,
 }
 
+impl Closing {
+    fn of_row(&self, row: &ServerRow) -> u32 {
+        self.of_row.get(&row.id).copied().unwrap_or(0)
+    }
+
+    /// The connections that stay with the row and key of `idle`, including logins under way.
+    fn left_like<D: Dialect>(&self, idle: &ServerConnection<D>) -> u64 {
+        let (row, kind) = (&idle.slot, idle.key.hash());
+        let closing = self.of_kind.get(&(row.id, kind)).copied().unwrap_or(0);
+        row.slots.connections(kind).saturating_sub(closing)
+    }
+}
+
 impl<D: Dialect> Sweep for Pool<D> {
     /// Closes idle connections that are dead, retired, outdated, long unused or surplus, or whose
     /// server is not ONLINE. Then serves waiters, fills `min_pool_size` and sends pings.
@@ -209,7 +222,7 @@ impl<D: Dialect> Sweep for Pool<D> {
                 // shows what to fill the minimum with.
                 || minimum > 0 && !idle.has_minimum && !self.is_in_demand(idle)
                 || !idle.is_alive()
-                || self.is_surplus(idle, config, minimum, &closing);
+                || self.is_surplus(idle, config, minimum, &closing, has_client);
             if is_unwanted {
                 *closing.of_row.entry(idle.slot.id).or_default() += 1;
                 *closing
@@ -355,52 +368,23 @@ impl<D: Dialect> Pool<D> {
         config: &Snapshot,
         minimum: u32,
         closing: &Closing,
+        has_client: &dyn Fn(&PoolKey) -> bool,
     ) -> bool {
-        let (row, kind) = (&idle.slot, idle.key.hash());
-        let now = self.worker.ticker().now();
+        let (row, now) = (&idle.slot, self.worker.ticker().now());
         let idle_for = now - idle.last_used;
         if idle_for < ticks(FULL_SERVER_IDLE_TIME) {
             return false;
         }
-        let of_row = closing.of_row.get(&row.id).copied().unwrap_or(0);
-        let of_kind = closing.of_kind.get(&(row.id, kind)).copied().unwrap_or(0);
-        let is_within = |count: u32| row.slots.connections(kind) <= u64::from(count) + of_kind;
-        let is_needed = minimum > 0 && self.is_in_demand(idle) && is_within(minimum);
-        let refused = self.worker.dialer.full_servers.refused_since(
-            idle.refusals_before,
-            (D::PROTOCOL, row.address()),
-            idle.key.parts(),
-        );
-        let is_awaited_by_others = || {
-            let candidates = self.worker.candidates();
-            let mut rows = candidates.all(D::PROTOCOL).iter().map(|it| &it.row);
-            // The same user's request in another hostgroup takes the connection at its next attempt.
-            rows.any(|other| {
-                other.peer == row.peer
-                    && other
-                        .overflow
-                        .with_queue(|queue| queue.waits_for_other_than(kind))
-            })
-        };
-        // A waiter of the same user needs a new connection. Other programs may take its place first,
-        // so the sessions that use this one come first, unless the limit is the user's own.
-        let is_awaited = |is_own_limit: bool| {
-            (is_own_limit || !idle.is_in_use(now)) && row.overflow.has_waiters()
-                || is_awaited_by_others()
-        };
-        // The logins that are under way may all be refused.
-        let must_close = |refusal: Refusal| {
-            !is_within(1 + row.logins().saturating_sub(of_row))
-                || refusal.who == Refused::Client && is_awaited(refusal.is_own_limit)
-        };
-        if !is_needed && refused.is_some_and(must_close) {
+        let is_needed =
+            minimum > 0 && self.is_in_demand(idle) && closing.left_like(idle) <= minimum.into();
+        if !is_needed && self.yields_to_full_server(idle, closing, has_client) {
             return true;
         }
         if idle_for < ticks(SURPLUS_IDLE_TIME) {
             return false;
         }
 
-        if row.slots.held().saturating_sub(of_row) > row.slots.max() {
+        if row.slots.held().saturating_sub(closing.of_row(row)) > row.slots.max() {
             return true;
         }
         // A worker may use what others leave of their quotas.

@@ -88,6 +88,7 @@ impl<D: Dialect> Pool<D> {
         let mut backend =
             outcome.inspect_err(|error| self.count_failure(&slot, server, key, error))?;
         self.worker.row_cells(&slot).ok.add(1);
+        slot.place_freed_at.store(u64::MAX, Ordering::Relaxed);
         if let Some(machine) = D::machine(&backend) {
             slot.last_reached.store(machine.server(), Ordering::SeqCst);
         }

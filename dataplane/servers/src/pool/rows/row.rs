@@ -33,6 +33,9 @@ pub struct ServerRow {
     /// The [`Machine::server`](crate::machine::Machine::server) that the pools' latest login has
     /// reached, or 0. All rows of a `peer` share the value.
     pub(crate) last_reached: Arc<AtomicU64>,
+    /// The tick at which the pools first closed a connection because the server was full, since
+    /// their latest login there; else `u64::MAX`. All rows of a `peer` share the value.
+    pub(crate) place_freed_at: Arc<AtomicU64>,
     pub(crate) protocol: Protocol,
     hostgroup: HostgroupId,
     address: ServerAddress,
@@ -78,6 +81,10 @@ impl ServerRow {
             id,
             peer: sibling.map_or(id, |row| row.peer),
             last_reached: sibling.map_or_else(Arc::default, |row| Arc::clone(&row.last_reached)),
+            place_freed_at: sibling.map_or_else(
+                || Arc::new(u64::MAX.into()),
+                |row| Arc::clone(&row.place_freed_at),
+            ),
             protocol,
             hostgroup: server.hostgroup,
             address: server.address.clone(),

@@ -394,6 +394,51 @@ fn on_a_full_server_a_connection_in_use_is_not_closed_for_a_session_that_needs_a
     });
 }
 
+/// Gives each of `count` users one idle connection.
+fn with_last_connections(count: usize) -> Workers {
+    let workers = Workers::with_limit(1, 100);
+    for user in 0..count {
+        User::new(&workers, 0, &user.to_string()).take(1).release();
+    }
+    workers.advance(3);
+    workers
+}
+
+#[test]
+fn open_sessions_keep_their_connections_while_other_programs_take_the_freed_places() {
+    for (users, kept) in [(1, 1), (5, 4)] {
+        block_on(async {
+            let workers = with_last_connections(users);
+            let mut new = User::new(&workers, 0, "new");
+            for _ in 0..5 {
+                let _waiting = refuse(&workers, &mut new).await;
+                workers.advance_with(10, &|_| true);
+                assert_eq!(counts(&workers, 0).1, kept);
+            }
+            let _waiting = refuse(&workers, &mut new).await;
+            workers.advance_with(60, &|_| true);
+            assert_eq!(counts(&workers, 0).1, 0, "unused for ten seconds");
+        });
+    }
+}
+
+#[test]
+fn users_take_turns_on_a_server_that_the_node_has_filled() {
+    block_on(async {
+        let workers = with_last_connections(5);
+        for round in 0..5 {
+            let mut new = User::new(&workers, 0, &format!("new {round}"));
+            let waiting = refuse(&workers, &mut new).await;
+            workers.advance_with(3, &|_| true);
+            assert_eq!(counts(&workers, 0).1, 4);
+            drop(waiting);
+            let earlier = Instant::now() - Duration::from_secs(1);
+            workers.first_row().health.on_full(earlier);
+            new.take(1).release();
+        }
+    });
+}
+
 fn lender(row: &ServerRow) -> Lender {
     Lender {
         address: row.address().clone(),

@@ -11,7 +11,9 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use super::{Fake, Script};
 use crate::dialer::Dialer;
-use crate::pool::{CutServers, Holder, Pool, ServerRow, ServerRows, Upkeep, WorkerResources};
+use crate::pool::{
+    CutServers, Holder, Pool, PoolKey, ServerRow, ServerRows, Upkeep, WorkerResources,
+};
 use crate::testing::{config, server};
 
 pub(super) struct Workers {
@@ -87,10 +89,15 @@ impl Workers {
 
     /// Moves the clocks of all workers by `ticks` of 100 ms, one by one.
     pub(super) fn advance(&self, ticks: u64) {
+        self.advance_with(ticks, &|_| false);
+    }
+
+    /// Like [`Self::advance`], while the keys that `has_client` admits have open sessions.
+    pub(super) fn advance_with(&self, ticks: u64, has_client: &dyn Fn(&PoolKey) -> bool) {
         for worker in &self.contexts {
             for _ in 0..ticks {
                 worker.ticker().advance_to(worker.ticker().now() + 1);
-                worker.upkeep.keep_up(|rows| worker.cut(rows), &|_| false);
+                worker.upkeep.keep_up(|rows| worker.cut(rows), has_client);
             }
         }
     }
