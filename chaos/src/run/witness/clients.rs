@@ -37,6 +37,8 @@ pub(super) struct Request {
     /// `None` for a witness.
     pub(super) node: Option<Host>,
     pub(super) habit: Habit,
+    /// The client's first request since a failover. Directly, it would begin with a login.
+    pub(super) has_new_primary: bool,
     pub(super) sent: Instant,
     pub(super) answered: Instant,
     pub(super) error: Option<String>,
@@ -128,12 +130,13 @@ impl Shared {
         pause: Duration,
     ) {
         sleep(delay).await;
-        let mut kept = None;
+        let (mut kept, mut primary) = (None, SERVERS[0]);
         loop {
             let turn = self.turns.try_read();
             if node.is_none() || turn.is_ok() {
                 let _turn = turn.ok().filter(|_| node.is_some());
                 let (id, sent) = (self.next_id.fetch_add(1, Ordering::Relaxed), Instant::now());
+                let former = std::mem::replace(&mut primary, *self.primary.lock());
                 let error = match timeout(GIVE_UP, self.request(node, habit, id, kept.take())).await
                 {
                     Ok(Ok(client)) => {
@@ -147,6 +150,7 @@ impl Shared {
                     id,
                     node,
                     habit,
+                    has_new_primary: primary != former,
                     sent,
                     answered: Instant::now(),
                     error,

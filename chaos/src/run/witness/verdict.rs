@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::clients::Request;
+use super::clients::{Habit, Request};
 
 /// A witness that waits for this long does not work.
 const STALL: Duration = Duration::from_secs(5);
@@ -25,7 +25,7 @@ pub(super) fn harm(requests: &[Request]) -> Vec<String> {
         .collect();
     let is_excused = |request: &Request| {
         troubles.iter().any(|it| {
-            it.habit == request.habit
+            (it.habit == request.habit || it.habit == Habit::Visitor && request.has_new_primary)
                 && it.sent <= request.answered + MARGIN
                 && request.sent <= it.answered + MARGIN
         })
@@ -84,7 +84,6 @@ pub(super) fn summary(requests: &[Request]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::clients::Habit;
     use super::*;
     use crate::site::NODES;
 
@@ -96,6 +95,7 @@ mod tests {
             id: 0,
             node,
             habit,
+            has_new_primary: false,
             sent: at(second),
             answered: at(second),
             error: Some("refused".into()),
@@ -111,6 +111,12 @@ mod tests {
                 count
             );
         }
+        let moved = Request {
+            has_new_primary: true,
+            ..client.clone()
+        };
+        assert!(harm(&[failed(None, Habit::Visitor, 10), moved.clone()]).is_empty());
+        assert_eq!(harm(&[moved]).len(), 1);
         let requests = [client];
         assert!(silence(&requests, &[at(5), at(25)], at(30)).is_some());
         assert!(silence(&requests, &[at(12)], at(30)).is_none());
