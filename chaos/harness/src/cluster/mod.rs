@@ -287,9 +287,12 @@ impl Demo {
         if let Some((_, process)) = self.restarted.iter().rev().find(|(n, _)| *n == node) {
             return process.pid();
         }
-        let text = own_file::read_to_string(self.node_dir(node).join("quorumsql.pid"))
-            .expect("a node writes its pid file");
-        text.trim().parse().expect("a pid file holds a number")
+        // The file is empty for a moment while a successor writes it.
+        wait_for("a number in the pid file", START_LIMIT, || {
+            let text = own_file::read_to_string(self.node_dir(node).join("quorumsql.pid"))
+                .expect("a node writes its pid file");
+            text.trim().parse().ok()
+        })
     }
 
     /// Sends `signal` to node `i`.

@@ -101,16 +101,15 @@ fn a_node_without_a_quorum_stops_taking_tokens(lab: &mut Lab) {
 }
 
 fn the_port_stays_open_through_a_restart(lab: &Lab) {
-    // Choose a node that the demo has started, because the pid file then names the successor.
+    // Only a node that was never killed has a pid file, which then names the successor.
     let is_first = |node: &usize| {
         let file = own_file::read_to_string(lab.demo.node_dir(*node).join("quorumsql.pid"));
-        let stat = own_file::read_to_string(format!("/proc/{}/stat", lab.demo.pid(*node))).unwrap();
-        file.is_ok() && stat.contains(&format!(" {} ", lab.demo.process.pid()))
+        file.is_ok_and(|pid| pid.trim() == lab.demo.pid(*node).to_string())
     };
     let node = NODES
         .into_iter()
         .find(is_first)
-        .expect("a node of the demo");
+        .expect("a node that was never killed");
     let (old, worker) = (lab.demo.pid(node), lab.worker(node).expect("a worker"));
     lab.admin(node, "PROXYSQL RESTART");
     wait_for("the successor's worker", PATIENCE, || {

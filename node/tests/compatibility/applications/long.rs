@@ -35,6 +35,9 @@ fn mediawiki_is_installed_and_edited() {
             "Wiki",
             "Admin",
         ]);
+        // The editor is another session, so `session` consistency does not show it the installation.
+        site.replica.catch_up(&site.source);
+        site.standby.catch_up(&site.primary);
         let settings = format!("--conf={}", path("LocalSettings.php"));
         fs::write(path("text"), "The first edit.").expect("the directory is ours");
         let edit = format!(

@@ -23,7 +23,7 @@ const PGSQL_PLACE: &str = "SELECT inet_server_port()";
 struct Site {
     demo: Demo,
     source: MariaDb,
-    _replica: MariaDb,
+    replica: MariaDb,
     primary: Postgres,
     standby: Postgres,
 }
@@ -40,7 +40,7 @@ impl Site {
         let site = Self {
             demo: Demo::bare(3, &[("mysql", &mysql), ("pgsql", &pgsql)], &PATIENT),
             source,
-            _replica: replica,
+            replica,
             primary,
             standby,
         };
