@@ -39,11 +39,11 @@ impl StoredCounts {
     /// Whether `count` is within the noise of the stored count, or below. A shape that has no
     /// stored count never is.
     pub(super) fn admits(&self, protocol: Protocol, shape: Shape, count: f64) -> bool {
-        // The cost of a long message depends on the pieces in which the kernel delivers it. For a
-        // large result, one program's counts differ by a third between runs, and more between hosts.
-        let allowance = match shape {
-            _ if shape.is_bulky() => 2.0,
-            Shape::Vector => 1.25,
+        // The cost of a long message depends on the pieces in which the kernel delivers it. For
+        // PostgreSQL's table, one program's counts differ by a third between runs.
+        let allowance = match (protocol, shape) {
+            (Protocol::Pgsql, Shape::Table) => 2.0,
+            _ if shape.is_bulky() || shape == Shape::Vector => 1.25,
             _ => 1.05,
         };
         (self.get(protocol, shape)).is_some_and(|stored| count <= stored * allowance)
