@@ -4,6 +4,7 @@ mod level_5;
 mod level_6;
 mod level_7;
 mod level_8;
+mod level_9;
 mod mcp;
 
 use std::path::Path;
@@ -69,7 +70,7 @@ fn archive(level: u32) -> String {
 
 /// Unpacks a data directory of `old_data`. The directories were made by the builds of commits
 /// abe981f (level 1), 58d1bab (2), d75e992 (3), c4bc6b0 (4), 46e3fedc (5), 97a59d29 (6),
-/// d50ee7bc (7) and 90510bed (8), each killed after the last entry.
+/// d50ee7bc (7), 90510bed (8) and 4bca7ac1 (9), each killed after the last entry.
 fn unpack(level: u32) -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     let unpacked = Command::new("tar")
@@ -113,6 +114,34 @@ fn start(directory: &Path, host: &str, environment: &[(&str, &str)]) -> Process 
     let mut node = Process::start("quorumsql run", None, &argv, &directory.join("log"));
     Ports::of(config.as_ref(), environment).wait_open(&mut node, &[]);
     node
+}
+
+/// Opens the directory of `level` as it is, and then without its state. After the upgrade,
+/// `rollback` must bring back an old value, which the last argument reads.
+fn assert_opens_and_replays(level: u32, rows: &str, rollback: &str, (query, value): (&str, &str)) {
+    let directory = unpack(level);
+    let host = format!("{}.1", own_net());
+    let state = directory.path().join("data/state.db");
+    let before = layout(&state);
+    let node = start(directory.path(), &host, &[]);
+    run(assert_contents(&host, rows, 0));
+    assert_eq!(layout(&state), before, "one can go back");
+    drop(node);
+
+    // Without a state, the node applies every entry of the old build's log again.
+    for file in ["state.db", "state.db-wal", "state.db-shm"] {
+        let _may_be_missing = std::fs::remove_file(state.with_file_name(file));
+    }
+    let _node = start(directory.path(), &host, &[NEXT]);
+    run(async {
+        assert_contents(&host, rows, 0).await;
+        finalize(&host).await;
+        // The upgrade adds a revision.
+        assert_contents(&host, rows, 1).await;
+        let mut conn = admin(&host).await;
+        done(&mut conn, &[rollback]).await;
+        assert_eq!(one(&mut conn, query).await, value);
+    });
 }
 
 #[test]

@@ -14,6 +14,8 @@ pub mod apply;
 mod audit;
 mod batch;
 pub mod change;
+#[cfg(test)]
+mod closed_levels;
 mod connection;
 mod error;
 mod failover;
