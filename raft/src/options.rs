@@ -29,6 +29,15 @@ pub struct Timings {
     pub storage_timeout: Duration,
 }
 
+impl Timings {
+    /// How long a leader without a quorum sends nothing. Without this pause, a leader that reaches only one member
+    /// keeps the others from electing a new leader. openraft demands at least the lease plus the longest election
+    /// timeout.
+    pub(crate) fn quiet_period(&self) -> Duration {
+        2 * self.election_max
+    }
+}
+
 impl Default for Timings {
     fn default() -> Self {
         Self {

@@ -74,7 +74,12 @@ impl Core {
             listens.filter(|_| is_name(&options.advertise)),
             &own_file::read_to_string(layout.locations()).unwrap_or_default(),
         );
-        let participation = Participation::new(log.clone(), state.clone(), snapshots.clone());
+        let participation = Participation::new(
+            log.clone(),
+            state.clone(),
+            snapshots.clone(),
+            options.timings,
+        );
         let process = getrandom::u64().map_err(StartError::storage)?;
         let peers = Peers::new(
             &identity,
@@ -210,9 +215,7 @@ pub(crate) fn config(
         enable_leader_restore: Some(false),
         // The leader refills a member that went back in time. `participation` keeps the member from voting meanwhile.
         allow_log_reversion: Some(true),
-        // Without this pause, a leader that reaches only one member keeps the others from electing a new leader.
-        // openraft demands at least the lease plus the longest election timeout.
-        quorum_loss_probe_interval: Some(2 * ms(timings.election_max)),
+        quorum_loss_probe_interval: Some(ms(timings.quiet_period())),
         // Only the simulated network uses this timeout. `snapshot_sender` waits as long as a transfer makes progress.
         install_snapshot_timeout: 30_000,
         max_payload_entries: 256,

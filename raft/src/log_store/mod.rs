@@ -28,7 +28,10 @@ use openraft::{
 use parking_lot::Mutex;
 use prost::Message;
 use quorumsql_proto::peer as pb;
-use tokio::sync::{oneshot, watch};
+use tokio::{
+    sync::{oneshot, watch},
+    time::Instant,
+};
 
 #[cfg(test)]
 pub(crate) use self::backend::Scanned;
@@ -62,6 +65,14 @@ struct SharedLog {
     /// locked.
     older: Mutex<Option<Arc<dyn BackendReader>>>,
     progress: watch::Receiver<Progress>,
+    last_vote_flush: Mutex<Option<Flush>>,
+}
+
+/// A flush that has returned.
+#[derive(Clone, Copy)]
+pub(crate) struct Flush {
+    pub(crate) ended: Instant,
+    pub(crate) took: Duration,
 }
 
 impl LogStore {
@@ -73,6 +84,11 @@ impl LogStore {
     /// The duration of the flush that is under way; zero if there is none.
     pub(crate) fn busy_for(&self) -> Duration {
         self.writer.busy_for()
+    }
+
+    /// The flush of the last vote since the start.
+    pub(crate) fn last_vote_flush(&self) -> Option<Flush> {
+        *self.shared.last_vote_flush.lock()
     }
 
     /// Size of the entries that are not purged.
@@ -155,6 +171,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let value = convert::vote_to(vote).encode_to_vec();
+        let began = Instant::now();
         self.writer
             .call(|done| WriterCommand::Meta {
                 key: MetaKey::Vote,
@@ -163,6 +180,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             })
             .await?;
         self.shared.state.lock().vote = Some(*vote);
+        *self.shared.last_vote_flush.lock() = Some(Flush {
+            ended: Instant::now(),
+            took: began.elapsed(),
+        });
         Ok(())
     }
 

@@ -109,6 +109,7 @@ impl LogStore {
             state: Mutex::new(state),
             older,
             progress: writer.progress(),
+            last_vote_flush: Mutex::default(),
         };
         Ok(Self {
             shared: Arc::new(shared),

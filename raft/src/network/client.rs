@@ -34,7 +34,7 @@ use tonic::{
 };
 
 use super::locations::Locations;
-use super::patience::{ENTRIES_TIMEOUT, Patience};
+use super::patience::{ENTRIES_TIMEOUT, Patience, VOTE_TIMEOUT};
 use super::processes::Processes;
 use super::roster::Roster;
 use super::{
@@ -424,7 +424,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let response = self
             .call(
                 RPCTypes::Vote,
-                &option,
+                &RPCOption::new(option.hard_ttl().max(VOTE_TIMEOUT)),
                 client.vote(convert::vote_request_to(&rpc)),
             )
             .await?;
@@ -437,6 +437,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Rpc> {
+        let participation = &self.peers.shared.participation;
+        participation
+            .check_pre_vote()
+            .map_err(Unreachable::from_string)?;
         let mut client = self.election_client()?;
         let response = self
             .call(

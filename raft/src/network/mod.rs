@@ -9,7 +9,7 @@ pub(crate) mod introductions;
 pub(crate) mod limited_stream;
 pub(crate) mod locations;
 pub(crate) mod login_secret;
-mod patience;
+pub(crate) mod patience;
 pub(crate) mod pending_logins;
 pub(crate) mod processes;
 pub(crate) mod refusals;

@@ -1,9 +1,13 @@
-//! The timeout for replicating entries, which grows until a slow link can carry a message.
+//! The timeouts of messages that a peer answers only after a flush. The timeout for entries grows until a slow link can
+//! carry a message.
 
 use std::time::Duration;
 
 /// The initial timeout for a message with entries. The peer answers only after flushing its log.
 pub(super) const ENTRIES_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for a vote. openraft suggests the shortest election timeout, which a slow disk exceeds, but counts a late
+/// answer for as long as the election runs.
+pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest timeout: the time of the largest message at 110 kbit/s.
 const LONGEST: Duration = Duration::from_secs(600);
 /// The size from which a message's duration indicates the link's speed.

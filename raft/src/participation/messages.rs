@@ -87,6 +87,8 @@ impl Participation {
         self.check()?;
         let request = convert::vote_request_from(&request, raft.metrics().borrow_watched().vote)?;
         let response = raft.pre_vote(request).await.map_err(stopped)?;
+        // The request may have waited behind the flush of a vote, so this check comes last. A pre-vote changes nothing.
+        self.check_pre_vote()?;
         Ok(convert::vote_response_to(&response))
     }
 

@@ -15,6 +15,7 @@
 //! committed entry (its FAQ, "Can I wipe out the data of ONE node"). This crate refills, and withholds the vote.
 
 mod acknowledged;
+mod elections;
 mod messages;
 mod revert;
 mod slow_disk;
@@ -26,7 +27,7 @@ use quorumsql_store::state_machine::StateMachine;
 use tokio::{sync::watch, time::Instant};
 
 use self::acknowledged::Acknowledged;
-use crate::{log_store::LogStore, snapshots::Snapshots, status::Abstention};
+use crate::{log_store::LogStore, options::Timings, snapshots::Snapshots, status::Abstention};
 
 /// How long a voter's refusal of this process counts. The status reports ask again twice a second.
 const REFUSAL_LASTS: Duration = Duration::from_secs(5);
@@ -36,6 +37,7 @@ pub(crate) struct Participation {
     log: LogStore,
     state: Arc<StateMachine>,
     snapshots: Arc<Snapshots>,
+    timings: Timings,
     pub(crate) acknowledged: Acknowledged,
     /// The time limit that the running flush has exceeded.
     pub(crate) slow_disk: watch::Sender<Option<Duration>>,
@@ -48,11 +50,13 @@ impl Participation {
         log: LogStore,
         state: Arc<StateMachine>,
         snapshots: Arc<Snapshots>,
+        timings: Timings,
     ) -> Arc<Self> {
         Arc::new(Self {
             log,
             state,
             snapshots,
+            timings,
             acknowledged: Acknowledged::default(),
             slow_disk: watch::Sender::new(None),
             refused_at: Mutex::default(),

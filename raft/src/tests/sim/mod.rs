@@ -14,6 +14,7 @@ mod client;
 mod cluster;
 mod dice;
 mod disk;
+mod elections;
 mod faults;
 mod mutants;
 mod network;

@@ -27,7 +27,7 @@ use super::{dice::SeededRandom, node::Node};
 use crate::own_file;
 use crate::{
     convert,
-    network::client::patience,
+    network::{client::patience, patience::VOTE_TIMEOUT},
     participation::Participation,
     peer_port::install::install_snapshot,
     snapshots,
@@ -310,7 +310,7 @@ impl RaftNetworkV2<TypeConfig> for Wire {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Rpc> {
         let serve = |node: Arc<Node>, request| async move {
             node.participation.vote(&node.raft, request).await.ok()
@@ -318,7 +318,7 @@ impl RaftNetworkV2<TypeConfig> for Wire {
         let answer = self
             .call(
                 RPCTypes::Vote,
-                option.soft_ttl(),
+                VOTE_TIMEOUT,
                 convert::vote_request_to(&rpc),
                 serve,
             )
@@ -334,6 +334,9 @@ impl RaftNetworkV2<TypeConfig> for Wire {
         if self.network.0.lock().grants_pre_votes {
             return Ok(VoteResponse::new(rpc.vote, None, true));
         }
+        self.participation
+            .check_pre_vote()
+            .map_err(Unreachable::from_string)?;
         let serve = |node: Arc<Node>, request| async move {
             node.participation.pre_vote(&node.raft, request).await.ok()
         };

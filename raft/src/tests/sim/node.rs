@@ -94,9 +94,11 @@ impl Node {
         snapshot_if_ahead(&machine, &log)
             .await
             .map_err(|e| e.to_string())?;
-        let participation = Participation::new(log.clone(), state.clone(), snapshots.clone());
+        let timings = Timings::default();
+        let participation =
+            Participation::new(log.clone(), state.clone(), snapshots.clone(), timings);
         let watched = participation.clone();
-        let limit = Timings::default().storage_timeout;
+        let limit = timings.storage_timeout;
         host.spawn(async move { watched.watch_disk(limit, || disk.busy_for()).await });
         let dialer = Dialer {
             participation: participation.clone(),
