@@ -29,7 +29,7 @@
 //!    the decision.
 //!
 //! In a managed domain the `executor` moves the writer role instead, and commits through the same
-//! `turn`.
+//! `turn`. A leader that does not reach the servers hands its role over (`leadership`).
 //!
 //! Observations never change the configuration tables, and reach the Raft log only as evidence.
 #![forbid(unsafe_code)]
@@ -43,6 +43,7 @@ mod exchange;
 mod executor;
 mod guidance;
 mod holder;
+mod leadership;
 mod lease;
 mod local;
 mod management;
@@ -120,6 +121,10 @@ impl Failover {
         })));
         let own = exchange.clone();
         tasks.spawn(boxed(restart_on_panic(move || term::run(own.clone()))));
+        let own = exchange.clone();
+        tasks.spawn(boxed(restart_on_panic(move || {
+            leadership::run(own.clone())
+        })));
         Self { exchange }
     }
 

@@ -4,7 +4,7 @@
 //! `domain` holds the operator's configuration, `facts` and `vote` hold one node's observations,
 //! and `roles` holds the cluster's decisions. [`decide`] assigns roles, and [`promotion`] promotes
 //! replicas. [`cutover`] moves a domain to another PostgreSQL cluster. [`management`] decides
-//! whether this cluster may change the servers at all.
+//! whether this cluster may change the servers at all, and [`leadership`] which node should do it.
 //!
 //! # Terms
 //!
@@ -40,6 +40,7 @@ pub mod discovery;
 mod domain;
 mod facts;
 mod fault;
+pub mod leadership;
 pub mod management;
 pub mod promotion;
 mod published;
