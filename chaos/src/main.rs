@@ -2,7 +2,7 @@
 //! Ctrl-C. `quorumsql-chaos bench` measures. `quorumsql-chaos run` injects faults into a cluster
 //! and checks invariants; `quorumsql-chaos promotion` does the same with the servers of a managed
 //! domain, and `quorumsql-chaos cutover` during a major upgrade. `quorumsql-chaos witness` compares
-//! the clients of the nodes with direct ones.
+//! the clients of the nodes with direct ones, and `quorumsql-chaos partitions` cuts whole hosts apart.
 
 mod run;
 mod site;
@@ -44,6 +44,8 @@ enum Command {
     Cutover(run::cutover::CutoverArgs),
     /// Checks that clients fare no worse than on a direct connection, at the shipped defaults. Exits with 1 if an invariant is broken. Needs root.
     Witness(run::witness::WitnessArgs),
+    /// Cuts whole hosts apart, and checks strong reads against acknowledged writes. Exits with 1 if an invariant is broken. Needs root.
+    Partitions(run::partitions::PartitionsArgs),
 }
 
 fn main() -> ExitCode {
@@ -55,6 +57,7 @@ fn main() -> ExitCode {
         Command::Promotion(args) => run::promotion::run(&args),
         Command::Cutover(args) => run::cutover::run(&args),
         Command::Witness(args) => run::witness::run(&args),
+        Command::Partitions(args) => run::partitions::run(&args),
     };
     outcome.unwrap_or_else(|error| {
         eprintln!("error: {error:#}");

@@ -180,6 +180,23 @@ fn clients_fare_no_worse_than_a_direct_witness() {
 }
 
 #[test]
+fn a_majority_works_and_no_read_is_stale_while_hosts_are_cut_apart() {
+    let short = [
+        "postgresql --replicas 1 --faults link:primary-replica@replica,isolate:primary@third --seconds 2",
+    ];
+    let long = [
+        "postgresql --replicas 1 --minutes 5",
+        "postgresql --minutes 10",
+        "mariadb --replicas 1 --minutes 5",
+        "mariadb --minutes 10",
+    ];
+    for arguments in depth(&short[..], &long) {
+        let output = Run::start_command("partitions", SLED, arguments).wait(0);
+        assert!(output.contains("\n0 violations"), "{output}");
+    }
+}
+
+#[test]
 fn no_acknowledged_write_is_lost_in_a_managed_domain() {
     let all = [
         "postgresql",

@@ -134,6 +134,12 @@ impl Ledger {
         self.writes.lock().clone()
     }
 
+    /// The write that was acknowledged last.
+    pub fn last_acknowledged(&self) -> Option<Write> {
+        let writes = self.writes.lock();
+        writes.iter().rfind(|write| write.is_acknowledged).copied()
+    }
+
     /// Whether `client` was told that a write is stored which it sent after `since`.
     pub fn has_written(&self, client: usize, since: Instant) -> bool {
         let writes = self.writes.lock();

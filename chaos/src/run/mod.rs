@@ -14,6 +14,7 @@ mod history;
 mod invariants;
 mod links;
 mod node;
+pub(crate) mod partitions;
 pub(crate) mod promotion;
 mod recorder;
 mod report;

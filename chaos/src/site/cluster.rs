@@ -113,6 +113,11 @@ impl Cluster {
         NODES.into_iter().find(|node| node.0 == row.text("name"))
     }
 
+    /// Asks `node` nothing more until [`Self::heal`].
+    pub(crate) fn avoid(&mut self, node: Host) {
+        self.absent.insert(node);
+    }
+
     pub(crate) fn kill(&mut self, node: Host) -> anyhow::Result<()> {
         self.require_running()?;
         self.absent.insert(node);

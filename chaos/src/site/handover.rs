@@ -6,7 +6,7 @@ use quorumsql_harness::wait::try_eventually;
 use quorumsql_wire::sql::quote;
 use serde_json::Value;
 
-use super::{NODES, POLLING, SERVERS, Site, host, server_named};
+use super::{Host, NODES, POLLING, SERVERS, Site, host, server_named};
 
 /// Each run of setup can show findings that those of the run before have hidden.
 const MAX_RUNS: usize = 6;
@@ -35,9 +35,10 @@ impl Site {
              VALUES ('{module}', 10, {options}); LOAD FAILOVER TO RUNTIME"
         );
         self.cluster.execute(&domain).await?;
-        self.set_up(&["--managed", "--dry-run"]).await?;
+        self.set_up(&[&["--managed", "--dry-run"], setup].concat())
+            .await?;
         primary.call(&["complete_executor"]).await?;
-        self.set_up(&["--managed"]).await?;
+        self.set_up(&[&["--managed"], setup].concat()).await?;
         self.heal().await
     }
 
@@ -53,7 +54,11 @@ impl Site {
 
     /// Runs setup and applies its fixes, until it finds no error. Returns the last findings.
     async fn set_up(&self, options: &[&str]) -> anyhow::Result<Vec<Value>> {
-        let servers = format!("--{}={}", self.product().module(), host::list(&SERVERS));
+        let servers = format!(
+            "--{}={}",
+            self.product().module(),
+            host::list(&self.servers)
+        );
         let words = [&["setup", &servers], options].concat();
         let mut printed = String::new();
         for _ in 0..MAX_RUNS {
@@ -63,7 +68,7 @@ impl Site {
             let findings = answer["findings"]
                 .as_array()
                 .context("setup lists no findings")?;
-            apply(findings).await?;
+            apply(findings, &self.servers).await?;
             if findings
                 .iter()
                 .all(|finding| finding["severity"] != "error")
@@ -75,7 +80,7 @@ impl Site {
     }
 }
 
-async fn apply(findings: &[Value]) -> anyhow::Result<()> {
+async fn apply(findings: &[Value], servers: &[Host]) -> anyhow::Result<()> {
     let mut done = Vec::new();
     for finding in findings {
         let server = |key: &str| finding[key].as_str().and_then(server_named);
@@ -90,7 +95,7 @@ async fn apply(findings: &[Value]) -> anyhow::Result<()> {
             done.push(step);
         }
         let rules = lines("pg_hba").join("\n");
-        for host in SERVERS {
+        for &host in servers {
             if !rules.is_empty() && server("server").is_none_or(|named| named == host) {
                 host.call(&["admit", &rules]).await?;
             }

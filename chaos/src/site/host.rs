@@ -88,6 +88,14 @@ impl Network {
             .map(drop)
     }
 
+    /// Silently drops all packets in one direction.
+    pub(crate) async fn cut_one_way(&self, from: &[Host], to: &[Host]) -> anyhow::Result<()> {
+        let sides = [from, to].map(list);
+        output(Command::new(NETWORK).arg("cut_one_way").args(sides))
+            .await
+            .map(drop)
+    }
+
     /// Lets a few megabytes pass in one direction, and drops all further packets.
     pub(crate) async fn cut_soon(&self, from: Host, to: Host) -> anyhow::Result<()> {
         output(Command::new(NETWORK).args(["cut_soon", from.0, to.0]))

@@ -80,6 +80,16 @@ impl Site {
         release: Release,
         logs: &Path,
     ) -> anyhow::Result<Self> {
+        Self::start_with(sandbox, release, logs, &SERVERS).await
+    }
+
+    /// Like [`Self::start`], with only the first of [`SERVERS`].
+    pub(crate) async fn start_with(
+        sandbox: Sandbox,
+        release: Release,
+        logs: &Path,
+        servers: &[Host],
+    ) -> anyhow::Result<Self> {
         let network = Network::create(sandbox, logs).await?;
         set_archive_delays(Duration::ZERO, Duration::ZERO)?;
         for node in NODES {
@@ -89,14 +99,14 @@ impl Site {
             network.add(server, &release.profile()).await?;
         }
         let authority = Authority::new("databases");
-        let (cluster, ()) = tokio::try_join!(Cluster::start(), start_servers(&authority))?;
+        let (cluster, ()) = tokio::try_join!(Cluster::start(), start_servers(servers, &authority))?;
         release.verify(SERVERS[0]).await?;
         Ok(Self {
             release,
             network,
             cluster,
             authority,
-            servers: SERVERS.into(),
+            servers: servers.into(),
             services: BTreeMap::new(),
             killed: BTreeSet::new(),
             frozen: BTreeSet::new(),
@@ -105,6 +115,10 @@ impl Site {
 
     pub(crate) fn product(&self) -> Product {
         self.release.product
+    }
+
+    pub(crate) fn servers(&self) -> &[Host] {
+        &self.servers
     }
 
     /// The server as the cluster names it.
@@ -127,6 +141,40 @@ impl Site {
 
     pub(crate) async fn wait_writer(&self) -> anyhow::Result<Host> {
         try_eventually("a writer", POLLING, async || self.writer().await).await
+    }
+
+    /// Fails unless all replicas protect the domain, the rehearsal is ready, and no alert is left.
+    pub(crate) async fn require_whole(&self, status: &Record) -> anyhow::Result<()> {
+        let replicas = self.servers.len() - 1;
+        let sql = format!(
+            "SELECT hostname FROM failover_roles WHERE role = 'reader' AND NOT latched \
+            AND (SELECT protected AND json_array_length(ackers) = {replicas} FROM failover_state)"
+        );
+        let readers = self.cluster.ask(&sql).await?.len();
+        ensure!(
+            readers == replicas,
+            "not all replicas are readers that protect the domain"
+        );
+        if status
+            .text("rehearsal_problems")
+            .contains("pg_log_standby_snapshot()")
+        {
+            self.writer()
+                .await?
+                .query("SELECT pg_log_standby_snapshot()")
+                .await?;
+        }
+        ensure!(
+            status.text("rehearsal") == "ready",
+            "the rehearsal is not ready: {}",
+            status.text("rehearsal_problems")
+        );
+        ensure!(
+            status.text("alerts").is_empty(),
+            "{}",
+            status.text("alerts")
+        );
+        Ok(())
     }
 
     /// The domain's status and history and the services' last words, for a failure message.
@@ -233,11 +281,11 @@ async fn prepare_server(server: Host, authority: &Authority) -> anyhow::Result<(
     server.call(&["prepare_host"]).await
 }
 
-async fn start_servers(authority: &Authority) -> anyhow::Result<()> {
+async fn start_servers(servers: &[Host], authority: &Authority) -> anyhow::Result<()> {
     for server in SERVERS.into_iter().chain([SPARE]) {
         prepare_server(server, authority).await?;
     }
-    let [primary, replicas @ ..] = SERVERS;
+    let (primary, replicas) = servers.split_first().context("no server")?;
     primary.call(&["create_primary"]).await?;
     primary.call(&["back_up"]).await?;
     for replica in replicas {

@@ -72,7 +72,7 @@ impl Scenario {
                     .into_iter()
                     .filter(|server| !rebuilt.contains(server));
                 match servers.find(|server| self.asks_for_rebuild(&status, *server)) {
-                    None => self.require_whole(&status).await.map(|()| None),
+                    None => self.site.require_whole(&status).await.map(|()| None),
                     found => Ok(found),
                 }
             });
@@ -86,34 +86,6 @@ impl Scenario {
             self.rebuilds += 1;
             rebuilt.push(server);
         }
-    }
-
-    async fn require_whole(&self, status: &Record) -> anyhow::Result<()> {
-        let sql = "SELECT hostname FROM failover_roles WHERE role = 'reader' AND NOT latched \
-            AND (SELECT protected AND json_array_length(ackers) = 2 FROM failover_state)";
-        let readers = self.site.cluster.ask(sql).await?.len();
-        ensure!(readers == 2, "two readers do not protect the domain");
-        if status
-            .text("rehearsal_problems")
-            .contains("pg_log_standby_snapshot()")
-        {
-            self.site
-                .writer()
-                .await?
-                .query("SELECT pg_log_standby_snapshot()")
-                .await?;
-        }
-        ensure!(
-            status.text("rehearsal") == "ready",
-            "the rehearsal is not ready: {}",
-            status.text("rehearsal_problems")
-        );
-        ensure!(
-            status.text("alerts").is_empty(),
-            "{}",
-            status.text("alerts")
-        );
-        Ok(())
     }
 
     /// The first periods may still see the end of the healing, such as a new slot.
@@ -144,7 +116,7 @@ impl Scenario {
             before == after,
             "the history has grown from entry {before} to {after}"
         );
-        self.require_whole(&self.site.status().await?).await
+        self.site.require_whole(&self.site.status().await?).await
     }
 
     /// The writer, which is returned, has every acknowledged write.

@@ -1,0 +1,157 @@
+//! The application: a writer and a reader on each host. They use only their host's node, and no cut
+//! comes between them and that node.
+//!
+//! A reader asks for the row of the last write that was acknowledged to any client. Setup has made
+//! reads `strong`, so the read must find that row, or fail.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use parking_lot::Mutex;
+use quorumsql_harness::client::Client;
+use quorumsql_harness::ledger::{Ledger, Pace, Write};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::site::{Host, NODES, Product};
+
+const PACE: Pace = Pace {
+    after_success: Duration::from_millis(100),
+    after_error: Duration::from_millis(500),
+};
+/// The time after which a reader gives up, and asks for a newer row.
+const GIVE_UP: Duration = Duration::from_secs(3);
+
+/// A read that was answered.
+#[derive(Clone, Copy, Debug)]
+struct Read {
+    node: Host,
+    sent: Instant,
+    /// Acknowledged before the read was sent.
+    write: Write,
+    is_stale: bool,
+}
+
+/// The clients end when this is dropped.
+pub(super) struct Clients {
+    pub(super) ledger: Arc<Ledger>,
+    reads: Arc<Mutex<Vec<Read>>>,
+    /// The number of reads that [`Self::take_stale_reads`] has judged.
+    judged: usize,
+    _readers: JoinSet<()>,
+}
+
+impl Clients {
+    pub(super) fn start(product: Product) -> Self {
+        let mut ledger = Ledger::default();
+        for node in NODES {
+            ledger.add_client(
+                product.protocol(),
+                node.to_string(),
+                product.node_port(),
+                PACE,
+            );
+        }
+        let ledger = Arc::new(ledger);
+        let reads = Arc::default();
+        let reader = |node| keep_reading(product, node, Arc::clone(&ledger), Arc::clone(&reads));
+        Self {
+            _readers: NODES.into_iter().map(reader).collect(),
+            ledger,
+            reads,
+            judged: 0,
+        }
+    }
+
+    /// Fails unless each of `nodes` has served a write and a read that were sent after `since`.
+    pub(super) fn require_service(&self, nodes: &[Host], since: Instant) -> anyhow::Result<()> {
+        let reads = self.reads.lock();
+        for (node, client) in NODES.into_iter().zip(1..) {
+            if nodes.contains(&node) {
+                let has_read = |read: &Read| read.node == node && read.sent > since;
+                ensure!(
+                    self.ledger.has_written(client, since),
+                    "no write through {node}"
+                );
+                ensure!(reads.iter().rev().any(has_read), "no read through {node}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes each node's stale reads since the last call.
+    pub(super) fn take_stale_reads(&mut self) -> Vec<String> {
+        let reads = self.reads.lock();
+        let new = &reads[self.judged..];
+        self.judged = reads.len();
+        let describe = |node| {
+            let is_stale = |read: &&Read| read.node == node && read.is_stale;
+            let stale: Vec<_> = new.iter().filter(is_stale).collect();
+            let Read { sent, write, .. } = stale.first()?;
+            Some(format!(
+                "{} reads through {node} were stale; the first missed row {}, which {} had acknowledged {} ms earlier",
+                stale.len(),
+                write.id,
+                NODES[write.client - 1],
+                (*sent - write.answered).as_millis()
+            ))
+        };
+        NODES.into_iter().filter_map(describe).collect()
+    }
+
+    pub(super) fn summary(&self) -> String {
+        let writes = self.ledger.writes();
+        let acknowledged = writes.iter().filter(|write| write.is_acknowledged).count();
+        let reads = self.reads.lock();
+        let stale = reads.iter().filter(|read| read.is_stale).count();
+        format!(
+            "{stale} of {} reads were stale; none of {acknowledged} acknowledged writes is lost",
+            reads.len()
+        )
+    }
+}
+
+async fn keep_reading(
+    product: Product,
+    node: Host,
+    ledger: Arc<Ledger>,
+    reads: Arc<Mutex<Vec<Read>>>,
+) {
+    let mut kept = None;
+    loop {
+        sleep(PACE.after_success).await;
+        let Some(write) = ledger.last_acknowledged() else {
+            continue;
+        };
+        let sent = Instant::now();
+        match timeout(GIVE_UP, has_row(product, node, &mut kept, write.id)).await {
+            Ok(Ok(is_found)) => reads.lock().push(Read {
+                node,
+                sent,
+                write,
+                is_stale: !is_found,
+            }),
+            Ok(Err(_)) | Err(_) => sleep(PACE.after_error).await,
+        }
+    }
+}
+
+/// Reads one row. The connection is `kept` only after an answer.
+async fn has_row(
+    product: Product,
+    node: Host,
+    kept: &mut Option<Client>,
+    id: u64,
+) -> anyhow::Result<bool> {
+    let address = (node.0, product.node_port());
+    let mut client = match kept.take() {
+        Some(client) => client,
+        None => Client::connect(product.protocol(), address, ("demo", "demo"), "demo").await?,
+    };
+    let rows = client
+        .query(&format!("SELECT id FROM ledger WHERE id = {id}"))
+        .await?;
+    *kept = Some(client);
+    Ok(!rows.is_empty())
+}

@@ -1,0 +1,115 @@
+//! `quorumsql-chaos partitions` (chaos/README.md) cuts whole hosts apart, each with its node, its
+//! server and its `clients`. A `round` plays one of the `faults`, and checks the invariants.
+
+mod clients;
+mod faults;
+mod round;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use quorumsql_harness::random::SeededRandom;
+
+use self::clients::Clients;
+use self::faults::Fault;
+use crate::site::{Product, Release, SERVERS, Sandbox, Site};
+
+#[derive(Args)]
+pub(crate) struct PartitionsArgs {
+    /// The kind of the servers: postgresql or mariadb.
+    servers: Product,
+    /// With one replica, the third host has only a node.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=2))]
+    replicas: u8,
+    /// The rounds. Default: each kind of fault once, aimed at the primary.
+    #[arg(long, value_delimiter = ',', long_help = faults::help())]
+    faults: Vec<Fault>,
+    /// Plays random faults for so long instead.
+    #[arg(long, conflicts_with = "faults")]
+    minutes: Option<u32>,
+    /// Decides the random faults, and the leader's place. Default: taken from the clock.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// How long a fault goes on after the majority's clients are served again.
+    #[arg(long, default_value_t = 6)]
+    seconds: u16,
+    /// A new or empty directory for the hosts' logs. Default: target/chaos/TIME.
+    #[arg(long, value_name = "DIRECTORY")]
+    report: Option<PathBuf>,
+}
+
+/// A site with its clients.
+struct Scenario {
+    site: Site,
+    clients: Clients,
+}
+
+/// An error means that there is no verdict.
+pub(crate) fn run(args: &PartitionsArgs) -> anyhow::Result<ExitCode> {
+    anyhow::ensure!(
+        args.servers != Product::Mysql,
+        "a former primary of MySQL needs a rebuild; choose postgresql or mariadb"
+    );
+    let release = Release::find(args.servers, None)?;
+    Sandbox::enter(|sandbox| {
+        let (seed, directory) = super::prepare(args.seed, args.report.as_deref())?;
+        let logs = directory.join("logs");
+        println!(
+            "{release}: --replicas {} --seed {seed}; the hosts log to {}",
+            args.replicas,
+            logs.display()
+        );
+        super::run_until_signal(async {
+            let began = Instant::now();
+            let servers = &SERVERS[..=args.replicas.into()];
+            let site = Site::start_with(sandbox, release, &logs, servers).await?;
+            let mut scenario = Scenario::start(site).await?;
+            let length = Duration::from_secs(args.seconds.into());
+            let mut violations = 0;
+            for fault in rounds(args, seed) {
+                println!("== {fault}, at {} s", began.elapsed().as_secs());
+                match scenario.play(fault, length).await {
+                    Ok(count) => violations += count,
+                    Err(error) => {
+                        println!("{}BROKEN: {error:#}", scenario.site.describe().await);
+                        return Ok(ExitCode::FAILURE);
+                    }
+                }
+            }
+            println!("{violations} violations; {}", scenario.clients.summary());
+            Ok(ExitCode::from(u8::from(violations > 0)))
+        })
+    })
+}
+
+fn rounds(args: &PartitionsArgs, seed: u64) -> Box<dyn Iterator<Item = Fault>> {
+    let mut dice = SeededRandom(seed);
+    match args.minutes {
+        Some(minutes) => {
+            let end = Instant::now() + Duration::from_secs(60) * minutes;
+            Box::new(std::iter::from_fn(move || {
+                (Instant::now() < end).then(|| Fault::random(&mut dice))
+            }))
+        }
+        None if args.faults.is_empty() => Box::new(Fault::each_kind(dice)),
+        None => Box::new(args.faults.clone().into_iter()),
+    }
+}
+
+impl Scenario {
+    async fn start(mut site: Site) -> anyhow::Result<Self> {
+        site.hand_over_at_defaults(&["--split"]).await?;
+        // The only change of a default: so many failovers would count as flapping.
+        site.cluster
+            .execute("SET failover-openings_max = 1000; LOAD FAILOVER VARIABLES TO RUNTIME")
+            .await?;
+        let scenario = Self {
+            clients: Clients::start(site.product()),
+            site,
+        };
+        scenario.await_health().await?;
+        Ok(scenario)
+    }
+}
