@@ -33,7 +33,7 @@ pub struct Batch {
     pub documents: Vec<Document>,
     /// Vectors that the store lacks. The store keeps a vector as long as some chunk has its text
     /// after a batch, so unchanged text needs no vector here, even if it has moved to another
-    /// document.
+    /// document. See also [`Layout::keep_deleted_sec`].
     #[prost(message, repeated, tag = "6")]
     pub vectors: Vec<Vector>,
 }
@@ -70,6 +70,10 @@ pub struct Layout {
     /// feature level 6, and 1 from level 6 on.
     #[prost(uint32, tag = "10")]
     pub edition: u32,
+    /// How long the keys and vectors of the rows that this batch deletes are kept; 0 below feature
+    /// level 10.
+    #[prost(uint64, tag = "11")]
+    pub keep_deleted_sec: u64,
 }
 
 /// The metadata fields that a filter does not compare as plain text.

@@ -216,7 +216,6 @@ impl<'a> Pair<'a> {
     }
 
     fn ddl_leads_to_a_pass(&self) {
-        // This many deletions would be refused without a known cause.
         let rows: Vec<_> = (6..=11)
             .chain(16..=20)
             .map(|id| format!("({id}, 'x')"))

@@ -30,6 +30,7 @@ const DATABASE_PARTS: &[Part] = &[
     ("rag_binlog", binlog::check),
     ("rag_sink", sink::check),
     ("rag_distance", distance::check),
+    ("rag_deletions", ingest::deletions::check),
     ("rag_access", ingest::access::check),
 ];
 

@@ -379,8 +379,6 @@ pub struct Watermark {
     pub tombstone_column: Option<String>,
     /// The interval of the comparison of all keys, which finds deleted rows; `None` for never.
     pub reconcile: Option<Duration>,
-    /// A comparison that would delete a larger share of the documents is refused.
-    pub max_delete_fraction: f64,
 }
 
 /// How new and changed rows are found.
@@ -405,6 +403,7 @@ struct WatermarkJson {
     overlap_sec: Option<u64>,
     tombstone_column: Option<String>,
     reconcile_hours: Option<f64>,
+    /// Accepted for the sources of older builds, and without effect.
     max_delete_fraction: Option<f64>,
 }
 
@@ -427,13 +426,14 @@ impl Watermark {
             json.reconcile_hours.unwrap_or(24.0),
             0.0..=8760.0,
         )?;
-        let fraction = json.max_delete_fraction.unwrap_or(0.2);
+        if let Some(fraction) = json.max_delete_fraction {
+            within("max_delete_fraction", fraction, 0.0..=1.0)?;
+        }
         Ok(Self {
             mode,
             overlap: Duration::from_secs(overlap),
             tombstone_column: optional_name(json.tombstone_column)?,
             reconcile: (hours > 0.0).then(|| Duration::from_secs_f64(hours * 3600.0)),
-            max_delete_fraction: within("max_delete_fraction", fraction, 0.0..=1.0)?,
         })
     }
 }

@@ -47,6 +47,9 @@ pub struct RagConfig {
     /// The set of defaults that a new index gets; 0 while a member may run a build that knows no
     /// other.
     pub edition: u32,
+    /// Whether every member's build can keep the vectors of deleted rows. A batch leaves out the
+    /// vectors that the leader's store has, so all stores must keep the same ones.
+    pub keeps_deleted: bool,
     /// The limits that variables set.
     pub limits: Limits,
     /// All sources in the order of their ids. Disabled sources are included, because they keep
@@ -94,6 +97,7 @@ impl RagConfig {
             is_leader: rag.is_leader,
             cluster_id: rag.cluster_id.clone(),
             edition: (rag.cluster_level >= 6).into(),
+            keeps_deleted: rag.cluster_level >= 10,
             limits: Limits {
                 k_max: settings.k_max as usize,
                 candidates_max: settings.candidates_max as usize,

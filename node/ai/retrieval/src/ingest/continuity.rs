@@ -75,9 +75,6 @@ impl Task {
                 "reads the whole table again: {reason}"
             );
             cursor.shape.clear();
-            // Deletions that were refused before the change are not its losses.
-            cursor.expects_losses |= cursor.refusal.is_empty()
-                && former.is_some_and(|former| !machine.is_unrelated_to(former));
         }
         cursor.machine = Some(machine);
         self.reading.interrupt();

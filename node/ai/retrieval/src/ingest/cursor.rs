@@ -27,8 +27,6 @@ pub(crate) struct Cursor {
     pub(super) machine: Option<Machine>,
     /// A hash of the settings that decide which documents there are; empty while a scan must begin.
     pub(super) shape: String,
-    /// A hash of the settings that decide which rows count: `where_sql` and the tombstone column.
-    pub(super) filter: String,
     /// Like `shape`, but without the model's window. Older builds have stored only `shape`.
     pub(super) definition: Option<String>,
     pub(super) pass: Option<Pass>,
@@ -36,12 +34,7 @@ pub(crate) struct Cursor {
     pub(super) reconciled_ms: u64,
     /// When all rows were last read.
     pub(super) scanned_ms: u64,
-    /// Whether the next comparison may delete any number of documents, because the cause is known.
-    pub(super) expects_deletions: bool,
-    /// Whether the machine has changed since the last comparison, so that a failover may have lost
-    /// any number of rows.
-    pub(super) expects_losses: bool,
-    /// Why the last comparison refused to delete; empty if it did not refuse.
+    /// Why an older build has kept documents without a row. The next pass removes them.
     pub(super) refusal: String,
 }
 
@@ -112,7 +105,5 @@ impl Cursor {
             || self.mark != committed.mark
             || self.pass != committed.pass
             || self.machine.as_ref().map(Machine::id) != committed.machine.as_ref().map(Machine::id)
-            || self.expects_losses != committed.expects_losses
-            || self.expects_deletions != committed.expects_deletions
     }
 }

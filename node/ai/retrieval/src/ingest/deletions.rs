@@ -1,26 +1,36 @@
 //! Finds deleted rows, which no watermark shows, by looking up the index's keys in the table. This
 //! needs neither all keys in memory nor the server's sort order.
+//!
+//! A document without a row is removed at once, however many there are. In case the deletion was a
+//! mistake, the store keeps the row's key and vectors for [`KEEP_DELETED`]. A restored row has its
+//! old watermark, so the kept keys are looked up too.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use quorumsql_ai_tool::now_ms;
 
 use super::IngestError;
-use super::deletion_guard::{MissingKeys, Refusal};
 use super::document::Change;
 use super::table::{PAGE_ROWS, Table};
 use super::task::Task;
 use crate::machine::Machine;
 
+/// How long a store keeps the key and the vectors of a deleted row: over a weekend.
+pub(super) const KEEP_DELETED: Duration = Duration::from_secs(3 * 24 * 3600);
 /// Up to this many keys, a comparison is cheap enough for every refresh.
 const SMALL_SOURCE_KEYS: usize = 10_000;
+/// The random keys that each refresh looks up in a larger source. They take one statement, and
+/// notice the loss of 1 % of the rows in 99 of 100 refreshes.
+const SAMPLE_KEYS: usize = 500;
 /// The pause between comparisons of a table that can hide rows without moving a watermark.
 const PRIVACY_PAUSE_MS: u64 = 60_000;
 
 impl Task {
-    /// Whether `reconcile_hours` have passed.
+    /// Whether `reconcile_hours` have passed, or an older build has left documents without a row.
     pub(super) fn is_reconcile_due(&self) -> bool {
-        self.is_overdue(self.index.cursor.reconciled_ms)
+        let cursor = &self.index.cursor;
+        self.is_overdue(cursor.reconciled_ms) || !cursor.refusal.is_empty()
     }
 
     /// Whether `reconcile_hours` have passed since all rows were read from a replica. The replica's
@@ -44,21 +54,21 @@ impl Task {
         if age_ms >= PRIVACY_PAUSE_MS && table.may_hide_rows().await? {
             return Ok(true);
         }
+        if self.is_reconcile_due() {
+            return Ok(true);
+        }
         if self.definition.source.watermark.reconcile.is_none() {
             return Ok(false);
-        }
-        if self.manual_run.is_some() || self.is_reconcile_due() || self.has_old_refusal() {
-            return Ok(true);
         }
         let keys = self
             .index
             .read(|store| store.keys(None, SMALL_SOURCE_KEYS + 1));
-        Ok(keys.await?.len() <= SMALL_SOURCE_KEYS)
-    }
-
-    /// Whether deletions were refused before this task began, perhaps under another limit.
-    pub(super) fn has_old_refusal(&self) -> bool {
-        !self.index.cursor.refusal.is_empty() && !self.reading.has_compared
+        if keys.await?.len() <= SMALL_SOURCE_KEYS || self.manual_run.is_some() {
+            return Ok(true);
+        }
+        let sample = self.index.read(|store| store.random_keys(SAMPLE_KEYS));
+        let sample = sample.await?;
+        Ok(!self.missing(table, sample).await?.is_empty())
     }
 
     /// Deletes the documents that have no row. `scanned` is the number of rows that a scan has just
@@ -72,27 +82,51 @@ impl Task {
             Some(rows) => self.key_count(rows).await? == Some(rows),
             None => false,
         };
-        let refusal = if is_whole {
-            None
-        } else {
-            // A failover explains missing rows, but not an empty table.
-            let cursor = &self.index.cursor;
-            let is_expected =
-                cursor.expects_deletions || cursor.expects_losses && scanned != Some(0);
-            self.compare(table, is_expected).await?
-        };
-        let (reason, kept) = refusal
-            .map(|refusal| (refusal.reason, refusal.kept))
-            .unwrap_or_default();
-        if !self.index.is_dry {
-            self.kept_keys = kept;
+        if !is_whole {
+            self.compare(table).await?;
         }
-        let cursor = &mut self.index.cursor;
-        cursor.reconciled_ms = now_ms();
-        (cursor.expects_deletions, cursor.expects_losses) = (false, false);
-        cursor.refusal = reason;
-        self.reading.has_compared = true;
+        self.index.cursor.reconciled_ms = now_ms();
+        self.index.cursor.refusal.clear();
         Ok(())
+    }
+
+    /// Indexes the deleted rows that are in the table again.
+    pub(super) async fn restore_returned(&mut self, table: &Table) -> Result<(), IngestError> {
+        if self.manual_run.is_none() {
+            let sample = self
+                .index
+                .read(|store| store.random_deleted_keys(SAMPLE_KEYS));
+            let sample = sample.await?;
+            if self.returned(table, sample).await?.is_empty() {
+                return Ok(());
+            }
+        }
+        let mut after: Option<String> = None;
+        loop {
+            let page = self
+                .index
+                .read(move |store| store.deleted_keys(after.as_deref(), PAGE_ROWS));
+            let keys = page.await?;
+            after = keys.last().cloned();
+            if after.is_none() {
+                return Ok(());
+            }
+            let returned = self.returned(table, keys).await?;
+            self.take_keys(table, &returned, None).await?;
+        }
+    }
+
+    /// The deleted `keys` that have a row, which this pass has not read.
+    async fn returned(
+        &mut self,
+        table: &Table,
+        mut keys: Vec<String>,
+    ) -> Result<Vec<String>, IngestError> {
+        keys.retain(|key| !self.index.is_staged(key));
+        let missing = table.missing(keys.clone(), None).await?;
+        let missing: HashSet<_> = missing.into_iter().collect();
+        keys.retain(|key| !missing.contains(key));
+        Ok(keys)
     }
 
     /// The number of keys in the index; `None` if counting them is not worth committing a batch
@@ -109,58 +143,27 @@ impl Task {
         Ok(Some(counts.docs + counts.skipped.values().sum::<u64>()))
     }
 
-    /// Compares all keys with the table, and returns the guard's refusal, if any. Documents
-    /// whose rows exist but no longer count are deleted at once. Rows that are gone are counted
-    /// first; their pages are then read again to delete them. With `is_expected`, nothing is refused.
-    async fn compare(
-        &mut self,
-        table: &Table,
-        is_expected: bool,
-    ) -> Result<Option<Refusal>, IngestError> {
+    /// Looks up all keys in the table, and deletes the documents whose row is gone or excluded.
+    async fn compare(&mut self, table: &Table) -> Result<(), IngestError> {
+        let mut after = None;
         let mut total = 0;
-        let mut missing = MissingKeys::default();
-        let (mut after, mut pages) = (None, Vec::new());
+        let mut deleted = 0;
         loop {
-            let keys = self.keys_after(after.clone()).await?;
-            let Some(last) = keys.last().cloned() else {
-                break;
-            };
-            total += keys.len() as u64;
-            let unwanted = self.missing(table, keys).await?;
-            let excluded = table
-                .excluded(&unwanted, self.index.cursor.position.as_ref())
-                .await?;
-            let existing: HashSet<_> = excluded.iter().collect();
-            let gone = unwanted.iter().filter(|key| !existing.contains(key));
-            gone.for_each(|key| missing.add(key));
-            let count = unwanted.len() - excluded.len();
-            self.delete(excluded).await?;
-            let start = after.replace(last.clone());
-            pages.extend((count > 0).then_some((start, last)));
-        }
-        let max_fraction = self.definition.source.watermark.max_delete_fraction;
-        let count = missing.count;
-        let mut refusal = missing.judge(&self.kept_keys, total, max_fraction);
-        if refusal.is_some() && (is_expected || table.may_hide_rows().await?) {
-            refusal = None;
-        }
-        let mut left = refusal.as_ref().map_or(count, |refusal| refusal.deletions);
-        for (start, last) in pages {
-            if left == 0 {
+            let keys = self.keys_after(after).await?;
+            after = keys.last().cloned();
+            if after.is_none() {
                 break;
             }
-            let mut keys = self.keys_after(start).await?;
-            keys.retain(|key| *key <= last);
-            if let Some(refusal) = &refusal {
-                keys.retain(|key| !refusal.kept.contains(key));
-            }
-            let mut gone = self.missing(table, keys).await?;
-            // The table may have been emptied since the count.
-            gone.truncate(left as usize);
-            left -= gone.len() as u64;
+            total += keys.len();
+            let gone = self.missing(table, keys).await?;
+            deleted += gone.len();
             self.delete(gone).await?;
         }
-        Ok(refusal)
+        if deleted * 10 > total && !self.index.is_dry {
+            let source = &self.definition.source.name;
+            tracing::info!(source, "{deleted} of {total} documents have no row, and are removed");
+        }
+        Ok(())
     }
 
     async fn keys_after(&mut self, after: Option<String>) -> Result<Vec<String>, IngestError> {

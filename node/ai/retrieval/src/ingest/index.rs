@@ -157,6 +157,11 @@ impl Index {
             .insert((model_id.into(), text_hash), values);
     }
 
+    /// Whether any change of `key` is staged.
+    pub(super) fn is_staged(&self, key: &str) -> bool {
+        self.staged.changes.contains_key(key)
+    }
+
     /// Whether the deletion of `key` is staged.
     pub(super) fn is_deleted(&self, key: &str) -> bool {
         matches!(self.staged.changes.get(key), Some(Change::Delete))

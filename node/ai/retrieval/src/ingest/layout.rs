@@ -2,6 +2,7 @@
 
 use super::IngestError;
 use super::chunks::WindowFit;
+use super::deletions::KEEP_DELETED;
 use super::task::Task;
 use crate::batch::{Layout, Model};
 use crate::embed::{EmbedError, Window};
@@ -133,6 +134,7 @@ impl Task {
             active,
             next,
             edition,
+            keep_deleted_sec: if definition.keeps_deleted { KEEP_DELETED.as_secs() } else { 0 },
             has_bigrams: stored.has_bigrams,
             field_types: stored.field_types,
         };

@@ -15,7 +15,6 @@ mod access;
 mod chunks;
 mod continuity;
 mod cursor;
-mod deletion_guard;
 mod deletions;
 mod document;
 mod index;
@@ -144,6 +143,7 @@ struct Definition {
     endpoint: Option<Arc<Endpoint>>,
     model: Option<batch::Model>,
     edition: u32,
+    keeps_deleted: bool,
     sink_login: Result<Target, String>,
 }
 
@@ -157,6 +157,7 @@ impl Definition {
             endpoint: endpoint.cloned(),
             model: embedding.and_then(|it| batch::Model::of(it, config)),
             edition: config.edition,
+            keeps_deleted: config.keeps_deleted,
             sink_login: config.sink_login(source),
         }
     }

@@ -17,7 +17,7 @@ use super::table::{PAGE_ROWS, Rows, Table, Window};
 use super::task::Task;
 use super::{Cursor, Definition, IngestError, Progress, State};
 use crate::batch::Hash;
-use crate::binlog::{self, Follower, Item, PassReason, Position};
+use crate::binlog::{self, Follower, Item, Position};
 use crate::config::Mode;
 use crate::hash::digest;
 use crate::machine::Reader;
@@ -45,8 +45,6 @@ pub(super) struct ReadState {
     scanned_at: Option<Instant>,
     /// Whether a pass has ended since the task began.
     has_synced: bool,
-    /// Whether all keys have been compared since the task began.
-    pub(super) has_compared: bool,
 }
 
 /// Notes that a table has not changed, so that its overlap is not read again at every refresh.
@@ -126,16 +124,16 @@ impl Definition {
     pub(super) fn has_read_all(&self, cursor: &Cursor) -> bool {
         let is_scanning = cursor.pass.as_ref().is_some_and(|pass| pass.is_scan);
         let definition = cursor.definition.as_ref().unwrap_or(&cursor.shape);
-        *definition == self.fingerprints(None).1 && !is_scanning && cursor.refusal.is_empty()
+        *definition == self.shape(None) && !is_scanning && cursor.refusal.is_empty()
     }
 
-    /// The cursor's `filter` and `shape`.
-    fn fingerprints(&self, fit: Option<&WindowFit>) -> (String, String) {
+    /// The cursor's `shape`.
+    fn shape(&self, fit: Option<&WindowFit>) -> String {
         let (source, watermark) = (&self.source, &self.source.watermark);
         let filter = json!([source.where_sql, watermark.tombstone_column]).to_string();
         let mode = json!(watermark.mode).to_string();
         let shape = digest([&self.salt(fit)[..], filter.as_bytes(), mode.as_bytes()]);
-        (hex(&digest([filter.as_bytes()])), hex(&shape))
+        hex(&shape)
     }
 }
 
@@ -158,7 +156,7 @@ impl Task {
         // words again.
         layout.has_bigrams |= layout.edition > 0 || is_full && self.definition.edition > 0;
         let (cursor, mode) = (&self.index.cursor, &self.definition.source.watermark.mode);
-        let is_new = is_full || cursor.shape != self.definition.fingerprints(self.fit()).1;
+        let is_new = is_full || cursor.shape != self.definition.shape(self.fit());
         let is_scan = match (&cursor.pass, mode) {
             _ if is_new => true,
             (Some(pass), _) => pass.is_scan,
@@ -169,7 +167,6 @@ impl Task {
                 !self.reading.is_following(cursor)
                     || self.manual_run.is_some()
                     || self.is_reconcile_due()
-                    || self.has_old_refusal()
             }
         };
         let is_complete = if is_scan {
@@ -225,12 +222,12 @@ impl Task {
         (self.reading.follower, self.reading.idle) = (None, None);
         let position = self.present_position(&table.reader).await?;
         let window = table.window(None).await?;
-        let (filter, shape) = self.definition.fingerprints(self.fit());
+        let shape = self.definition.shape(self.fit());
         let cursor = &mut self.index.cursor;
-        cursor.expects_deletions |= !cursor.filter.is_empty() && cursor.filter != filter;
-        (cursor.filter, cursor.shape, cursor.position) = (filter, shape, position);
+        cursor.shape = shape;
+        cursor.position = position;
         cursor.machine = table.reader.machine();
-        cursor.definition = Some(self.definition.fingerprints(None).1);
+        cursor.definition = Some(self.definition.shape(None));
         cursor.pass = Some(Pass {
             is_scan: true,
             began_ms,
@@ -338,6 +335,7 @@ impl Task {
             self.index.cursor.pass = Some(pass.clone());
             self.commit_if_overdue().await?;
         }
+        self.restore_returned(table).await?;
         if self.is_comparison_due(table).await? {
             self.delete_missing(table, None).await?;
         }
@@ -413,10 +411,6 @@ impl Task {
             Ok(Item::Pass(reason)) => {
                 let source = &self.definition.source.name;
                 tracing::info!(source, "reads the whole table again: {reason}");
-                // After a gap or a change of server, the table may be empty or the wrong one, so
-                // mass deletions stay refused.
-                let is_doubtful = matches!(reason, PassReason::Gap(_) | PassReason::OtherServer);
-                self.index.cursor.expects_deletions |= !is_doubtful;
                 self.index.cursor.position = None;
             }
             Err(error) => self.fall_back(error)?,
@@ -426,7 +420,7 @@ impl Task {
     }
 
     /// Reads the rows of `keys` again. A key whose row is not found is deleted.
-    async fn take_keys(
+    pub(super) async fn take_keys(
         &mut self,
         table: &Table,
         mut keys: &[String],

@@ -198,7 +198,7 @@ impl Table {
         position: Option<&Position>,
     ) -> Result<Rows, IngestError> {
         let rows = self
-            .look_up(&self.row_list, keys, self.condition(), position)
+            .look_up(&self.row_list, keys, position)
             .await?;
         match keys {
             [key] if rows.is_cut => Err(self.not_unique(key)),
@@ -212,30 +212,20 @@ impl Table {
         mut keys: Vec<String>,
         position: Option<&Position>,
     ) -> Result<Vec<String>, IngestError> {
-        let found = self
-            .find(&self.key_list, &keys, self.condition(), position)
-            .await?;
+        let mut found = HashSet::new();
+        // 500 keys of the greatest length that an index allows still fit into a page.
+        for keys in keys.chunks(500) {
+            let rows = self.look_up(&self.key_list, keys, position).await?;
+            if rows.is_cut {
+                let name = self.key_name();
+                return Err(IngestError::Source(format!(
+                    "the values of {name} are too long"
+                )));
+            }
+            found.extend(rows.live.into_iter().map(|row| row.key));
+        }
         keys.retain(|key| !found.contains(key));
         Ok(keys)
-    }
-
-    /// The keys among the [`Self::missing`] ones whose row still exists.
-    pub(super) async fn excluded(
-        &self,
-        keys: &[String],
-        position: Option<&Position>,
-    ) -> Result<Vec<String>, IngestError> {
-        if self.condition().is_none() && self.source.watermark.tombstone_column.is_none() {
-            return Ok(Vec::new());
-        }
-        let found = self
-            .find(&self.key.selection(), keys, None, position)
-            .await?;
-        Ok(keys
-            .iter()
-            .filter(|key| found.contains(*key))
-            .cloned()
-            .collect())
     }
 
     /// Whether rows that seem gone may have been made private, by row-level security or by the
@@ -260,29 +250,6 @@ impl Table {
             _ => return Ok(false),
         };
         Ok(!self.page(&sql, None).await?.rows.is_empty())
-    }
-
-    /// The keys of the rows that meet `condition`, and have no tombstone if `list` selects it.
-    async fn find(
-        &self,
-        list: &str,
-        keys: &[String],
-        condition: Option<&str>,
-        position: Option<&Position>,
-    ) -> Result<HashSet<String>, IngestError> {
-        let mut found = HashSet::new();
-        // 500 keys of the greatest length that an index allows still fit into a page.
-        for keys in keys.chunks(500) {
-            let rows = self.look_up(list, keys, condition, position).await?;
-            if rows.is_cut {
-                let name = self.key_name();
-                return Err(IngestError::Source(format!(
-                    "the values of {name} are too long"
-                )));
-            }
-            found.extend(rows.live.into_iter().map(|row| row.key));
-        }
-        Ok(found)
     }
 
     /// Whether every change of a row gives it a greater watermark. A DATE column, for example, does
@@ -373,10 +340,9 @@ impl Table {
         &self,
         list: &str,
         keys: &[String],
-        condition: Option<&str>,
         position: Option<&Position>,
     ) -> Result<Rows, IngestError> {
-        let select = self.select(list, &self.key.among(keys), condition);
+        let select = self.select(list, &self.key.among(keys), self.condition());
         // One row more than there are keys shows that a key is not unique.
         let limit = keys.len() + 1;
         let page = self

@@ -8,7 +8,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::access::Access;
-use super::deletion_guard::KeptKeys;
 use super::index::Index;
 use super::passes::ReadState;
 use super::progress::Reporter;
@@ -75,8 +74,6 @@ pub(super) struct Task {
     pub(super) index: Index,
     pub(super) reporter: Reporter,
     pub(super) reading: ReadState,
-    /// Apart from `reading`, which a dry run or a failed commit resets.
-    pub(super) kept_keys: KeptKeys,
     pub(super) embedding: Embedding,
     /// The manual run in progress.
     pub(super) manual_run: Option<Run>,
@@ -103,7 +100,6 @@ impl Task {
                 caller: None,
             },
             reading: ReadState::default(),
-            kept_keys: KeptKeys::default(),
             embedding: Embedding::default(),
             manual_run: None,
             is_shed: false,
@@ -186,9 +182,7 @@ impl Task {
             if let Err(error) = &outcome {
                 self.note_failure(error);
             }
-            let concluded = self.conclude().await;
-            let refusal = Some(self.index.cursor.refusal.clone()).filter(|it| !it.is_empty());
-            let failure = concluded.or(refusal.map(IngestError::Source));
+            let failure = self.conclude().await;
             outcome.and_then(|()| failure.map_or(Ok(()), Err))
         };
         if outcome.is_ok() && self.access.is_hidden() {
@@ -353,7 +347,6 @@ impl Task {
         let all = [
             &self.syncing.error,
             &self.reading.notice,
-            &self.index.cursor.refusal,
             &self.embedding.schedule.error,
         ];
         let all: Vec<&str> = all

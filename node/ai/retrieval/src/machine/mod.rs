@@ -94,17 +94,6 @@ impl Machine {
             && matches!(both, (History::Gtids(own), History::Gtids(other)) if !exceeds(other, own))
     }
 
-    /// Whether this machine is known to belong to another cluster than `former`.
-    pub(crate) fn is_unrelated_to(&self, former: &Self) -> bool {
-        match (&self.history, &former.history) {
-            (History::Wal { system, .. }, History::Wal { system: other, .. }) => system != other,
-            (History::Gtids(own), History::Gtids(other)) => {
-                !other.is_empty() && other.iter().all(|(origin, _)| count(own, *origin) == 0)
-            }
-            _ => false,
-        }
-    }
-
     /// Whether this machine is a replica that has yet to apply what `former` had. Writes that a
     /// primary lacks, or a replica that has later ones, are lost instead.
     fn lags_behind(&self, former: &Self) -> bool {
@@ -164,9 +153,13 @@ impl Machine {
     }
 
     fn has_less_than(&self, other: &Self) -> bool {
-        let is_wal = matches!(self.history, History::Wal { .. });
+        // The WAL positions of two clusters say nothing about each other.
+        let is_unrelated = matches!(
+            (&self.history, &other.history),
+            (History::Wal { system: own, .. }, History::Wal { system, .. }) if own != system
+        );
         let both = self.progress().zip(other.progress());
-        both.is_some_and(|(own, other)| own < other) && !(is_wal && self.is_unrelated_to(other))
+        both.is_some_and(|(own, other)| own < other) && !is_unrelated
     }
 
     /// Whether GTIDs prove that this machine lacks the newest transaction of one of `other`'s

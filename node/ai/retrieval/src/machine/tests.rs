@@ -45,9 +45,6 @@ fn only_the_gtids_of_another_server_prove_that_nothing_is_lost() {
         assert_eq!(found, expected, "{gtids}");
     }
     assert!(!pgsql("b", "t", "20", "9").has_all_of(&pgsql("a", "t", "10", "5")));
-    let former = mysql("a", "1", "0", "0-1-9");
-    assert!(mysql("b", "1", "0", "0-7-20").is_unrelated_to(&former));
-    assert!(!mysql("b", "1", "0", "0-1-2,0-7-20").is_unrelated_to(&former));
 }
 
 #[test]

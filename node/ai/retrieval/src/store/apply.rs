@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::matrix::{self, Matrix};
 use super::metadata::MetadataIndex;
-use super::{ChunkSet, Error, Memory, Position, Store, all, bigrams};
+use super::{ChunkSet, Error, Memory, Position, Store, all, bigrams, deleted};
 use crate::batch::{Batch, Document, Hash, Layout};
 use crate::vector::to_bytes;
 use crate::words::create_words;
@@ -24,12 +24,15 @@ impl Store {
         let old = self.memory.read().layout.clone();
         let new = &batch.layout;
         let is_emptied = change_layout(&transaction, &old, new)?;
+        deleted::keep(&transaction, batch)?;
+        let forgotten = deleted::forget(&transaction, batch)?;
         let removed = remove_documents(&transaction, batch)?;
         let added = add_documents(&transaction, entry.number, batch)?;
         add_vectors(&transaction, batch)?;
         let vector_texts = batch.vectors.iter().map(|vector| &vector.text_hash);
         let removed_texts = removed.iter().map(|(_, text_hash)| text_hash);
-        remove_unused_vectors(&transaction, new, removed_texts.chain(vector_texts))?;
+        let texts = removed_texts.chain(vector_texts).chain(&forgotten);
+        remove_unused_vectors(&transaction, new, texts)?;
         let position = Position {
             number: entry.number,
             index: entry.index,
@@ -177,7 +180,7 @@ fn change_layout(connection: &Connection, old: &Layout, new: &Layout) -> Result<
     let is_emptied = new.empties(old);
     if is_emptied {
         connection
-            .execute_batch("DELETE FROM documents; DELETE FROM chunks; DELETE FROM vectors")?;
+            .execute_batch("DELETE FROM documents; DELETE FROM chunks; DELETE FROM vectors; DELETE FROM deleted_rows")?;
     }
     if is_emptied || old.tokenizer != new.tokenizer || old.has_bigrams != new.has_bigrams {
         connection.execute_batch("DROP TABLE words")?;
@@ -306,7 +309,8 @@ fn remove_unused_vectors<'a>(
     text_hashes: impl Iterator<Item = &'a Hash>,
 ) -> Result<(), Error> {
     let sql = "DELETE FROM vectors WHERE model = ?1 AND text_hash = ?2
-               AND NOT EXISTS (SELECT 1 FROM chunks WHERE text_hash = ?2)";
+               AND NOT EXISTS (SELECT 1 FROM chunks WHERE text_hash = ?2)
+               AND NOT EXISTS (SELECT 1 FROM deleted_rows WHERE text_hash = ?2)";
     let mut statement = connection.prepare_cached(sql)?;
     for text_hash in text_hashes {
         for model in layout.models() {

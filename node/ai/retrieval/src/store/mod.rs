@@ -6,6 +6,7 @@
 mod apply;
 mod bigrams;
 mod chunk_set;
+mod deleted;
 mod distance;
 mod matrix;
 mod metadata;
@@ -253,7 +254,7 @@ impl Snapshot<'_> {
     }
 }
 
-/// Adds the column and the indexes that `layout.sql` lacks. Builds that do not know them can still
+/// Adds the column, the indexes and the table that `layout.sql` lacks. Builds that do not know them can still
 /// read and write the file, so [`VERSION`] stays.
 fn extend_layout(connection: &Connection) -> rusqlite::Result<()> {
     let sql = "SELECT 1 FROM pragma_table_info('chunks') WHERE name = 'is_truncated'";
@@ -265,7 +266,7 @@ fn extend_layout(connection: &Connection) -> rusqlite::Result<()> {
              COMMIT",
         )?;
     }
-    Ok(())
+    connection.execute_batch(deleted::TABLE)
 }
 
 fn lay_out(connection: &mut Connection) -> rusqlite::Result<()> {

@@ -58,12 +58,12 @@ pub(crate) struct Passage {
     pub text: String,
 }
 
-fn limit(rows: usize) -> i64 {
+pub(super) fn limit(rows: usize) -> i64 {
     rows.try_into().unwrap_or(i64::MAX)
 }
 
 /// The comparison that begins a page. The first page includes the empty key.
-fn page_start<T>(after: Option<T>) -> &'static str {
+pub(super) fn page_start<T>(after: Option<T>) -> &'static str {
     after.map_or(">=", |_| ">")
 }
 
@@ -91,6 +91,12 @@ impl Snapshot<'_> {
         let read = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?));
         let page = (after.unwrap_or_default(), limit(rows));
         all(&self.connection, &sql, page, read)
+    }
+
+    /// A random sample of the keys of all rows, indexed or skipped.
+    pub(crate) fn random_keys(&self, rows: usize) -> Result<Vec<String>, Error> {
+        let sql = "SELECT key FROM documents ORDER BY random() LIMIT ?1";
+        all(&self.connection, sql, [limit(rows)], |row| Ok(row.get(0)?))
     }
 
     /// The document of a row, as its batch had it.

@@ -352,6 +352,48 @@ fn a_vector_follows_its_text_and_the_old_model_answers_until_the_switch() {
 }
 
 #[test]
+fn a_deleted_row_is_not_found_and_keeps_its_vector_for_a_while() {
+    let mut first = plane();
+    first.layout.keep_deleted_sec = 10;
+    // The file is as a build without the table has left it.
+    let scratch = Scratch::with(&first);
+    let older = "DROP TABLE deleted_rows";
+    scratch.store.writer.lock().execute(older, []).unwrap();
+    let scratch = scratch.reopen(u64::MAX);
+    let at = |created_ms| Batch {
+        created_ms,
+        layout: first.layout.clone(),
+        ..Batch::default()
+    };
+    let nearest = || {
+        let found = scratch.read(|it| it.nearest_documents(&[3.0, 4.0], Metric::Cosine, 9, None));
+        found.into_iter().map(|it| it.key).collect::<Vec<_>>()
+    };
+    let deleted_keys = || scratch.read(|store| store.deleted_keys(None, 9));
+    let has_vector = |text| !scratch.read(|it| it.vectors("a", &[hash(text)])).is_empty();
+
+    scratch.apply(&Batch {
+        deleted: vec!["1".into(), "2".into(), "unknown".into()],
+        ..at(1000)
+    });
+    assert!(nearest().is_empty());
+    assert!(scratch.read(|it| it.match_words("far", 9, None)).is_empty());
+    assert_eq!(deleted_keys(), ["1", "2"]);
+
+    scratch.apply(&Batch {
+        documents: vec![document("2", "", "far")],
+        ..at(10_999)
+    });
+    assert_eq!(nearest(), ["2"]);
+    assert_eq!(deleted_keys(), ["1"]);
+    assert!(has_vector("east"));
+
+    scratch.apply(&at(11_000));
+    assert!(deleted_keys().is_empty());
+    assert!(has_vector("far") && !has_vector("east"));
+}
+
+#[test]
 fn a_failed_batch_and_an_abandoned_search_leave_no_trace() {
     let mut batch = plane();
     let scratch = Scratch::with(&batch);

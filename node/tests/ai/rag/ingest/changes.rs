@@ -115,7 +115,7 @@ pub(in super::super) fn check(lab: &mut Lab) {
 }
 
 fn watermark((.., mode, column): Source) -> Value {
-    let mut watermark = json!({"mode": mode, "max_delete_fraction": 1});
+    let mut watermark = json!({"mode": mode});
     if !column.is_empty() {
         watermark["column"] = column.into();
     }

@@ -34,9 +34,9 @@ const SOURCES: [(u32, &str, &str); 6] = [
     (LISTED, "notes", "binlog"),
     (BALANCED, "journal", "binlog"),
 ];
-/// A write touches one of so many notes. The guard on deletions never holds back ten.
+/// A write touches one of so many notes.
 const NOTES: usize = 10;
-/// More than the guard on deletions lets go without a known cause.
+/// The rows that a failover loses.
 const LOST_ROWS: usize = 30;
 
 #[derive(Clone, Copy, Debug)]

@@ -3,6 +3,7 @@
 pub(super) mod access;
 pub(super) mod changes;
 pub(super) mod convergence;
+pub(super) mod deletions;
 pub(super) mod endpoints;
 #[cfg(feature = "local-model")]
 pub(super) mod models;
@@ -31,7 +32,7 @@ struct Content {
     documents: BTreeMap<String, Document>,
     /// The reasons, by key.
     skipped: BTreeMap<String, String>,
-    /// By model, and by the text that was embedded.
+    /// By model, and by the text that was embedded. The kept vectors of deleted rows are left out.
     vectors: BTreeMap<String, BTreeMap<String, Vec<f32>>>,
 }
 
@@ -72,7 +73,8 @@ impl Content {
         let mut statement = store.prepare(
             "SELECT model, coalesce(title || char(10) || chunks.body, 'of no chunk'), vector \
              FROM vectors LEFT JOIN chunks USING (text_hash) \
-             LEFT JOIN documents ON document = documents.id",
+             LEFT JOIN documents ON document = documents.id \
+             WHERE document IS NOT NULL OR text_hash NOT IN (SELECT text_hash FROM deleted_rows)",
         )?;
         let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {

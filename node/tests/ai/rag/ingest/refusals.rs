@@ -1,5 +1,4 @@
-//! Rows that are skipped, sources that do not fit their table or model, and deletions that are
-//! refused.
+//! Rows that are skipped, and sources that do not fit their table or model.
 
 use std::collections::BTreeMap;
 
@@ -42,13 +41,11 @@ pub(in super::super) fn check(lab: &mut Lab) {
             "pages",
             &json!({"embedding_json": {"endpoint": "minilm", "dim": 768}}),
         ),
-        source(66, "docs", "pages", &json!({})),
         source(67, "docs", "pages", &json!({"pk_column": "body"})),
     ];
     lab.load_rag(&statements.join("; "));
     bad_rows_are_skipped_until_they_are_mended(lab);
     mistakes_are_named(lab);
-    an_emptied_table_does_not_empty_the_index(lab);
     lab.load_rag(CLEAR);
 }
 
@@ -104,30 +101,4 @@ fn mistakes_are_named(lab: &Lab) {
     lab.load_rag("UPDATE rag_sources SET embedding_json = replace(embedding_json, '768', '384')");
     // All rows have the same text.
     await_content(lab, (1, 65), &(40, vec![1]), counts);
-}
-
-fn an_emptied_table_does_not_empty_the_index(lab: &Lab) {
-    let count = |content: &Content| content.documents.len();
-    await_content(lab, (1, 66), &40, count);
-    lab.on_mariadb("DELETE FROM pages WHERE id > 40");
-    await_content(lab, (1, 66), &30, count);
-    lab.on_mariadb("DELETE FROM pages");
-    await_error(lab, 66, "30 of 30 documents have no row any more");
-    lab.on_mariadb(
-        "INSERT INTO pages VALUES (1, 'New rows are indexed meanwhile'), (2, 'And deleted')",
-    );
-    await_content(lab, (1, 66), &32, count);
-    lab.on_mariadb("DELETE FROM pages WHERE id = 2");
-    await_content(lab, (1, 66), &31, count);
-
-    let allowed = json!({"mode": "hash", "max_delete_fraction": 1});
-    lab.load_rag(&format!(
-        "UPDATE rag_sources SET watermark_json = '{allowed}' WHERE source_id = 66"
-    ));
-    await_content(lab, (1, 66), &"1".to_owned(), keys);
-    wait_for("the end of the error", PATIENCE, || {
-        let stats = stats(lab, 66);
-        let error = stats["last_error"].as_str().unwrap_or_default();
-        stats["docs"] == 1 && error.is_empty()
-    });
 }

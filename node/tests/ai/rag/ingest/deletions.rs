@@ -1,0 +1,55 @@
+//! Rows that are deleted, reloaded under new keys, and restored with their old watermarks.
+
+use quorumsql_harness::servers::Embeddings;
+use serde_json::json;
+
+use super::{CLEAR, Content, await_content, endpoint, source};
+use crate::lab::Lab;
+
+const SMALL: i64 = 68;
+/// A source that is too large for a comparison of all keys at every pass.
+const LARGE: i64 = 69;
+
+const TABLES: &str = "
+    CREATE TABLE prices (id SERIAL PRIMARY KEY, body TEXT);
+    INSERT INTO prices (body) SELECT 'item ' || n FROM generate_series(1, 20) n;
+    CREATE TABLE saved_prices AS TABLE prices;
+    CREATE TABLE stock (id SERIAL PRIMARY KEY, body TEXT);
+    INSERT INTO stock (body) SELECT '' FROM generate_series(1, 10100)";
+
+pub(in super::super) fn check(lab: &mut Lab) {
+    let model = Embeddings::start();
+    lab.on_postgres(TABLES);
+    let watermark = json!({"mode": "pk", "overlap_sec": 0, "max_delete_fraction": 0.2});
+    let embedding = json!({"endpoint": "minilm", "dim": Embeddings::DIM});
+    let small = json!({"watermark_json": watermark, "embedding_json": embedding});
+    let statements = [
+        endpoint(&model),
+        source(SMALL, "pg", "prices", &small),
+        source(LARGE, "pg", "stock", &json!({"watermark_json": watermark})),
+    ];
+    lab.load_rag(&statements.join("; "));
+    let await_rows = |count: usize| {
+        let counts = |content: &Content| (content.documents.len(), content.vector_counts());
+        await_content(lab, (1, SMALL), &(count, vec![count]), counts);
+    };
+    await_rows(20);
+    let embedded = model.texts().len();
+
+    lab.on_postgres("DELETE FROM prices WHERE id < 20");
+    await_rows(1);
+    lab.on_postgres("INSERT INTO prices SELECT * FROM saved_prices WHERE id < 20");
+    await_rows(20);
+    lab.on_postgres("TRUNCATE prices; INSERT INTO prices (body) SELECT body FROM saved_prices");
+    let keys = |content: &Content| content.documents.keys().cloned().collect::<Vec<_>>();
+    let reloaded: Vec<_> = (21..=40).map(|key: u32| key.to_string()).collect();
+    await_content(lab, (1, SMALL), &reloaded, keys);
+    await_rows(20);
+    assert_eq!(model.texts().len(), embedded);
+
+    let count = |content: &Content| content.documents.len();
+    await_content(lab, (1, LARGE), &10_100, count);
+    lab.on_postgres("DELETE FROM stock WHERE id <= 5000");
+    await_content(lab, (1, LARGE), &5100, count);
+    lab.load_rag(CLEAR);
+}
