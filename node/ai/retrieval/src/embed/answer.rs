@@ -16,7 +16,17 @@ pub(super) const MAX_BYTES: usize = 32 << 20;
 /// The longest pause that a service can ask for at once.
 const MAX_HOLD: Duration = Duration::from_secs(120);
 /// How much of a service's message is shown.
-const MAX_MESSAGE_CHARS: usize = 200;
+const MAX_MESSAGE_CHARS: usize = 400;
+/// Where services put the message of an error. Any other answer is shown as it is.
+const MESSAGE_PLACES: [&str; 7] = [
+    "/error/message",
+    "/error",
+    "/message",
+    "/detail",
+    "/detail/0/msg",
+    "/errors/0/message",
+    "/0/error/message",
+];
 
 /// Why a request has returned no vectors. Each variant has a text for the source's status.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -115,8 +125,9 @@ pub(super) fn vectors(body: &[u8], count: usize) -> Result<Vec<Vec<f32>>, Fault>
 pub(super) fn fault(status: StatusCode, body: &[u8], key: Option<&str>) -> Fault {
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let field = |pointer| json.pointer(pointer).and_then(Value::as_str);
-    let places = ["/error/message", "/error", "/message", "/detail"];
-    let message = places.into_iter().find_map(field).unwrap_or_default();
+    let body = String::from_utf8_lossy(body);
+    let message = MESSAGE_PLACES.into_iter().find_map(field);
+    let message = message.unwrap_or(&body);
     let text = match without_key(message, key) {
         message if message.is_empty() => format!("HTTP {status}"),
         message => format!("HTTP {status}: {message}"),
@@ -126,17 +137,17 @@ pub(super) fn fault(status: StatusCode, body: &[u8], key: Option<&str>) -> Fault
     match status.as_u16() {
         // OpenAI's message quotes both ends of the key.
         401 => Fault::Permanent(format!("HTTP {status}: check api_key_ref")),
-        300..400 => Fault::Permanent(format!("HTTP {status}: redirects are not followed")),
+        300..=399 => Fault::Permanent(format!("HTTP {status}: redirects are not followed")),
         407 => Fault::Permanent(format!("HTTP {status}: check the login of http_proxy")),
-        // A firewall answers 403 for a text that looks like an attack.
-        400 | 403 | 413 | 422 => Fault::Input(text),
         429 if is_unpaid => Fault::Permanent(text),
-        // This is how llama.cpp refuses a long text.
-        500 if message.contains("too large") => Fault::Input(text),
+        // This is how OpenAI refuses more tokens than a minute allows, and llama.cpp a long text.
+        429 | 500 if message.contains("too large") => Fault::Input(text),
         409 | 429 | 503 => Fault::Transient(text),
         408 | 504 => Fault::Timeout(text),
         424 | 500.. => Fault::Unclear(text),
-        _ => Fault::Permanent(text),
+        // Gateways refuse a size or a text with any status, such as 403 for what looks like an
+        // attack. A harmless text shows whether all requests fail.
+        _ => Fault::Input(text),
     }
 }
 
@@ -150,6 +161,7 @@ fn without_key(message: &str, key: Option<&str>) -> String {
     };
     let head = first_chars(message, MAX_MESSAGE_CHARS);
     let words = head.split(|character: char| character.is_whitespace() || character.is_control());
+    let words = words.filter(|word| !word.is_empty());
     let words = words.map(|word| if shows_key(word) { "********" } else { word });
     words.collect::<Vec<_>>().join(" ")
 }

@@ -258,6 +258,13 @@ impl Embedder {
         outcome
     }
 
+    /// `wanted`, or fewer texts while the service refuses that many. A failed request loses the
+    /// vectors of all its parts, so a caller that keeps each result asks for no more.
+    pub(crate) fn batch_size(&self, call: Call<'_>, wanted: usize) -> usize {
+        let service = self.services.lock().get(&call.endpoint.id).cloned();
+        service.map_or(wanted, |service| wanted.min(service.max_texts(call)))
+    }
+
     /// The last error of the endpoint of `model`, if that endpoint fails on this node.
     pub(crate) fn failure(&self, model: &Model) -> Option<String> {
         self.health.failure(model)

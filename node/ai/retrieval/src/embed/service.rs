@@ -56,6 +56,8 @@ struct Pace {
     next_turn: Instant,
     /// The end of the pause that the service has asked for.
     held_until: Instant,
+    /// The error that has come with the pause, if any.
+    cause: Option<String>,
 }
 
 impl Service {
@@ -72,6 +74,7 @@ impl Service {
             pace: Mutex::new(Pace {
                 next_turn: now,
                 held_until: now,
+                cause: None,
             }),
             repeats: Mutex::default(),
             batch_limits: Mutex::default(),
@@ -88,7 +91,7 @@ impl Service {
     /// as refused only if the service embeds a harmless text both before and after that search.
     pub(super) async fn embed(
         &self,
-        call: Call<'_>,
+        mut call: Call<'_>,
         texts: &[String],
         purpose: Purpose,
     ) -> Result<Vectors, EmbedError> {
@@ -101,11 +104,12 @@ impl Service {
         while let Some((mut places, tries)) =
             requests.pop().filter(|(places, _)| !places.is_empty())
         {
-            let max_texts = self.batch_limit(call).max_texts(Instant::now());
+            let max_texts = self.max_texts(call);
             if places.len() > max_texts {
                 requests.push((places.split_off(max_texts), 1));
             }
             let inputs: Vec<&str> = places.iter().map(|at| texts[*at].as_str()).collect();
+            let began = Instant::now();
             let fault = match self
                 .send_with_retries(call, &inputs, purpose, Fault::is_outage)
                 .await
@@ -114,19 +118,25 @@ impl Service {
                     for (at, vector) in places.into_iter().zip(found) {
                         vectors[at] = Some(vector);
                     }
-                    let mut limit = self.batch_limit(call);
-                    limit.note_success(inputs.len());
+                    self.batch_limit(call).note_success(inputs.len());
                     // If every text of a failed request has its vector, no text was at fault.
                     let is_embedded =
                         |places: &[usize]| places.iter().all(|at| vectors[*at].is_some());
                     while let Some((places, fault)) =
                         halved.pop_if(|(places, _)| is_embedded(places))
                     {
-                        limit.note_split(places.len(), &fault, Instant::now());
+                        self.lower_limit(call, &fault, |limit, now| {
+                            limit.note_split(places.len(), &fault, now);
+                        });
                     }
                     continue;
                 }
                 Err(fault) if purpose == Purpose::Ingest && fault.may_be_caused_by_text() => fault,
+                Err(_) if places.len() > self.max_texts(call) => {
+                    call.patience = call.patience.saturating_sub(began.elapsed());
+                    requests.push((places, 1));
+                    continue;
+                }
                 Err(fault) => return Err(error(call, fault)),
             };
             let is_certain = !fault.is_retryable() || tries == FAILURES_ALONE;
@@ -152,6 +162,33 @@ impl Service {
             }
         }
         Ok(vectors)
+    }
+
+    /// The most texts that the next request should have.
+    pub(super) fn max_texts(&self, call: Call<'_>) -> usize {
+        self.batch_limit(call).max_texts(Instant::now())
+    }
+
+    /// Lets `note` change the limit, and logs the service's reason if requests get smaller.
+    fn lower_limit(
+        &self,
+        call: Call<'_>,
+        fault: &Fault,
+        note: impl FnOnce(&mut BatchLimit, Instant),
+    ) {
+        let now = Instant::now();
+        let mut limit = self.batch_limit(call);
+        let before = limit.max_texts(now);
+        note(&mut limit, now);
+        let texts = limit.max_texts(now);
+        if texts < before {
+            let endpoint = &self.endpoint.id;
+            tracing::warn!(
+                endpoint,
+                "requests are reduced to {texts} texts: {}",
+                fault.cause()
+            );
+        }
     }
 
     fn batch_limit(&self, call: Call<'_>) -> MappedMutexGuard<'_, BatchLimit> {
@@ -185,7 +222,10 @@ impl Service {
     ) -> Result<Vec<Vec<f32>>, Fault> {
         // A short pause that the service has asked for is waited out; a long one fails the request.
         if self.held_for() > call.patience.max(Duration::from_secs(1)) {
-            return Err(Fault::Transient("it has asked for a pause".into()));
+            return Err(Fault::Transient(match &self.pace.lock().cause {
+                Some(cause) => format!("{cause}; it has asked for a pause"),
+                None => "it has asked for a pause".into(),
+            }));
         }
         let (mut patience, mut tries) = (call.patience, 1);
         loop {
@@ -193,7 +233,8 @@ impl Service {
             let outcome = self.send_and_check(call, inputs, purpose).await;
             let pause = back_off(tries).max(self.held_for());
             let is_retryable = outcome.as_ref().is_err_and(is_repeated);
-            if !is_retryable || tries == MAX_TRIES || pause > patience {
+            let is_too_large = inputs.len() > self.max_texts(call);
+            if !is_retryable || is_too_large || tries == MAX_TRIES || pause > patience {
                 return outcome;
             }
             sleep(pause).await;
@@ -224,6 +265,16 @@ impl Service {
             return Err(Fault::Transient(cause.into()));
         }
         Ok(vectors)
+    }
+
+    /// Obeys the `pause` that an answer asks for.
+    fn hold(&self, pause: Option<Duration>, fault: Option<&Fault>) {
+        let mut pace = self.pace.lock();
+        let end = pause.map(|pause| Instant::now() + pause);
+        if let Some(end) = end.filter(|end| *end > pace.held_until) {
+            pace.held_until = end;
+            pace.cause = fault.map(|fault| fault.cause().into());
+        }
     }
 
     fn held_for(&self) -> Duration {
@@ -265,18 +316,21 @@ impl Service {
         let _slot = self.in_flight[purpose as usize].acquire().await;
         sleep_until(self.take_turn(call.timeout)?).await;
         call.counters.calls.fetch_add(1, Ordering::Relaxed);
+        let sent = Instant::now();
         let response = request.body(body.to_string()).send().await;
         let response = response.map_err(|error| lost(call, &error))?;
-        if let Some(pause) = answer::hold(response.headers()) {
-            let mut pace = self.pace.lock();
-            pace.held_until = pace.held_until.max(Instant::now() + pause);
-        }
+        let pause = answer::hold(response.headers());
         let status = response.status();
         if !status.is_success() {
             let body = read(call, response, MAX_ERROR_BYTES).await;
-            let key = self.key.as_deref();
-            return Err(answer::fault(status, &body.unwrap_or_default(), key));
+            let fault = answer::fault(status, &body.unwrap_or_default(), self.key.as_deref());
+            self.hold(pause, Some(&fault));
+            self.lower_limit(call, &fault, |limit, now| {
+                limit.note_refusal(inputs.len(), sent, now);
+            });
+            return Err(fault);
         }
+        self.hold(pause, None);
         let body = read(call, response, answer::MAX_BYTES).await?;
         answer::vectors(&body, inputs.len())
     }
@@ -294,9 +348,7 @@ async fn read(call: Call<'_>, mut response: Response, limit: usize) -> Result<Ve
     while let Some(part) = response.chunk().await.map_err(|it| lost(call, &it))? {
         if body.len() + part.len() > limit {
             let megabytes = limit >> 20;
-            return Err(Fault::Permanent(format!(
-                "its answer is above {megabytes} MiB"
-            )));
+            return Err(Fault::Input(format!("its answer is above {megabytes} MiB")));
         }
         body.extend(&part);
     }

@@ -173,7 +173,8 @@ async fn nothing_is_sent_during_a_pause_that_was_asked_for() {
     let first = mock.embed(&["a"], LONG).await.unwrap_err().to_string();
     let expected = "the endpoint mock is not available: HTTP 429 Too Many Requests: later";
     assert_eq!(first, expected);
-    assert!(mock.error().await.ends_with("it has asked for a pause"));
+    let during_pause = format!("{expected}; it has asked for a pause");
+    assert_eq!(mock.error().await, during_pause);
     let query = mock.embedder.query(&mock.config, &mock.model, "a").await;
     assert!(matches!(query, Err(EmbedError::Unavailable { .. })));
     assert_eq!(mock.count(), 1);
@@ -294,9 +295,13 @@ async fn what_an_operator_must_mend_is_not_tried_again() {
             "HTTP 401 Unauthorized: check api_key_ref",
             1,
         ),
-        (|| failure(404, "no such model"), "no such model", 1),
         // The second request shows that the text is not at fault.
-        (|| failure(400, "no such model"), "no such model", 2),
+        (|| failure(404, "no such model"), "no such model", 2),
+        (
+            || reply(400, &json!({"why": "no such model"})),
+            "no such model",
+            2,
+        ),
         (
             || reply(429, &json!({"error": {"code": "insufficient_quota"}})),
             "HTTP 429",
@@ -472,4 +477,21 @@ async fn a_batch_limit_is_remembered_and_a_bad_text_sets_none() {
     // The requests of 16 and 8 texts fail, and one request is the probe.
     assert_eq!(requests_for(&["a"; 16]).await, 4 + 3);
     assert_eq!(requests_for(&["a"; 16]).await, 4);
+}
+
+#[tokio::test]
+async fn a_request_that_keeps_being_refused_gets_smaller_whatever_the_status() {
+    for status in [401, 402, 404, 409, 413, 429, 431, 500, 503] {
+        let mock = Mock::start(move |_, texts| match texts.len() {
+            ..=3 => success(texts),
+            _ => failure(status, "too many tokens"),
+        })
+        .await;
+        // Ingest repeats a failed request in the same way.
+        let mut vectors = None;
+        for _ in 0..20 {
+            vectors = vectors.or(mock.embed(&["a"; 16], Duration::ZERO).await.ok());
+        }
+        assert_eq!(vectors, Some(vec![vector(1.0); 16]), "{status}");
+    }
 }

@@ -161,7 +161,10 @@ impl Task {
         }
         if deleted * 10 > total && !self.index.is_dry {
             let source = &self.definition.source.name;
-            tracing::info!(source, "{deleted} of {total} documents have no row, and are removed");
+            tracing::info!(
+                source,
+                "{deleted} of {total} documents have no row, and are removed"
+            );
         }
         Ok(())
     }

@@ -134,7 +134,11 @@ impl Task {
             active,
             next,
             edition,
-            keep_deleted_sec: if definition.keeps_deleted { KEEP_DELETED.as_secs() } else { 0 },
+            keep_deleted_sec: if definition.keeps_deleted {
+                KEEP_DELETED.as_secs()
+            } else {
+                0
+            },
             has_bigrams: stored.has_bigrams,
             field_types: stored.field_types,
         };

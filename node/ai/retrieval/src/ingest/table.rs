@@ -197,9 +197,7 @@ impl Table {
         keys: &[String],
         position: Option<&Position>,
     ) -> Result<Rows, IngestError> {
-        let rows = self
-            .look_up(&self.row_list, keys, position)
-            .await?;
+        let rows = self.look_up(&self.row_list, keys, position).await?;
         match keys {
             [key] if rows.is_cut => Err(self.not_unique(key)),
             _ => Ok(rows),

@@ -423,6 +423,7 @@ impl Task {
                 && (begun == 0 || Instant::now() < deadline)
             {
                 let rest = &open.inputs[begun..];
+                let batch_size = rag.embedder.batch_size(call, batch_size);
                 let inputs = &rest[..embed::request_length(rest, batch_size, model)];
                 requests.push(request(&rag.embedder, call, begun, inputs));
                 begun += inputs.len();

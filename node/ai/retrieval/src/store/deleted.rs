@@ -52,8 +52,9 @@ impl Snapshot<'_> {
         rows: usize,
     ) -> Result<Vec<String>, Error> {
         let start = page_start(after);
-        let sql =
-            format!("SELECT DISTINCT key FROM deleted_rows WHERE key {start} ?1 ORDER BY 1 LIMIT ?2");
+        let sql = format!(
+            "SELECT DISTINCT key FROM deleted_rows WHERE key {start} ?1 ORDER BY 1 LIMIT ?2"
+        );
         let page = (after.unwrap_or_default(), limit(rows));
         all(&self.connection, &sql, page, |row| Ok(row.get(0)?))
     }
