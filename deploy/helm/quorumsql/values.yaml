@@ -61,6 +61,8 @@ service:
   annotations: {}
   mysqlPort: 3306
   pgsqlPort: 5432
+  # The Service's port for MCP, such as 6071. null: MCP listens only inside the pods.
+  mcpPort: null
   # Names or addresses for the built-in certificate beside the Service's own, such as that of a load balancer.
   extraNames: []
 

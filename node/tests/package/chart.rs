@@ -350,6 +350,24 @@ fn the_usual_values_of_charts_are_taken() {
 }
 
 #[test]
+fn mcp_is_reached_through_the_service_only_if_it_has_a_port() {
+    for (values, port) in [("service.mcpPort=443", Some(443)), ("threads=1", None)] {
+        let release = Release::render(values);
+        let name = &release.set()["metadata"]["name"];
+        let mcp = |ports: &Value| items(ports).iter().find(|it| it["name"] == "mcp").cloned();
+        let of_service = mcp(&release.object("Service", name)["spec"]["ports"]);
+        assert_eq!(of_service.and_then(|it| it["port"].as_u64()), port);
+        let of_pod = mcp(&release.pod()["containers"][0]["ports"]);
+        assert_eq!(
+            of_pod.is_some_and(|it| it["containerPort"] == 6071),
+            port.is_some()
+        );
+        let file = text(&release.object("ConfigMap", name)["data"]["quorumsql.toml"]);
+        assert_eq!(file.contains("\nmcp = \"0.0.0.0:6071\"\n"), port.is_some());
+    }
+}
+
+#[test]
 fn inline_text_that_helm_may_have_changed_is_refused() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let render = |config: &str| {

@@ -104,6 +104,9 @@ threads = {{ int .Values.threads }}
 [listen]
 peer = "0.0.0.0:6035"
 http = "0.0.0.0:6070"
+{{- if .Values.service.mcpPort }}
+mcp = "0.0.0.0:6071"
+{{- end }}
 
 [cluster]
 seeds = "{{ join ";" $seeds }}"

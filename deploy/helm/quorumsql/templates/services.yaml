@@ -10,6 +10,9 @@ spec:
   ports:
     - {name: mysql, port: {{ int .Values.service.mysqlPort }}, targetPort: mysql}
     - {name: pgsql, port: {{ int .Values.service.pgsqlPort }}, targetPort: pgsql}
+    {{- with .Values.service.mcpPort }}
+    - {name: mcp, port: {{ int . }}, targetPort: mcp}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service

@@ -83,6 +83,9 @@ spec:
             - {name: pgsql, containerPort: 6133}
             - {name: peer, containerPort: 6035}
             - {name: health, containerPort: 6070}
+            {{- if .Values.service.mcpPort }}
+            - {name: mcp, containerPort: 6071}
+            {{- end }}
           # An empty node has no health port while it waits for its seeds. After an hour it is restarted, which does no harm.
           startupProbe:
             httpGet: {path: /livez, port: health}
