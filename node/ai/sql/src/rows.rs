@@ -17,6 +17,9 @@ const MAX_VALUES: usize = 1_000_000;
 /// How many numbers of a vector its summary shows.
 const SUMMARY_NUMBERS: usize = 4;
 
+/// The longest text of a pgvector value: 16,000 numbers, each with an index in a `sparsevec`.
+const MAX_VECTOR_TEXT_BYTES: usize = 512 << 10;
+
 /// Most warnings that a result repeats.
 pub(crate) const MAX_WARNINGS: usize = 5;
 
@@ -37,6 +40,9 @@ pub struct ResultOptions {
     pub full_vectors: bool,
     /// Parses the values of JSON columns instead of returning them as strings.
     pub parse_json: bool,
+    /// Keeps `max_rows` from the server. MySQL would apply it to the query of an EXPLAIN, and show
+    /// the plan of a query with that LIMIT.
+    pub is_explain: bool,
 }
 
 /// How the bytes of a column's values become JSON.
@@ -55,6 +61,8 @@ pub(crate) enum Encoding {
     Bits,
     /// MySQL's `VECTOR`: little-endian floats.
     Vector,
+    /// pgvector's `vector` and `halfvec`, as `[1,2]`, and its `sparsevec`, as `{1:2,5:3}/9`.
+    VectorText,
 }
 
 /// A column of a result.
@@ -84,7 +92,7 @@ impl Field {
             (Encoding::Text, "timestamptz") => ValueKind::TimestampTz,
             (Encoding::Text, "char") => ValueKind::Padded,
             (Encoding::Text, "enum" | "set") => ValueKind::Enumeration,
-            (Encoding::Text, _) => ValueKind::Text,
+            (Encoding::Text | Encoding::VectorText, _) => ValueKind::Text,
         }
     }
 }
@@ -189,10 +197,7 @@ impl Collector {
         if let Some(page) = &self.page {
             return page.wanted_bytes();
         }
-        let cell = self
-            .result_options
-            .max_cell_bytes
-            .min(self.result_options.max_bytes);
+        let cell = self.cell_bytes();
         let binary = if self.result_options.base64 {
             cell
         } else {
@@ -203,9 +208,15 @@ impl Collector {
             Encoding::Binary => binary,
             Encoding::Hex => 2 + 2 * binary,
             Encoding::Vector if self.result_options.full_vectors => cell,
+            Encoding::VectorText => cell.max(MAX_VECTOR_TEXT_BYTES),
             // A number is never cut. The longest has 255 digits, with ZEROFILL.
             _ => 512,
         }
+    }
+
+    fn cell_bytes(&self) -> usize {
+        let options = &self.result_options;
+        options.max_cell_bytes.min(options.max_bytes)
     }
 
     /// Adds a NULL.
@@ -232,6 +243,7 @@ impl Collector {
             Encoding::Hex => self.binary(&from_hex(head), length.saturating_sub(2) / 2),
             Encoding::Bits => encode(ValueKind::Bits, &bits_text(head)),
             Encoding::Vector => self.vector(head, length),
+            Encoding::VectorText => self.vector_text(head),
         };
         self.add(value);
     }
@@ -311,6 +323,46 @@ impl Collector {
         self.values += numbers.len();
         numbers.collect()
     }
+
+    /// A dense vector takes the form of MySQL's. A whole sparse vector stays text, which is shorter
+    /// than its zeros.
+    fn vector_text(&mut self, text: &[u8]) -> Value {
+        let is_full = self.result_options.full_vectors;
+        let wanted = if is_full {
+            self.cell_bytes()
+        } else {
+            usize::MAX
+        };
+        if let Some(floats) = dense_floats(text) {
+            return self.vector(&floats[..wanted.min(floats.len())], floats.len());
+        }
+        if !is_full && let Some(summary) = sparse_summary(text) {
+            self.values += OBJECT_VALUES;
+            return summary;
+        }
+        let head = &text[..self.cell_bytes().min(text.len())];
+        self.text(head, head.len() < text.len()).into()
+    }
+}
+
+/// The little-endian floats of a text such as `[1,2]`.
+fn dense_floats(text: &[u8]) -> Option<Vec<u8>> {
+    let numbers = str::from_utf8(text)
+        .ok()?
+        .strip_prefix('[')?
+        .strip_suffix(']')?;
+    let mut floats = Vec::new();
+    for number in numbers.split(',') {
+        floats.extend(number.parse::<f32>().ok()?.to_le_bytes());
+    }
+    Some(floats)
+}
+
+/// The summary of a text such as `{1:2,5:3}/9`.
+fn sparse_summary(text: &[u8]) -> Option<Value> {
+    let (numbers, dim) = str::from_utf8(text).ok()?.split_once("}/")?;
+    let dim: u32 = dim.parse().ok()?;
+    Some(json!({"dim": dim, "nonzero": numbers.matches(':').count()}))
 }
 
 /// The memory of a small object, counted in values.
@@ -389,6 +441,22 @@ mod tests {
                 ["-9007199254740992"]
             ])
         );
+    }
+
+    #[test]
+    fn a_vector_of_pgvector_has_the_form_of_one_of_mysql() {
+        let floats = [1.5, -2e-7, 3.0, 4.0, 5.0].map(f32::to_le_bytes).concat();
+        for (full_vectors, max_cell_bytes) in [(false, 5), (true, 8), (true, 20)] {
+            let options = ResultOptions {
+                full_vectors,
+                max_cell_bytes,
+                ..result_options()
+            };
+            let mysql = collect(Encoding::Vector, options, &[&floats]);
+            let pgsql = collect(Encoding::VectorText, options, &[b"[1.5,-2e-07,3,4,5]"]);
+            assert_eq!(pgsql.rows, mysql.rows);
+            assert_eq!(pgsql.cut_columns, mysql.cut_columns);
+        }
     }
 
     #[test]

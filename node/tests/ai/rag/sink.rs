@@ -29,6 +29,7 @@ pub(super) fn check(lab: &mut Lab) {
     let mut sinks = Sinks::start(lab);
     sinks.chunks_arrive_and_are_searched();
     sinks.no_tool_has_the_account();
+    sinks.tools_abbreviate_pgvector();
     sinks.sinks_that_are_down_or_refuse_catch_up();
     sinks.a_table_is_mended_and_made_again();
     sinks.myvector_gets_its_column_and_key();
@@ -151,6 +152,28 @@ impl<'a> Sinks<'a> {
             );
             assert_eq!(self.run(format, &sql), format!("{format}:1#0 1\n"));
         }
+    }
+
+    fn tools_abbreviate_pgvector(&self) {
+        let sql = "SELECT array_fill(0.5, ARRAY[1536])::vector, '[1,2]'::halfvec, \
+                   '{1:2,5:3}/9'::sparsevec";
+        let row = |vectors: &str| {
+            let arguments = json!({"target_id": "pg", "sql": sql, "vectors": vectors});
+            let result = self
+                .lab
+                .call(1, &self.lab.ann, "run_sql_readonly", arguments);
+            result.unwrap()["rows"][0].take()
+        };
+        let summaries = json!([
+            {"dim": 1536, "head": [0.5, 0.5, 0.5, 0.5]},
+            {"dim": 2, "head": [1.0, 2.0]},
+            {"dim": 9, "nonzero": 2},
+        ]);
+        assert_eq!(row("summary"), summaries);
+        assert_eq!(
+            row("full"),
+            json!([vec![0.5; 1536], [1.0, 2.0], "{1:2,5:3}/9"])
+        );
     }
 
     fn no_tool_has_the_account(&self) {

@@ -15,6 +15,8 @@ pub(super) fn check(servers: &Servers<'_>, target: &str) {
     one_huge_value(servers, target);
     time(servers, target);
     wide_table(servers, target);
+    many_references(servers, target);
+    a_plan_has_no_row_limit(servers, target);
     limits_of_a_target(servers, target);
 }
 
@@ -66,6 +68,38 @@ fn wide_table(servers: &Servers<'_>, target: &str) {
         json!({"table": "wide", "offset": count}),
     );
     assert_eq!(rest["columns"][0]["ordinal"], count + 1);
+    let described = servers.call(target, "describe_table", json!({"table": "wide"}));
+    let hint = described["hint"].as_str().unwrap();
+    assert!(hint.ends_with("of 500: list_columns lists all"), "{hint}");
+}
+
+fn many_references(servers: &Servers<'_>, target: &str) {
+    // A server takes too long for 250 tables, so one table has the references and the limit is low.
+    let column = |n| format!("p{n} INT, FOREIGN KEY (p{n}) REFERENCES shop.parents (id)");
+    let columns: Vec<_> = (1..=50).map(column).collect();
+    let sql = format!(
+        "CREATE TABLE shop.parents (id INT PRIMARY KEY); CREATE TABLE shop.children ({}); \
+         GRANT SELECT ON shop.parents TO agent; GRANT SELECT ON shop.children TO agent",
+        columns.join(", ")
+    );
+    servers.root(target, &sql);
+    servers.add_target("short", target, "agent", "max_bytes = 4000");
+    let described = servers.call("short", "describe_table", json!({"table": "parents"}));
+    let count = described["referenced_by"].as_array().unwrap().len();
+    assert!(count > 10 && described["truncated"] == true, "{described}");
+    let hint = format!("referenced_by has {count} of 50: suggest_joins lists all");
+    assert_eq!(described["hint"], hint);
+    assert_eq!(described["columns"][0]["name"], "id");
+    let joins = servers.call(target, "suggest_joins", json!({"tables": ["parents"]}));
+    assert_eq!(joins["relationships"].as_array().unwrap().len(), 50);
+    servers.root(target, "DROP TABLE shop.children; DROP TABLE shop.parents");
+}
+
+/// With a low LIMIT, MySQL and MariaDB would read this index instead of sorting the table.
+fn a_plan_has_no_row_limit(servers: &Servers<'_>, target: &str) {
+    let sql = "EXPLAIN SELECT * FROM sales ORDER BY city, created_at";
+    let plan = servers.run(target, json!({"sql": sql, "max_rows": 5}))["rows"].to_string();
+    assert!(plan.to_lowercase().contains("sort"), "{plan}");
 }
 
 fn one_huge_value(servers: &Servers<'_>, target: &str) {

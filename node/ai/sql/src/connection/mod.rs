@@ -48,6 +48,7 @@ const DESCRIPTION: ResultOptions = ResultOptions {
     base64: false,
     full_vectors: false,
     parse_json: false,
+    is_explain: false,
 };
 
 /// The kind of database server that a target is.
@@ -368,8 +369,12 @@ impl Connection {
         parameters: &[Value],
         result_options: ResultOptions,
     ) -> Result<(RowSet, bool), Failure> {
-        // Reading one extra row shows whether the result was cut.
-        let rows = result_options.max_rows.saturating_add(1);
+        let rows = if result_options.is_explain {
+            usize::MAX
+        } else {
+            // Reading one extra row shows whether the result was cut.
+            result_options.max_rows.saturating_add(1)
+        };
         let mut collector = Collector::new(result_options);
         let client = self.idle_client(Purpose::Tool(rows)).await?;
         let has_warnings = client.query(sql, parameters, rows, &mut collector).await?;

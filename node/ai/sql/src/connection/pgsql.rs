@@ -27,6 +27,8 @@ pub(super) struct Client {
     cancel_request: Vec<u8>,
     /// The OIDs for the Parse message of a statement with parameters.
     pub(super) parameter_types: Vec<u8>,
+    /// The OIDs of pgvector's types, which differ in each database.
+    pub(super) vector_types: Vec<u32>,
     /// Whether part of an answer is still unread.
     pub(super) is_busy: bool,
 }
@@ -39,6 +41,7 @@ impl Client {
             path: path.to_owned(),
             cancel_request: Vec::new(),
             parameter_types: Vec::new(),
+            vector_types: Vec::new(),
             is_busy: false,
         };
         let mut out = Vec::new();
@@ -177,7 +180,7 @@ impl Client {
             }
             let body = self.body(length).await?;
             match tag {
-                tag::ROW_DESCRIPTION => add_fields(&body, collector)?,
+                tag::ROW_DESCRIPTION => add_fields(&body, &self.vector_types, collector)?,
                 tag::PARAMETER_DESCRIPTION => {
                     let count = body.first_chunk().copied().unwrap_or_default();
                     collector.result.parameters = u16::from_be_bytes(count);
@@ -281,7 +284,7 @@ fn server_error(mut body: Vec<u8>) -> ServerError {
     }
 }
 
-fn add_fields(body: &[u8], collector: &mut Collector) -> Result<(), Failure> {
+fn add_fields(body: &[u8], vector_types: &[u32], collector: &mut Collector) -> Result<(), Failure> {
     let malformed = || Failure::protocol("a row description ends early");
     let mut rest = body.get(2..).ok_or_else(malformed)?;
     while let Some(end) = rest.iter().position(|byte| *byte == 0) {
@@ -290,7 +293,11 @@ fn add_fields(body: &[u8], collector: &mut Collector) -> Result<(), Failure> {
         // follow it.
         let (fixed, after) = after.split_first_chunk::<18>().ok_or_else(malformed)?;
         let oid = u32::from_be_bytes([fixed[6], fixed[7], fixed[8], fixed[9]]);
-        let (type_name, encoding) = describe_type(oid);
+        let (type_name, encoding) = if vector_types.contains(&oid) {
+            (None, Encoding::VectorText)
+        } else {
+            describe_type(oid)
+        };
         collector.add_field(Field {
             name: String::from_utf8_lossy(name).into_owned(),
             type_name: type_name.map_or_else(|| oid.to_string(), str::to_owned),

@@ -15,7 +15,7 @@ use crate::rows::Collector;
 
 /// Sets the transaction's zone, path, timeout and date style. Each builds on the role's own value,
 /// which a start-up parameter would hide. `ISO` does not change the order in which days and months
-/// are parsed.
+/// are parsed. The last column lists the types of pgvector.
 const SETTINGS: &str = "
 SELECT pg_catalog.set_config('TimeZone', coalesce($1, pg_catalog.current_setting('TimeZone')), true),
   pg_catalog.array_to_json(pg_catalog.current_schemas(false)),
@@ -23,7 +23,9 @@ SELECT pg_catalog.set_config('TimeZone', coalesce($1, pg_catalog.current_setting
     nullif(coalesce($3, pg_catalog.current_setting('search_path')), '')), true),
   pg_catalog.set_config('statement_timeout', least($4::int, nullif(1000 * extract(epoch FROM
     pg_catalog.current_setting('statement_timeout')::interval), 0)::int)::text, true),
-  pg_catalog.set_config('DateStyle', 'ISO', true)";
+  pg_catalog.set_config('DateStyle', 'ISO', true),
+  pg_catalog.array_to_json(ARRAY(SELECT oid::bigint FROM pg_catalog.pg_type
+    WHERE typname IN ('vector', 'halfvec', 'sparsevec') AND typtype = 'b'))";
 
 /// Lists each schema of the search path, and whether the account can read a table or call a
 /// function there that belongs to no extension.
@@ -77,6 +79,7 @@ pub(super) async fn configure(
     let row = texts(client, SETTINGS, &parameters).await?.pop();
     let row = row.ok_or_else(|| Failure::protocol("no row of settings"))?;
     let mut path: Vec<String> = serde_json::from_str(&row.text(1)).map_err(Failure::protocol)?;
+    client.vector_types = serde_json::from_str(&row.text(5)).map_err(Failure::protocol)?;
     path.retain(|name| is_schema_allowed(target, name));
     path.splice(..0, schema.map(str::to_owned));
     let zone = match target.time_zone.as_str() {

@@ -22,6 +22,19 @@ pub(super) const KEY_PARTS: &[Part] = &[Part::Columns, Part::Indexes, Part::Fore
 /// Comments in lists are cut to this size, so that one item always fits into a page.
 const MAX_LISTED_COMMENT_BYTES: usize = 120;
 
+/// The parts of a table's description that may be cut, the least needed first, and how to get each
+/// whole.
+const LONG_PARTS: [(&str, &str); 6] = [
+    ("referenced_by", "suggest_joins lists all"),
+    ("definition", "select it from information_schema.views"),
+    ("checks", "get_constraints lists all"),
+    ("foreign_keys", "get_constraints lists all"),
+    ("indexes", "get_constraints lists the unique ones"),
+    ("columns", "list_columns lists all"),
+];
+/// The room for the hints of all [`LONG_PARTS`].
+const HINT_BYTES: usize = 400;
+
 pub(super) async fn list_schemas(call: &Call) -> Result<Output, ToolError> {
     let mut connection = connect(call).await?;
     let schemas = schema::list_schemas(&mut connection).await?;
@@ -104,11 +117,46 @@ pub(super) async fn describe_table(call: &Call) -> Result<Output, ToolError> {
     value["indexes"] = table.indexes.iter().map(index).collect();
     value["foreign_keys"] = related(&declared_relationships(&schema, &table));
     value["referenced_by"] = related(&referrers);
+    let is_cut = shorten(&mut value, call.limits.bytes);
     if json_bytes(&value) > call.limits.bytes {
         let error = ToolError::limit_exceeded("bytes of description", call.limits.bytes);
         return Err(error.hint("list_columns and get_constraints give its parts"));
     }
-    Ok(Output::data(value))
+    Ok(Output::data(value).rows(0, is_cut))
+}
+
+/// Cuts the long parts of a table's `description` until it has at most `max_bytes`, and says in it
+/// what is missing. Returns whether anything was cut.
+fn shorten(description: &mut Value, max_bytes: usize) -> bool {
+    if json_bytes(description) <= max_bytes {
+        return false;
+    }
+    let mut hints = Vec::new();
+    for (part, hint) in LONG_PARTS {
+        let excess = (json_bytes(description) + HINT_BYTES).saturating_sub(max_bytes);
+        let Some(value) = description.get_mut(part).filter(|_| excess > 0) else {
+            continue;
+        };
+        // Each part keeps its beginning, however long the later parts are.
+        let room = json_bytes(value).saturating_sub(excess).max(max_bytes / 8);
+        match value {
+            Value::Array(items) => {
+                let count = count_within(items.iter().map(|item| json_bytes(item) + 1), room);
+                if count < items.len() {
+                    hints.push(format!("{part} has {count} of {}: {hint}", items.len()));
+                    items.truncate(count);
+                }
+            }
+            Value::String(text) if text.len() > room => {
+                hints.push(format!("{part} is cut: {hint}"));
+                text.truncate(cut(text, room).len());
+            }
+            _ => {}
+        }
+    }
+    description["truncated"] = true.into();
+    description["hint"] = hints.join("; ").into();
+    true
 }
 
 /// The schema as DDL, in pages that end between tables. The first page of the default schema also

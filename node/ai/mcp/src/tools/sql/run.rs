@@ -130,6 +130,10 @@ pub(super) async fn execute(
     check_cost(call, connection, statement, parameters).await?;
     // The id leads a DBA from the server's process list to the audit.
     let sql = format!("{} /* quorumsql:mcp:{} */", statement.text, call.id);
+    let result_options = ResultOptions {
+        is_explain: statement.kind == StatementKind::Explain,
+        ..result_options
+    };
     let result = connection.query(&sql, parameters, result_options).await;
     if let Err(error) = &result
         && error.has(Marker::Security)
