@@ -42,6 +42,7 @@ fn all(server: u16) {
     character_sets_are_those_of_a_direct_login(server);
     an_interactive_client_has_its_timeout(server);
     block_on(sets::all(server));
+    block_on(crate::user_variables::all(server));
     block_on(async {
         a_schema_ends_with_its_client(server).await;
         a_change_of_user_is_refused_a_schema(server).await;
@@ -122,7 +123,7 @@ async fn a_limit_of_the_account_outlives_resets(server: u16) {
     )
     .await;
     let proxy = proxy_for(server, "report");
-    for other in ["SET @a = 1", "SET max_statement_time = 0"] {
+    for other in ["SET @a = 1 + 0", "SET max_statement_time = 0"] {
         let mut one = proxy.login("report", "report").await.unwrap();
         run(&mut one, &[other]).await;
         close(one).await;

@@ -20,3 +20,4 @@ mod split;
 mod statements;
 mod stored_code;
 mod support;
+mod user_variables;

@@ -347,7 +347,7 @@ async fn a_client_without_a_schema_has_none(proxy: &Proxy) {
     // forgotten the statement.
     let early = homeless.prep("SELECT 7").await.unwrap();
     run(&mut homeless, &["USE demo"]).await;
-    run(&mut other, &["SET @a = 1"]).await;
+    run(&mut other, &["SET @a = 1 + 0"]).await;
     other.reset().await.unwrap();
     assert_eq!(homeless.exec_first(&early, ()).await.unwrap(), Some(7));
     homeless.disconnect().await.unwrap();
@@ -365,7 +365,7 @@ async fn isolation(client: &mut Conn) -> String {
 
 async fn untracked_state_ends_with_its_client(proxy: &Proxy) {
     let states = [
-        ("SET @a = 7", "SELECT @a", "7", "NULL"),
+        ("SET @a = 7 + 0", "SELECT @a", "7", "NULL"),
         (
             "SET sql_mode = 'ANSI'",
             "SELECT @@sql_mode LIKE '%ANSI%'",
@@ -419,7 +419,11 @@ async fn untracked_state_ends_with_its_client(proxy: &Proxy) {
 
 async fn a_reset_takes_state_off(proxy: &Proxy) {
     let mut a = proxy.client().await;
-    run(&mut a, &["SET @a = 1", "SET autocommit = 0", "USE other"]).await;
+    run(
+        &mut a,
+        &["SET @a = 1 + 0", "SET autocommit = 0", "USE other"],
+    )
+    .await;
     assert!(a.reset().await.unwrap(), "COM_RESET_CONNECTION");
     // mysql_async selects the schema anew after a reset.
     let mut b = proxy.client().await;
@@ -526,7 +530,7 @@ async fn prepared_statements_are_their_clients_own(proxy: &Proxy) {
     }
     // The proxy prepares the statement on a connection that has never seen the statement.
     let mut pin = proxy.client().await;
-    run(&mut pin, &["SET @x = 1"]).await;
+    run(&mut pin, &["SET @x = 1 + 0"]).await;
     pin.disconnect().await.unwrap();
     let row: Vec<Value> = a
         .exec_first::<mysql_async::Row, _, _>(&of_a, (41,))
@@ -550,7 +554,7 @@ async fn prepared_statements_are_their_clients_own(proxy: &Proxy) {
 
 async fn users_change(proxy: &Proxy) {
     let mut a = proxy.client().await;
-    run(&mut a, &["SET @a = 1"]).await;
+    run(&mut a, &["SET @a = 1 + 0"]).await;
     a.change_user(mysql_async::ChangeUserOpts::default().with_db_name(Some("other".to_owned())))
         .await
         .unwrap();

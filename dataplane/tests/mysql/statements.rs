@@ -92,7 +92,7 @@ pub(crate) async fn default_ansi_quotes_hide_no_name(server: u16) {
     let proxy = Setup::pool(server, 2).start();
     let mut holder = connect(&proxy).await;
     assert_eq!(text(&mut holder, HIDDEN).await, "1");
-    run(&mut holder, &["SET @pin = 1"]).await;
+    run(&mut holder, &["SET @pin = 1 + 0"]).await;
     let mut client = connect(&proxy).await;
     run(&mut admin, &["SET GLOBAL sql_mode = DEFAULT"]).await;
     assert_eq!(text(&mut client, r#"SELECT "secret""#).await, "secret");
@@ -122,11 +122,11 @@ async fn no_mode_shows_values(proxy: &crate::support::Proxy) {
         ],
         &[
             "SET sql_mode = 'ANSI_QUOTES'",
-            "SET @a = 1, sql_mode = ''",
+            "SET @a = 1 + 0, sql_mode = ''",
             "SELECT \"secret\"",
         ],
         &[
-            "SET @a = 1, NAMES gbk",
+            "SET @a = 1 + 0, NAMES gbk",
             "SELECT _binary'€\\', 'secret', _binary'€\\'",
         ],
     ] {

@@ -265,7 +265,7 @@ fn a_full_pool_names_the_cause_its_object_and_the_cure() {
                 "stored code",
                 "remembers",
             ),
-            ("SET @cart = 'secret'", "user variable", "@cart"),
+            ("SET @cart = LOWER('secret')", "user variable", "@cart"),
         ] {
             let mut holder = log_in("demo").await;
             run(&mut holder, &[sql]).await;

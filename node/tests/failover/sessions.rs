@@ -89,7 +89,7 @@ async fn a_refused_write_finds_the_new_writer(pair: &mut Pair) {
         mysql(&pair.cluster.demo.host(1)).await,
         mysql(&pair.cluster.demo.host(2)).await,
     );
-    execute(&mut pinned, &["SET @mine = 1"]).await;
+    execute(&mut pinned, &["SET @mine = 1 + 0"]).await;
     pair.switch_over();
     assert_eq!(
         one(&mut client, "INSERT INTO beats VALUES (3) RETURNING @@port").await,

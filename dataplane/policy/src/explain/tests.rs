@@ -182,7 +182,7 @@ fn answers_defaults_pins_and_strangers() {
         last("COMMIT", "app"),
         "answer | applied | no transaction is open | OK"
     );
-    let default = explain_lines(GuardMode::Redirect, "UPDATE t SET a = @x", "app");
+    let default = explain_lines(GuardMode::Redirect, "UPDATE t SET a = @x := 1", "app");
     assert_eq!(
         default[4],
         "default | applied | no rule names a hostgroup: default_hostgroup of 'app' | hostgroup 10"

@@ -214,7 +214,8 @@ fn why_not_searched(facts: &StatementFacts) -> Unsupported {
 pub fn is_repeatable(facts: &StatementFacts) -> bool {
     const HARMLESS: Effects = Effects::CALLS_UNKNOWN
         .with(Effects::NAMES_SETTING)
-        .with(Effects::USER_VARIABLE);
+        .with(Effects::USER_VARIABLE)
+        .with(Effects::NAMES_USER_VARIABLE);
     facts.class == StatementClass::Read
         && facts.calls_only_vectors
         && facts.effects.without(HARMLESS).is_empty()

@@ -128,9 +128,7 @@ pub(super) fn cure(protocol: Protocol, reason: &str) -> &'static str {
         (_, "temporary table") => "Run DROP TEMPORARY TABLE after use",
         (_, "GET_LOCK") => "Run RELEASE_LOCK() sooner",
         (_, "LOCK TABLES") => "Run UNLOCK TABLES sooner",
-        (_, "user variable") => {
-            "Pass the value as a parameter instead, reset the session after use"
-        }
+        (_, "user variable") => "Set the variable to a literal, reset the session after use",
         (_, "sequence state") => "Add a query rule with multiplex=2 if nothing reads LASTVAL()",
         _ => "Avoid the statement, reset or close the session after it",
     }

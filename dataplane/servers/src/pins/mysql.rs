@@ -472,7 +472,7 @@ mod tests {
     fn what_a_statement_leaves() {
         for (statements, is_kept) in [
             (&["SELECT @a := 1", "SELECT 1"][..], true),
-            (&["SET @a = 1", "SELECT 1"], true),
+            (&["SET @a = 1 + 0", "SELECT 1"], true),
             (&["SET profiling = 1", "SELECT 1"], true),
             (&["SET autocommit = 1; SET profiling = 1", "SELECT 1"], true),
             (&["SET NAMES latin1", "SET GLOBAL read_only = 1"], false),
@@ -521,10 +521,10 @@ mod tests {
     #[test]
     fn what_fails_leaves_nothing() {
         for (sql, is_kept) in [
-            ("SET @a = 1", false),
+            ("SET @a = 1 + 0", false),
             ("SET TRANSACTION READ ONLY", false),
             ("SELECT GET_LOCK('a', 1)", false),
-            ("SET @a = 1; SELECT nonsense", true),
+            ("SET @a = 1 + 0; SELECT nonsense", true),
         ] {
             let mut affinity = ConnectionAffinity::default();
             affinity.after(text(sql), Failed::Yes, true);
@@ -589,10 +589,10 @@ mod tests {
     fn rules_decide_multiplexing() {
         let mut affinity = ConnectionAffinity::default();
         for (sql, multiplex, is_kept) in [
-            ("SET @a = 1", Multiplex::AssumeStateless, false),
+            ("SET @a = 1 + 0", Multiplex::AssumeStateless, false),
             ("DO 1", Multiplex::Pin, true),
             ("DO 1", Multiplex::Unpin, false),
-            ("SET @a = 1", Multiplex::Unpin, true),
+            ("SET @a = 1 + 0", Multiplex::Unpin, true),
             ("DO 1", Multiplex::Unpin, true),
         ] {
             affinity.after(

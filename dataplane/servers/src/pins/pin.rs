@@ -25,7 +25,7 @@ pins! {
     /// MySQL: with autocommit off, a savepoint or metadata lock may exist although the server
     /// reports no transaction.
     Uncommitted: Transaction, None;
-    /// MySQL: user variables.
+    /// MySQL: user variables with values other than literals.
     UserVariable: Reset, Some("user variable");
     /// A setting that the proxy cannot replay on another connection.
     Set: Reset, Some("SET");

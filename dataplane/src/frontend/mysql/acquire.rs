@@ -96,9 +96,7 @@ impl SessionState {
             return false;
         }
         let text_reads_id = || {
-            let prepared = request.command.statement(self);
-            let sql =
-                prepared.map_or_else(|| &request.packet.payload()[1..], |bound| &bound.text.sql);
+            let sql = request.text(self);
             let mut options = ScanOptions::MYSQL;
             let sql = self.text_mode(sql, &mut options).plain(sql);
             reads_earlier_insert_id(&sql, &options)

@@ -63,7 +63,7 @@ impl MysqlSession {
         let text = self.worker.texts.borrow_mut().intern(StatementText::new(
             sql,
             &settings.schema,
-            &settings.variables,
+            &settings.of_prepared(facts.effects),
         ));
         self.on_statement(
             packet,
@@ -80,14 +80,15 @@ impl MysqlSession {
             return self.reply().unknown_statement(id, packet.sequence);
         };
         let checked = check_execute(&packet, statement, &self.state.long_data);
-        let (bound, variables) = (&mut statement.bound, &self.state.settings.variables);
+        let variables = self.state.settings.of_prepared(statement.scanned.effects);
+        let bound = &mut statement.bound;
         if bound.text.variables != *variables {
             // With different settings the text counts as a different statement. It keeps the schema
             // in which it was prepared.
             bound.text = self.worker.texts.borrow_mut().intern(StatementText::new(
                 &bound.text.sql,
                 &bound.text.schema,
-                variables,
+                &variables,
             ));
             statement.offset.take();
         }

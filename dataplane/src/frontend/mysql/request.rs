@@ -100,11 +100,17 @@ impl Request {
         changes.autocommit.is_none()
             && !changes.sql_mode
             && changes.computed.is_empty()
+            && changes.user_variables.is_empty()
             && self.facts.statements == 1
             && changes
                 .variables
                 .iter()
                 .all(|(name, _)| setup.ignores(name))
+    }
+
+    /// The text of the query, or of the prepared statement that the request executes.
+    pub(super) fn text<'a>(&'a self, session: &'a SessionState) -> &'a [u8] {
+        self.command.text(session, &self.packet)
     }
 
     /// Whether warnings or an error keep the connection for the session's next statement.
@@ -200,6 +206,16 @@ impl ServerCommand {
             .statements
             .get(*id)
             .map(|statement| &statement.bound)
+    }
+
+    /// The text of the query in `packet`, or of the prepared statement that the command executes.
+    pub(super) fn text<'a>(
+        &self,
+        session: &'a SessionState,
+        packet: &'a CommandPacket,
+    ) -> &'a [u8] {
+        let prepared = self.statement(session);
+        prepared.map_or_else(|| &packet.payload()[1..], |bound| &bound.text.sql)
     }
 
     pub(super) const fn response(&self) -> ResponseKind {

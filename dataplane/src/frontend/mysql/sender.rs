@@ -100,7 +100,14 @@ impl Sender<'_> {
         }
         match command {
             MysqlCommand::Set(MysqlSet::Settings(changes)) => {
-                !changes.asks && self.session.held.is_none() && self.session.state.begin.is_none()
+                // Stored code may have written the variable on a connection that is set aside.
+                let core = &self.session.core;
+                let is_aside = || core.hold.is_active() || core.sharing.has_parked();
+                !changes.asks
+                    && self.session.held.is_none()
+                    && self.session.state.begin.is_none()
+                    && (changes.user_variables.is_empty() || !is_aside())
+                    && self.session.state.settings.can_follow(changes, sql, 1)
             }
             MysqlCommand::Use(schema) => self
                 .session
@@ -287,7 +294,14 @@ impl SessionFacts for Sender<'_> {
     ) -> RouteInput<'a> {
         let (session, side) = (self.session, config.side(Protocol::Mysql));
         let traits = StatementTraits::new(facts, rules.multiplex);
+        let can_follow = |changes| {
+            let sql = self.command.text(&session.state, self.packet);
+            (session.state.settings).can_follow(changes, sql, facts.statements)
+        };
         let set = match facts.command.as_deref() {
+            Some(MysqlCommand::Set(MysqlSet::Settings(changes))) if !can_follow(changes) => {
+                &MysqlSet::Untracked
+            }
             Some(MysqlCommand::Set(set)) if !traits.effects.contains(Effects::HIDDEN) => set,
             _ => &MysqlSet::Untracked,
         };
@@ -357,12 +371,13 @@ fn only_asks(facts: &StatementFacts, traits: StatementTraits, is_behind_routine:
     const COUNTS: Effects = Effects::SHOW_WARNINGS.with(Effects::FOUND_ROWS);
     const READS_PREVIOUS_RESULT: Effects = COUNTS
         .with(Effects::LAST_INSERT_ID)
-        .with(Effects::USER_VARIABLE);
+        .with(Effects::USER_VARIABLE)
+        .with(Effects::NAMES_USER_VARIABLE);
     // Unless the previous statement called a routine, the connection may be a reader's, to which a
     // user variable must not pin the session. Counts are the exception: unlike an insert id, they
     // cannot be restored on another connection.
     let takes_variable =
-        facts.effects.contains(Effects::USER_VARIABLE) && !facts.effects.intersects(COUNTS);
+        facts.effects.contains(Effects::NAMES_USER_VARIABLE) && !facts.effects.intersects(COUNTS);
     let pins = !is_behind_routine
         && (takes_variable
             || facts

@@ -103,9 +103,13 @@ impl SessionState {
             }
             return;
         };
-        let (changes, is_all) = &request.settings_behind(&set, answer, values);
+        let (mut changes, is_all) = request.settings_behind(&set, answer, values);
         if !is_all {
             self.affinity.pins.add(Pin::Set);
+        }
+        if !(self.settings).can_follow(&set, request.text(self), request.facts.statements) {
+            self.affinity.pins.add(Pin::UserVariable);
+            changes.user_variables.clear();
         }
         // The proxy never restores an ignored variable, so the connection needs a reset before
         // reuse.
@@ -128,8 +132,8 @@ impl SessionState {
             || server.state.in_transaction()
                 && (request.executed_sets(answer)).is_some_and(|sets| sets.follows_others);
         pins.add_if(Pin::NextTransaction, sets_modes && may_be_in_transaction);
-        self.apply(changes);
-        server.state.settings.apply(changes);
+        self.apply(&changes);
+        server.state.settings.apply(&changes);
     }
 
     /// Updates the session's transaction state and its reasons to keep the connection. Returns

@@ -35,7 +35,7 @@ const SEEN: &[&[&str]] = &[
         "SELECT @@warning_count",
         "ROLLBACK",
     ],
-    &["SET @a = 1", "SHOW ERRORS"],
+    &["SET @a = 1 + 0", "SHOW ERRORS"],
     &[
         "SELECT GET_LOCK('l', 0)",
         "SHOW WARNINGS",

@@ -161,7 +161,7 @@ async fn what_a_connection_begins_with_is_everyones(proxy: &Proxy, admin: &mut C
         "SELECT 1",
         "SET time_zone = '+01:00'",
         "SET NAMES latin1",
-        "SET @a = 1",
+        "SET @a = 1 + 0",
     ] {
         let mut a = log_in(proxy, "starter").await;
         run(&mut a, &[other, "SELECT 1 + 0"]).await;

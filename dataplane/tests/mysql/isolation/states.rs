@@ -433,7 +433,8 @@ pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
         &["SET STATEMENT max_statement_time = 5 FOR SELECT sets_variable()"],
         "SELECT @inside",
     ),
-    (Pinned, &["SET @a=5"], "SELECT @a"),
+    (Shared, &["SET @a=5"], "SELECT @a"),
+    (Pinned, &["SET @a=2+3"], "SELECT @a"),
     (Pinned, &["SELECT @b := 6"], "SELECT @b"),
     (Pinned, &["SELECT 7 INTO @c"], "SELECT @c"),
     (

@@ -183,7 +183,7 @@ const SCRIPTS: &[&[&str]] = &[
         "A SELECT LAST_INSERT_ID()",
     ],
     &[
-        "A SET @a = 5",
+        "A SET @a = 5 + 0",
         "A SELECT 1 AS multiplex_1",
         "B SELECT @a",
         "A SELECT @a",
@@ -238,21 +238,21 @@ const SCRIPTS: &[&[&str]] = &[
     ],
     // B, on a connection of its own, is locked out if the COMMIT does not reach A's.
     &[
-        "B SET @b = 1, lock_wait_timeout = 9",
+        "B SET @b = 1 + 0, lock_wait_timeout = 9",
         "A SET autocommit = 0",
         "A SELECT * FROM plain",
         "A COMMIT",
         "B TRUNCATE plain",
     ],
     &[
-        "B SET @b = 1, lock_wait_timeout = 9",
+        "B SET @b = 1 + 0, lock_wait_timeout = 9",
         "A SET autocommit = 0",
         "A TABLE plain",
         "A COMMIT",
         "B TRUNCATE plain",
     ],
     &[
-        "B SET @b = 1, lock_wait_timeout = 9",
+        "B SET @b = 1 + 0, lock_wait_timeout = 9",
         "A SET autocommit = 0",
         "A SELECT x FROM turns",
         "A SELECT 1",

@@ -18,7 +18,7 @@ macro_rules! effects {
 }
 
 effects! {
-    /// Names a user variable (`@a`), to read or to write it.
+    /// May write a user variable (`@a`), other than by a SET that the session follows.
     USER_VARIABLE = 0;
     /// Creates a temporary table, view or sequence that outlives the statement.
     TEMP_TABLE = 1;
@@ -119,6 +119,8 @@ effects! {
     /// PostgreSQL: a read whose strings name parameters, so that its effects depend on these
     /// strings.
     NAMES_SETTING = 58;
+    /// MySQL: names a user variable, to read or to write it.
+    NAMES_USER_VARIABLE = 59;
 }
 
 impl Effects {
@@ -129,6 +131,7 @@ impl Effects {
     /// guard keeps a statement with any of them off the readers.
     pub const PINS: Self = Self(
         Self::USER_VARIABLE.0
+            | Self::NAMES_USER_VARIABLE.0
             | Self::TEMP_TABLE.0
             | Self::LOCK.0
             | Self::LOCK_TABLES.0

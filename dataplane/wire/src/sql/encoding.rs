@@ -212,7 +212,7 @@ mod tests {
                 "gbk",
                 b"SELECT '\xbf\\', @x := 5; -- '",
                 StatementClass::Read,
-                Effects::USER_VARIABLE,
+                Effects::USER_VARIABLE | Effects::NAMES_USER_VARIABLE,
             ),
             (
                 "latin1",

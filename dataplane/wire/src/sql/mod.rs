@@ -54,9 +54,9 @@ pub use mysql::{
     ACCESS_MODE, DistanceCall, DistanceFrom, ExecutedSets, FoundRows, ISOLATION, MysqlCommand,
     MysqlSet, NAMES, NAMES_COLLATE, NearestRows, Offset, SelectedDistance, SessionValue,
     SetStatements, SettingChanges, TableName, TemporaryTables, TlsVariable, Unsupported,
-    inner_statement, is_mysql_builtin, local_files, lock_names, nearest_rows, optional_setting,
-    read_mysql_code, reads_earlier_insert_id, scan_mysql, skipped_rows, temporary_tables,
-    without_double_quoted,
+    UserAssignment, UserLiteral, inner_statement, is_mysql_builtin, local_files, lock_names,
+    nearest_rows, optional_setting, read_mysql_code, reads_earlier_insert_id, scan_mysql,
+    skipped_rows, temporary_tables, without_double_quoted,
 };
 pub use names::{FIRST_USER_OID, NameKey, Names};
 pub use pgsql::{

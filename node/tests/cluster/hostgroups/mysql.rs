@@ -89,7 +89,7 @@ async fn init_connect_holds_for_every_connection(node: &mut Node) {
     }
     execute(&mut a, &[&on(30, "SET lock_wait_timeout = DEFAULT")]).await;
     assert_eq!(one(&mut b, &on(30, VALUE)).await, "7");
-    execute(&mut a, &[&on(30, "SET @x = 1, lock_wait_timeout = 9")]).await;
+    execute(&mut a, &[&on(30, "SET @x = 1 + 0, lock_wait_timeout = 9")]).await;
     a.reset().await.expect("a reset");
     assert_eq!(
         [
@@ -107,7 +107,7 @@ async fn init_connect_holds_for_every_connection(node: &mut Node) {
         assert_eq!(
             one(
                 &mut a,
-                &on(30, "SELECT @@session_track_state_change + 0, @ties")
+                &on(30, "SELECT @@session_track_state_change + 0, @ties := 1")
             )
             .await,
             "1",

@@ -56,7 +56,11 @@ async fn sync_wait_works_behind_a_client_that_left_state(site: &Site) {
     site.cluster.set(&["read_consistency = 'eventual'"]).await;
     let mut client = mysql(&site.cluster.demo.host(1)).await;
     for _ in 0..5 {
-        execute(&mut client, &["SET @state = 1", "SET wsrep_sync_wait = 1"]).await;
+        execute(
+            &mut client,
+            &["SET @state = 1 + 0", "SET wsrep_sync_wait = 1"],
+        )
+        .await;
         let before = site.galera.status(A, "causal_reads");
         execute(&mut client, &["SELECT COUNT(*) FROM ledger"]).await;
         assert_ne!(site.galera.status(A, "causal_reads"), before);

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::mysql::command::byte;
 
-use super::Backend;
 use super::call::{BrokenBackend, query};
 use super::settings::Settings;
+use super::{Backend, Leftovers};
 
 /// Why a connection could not be given a session's settings.
 #[derive(Debug)]
@@ -28,7 +28,17 @@ impl From<BrokenBackend> for AlignError {
     }
 }
 
-const SCHEMA: &str = "";
+/// The setting that a command changes.
+#[derive(Clone, Copy)]
+enum Step {
+    /// `autocommit` or multiple statements.
+    Option,
+    Schema,
+    Variable(&'static str),
+    /// A character set that is in force only while user variables are set.
+    CharsetOfUserVariables,
+    UserVariables,
+}
 
 impl Backend {
     /// Sends the commands that change the connection's settings to `goal`.
@@ -44,7 +54,7 @@ impl Backend {
         let mut steps = Vec::new();
         if have.autocommit != goal.autocommit {
             steps.push((
-                None,
+                Step::Option,
                 query(if goal.autocommit {
                     "SET autocommit=1"
                 } else {
@@ -54,7 +64,7 @@ impl Backend {
         }
         if have.multi_statements != goal.multi_statements {
             steps.push((
-                None,
+                Step::Option,
                 vec![byte::SET_OPTION, u8::from(!goal.multi_statements), 0],
             ));
         }
@@ -64,31 +74,52 @@ impl Backend {
                 .as_ref()
                 .is_some_and(|setup| setup.ignores(name))
         };
+        let product = self.state.product;
+        let login_names = &self.state.login.names;
         steps.extend(
-            have.changes_to(goal, self.state.product, &self.state.login.names)
+            have.changes_to(goal, product, login_names)
                 .into_iter()
                 .filter(|(name, _)| !is_ignored(name))
-                .map(|(name, sql)| (Some(name), query(&sql))),
+                .map(|(name, sql)| (Step::Variable(name), query(&sql))),
         );
+        for (name, sql) in have.user_changes_to(goal, product, login_names) {
+            let step = match name {
+                Some(name) if is_ignored(name) => continue,
+                Some(_) => Step::CharsetOfUserVariables,
+                None => Step::UserVariables,
+            };
+            steps.push((step, [&[byte::QUERY], &sql[..]].concat()));
+        }
         if have.schema != goal.schema && !goal.schema.is_empty() {
             steps.push((
-                Some(SCHEMA),
+                Step::Schema,
                 [&[byte::INIT_DB], goal.schema.as_bytes()].concat(),
             ));
         }
-        let (names, payloads): (Vec<_>, Vec<_>) = steps.into_iter().unzip();
+        let (steps, payloads): (Vec<_>, Vec<_>) = steps.into_iter().unzip();
         let (mut settings, mut refused) = (goal.clone(), None);
         if goal.schema.is_empty() {
             // A connection cannot drop its schema, and the USE that should replace it may fail.
             settings.schema.clone_from(&have.schema);
         }
-        for (name, outcome) in names.into_iter().zip(self.pipeline(&payloads).await?) {
+        for (step, outcome) in steps.into_iter().zip(self.pipeline(&payloads).await?) {
             let Err(payload) = outcome else { continue };
-            match name {
-                Some(SCHEMA) => settings.schema.clone_from(&have.schema),
+            match step {
+                Step::Schema => settings.schema.clone_from(&have.schema),
                 // Ignore the error: variables that only MySQL or only MariaDB has are harmless.
-                Some(_) if is_unknown_variable(&payload) => continue,
-                Some(name) => {
+                Step::Variable(_) | Step::CharsetOfUserVariables
+                    if is_unknown_variable(&payload) =>
+                {
+                    continue;
+                }
+                // The connection may still have another client's value, so no statement may run.
+                Step::UserVariables | Step::CharsetOfUserVariables => {
+                    self.state.leave(Leftovers::OfSession);
+                    settings.user_variables = have.user_variables.clone();
+                    refused = refused.or(Some(payload));
+                    continue;
+                }
+                Step::Variable(name) => {
                     let variables = Arc::make_mut(&mut settings.variables);
                     variables.remove(name);
                     variables.extend(
@@ -97,7 +128,7 @@ impl Backend {
                             .map(|literal| (name, literal.clone())),
                     );
                 }
-                None => {}
+                Step::Option => {}
             }
             refused = refused.or((!changes_settings).then_some(payload));
         }

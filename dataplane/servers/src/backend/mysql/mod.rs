@@ -15,6 +15,7 @@ mod reset;
 pub mod rows;
 mod same_machine;
 pub mod settings;
+pub mod user_variables;
 
 use std::fmt;
 use std::future::Future;

@@ -11,6 +11,7 @@ use quorumsql_wire::mysql::{Capabilities, charset};
 
 use super::call::{BrokenBackend, query};
 use super::settings::{REPORT_CHANGES, Settings, handshake_id, has_mode};
+use super::user_variables::UserVariables;
 use super::{Backend, Leftovers, Product};
 
 /// The columns of [`ObservedState`]. Names are cast to binary to be independent of
@@ -148,6 +149,7 @@ impl Backend {
             return Ok(false);
         }
         state.prepared.clear();
+        state.settings.user_variables = UserVariables::default();
         // The session may have turned off schema tracking.
         if let Some(schema) = read.schema {
             state.settings.schema = schema;

@@ -1,14 +1,18 @@
 //! The session settings that the proxy tracks and replays on whichever connection the session uses.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorumsql_config::intern::Interner;
 use quorumsql_wire::mysql::charset;
-use quorumsql_wire::sql::{ACCESS_MODE, Encoding, ISOLATION, NAMES, NAMES_COLLATE, SettingChanges};
+use quorumsql_wire::sql::{
+    ACCESS_MODE, Effects, Encoding, ISOLATION, NAMES, NAMES_COLLATE, SettingChanges,
+};
 
 use super::Product;
+use super::user_variables::UserVariables;
 
 /// The variables that a session has set, each with its value as an SQL literal.
 ///
@@ -26,6 +30,9 @@ const LOGIN_NAMES: &str = "NAMES OF LOGIN";
 /// Like [`LOGIN_NAMES`], after COM_RESET_CONNECTION: MariaDB returns to the login's character sets,
 /// MySQL to the server's defaults.
 const RESET_NAMES: &str = "NAMES OF RESET";
+
+/// The key for the types of the user variables, in [`Settings::of_prepared`].
+const USER_TYPES: &str = "TYPES OF USER VARIABLES";
 
 /// The keys that SET NAMES overwrites, beginning with its own.
 const OF_NAMES: [&str; 8] = [
@@ -73,6 +80,8 @@ pub struct Settings {
     pub multi_statements: bool,
     /// All other tracked variables.
     pub variables: Arc<Variables>,
+    /// The user variables that have literal values.
+    pub user_variables: UserVariables,
 }
 
 impl Settings {
@@ -93,12 +102,18 @@ impl Settings {
             autocommit: true,
             multi_statements,
             variables: shared(Variables::from([(names, charset.to_owned())])),
+            user_variables: UserVariables::default(),
         }
     }
 
     /// Applies the changes of a SET statement.
     pub fn apply(&mut self, changes: &SettingChanges) {
         self.autocommit = changes.autocommit.unwrap_or(self.autocommit);
+        // A server has read the statement's strings before it changes any character set.
+        if !changes.user_variables.is_empty() {
+            let charsets = self.charsets();
+            (self.user_variables).apply(&changes.user_variables, &charsets);
+        }
         if changes.variables.is_empty() {
             return;
         }
@@ -115,6 +130,49 @@ impl Settings {
         self.variables = shared(variables);
     }
 
+    /// Whether the user variables in `changes` can follow the session. `sql` is the text that sets
+    /// them, which has this many `statements`.
+    pub fn can_follow(&self, changes: &SettingChanges, sql: &[u8], statements: u32) -> bool {
+        if changes.user_variables.is_empty() {
+            return true;
+        }
+        let changes_strings =
+            changes.sql_mode || (changes.variables.iter()).any(|(name, _)| OF_NAMES.contains(name));
+        let has_own_mode = statements > 1 && changes_strings;
+        // The scan has seen other bytes than the server if a wide character has an ASCII byte.
+        let is_read_as_sent = *self.encoding(sql).plain(sql) == *sql;
+        is_read_as_sent
+            && !has_own_mode
+            && self.user_variables.has_room_for(&changes.user_variables)
+    }
+
+    /// An SQL condition that holds if the user variable `name` has another value on the server than
+    /// in these settings, as after a write by stored code.
+    pub fn user_variable_differs(&self, name: &str) -> String {
+        self.user_variables.differs(name, &self.charsets())
+    }
+
+    /// The variables that decide the meaning of a prepared statement with these `effects`.
+    ///
+    /// From MySQL 8.0.22, a statement keeps the types that its user variables had when it was
+    /// prepared. Sessions share such a statement only if these types agree.
+    #[inline]
+    pub fn of_prepared(&self, effects: Effects) -> Cow<'_, Arc<Variables>> {
+        if !effects.contains(Effects::NAMES_USER_VARIABLE) {
+            return Cow::Borrowed(&self.variables);
+        }
+        let mut variables = Variables::clone(&self.variables);
+        variables.insert(USER_TYPES, self.user_variables.types());
+        Cow::Owned(shared(variables))
+    }
+
+    /// The variables that SET NAMES overwrites.
+    fn charsets(&self) -> Arc<Variables> {
+        let mut charsets = Variables::clone(&self.variables);
+        charsets.retain(|name, _| OF_NAMES.contains(name));
+        shared(charsets)
+    }
+
     /// Whether a connection with these settings can reach `goal` without a reset.
     ///
     /// A connection cannot drop its schema, and only a reset unsets a variable. `= DEFAULT` does
@@ -124,6 +182,7 @@ impl Settings {
             |name: &&str| !goal.variables.contains_key(name) && !OF_NAMES.contains(name);
         (self.schema.is_empty() || !goal.schema.is_empty())
             && !self.variables.keys().any(is_foreign)
+            && self.user_variables.can_become(&goal.user_variables)
     }
 
     /// The variables to set to reach `goal`, in order, each with its statement. `login_names` is
@@ -152,6 +211,33 @@ impl Settings {
             .filter(|(name, _)| is_changed(name))
             .map(|(name, literal)| (*name, statement(name, literal)))
             .collect()
+    }
+
+    /// The statements that set the user variables of `goal`, once its other variables are in force.
+    /// A statement that changes a character set for them comes with its key.
+    pub(super) fn user_changes_to(
+        &self,
+        goal: &Self,
+        product: Product,
+        login_names: &str,
+    ) -> Vec<(Option<&'static str>, Vec<u8>)> {
+        let with = |variables| Self {
+            variables,
+            ..goal.clone()
+        };
+        let switch = |from: &Self, to: &Self| {
+            let statements = from.changes_to(to, product, login_names).into_iter();
+            statements.map(|(name, sql)| (Some(name), sql.into_bytes()))
+        };
+        let mut steps = Vec::new();
+        for (charsets, sql) in self.user_variables.changes_to(&goal.user_variables) {
+            let now = with(goal.charsets());
+            let then = with(Arc::clone(charsets));
+            steps.extend(switch(&now, &then));
+            steps.push((None, sql));
+            steps.extend(switch(&then, &now));
+        }
+        steps
     }
 
     /// The encoding in which to lex `sql`; ASCII text needs no special one. Reads every byte.

@@ -32,10 +32,10 @@ pub use nearest::{
 pub use quoting::without_double_quoted;
 pub use set::{
     ACCESS_MODE, ExecutedSets, ISOLATION, MysqlSet, NAMES, NAMES_COLLATE, SetStatements,
-    SettingChanges, optional_setting,
+    SettingChanges, UserAssignment, UserLiteral, optional_setting,
 };
 
-use super::{ScanOptions, StatementFacts};
+use super::{Effects, ScanOptions, StatementFacts};
 use digest::VersionedComments;
 
 /// Fills `scan` from the text of a COM_QUERY or COM_STMT_PREPARE.
@@ -51,6 +51,15 @@ pub fn scan_mysql(sql: &[u8], options: &ScanOptions, scan: &mut StatementFacts) 
     );
     scan.finish(options);
     scan.command = command::read(sql, options, scan).map(Box::new);
+    if scan.effects.contains(Effects::NAMES_USER_VARIABLE) && has_untracked_set(scan) {
+        scan.effects |= Effects::USER_VARIABLE;
+    }
+}
+
+/// Whether the text has a SET that the session cannot follow.
+fn has_untracked_set(scan: &StatementFacts) -> bool {
+    scan.effects.contains(Effects::SESSION_SETTING)
+        || scan.command.as_deref() == Some(&MysqlCommand::Set(MysqlSet::Untracked))
 }
 
 #[cfg(test)]

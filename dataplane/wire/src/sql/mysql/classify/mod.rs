@@ -2,10 +2,12 @@
 
 mod accounts;
 mod kill;
+mod variables;
 mod words;
 
 use self::accounts::AccountChange;
 use self::kill::KillSearch;
+use self::variables::VariableContext;
 use super::found_rows::{Clauses, FoundRows};
 use super::lexer::Lexer;
 use super::questions::Questions;
@@ -169,6 +171,7 @@ struct Statement<'a> {
     base: u32,
     /// The statement names accounts, whose `@` begins no user variable.
     accounts: bool,
+    variable_context: VariableContext,
     /// How much of `SELECT RELEASE_ALL_LOCKS()` the statement has matched.
     release: Release,
     /// The statement is one of MariaDB's blocks, which run other statements.
@@ -231,6 +234,7 @@ impl<'a> Statement<'a> {
         self.account_change = self.account_change.next(token);
         self.search_kill(token);
         self.note_name(token);
+        self.note_user_variable(token);
         if !self.defines_routine() {
             self.similarity.on_token(token);
         }
@@ -262,8 +266,6 @@ impl<'a> Statement<'a> {
                 self.depth = self.depth.saturating_sub(1);
                 self.calls_last_insert_id = false;
             }
-            Token::UserVariable if self.accounts => {}
-            Token::UserVariable => self.effects |= Effects::USER_VARIABLE,
             Token::SystemVariable(_, name) => self.system_variable(name),
             _ => {}
         }
@@ -538,6 +540,9 @@ impl<'a> Statement<'a> {
         }
         if matches!(self.class, StatementClass::Read | StatementClass::Neutral) {
             self.effects |= self.questions.effects;
+        }
+        if self.effects.contains(Effects::NAMES_USER_VARIABLE) && !self.shows_all_assignments() {
+            self.effects |= Effects::USER_VARIABLE;
         }
         if self.runs_kill() {
             self.effects |= Effects::KILLS;

@@ -1,5 +1,5 @@
 use crate::sql::StatementClass::{
-    Ddl, Empty, Kill, LockingRead, Neutral, Other, Read, Set, Use, Write,
+    Call, Ddl, Empty, Kill, LockingRead, Neutral, Other, Read, Set, Use, Write,
 };
 use crate::sql::{Effects, ScanOptions, StatementClass, StatementFacts, Transaction, scan_mysql};
 
@@ -150,8 +150,24 @@ fn statements_without_effects() {
 
 #[test]
 fn statements_with_effects() {
+    let reads = Effects::NAMES_USER_VARIABLE;
+    let writes = reads | Effects::USER_VARIABLE;
     let table = [
-        ("SELECT @a", Read, Effects::USER_VARIABLE),
+        ("SELECT @a", Read, reads),
+        ("UPDATE t SET a = @a, b = @b WHERE @c = 1", Write, reads),
+        ("UPDATE t SET a = 1, b = @b := 2", Write, writes),
+        ("SELECT 1, 2 INTO @a, @b", Read, writes),
+        ("SET @a := 1, @b := 2", Set, reads),
+        ("SET time_zone = @a := 'UTC'", Set, writes),
+        ("SET @a = @b", Set, writes),
+        ("DO 1; SET @a = 1", Other, reads | Effects::MULTI),
+        ("CALL p(@a)", Call, writes | Effects::CALLS_UNKNOWN),
+        (
+            "LOAD DATA INFILE 'f' INTO TABLE t (@a)",
+            Write,
+            writes | Effects::LAST_INSERT_ID,
+        ),
+        ("CREATE FUNCTION f() RETURNS INT RETURN @a := 1", Ddl, reads),
         (
             "SET STATEMENT max_statement_time=1 FOR SELECT 1",
             Read,
@@ -179,12 +195,12 @@ fn statements_with_effects() {
         ),
         ("KILL 5", Kill, Effects::KILLS),
         ("SELECT 1; KILL 5", Other, Effects::KILLS | Effects::MULTI),
-        ("SELECT@a", Read, Effects::USER_VARIABLE),
-        ("SELECT @`a b` := 1", Read, Effects::USER_VARIABLE),
-        ("SELECT '@a', \"@b\", a@`c`", Read, Effects::USER_VARIABLE),
+        ("SELECT@a", Read, reads),
+        ("SELECT @`a b` := 1", Read, writes),
+        ("SELECT '@a', \"@b\", a@`c`", Read, reads),
         ("SELECT '@a', \"@b\"", Read, Effects::NONE),
         ("SELECT @@version, @@session.sql_mode", Read, Effects::NONE),
-        ("SET @a=1", Set, Effects::USER_VARIABLE),
+        ("SET @a=1", Set, reads),
         (
             "GRANT ALL ON x.* TO 'u'@'%'",
             Ddl,
@@ -228,11 +244,7 @@ fn statements_with_effects() {
             Ddl,
             Effects::NONE,
         ),
-        (
-            "CREATE TABLE t AS SELECT @user AS user",
-            Ddl,
-            Effects::USER_VARIABLE,
-        ),
+        ("CREATE TABLE t AS SELECT @user AS user", Ddl, writes),
         ("CREATE TEMPORARY TABLE t (a INT)", Ddl, Effects::TEMP_TABLE),
         (
             "CREATE OR REPLACE TEMPORARY TABLE t (a INT)",
@@ -337,7 +349,7 @@ fn statements_with_effects() {
         (
             "GET CURRENT DIAGNOSTICS @a = NUMBER",
             Other,
-            Effects::SHOW_WARNINGS | Effects::USER_VARIABLE,
+            Effects::SHOW_WARNINGS | writes,
         ),
         ("SELECT @@warning_count", Read, Effects::SHOW_WARNINGS),
         ("SET ROLE admin", Set, Effects::ROLE),

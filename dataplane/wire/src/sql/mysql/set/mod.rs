@@ -2,7 +2,10 @@
 
 mod literal;
 mod several;
+mod user;
 mod variables;
+
+use std::ops::Range;
 
 use super::command::{Parser, text};
 use crate::sql::keyword::Keyword;
@@ -10,6 +13,7 @@ use crate::sql::token::Token;
 use literal::{boolean, charset};
 pub(super) use several::SetFinder;
 pub use several::{ExecutedSets, SetStatements};
+pub use user::{UserAssignment, UserLiteral};
 
 /// Most assignments of one text.
 const MAX_ITEMS: usize = 256;
@@ -38,6 +42,8 @@ pub struct SettingChanges {
     /// The indexes in `variables` whose literal only the server knows, such as the result of an
     /// expression.
     pub computed: Vec<usize>,
+    /// The user variables that get literal values, in the order of the text.
+    pub user_variables: Vec<UserAssignment>,
     /// `sql_mode` has a new value, which the server reports. The mode decides how statements are
     /// lexed.
     pub sql_mode: bool,
@@ -67,6 +73,7 @@ impl SettingChanges {
                 .filter_map(literal)
                 .collect(),
             computed: Vec::new(),
+            user_variables: self.user_variables.clone(),
             ..*self
         }
     }
@@ -76,6 +83,7 @@ impl SettingChanges {
         let offset = self.variables.len();
         (self.computed).extend(later.computed.iter().map(|place| offset + place));
         self.variables.extend_from_slice(&later.variables);
+        self.user_variables.extend_from_slice(&later.user_variables);
         self.autocommit = later.autocommit.or(self.autocommit);
         self.sql_mode |= later.sql_mode;
         self.asks |= later.asks;
@@ -165,6 +173,7 @@ pub(super) fn read(sql: &[u8], backslash_escapes: bool) -> MysqlSet {
         parser: Parser::new(sql, backslash_escapes),
         changes: SettingChanges::default(),
         items: 0,
+        backslash_escapes,
     };
     let set = if is_conditional(sql) {
         None
@@ -201,9 +210,10 @@ struct Reader<'a> {
     changes: SettingChanges,
     /// Assignments so far.
     items: usize,
+    backslash_escapes: bool,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
     /// Parses all statements. Several statements are tracked only if all are settings.
     fn statements(&mut self) -> Option<MysqlSet> {
         let item = self.statement()?;
@@ -276,11 +286,7 @@ impl Reader<'_> {
     /// Parses one assignment; `None` if it is not understood, such as SET ROLE.
     fn item(&mut self, scope: Option<Scope>) -> Option<Item> {
         match self.parser.token {
-            Token::UserVariable if scope.is_none() => {
-                self.parser.advance();
-                self.assigned()?;
-                Some(Item::Untracked)
-            }
+            Token::UserVariable if scope.is_none() => self.user_variable(),
             Token::SystemVariable(prefix, name) if scope.is_none() => {
                 // `@@tx_isolation` without a scope is for the next transaction only.
                 if prefix.is_empty()
@@ -333,6 +339,18 @@ impl Reader<'_> {
         }
     }
 
+    fn user_variable(&mut self) -> Option<Item> {
+        let sql = self.parser.sql;
+        let name = user::name(&sql[self.parser.lexer.span()])?;
+        self.parser.advance();
+        let (span, _) = self.assigned_tokens()?;
+        let assignment = user::assignment(name, &sql[span], self.backslash_escapes)?;
+        let literal = assignment.value.as_ref();
+        self.changes.asks |= literal.is_some_and(|literal| !literal.is_always_valid);
+        self.changes.user_variables.push(assignment);
+        Some(Item::Setting)
+    }
+
     fn variable(&mut self, scope: Scope, name: &[u8]) -> Option<Item> {
         let name = text(name)?.to_ascii_lowercase();
         self.parser.advance();
@@ -351,8 +369,7 @@ impl Reader<'_> {
         match name {
             "autocommit" => self.changes.autocommit = Some(boolean(value)? == "ON"),
             "sql_mode" => {
-                // A user variable exists on only one connection, so a mode that is computed from it
-                // is not tracked.
+                // A mode that is computed from a user variable is not tracked.
                 if let Value::Expression(text) = value {
                     (!text.replace("@@", "").contains('@')).then_some(())?;
                 }
@@ -399,8 +416,22 @@ impl Reader<'_> {
         Some(name)
     }
 
-    /// `=` or `:=` and everything to the next comma or semicolon outside of parentheses.
+    /// The value after `=` or `:=`.
     fn assigned(&mut self) -> Option<Value> {
+        let (span, only) = self.assigned_tokens()?;
+        Some(match only {
+            Some(Token::Word(Keyword::Default, _)) => Value::Default,
+            Some(Token::Word(_, word) | Token::Quoted(word) | Token::String(word)) => {
+                Value::Word(text(word)?)
+            }
+            Some(Token::Number(number)) => Value::Number(text(number)?),
+            _ => Value::Expression(text(&self.parser.sql[span])?),
+        })
+    }
+
+    /// Skips `=` or `:=` and everything to the next comma or semicolon outside of parentheses.
+    /// Returns the place of the value, and its token if it has only one.
+    fn assigned_tokens(&mut self) -> Option<(Range<usize>, Option<Token<'a>>)> {
         self.parser.symbol(b':');
         self.parser.symbol(b'=').then_some(())?;
         let (first, start) = (self.parser.token, self.parser.lexer.span().start);
@@ -417,16 +448,7 @@ impl Reader<'_> {
             end = self.parser.lexer.span().end;
             self.parser.advance();
         }
-        Some(match (tokens, first) {
-            (0, _) => return None,
-            (1, Token::Word(Keyword::Default, _)) => Value::Default,
-            (1, Token::Word(_, word) | Token::Quoted(word) | Token::String(word)) => {
-                Value::Word(text(word)?)
-            }
-            (1, Token::Number(number)) => Value::Number(text(number)?),
-            _ if depth > 0 => return None,
-            _ => Value::Expression(text(&self.parser.sql[start..end])?),
-        })
+        (tokens > 0 && depth == 0).then_some((start..end, (tokens == 1).then_some(first)))
     }
 
     fn transaction(&mut self, scope: Option<Scope>) -> Option<Item> {

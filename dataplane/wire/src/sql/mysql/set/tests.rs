@@ -160,13 +160,13 @@ fn literals_by_kind() {
 #[test]
 fn all_else_is_not_tracked() {
     for text in [
-        "SET @a=1",
+        "SET @a=1+1",
         "SET autocommit=0, sql_mode=@old",
         "SET unheard_of=1",
         "SET timestamp=1-1",
         "SET sql_auto_is_null=1",
         "SET sql_log_bin=0",
-        "SET time_zone='UTC'; SET @a=1",
+        "SET time_zone='UTC'; SET @a=NOW()",
         "SET time_zone='UTC'; SET GLOBAL read_only=1",
         "SET time_zone='UTC'; SET TRANSACTION READ ONLY",
         "SET NAMES latin1 SET autocommit=1",
