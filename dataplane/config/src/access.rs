@@ -1,5 +1,5 @@
 //! Login restrictions by client address and certificate: the user attributes `allowed_networks`,
-//! `spiffe_id` and `hba`.
+//! `require_x509`, `spiffe_id` and `hba`.
 
 use std::net::IpAddr;
 
@@ -21,6 +21,8 @@ const SCHEME: &str = "spiffe://";
 pub struct Access {
     /// `allowed_networks`; `None` allows any address.
     networks: Option<Vec<Network>>,
+    /// `require_x509`: the client needs a valid certificate, with any name.
+    requires_x509: bool,
     identity: Option<Identity>,
     /// `hba`; `None` allows any database.
     hba: Option<Vec<HbaRule>>,
@@ -65,7 +67,7 @@ struct Identity {
     pattern: Option<Regex>,
 }
 
-/// A malformed `allowed_networks`, `spiffe_id` or `hba` attribute.
+/// A malformed `allowed_networks`, `require_x509`, `spiffe_id` or `hba` attribute.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ConditionError {
     /// `allowed_networks` is not an array, or has too many entries.
@@ -76,6 +78,9 @@ pub enum ConditionError {
     /// An entry of `allowed_networks` is invalid. Holds the entry as JSON.
     #[error(r#"has {0} in allowed_networks, which is no address, no network such as "10.0.0.0/8", and not "local""#)]
     Network(String),
+    /// `require_x509` is no JSON boolean.
+    #[error("must have for require_x509 true or false, without quotes; with json_set, use json('true')")]
+    RequireX509,
     /// `spiffe_id` is neither a SPIFFE URI nor a pattern.
     #[error(
         "must have for spiffe_id a text that begins with {SCHEME}, or ! and a regular expression"
@@ -100,8 +105,8 @@ pub enum AccessError {
     /// The client's address is outside `allowed_networks`.
     #[error("the client is outside allowed_networks")]
     Network,
-    /// The client has no valid certificate with a URI.
-    #[error("spiffe_id cannot be checked: {0}")]
+    /// The client has no valid certificate, or one without the URI that `spiffe_id` needs.
+    #[error("require_x509 or spiffe_id needs a valid certificate: {0}")]
     NoIdentity(#[from] NoIdentity),
     /// The certificate's URI, held here, does not match `spiffe_id`.
     #[error("spiffe_id does not match the certificate's {0}")]
@@ -112,6 +117,7 @@ impl Access {
     /// Conditions that reject every client.
     pub const NOBODY: Self = Self {
         networks: Some(Vec::new()),
+        requires_x509: false,
         identity: None,
         hba: None,
     };
@@ -131,6 +137,10 @@ impl Access {
                 .get("allowed_networks")
                 .map(Network::parse_list)
                 .transpose()?,
+            requires_x509: match attributes.get("require_x509") {
+                Some(value) => value.as_bool().ok_or(ConditionError::RequireX509)?,
+                None => false,
+            },
             identity: attributes
                 .get("spiffe_id")
                 .map(Identity::parse)
@@ -149,29 +159,39 @@ impl Access {
         })
     }
 
-    /// Whether the user has a `spiffe_id`.
+    /// Whether the user has `require_x509` or a `spiffe_id`.
     #[must_use]
     pub fn needs_certificate(&self) -> bool {
+        self.requires_x509 || self.has_identity()
+    }
+
+    /// Whether the user has a `spiffe_id`. Only then does a certificate prove who the client is.
+    #[must_use]
+    pub fn has_identity(&self) -> bool {
         self.identity.is_some()
     }
 
     /// Checks a client against the conditions. `address` is `None` for a Unix socket. `identify`
     /// verifies the client's certificate and returns its URI; it is called only if the address is
-    /// allowed and the user has a `spiffe_id`.
+    /// allowed and the user needs a certificate.
     pub fn check(
         &self,
         address: Option<IpAddr>,
-        identify: impl FnOnce() -> Result<String, NoIdentity>,
+        identify: impl FnOnce() -> Result<Option<String>, NoIdentity>,
     ) -> Result<(), AccessError> {
         if let Some(networks) = &self.networks
             && !networks.iter().any(|network| network.contains(address))
         {
             return Err(AccessError::Network);
         }
+        if !self.needs_certificate() {
+            return Ok(());
+        }
+        let uri = identify()?;
         let Some(wanted) = &self.identity else {
             return Ok(());
         };
-        match identify()? {
+        match uri.ok_or(NoIdentity::NoUri)? {
             shown if wanted.matches(&shown) => Ok(()),
             shown => Err(AccessError::OtherIdentity(shown)),
         }
@@ -286,7 +306,7 @@ mod tests {
 
     fn admits(attributes: &Value, address: &str, uri: &str) -> bool {
         let access = Access::parse(attributes).unwrap();
-        let identify = || Ok(uri.to_owned());
+        let identify = || Ok(Some(uri.to_owned()));
         access.check(address.parse().ok(), identify).is_ok()
     }
 
@@ -330,6 +350,8 @@ mod tests {
             json!({"allowed_networks": ["10.0.%"]}),
             json!({"allowed_networks": [1]}),
             json!({"allowed_networks": vec!["local"; MAX_NETWORKS + 1]}),
+            json!({"require_x509": 1}),
+            json!({"require_x509": "true"}),
             json!({"spiffe_id": ""}),
             json!({"spiffe_id": null}),
             json!({"spiffe_id": "!a)|(b"}),

@@ -25,7 +25,7 @@ pub struct User {
     pub sharing: UserSharing,
     /// `use_ssl`: the client must use TLS.
     pub require_tls: bool,
-    /// `attributes.allowed_networks` and `attributes.spiffe_id`.
+    /// The attributes that restrict logins, such as `allowed_networks` and `require_x509`.
     pub access: Access,
     /// `default_hostgroup`.
     pub default_hostgroup: HostgroupId,

@@ -17,7 +17,7 @@ pub(crate) fn is_enough(account: &Account) -> bool {
     let user = &account.user;
     let has_password = !user.password.is_empty() || user.additional_password.is_some();
     // A certificate for the `*` row does not prove a name, so such users need a password.
-    account.exists && account.lookup.is_none() && user.access.needs_certificate() && !has_password
+    account.exists && account.lookup.is_none() && user.access.has_identity() && !has_password
 }
 
 /// Whether the client on `link`, which logs in as `name`, meets the conditions of `user`. Logs the

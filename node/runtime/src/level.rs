@@ -3,21 +3,13 @@
 //! treat a user without a stored password as needing none.
 
 use quorumsql_store::command::TableRows;
-use quorumsql_store::tables::needs_upgrade;
+use quorumsql_store::tables::{UserAttribute, needs_upgrade};
 
 use crate::row::attributes_of;
 use crate::row::each;
 
 /// The feature level that the user `*` and `*_servers_ssl_params` need.
 const LEVEL: u32 = 5;
-/// User attributes, each with the feature level that it needs.
-const ATTRIBUTES: [(&str, u32); 5] = [
-    ("spiffe_id", 5),
-    ("allowed_networks", 5),
-    ("backend_user", 5),
-    ("hba", 6),
-    (crate::passwords::ATTRIBUTE, 7),
-];
 /// The scope of curated tools, and its feature level. An older member that saw this scope would
 /// refuse all MCP users.
 const NAMED_SCOPE: (&str, u32) = ("query:named", 7);
@@ -60,12 +52,13 @@ pub(super) fn check(level: u32, tables: &[TableRows]) -> Result<(), String> {
                     return Err(row.error("username", &needs("'*'", LEVEL)));
                 }
                 let attributes = attributes_of(&row)?;
-                let is_too_new =
-                    |(key, since): &(&str, u32)| level < *since && attributes.get(key).is_some();
-                match ATTRIBUTES.into_iter().find(is_too_new) {
-                    Some((key, since)) => Err(row.error("attributes", &needs(key, since))),
-                    None => Ok(()),
+                for (key, value) in attributes.as_object().into_iter().flatten() {
+                    let since = UserAttribute::named(key).map_or(0, |known| known.since);
+                    if level < since && *value != false {
+                        return Err(row.error("attributes", &needs(key, since)));
+                    }
                 }
+                Ok(())
             })?;
         }
     }
@@ -88,6 +81,18 @@ mod tests {
         }];
         assert!(check(6, &users).unwrap_err().contains("feature level 7"));
         assert_eq!(check(7, &users), Ok(()));
+    }
+
+    #[test]
+    fn no_certificate_is_required_while_a_member_would_not_ask_for_it() {
+        let users = |required: bool| {
+            let row = format!(r#"username=ann;attributes={{"require_x509": {required}}}"#);
+            [crate::rows::tests::table("mysql_users", &[&row])]
+        };
+        let refusal = check(9, &users(true)).unwrap_err();
+        assert!(refusal.contains("feature level 10"), "{refusal}");
+        assert_eq!(check(9, &users(false)), Ok(()));
+        assert_eq!(check(10, &users(true)), Ok(()));
     }
 
     #[test]

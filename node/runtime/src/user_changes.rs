@@ -19,15 +19,21 @@ const ONE_KEY: &str =
 enum Proof {
     Reference,
     Certificate,
+    AnyCertificate,
     Password,
 }
 
 impl Proof {
+    fn is_password(self) -> bool {
+        matches!(self, Self::Reference | Self::Password)
+    }
+
     /// The column or attribute that asks for this proof.
     fn name(self) -> &'static str {
         match self {
             Self::Reference => ATTRIBUTE,
             Self::Certificate => "spiffe_id",
+            Self::AnyCertificate => "require_x509",
             Self::Password => "password",
         }
     }
@@ -51,13 +57,16 @@ impl Protections {
             .get("hints")
             .is_some_and(|it| it != true && it != 1);
         let by_key = |proof: Proof| key(proof.name()).map(|_| proof);
+        let requires_x509 = attributes["require_x509"] == true;
         let proofs = [
             by_key(Proof::Reference),
             by_key(Proof::Certificate),
             has_password.then_some(Proof::Password),
+            requires_x509.then_some(Proof::AnyCertificate),
         ];
         let restrictions = [
             key("allowed_networks"),
+            requires_x509.then_some("require_x509"),
             key("spiffe_id"),
             key("hba"),
             key("backend_user"),
@@ -116,9 +125,9 @@ pub(crate) fn check(
         }
         let mut lost = old.restrictions.clone();
         lost.retain(|it| !new.restrictions.contains(it));
-        if new.proofs == [Proof::Certificate] {
-            let others = old.proofs.iter().filter(|it| **it != Proof::Certificate);
-            lost.extend(others.map(|it| it.name()));
+        if !new.proofs.is_empty() && !new.proofs.iter().any(|proof| proof.is_password()) {
+            let passwords = old.proofs.iter().filter(|proof| proof.is_password());
+            lost.extend(passwords.map(|proof| proof.name()));
         }
         if !lost.is_empty() {
             warnings.push(row.error("loses", &format!("{}; {ONE_KEY}", lost.join(", "))));
@@ -149,9 +158,13 @@ mod tests {
         };
         let (reference, open) = (("NULL", r#"{"password_ref": "env:A"}"#), ("NULL", "{}"));
         let (certificate, stored) = (("", r#"{"spiffe_id": "spiffe://a"}"#), ("own", ""));
+        let x509 = r#"{"require_x509": true}"#;
         for (before, after, needs_force, warning) in [
             (reference, open, true, "its password_ref"),
             (certificate, open, true, "its spiffe_id"),
+            (("", x509), open, true, "its require_x509"),
+            (("own", x509), stored, false, "loses require_x509"),
+            (("own", x509), ("", x509), false, "loses password"),
             (reference, stored, false, ""),
             (stored, reference, false, ""),
             (open, open, false, ""),

@@ -38,7 +38,7 @@ impl Validator for RowValidator {
                         .extend(check_users(table, users).map_or(of_accounts, |text| vec![text]));
                     warnings.extend(super::passwords::check(table)?);
                     warnings.extend(super::hashes::check(table, *protocol)?);
-                    warnings.extend(super::access::misspelt(table)?);
+                    warnings.extend(super::access::unknown_keys(table)?);
                     warnings.extend(super::options::check_users(table)?);
                     rows::check_read_consistency(table)?;
                     rows::check_workload_class(table)?;

@@ -44,8 +44,27 @@ pub(crate) fn check(lab: &Lab, pki: &Pki) {
         lab.denies(&with(certificate, &demo));
     }
 
+    // `require_x509` takes any certificate of the CA, also of version 1, and still the password.
+    lab.user("demo", "demo", r#"{"require_x509": true}"#);
+    for certificate in ["shop", "twofold", "nameless"] {
+        lab.admits(&with(certificate, &demo));
+    }
+    pki.issue("nameless-impostor", "forged", "");
+    for certificate in ["impostor", "nameless-impostor"] {
+        lab.denies(&with(certificate, &demo));
+    }
+    lab.denies(&demo);
+    lab.denies(&Login {
+        uses_tls: true,
+        ..demo.clone()
+    });
+    lab.denies(&Login {
+        password: "wrong",
+        ..with("shop", &demo)
+    });
+
     // Other users may show any certificate.
-    lab.user("demo", "demo", "");
+    lab.user("demo", "demo", r#"{"require_x509": false}"#);
     for certificate in ["impostor", "nameless"] {
         lab.admits(&with(certificate, &demo));
     }
@@ -81,7 +100,7 @@ pub(crate) fn check(lab: &Lab, pki: &Pki) {
     // A list that cannot be read lets nobody in by certificate, and others as before.
     pki.shell(&format!("echo damaged >{list}"));
     lab.ask(lab.node, "PROXYSQL RELOAD TLS");
-    lab.awaits_log("users with a spiffe_id cannot log in");
+    lab.awaits_log("or a spiffe_id cannot log in");
     lab.awaits(
         &with("billing", &service),
         "SELECT 6 * 7",

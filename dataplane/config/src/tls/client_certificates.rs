@@ -1,8 +1,9 @@
 //! Client authentication by TLS certificate.
 //!
 //! The handshake accepts any certificate whose private key the client has. The chain is verified
-//! later, at the login of a user with a `spiffe_id`. So other users may present any certificate or
-//! none, and a resumed TLS session is checked against the current CAs and revocation lists.
+//! later, at the login of a user with `require_x509` or a `spiffe_id`. So other users may present
+//! any certificate or none, and a resumed TLS session is checked against the current CAs and
+//! revocation lists.
 
 use std::sync::Arc;
 
@@ -13,8 +14,8 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use x509_parser::extensions::GeneralName;
 
-use super::version1::as_version_3;
-use super::{TlsError, Trust, provider};
+use super::version1::{self, as_version_3};
+use super::{TlsError, Trust};
 
 /// Limits the cost of certificate path building, which an unauthenticated client can trigger.
 const MAX_INTERMEDIATES: usize = 4;
@@ -49,7 +50,8 @@ impl ClientAuthorities {
     /// # Errors
     /// `trust` has no CA, or an unusable revocation list.
     pub fn new(trust: &Trust) -> Result<Self, TlsError> {
-        WebPkiClientVerifier::builder_with_provider(trust.root_store(), provider())
+        let provider = Arc::new(version1::provider());
+        WebPkiClientVerifier::builder_with_provider(trust.root_store(), provider)
             .with_crls(trust.revoked.iter().cloned())
             .enforce_revocation_expiration()
             .build()
@@ -58,15 +60,15 @@ impl ClientAuthorities {
     }
 
     /// Verifies `chain`, which starts with the client's certificate, and returns that certificate's
-    /// URI.
-    pub fn identify(&self, chain: &[CertificateDer<'_>]) -> Result<String, NoIdentity> {
+    /// URI, if it has exactly one.
+    pub fn identify(&self, chain: &[CertificateDer<'_>]) -> Result<Option<String>, NoIdentity> {
         let (leaf, intermediates) = chain.split_first().ok_or(NoIdentity::NoCertificate)?;
         if intermediates.len() > MAX_INTERMEDIATES {
             return Err(NoIdentity::LongChain);
         }
         self.0
-            .verify_client_cert(leaf, intermediates, UnixTime::now())?;
-        only_uri(leaf).ok_or(NoIdentity::NoUri)
+            .verify_client_cert(&as_version_3(leaf), intermediates, UnixTime::now())?;
+        Ok(only_uri(leaf))
     }
 }
 

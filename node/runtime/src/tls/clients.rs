@@ -52,8 +52,8 @@ impl TlsForClients {
         let report = |error: &anyhow::Error| {
             let name = prefix(protocol);
             tracing::error!(
-                "users with a spiffe_id cannot log in until the files of {name}-ssl_c2p_ca and \
-                 {name}-ssl_c2p_crl are put right: {error:#}"
+                "users with require_x509 or a spiffe_id cannot log in until the files of \
+                 {name}-ssl_c2p_ca and {name}-ssl_c2p_crl are put right: {error:#}"
             );
         };
         let old = old.filter(|old| old.files == files && old.generation == shown.generation);

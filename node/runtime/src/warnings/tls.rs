@@ -58,8 +58,8 @@ fn identity_without_authority(committed: &Committed, protocol: Protocol) -> Opti
     let users = committed.side(protocol).users.values();
     let users = users.filter(|user| user.access.needs_certificate());
     Some(format!(
-        "{name}_users ({}): a user with a spiffe_id cannot log in until {name}-ssl_c2p_ca is set \
-         and {name}-have_ssl is true",
+        "{name}_users ({}): a user with require_x509 or a spiffe_id cannot log in until \
+         {name}-ssl_c2p_ca is set and {name}-have_ssl is true",
         users.map(|user| &user.name).min()?
     ))
 }

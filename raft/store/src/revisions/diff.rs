@@ -6,26 +6,10 @@ use super::delta::{self, Delta};
 use super::{RevisionError, current};
 use crate::command::{Layer, Value};
 use crate::state_machine::row;
-use crate::tables::{Schema, TableDescription, is_secret_variable};
+use crate::tables::{Schema, TableDescription, UserAttribute, is_secret_variable};
 
 /// Shown instead of a secret.
 pub const MASK: &str = "********";
-
-/// The keys of a user's `attributes` whose values are shown. Any other key may hold a secret:
-/// `additional_password`, the arguments in `password_ref`, or a misspelling of either.
-const PUBLIC_ATTRIBUTES: [&str; 11] = [
-    "allowed_networks",
-    "backend_user",
-    "default-transaction_isolation",
-    "hba",
-    "hints",
-    "lookup",
-    "read_consistency",
-    "sharing",
-    "spiffe_id",
-    "unset_settings",
-    "workload_class",
-];
 
 /// The state that MEMORY is compared with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -204,7 +188,8 @@ fn mask_attributes(value: &Value) -> Value {
         return mask(value);
     };
     for (key, value) in &mut attributes {
-        if !PUBLIC_ATTRIBUTES.contains(&key.as_str()) {
+        // An unknown key may be the misspelling of a secret one.
+        if UserAttribute::named(key).is_none_or(|known| known.is_secret) {
             *value = MASK.into();
         }
     }

@@ -23,6 +23,7 @@ mod replication_hostgroups;
 mod schema;
 mod servers;
 mod ssl_params;
+mod user_attributes;
 mod users;
 mod variables;
 mod workload;
@@ -32,6 +33,7 @@ use crate::discovery::MODULE as DISCOVERY;
 
 pub use description::{ColumnDescription, TableDescription};
 pub use schema::{Schema, needs_upgrade, newest_level};
+pub use user_attributes::UserAttribute;
 pub use variables::{
     ADMIN_VERSION, VariableDescription, VariableEffect, VariableKind, is_secret_variable,
 };

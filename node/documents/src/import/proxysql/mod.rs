@@ -201,7 +201,10 @@ pub fn migrate(import: Import) -> Import {
                     "username is imported as db_username: there it names the database account, here the MCP user",
                 );
             }
-            "mysql_users" | "pgsql_users" => *rows = join_users(mem::take(rows)),
+            "mysql_users" | "pgsql_users" => {
+                *rows = join_users(mem::take(rows));
+                unknown::report_attributes(&mut import, name, rows);
+            }
             "mysql_servers" | "pgsql_servers" => migrate_servers(&mut import, name, rows),
             _ => {}
         }

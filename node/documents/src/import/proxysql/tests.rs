@@ -269,3 +269,25 @@ fn an_unknown_variable_stops_the_import_only_if_it_may_restrict_access() {
         assert!(import.document.variables.is_empty());
     }
 }
+
+#[test]
+fn an_unknown_attribute_is_reported_and_stops_the_import_if_it_may_restrict_access() {
+    for (key, expected) in [
+        ("require_x509", None),
+        ("additional_password", None),
+        ("team", Some(Ignored)),
+        ("backend_auth", Some(NotSupported)),
+        ("Require_X509", Some(NotSupported)),
+        ("x509_subject", Some(NotSupported)),
+    ] {
+        let attributes = format!(r#"attributes="{{\"{key}\": \"hunter2\"}}""#);
+        let users = format!(r#"({{username="a" {attributes}}}, {{username="b" {attributes}}})"#);
+        let findings = import_file(format!("mysql_users={users}")).unwrap().findings;
+        let classes: Vec<_> = findings.iter().map(|finding| finding.class).collect();
+        assert_eq!(classes, expected.as_slice(), "{key}");
+        for finding in findings {
+            let text = finding.explanation;
+            assert!(text.contains(key) && !text.contains("hunter2"), "{text}");
+        }
+    }
+}
