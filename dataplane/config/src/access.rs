@@ -79,7 +79,9 @@ pub enum ConditionError {
     #[error(r#"has {0} in allowed_networks, which is no address, no network such as "10.0.0.0/8", and not "local""#)]
     Network(String),
     /// `require_x509` is no JSON boolean.
-    #[error("must have for require_x509 true or false, without quotes; with json_set, use json('true')")]
+    #[error(
+        "must have for require_x509 true or false, without quotes; with json_set, use json('true')"
+    )]
     RequireX509,
     /// `spiffe_id` is neither a SPIFFE URI nor a pattern.
     #[error(

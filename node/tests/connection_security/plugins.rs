@@ -1,5 +1,6 @@
-//! Accounts on servers with plugins that clients of a node need not have.
+//! Login plugins: those of servers, which clients of a node need not have, and those of clients.
 
+use quorumsql_harness::process::{python_program, run};
 use quorumsql_harness::servers::{MariaDb, Mysql9, Server};
 
 use crate::lab::{Lab, Login};
@@ -104,4 +105,36 @@ fn sha256_password_is_spoken_with_mysql_by_rsa_tls_and_socket() {
     let host =
         "SELECT concat(host, '.') FROM information_schema.processlist WHERE id = connection_id()";
     lab.awaits(&old, host, "localhost.");
+}
+
+#[test]
+fn the_c_libraries_change_the_user_with_each_plugin() {
+    let lab = &Lab::start(Server::MariaDb(MariaDb::start(1, &[])), 1);
+    lab.root(
+        "CREATE USER in_clear IDENTIFIED BY 'one', native IDENTIFIED BY 'two', \
+         sha2 IDENTIFIED BY 'three', blank",
+    );
+    // Each run gets a new salt, so that the node has yet to learn the password of `sha2`.
+    let users = "REPLACE INTO mysql_users (username, password, default_hostgroup) VALUES \
+                 ('in_clear', 'one', 10), ('native', MYSQL_NATIVE_PASSWORD('two'), 10), \
+                 ('sha2', CACHING_SHA2_PASSWORD('three'), 10), ('blank', '', 10)";
+    let python = python_program();
+    let program = "tests/connection_security/programs/change_user.py";
+    let (host, port) = lab.login("", "").address;
+    for offered in ["mysql_native_password", "caching_sha2_password"] {
+        lab.set(&[("default_authentication_plugin", offered)]);
+        for library in ["mariadb", "mysql"] {
+            for transport in ["plain", "tls"] {
+                lab.load("USERS", users);
+                let _output = run(&[
+                    &python,
+                    program,
+                    &host,
+                    &port.to_string(),
+                    library,
+                    transport,
+                ]);
+            }
+        }
+    }
 }

@@ -19,7 +19,7 @@ use quorumsql_wire::mysql::server_auth::{FirstReply, Proof};
 use quorumsql_wire::mysql::{Capabilities, OkPacket, Status, error_code};
 
 use super::greeting::{ServerProfile, profile};
-use super::proof::{Attempt, AuthOccasion, LoginWire};
+use super::proof::{Attempt, LoginWire};
 use super::reply::send_packets;
 use super::{MysqlCore, MysqlIdentity, MysqlSession, MysqlWorker};
 use crate::frontend::{PendingLogin, accept_tls, login_with_timeout, read_proxy_header};
@@ -84,21 +84,18 @@ impl PendingLogin<MysqlWorker> {
         }
         if is_private {
             let sequence = wire.sequence;
-            return self.admit_private(&config, response, sequence, profile.status);
+            return self.admit_private(&config, response, scramble, sequence, profile.status);
         }
         let name = String::from_utf8_lossy(response.user);
         let first = FirstReply {
-            offered,
+            offered: Some(offered),
             scramble,
             client_plugin: response.plugin,
             reply: response.auth,
-            fresh_scramble: new_scramble().ok()?,
             secure: wire.link.is_secure(),
         };
         // ProxySQL's order of checks: password, the node's limit, the user's limit.
-        let (user, proof) = wire
-            .prove(&config, &name, AuthOccasion::Login, first)
-            .await?;
+        let (user, proof) = wire.prove(&config, &name, first).await?;
         let Some(place) = self
             .ctx
             .shared()
@@ -112,6 +109,7 @@ impl PendingLogin<MysqlWorker> {
             _permit: place,
             user_permit: wire.user_permit(&user)?,
             user,
+            scramble,
         };
         if let Some(text) = super::users::schema_refusal(&identity.user, response.schema) {
             return wire.refuse(error_code::SCHEMA_DENIED, &text);
@@ -137,6 +135,7 @@ impl PendingLogin<MysqlWorker> {
         mut self,
         config: &Snapshot,
         mut response: HandshakeResponse<'_>,
+        scramble: Scramble,
         sequence: u8,
         status: Status,
     ) -> Option<Box<MysqlSession>> {
@@ -170,6 +169,7 @@ impl PendingLogin<MysqlWorker> {
             _permit,
             user_permit,
             user: target.user(),
+            scramble,
         };
         let proof = match target.password.as_bytes() {
             [] => Proof::Empty,

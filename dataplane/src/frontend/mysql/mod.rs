@@ -68,6 +68,7 @@ use quorumsql_observe::logs::EventError;
 use quorumsql_servers::backend::mysql::prepared::StatementText;
 use quorumsql_servers::backend::mysql::{Mysql, SessionChanges};
 use quorumsql_servers::pool::PooledConnection;
+use quorumsql_wire::mysql::handshake::Scramble;
 use quorumsql_wire::mysql::upload::UploadScanner;
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, error_code};
 
@@ -140,6 +141,8 @@ struct MysqlIdentity {
     user: Arc<User>,
     _permit: Permit,
     user_permit: Permit,
+    /// The scramble of the greeting, with which the client proves a change of user.
+    scramble: Scramble,
 }
 
 /// The state of the client's command.

@@ -26,13 +26,6 @@ use crate::worker::session::SessionEntry;
 /// and connection attributes.
 const MAX_TOKEN_PACKET: usize = MAX_PASSWORD_BYTES + (4 << 10);
 
-/// Whether a client authenticates at its login or for COM_CHANGE_USER.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum AuthOccasion {
-    Login,
-    ChangeUser,
-}
-
 /// A login dialogue: one packet at a time, both ways. A step that returns `None` has refused the
 /// client, or the client has gone.
 pub(super) struct LoginWire<'a> {
@@ -136,7 +129,6 @@ impl LoginWire<'_> {
         &mut self,
         config: &Rc<Snapshot>,
         name: &str,
-        occasion: AuthOccasion,
         mut first: FirstReply<'_>,
     ) -> Option<(Arc<User>, Proof)> {
         if let Some(text) = access::blocked(&self.ctx.logins, Protocol::Mysql, self.link) {
@@ -161,10 +153,7 @@ impl LoginWire<'_> {
             Some(key) => pass_through::last_password(&ctx.logins, key),
             None => ctx.shared().logins.known.of(&user.password),
         };
-        let (mut auth, asked) = match occasion {
-            AuthOccasion::Login => ServerAuth::begin(passwords(user), known, first),
-            AuthOccasion::ChangeUser => ServerAuth::change_user(passwords(user), known, first),
-        };
+        let (mut auth, asked) = ServerAuth::begin(passwords(user), known, first);
         auth.offer_key(ctx.logins.rsa_key());
         let mut with_password = !first.reply.is_empty();
         let mut reply = match asked {

@@ -14,7 +14,7 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{AcquireError, DEDICATED};
 use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::mysql::handshake::{CACHING_SHA2, ChangeUser, NATIVE, new_scramble};
+use quorumsql_wire::mysql::handshake::ChangeUser;
 use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::mysql::server_auth::FirstReply;
 use quorumsql_wire::mysql::{Command, error_code};
@@ -23,7 +23,7 @@ use quorumsql_wire::sql::{ISOLATION, SettingChanges};
 use super::commands::use_facts;
 use super::login::{first_schema, pool_key};
 use super::packet::CommandPacket;
-use super::proof::{Attempt, AuthOccasion, LoginWire};
+use super::proof::{Attempt, LoginWire};
 use super::{MysqlCore, MysqlIdentity, MysqlSession};
 use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
@@ -44,8 +44,7 @@ impl MysqlSession {
         self.reply().ok(sequence, "")
     }
 
-    /// Authenticates the client again, always with a fresh scramble. A refusal closes the
-    /// connection, as on a server.
+    /// Authenticates the client again. A refusal closes the connection, as on a server.
     pub(super) async fn change_user(&mut self, packet: &CommandPacket) -> Next {
         let Ok(Command::ChangeUser(body)) = Command::decode(packet.payload()) else {
             return Next::End;
@@ -79,25 +78,14 @@ impl MysqlSession {
         wire.attempt.asks_for(change.user, change.schema);
         let config = self.core.ctx.config();
         let name = String::from_utf8_lossy(change.user).into_owned();
-        let default_plugin = &config
-            .side(Protocol::Mysql)
-            .variables
-            .default_authentication_plugin;
         let first = FirstReply {
-            offered: if *default_plugin == CACHING_SHA2 {
-                CACHING_SHA2
-            } else {
-                NATIVE
-            },
-            scramble: new_scramble().ok()?,
+            offered: None,
+            scramble: self.identity.scramble,
             client_plugin: change.plugin,
             reply: change.auth,
-            fresh_scramble: new_scramble().ok()?,
             secure: wire.link.is_secure(),
         };
-        let (user, proof) = wire
-            .prove(&config, &name, AuthOccasion::ChangeUser, first)
-            .await?;
+        let (user, proof) = wire.prove(&config, &name, first).await?;
         // A client that keeps its user keeps its permit.
         if user.name != self.identity.user.name {
             self.identity.user_permit = wire.user_permit(&user)?;

@@ -172,11 +172,10 @@ impl Dialogue {
     ) -> io::Result<Result<(), Denial>> {
         let offered = self.parameters.default_plugin.clone();
         let first = FirstReply {
-            offered: &offered,
+            offered: Some(&offered),
             scramble: self.scramble,
             client_plugin: response.plugin,
             reply: response.auth,
-            fresh_scramble: scramble()?,
             secure: self.socket.secure,
         };
         let (mut auth, asked) = ServerAuth::begin(

@@ -56,7 +56,10 @@ impl UserAttribute {
 
     /// The keys of a user's parsed `attributes` that have no effect.
     pub fn unknown_keys(attributes: &Value) -> impl Iterator<Item = &str> {
-        let keys = attributes.as_object().into_iter().flat_map(|all| all.keys());
+        let keys = attributes
+            .as_object()
+            .into_iter()
+            .flat_map(|all| all.keys());
         keys.map(String::as_str)
             .filter(|key| Self::named(key).is_none())
     }

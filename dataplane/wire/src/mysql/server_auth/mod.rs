@@ -106,7 +106,7 @@ impl Plugin {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Expect {
-    /// The reply of the current plugin to the current scramble.
+    /// The reply of the current plugin to the scramble.
     Reply,
     /// The password and a NUL, after `0x01 0x04`, or the request for the node's public key.
     FullPassword,
@@ -133,16 +133,17 @@ pub struct ServerAuth {
 /// A client's first reply, with its context.
 #[derive(Debug)]
 pub struct FirstReply<'a> {
-    /// The plugin named in the node's greeting.
-    pub offered: &'a str,
-    /// The scramble of the node's greeting.
+    /// The plugin named in the node's greeting. `None` for COM_CHANGE_USER, whose reply many
+    /// clients leave empty until they are asked.
+    pub offered: Option<&'a str>,
+    /// The scramble of the node's greeting, which serves for the whole connection, as on a MariaDB
+    /// server. In `mysql_change_user()`, MariaDB's C library ignores the scramble of an
+    /// AuthSwitchRequest (`native_password_auth_client` in `plugins/auth/my_auth.c`).
     pub scramble: Scramble,
     /// Plugin that the client names.
     pub client_plugin: Option<&'a [u8]>,
     /// The client's reply to the scramble.
     pub reply: &'a [u8],
-    /// A fresh scramble, used if the plugin must be switched.
-    pub fresh_scramble: Scramble,
     /// The connection is TLS or a Unix socket, so a password may travel as cleartext.
     pub secure: bool,
 }
@@ -157,7 +158,9 @@ impl ServerAuth {
         first: &FirstReply<'_>,
     ) -> (Self, Option<Vec<u8>>) {
         let named = first.client_plugin.and_then(Plugin::named);
-        let offered = Plugin::named(first.offered.as_bytes());
+        let offered = first
+            .offered
+            .and_then(|name| Plugin::named(name.as_bytes()));
         let spoken = if first.client_plugin.is_some() {
             named
         } else {
@@ -169,45 +172,18 @@ impl ServerAuth {
         let without_plugins =
             first.client_plugin.is_none() && plugin == Plugin::Native && !first.reply.is_empty();
         let answers = replied_for_it || without_plugins;
-        let scramble = if answers {
-            first.scramble
-        } else {
-            first.fresh_scramble
-        };
         let auth = Self {
             passwords,
             known_clear,
             secure: first.secure,
             plugin,
-            scramble,
+            scramble: first.scramble,
             expect: Expect::Reply,
             key: None,
             unmatched: None,
         };
         let asked = (!answers).then(|| auth.switch_request());
         (auth, asked)
-    }
-
-    /// COM_CHANGE_USER: always asks with a fresh scramble, whatever the packet's reply was.
-    pub fn change_user(
-        passwords: Vec<StoredPassword>,
-        known_clear: Option<Zeroizing<Vec<u8>>>,
-        first: &FirstReply<'_>,
-    ) -> (Self, Option<Vec<u8>>) {
-        let spoken = first.client_plugin.and_then(Plugin::named);
-        let plugin = choose(&passwords, spoken, first.secure);
-        let auth = Self {
-            passwords,
-            known_clear,
-            secure: first.secure,
-            plugin,
-            scramble: first.fresh_scramble,
-            expect: Expect::Reply,
-            key: None,
-            unmatched: None,
-        };
-        let asked = auth.switch_request();
-        (auth, Some(asked))
     }
 
     /// Lets a client without TLS send its password, encrypted with this key.

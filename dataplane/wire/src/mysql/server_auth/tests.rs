@@ -2,7 +2,6 @@ use super::*;
 use crate::mysql::auth::{native_reply, sha2_reply};
 
 const GREETING: Scramble = *b"abcdefgh12345678ABCD";
-const FRESH: Scramble = *b"ABCDEFGH12345678abcd";
 const HASH: &[u8] = b"*14E65567ABDB5135D0CFD9A70B3032C179A49EE7";
 
 fn sha2_hash() -> Vec<u8> {
@@ -17,11 +16,10 @@ fn begin(
     secure: bool,
 ) -> (ServerAuth, AuthStep) {
     let first = FirstReply {
-        offered,
+        offered: Some(offered),
         scramble: GREETING,
         client_plugin: plugin.map(str::as_bytes),
         reply,
-        fresh_scramble: FRESH,
         secure,
     };
     judged(
@@ -82,9 +80,9 @@ fn a_caching_sha2_client_is_answered_in_its_own_plugin() {
     let switch = AuthSwitch::decode(&switch).unwrap();
     assert_eq!(
         (switch.plugin, switch.scramble()),
-        (CACHING_SHA2.as_bytes(), Some(FRESH))
+        (CACHING_SHA2.as_bytes(), Some(GREETING))
     );
-    let step = auth.on_reply(&sha2_reply(b"secret", &FRESH));
+    let step = auth.on_reply(&sha2_reply(b"secret", &GREETING));
     assert!(
         matches!(&step, AuthStep::Accepted { before, proof: Proof::Clear(_), which: 0 } if before == &[1, 3]),
         "{step:?}"
@@ -92,7 +90,7 @@ fn a_caching_sha2_client_is_answered_in_its_own_plugin() {
 
     let (mut auth, _) = begin(b"secret", NATIVE, Some(CACHING_SHA2), b"", false);
     assert_eq!(
-        auth.on_reply(&sha2_reply(b"wrong", &FRESH)),
+        auth.on_reply(&sha2_reply(b"wrong", &GREETING)),
         AuthStep::Denied(Denial::WrongPassword)
     );
     assert!(accepted(
@@ -132,12 +130,12 @@ fn with_a_key_full_authentication_needs_no_tls() {
     let asked = || {
         let (mut auth, _) = begin(&sha2_hash(), NATIVE, Some(CACHING_SHA2), b"", false);
         auth.offer_key(Arc::clone(&key));
-        let step = auth.on_reply(&sha2_reply(b"secret", &FRESH));
+        let step = auth.on_reply(&sha2_reply(b"secret", &GREETING));
         assert!(step == AuthStep::Continue(vec![1, 4]) && auth.is_dear());
         auth
     };
     let cipher =
-        |password| super::super::auth::rsa_encrypt(pem.as_bytes(), password, &FRESH).unwrap();
+        |password| super::super::auth::rsa_encrypt(pem.as_bytes(), password, &GREETING).unwrap();
     let (sent, wrong) = (
         AuthStep::Continue([&[1], pem.as_bytes()].concat()),
         AuthStep::Denied(Denial::WrongPassword),
@@ -163,11 +161,10 @@ fn with_a_key_full_authentication_needs_no_tls() {
 #[test]
 fn a_password_learnt_before_gives_the_fast_path() {
     let first = FirstReply {
-        offered: CACHING_SHA2,
+        offered: Some(CACHING_SHA2),
         scramble: GREETING,
         client_plugin: Some(CACHING_SHA2.as_bytes()),
         reply: &sha2_reply(b"secret", &GREETING),
-        fresh_scramble: FRESH,
         secure: false,
     };
     let known = Some(Zeroizing::new(b"secret".to_vec()));
@@ -235,8 +232,9 @@ fn seen(stored: &str, plugin: &str, secure: bool, password: &[u8]) -> Vec<AuthSt
     );
     let mut steps = Vec::new();
     while let AuthStep::Continue(payload) = &step {
-        let reply = AuthSwitch::decode(payload)
-            .map_or(password.to_vec(), |switch| scrambled(&FRESH, switch.plugin));
+        let reply = AuthSwitch::decode(payload).map_or(password.to_vec(), |switch| {
+            scrambled(&GREETING, switch.plugin)
+        });
         steps.push(std::mem::replace(&mut step, auth.on_reply(&reply)));
     }
     steps.push(step);
@@ -292,11 +290,10 @@ fn logins_of_any_bytes_end() {
 #[test]
 fn the_second_password_is_tried_after_the_first() {
     let first = FirstReply {
-        offered: NATIVE,
+        offered: Some(NATIVE),
         scramble: GREETING,
         client_plugin: Some(NATIVE.as_bytes()),
         reply: &native(&GREETING),
-        fresh_scramble: FRESH,
         secure: false,
     };
     let passwords = vec![

@@ -53,8 +53,7 @@ pub(super) fn convert(
         .remove("client_tls_sslmode")
         .unwrap_or_default();
     if tls.starts_with("verify") {
-        let text =
-            "clients must use TLS, but only users with require_x509 or a spiffe_id have their certificates checked";
+        let text = "clients must use TLS, but only users with require_x509 or a spiffe_id have their certificates checked";
         import.report(NeedsDecision, "client_tls_sslmode", text);
     }
     if tls.is_empty() || tls == "disable" {

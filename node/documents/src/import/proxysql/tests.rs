@@ -282,7 +282,9 @@ fn an_unknown_attribute_is_reported_and_stops_the_import_if_it_may_restrict_acce
     ] {
         let attributes = format!(r#"attributes="{{\"{key}\": \"hunter2\"}}""#);
         let users = format!(r#"({{username="a" {attributes}}}, {{username="b" {attributes}}})"#);
-        let findings = import_file(format!("mysql_users={users}")).unwrap().findings;
+        let findings = import_file(format!("mysql_users={users}"))
+            .unwrap()
+            .findings;
         let classes: Vec<_> = findings.iter().map(|finding| finding.class).collect();
         assert_eq!(classes, expected.as_slice(), "{key}");
         for finding in findings {
