@@ -247,7 +247,7 @@ fn visible_names(schema: &Schema, message: &str) -> String {
         if name.starts_with("monitor.") || name.starts_with("stats.") || bare.starts_with("stats_")
         {
             return format!(
-                "{name} is this node's own and cannot be read in a change of the configuration"
+                "{name} is this node's own: a change of the configuration can read it only in a SELECT or subquery"
             );
         }
     }

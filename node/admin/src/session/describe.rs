@@ -78,7 +78,7 @@ fn text_columns(names: &[&str]) -> Description {
     }
 }
 
-fn parameter_count(sql: &str) -> usize {
+pub(super) fn parameter_count(sql: &str) -> usize {
     let found = tokens(sql);
     let mut count = 0;
     for token in found.iter().filter(|token| token.kind == Kind::Parameter) {

@@ -7,6 +7,7 @@ mod documents;
 mod events;
 mod files;
 mod firewall;
+mod local_selects;
 mod mcp;
 mod node;
 mod partial;

@@ -45,6 +45,7 @@ impl AdminSession {
         let text = target
             .and_then(|(_, table)| older_insert::with_column_list(schema, table, &text))
             .unwrap_or(text);
+        let (text, params) = self.run_local_selects(text, params).await?;
         if self.secrets() == Secrets::Masked {
             let text = text.clone();
             self.context

@@ -293,7 +293,7 @@ async fn what_is_not_a_change_of_the_configuration_is_refused() {
         ),
         (
             "INSERT INTO mysql_servers (hostname) SELECT hostgroup FROM stats_mysql_query_rules",
-            "stats_mysql_query_rules is this node's own and cannot be read in a change of the configuration",
+            "stats_mysql_query_rules is this node's own: a change of the configuration can read it only in a SELECT or subquery",
         ),
         ("BEGIN", "transaction control does not belong into a change"),
         (
