@@ -28,6 +28,7 @@ use quorumsql_policy::explain::{self, ExplainQuery, ExplainStep};
 use quorumsql_policy::vector::VectorIndex;
 use quorumsql_policy::workload::{BreakerInputs, Workload};
 use quorumsql_servers::consistency::UnprovenReplica;
+use quorumsql_servers::consistency::WriterProofs;
 use quorumsql_servers::fence::Fence;
 use quorumsql_servers::pool::WriteStall;
 use quorumsql_servers::probe::Prober;
@@ -229,6 +230,17 @@ impl DataPlane {
     #[must_use]
     pub fn fences(&self) -> Arc<Vec<Fence>> {
         self.plane.shared.rows.fences.load_full()
+    }
+
+    /// Replaces the proofs that `strong` reads need. A domain that is not named needs none.
+    pub fn set_writer_proofs(&self, proofs: WriterProofs) {
+        self.plane.shared.rows.writer_proofs.store(Arc::new(proofs));
+    }
+
+    /// The proofs in force.
+    #[must_use]
+    pub fn writer_proofs(&self) -> Arc<WriterProofs> {
+        self.plane.shared.rows.writer_proofs.load_full()
     }
 
     /// Passive signals: servers that should be probed now, because traffic saw them fail or change

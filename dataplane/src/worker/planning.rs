@@ -14,7 +14,7 @@ use quorumsql_policy::firewall::Verdict;
 use quorumsql_policy::pipeline::Context;
 use quorumsql_policy::pipeline::hints::{self, HintResult};
 use quorumsql_policy::pipeline::route::{Destination, Route, RouteError, RouteInput};
-use quorumsql_servers::consistency::{ReaderChoice, Refusals};
+use quorumsql_servers::consistency::{ReaderChoice, Refusals, WriterProof};
 use quorumsql_wire::sql::StatementFacts;
 
 use super::WorkerContext;
@@ -76,6 +76,11 @@ impl Context for WorkerContext {
 
     fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
         self.resources.has_server(protocol, hostgroup)
+    }
+
+    #[inline]
+    fn writer_proof(&self, protocol: Protocol, hostgroup: HostgroupId) -> Option<WriterProof> {
+        self.resources.writer_proof(protocol, hostgroup)
     }
 
     fn is_followed(&self, protocol: Protocol, pair: ReplicationPair) -> bool {

@@ -291,6 +291,16 @@ impl Holder {
         }
     }
 
+    /// Returns when every member routes without the writer that was closed last, or at `end`.
+    pub(super) async fn all_obeyed(&self, view: &DomainView, end: Instant) {
+        let members = self.node.consensus.leadership().borrow().members.clone();
+        let closed_index = view.record.closed_index;
+        let mut grants = self.grants.subscribe();
+        let obeyed = grants
+            .wait_for(|grants| (members.iter()).all(|node| grants.has_obeyed(*node, closed_index)));
+        drop(tokio::time::timeout_at(end.into(), obeyed).await);
+    }
+
     /// The time until which some node may still write to the writer that was closed last.
     pub(super) fn outstanding_lease(&self, view: &DomainView) -> Option<Instant> {
         let lease = view.domain.policy.route_lease;

@@ -1,5 +1,5 @@
-//! Route leases. A lease limits how long a node may send writes without hearing from the leader,
-//! and so how long the leader must wait between closing one writer and opening another.
+//! Route leases. A lease limits how long a node may rely on its writer without hearing from the
+//! leader, and so how long the leader must wait between closing one writer and opening another.
 //!
 //! A node counts its lease from before it sent the request. The leader counts from the answer, and
 //! adds a margin. So the node's lease ends first, whatever the two clocks show. One renewal covers
@@ -27,12 +27,17 @@ impl Renewal {
     pub(super) fn age(self) -> Duration {
         BootTime(self.sent).elapsed() + self.confirmed_ago
     }
+
+    /// The end of a lease of this length.
+    pub(super) fn end(self, lease: Duration) -> BootTime {
+        BootTime(self.sent + lease.saturating_sub(self.confirmed_ago))
+    }
 }
 
-/// The fences for the data plane to enforce. A local override that names a domain's writer lifts
-/// the fence of that domain.
-pub fn fences(effective: &Effective, renewal: Option<Renewal>) -> Vec<Fence> {
-    let is_overruled = |domain| {
+/// The domains in which a lease counts. A local override that names a domain's writer takes the
+/// place of the lease.
+pub(super) fn leased_domains(effective: &Effective) -> impl Iterator<Item = &Domain> {
+    let is_overruled = |domain: &Domain| {
         effective
             .overrides
             .iter()
@@ -42,7 +47,12 @@ pub fn fences(effective: &Effective, renewal: Option<Renewal>) -> Vec<Fence> {
         .committed
         .domains
         .iter()
-        .filter(|domain| !is_overruled(domain))
+        .filter(move |domain| !is_overruled(domain))
+}
+
+/// The fences for the data plane to enforce.
+pub(super) fn fences(effective: &Effective, renewal: Option<Renewal>) -> Vec<Fence> {
+    leased_domains(effective)
         .filter_map(|domain| fence(domain, renewal))
         .collect()
 }
@@ -113,6 +123,11 @@ impl Grants {
             grant.in_force = in_force;
         }
         in_force >= newest
+    }
+
+    /// Whether `node` is known to route without the writer that was closed at `closed_index`.
+    pub(super) fn has_obeyed(&self, node: u64, closed_index: u64) -> bool {
+        (self.0.get(&node)).is_some_and(|grant| grant.in_force >= closed_index)
     }
 
     /// The time until which some node may write to the writer that was closed at `closed_index`;

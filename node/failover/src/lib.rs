@@ -13,6 +13,7 @@
 //! 1. **Observe.** `node/monitor` probes each server from each node.
 //! 2. **Report.** Every node sends its observations to the leader (`reporter`), at once after a
 //!    change. The answer renews the node's route lease (`lease`), which the data plane enforces.
+//!    In a managed domain, the lease also allows `strong` reads (`writer_proof`).
 //! 3. **Confirm.** The leader holds the locks of all domains for its term (`term`). After a change,
 //!    the leader has all nodes probe the domain (`bursts`), and wakes the domain's task
 //!    (`automatic`).
@@ -59,7 +60,9 @@ mod term;
 mod timers;
 mod turn;
 mod view;
+mod writer_proof;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -67,7 +70,7 @@ use quorumsql_dataplane::DataPlane;
 use quorumsql_monitor::Monitor;
 use quorumsql_proto::admin::Alert;
 use quorumsql_raft::Consensus;
-use quorumsql_runtime::Runtime;
+use quorumsql_runtime::{Effective, Runtime};
 use quorumsql_tasks::{boxed, restart_on_panic};
 use quorumsql_topology::DomainId;
 use tokio::task::JoinSet;
@@ -77,7 +80,6 @@ use self::exchange::Exchange;
 pub use self::executor::{grants, lacks, pg_hba_grants, pg_hba_line, slot_grant, weak_default};
 use self::holder::Holder;
 pub use self::lease::Renewal;
-pub use self::lease::fences;
 use self::local::{LocalNode, RETRY};
 use self::message::{PeerAnswer, PeerCall};
 use self::reporter::Reporter;
@@ -107,6 +109,7 @@ impl Failover {
             proposals: Default::default(),
             commits: Default::default(),
             renewal: Default::default(),
+            refreshes: Default::default(),
             weighed: Default::default(),
         };
         let exchange = Exchange::start(Arc::new(node));
@@ -118,6 +121,11 @@ impl Failover {
         let mut first = Some(new_reporter());
         tasks.spawn(boxed(restart_on_panic(move || {
             first.take().unwrap_or_else(&new_reporter).run()
+        })));
+        let node = exchange.node.clone();
+        node.refresh_writer_proofs(&node.runtime.effective(), None);
+        tasks.spawn(boxed(restart_on_panic(move || {
+            writer_proof::run(node.clone())
         })));
         let own = exchange.clone();
         tasks.spawn(boxed(restart_on_panic(move || term::run(own.clone()))));
@@ -196,6 +204,21 @@ impl Failover {
     /// The last route lease that this process was granted.
     pub fn renewal(&self) -> Option<Renewal> {
         *self.exchange.node.renewal.lock()
+    }
+
+    /// Routes by the lease of the process that has taken over in a restart. The tasks that do this
+    /// otherwise have ended.
+    pub fn follow_lease(&self, effective: &Effective, renewal: Option<Renewal>) {
+        let node = &self.exchange.node;
+        let renewal = renewal.or_else(|| self.renewal());
+        node.dataplane.set_fences(lease::fences(effective, renewal));
+        node.refresh_writer_proofs(effective, renewal);
+    }
+
+    /// The managed domains in which this node refuses `strong` reads, for lack of proof that the
+    /// writer is still the writer.
+    pub fn unproven_domains(&self) -> BTreeSet<DomainId> {
+        self.exchange.node.unproven_domains()
     }
 
     /// The number of decisions that this node has committed since its start, and their total

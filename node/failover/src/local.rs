@@ -13,6 +13,7 @@ use quorumsql_store::command::ReadLevel;
 use quorumsql_topology::FailoverVariables;
 
 use super::lease::Renewal;
+use super::writer_proof::Refreshes;
 
 /// The timeout for a call to another member, and for committed state to come into force. Both
 /// normally take milliseconds.
@@ -33,6 +34,7 @@ pub(super) struct LocalNode {
     pub(super) commits: Mutex<(u64, Duration)>,
     /// The last renewal of this node's route lease.
     pub(super) renewal: Mutex<Option<Renewal>>,
+    pub(super) refreshes: Mutex<Refreshes>,
     /// This node's local overrides that the leader has taken into account.
     pub(super) weighed: Mutex<Vec<LocalOverride>>,
 }

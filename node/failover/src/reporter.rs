@@ -14,7 +14,7 @@ use quorumsql_dataplane::DataPlane;
 use quorumsql_runtime::Effective;
 use quorumsql_servers::fence::BootTime;
 use quorumsql_topology::promotion::Step;
-use quorumsql_topology::{Domain, DomainId, MinorityPolicy, Observation, ServerId};
+use quorumsql_topology::{Domain, DomainId, Executor, MinorityPolicy, Observation, ServerId};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
 use super::exchange::Exchange;
@@ -350,11 +350,14 @@ impl Reporter {
         }
         let renewal = *self.exchange.node.renewal.lock();
         let policies = effective.committed.domains.iter().map(|it| &it.policy);
-        let fencing = policies.filter(|policy| policy.minority != MinorityPolicy::ServeLastKnown);
+        let leased = policies.filter(|policy| {
+            policy.minority != MinorityPolicy::ServeLastKnown
+                || policy.executor == Executor::Managed
+        });
         self.fences = Some(FencesInForce {
             effective: Arc::clone(&effective),
             renewal,
-            shortest_lease: fencing.map(|policy| policy.route_lease).min(),
+            shortest_lease: leased.map(|policy| policy.route_lease).min(),
         });
         let fences = lease::fences(&effective, renewal);
         let expired = fences.iter().filter(|fence| fence.remaining().is_zero());

@@ -8,6 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorumsql_config::Protocol;
 use quorumsql_runtime::{Target, Targets};
+use quorumsql_servers::fence::BootTime;
+use quorumsql_topology::promotion::Testimony;
 use quorumsql_topology::{DomainId, Observation, Observations, Published, ServerId, Vote};
 use rusqlite::types::Value as SqlValue;
 use tokio::sync::{Notify, broadcast, watch};
@@ -292,6 +294,12 @@ impl Board {
     pub(super) fn observation(&self, server: &ServerId) -> Option<Observation> {
         let state = self.state.lock();
         state.observation(state.servers.get(server)?, Instant::now())
+    }
+
+    pub(super) fn testimony(&self, server: &ServerId) -> Option<(Testimony, BootTime)> {
+        let state = self.state.lock();
+        let record = &state.servers.get(server)?.record;
+        record.machine.last.testimony.clone()
     }
 
     pub(super) fn reports(&self) -> broadcast::Receiver<ProbeNotice> {

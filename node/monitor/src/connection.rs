@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorumsql_config::Protocol;
 use quorumsql_runtime::{RoleCheck, Target};
+use quorumsql_servers::fence::BootTime;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 use tokio::time::Instant;
@@ -99,13 +100,14 @@ impl Probe for MonitorConnection {
 
 impl MonitorConnection {
     pub(super) fn new(connector: ProbeConnector, target: Arc<Target>) -> Self {
+        let replication = mysql::Replication::new(target.testifies);
         Self {
             connector,
             target,
             open: None,
             logins: Logins::default(),
             abandoned: Abandoned::new(),
-            replication: mysql::Replication::default(),
+            replication,
             recovery: pgsql::Recovery::default(),
             sighting: Sighting::default(),
             is_writable: false,
@@ -163,7 +165,9 @@ impl MonitorConnection {
             connection: &mut connection,
             abandoned: &mut self.abandoned,
             machine: None,
+            testimony: None,
         };
+        let asked = BootTime::now();
         let settings = &self.target.settings;
         let answer = match (check, server.protocol) {
             (Check::Connect, _) => CheckAnswer::Connected,
@@ -186,7 +190,11 @@ impl MonitorConnection {
         };
         if let CheckAnswer::Role(facts, _) = &answer {
             self.is_writable = facts.read_only() == Some(false);
-            self.sighting = Sighting::new(server.machine.as_deref(), server.connection.address());
+            let testimony = server.testimony.take().map(|testimony| (testimony, asked));
+            self.sighting = Sighting {
+                testimony: testimony.or(self.sighting.testimony.take()),
+                ..Sighting::new(server.machine.as_deref(), server.connection.address())
+            };
         }
         self.open = Some(connection);
         self.is_silent = false;

@@ -35,6 +35,7 @@ pub async fn examine(
         connection,
         abandoned: &mut Abandoned::new(),
         machine: None,
+        testimony: None,
     };
     let role = match (protocol, check) {
         (Protocol::Pgsql, _) => pgsql::Recovery::default().role(server).await,

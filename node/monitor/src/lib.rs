@@ -41,6 +41,7 @@ mod row;
 mod semi_sync;
 mod stats;
 mod task;
+mod testimony;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -48,8 +49,10 @@ use std::time::Duration;
 
 use futures::future::join;
 use quorumsql_runtime::Targets;
+use quorumsql_servers::fence::BootTime;
 use quorumsql_servers::probe::Prober;
 use quorumsql_tasks::restart_on_panic;
+use quorumsql_topology::promotion::Testimony;
 use quorumsql_topology::{Observation, Published, ServerId};
 use rusqlite::types::Value as SqlValue;
 use tokio::sync::broadcast::error::RecvError;
@@ -135,6 +138,12 @@ impl Monitor {
     /// The current observation of one server.
     pub fn observation(&self, server: &ServerId) -> Option<Observation> {
         self.board.observation(server)
+    }
+
+    /// The last testimony of a server of a managed domain, with a time before the server was asked.
+    /// [`Self::probe_now`] renews it.
+    pub fn testimony(&self, server: &ServerId) -> Option<(Testimony, BootTime)> {
+        self.board.testimony(server)
     }
 
     /// Subscribes to the servers whose observations the leader needs at once.

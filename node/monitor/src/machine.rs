@@ -2,6 +2,9 @@
 
 use std::net::IpAddr;
 
+use quorumsql_servers::fence::BootTime;
+use quorumsql_topology::promotion::Testimony;
+
 /// The most characters that are kept of an identity, whose length the server chooses.
 const MAX_IDENTITY: usize = 200;
 
@@ -15,6 +18,8 @@ pub(super) struct Sighting {
     pub(super) address: Option<IpAddr>,
     /// The server has announced a shutdown or `offline_mode` since that answer.
     pub(super) shut_down: bool,
+    /// The last testimony, with the start of its probe. Not every role check brings one.
+    pub(super) testimony: Option<(Testimony, BootTime)>,
 }
 
 impl Sighting {
@@ -23,6 +28,7 @@ impl Sighting {
             machine: machine.map(|text| text.chars().take(MAX_IDENTITY).collect()),
             address,
             shut_down: false,
+            testimony: None,
         }
     }
 }

@@ -13,6 +13,7 @@ use super::parts::{Part, Parts, is_refusal};
 use super::querier::Querier;
 use super::row::{ProbeRow, pivot};
 use super::semi_sync::{self, SemiSync};
+use super::testimony;
 
 /// The most replication channels that are read, which is MySQL's limit.
 const MAX_SOURCES: usize = 256;
@@ -73,9 +74,18 @@ pub(super) struct Replication {
     /// Why lag comes from the replica status although there should be a heartbeat table.
     heartbeat_error: Option<String>,
     semi_sync: SemiSync,
+    /// The server's testimony is read together with `sources`.
+    testifies: bool,
 }
 
 impl Replication {
+    pub(super) fn new(testifies: bool) -> Self {
+        Self {
+            testifies,
+            ..Self::default()
+        }
+    }
+
     /// Makes the next role check read the replica status.
     pub(super) fn expire(&mut self) {
         self.steady_with = None;
@@ -115,7 +125,7 @@ impl Replication {
             Some(read_only) == facts.read_only && since.elapsed() < SOURCES_AGE
         };
         if !self.steady_with.is_some_and(is_steady) {
-            self.read_sources(server, facts.read_only, channels, deadline)
+            self.read_replication(server, facts.read_only, channels, deadline)
                 .await;
         }
         Ok(CheckAnswer::Role(
@@ -137,9 +147,8 @@ impl Replication {
         facts: &mut MysqlFacts,
         deadline: Instant,
     ) {
-        let asked = server.query(semi_sync::STATEMENT);
-        if let Ok(Ok(status)) = timeout((deadline - Instant::now()) / 2, asked).await
-            && let Ok(status) = ProbeRow::first(&pivot(status.rows))
+        if let Some(status) = show(server, semi_sync::STATEMENT, deadline).await
+            && let Ok(status) = ProbeRow::first(&status)
         {
             self.semi_sync.on_status(facts, status);
         } else {
@@ -147,15 +156,44 @@ impl Replication {
         }
     }
 
-    /// Reads the replica status within half of the remaining time. The statement can hang while
-    /// replication is being stopped, which must not make the server look silent.
-    async fn read_sources(
+    /// Reads the replica status, and in a managed domain the server's testimony.
+    async fn read_replication(
         &mut self,
         server: &mut Querier<'_>,
         read_only: Option<bool>,
         channels: &[String],
         deadline: Instant,
     ) {
+        // The flag is read before the source. Otherwise an asynchronous replica that changes to the
+        // next writer in between would seem to confirm for the old writer.
+        let semi_sync = match read_only.filter(|_| self.testifies) {
+            Some(true) => show(server, testimony::REPLICA_STATEMENT, deadline).await,
+            Some(false) => show(server, testimony::PRIMARY_STATEMENT, deadline).await,
+            None => None,
+        };
+        let is_read = self
+            .read_sources(server, read_only, channels, deadline)
+            .await;
+        let Some(Ok(semi_sync)) = semi_sync.as_ref().map(ProbeRow::first) else {
+            return;
+        };
+        server.testimony = match &self.sources {
+            _ if read_only == Some(false) => Some(testimony::of_mysql_primary(semi_sync)),
+            Some(sources) if is_read => testimony::of_mysql_replica(semi_sync, sources),
+            _ => None,
+        };
+    }
+
+    /// Reads the replica status within half of the remaining time, and returns whether that worked.
+    /// The statement can hang while replication is being stopped, which must not make the server
+    /// look silent.
+    async fn read_sources(
+        &mut self,
+        server: &mut Querier<'_>,
+        read_only: Option<bool>,
+        channels: &[String],
+        deadline: Instant,
+    ) -> bool {
         let now = |read_only| (read_only, Instant::now());
         match timeout((deadline - Instant::now()) / 2, self.status(server)).await {
             Ok(Ok(status)) => {
@@ -174,6 +212,7 @@ impl Replication {
                 });
                 self.lag = worst_lag(&status, channels).filter(|_| !sources.is_empty());
                 (self.sources, self.error) = (Some(sources), None);
+                return true;
             }
             Ok(Err(failure)) => {
                 self.steady_with = read_only.map(now);
@@ -184,6 +223,7 @@ impl Replication {
             }
             Err(_) => self.expire(),
         }
+        false
     }
 
     /// Reads the lag from the heartbeat table if one is configured and readable, or else from the
@@ -245,6 +285,12 @@ impl Replication {
         }
         answer.map_err(|error| Failure::needing("REPLICATION CLIENT", error))
     }
+}
+
+/// Runs a `SHOW` of names and values within half of the remaining time, and returns them as one row.
+async fn show(server: &mut Querier<'_>, statement: &str, deadline: Instant) -> Option<QueryRows> {
+    let answer = timeout((deadline - Instant::now()) / 2, server.query(statement)).await;
+    Some(pivot(answer.ok()?.ok()?.rows))
 }
 
 fn role_statement(check: CheckType, parts: &[Part]) -> String {

@@ -7,6 +7,7 @@ use super::check::{CheckAnswer, Failure};
 use super::parts::{Part, Parts};
 use super::querier::Querier;
 use super::row::ProbeRow;
+use super::testimony;
 
 /// Without `pg_monitor`, every column of the receiver's row but `pid` is NULL.
 const RECEIVER: Part = Part {
@@ -33,8 +34,12 @@ const REPLAY_AGE: Part = Part {
     what: "the time of its last replay",
     columns: "floor(extract(epoch FROM now() - pg_last_xact_replay_timestamp())) AS replay_age",
 };
+const STANDBY_NAMES: Part = Part {
+    what: "its synchronous standbys",
+    columns: "current_setting('synchronous_standby_names') AS standby_names",
+};
 /// The optional columns. Hosted services forbid or lack some of them.
-const PARTS: [Part; 11] = [
+const PARTS: [Part; 12] = [
     // A value that is set for the monitor's role says nothing about the server.
     Part {
         what: "default_transaction_read_only",
@@ -48,6 +53,7 @@ const PARTS: [Part; 11] = [
     PAUSED,
     REPLAY_AGE,
     RECEIVER,
+    STANDBY_NAMES,
     Part {
         what: "its slot",
         columns: "current_setting('primary_slot_name', true) AS slot",
@@ -73,7 +79,15 @@ const PARTS: [Part; 11] = [
 ];
 /// The parts that are left out on Aurora, whose instances stream no WAL. Aurora refuses most of
 /// these parts, and logs each refusal.
-const STREAMING: [Part; 6] = [TIMELINE, POSITION, REPLAYED, PAUSED, RECEIVER, REPLAY_AGE];
+const STREAMING: [Part; 7] = [
+    TIMELINE,
+    POSITION,
+    REPLAYED,
+    PAUSED,
+    RECEIVER,
+    REPLAY_AGE,
+    STANDBY_NAMES,
+];
 
 /// The `parts` that are not `left_out`.
 fn without(parts: &[Part], left_out: &[Part]) -> Vec<Part> {
@@ -130,9 +144,12 @@ impl Recovery {
         };
         let row = ProbeRow::first(&answer)?;
         server.machine = (row.text("started")).map(|time| format!("the server started {time} UTC"));
-        let facts = ServerFacts::Pgsql(self.read(row, Instant::now())?.0);
+        let (facts, _) = self.read(row, Instant::now())?;
+        if self.parts.has(STANDBY_NAMES) && !self.is_aurora {
+            server.testimony = testimony::of_pgsql(&facts, row.text("standby_names"));
+        }
         let error = self.parts.error(&without(&PARTS, left_out));
-        Ok(CheckAnswer::Role(facts, error))
+        Ok(CheckAnswer::Role(ServerFacts::Pgsql(facts), error))
     }
 
     pub(super) async fn lag(&mut self, server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorumsql_config::Protocol;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, QueryRows};
+use quorumsql_topology::promotion::Testimony;
 
 /// The pause between two polls of a statement that still runs.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -22,6 +23,8 @@ pub(super) struct Querier<'a> {
     pub(super) abandoned: &'a mut Abandoned,
     /// The machine's identity, which a role check sets.
     pub(super) machine: Option<String>,
+    /// The server's statement about synchronous replication, which a role check may set.
+    pub(super) testimony: Option<Testimony>,
 }
 
 impl Querier<'_> {

@@ -31,6 +31,8 @@ pub struct Target {
     pub domains: Vec<DomainId>,
     /// `None` if the server is in no domain.
     pub role: Option<RoleCheck>,
+    /// Whether the role check also asks about synchronous replication, as a managed domain needs.
+    pub testifies: bool,
     /// Whether the server gets the lag check: a `max_replication_lag` or a breaker needs the lag,
     /// or no role check reads the lag.
     pub lag: bool,
@@ -209,6 +211,7 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
             || settings.heartbeat.is_some())
             && matches!(role, None | Some(RoleCheck::ReadOnly(_)));
         target.role = target.role.or(role);
+        target.testifies |= domain.is_some_and(|domain| domain.is_managed());
         target.domains.extend(
             domain
                 .map(|domain| domain.id)
@@ -270,6 +273,7 @@ impl Target {
             tls: ServerTls::DISABLE,
             domains: Vec::new(),
             role: None,
+            testifies: false,
             lag: false,
             aurora: None,
             settings,

@@ -85,6 +85,7 @@ impl Predecessor {
                     .fences()
                     .iter()
                     .any(|fence| fence.remaining().is_zero())
+                || !node.failover.unproven_domains().is_empty()
             {
                 tokio::time::sleep(INTERVAL).await;
             }

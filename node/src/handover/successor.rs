@@ -222,10 +222,7 @@ impl Successor {
             .applied_elsewhere(update.runtime_index, update.failover_index);
         node.runtime.overrides.adopt(update.overrides);
         let effective = node.runtime.effective();
-        node.dataplane.set_fences(quorumsql_failover::fences(
-            &effective,
-            update.renewal.or_else(|| node.failover.renewal()),
-        ));
+        node.failover.follow_lease(&effective, update.renewal);
         // In the first phase of a drain, this process still uses the old writer.
         let in_force = match effective.transaction_holds().next() {
             Some(_) => 0,

@@ -57,7 +57,7 @@ use quorumsql_config::{
 };
 use quorumsql_observe::mirror::MirrorPlan;
 use quorumsql_observe::statement::{KnownStatement, StatementCache};
-use quorumsql_servers::consistency::{ReadRoute, ReaderChoice, Refusals};
+use quorumsql_servers::consistency::{ReadRoute, ReaderChoice, Refusals, WriterProof};
 use quorumsql_wire::sql::{Encoding, ScanOptions};
 
 use crate::cache::CachePolicy;
@@ -196,7 +196,7 @@ pub trait SessionFacts {
     ) -> RouteInput<'a>;
 
     /// The session state that decides whether a reader or the query cache may answer. The pipeline
-    /// calls this only for statements that one of them might answer.
+    /// calls this only for statements that one of them might answer, and in managed domains.
     fn reader_facts(&self) -> ReaderFacts;
 }
 
@@ -237,6 +237,11 @@ pub trait Context {
 
     /// The statements and accounts that readers have rejected.
     fn refusals(&self, protocol: Protocol) -> &Refusals;
+
+    /// The proof that a `strong` read in `hostgroup` needs; `None` outside managed domains.
+    fn writer_proof(&self, _protocol: Protocol, _hostgroup: HostgroupId) -> Option<WriterProof> {
+        None
+    }
 
     /// Decides whether a reader of `pair` can serve a read that must see everything the writer had
     /// committed at the time `since`.
@@ -392,6 +397,11 @@ fn decide<S: SessionFacts>(
     }
     let input = session.route_input(config, facts, &rules);
     let mut route = route::route(&input);
+    if let Route::Server(to) = &route
+        && let Err(refusal) = reader::check_writer(context, side, session, &input, to.hostgroup)
+    {
+        route = Route::Refuse(refusal);
+    }
     let class = workload::class(session.workload_class(), facts, &rules);
     let (read, ticket) = match (&mut route, &side.workload) {
         (Route::Server(to), None) => {

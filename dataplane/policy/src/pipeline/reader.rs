@@ -5,6 +5,8 @@
 //! time each reader has applied the writer's commits, and which writer a hostgroup outside the
 //! replication pairs follows.
 
+use std::time::Duration;
+
 use quorumsql_config::rules::{Multiplex, RuleActions, RuleOutcome};
 use quorumsql_config::{GuardMode, HostgroupId, ProtocolConfig, ReadConsistency, ReplicationPair};
 use quorumsql_io::ticker::micros;
@@ -12,7 +14,7 @@ use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::consistency::{IfBehind, ReadRoute, ReaderChoice};
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
-use super::route::{Destination, RouteInput};
+use super::route::{Destination, RouteError, RouteInput};
 use super::{Context, SessionFacts};
 
 /// The reason given when a read is kept off replicas that may lag.
@@ -42,6 +44,43 @@ impl ReaderFacts {
         let level = rules.read_consistency.or(self.consistency);
         level.unwrap_or(side.variables.read_consistency)
     }
+}
+
+/// Refuses a `strong` read while this node cannot rule out that the writer has been replaced.
+///
+/// A check at the time of the plan is enough, because the read need not see later writes.
+#[inline]
+pub(super) fn check_writer(
+    context: &impl Context,
+    side: &ProtocolConfig,
+    session: &impl SessionFacts,
+    input: &RouteInput<'_>,
+    hostgroup: HostgroupId,
+) -> Result<(), RouteError> {
+    let Some(proof) = context.writer_proof(session.protocol(), hostgroup) else {
+        return Ok(());
+    };
+    if !may_return_rows(input.class)
+        || session.reader_facts().level(side, input.rules) != ReadConsistency::Strong
+    {
+        return Ok(());
+    }
+    let max_lag = input
+        .rules
+        .actions
+        .as_ref()
+        .and_then(|actions| actions.max_lag);
+    if proof.holds(Duration::from_millis(max_lag.unwrap_or(0))) {
+        return Ok(());
+    }
+    Err(RouteError::UnprovenWriter(proof.writer))
+}
+
+/// Whether a statement may show data without a commit. An old writer completes no commit, so a
+/// write needs no proof. `Other` includes a text such as `BEGIN; SELECT …`.
+fn may_return_rows(class: StatementClass) -> bool {
+    use StatementClass::{Call, LockingRead, Other, Read};
+    matches!(class, Read | LockingRead | Call | Other)
 }
 
 /// Moves `destination` to the writer if a reader might answer differently. Returns the conditions

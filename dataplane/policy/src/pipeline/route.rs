@@ -118,6 +118,8 @@ pub enum RouteError {
         /// The destination of the workload route.
         hostgroup: HostgroupId,
     },
+    /// A `strong` read, while the server of this writer hostgroup may have been replaced.
+    UnprovenWriter(HostgroupId),
 }
 
 impl fmt::Display for RouteError {
@@ -143,6 +145,11 @@ impl fmt::Display for RouteError {
                 f,
                 "Hostgroup {} has MyVector's index, but cannot prove the consistency of {reason}",
                 hostgroup.0
+            ),
+            Self::UnprovenWriter(writer) => write!(
+                f,
+                "strong read refused: this node has no contact with the cluster, and cannot prove that the writer of hostgroup {} is still the primary; use another node",
+                writer.0
             ),
             Self::NoServer { class, hostgroup } => write!(
                 f,

@@ -40,6 +40,8 @@
 //! 8. A change of the writer replaces the domain before any statement goes to the new writer, and a
 //!    replaced domain publishes no further sample. If the writer's address leads the pools to
 //!    another machine, the watcher reconnects before its next sample.
+//! 9. A node that is cut off from the leader does not learn of such a change. So in a managed domain
+//!    a `strong` read also needs a [`WriterProof`], whichever server answers it.
 //!
 //! Nothing else raises `applied`: time only makes evidence expire. Without proof a read uses the
 //! writer, and [`Domains::unproven_replicas`] says why.
@@ -72,6 +74,7 @@ mod signals;
 mod source;
 mod survey;
 mod watcher;
+mod writer_proof;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -95,6 +98,7 @@ pub use inquiry::read_report;
 pub use last_write::LastWrite;
 pub use local_index::IfBehind;
 pub use refusals::Refusals;
+pub use writer_proof::{WriterProof, WriterProofs};
 
 /// The most reads beyond its share for which a writer is spared later.
 const MAX_EXTRA_READS: u64 = 100;

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 
 use super::snapshot::{Candidates, Snapshot};
 use super::{ServerRow, ServerRows};
+use crate::consistency::{WriterProof, WriterProofs};
 use crate::dialer::Dialer;
 use crate::fence::Fence;
 
@@ -35,6 +36,7 @@ pub struct WorkerResources {
     random: Random,
     view: RefCell<View>,
     fences: RefCell<Newest<Vec<Fence>>>,
+    writer_proofs: RefCell<Newest<WriterProofs>>,
     /// Notified when this worker sees a new placement.
     pub(super) placed: Notify,
 }
@@ -75,6 +77,7 @@ impl WorkerResources {
             generation: 1,
         });
         let fences = RefCell::new(Cache::new(Arc::clone(&rows.fences)));
+        let writer_proofs = RefCell::new(Cache::new(Arc::clone(&rows.writer_proofs)));
         Self {
             index,
             cells,
@@ -85,6 +88,7 @@ impl WorkerResources {
             random: Random::default(),
             view,
             fences,
+            writer_proofs,
             placed: Notify::new(),
         }
     }
@@ -138,6 +142,13 @@ impl WorkerResources {
             .load()
             .iter()
             .find_map(|fence| fence.refusal(protocol, hostgroup, may_write))
+    }
+
+    /// The proof that a `strong` read in `hostgroup` needs; `None` outside managed domains.
+    #[inline]
+    pub fn writer_proof(&self, protocol: Protocol, hostgroup: HostgroupId) -> Option<WriterProof> {
+        let mut proofs = self.writer_proofs.borrow_mut();
+        proofs.load().of(protocol, hostgroup)
     }
 
     /// The reader hostgroup that runs a session's `SET` statements while the writer hostgroup

@@ -252,6 +252,8 @@ fn error_of(refusal: &RouteError) -> ErrorCode {
         }
         RouteError::ReadOnlyTransaction => error_code::READ_ONLY_TRANSACTION,
         RouteError::Locked { .. } => error_code::LOCKED,
-        RouteError::NoServer { .. } | RouteError::LocalIndex { .. } => error_code::CONNECT_TIMEOUT,
+        RouteError::NoServer { .. }
+        | RouteError::LocalIndex { .. }
+        | RouteError::UnprovenWriter(_) => error_code::CONNECT_TIMEOUT,
     }
 }

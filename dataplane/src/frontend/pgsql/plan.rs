@@ -292,7 +292,9 @@ fn error_of(refusal: &RouteError, facts: &KnownStatement) -> ErrorFields {
                 ErrorFields::error(sqlstate::READ_ONLY_SQL_TRANSACTION, refusal.to_string());
             return fields.routine(Routine::ReadOnly);
         }
-        RouteError::NoServer { .. } | RouteError::LocalIndex { .. } => sqlstate::UNABLE_TO_CONNECT,
+        RouteError::NoServer { .. }
+        | RouteError::LocalIndex { .. }
+        | RouteError::UnprovenWriter(_) => sqlstate::UNABLE_TO_CONNECT,
         RouteError::Locked { .. } => sqlstate::INVALID_TRANSACTION_STATE,
         RouteError::ReadOnlyTransaction => {
             let verb = if facts.statements > 1 {

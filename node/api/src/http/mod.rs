@@ -125,10 +125,11 @@ async fn readyz(State(facts): State<HealthFacts>) -> Response {
     readiness(facts.life.stage(), facts.runtime.unready(), degraded).into_response()
 }
 
-/// Readiness for a load balancer that should drop a fenced node. `/readyz` keeps such a node,
-/// because without a quorum all nodes are fenced, and reads would stop too.
+/// Readiness for a load balancer that should drop a node which is fenced or refuses `strong` reads.
+/// `/readyz` keeps such a node, because without a quorum all nodes are fenced, and reads would stop
+/// too.
 async fn ready_for_writes(State(facts): State<HealthFacts>) -> Response {
-    match fenced(&facts) {
+    match fenced(&facts).or_else(|| unproven(&facts)) {
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response(),
         None => readyz(State(facts)).await,
     }
@@ -160,6 +161,11 @@ fn fenced(facts: &HealthFacts) -> Option<String> {
         .into_iter()
         .find(|(_, left)| left.is_zero())
         .map(|(domain, _)| format!("{domain} is fenced"))
+}
+
+fn unproven(facts: &HealthFacts) -> Option<String> {
+    let domain = facts.failover.unproven_domains().pop_first()?;
+    Some(format!("the writer of {domain} is unproven"))
 }
 
 /// Serves the metrics. Unlike the health checks, the metrics need an access check.

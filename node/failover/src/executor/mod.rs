@@ -39,6 +39,7 @@ use quorumsql_topology::promotion::{self, Inspections, Memory, Operation, Sighti
 
 use self::cutover::{Drain, Sides};
 pub use self::grants::{grants, pg_hba_grants, pg_hba_line, slot_grant};
+pub(crate) use self::pgsql::standby_name;
 pub use self::pgsql::weak_default;
 pub use self::prepare::lacks;
 pub(crate) use self::prepare::problems;
@@ -144,6 +145,13 @@ impl<S: Server> Executor<'_, S> {
                 () = outdated(holder, held, &view, |it| it.state.promotion.step) => {}
             };
         };
+        if let Some(testimony_ends) = entry.testimony_ends {
+            tokio::select! {
+                biased;
+                () = self.await_nodes(&view, testimony_ends) => {}
+                () = outdated(holder, held, &view, |it| (it.state.clone(), it.domain.clone())) => return,
+            }
+        }
         let plan = |now: &DomainView| entry.plan(&now.state, &now.plan);
         match self.commit(&view, entry.decision(&view.state), plan).await {
             Ok(()) => {
@@ -300,6 +308,16 @@ impl<S: Server> Executor<'_, S> {
         results.iter().all(Result::is_ok)
     }
 
+    /// Waits until no node can take the old writer for the writer: every node has obeyed, or has lost
+    /// both its lease and the servers' testimony.
+    async fn await_nodes(&self, view: &DomainView, testimony_ends: Instant) {
+        let mut progress = self.held.turn.lock().await;
+        progress.waiting_since.get_or_insert_with(Instant::now);
+        drop(progress);
+        self.holder.all_obeyed(view, testimony_ends).await;
+        self.holder.fence_passed(view).await;
+    }
+
     /// Commits `decision` unless the domain has changed since `seen`.
     async fn commit(
         &self,
@@ -307,9 +325,6 @@ impl<S: Server> Executor<'_, S> {
         decision: Decision,
         plan: impl FnOnce(&DomainView) -> Plan,
     ) -> Result<(), CommitError> {
-        if decision.after_fence {
-            self.holder.fence_passed(seen).await;
-        }
         let turn = self.holder.turn(self.id).await?;
         let view = turn.view();
         if (&view.state, &view.domain) != (&seen.state, &seen.domain) {

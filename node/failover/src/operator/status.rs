@@ -100,6 +100,18 @@ impl Operator {
                 },
             );
         }
+        if self.failover.unproven_domains().contains(&domain.id) {
+            let message = "this node refuses strong reads, because neither a leader nor the servers \
+                confirm the writer. To do: send the clients to another node, and repair this node's network";
+            status.alerts.insert(
+                0,
+                Alert {
+                    name: "writer_unproven".into(),
+                    message: message.into(),
+                    ..Alert::default()
+                },
+            );
+        }
         if let Some(local) = self
             .runtime
             .overrides

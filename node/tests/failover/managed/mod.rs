@@ -25,6 +25,7 @@ mod rewinds;
 mod service;
 mod slots;
 mod storage;
+mod strong_reads;
 mod switchovers;
 mod takeovers;
 mod upgrades;

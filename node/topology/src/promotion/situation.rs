@@ -244,7 +244,7 @@ pub(super) fn entry(
         promotion,
         timeline: None,
         counts_as_opening: false,
-        after_fence: false,
+        testimony_ends: None,
     }
 }
 

@@ -21,7 +21,7 @@ use super::{
     Backlog, Entry, Inspection, Memory, Operation, Promotion, SWITCHED_OVER, Sighting, Situation,
     Step, Work,
 };
-use super::{blockers, bystanders, statements, succession};
+use super::{blockers, bystanders, statements, succession, testimony};
 use crate::decide::Action;
 use crate::{Assignment, Reason, Role};
 
@@ -503,6 +503,12 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
     let is_hopeless = memory.note(target, Topic::Writable, now) > timeout
         && (memory.ended_at).is_none_or(|ended_at| now - ended_at > timeout)
         && blockers::end(situation, memory, timeout).is_none();
+    // Going back waits too: the old writer may be a lost target, which no node has ever used.
+    let testimony_ends = Some(testimony::end(now - memory.age(now)));
+    let opening = |protected| Entry {
+        testimony_ends,
+        ..open(situation, target, protected)
+    };
     let upkeep = Upkeep::new(situation, memory, target, own);
     let must_open = upkeep.must_open_first();
     let opens_anyway = must_open || is_hopeless || is_late && upkeep.can_commit_unprotected();
@@ -513,8 +519,8 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
     }
     let mut work = upkeep.work_before_opening().filter(|_| !must_open);
     match work.as_mut().map(|work| &mut work.entry) {
-        Some(Some(entry)) if !is_hopeless => *entry = open(situation, target, true),
-        _ if opens_anyway => return commit(open(situation, target, false)),
+        Some(Some(entry)) if !is_hopeless => *entry = opening(true),
+        _ if opens_anyway => return commit(opening(false)),
         _ => {}
     }
     (work, wait(target, Wait::Confirmation))
@@ -567,7 +573,6 @@ fn open(situation: &Situation<'_>, target: &ServerAddress, protected: bool) -> E
     Entry {
         roles: vec![(target.clone(), Assignment::new(Role::Writer, reason))],
         timeline: situation.answer(target).and_then(Inspection::timeline),
-        after_fence: before.forced && !before.goes_back(),
         ..entry(Action::Open, reason, summary, promotion)
     }
 }

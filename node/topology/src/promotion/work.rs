@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Instant;
 
 use quorumsql_types::ServerAddress;
 
@@ -116,9 +117,9 @@ pub struct Entry {
     pub timeline: Option<u32>,
     /// The entry begins a failover, and so counts against `failover-openings_max`.
     pub counts_as_opening: bool,
-    /// The entry must wait for the fence, because it opens a writer while the old writer may still
-    /// acknowledge writes.
-    pub after_fence: bool,
+    /// Set if the entry ends a promotion. Unless every node has applied the close, the entry waits
+    /// for the route leases, and until this end of the servers' testimony for the old writer.
+    pub testimony_ends: Option<Instant>,
 }
 
 impl Entry {
@@ -133,7 +134,7 @@ impl Entry {
             identity: state.identity.clone(),
             identities: Default::default(),
             highest_timeline: self.timeline.unwrap_or(state.highest_timeline),
-            after_fence: self.after_fence,
+            after_fence: self.testimony_ends.is_some(),
             counts_as_opening: self.counts_as_opening,
             promotion: Some(self.promotion.clone()),
             cutover: cutover::Change::Keep,

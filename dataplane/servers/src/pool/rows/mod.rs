@@ -29,6 +29,7 @@ use tokio::sync::{Notify, broadcast};
 
 use super::limits::scopes::Limits;
 use super::logins::throttle::Throttle;
+use crate::consistency::WriterProofs;
 use crate::fence::Fence;
 use cutovers::Cutovers;
 use gate::Gate;
@@ -81,6 +82,8 @@ pub struct ServerRows {
     pub zone: OnceLock<String>,
     /// The route leases of the failover domains that fence traffic.
     pub fences: Arc<ArcSwap<Vec<Fence>>>,
+    /// The proofs that `strong` reads need in managed domains.
+    pub writer_proofs: Arc<ArcSwap<WriterProofs>>,
     /// For each writer hostgroup that a failover alert leaves without a server, the alert's name.
     pub holds: Mutex<HashMap<(Protocol, HostgroupId), String>>,
     /// Carries requests to the monitor to probe a server at once.
@@ -102,6 +105,7 @@ impl ServerRows {
             throttle: Mutex::default(),
             zone: OnceLock::new(),
             fences: Arc::default(),
+            writer_proofs: Arc::default(),
             holds: Mutex::default(),
             suspects: broadcast::Sender::new(MAX_PENDING_SUSPECTS),
         }

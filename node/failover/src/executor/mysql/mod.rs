@@ -34,8 +34,7 @@ use super::error::ExecutorError;
 use super::marks::MYSQL_NAMED;
 use super::server::{Login, Monitor, Server};
 
-/// The semi-sync timeout in milliseconds: 49 days, the most that every platform takes.
-const FOR_EVER: &str = "4294967295";
+const FOR_EVER: &str = quorumsql_topology::promotion::SEMI_SYNC_TIMEOUT;
 
 /// A session on a MySQL or MariaDB server.
 pub(crate) struct Mysql {

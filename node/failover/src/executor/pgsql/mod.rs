@@ -25,6 +25,7 @@ use quorumsql_config::ServerAddress;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector};
 use quorumsql_topology::promotion::{Inspection, Lack, LongStatement, Operation};
 
+pub(crate) use self::settings::standby_name;
 use super::connection::{Connection, pause};
 use super::error::ExecutorError;
 use super::marks::PGSQL_NAMED;

@@ -24,7 +24,7 @@ pub(super) const TIMEOUTS: [(&str, &str); 2] =
 const MAX_CONNINFO: usize = 1023;
 
 /// The `application_name` of the standby at `address`.
-pub(super) fn standby_name(address: &ServerAddress) -> String {
+pub(crate) fn standby_name(address: &ServerAddress) -> String {
     let hash = Sha256::digest(address.to_string());
     let digits: Vec<_> = hash[..8].iter().map(|byte| format!("{byte:02x}")).collect();
     format!("quorumsql_{}", digits.concat())

@@ -33,6 +33,7 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
     let mut all = Vec::new();
     for domain in &seen.domains {
         all.extend(fence(seen, domain));
+        all.extend(unproven(seen, domain));
         all.extend(writer_change(seen, domain));
         all.extend(undecided(domain));
         let mut by_name = BTreeMap::<&str, Vec<&Alert>>::new();
@@ -75,6 +76,23 @@ fn fence(seen: &Observations, domain: &DomainState) -> Option<Finding> {
         action: "Repair the network between that node and the leader.".into(),
         causes: Vec::from_iter(isolation(seen)),
         ..Finding::new(Kind::NodeFenced, Critical, subject(domain.id))
+    })
+}
+
+fn unproven(seen: &Observations, domain: &DomainState) -> Option<Finding> {
+    domain.is_unproven.then(|| Finding {
+        name: "writer_unproven".into(),
+        summary: format!(
+            "{} has an unproven writer on some nodes: they refuse its strong reads.",
+            subject(domain.id)
+        ),
+        cause: format!(
+            "Neither a leader nor the servers have confirmed the writer to {} in time.",
+            seen.node.name
+        ),
+        action: "Send the clients to another node, and repair that node's network.".into(),
+        causes: Vec::from_iter(isolation(seen)),
+        ..Finding::new(Kind::FailoverAlert, Warning, subject(domain.id))
     })
 }
 

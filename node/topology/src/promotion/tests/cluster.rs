@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use quorumsql_types::{HostgroupId, Protocol};
 
 use super::servers::{Servers, address, index};
+use super::strong_reads::Node;
 use crate::decide::{Alert, Refusal, RoleRequest};
 use crate::promotion::{
     self, Entry, Inspections, Memory, Operation, Sighting, Sightings, Situation,
@@ -51,6 +52,8 @@ pub(super) struct Cluster {
     pub(super) history: Vec<String>,
     /// Operations that were begun on servers.
     pub(super) operations: usize,
+    /// A node that may be cut off from the leader. Without one, every node obeys at once.
+    pub(super) node: Option<Node>,
     tasks: VecDeque<Task>,
     inspections: Inspections,
     /// The inspections of the last complete round.
@@ -58,7 +61,7 @@ pub(super) struct Cluster {
     /// The `run` of each server at the time when the leader opened its session.
     sessions: BTreeMap<usize, u64>,
     pub(super) memory: Memory,
-    now: Instant,
+    pub(super) now: Instant,
 }
 
 impl Cluster {
@@ -113,6 +116,7 @@ impl Cluster {
             rehearsal: None,
             history: Vec::new(),
             operations: 0,
+            node: None,
             tasks: VecDeque::new(),
             inspections: Inspections::new(),
             findings: Inspections::new(),
@@ -232,6 +236,9 @@ impl Cluster {
                     self.tasks
                         .push_front(Task::Wait(at, operation, length, deadline));
                 }
+            }
+            Some(Task::Commit(entry)) if self.must_wait_for_node(&entry) => {
+                self.tasks.push_front(Task::Commit(entry));
             }
             Some(Task::Commit(entry)) => self.commit(&entry),
         }

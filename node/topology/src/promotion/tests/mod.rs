@@ -16,6 +16,7 @@ mod servers;
 mod simulated_slots;
 mod slots;
 mod storage;
+mod strong_reads;
 mod synchronous;
 mod takeovers;
 mod topologies;

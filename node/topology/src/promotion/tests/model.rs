@@ -64,7 +64,7 @@ fn simulate(seed: u64, mutate: fn(&mut Servers)) -> Result<Cluster, Box<Cluster>
     Ok(cluster)
 }
 
-fn event(cluster: &mut Cluster, random: &mut Random) {
+pub(super) fn event(cluster: &mut Cluster, random: &mut Random) {
     let at = random.below(cluster.servers.all.len());
     match random.below(100) {
         0..6 => cluster.servers.write(at),

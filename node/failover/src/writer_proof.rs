@@ -1,0 +1,131 @@
+//! Keeps the data plane's proofs for `strong` reads current, on every node.
+//! `quorumsql_topology::promotion` has the argument, in `testimony`.
+//!
+//! The route lease is the usual proof. Only while its renewal is overdue does the node ask the
+//! servers more often than the monitor does anyway. The reporter cannot do this work, because it may
+//! be waiting for a silent leader.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorumsql_config::ServerAddress;
+use quorumsql_runtime::Effective;
+use quorumsql_servers::consistency::WriterProof;
+use quorumsql_servers::fence::BootTime;
+use quorumsql_topology::promotion::{TESTIMONY_TIME, writer_proven_at};
+use quorumsql_topology::{Domain, DomainId};
+
+use super::executor::standby_name;
+use super::lease::{self, Renewal};
+use super::local::{LocalNode, RETRY};
+
+/// The pause between two requests for testimony, which leaves most of [`TESTIMONY_TIME`] for the
+/// answers.
+const ASK_INTERVAL: Duration = Duration::from_millis(300);
+
+/// The state between two refreshes.
+#[derive(Default)]
+pub(super) struct Refreshes {
+    asked_at: Option<Instant>,
+    /// The domains that are logged as unproven.
+    unproven: BTreeSet<DomainId>,
+}
+
+pub(super) async fn run(node: Arc<LocalNode>) {
+    let mut effective = node.runtime.watch();
+    loop {
+        let before = effective.borrow_and_update().clone();
+        let renewal = *node.renewal.lock();
+        let pause = node.refresh_writer_proofs(&before, renewal);
+        let changed = effective.wait_for(|now| {
+            now.committed.index != before.committed.index || now.overrides != before.overrides
+        });
+        if let Ok(Err(_)) = tokio::time::timeout(pause, changed).await {
+            return;
+        }
+    }
+}
+
+impl LocalNode {
+    /// Sets the data plane's proofs, and returns the time until that is due again.
+    pub(super) fn refresh_writer_proofs(
+        &self,
+        effective: &Effective,
+        renewal: Option<Renewal>,
+    ) -> Duration {
+        let mut proofs = Vec::new();
+        let mut overdue = Vec::new();
+        let mut pause = Duration::MAX;
+        for domain in lease::leased_domains(effective).filter(|domain| domain.is_managed()) {
+            let lease = domain.policy.route_lease;
+            let mut until = renewal.map(|renewal| renewal.end(lease));
+            // A third of the lease is the time of two renewals.
+            match renewal.and_then(|renewal| (lease / 3).checked_sub(renewal.age())) {
+                Some(left) => pause = pause.min(left),
+                None => {
+                    pause = RETRY;
+                    overdue.push(domain);
+                    let ends = until
+                        .into_iter()
+                        .chain(self.testimony_end(effective, domain));
+                    until = ends.max();
+                }
+            }
+            let proof = WriterProof {
+                protocol: domain.id.protocol,
+                writer: domain.id.writer,
+                until,
+            };
+            let hostgroups = domain.hostgroups().into_iter();
+            proofs.extend(hostgroups.map(|hostgroup| (hostgroup, proof)));
+        }
+        self.dataplane
+            .set_writer_proofs(proofs.into_iter().collect());
+        self.ask_for_testimony(&overdue);
+        // A node starts without proof, which is no news.
+        if renewal.is_some() {
+            self.log_unproven();
+        }
+        pause.max(RETRY)
+    }
+
+    fn testimony_end(&self, effective: &Effective, domain: &Domain) -> Option<BootTime> {
+        let testimony = |server: &ServerAddress| {
+            (self.monitor).testimony(&(domain.id.protocol, server.clone()))
+        };
+        let state = effective.states.of(domain);
+        let proven_at = writer_proven_at(domain, state, testimony, standby_name)?;
+        Some(BootTime(proven_at.0 + TESTIMONY_TIME))
+    }
+
+    fn ask_for_testimony(&self, domains: &[&Domain]) {
+        let asked_at = &mut self.refreshes.lock().asked_at;
+        if domains.is_empty() || asked_at.is_some_and(|at| at.elapsed() < ASK_INTERVAL) {
+            return;
+        }
+        *asked_at = Some(Instant::now());
+        for server in domains.iter().flat_map(|domain| domain.servers()) {
+            self.monitor.probe_now(&server);
+        }
+    }
+
+    fn log_unproven(&self) {
+        let now = self.unproven_domains();
+        let before = std::mem::replace(&mut self.refreshes.lock().unproven, now.clone());
+        for domain in now.difference(&before) {
+            tracing::warn!(%domain, "strong reads are refused: neither a leader nor the servers confirm the writer");
+        }
+        for domain in before.difference(&now) {
+            tracing::info!(%domain, "strong reads are served again");
+        }
+    }
+
+    pub(super) fn unproven_domains(&self) -> BTreeSet<DomainId> {
+        let id = |proof: &WriterProof| DomainId {
+            protocol: proof.protocol,
+            writer: proof.writer,
+        };
+        self.dataplane.writer_proofs().ended().map(id).collect()
+    }
+}
