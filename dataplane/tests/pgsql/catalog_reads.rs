@@ -157,6 +157,24 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
 }
 
 #[tokio::test]
+async fn a_function_that_was_called_before_it_existed_leaves_nothing_to_later_clients() {
+    let server = start();
+    let plane = Setup::writer(&server, 1).start();
+    let (early, later) = tokio::join!(plane.client(), plane.client());
+    assert_eq!(sqlstate(&early, "SELECT enter()").await, "42883");
+    let create = "CREATE FUNCTION enter() RETURNS text RETURN set_config('app.last', 'a', false)";
+    directly(&server, create);
+    run(&early, "SELECT enter()").await;
+    drop(early);
+    eventually("the function is seen", PATIENCE, async || {
+        run(&later, "SELECT 1").await;
+        row(&plane).routines.concat().contains("enter")
+    })
+    .await;
+    assert_eq!(one(&later, LAST).await, "NULL");
+}
+
+#[tokio::test]
 async fn without_a_current_verdict_no_state_passes_to_another_client() {
     let server = start();
     directly(&server, TRIGGER);

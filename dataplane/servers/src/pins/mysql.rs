@@ -188,10 +188,7 @@ pub struct StatementTraits {
 
 /// Whether a rule declares that the statement leaves no state on its connection.
 pub fn is_declared_stateless(multiplex: Option<Multiplex>) -> bool {
-    matches!(
-        multiplex,
-        Some(Multiplex::Unpin | Multiplex::AssumeStateless)
-    )
+    multiplex == Some(Multiplex::AssumeStateless)
 }
 
 impl StatementTraits {

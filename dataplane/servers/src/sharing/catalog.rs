@@ -11,9 +11,9 @@ use quorumsql_wire::sql::{
 
 use super::dependents::Dependents;
 use super::graph::Graph;
-use super::may_add_code;
 use super::object::{CodeEffects, Object, Runs, routine_key};
 use super::reach::{Reach, Reached};
+use super::{LifelongPin, may_add_code};
 use crate::pins;
 
 /// The findings for one MySQL schema or one PostgreSQL database.
@@ -24,6 +24,7 @@ pub(super) struct Schema {
     /// The objects that pin sessions or put a setting's value into plans, each with its reason.
     pub(super) objects: BTreeSet<String>,
     pub(super) routines: BTreeSet<String>,
+    pub(super) lifelong: BTreeSet<LifelongPin>,
     /// Why the list of objects may be incomplete, and how to fix that.
     pub(super) problem: Option<String>,
 }
@@ -165,6 +166,12 @@ impl Catalog {
         let (object, effects) = (&graph.objects[index], graph.effects[index]);
         let schema = self.schemas.entry(object.schema.clone()).or_default();
         let told = (graph.reasons[index].as_ref()).map(|why| format!("{}: {why}", object.label));
+        let lifelong = graph.reasons[index].clone().map(|reason| LifelongPin {
+            object: object.label.clone(),
+            reason,
+            remedy: "change the code, or add a query rule with multiplex=2 if it leaves no state",
+        });
+        schema.lifelong.extend(lifelong);
         if object.code.hides_state {
             self.hiding_routine
                 .get_or_insert_with(|| object.label.clone());
@@ -237,9 +244,14 @@ impl Catalog {
     }
 
     /// Whether this catalog finds state that connections shared under `older` may already hold.
-    pub(super) fn is_stricter_than(&self, older: &Self) -> bool {
-        let is_worse = |(key, now): (&str, &CodeEffects)| {
-            (older.routines.get(key)).is_some_and(|before| now.exceed(*before))
+    /// A new routine counts only if its name is among the `missed`: any other call has waited for it.
+    pub(super) fn is_stricter_than(&self, older: &Self, missed: &Names) -> bool {
+        let was_missed = |key: &str| {
+            (missed.keys()).is_none_or(|keys| keys.contains(&NameKey::of(key.as_bytes())))
+        };
+        let is_worse = |(key, now): (&str, &CodeEffects)| match older.routines.get(key) {
+            Some(before) => now.exceed(*before),
+            None => now.exceed(CodeEffects::default()) && was_missed(key),
         };
         self.reach.exceeds(&older.reach)
             || self.routines.iter().any(|(key, now)| is_worse((key, now)))

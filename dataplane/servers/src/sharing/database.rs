@@ -131,6 +131,7 @@ impl Database {
             },
             objects: schema.objects.iter().cloned().collect(),
             routines: schema.routines.iter().cloned().collect(),
+            lifelong: schema.lifelong.iter().cloned().collect(),
             account: catalog.account.clone(),
             age: state.answer.time().map(|answered| answered.elapsed()),
             problem: state.explanation(now).or_else(|| schema.problem.clone()),

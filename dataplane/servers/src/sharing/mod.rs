@@ -74,12 +74,25 @@ pub struct SharingRow {
     pub objects: Vec<String>,
     /// The routines that pin the sessions that call them.
     pub routines: Vec<String>,
+    /// Those of `objects` and `routines` whose state no question to the server can show.
+    pub lifelong: Vec<LifelongPin>,
     /// The accounts that read the catalog.
     pub account: String,
     /// The time since the server last responded.
     pub age: Option<Duration>,
     /// Why the catalog is not verified or not current, and how to fix that.
     pub problem: Option<String>,
+}
+
+/// Stored code that pins every session that runs it, until the session is reset or ends.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct LifelongPin {
+    /// The object's kind and name: "trigger audit on public.orders".
+    pub object: String,
+    /// What the object does: "calls function public.remember".
+    pub reason: String,
+    /// How to avoid the pin, without a full stop.
+    pub remedy: &'static str,
 }
 
 /// A catalog in use whose reader fails or hangs, so that connections are cleaned between clients.

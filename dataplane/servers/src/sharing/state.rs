@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorumsql_wire::sql::Names;
+
 use super::accounts::{ClientLogin, Failure};
 use super::catalog::Catalog;
 use super::errand::Errand;
@@ -164,6 +166,11 @@ pub(super) struct Connections {
     pub(super) oldest: u64,
     /// Connections have been shared without a catalog.
     pub(super) were_unjudged: bool,
+    /// The called names that the catalog has lacked since the last verdict.
+    pub(super) asked: Names,
+    /// The names that were `asked` before the last verdict. If that lacks them too, their calls count
+    /// as harmless, like those of built-in functions, until a poll finds a routine of that name.
+    pub(super) missed: Names,
     /// PostgreSQL: a hash of the roles and defaults that decide who may log in, and with which
     /// settings.
     pub(super) accounts: Option<String>,

@@ -1,7 +1,9 @@
 use std::collections::BTreeMap;
 
 use quorumsql_config::Protocol;
-use quorumsql_wire::sql::{NameKey, ScanOptions, StatementFacts, read_mysql_code, scan_mysql};
+use quorumsql_wire::sql::{
+    NameKey, Names, ScanOptions, StatementFacts, read_mysql_code, scan_mysql,
+};
 
 use super::Judgement;
 use super::catalog::{Catalog, MissingName, Schema};
@@ -149,7 +151,19 @@ fn a_view_pins_reads_and_a_replaced_routine_is_stricter() {
         pin(&after, "shop", "SELECT * FROM t"),
         Some(pins::STORED_CODE)
     );
-    assert!(after.is_stricter_than(&before) && !before.is_stricter_than(&after));
+    assert!(
+        after.is_stricter_than(&before, &Names::default())
+            && !before.is_stricter_than(&after, &Names::default())
+    );
+}
+
+#[test]
+fn a_new_routine_is_stricter_only_if_it_was_called_before_it_existed() {
+    let after = catalog(&[object("shop", "f", None, "RETURN @a := 1")]);
+    let mut missed = Names::default();
+    assert!(!after.is_stricter_than(&catalog(&[]), &missed));
+    missed.add(b"shop.f");
+    assert!(after.is_stricter_than(&catalog(&[]), &missed));
 }
 
 #[test]
@@ -224,9 +238,12 @@ fn a_new_way_to_the_same_code_is_stricter() {
         catalog(&[trigger("orders")]),
         catalog(&[trigger("orders"), trigger("carts")]),
     );
-    assert!(two.is_stricter_than(&one) && !one.is_stricter_than(&two));
-    assert!(catalog(&[trigger("renamed")]).is_stricter_than(&one));
-    assert!(!two.is_stricter_than(&two));
+    assert!(
+        two.is_stricter_than(&one, &Names::default())
+            && !one.is_stricter_than(&two, &Names::default())
+    );
+    assert!(catalog(&[trigger("renamed")]).is_stricter_than(&one, &Names::default()));
+    assert!(!two.is_stricter_than(&two, &Names::default()));
 }
 
 #[test]

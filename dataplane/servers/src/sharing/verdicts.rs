@@ -117,6 +117,10 @@ pub(super) fn publish(
         }
     };
     debug_assert!(!is_cleared || !state.catalog.is_never_read());
+    if is_cleared {
+        let asked = std::mem::take(&mut state.connections.asked);
+        state.connections.missed.merge(&asked);
+    }
     if state.has_lapsed() != had_lapsed {
         log_lapse(&database.key, &state);
     }
@@ -155,7 +159,7 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
         renew_connections(catalogs);
     }
     if let Some(catalog) = catalog {
-        if catalog.is_stricter_than(&state.catalog) {
+        if catalog.is_stricter_than(&state.catalog, &state.connections.missed) {
             log_verdicts(key, &state.catalog, &catalog);
             if state.catalog.is_read() && !has_only_unused_code || state.connections.were_unjudged {
                 state.connections.oldest = renew_connections(catalogs);

@@ -399,11 +399,14 @@ impl View {
             missed.clear();
         }
         let ask = |key: &str| {
-            self.ask(catalogs, |state| match key.split_once('.') {
-                Some((schema, _)) if self.key.protocol == Protocol::Mysql => state
-                    .demand
-                    .require_read(NameKey::of(schema.as_bytes()), &mut state.requests),
-                _ => state.requests.issue_partial(Instant::now()),
+            self.ask(catalogs, |state| {
+                state.connections.asked.add(key.as_bytes());
+                match key.split_once('.') {
+                    Some((schema, _)) if self.key.protocol == Protocol::Mysql => state
+                        .demand
+                        .require_read(NameKey::of(schema.as_bytes()), &mut state.requests),
+                    _ => state.requests.issue_partial(Instant::now()),
+                }
             })
         };
         let keys = facts

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+use quorumsql_config::rules::{Multiplex, RuleRow};
 
 use super::{close, direct, kill, until_free};
 use crate::support::{Proxy, Setup, error, run, text};
@@ -38,6 +39,7 @@ pub(crate) async fn all(server: u16) {
     temporary_tables_of_failed_procedures(&two).await;
     savepoints_are_kept(&two).await;
     drop(two);
+    multiplex_1_does_not_vouch_for_a_routine(server).await;
     let mut setup = Setup::sharing(server);
     setup.variables.auto_increment_delay_multiplex_timeout = Duration::from_millis(100);
     setup.variables.connect_timeout_server_max = Duration::from_secs(60);
@@ -109,6 +111,16 @@ async fn temporary_tables_of_failed_procedures(proxy: &Proxy) {
     );
     close(a).await;
     close(b).await;
+}
+
+async fn multiplex_1_does_not_vouch_for_a_routine(server: u16) {
+    let mut setup = Setup::pool(server, 2);
+    setup.rules = vec![RuleRow {
+        rule_id: 1,
+        multiplex: Some(Multiplex::Unpin),
+        ..RuleRow::default()
+    }];
+    temporary_tables_of_failed_procedures(&setup.start()).await;
 }
 
 /// With autocommit off a savepoint is there before the transaction is.
