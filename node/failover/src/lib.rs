@@ -77,7 +77,9 @@ use tokio::task::JoinSet;
 
 use self::command::CommandError;
 use self::exchange::Exchange;
-pub use self::executor::{grants, lacks, pg_hba_grants, pg_hba_line, slot_grant, weak_default};
+pub use self::executor::{
+    claim_query, grants, lacks, pg_hba_grants, pg_hba_line, slot_grant, weak_default,
+};
 use self::holder::Holder;
 pub use self::lease::Renewal;
 use self::local::{LocalNode, RETRY};

@@ -26,6 +26,10 @@ const NEWEST: &str = "SELECT action FROM main.failover_decisions \
     WHERE action IN ('manage', 'yield', 'take_over') AND protocol = ?1 AND writer_hostgroup = ?2 \
     AND result = 'committed' AND evidence ->> 'cluster' = ?3 ORDER BY seq DESC LIMIT 1";
 
+/// Only an executor lists synchronous replicas.
+const HAS_LISTED: &str = "SELECT EXISTS (SELECT 1 FROM main.failover_decisions \
+    WHERE action = 'add_acker' AND protocol = ?1 AND writer_hostgroup = ?2)";
+
 /// Who manages a domain, as far as the leader knows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Status {
@@ -33,6 +37,8 @@ pub(crate) struct Status {
     pub(crate) alert: Option<Alert>,
     /// Set from a `FAILOVER TAKE OVER` until no other cluster claims a server.
     pub(crate) insists_until: Option<Instant>,
+    /// See [`Watch::is_newcomer`].
+    pub(crate) is_newcomer: bool,
 }
 
 impl Status {
@@ -43,6 +49,7 @@ impl Status {
             management,
             alert: Watch::new(management, now).alert(id, now),
             insists_until: None,
+            is_newcomer: false,
         }
     }
 
@@ -76,37 +83,40 @@ pub(crate) fn action(management: Management) -> &'static str {
     }
 }
 
-/// The state with which a leader begins; `None` if the history cannot be read.
-pub(crate) async fn recorded(holder: &Holder, id: DomainId) -> Option<Management> {
+/// The status with which a leader begins; `None` if the history cannot be read.
+pub(crate) async fn recorded(holder: &Holder, id: DomainId) -> Option<Status> {
     let promotion = holder.view(id)?.state.promotion;
     // A restore and a yield both clear these, and only an executor sets them.
     let has_executed = promotion.protected || promotion.step.is_some();
     let consensus = holder.node.consensus.clone();
     let is_restored = consensus.identity().is_restored();
     if has_executed && !is_restored {
-        return Some(Management::Managing);
+        return Some(Status::new(id, Management::Managing));
     }
     let reading = quorumsql_tasks::spawn_blocking(move || {
-        let key = params![
-            id.protocol_name(),
-            id.writer.0,
-            consensus.identity().cluster_id
-        ];
-        consensus
-            .reader()?
-            .query_row(NEWEST, key, |row| row.get::<_, String>(0))
-            .optional()
+        let reader = consensus.reader()?;
+        let protocol = id.protocol_name();
+        let key = params![protocol, id.writer.0, consensus.identity().cluster_id];
+        let newest = reader.query_row(NEWEST, key, |row| row.get::<_, String>(0));
+        let key = params![protocol, id.writer.0];
+        let has_listed: bool = reader.query_row(HAS_LISTED, key, |row| row.get(0))?;
+        newest.optional().map(|newest| (newest, has_listed))
     });
-    let newest = reading
+    let (newest, has_listed) = reading
         .await
         .ok()?
-        .inspect_err(|error| tracing::warn!(%error, "the failover history is unreadable"));
-    Some(match newest.ok()?.as_deref() {
+        .inspect_err(|error| tracing::warn!(%error, "the failover history is unreadable"))
+        .ok()?;
+    let management = match newest.as_deref() {
         Some("take_over") => Management::TakenOver,
         _ if has_executed => Management::Managing,
         Some("yield") => Management::Yielded,
         None if is_restored => Management::Watching,
         _ => Management::Managing,
+    };
+    Some(Status {
+        is_newcomer: !is_restored && newest.is_none() && !has_listed,
+        ..Status::new(id, management)
     })
 }
 

@@ -12,7 +12,8 @@ use crate::visit::column;
 
 struct Manager {
     name: &'static str,
-    protocol: Protocol,
+    /// `None` = both.
+    protocol: Option<Protocol>,
     /// PostgreSQL: the `application_name` of its sessions. MySQL has no such name, so these are the
     /// customary names of its account.
     sessions: &'static [&'static str],
@@ -22,46 +23,63 @@ struct Manager {
 const STOP_IT: &str = "Stop that manager. If it promotes no server, hand the domain over in SQL \
     (docs/operate/promotion.md#set-it-up).";
 
+/// Stands for another cluster's claim among the names of sessions.
+const CLAIM: &str = "quorumsql-claims";
+
 const MANAGERS: &[Manager] = &[
     Manager {
+        name: "another quorumsql cluster",
+        protocol: None,
+        sessions: &[CLAIM],
+        action: "Leave the promotions to that cluster, and run setup without --managed; or first set \
+        its executor to 'none' (docs/reference/promotion.md#one-cluster-manages-a-server).",
+    },
+    Manager {
         name: "Patroni",
-        protocol: Protocol::Pgsql,
+        protocol: Some(Protocol::Pgsql),
         sessions: &["Patroni", "Patroni heartbeat", "Patroni restapi"],
         action: "Pause Patroni, and only then stop it on every host: a paused Patroni still \
             changes replication (docs/start/from-patroni.md).",
     },
     Manager {
         name: "repmgr",
-        protocol: Protocol::Pgsql,
+        protocol: Some(Protocol::Pgsql),
         sessions: &["repmgr"],
         action: STOP_IT,
     },
     Manager {
         name: "Orchestrator",
-        protocol: Protocol::Mysql,
+        protocol: Some(Protocol::Mysql),
         sessions: &["orchestrator", "orc_client_user"],
         action: STOP_IT,
     },
     Manager {
         name: "MaxScale",
-        protocol: Protocol::Mysql,
+        protocol: Some(Protocol::Mysql),
         sessions: &["maxscale", "maxscale_monitor"],
         action: STOP_IT,
     },
     Manager {
         name: "MHA",
-        protocol: Protocol::Mysql,
+        protocol: Some(Protocol::Mysql),
         sessions: &["mha"],
         action: STOP_IT,
     },
 ];
 
 fn managers(protocol: Protocol) -> impl Iterator<Item = &'static Manager> {
-    MANAGERS.iter().filter(move |it| it.protocol == protocol)
+    MANAGERS
+        .iter()
+        .filter(move |it| it.protocol.is_none_or(|only| only == protocol))
 }
 
 /// The names of the managers' sessions on a server, except for the connections of replicas.
-pub(crate) async fn sessions(connection: &mut ProbeConnection, protocol: Protocol) -> Vec<String> {
+/// `cluster` is this cluster's id.
+pub(crate) async fn sessions(
+    connection: &mut ProbeConnection,
+    protocol: Protocol,
+    cluster: &str,
+) -> Vec<String> {
     let names: Vec<_> = managers(protocol).map(|it| it.sessions).collect();
     let names = names.concat().join("', '");
     let sql = match protocol {
@@ -74,7 +92,10 @@ pub(crate) async fn sessions(connection: &mut ProbeConnection, protocol: Protoco
              WHERE application_name IN ('{names}') AND datid IS NOT NULL"
         ),
     };
-    column(connection.query(&sql).await)
+    let mut names = column(connection.query(&sql).await);
+    let claims = quorumsql_failover::claim_query(protocol, cluster, CLAIM);
+    names.extend(column(connection.query(&claims).await));
+    names
 }
 
 /// A finding for each server of the survey's group `index` on which any member has seen a manager.

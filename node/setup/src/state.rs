@@ -106,7 +106,7 @@ impl Visitor<'_> {
                 .filter_map(|it| it.parse().ok())
                 .collect(),
             manager_sessions: match self.group.executor {
-                Some(_) => managers::sessions(connection, protocol).await,
+                Some(_) => managers::sessions(connection, protocol, self.cluster).await,
                 None => Vec::new(),
             },
             has_failover_slots: !value("sync_replication_slots").is_empty(),

@@ -172,9 +172,11 @@ impl Surveyor {
         });
         let (sender, receiver) = oneshot::channel();
         let dataplane = self.dataplane.clone();
+        let cluster = self.consensus.identity().cluster_id.clone();
         prober.spawn(move |connector| async move {
             let versions = dataplane.server_versions();
-            let _ = sender.send(visit_all(&connector, versions, &groups, &effective).await);
+            let visits = visit_all(&connector, versions, &groups, &effective, &cluster).await;
+            let _ = sender.send(visits);
         });
         let visits = receiver
             .blocking_recv()
@@ -236,6 +238,7 @@ async fn visit_all(
     versions: &ServerVersions,
     groups: &[Group],
     effective: &Effective,
+    cluster: &str,
 ) -> Vec<Vec<Option<Visit>>> {
     let deadline = Instant::now() + TIME;
     let channels = effective
@@ -261,6 +264,7 @@ async fn visit_all(
             server,
             group,
             channels,
+            cluster,
             domain,
             deadline,
         };

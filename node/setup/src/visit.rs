@@ -45,6 +45,8 @@ pub(crate) struct Visitor<'a> {
     pub(crate) server: ProbedServer,
     pub(crate) group: &'a Group,
     pub(crate) channels: &'a [String],
+    /// This cluster's id.
+    pub(crate) cluster: &'a str,
     /// The group's domain, if it exists already.
     pub(crate) domain: Option<&'a quorumsql_topology::Domain>,
     pub(crate) deadline: Instant,

@@ -6,8 +6,12 @@
 //! | The watching session | `application_name` has the mark and the cluster's id | A user lock for each |
 //! | The executor's other sessions | An advisory lock | A user lock |
 //!
-//! Any client can choose these names, so only sessions of the executor's own account count. Without
-//! privileges, MySQL lists no locks: each name ends with the session's id, and is asked for.
+//! Any client can choose these names. On PostgreSQL, only the sessions of roles that may promote a
+//! server count. On MySQL, a claim of another account is only a [`Mark::Stranger`].
+//!
+//! Without privileges, MySQL lists no locks: each name ends with the session's id, and is asked for.
+//! Nor does it list other accounts' sessions, so a watching session also takes one of a few *slots*,
+//! which are locks with fixed names.
 
 use std::time::Duration;
 
@@ -34,6 +38,27 @@ const MYSQL_SETUP: &str = "SET autocommit = 1, sql_select_limit = 1000000, sql_b
 
 /// The most sessions that are read from one server.
 const MAX_SESSIONS: usize = 32;
+
+/// The number of MySQL's slots. A former leader's session keeps its slot for [`MAX_IDLE`].
+const SLOTS: usize = 8;
+
+/// A query that returns `name` while a cluster other than `cluster` claims the server. The query
+/// needs no privilege, and trusts any account's claim.
+#[must_use]
+pub fn claim_query(protocol: Protocol, cluster: &str, name: &str) -> String {
+    let sessions = match protocol {
+        Protocol::Pgsql => format!(
+            "pg_catalog.pg_stat_activity WHERE {} = 'claims'",
+            pgsql_mark(cluster, false)
+        ),
+        Protocol::Mysql => format!(
+            "{} WHERE {} = 'stranger'",
+            mysql_slots(),
+            mysql_slot_mark(cluster)
+        ),
+    };
+    format!("SELECT '{name}' FROM {sessions} LIMIT 1")
+}
 
 /// The sessions to look for.
 #[derive(Clone, Copy)]
@@ -73,18 +98,13 @@ impl Search<'_> {
 
     /// With `track_activities` off, `state_change` is NULL, and every session counts as active.
     fn pgsql(self) -> String {
-        let Self {
-            cluster,
-            includes_unnamed,
-        } = self;
         format!(
-            "SELECT CASE WHEN application_name LIKE '% {cluster}' THEN NULL \
-             WHEN application_name LIKE 'quorumsql-claims %' THEN 'claims' \
-             WHEN application_name LIKE 'quorumsql-watches %' THEN 'watches' \
-             WHEN {includes_unnamed} AND {PGSQL_IS_UNNAMED} THEN 'unnamed' END AS mark, \
-             host(client_addr) AS host, \
+            "SELECT {} AS mark, host(client_addr) AS host, \
              greatest(0, floor(extract(epoch FROM now() - state_change)))::bigint AS idle \
-             FROM pg_stat_activity WHERE usename = session_user AND backend_type = 'client backend'"
+             FROM pg_stat_activity WHERE backend_type = 'client backend' \
+             AND application_name LIKE 'quorumsql-%' AND (usename = session_user \
+             OR has_function_privilege(usesysid, 'pg_promote(boolean, integer)', 'EXECUTE'))",
+            pgsql_mark(self.cluster, self.includes_unnamed)
         )
     }
 
@@ -96,15 +116,49 @@ impl Search<'_> {
         } = self;
         let [own, claims, watches, named] =
             [cluster, "claims", "watches", "named"].map(mysql_holds);
+        let of_account = "information_schema.processlist \
+            WHERE user = (SELECT user FROM information_schema.processlist WHERE id = CONNECTION_ID())";
+        let slot_mark = mysql_slot_mark(cluster);
+        let slots = mysql_slots();
         format!(
             "SELECT CASE WHEN {own} OR {named} THEN NULL WHEN {claims} THEN 'claims' \
              WHEN {watches} THEN 'watches' \
              WHEN {includes_unnamed} AND host LIKE '%:%' THEN 'unnamed' END AS mark, \
              REGEXP_REPLACE(host, ':[0-9]+$', '') AS host, GREATEST(0, time) AS idle \
-             FROM information_schema.processlist WHERE command IN ('Sleep', 'Query') \
-             AND user = (SELECT user FROM information_schema.processlist WHERE id = CONNECTION_ID())"
+             FROM {of_account} AND command IN ('Sleep', 'Query') \
+             UNION ALL SELECT {slot_mark}, CONCAT('session ', id), 0 FROM {slots} \
+             WHERE id NOT IN (SELECT id FROM {of_account})"
         )
     }
+}
+
+/// The mark of a row of `pg_stat_activity`; NULL for `cluster`'s own sessions.
+fn pgsql_mark(cluster: &str, includes_unnamed: bool) -> String {
+    format!(
+        "CASE WHEN application_name LIKE '% {cluster}' THEN NULL \
+         WHEN application_name LIKE 'quorumsql-claims %' THEN 'claims' \
+         WHEN application_name LIKE 'quorumsql-watches %' THEN 'watches' \
+         WHEN {includes_unnamed} AND usename = session_user AND {PGSQL_IS_UNNAMED} THEN 'unnamed' END"
+    )
+}
+
+fn slot_names() -> impl Iterator<Item = String> {
+    (0..SLOTS).map(|number| format!("'quorumsql.slot.{number}'"))
+}
+
+/// A derived table with the `id` of each slot's session, or NULL.
+fn mysql_slots() -> String {
+    let holders = slot_names().map(|name| format!("SELECT IS_USED_LOCK({name}) AS id"));
+    format!("({}) AS slots", Vec::from_iter(holders).join(" UNION ALL "))
+}
+
+/// The mark of a row of [`mysql_slots`]; NULL for a free slot, and for `cluster`'s own sessions.
+fn mysql_slot_mark(cluster: &str) -> String {
+    let [own, claims, watches] = [cluster, "claims", "watches"].map(mysql_holds);
+    format!(
+        "CASE WHEN id IS NULL OR {own} THEN NULL WHEN {claims} THEN 'stranger' \
+         WHEN {watches} THEN 'watches' END"
+    )
 }
 
 /// The condition that a row of the process list holds its lock of this name.
@@ -125,6 +179,8 @@ pub(super) struct MarkedSession {
     pub(super) login: Login,
     connection: Connection,
     mark: Mark,
+    /// MySQL and MariaDB: other accounts cannot see the session yet.
+    needs_slot: bool,
 }
 
 impl MarkedSession {
@@ -169,6 +225,7 @@ impl MarkedSession {
             }
         };
         Ok(Self {
+            needs_slot: login.server.protocol == Protocol::Mysql,
             login,
             connection,
             mark,
@@ -179,6 +236,14 @@ impl MarkedSession {
         &mut self,
         search: Search<'_>,
     ) -> Result<Vec<ForeignSession>, ExecutorError> {
+        if self.needs_slot {
+            let attempts = slot_names().map(|name| format!("WHEN GET_LOCK({name}, 0) THEN 1"));
+            let sql = format!(
+                "SELECT CASE {} END AS has_slot",
+                Vec::from_iter(attempts).join(" ")
+            );
+            self.needs_slot = !self.connection.row(&sql).await?.is_on("has_slot");
+        }
         search
             .run(self.login.server.protocol, &mut self.connection)
             .await

@@ -39,6 +39,7 @@ use quorumsql_topology::promotion::{self, Inspections, Memory, Operation, Sighti
 
 use self::cutover::{Drain, Sides};
 pub use self::grants::{grants, pg_hba_grants, pg_hba_line, slot_grant};
+pub use self::marks::claim_query;
 pub(crate) use self::pgsql::standby_name;
 pub use self::pgsql::weak_default;
 pub use self::prepare::lacks;

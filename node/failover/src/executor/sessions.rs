@@ -263,8 +263,15 @@ pub(super) async fn check_unclaimed(
         cluster: &holder.node.consensus.identity().cluster_id,
         includes_unnamed: false,
     };
+    let status = holder
+        .domains
+        .borrow()
+        .get(&id)
+        .and_then(|held| held.status());
+    let is_newcomer = status.is_some_and(|status| status.is_newcomer);
+    let is_claim = |mark| mark == Mark::Claims || mark == Mark::Stranger && is_newcomer;
     let sessions = search.run(id.protocol, connection).await?;
-    if sessions.iter().any(|session| session.mark == Mark::Claims) {
+    if sessions.iter().any(|session| is_claim(session.mark)) {
         return Err(ExecutorError::Claimed);
     }
     Ok(())

@@ -52,8 +52,13 @@ pub(super) async fn run(
             None => tokio::time::sleep(INTERVAL).await,
         }
     };
+    let watch = if first.is_newcomer {
+        Watch::of_newcomer(Instant::now())
+    } else {
+        Watch::new(first.management, Instant::now())
+    };
     held.management.send_modify(|status| {
-        status.get_or_insert_with(|| Status::new(id, first));
+        status.get_or_insert(first);
     });
     let mut watcher = Watcher {
         holder,
@@ -61,7 +66,7 @@ pub(super) async fn run(
         held,
         connector,
         sessions: BTreeMap::new(),
-        watch: Watch::new(first, Instant::now()),
+        watch,
     };
     let mut statuses = held.management.subscribe();
     loop {
@@ -96,6 +101,7 @@ impl Watcher<'_> {
         self.watch.observe(looks, now);
         let before = status.clone();
         status.alert = self.watch.alert(self.id, now);
+        status.is_newcomer = self.watch.is_newcomer();
         if self.watch.claimed().next().is_none() || !status.is_taking_over() {
             status.insists_until = None;
         }
@@ -194,7 +200,8 @@ impl Watcher<'_> {
         let cluster = &self.holder.node.consensus.identity().cluster_id;
         let sessions = std::mem::take(&mut self.sessions);
         let marking = sessions.into_iter().map(async |(server, mut session)| {
-            let is_free = self.watch.claimed().all(|claimed| *claimed != server);
+            let is_free = self.watch.claimed().all(|claimed| *claimed != server)
+                && !self.watch.is_preempted();
             let claims = status.is_taking_over() || status.management.is_active() && is_free;
             let mark = if claims { Mark::Claims } else { Mark::Watches };
             within(TIMEOUT, session.set_mark(mark, cluster))

@@ -1,4 +1,5 @@
-//! A second cluster, made from a backup of the first, meets the same servers.
+//! A second cluster meets the same servers: a copy made from a backup of the first, or another team's
+//! cluster with an account of its own.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -16,6 +17,7 @@ use crate::support::{LIMIT, eventually};
 const PRODUCTION: usize = 1;
 const COPY: usize = 2;
 const DRILL: usize = 3;
+const OTHER_TEAM: usize = 4;
 
 const CHANGES: &str = "SELECT group_concat(action) FROM failover_decisions \
     WHERE action IN ('manage', 'yield', 'take_over')";
@@ -23,6 +25,7 @@ const CHANGES: &str = "SELECT group_concat(action) FROM failover_decisions \
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_has_one_manager() {
     let mut lab = backed_up(Product::Postgres).await;
+    another_account_makes_no_second_manager(&mut lab).await;
     a_drill_changes_nothing(&mut lab).await;
     a_copy_watches_until_it_takes_over(&mut lab).await;
 
@@ -48,23 +51,33 @@ async fn postgresql_has_one_manager() {
 async fn mariadb_has_one_manager() {
     let mut lab = backed_up(Product::MariaDb).await;
     a_check_leaves_no_session_without_a_mark(&lab).await;
+    another_account_makes_no_second_manager(&mut lab).await;
     a_copy_watches_until_it_takes_over(&mut lab).await;
+    a_forged_claim_stops_no_manager(&mut lab).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_has_one_manager() {
-    a_copy_watches_until_it_takes_over(&mut backed_up(Product::Mysql).await).await;
+    let mut lab = backed_up(Product::Mysql).await;
+    another_account_makes_no_second_manager(&mut lab).await;
+    a_copy_watches_until_it_takes_over(&mut lab).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovery_script_promotes_despite_lingering_sessions_and_borrowed_names() {
     let mut lab = backed_up(Product::Postgres).await;
     let [old, target, other] = lab.roles();
+    lab[old].query("CREATE ROLE guest LOGIN PASSWORD 'guest'");
+    let has_guest = "SELECT count(*) FROM pg_roles WHERE rolname = 'guest'";
+    eventually("the role on the target", LIMIT, async || {
+        lab[target].query(has_guest) == "1"
+    })
+    .await;
     // A paused node's connections stay open, like those of a dead host.
     lab.cluster.demo.signal(PRODUCTION, Signal::STOP);
     lab.servers[old].kill();
     let mut impostor = lab
-        .connect("127.0.0.1", lab[target].port(), "demo")
+        .connect("127.0.0.1", lab[target].port(), "guest")
         .await
         .expect("a login");
     impostor
@@ -89,6 +102,85 @@ async fn a_recovery_script_promotes_despite_lingering_sessions_and_borrowed_name
     lab.cluster.nodes = vec![PRODUCTION];
     lab.wait_alert(&["not_managing"]).await;
     lab.wait_writer(&[target]).await;
+}
+
+/// The other cluster's executor has the account `demo`, which may do everything.
+async fn another_account_makes_no_second_manager(lab: &mut Lab) {
+    let protocol = lab.cluster.protocol;
+    let session = executor_session(lab);
+    let demo = &mut lab.cluster.demo;
+    let config = demo.configure(OTHER_TEAM).expect("a bootstrap file");
+    let password = demo.node_dir(PRODUCTION).with_file_name("admin-password");
+    let mut init = Command::new(binary());
+    init.arg("init").arg("--config").arg(config);
+    try_output(init.arg("--admin-password-file").arg(password)).expect("a cluster");
+    demo.restart(OTHER_TEAM);
+    lab.cluster.nodes = vec![OTHER_TEAM];
+    let accounts = [
+        "executor_username = 'demo'",
+        "executor_password = 'demo'",
+        "monitor_username = 'monitor'",
+        "monitor_password = 'monitor'",
+    ];
+    lab.cluster.set(&accounts).await;
+
+    let mut setup = lab.cluster.demo.ctl(OTHER_TEAM);
+    setup.args([
+        "setup",
+        &format!("--{protocol}"),
+        &lab[lab.writer].address(),
+    ]);
+    setup.args(["--user", "demo", "--database", "demo", "--managed"]);
+    let output = setup
+        .env("QUORUMSQL_APP_PASSWORD", "demo")
+        .output()
+        .expect("a process");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let is_named = text.contains("another quorumsql cluster seems to manage");
+    assert!(is_named && !output.status.success(), "{text}");
+
+    // The other team hands the domain over in SQL.
+    let rows = lab
+        .servers
+        .iter()
+        .map(|server| format!("(10, '127.0.0.1', {})", server.port()));
+    let rows = Vec::from_iter(rows).join(", ");
+    lab.cluster
+        .execute(&[
+            &format!("INSERT INTO {protocol}_servers (hostgroup_id, hostname, port) VALUES {rows}"),
+            &format!("INSERT INTO {protocol}_replication_hostgroups (writer_hostgroup, reader_hostgroup) VALUES (10, 20)"),
+            &format!("LOAD {protocol} SERVERS TO RUNTIME"),
+        ])
+        .await;
+    lab.set_policy("min_copies = 2").await;
+    lab.wait_alert(&["not_managing", "another cluster"]).await;
+    lab.wait_state("protected, ackers", "0 []").await;
+    lab.cluster.nodes = vec![PRODUCTION];
+    lab.wait_alert(&["other_cluster", "watches"]).await;
+    lab.wait_protected(&lab.replicas()).await;
+    assert_eq!(lab[lab.writer].query(&session), "1");
+    lab.cluster.demo.kill(OTHER_TEAM);
+}
+
+/// User locks need no privilege. Not even a new leader takes them for a reason to let go.
+async fn a_forged_claim_stops_no_manager(lab: &mut Lab) {
+    let forgery = "DO GET_LOCK('quorumsql.slot.7', 0), \
+        GET_LOCK(CONCAT('quorumsql.claims.', CONNECTION_ID()), 0)";
+    let mut impostors = Vec::new();
+    for server in &lab.servers {
+        let impostor = lab.connect("127.0.0.1", server.port(), "demo").await;
+        let mut impostor = impostor.expect("a login");
+        impostor.query(forgery).await;
+        impostors.push(impostor);
+    }
+    lab.cluster.demo.kill(COPY);
+    lab.cluster.demo.kill(PRODUCTION);
+    lab.cluster.demo.restart(PRODUCTION);
+    lab.cluster.nodes = vec![PRODUCTION];
+    lab.wait_alert(&["other_cluster", "forge"]).await;
+    let replicas = lab.replicas();
+    lab.servers[lab.writer].kill();
+    lab.wait_writer(&replicas).await;
 }
 
 /// A restored cluster would yield to such sessions of its own.

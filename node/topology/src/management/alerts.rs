@@ -29,6 +29,12 @@ impl Watch {
                 "another cluster manages {place}, and this cluster changes nothing there. To do: \
                  delete the wrong rows in either cluster, or run {command}"
             )
+        } else if let Some(place) = self.place_of(Mark::Stranger) {
+            format!(
+                "another cluster with an account of its own claims {place}, and two managers can \
+                 lose writes. This cluster goes on, because any user could forge that claim. To do: \
+                 stop one of the clusters, or end that session"
+            )
         } else if let Some(place) = self.place_of(Mark::Unnamed) {
             format!(
                 "another cluster of an earlier build, or another program, uses the executor's \
@@ -37,7 +43,7 @@ impl Watch {
         } else {
             let place = self.place_of(Mark::Watches)?;
             format!(
-                "another cluster watches {place}, and will manage the servers if this cluster is \
+                "another cluster watches {place}, and may manage the servers if this cluster is \
                  away for {} s. To do: stop the other cluster, or set its executor to 'none'",
                 WATCH_TIME.as_secs()
             )
@@ -49,6 +55,14 @@ impl Watch {
             format!(
                 "another cluster manages {place}, so this cluster only watches. To do: stop one \
                  of the clusters; to manage the servers from this one, run {command}"
+            )
+        } else if self.has_met_stranger {
+            let place = self.place_of(Mark::Stranger);
+            format!(
+                "another cluster with an account of its own has claimed {}, so this cluster only \
+                 watches. To do: stop one of the clusters; once the other is gone for good, run \
+                 {command}",
+                place.as_deref().unwrap_or("the servers")
             )
         } else if let Some(place) = self.place_of(Mark::Unnamed) {
             format!(

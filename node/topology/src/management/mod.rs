@@ -11,6 +11,10 @@
 //! 4. A claim lapses during an election. So a cluster that may be a copy, or has given the domain
 //!    up, first needs [`WATCH_TIME`] without any claim, on enough servers.
 //!
+//! A claim counts only if the session's account could change replication anyway. MySQL and MariaDB
+//! do not show another account's privileges, so any user could forge such a *stranger's* claim. It
+//! keeps a cluster from beginning to manage, and never stops a cluster that already does.
+//!
 //! Earlier builds claim nothing. Their executors are known only by their activity, and cannot be
 //! told from this cluster's own former leaders, so only a restored cluster heeds them.
 
@@ -55,21 +59,23 @@ impl Management {
 }
 
 crate::words! {
-    /// What a session of the executor's account says about its cluster.
+    /// What a session says about its cluster.
     Mark {
         Claims = "claims",
         Watches = "watches",
+        /// MySQL and MariaDB: a session of another account claims the server.
+        Stranger = "stranger",
         /// The session has no identity, like the executor of an earlier build.
         Unnamed = "unnamed",
     }
 }
 
-/// A recently active session of the executor's account that is not known to be this cluster's.
+/// A recently active session of an executor that is not known to be this cluster's.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ForeignSession {
     /// What the session says about its cluster.
     pub mark: Mark,
-    /// The client's address, as the server sees it.
+    /// The client's address as the server sees it, or the session's id if the server hides that.
     pub host: String,
     /// The time since the session's last statement; below [`MAX_IDLE`].
     pub idle: Duration,
@@ -94,6 +100,11 @@ pub struct Watch {
     servers: BTreeMap<ServerAddress, Observed>,
     /// When another executor was last active on any server.
     rival_at: Option<Instant>,
+    /// The cluster has never worked on the servers, and has not yet seen that they are free.
+    is_newcomer: bool,
+    /// A stranger has claimed a server. It would not let go after an absence, so only an operator
+    /// ends the watch.
+    has_met_stranger: bool,
 }
 
 #[derive(Debug, Default)]
@@ -145,7 +156,27 @@ impl Watch {
             began: now,
             servers: BTreeMap::new(),
             rival_at: None,
+            is_newcomer: false,
+            has_met_stranger: false,
         }
+    }
+
+    /// Like [`Self::new`], for a cluster that is about to manage the servers for the first time.
+    pub fn of_newcomer(now: Instant) -> Self {
+        Self {
+            is_newcomer: true,
+            ..Self::new(Management::Managing, now)
+        }
+    }
+
+    /// Whether a stranger's claim would still keep this cluster from the servers.
+    pub fn is_newcomer(&self) -> bool {
+        self.is_newcomer
+    }
+
+    /// Whether this cluster is a newcomer, and must leave the domain to a stranger.
+    pub fn is_preempted(&self) -> bool {
+        self.is_newcomer && self.has_met_stranger
     }
 
     /// The state under which the observations are judged.
@@ -185,7 +216,11 @@ impl Watch {
                 .map(|session| now - session.idle)
                 .chain(self.rival_at)
                 .max();
+            self.has_met_stranger |= observed.has(Mark::Stranger);
             self.servers.insert(server, observed);
+        }
+        if !self.has_met_stranger && self.do_enough_answer(Duration::ZERO, now) {
+            self.is_newcomer = false;
         }
     }
 
@@ -204,7 +239,8 @@ impl Watch {
             Management::Watching if self.rival_at.is_some() => Some(Management::Yielded),
             Management::Watching | Management::Yielded => {
                 let is_quiet = self.rival_at.is_none_or(|at| now - at >= WATCH_TIME);
-                (is_quiet && self.do_enough_answer(WATCH_TIME, now)).then_some(Management::Managing)
+                let is_free = is_quiet && !self.has_met_stranger;
+                (is_free && self.do_enough_answer(WATCH_TIME, now)).then_some(Management::Managing)
             }
             Management::Managing | Management::TakenOver => {
                 self.is_displaced(writer).then_some(Management::Yielded)
@@ -235,6 +271,6 @@ impl Watch {
         // A rebuild uses the account too, but on one server only.
         let meets_earlier_build = self.management == Management::Managing
             && self.count(|server| server.has(Mark::Unnamed)) > 1;
-        has_lost_half || has_lost_writer || meets_earlier_build
+        has_lost_half || has_lost_writer || meets_earlier_build || self.is_preempted()
     }
 }

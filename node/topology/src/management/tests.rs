@@ -10,11 +10,14 @@ fn server(port: u16) -> ServerAddress {
 
 /// Looks once a second, and returns the first change with its second. Each phase has a length and
 /// a letter for each server, of which the first is the writer: `.` free, `c` claimed, `w` watched,
-/// `u` an unnamed session, `x` stopped, `?` silent. A capital is a session that has been idle since
-/// the phase began.
+/// `s` a stranger's claim, `u` an unnamed session, `x` stopped, `?` silent. A capital is a session
+/// that has been idle since the phase began.
 fn first_change(management: Management, phases: &[(u64, &str)]) -> Option<(u64, Management)> {
-    let began = Instant::now();
-    let mut watch = Watch::new(management, began);
+    first_change_of(Watch::new(management, Instant::now()), phases)
+}
+
+fn first_change_of(mut watch: Watch, phases: &[(u64, &str)]) -> Option<(u64, Management)> {
+    let began = watch.began;
     let rounds = phases
         .iter()
         .flat_map(|&(length, letters)| (0..length).map(move |age| (age, letters)));
@@ -23,6 +26,7 @@ fn first_change(management: Management, phases: &[(u64, &str)]) -> Option<(u64, 
             let mark = match letter.to_ascii_lowercase() {
                 'c' => Mark::Claims,
                 'w' => Mark::Watches,
+                's' => Mark::Stranger,
                 'u' => Mark::Unnamed,
                 'x' => return Look::Stopped,
                 '?' => return Look::Unknown,
@@ -102,4 +106,17 @@ fn an_incumbent_yields_only_to_a_cluster_that_holds_the_domain() {
     }
     assert_eq!(first_change(Managing, &[(60, "uuu")]), Some((4, Yielded)));
     assert_eq!(first_change(TakenOver, &[(60, "uuu")]), None);
+}
+
+#[test]
+fn a_strangers_claim_stops_only_a_cluster_that_has_not_begun() {
+    let newcomer = |phases| first_change_of(Watch::of_newcomer(Instant::now()), phases);
+    assert_eq!(newcomer(&[(1, "..s")]), Some((0, Yielded)));
+    assert_eq!(newcomer(&[(5, "???"), (1, "sss")]), Some((5, Yielded)));
+    assert_eq!(newcomer(&[(1, "..."), (60, "sss")]), None);
+    for running in [Managing, TakenOver] {
+        assert_eq!(first_change(running, &[(60, "sss")]), None);
+    }
+    // The stranger would manage too when it is back.
+    assert_eq!(first_change(Yielded, &[(1, "sss"), (60, "...")]), None);
 }
