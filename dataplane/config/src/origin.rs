@@ -4,6 +4,15 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
+/// ProxySQL's name for the schema of a MySQL session that has none.
+pub const NO_SCHEMA: &str = "information_schema";
+
+/// The values of `schemaname` with which a rule or a whitelist entry applies to a session in
+/// `schema`. Rows that were made on ProxySQL have [`NO_SCHEMA`] for a session without a schema.
+pub(crate) fn schema_names(schema: &str) -> impl Iterator<Item = &str> {
+    std::iter::once(schema).chain(schema.is_empty().then_some(NO_SCHEMA))
+}
+
 /// A session's user, schema, client address and listener. A worker interns origins, so sessions
 /// with equal values share one `Arc` and can be compared by pointer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

@@ -82,7 +82,7 @@ pub struct Variables {
     pub ping_interval_server: Duration,
     /// `max_allowed_packet`, bytes.
     pub max_allowed_packet: u32,
-    /// `default_schema` (MySQL).
+    /// `default_schema` (MySQL); empty for no schema, which the variable calls `information_schema`.
     pub default_schema: String,
     /// `server_version`. MySQL: the version in the greeting; empty uses the servers' version.
     /// PostgreSQL: the `server_version` parameter.
@@ -245,7 +245,7 @@ impl Default for Variables {
             connection_max_age: Duration::from_secs(60),
             ping_interval_server: Duration::from_millis(120_000),
             max_allowed_packet: MAX_PACKET,
-            default_schema: "information_schema".into(),
+            default_schema: String::new(),
             server_version: FALLBACK_VERSION.into(),
             server_version_by_interface: Vec::new(),
             default_authentication_plugin: "mysql_native_password".into(),

@@ -3,6 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::str::FromStr;
 
+use crate::origin::schema_names;
+
 /// The firewall's handling of a user's statements that are not on the whitelist.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mode {
@@ -148,14 +150,30 @@ impl Account {
 
     /// Whether the account may run `digest` in `schema` when the query rules have ended at `flag`.
     pub fn lists(&self, schema: &str, flag: u32, digest: u64) -> bool {
-        let digests = self.listed.get(schema);
-        digests.is_some_and(|digests| digests.contains(&(flag, digest)))
+        let mut lists = schema_names(schema).filter_map(|name| self.listed.get(name));
+        lists.any(|digests| digests.contains(&(flag, digest)))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_entry_that_proxysql_has_learned_without_a_schema_applies_without_one() {
+        let entry = |schema: &str, digest| Entry {
+            user: "ann".into(),
+            client_address: String::new(),
+            schema: schema.into(),
+            flag: 0,
+            digest,
+        };
+        let entries = vec![entry("information_schema", 1), entry("", 2)];
+        let (list, _) = Whitelist::new(Vec::new(), entries);
+        let account = list.account("ann", "").1.unwrap();
+        assert!(account.lists("", 0, 1) && account.lists("", 0, 2));
+        assert!(!account.lists("shop", 0, 1) && !account.lists("information_schema", 0, 2));
+    }
 
     #[test]
     fn the_row_of_the_address_comes_first_and_has_its_own_entries() {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorumsql_config::origin::NO_SCHEMA;
 use quorumsql_config::tls::TlsVersions;
 use quorumsql_config::{
     CacheSettings, GuardMode, HintOrder, MysqlProtocol, Paused, Protocol, TlsMode, Variables,
@@ -83,7 +84,10 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         connection_max_age: from.millis("connection_max_age_ms", d.connection_max_age),
         ping_interval_server: from.millis("ping_interval_server_msec", d.ping_interval_server),
         max_allowed_packet: from.number("max_allowed_packet", d.max_allowed_packet),
-        default_schema: text("default_schema", d.default_schema),
+        default_schema: match from.text("default_schema") {
+            Some(NO_SCHEMA) | None => d.default_schema,
+            Some(schema) => schema.to_owned(),
+        },
         server_version: text("server_version", d.server_version),
         server_version_by_interface: from
             .text("server_version_by_interface")

@@ -4,6 +4,7 @@ use quorumsql_wire::sql::{inner_statement, spooky_hash64};
 
 use super::evaluate::RuleInput;
 use super::pattern::Pattern;
+use crate::origin::schema_names;
 
 /// One match column of a rule that is not NULL.
 #[derive(Debug)]
@@ -46,7 +47,7 @@ impl Criterion {
         let inner = || inner_statement(input.digest_text);
         match self {
             Self::User(user) => *user == origin.user,
-            Self::Schema(schema) => *schema == origin.schema,
+            Self::Schema(schema) => schema_names(&origin.schema).any(|name| name == &**schema),
             Self::ProxyAddr(address) => *address == origin.proxy_addr,
             Self::ProxyPort(port) => *port == origin.proxy_port,
             Self::Digest(digest) => {

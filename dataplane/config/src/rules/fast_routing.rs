@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 
 use quorumsql_types::HostgroupId;
 
-use crate::origin::Origin;
+use crate::origin::{Origin, schema_names};
 
 /// A fast-routing row without its schema, which is its key in [`FastRoutes`].
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -51,12 +51,14 @@ impl FastRoutes {
 
     #[inline(never)] // keeps hashing out of the usual path
     pub(super) fn find(&self, origin: &Origin, flag: u32) -> Option<&FastRoute> {
-        let routes = self.by_schema.get(&origin.schema)?;
-        let of = |user: &str| {
-            routes
-                .binary_search_by(|route| (&*route.user, route.flag).cmp(&(user, flag)))
-                .ok()
-        };
-        routes.get(of(&origin.user).or_else(|| of(""))?)
+        schema_names(&origin.schema).find_map(|schema| {
+            let routes = self.by_schema.get(schema)?;
+            let of = |user: &str| {
+                routes
+                    .binary_search_by(|route| (&*route.user, route.flag).cmp(&(user, flag)))
+                    .ok()
+            };
+            routes.get(of(&origin.user).or_else(|| of(""))?)
+        })
     }
 }

@@ -1,7 +1,7 @@
 use std::sync::{Arc, LazyLock};
 
 use super::*;
-use crate::origin::{Origin, OriginCache};
+use crate::origin::{NO_SCHEMA, Origin, OriginCache};
 
 fn rule(rule_id: i64) -> RuleRow {
     RuleRow {
@@ -484,6 +484,37 @@ fn fast_routes_follow_the_rules_unless_one_applied() {
             (Some(expected), rows.iter().filter(|row| row.apply).count()),
             "{rows:?}"
         );
+    }
+}
+
+#[test]
+fn proxysql_s_name_for_no_schema_matches_a_session_without_one() {
+    let route = FastRoute {
+        user: "app".into(),
+        flag: 0,
+        destination: HostgroupId(5),
+    };
+    let options = CompileOptions {
+        fast_routes: Arc::new([(NO_SCHEMA.to_owned(), route)].into_iter().collect()),
+        ..CompileOptions::default()
+    };
+    let row = RuleRow {
+        schemaname: Some(NO_SCHEMA.into()),
+        ..to(1, "^SELECT", 20)
+    };
+    let (rules, _) = RuleSet::compile(vec![row], options).unwrap();
+    for (schema, sql, expected) in [
+        ("", "SELECT 1", Some(20)),
+        ("", "DO 1", Some(5)),
+        ("shop", "SELECT 1", None),
+    ] {
+        let origin = &Arc::new(origin("app", schema, "10.1.2.3", 6033));
+        let input = RuleInput {
+            origin,
+            ..input(sql)
+        };
+        let (outcome, _) = evaluate(&rules, &mut RuleCache::default(), &input);
+        assert_eq!(outcome.destination, expected.map(HostgroupId), "{sql}");
     }
 }
 

@@ -282,21 +282,12 @@ impl PendingLogin<MysqlWorker> {
 }
 
 /// The session's initial schema: the client's choice, else the user's default, else
-/// `mysql-default_schema`. That variable's default, `information_schema`, means no schema, as on a
-/// direct connection that names none.
+/// `mysql-default_schema`.
 pub(super) fn first_schema(asked: Option<&[u8]>, user: &User, variables: &Variables) -> String {
-    const NONE: &str = "information_schema";
-    let default = || {
-        if variables.default_schema == NONE {
-            String::new()
-        } else {
-            variables.default_schema.clone()
-        }
-    };
     asked
         .map(|name| String::from_utf8_lossy(name).into_owned())
         .or_else(|| user.default_schema.clone())
-        .unwrap_or_else(default)
+        .unwrap_or_else(|| variables.default_schema.clone())
 }
 
 /// The pool key of the connections that can serve this client.
