@@ -8,10 +8,11 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use quorumsql_config::Protocol;
 use quorumsql_config::origin::Origin;
-use quorumsql_io::{Link, Ticker, Timer};
+use quorumsql_io::{Link, TICK, Ticker, Timer};
 use quorumsql_observe::logs::{Client, SessionLog};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::pool::{AcquireError, Holder};
@@ -257,6 +258,15 @@ impl SessionEntry {
     /// question about it, such as `FOUND_ROWS()` or `lastval()`, may be on its way.
     pub(crate) fn was_just_active(&self, ticker: &Ticker) -> bool {
         ticker.now() <= self.activity.borrow().0 + 1
+    }
+
+    /// The part of `limit` that remains since the session became idle; `None` once it has passed.
+    /// Zero stands for no limit, also in the result.
+    pub(crate) fn idle_time_left(&self, ticker: &Ticker, limit: Duration) -> Option<Duration> {
+        // The tick in which the session became idle may have been nearly over.
+        let ticks = ticker.now().saturating_sub(self.activity.borrow().0 + 1);
+        let idle = TICK.saturating_mul(u32::try_from(ticks).unwrap_or(u32::MAX));
+        (limit.is_zero() || idle < limit).then(|| limit.saturating_sub(idle))
     }
 
     pub(crate) fn has_signal(&self, signal: Signal) -> bool {

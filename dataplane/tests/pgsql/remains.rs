@@ -1,12 +1,15 @@
 //! State that no reset clears, and work that goes on in a server connection, never meet another
 //! client.
 
+use std::time::Duration;
+
+use quorumsql_config::Variables;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{PATIENCE, eventually};
 
 use crate::support::{
-    Plane, Setup, config_at, connect, directly, in_front_of_server, one, run, sqlstate, told,
-    try_run,
+    Plane, Setup, config_at, connect, directly, in_front_of_server, one, quick, run, sqlstate,
+    told, try_run,
 };
 
 #[tokio::test]
@@ -230,6 +233,32 @@ async fn an_idle_session_timeout_ends_the_session_that_has_set_it() {
     while !client.is_closed() {
         assert_eq!(one(&other, "SHOW idle_session_timeout").await, "0");
     }
+}
+
+#[tokio::test]
+async fn wait_timeout_counts_while_a_session_keeps_its_sequence() {
+    let server = Postgres::start(&[]);
+    let variables = Variables {
+        wait_timeout: Duration::from_secs(2),
+        ..quick()
+    };
+    let plane = Setup::writer(&server, 2).variables(variables).start();
+    let writer = plane.client().await;
+    for sql in [
+        "CREATE TABLE numbered (id serial)",
+        "INSERT INTO numbered DEFAULT VALUES",
+        "SELECT lastval()",
+        "INSERT INTO numbered DEFAULT VALUES",
+    ] {
+        run(&writer, sql).await;
+    }
+    assert_eq!(plane.used(), 1, "the writer keeps its connection");
+    // Two later sessions time out, one after the other.
+    for _ in 0..2 {
+        let later = plane.client().await;
+        eventually("the timeout", PATIENCE, async || later.is_closed()).await;
+    }
+    assert!(writer.is_closed());
 }
 
 #[tokio::test]

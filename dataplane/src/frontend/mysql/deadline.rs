@@ -19,20 +19,34 @@ impl MysqlSession {
     /// Marks the session idle and arms the timer for the next command, or for the rest of an
     /// incomplete one.
     pub(super) fn arm_timer(&self) {
-        self.entry
-            .activity
-            .replace((self.core.ctx.ticker().now(), None));
-        self.entry.timer.arm(self.idle_limit());
+        if !self.stays_idle.take() {
+            self.entry
+                .activity
+                .replace((self.core.ctx.ticker().now(), None));
+        }
+        self.arm_idle_deadline();
     }
 
-    /// The time until the idle deadline: the limit on waiting for a command, or the next check
-    /// whether the session can release its connection.
+    /// Arms the timer for the end of the wait for a command, or for the next check whether the
+    /// session can release its connection.
+    fn arm_idle_deadline(&self) {
+        let may_release = self.held.is_some()
+            && (!self.state.affinity.pins.is_hard() || self.state.may_query_locks());
+        let time = if may_release {
+            TICK
+        } else {
+            self.idle_time_left().unwrap_or(TICK)
+        };
+        self.entry.timer.arm(time);
+    }
+
+    fn idle_time_left(&self) -> Option<Duration> {
+        let ticker = self.core.ctx.ticker();
+        self.entry.idle_time_left(ticker, self.idle_limit())
+    }
+
+    /// The limit on waiting for a command.
     fn idle_limit(&self) -> Duration {
-        if self.held.is_some()
-            && (!self.state.affinity.pins.is_hard() || self.state.may_query_locks())
-        {
-            return TICK;
-        }
         let idle = Idle::of(&self.transaction_slot, self.state.is_in_transaction());
         let limit = idle.limit(&self.core.ctx.config().mysql.variables);
         let own = self.state.wait_timeout.filter(|_| idle == Idle::Plain);
@@ -47,14 +61,15 @@ impl MysqlSession {
         let cause = match Idle::of(&self.transaction_slot, self.state.is_in_transaction()) {
             Idle::WithSlot => {
                 self.transaction_slot.release();
-                self.entry.timer.arm(self.idle_limit());
+                self.arm_idle_deadline();
                 return Next::Wait;
             }
             Idle::InTransaction => "of (possible) transaction idle",
             Idle::Plain => "inactive",
         };
         let (pins, queries_locks) = (self.state.affinity.pins, self.state.may_query_locks());
-        if !queries_locks && (pins.is_hard() || self.held.is_none()) {
+        let may_release = queries_locks || !pins.is_hard() && self.held.is_some();
+        if !may_release || self.idle_time_left().is_none() {
             tracing::warn!(
                 "Killing client connection {} because {cause} for {}ms",
                 self.link.peer_addr(),
@@ -73,11 +88,12 @@ impl MysqlSession {
             return Next::Wait;
         };
         self.state.affinity.pins.expire();
+        self.stays_idle.set(true);
         if queries_locks {
             return self.start_dialogue(Task::QueryLocks(held));
         }
         let next = self.release(held);
-        self.entry.timer.arm(self.idle_limit());
+        self.arm_idle_deadline();
         next
     }
 

@@ -55,7 +55,7 @@ mod show;
 mod upload;
 mod users;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -132,6 +132,8 @@ struct MysqlSession {
     held: Option<PooledConnection<Mysql>>,
     /// The tick at which `held` returns to the pool, if only soft pins keep it.
     kept_until: u64,
+    /// The session gives `held` back without a command of its client, so its idle time goes on.
+    stays_idle: Cell<bool>,
     transaction_slot: TransactionSlot,
     phase: Phase,
 }
@@ -342,6 +344,7 @@ impl Session for MysqlSession {
             input: _,
             held: _,
             kept_until: _,
+            stays_idle: _,
             transaction_slot: _,
             phase: _,
         } = self;
@@ -379,6 +382,7 @@ impl MysqlSession {
             input: ClientInput::default(),
             held: None,
             kept_until: 0,
+            stays_idle: Cell::new(false),
             transaction_slot: TransactionSlot::default(),
             phase: Phase::Idle,
         }
@@ -425,7 +429,10 @@ impl MysqlSession {
                 self.entry.log.rest();
             }
             match self.next_command() {
-                Some(after) => next = after,
+                Some(after) => {
+                    self.stays_idle.set(false);
+                    next = after;
+                }
                 None => {
                     self.arm_timer();
                     break;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorumsql_config::Protocol;
+use quorumsql_io::TICK;
 use quorumsql_policy::cache::TimeoutKind;
 use quorumsql_servers::backend::pgsql::send_cancel;
 use quorumsql_servers::pins::Pin;
@@ -111,7 +112,8 @@ impl PgsqlSession {
                 .limit()
                 .unwrap_or_else(|| server.time_limit(&config)),
             (Deadline::Idle(idle), _) => idle.limit(variables),
-            (Deadline::Sequence, _) => SEQUENCE_LIMIT,
+            (Deadline::Sequence, _) if variables.wait_timeout.is_zero() => SEQUENCE_LIMIT,
+            (Deadline::Sequence, _) => SEQUENCE_LIMIT.min(variables.wait_timeout),
             _ => variables.wait_timeout,
         };
         self.deadline = deadline;
@@ -148,7 +150,11 @@ impl PgsqlSession {
                 return Ok(());
             }
             Deadline::Sequence => {
-                self.deadline = Deadline::New;
+                // The time with the connection counts towards `wait_timeout`.
+                let limit = self.config().variables(Protocol::Pgsql).wait_timeout;
+                let left = self.entry.idle_time_left(self.core.ctx.ticker(), limit);
+                self.entry.timer.arm(left.unwrap_or(TICK));
+                self.deadline = Deadline::Idle(Idle::Plain);
                 if let Some(server) = &mut self.server {
                     server.pins.remove(Pin::Sequence);
                 }

@@ -227,6 +227,7 @@ fn ids_and_idle_times_are_the_client_s() {
     let server = MariaDb::start(1, &[]);
     let mut setup = Setup::pool(server.port, 2);
     setup.variables.wait_timeout = Duration::ZERO;
+    setup.variables.auto_increment_delay_multiplex_timeout = Duration::from_secs(3600);
     let proxy = setup.start();
     let several = PLAIN | Capabilities::MULTI_STATEMENTS;
     let (mut one, mut two) = (
@@ -251,6 +252,12 @@ fn ids_and_idle_times_are_the_client_s() {
         client.run(&format!("SET wait_timeout = {seconds}"));
         assert!(client.packet().is_empty());
     }
+    // The time in which a session keeps its connection for LAST_INSERT_ID() counts as idle.
+    let mut writer = Raw::log_in(proxy.port, PLAIN);
+    writer.run("CREATE TABLE numbered (id SERIAL)");
+    writer.run("SET wait_timeout = 1");
+    writer.run("INSERT INTO numbered VALUES ()");
+    assert!(writer.packet().is_empty());
 }
 
 #[test]
