@@ -12,7 +12,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use quorumsql_host::user_file::FileError;
-use quorumsql_store::tables::{ModuleDescription, Schema};
+use quorumsql_store::tables::{ModuleDescription, Schema, VariableEffect};
 use serde::Serialize;
 
 pub use crate::limits::Excess;
@@ -163,7 +163,12 @@ impl Import {
             Err(why) => {
                 let place = self.places.get(&name).map(|place| format!("{place}: "));
                 let explanation = format!("left out: {}{why}", place.unwrap_or_default());
-                self.report(FindingClass::NeedsDecision, &name, explanation);
+                // A newer ProxySQL may take more values for a variable that tunes its internals.
+                let class = match Schema::newest().variable(&name).map(|known| known.effect) {
+                    Some(VariableEffect::Meaningless) => FindingClass::Ignored,
+                    _ => FindingClass::NeedsDecision,
+                };
+                self.report(class, &name, explanation);
             }
         }
     }

@@ -230,6 +230,8 @@ fn the_loss_of_a_result_or_a_protection_needs_consent() {
             r#"mysql_query_rules=({rule_id=7 active=false sticky_conn=1})"#,
             None,
         ),
+        ("mysql_variables={set_parser_algorithm=3}", None),
+        ("mysql_variables={unshun_algorithm=9}", None),
         ("mysql_query_rules=({rule_id=7 cache_ttl=100 log=1})", None),
         (
             "mysql_variables={firewall_whitelist_enabled=true automatic_detect_sqli=false have_compress=true}",
