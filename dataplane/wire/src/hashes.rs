@@ -47,7 +47,9 @@ fn has_shape(text: &[u8]) -> bool {
     }
 }
 
-fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
+/// The bytes that pairs of hex digits stand for.
+#[must_use]
+pub fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     let byte = |pair: &[u8]| u8::try_from(digit(&pair[0])? * 16 + digit(pair.get(1)?)?).ok();
     digits.chunks(2).map(byte).collect()

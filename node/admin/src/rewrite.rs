@@ -1,10 +1,13 @@
 //! Rewrites the syntax that SQLite lacks: `@@name`, `main.runtime_t`, and PostgreSQL's casts and catalog operators.
 
+use std::borrow::Cow;
+
 use quorumsql_sql::Face;
 use quorumsql_sql::engine::EngineError;
 use quorumsql_sql::functions::{ClientFacts, register};
 use quorumsql_sql::lexer::{Kind, Token, tokens};
 use quorumsql_store::tables::Schema;
+use quorumsql_wire::hashes::unhex;
 use quorumsql_wire::sql::quote;
 use rusqlite::Connection;
 
@@ -327,6 +330,34 @@ fn call_of(found: &[Token<'_>], at: usize) -> Option<usize> {
     None
 }
 
+/// Turns the hex literals that stand for strings back into strings. Under NO_BACKSLASH_ESCAPES,
+/// Connector/J sends `x'…'` for a string that it would otherwise escape (`StringValueEncoder`).
+/// MySQL stores that as text, but SQLite as a BLOB, which equals no text.
+pub(crate) fn hex_strings(sql: &str) -> Cow<'_, str> {
+    if !sql.contains("x'") {
+        return Cow::Borrowed(sql);
+    }
+    let mut out = String::new();
+    let mut copied = 0;
+    for pair in tokens(sql).windows(2) {
+        let (prefix, digits) = (pair[0], pair[1]);
+        let is_hex = prefix.is("x") && digits.kind == Kind::String && prefix.end() == digits.start;
+        if is_hex && let Some(text) = escaped_text(&digits.unquoted()) {
+            out.push_str(&sql[copied..prefix.start]);
+            out.push_str(&quote::string(&text));
+            copied = digits.end();
+        }
+    }
+    Cow::Owned(out + &sql[copied..])
+}
+
+/// The text with these hex `digits`, if a driver would escape it and a literal can hold it.
+fn escaped_text(digits: &str) -> Option<String> {
+    let text = String::from_utf8(unhex(digits.as_bytes())?).ok()?;
+    let is_escaped = text.contains(['\\', '\'', '"', '\n', '\r', '\x1a']);
+    (is_escaped && !text.contains('\0')).then_some(text)
+}
+
 /// `$n` → `?n`: SQLite numbers `$2, $1` by their first appearance, PostgreSQL's clients by the digits.
 pub(crate) fn numbered_parameters(sql: &str) -> String {
     let mut out = String::with_capacity(sql.len());
@@ -463,6 +494,13 @@ mod tests {
         ] {
             assert_eq!(evaluate_functions(sql, &client).unwrap(), expected, "{sql}");
         }
+    }
+
+    #[test]
+    fn only_the_hex_literals_of_escaped_strings_become_strings() {
+        assert_eq!(hex_strings("SELECT x'5C27', 1"), r"SELECT '\''', 1");
+        let others = "SELECT x'41', x'5CFF', x'5C00', x '5C', 'x''5C''', max'5C', x'5";
+        assert_eq!(hex_strings(others), others);
     }
 
     #[test]

@@ -156,7 +156,11 @@ const CLIENT_VARIABLES: [(&str, &str); 49] = [
     ("skip_networking", "0"),
     ("socket", ""),
     ("sql_auto_is_null", "0"),
-    ("sql_mode", ""),
+    // Connector/J and Connector/Python escape strings by this value, not by the status flag.
+    (
+        "sql_mode",
+        "NO_BACKSLASH_ESCAPES,STRICT_TRANS_TABLES,NO_ENGINE_SUBSTITUTION",
+    ),
     ("sql_select_limit", "18446744073709551615"),
     ("ssl_ca", ""),
     ("super_read_only", "0"),

@@ -70,4 +70,7 @@ pub(crate) fn admin_port(lab: &Lab) {
         assert!(admin.run(program, &[option, "-Ne", sql]).unwrap() == expected);
     }
     assert_eq!(admin.script(PHP, "select.php", &[]), "42\n");
+    let jars = std::env::var("QUORUMSQL_CORPUS_JAVA").expect("deploy/test sets it");
+    let java = ["java", "-XX:TieredStopAtLevel=1", "-cp", &jars];
+    assert_eq!(admin.script(&java, "AdminPort.java", &[]), "");
 }

@@ -269,6 +269,7 @@ impl AdminSession {
 
 impl Session for AdminSession {
     async fn execute(&mut self, sql: &str, params: &[Value]) -> Result<StatementResult, SqlError> {
+        let sql = &*rewrite::hex_strings(sql);
         let value = |at| {
             params
                 .get(at)

@@ -261,7 +261,6 @@ fn asked_by_clients(
     };
     let value = |name: &str| match name {
         "read_only" => Some(if is_read_only(values) { "ON" } else { "OFF" }.to_owned()),
-        "sql_mode" => Some("STRICT_TRANS_TABLES,NO_ENGINE_SUBSTITUTION".to_owned()),
         other => client_variable(context, values, other),
     };
     client_variable_names()

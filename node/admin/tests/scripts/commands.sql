@@ -221,7 +221,7 @@ SELECT COUNT(*) FROM INFORMATION_SCHEMA.TABLES WHERE table_schema = 'performance
 select @@max_allowed_packet, @@character_set_client, @@license, @@sql_mode, TIMEDIFF(NOW(), UTC_TIMESTAMP())
 ----
 [@@max_allowed_packet | @@character_set_client | @@license | @@sql_mode | TIMEDIFF(NOW(), UTC_TIMESTAMP())]
-67108864 | utf8 |  |  | 00:00:00
+67108864 | utf8 |  | NO_BACKSLASH_ESCAPES,STRICT_TRANS_TABLES,NO_ENGINE_SUBSTITUTION | 00:00:00
 
 SHOW TABELS
 ----

@@ -19,6 +19,7 @@ use std::ops::Range;
 pub use self::unsupported::Unsupported;
 use super::files::unescape;
 use super::lexer::Lexer;
+use crate::hashes::unhex;
 use crate::sql::token::Token;
 use crate::sql::{Encoding, ScanOptions};
 
@@ -311,16 +312,6 @@ impl Constants<'_> {
     }
 }
 
-/// The bytes of a hexadecimal literal.
-fn from_hex(digits: &[u8]) -> Option<Vec<u8>> {
-    let (pairs, []) = digits.as_chunks::<2>() else {
-        return None;
-    };
-    let value = |digit: u8| char::from(digit).to_digit(16);
-    let byte = |[high, low]: &[u8; 2]| u8::try_from(value(*high)? << 4 | value(*low)?).ok();
-    pairs.iter().map(byte).collect()
-}
-
 #[derive(Clone, Copy)]
 struct Cursor<'a> {
     constants: Constants<'a>,
@@ -398,8 +389,8 @@ impl<'a> Cursor<'a> {
     fn constant(&mut self) -> Option<Vec<u8>> {
         self.word(INTRODUCERS);
         let (value, length) = match (self.peek(), self.ahead(1)) {
-            (Token::Word(_, b"x" | b"X"), Token::String(digits)) => (from_hex(digits), 2),
-            (Token::Number([b'0', b'x', digits @ ..]), _) => (from_hex(digits), 1),
+            (Token::Word(_, b"x" | b"X"), Token::String(digits)) => (unhex(digits), 2),
+            (Token::Number([b'0', b'x', digits @ ..]), _) => (unhex(digits), 1),
             _ => (self.constants.value(self.tokens.get(self.at)?), 1),
         };
         value.inspect(|_| self.at += length)
