@@ -30,6 +30,7 @@ pub(crate) enum Check {
     Promotion,
     Routing,
     Traffic,
+    Pins,
     Handover,
     Configuration,
 }
@@ -161,6 +162,7 @@ impl Finding {
             Check::Capacity => "capacity",
             Check::Routing => "routing",
             Check::Traffic => "traffic",
+            Check::Pins => "pins",
             Check::Promotion => "promotion",
             Check::Handover => "handover",
             Check::Configuration => "configuration",

@@ -38,6 +38,7 @@ mod split;
 mod state;
 mod statements;
 mod storage;
+mod stored_code;
 mod survey;
 mod tables;
 mod tls;
@@ -68,6 +69,7 @@ use self::monitor_account::{Creation, Failure};
 use self::replication::Layout;
 pub use self::request::SetupError;
 use self::request::Wish;
+use self::stored_code::Target;
 use self::survey::{Survey, Surveyor};
 use self::tables::Tables;
 pub use self::trial::Trial;
@@ -165,6 +167,7 @@ impl Checker {
             let judged = judge(&survey, Severity::Error, &mut findings);
             let config = self.surveyor.dataplane.config();
             let mut topologies = Vec::new();
+            let mut targets = Vec::new();
             for (index, (layout, topology)) in judged.into_iter().enumerate() {
                 let (group, states) = (&survey.groups[index], survey.states(index));
                 let tables = Tables::new(&in_force, group.protocol);
@@ -180,8 +183,10 @@ impl Checker {
                         findings.add(sign);
                     }
                 }
+                targets.extend(Target::new(tables, &effective, &survey, index, &layout));
                 topologies.push(topology);
             }
+            stored_code::check(&self.surveyor, targets, &mut findings).await;
             for protocol in [Protocol::Mysql, Protocol::Pgsql] {
                 let (tables, router) = (
                     Tables::new(&in_force, protocol),
@@ -250,6 +255,9 @@ impl Checker {
                 );
                 routing::check(tables, router, &survey, &mut findings).await;
                 long_reads::check(tables, group, &layout, &survey.states(0), &mut findings);
+                let effective = self.surveyor.runtime.effective();
+                let target = Target::new(tables, &effective, &survey, 0, &layout);
+                stored_code::check(&self.surveyor, Vec::from_iter(target), &mut findings).await;
             }
             let plan = planned.map(|planned| {
                 let tables = Tables::new(&planned, wish.protocol);

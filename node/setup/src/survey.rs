@@ -30,7 +30,7 @@ pub(crate) const TIME: Duration = Duration::from_secs(20);
 /// The time beyond [`TIME`] that a member may take to answer.
 const GRACE: Duration = Duration::from_secs(5);
 /// The most servers that a member visits at once.
-const PARALLEL_VISITS: usize = 32;
+pub(crate) const PARALLEL_VISITS: usize = 32;
 
 /// Sends surveys to the members, and answers the surveys of other members.
 pub(crate) struct Surveyor {
@@ -280,7 +280,7 @@ async fn visit_all(
 }
 
 impl Member {
-    fn visit(&self, group: usize, server: usize) -> Option<&Visit> {
+    pub(crate) fn visit(&self, group: usize, server: usize) -> Option<&Visit> {
         self.answer.visits.get(group)?.get(server)?.as_ref()
     }
 }

@@ -99,7 +99,7 @@ impl Failure {
 
     /// Classifies the error of a query. The numbers are from MySQL's "Server Error Message
     /// Reference"; PostgreSQL's errors have the number 0.
-    fn of_query(error: &ServerError) -> Self {
+    pub(super) fn of_query(error: &ServerError) -> Self {
         let text = error.message.clone();
         match (error.code, &error.sqlstate) {
             (0, b"42501") | (1044 | 1142 | 1143 | 1227 | 1370, _) => Self::NotGranted(text),
@@ -424,7 +424,7 @@ fn ends_connection(error: &ServerError) -> bool {
 /// Overrides the account's own settings, so that they do not affect the catalog queries. Errors are
 /// ignored: a setting that the server lacks does not matter, and a closed connection fails at the
 /// next query.
-async fn set_up(protocol: Protocol, mut connection: ProbeConnection) -> ProbeConnection {
+pub(super) async fn set_up(protocol: Protocol, mut connection: ProbeConnection) -> ProbeConnection {
     let statements: &[&str] = match protocol {
         Protocol::Mysql => &[CATALOG_SETTINGS],
         Protocol::Pgsql => &[

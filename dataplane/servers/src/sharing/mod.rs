@@ -38,7 +38,9 @@ mod reader;
 mod record;
 mod requests;
 mod sequences;
+mod source;
 mod state;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod verdicts;
@@ -55,6 +57,7 @@ pub use database::{Databases, Key, may_add_code};
 pub use hold::{Hold, NO_VERDICT, STATE_LOST};
 pub use mysql::grants::Grants;
 pub use sequences::SequenceUse;
+pub use survey::{CatalogSurvey, SurveyedCode};
 pub use view::{Basis, CatalogWait, Catalogs, Lookup, View};
 
 /// The most bytes of the response to a catalog query.

@@ -50,7 +50,7 @@ impl Inspect for MysqlSession {
                 _ => None,
             },
             in_transaction: affinity.pins.in_transaction(),
-            is_pinned: affinity.pins.has_state(),
+            is_pinned: affinity.pins.has_state() || self.core.sharing.has_parked(),
             statements,
         }
     }

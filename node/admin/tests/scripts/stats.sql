@@ -322,6 +322,7 @@ Backend_query_time_nsec | 0
 Query_Processor_time_nsec | 0
 Com_backend_change_user | 0
 backend_lagging_during_query | 0
+Client_Connections_pinned | 0
 MySQL_Monitor_connect_check_OK | 0
 MySQL_Monitor_connect_check_ERR | 0
 MySQL_Monitor_ping_check_OK | 0
@@ -414,6 +415,7 @@ Client_Connections_waiting | 0
 Backend_query_time_nsec | 0
 Query_Processor_time_nsec | 0
 backend_lagging_during_query | 0
+Client_Connections_pinned | 0
 PgSQL_Monitor_connect_check_OK | 0
 PgSQL_Monitor_connect_check_ERR | 0
 PgSQL_Monitor_ping_check_OK | 0

@@ -155,6 +155,13 @@ async fn submit(
             "not applied: read the findings, then use --skip or --accept-findings"
         )
     );
+    if args.apply {
+        // The import is committed, so a failed check must not fail the command.
+        let warnings = crate::setup::pin_warnings(connection).await;
+        warn(
+            &warnings.unwrap_or_else(|error| vec![format!("stored code was not checked: {error}")]),
+        );
+    }
     Ok(())
 }
 

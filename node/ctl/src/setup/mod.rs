@@ -55,6 +55,16 @@ pub(super) async fn doctor(connection: &GrpcArgs, format: Format) -> anyhow::Res
     Ok(())
 }
 
+/// Doctor's findings on stored code that pins sessions, as warnings.
+pub(super) async fn pin_warnings(connection: &GrpcArgs) -> anyhow::Result<Vec<String>> {
+    let report = client(connection).await?.check(CheckRequest {}).await;
+    let findings = report.map_err(failure)?.into_inner().findings.into_iter();
+    let pins = findings.filter(|finding| finding.check == "pins");
+    Ok(pins
+        .map(|finding| format!("{}. {}", finding.message, finding.action))
+        .collect())
+}
+
 pub(super) async fn setup(
     connection: &GrpcArgs,
     args: &SetupArgs,

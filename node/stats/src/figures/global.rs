@@ -451,6 +451,12 @@ pub(super) const GLOBAL: &[FigureDescription<ProtocolCounters, Option<u64>>] = &
         "backend_lagging_during_query_total",
         |_| Some(0),
     ),
+    // ProxySQL's `Client_Connections_hostgroup_locked`, under the name that operators look for.
+    (
+        "Client_Connections_pinned",
+        "client_connections_pinned",
+        |of| of.gauge(|worker| worker.pinned),
+    ),
 ];
 
 /// The counters of one protocol at one moment.

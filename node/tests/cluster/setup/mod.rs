@@ -13,6 +13,7 @@ mod mysql;
 mod pgsql;
 mod printed_sql;
 mod services;
+mod stored_code;
 
 use self::lab::Lab;
 

@@ -27,8 +27,10 @@ use self::objects::SchemaCode;
 use self::queries::{Account, DEFAULTS, Hashes, TRIGGERS, hash_rows};
 use super::accounts::{AccountKind, Accounts, Failure};
 use super::budget::Priority;
+use super::catalog::Catalog;
 use super::quota::Quota;
 use super::reader::{PollState, ReadResult, judge_off_worker};
+use super::source::CatalogSource;
 use super::verdicts::Attempt;
 
 /// The time after which an attempt begins no further wanted schema, and publishes what it has.
@@ -123,6 +125,28 @@ pub(super) async fn read(
         accounts.close(AccountKind::Client);
     }
     result
+}
+
+/// Reads all schemas that the monitor or the client sees, for a survey.
+pub(super) async fn read_once(source: &mut impl CatalogSource) -> Result<Catalog, Failure> {
+    let monitor = Account::read(source, AccountKind::Monitor).await;
+    let mut accounts = Vec::from_iter(monitor.ok());
+    if !accounts.iter().any(Account::serves_everybody) {
+        match Account::read(source, AccountKind::Client).await {
+            Err(failure) if accounts.is_empty() => return Err(failure),
+            client => accounts.extend(client.ok()),
+        }
+    }
+    let names = accounts.iter().flat_map(|account| &account.schemas);
+    let mut read = Vec::new();
+    for name in names.collect::<BTreeSet<_>>() {
+        let mut rows = Vec::new();
+        for account in &accounts {
+            rows.push(account.read_schema(source, name).await?);
+        }
+        read.push(Arc::new(SchemaCode::new(name.clone(), &accounts, &rows)));
+    }
+    Ok(objects::catalog(&accounts, &read))
 }
 
 impl Schemas {

@@ -10,6 +10,7 @@ use quorumsql_wire::sql::quote::mysql_string;
 
 use super::grants::Grants;
 use crate::sharing::accounts::{AccountKind, Accounts, Failure, Rows};
+use crate::sharing::source::CatalogSource;
 
 const SCHEMAS: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA \
     WHERE SCHEMA_NAME NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
@@ -85,7 +86,10 @@ impl Account {
         Ok(all)
     }
 
-    async fn read(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<Self, Failure> {
+    pub(super) async fn read(
+        accounts: &mut impl CatalogSource,
+        who: AccountKind,
+    ) -> Result<Self, Failure> {
         Ok(Self {
             who,
             grants: accounts.grants(who).await?,
@@ -123,7 +127,7 @@ impl Account {
     /// Runs one of the queries above for `schema`.
     pub(super) async fn query(
         &self,
-        accounts: &mut Accounts<'_>,
+        accounts: &mut impl CatalogSource,
         sql: &str,
         schema: &str,
     ) -> Result<Rows, Failure> {
@@ -143,7 +147,7 @@ impl Account {
 
     pub(super) async fn read_schema(
         &self,
-        accounts: &mut Accounts<'_>,
+        accounts: &mut impl CatalogSource,
         schema: &str,
     ) -> Result<SchemaRows, Failure> {
         let triggers = self.query(accounts, TRIGGERS, schema).await?;

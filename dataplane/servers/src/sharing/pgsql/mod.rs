@@ -10,8 +10,10 @@ mod objects;
 use quorumsql_wire::sql::quote::pgsql_identifier;
 
 use super::accounts::{AccountKind, Accounts, Failure};
-use super::progress::{Change, list};
+use super::catalog::Catalog;
+use super::progress::{Change, Progress, list};
 use super::reader::{PollState, ReadResult, judge_off_worker};
+use super::source::CatalogSource;
 
 /// The catalog tables that the queries read.
 const TABLES: &str = "pg_proc, pg_trigger, pg_event_trigger, pg_rewrite, pg_policy, pg_attrdef, \
@@ -95,14 +97,7 @@ async fn read_as(
             Change::Unknown => continue,
             Change::To(fingerprint) => fingerprint,
         };
-        let rows = accounts.query(who, &progress.read()).await?;
-        let carriers = accounts.query(who, &progress.carriers()).await?;
-        let references = list(&objects::references(&rows));
-        let pairs = accounts
-            .query(who, &DEPENDENTS.replace("$references", &references))
-            .await?;
-        let account = accounts.user(who).to_owned();
-        let judge = move || objects::catalog(&rows, &carriers, &pairs, account);
+        let judge = read_objects(accounts, who, progress).await?;
         let catalog = judge_off_worker(accounts.catalogs, judge).await?;
         if accounts.has_catalog() {
             note_size(accounts, who).await?;
@@ -115,6 +110,50 @@ async fn read_as(
         ) {
             answer.catalog = Some(catalog);
             return Ok(());
+        }
+    }
+}
+
+/// Reads the objects that `progress` asks for, and returns the function that judges them.
+async fn read_objects(
+    source: &mut impl CatalogSource,
+    who: AccountKind,
+    progress: &Progress,
+) -> Result<Box<dyn FnOnce() -> Catalog + Send>, Failure> {
+    let rows = source.query(who, &progress.read()).await?;
+    let carriers = source.query(who, &progress.carriers()).await?;
+    let references = list(&objects::references(&rows));
+    let pairs = source
+        .query(who, &DEPENDENTS.replace("$references", &references))
+        .await?;
+    let account = source.user(who).to_owned();
+    Ok(Box::new(move || {
+        objects::catalog(&rows, &carriers, &pairs, account)
+    }))
+}
+
+/// Reads the catalog as the monitor or else as the client, for a survey.
+pub(super) async fn read_once(source: &mut impl CatalogSource) -> Result<Catalog, Failure> {
+    match read_once_as(source, AccountKind::Monitor).await {
+        Err(_) => read_once_as(source, AccountKind::Client).await,
+        catalog => catalog,
+    }
+}
+
+async fn read_once_as(
+    source: &mut impl CatalogSource,
+    who: AccountKind,
+) -> Result<Catalog, Failure> {
+    let mut progress = Progress::default();
+    loop {
+        let polled = source.query(who, &progress.poll()).await?.concat();
+        let Change::To(fingerprint) = progress.note(&polled) else {
+            return Err(Failure::Failed("the server has changed".into()));
+        };
+        let catalog = read_objects(source, who, &progress).await?();
+        let needs_links = !catalog.has_no_hidden_code();
+        if progress.note_read(fingerprint, needs_links, &catalog.types, &catalog.functions) {
+            return Ok(catalog);
         }
     }
 }
