@@ -32,9 +32,10 @@ use futures::FutureExt as _;
 use futures::future::join_all;
 use quorumsql_config::ServerAddress;
 use quorumsql_servers::probe::ProbeConnector;
+use quorumsql_store::failover::FROZEN_POSITION_LEVEL;
 use quorumsql_topology::DomainId;
 use quorumsql_topology::cutover as rules;
-use quorumsql_topology::decide::{Decision, Plan};
+use quorumsql_topology::decide::{Action, Decision, Plan};
 use quorumsql_topology::promotion::{self, Inspections, Memory, Operation, Sighting, Step, Work};
 
 use self::cutover::{Drain, Sides};
@@ -213,7 +214,10 @@ impl<S: Server> Executor<'_, S> {
         if let Some(work) = cutover.work {
             return Some(Due::Cutover(Box::new(work)));
         }
-        let Some(work) = promotion.work else {
+        let Some(work) = promotion
+            .work
+            .filter(|work| !self.is_frozen_out(view, work))
+        else {
             tokio::select! {
                 () = self.pause(view) => {}
                 () = self.drained(), if blocker.is_some() => {}
@@ -247,6 +251,15 @@ impl<S: Server> Executor<'_, S> {
             .annotate(&mut inspections, is_choosing)
             .await;
         (inspections, request)
+    }
+
+    /// Whether a freeze would reject the entry that notes a position. Until the upgrade is
+    /// finalized, only the leader's memory then has the position.
+    fn is_frozen_out(&self, view: &DomainView, work: &Work) -> bool {
+        let is_note = (work.entry.as_ref()).is_some_and(|it| it.action == Action::NotePosition);
+        is_note
+            && view.state.frozen
+            && self.holder.node.consensus.schema().version < FROZEN_POSITION_LEVEL
     }
 
     fn show(&self, findings: Findings) {

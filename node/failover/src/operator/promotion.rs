@@ -145,7 +145,9 @@ impl Operator {
 /// The step that says why a promotion has opened another server than its target: the loss of a
 /// target that was being promoted, or else the choice of that other server.
 fn turning_point(steps: &[Decision]) -> Option<&Decision> {
-    let is_revoke = |step: &Decision| step.action == Action::Revoke.as_str();
+    let is_revoke = |step: &Decision| {
+        step.action == Action::Revoke.as_str() || step.action == Action::NotePosition.as_str()
+    };
     let choice = steps.iter().position(|step| !is_revoke(step))?;
     match &steps[choice..] {
         [chosen, loss, ..] if chosen.action == Action::Promote.as_str() && is_revoke(loss) => {

@@ -91,6 +91,7 @@ async fn mariadb_failovers_lose_nothing_or_are_refused() {
     lab.manage("min_copies = 2").await;
     reports::a_stopped_sql_thread_keeps_its_relay_log(&mut lab).await;
     reports::upkeep_empties_no_relay_log(&mut lab).await;
+    reports::the_repair_of_an_sql_thread_keeps_its_relay_log(&mut lab).await;
     reports::a_waiting_commit_holds_up_no_failover(&mut lab).await;
     returns::a_former_primary_gets_its_own_dropped_commit_back(&mut lab).await;
     refusals::forked_ackers_are_not_chosen_from(&mut lab).await;

@@ -137,7 +137,7 @@ pub(super) async fn an_unprotected_writer_is_not_replaced(lab: &mut Lab) {
     lab.wait_whole().await;
 }
 
-/// Each replica of MariaDB has an errant transaction, until the operator gives both to both.
+/// Each replica of MariaDB has an errant transaction, and then both have both.
 pub(super) async fn forked_ackers_are_not_chosen_from(lab: &mut Lab) {
     let [old, first, second] = lab.roles();
     lab.check(lab.start_ledger().await).await;
@@ -164,6 +164,13 @@ pub(super) async fn forked_ackers_are_not_chosen_from(lab: &mut Lab) {
 
     lab[first].query(&errant(72));
     lab[second].query(&errant(71));
+    lab.wait_rounds(first).await;
+    for replica in [first, second] {
+        lab.assert_refused(lab.promote(replica), "errant transactions")
+            .await;
+    }
+    lab[first].query("RESET MASTER");
+    lab[second].query("RESET MASTER");
     lab.wait_writer(&[first, second]).await;
     lab.check(lab.start_ledger().await).await;
     lab.rejoin(old).await;

@@ -52,7 +52,7 @@ pub(super) async fn a_stopped_sql_thread_keeps_its_relay_log(lab: &mut Lab) {
 
 /// Vitess 21092: a repair emptied the last relay log that had the acknowledged writes.
 ///
-/// MariaDB cannot apply such a log either, so the way out is the old writer.
+/// MariaDB drops such a log at the next start of a thread, so the way out is the old writer.
 pub(super) async fn upkeep_empties_no_relay_log(lab: &mut Lab) {
     let [old, ahead, behind] = lab.roles();
     let ledger = lab.start_ledger().await;
@@ -70,6 +70,12 @@ pub(super) async fn upkeep_empties_no_relay_log(lab: &mut Lab) {
     assert!(!lab[ahead].is_writable() && !lab[behind].is_writable());
     assert_eq!(relay_log(lab), before);
 
+    lab[ahead].query("START SLAVE SQL_THREAD");
+    lab.wait_alert(&["promotion_refused", "once had", "FORCE loses every"])
+        .await;
+    lab.assert_refused(lab.promote(ahead), "once had").await;
+    assert!(!lab[ahead].is_writable() && !lab[behind].is_writable());
+
     drop(block);
     lab.servers[old].restart();
     lab.cluster
@@ -77,6 +83,28 @@ pub(super) async fn upkeep_empties_no_relay_log(lab: &mut Lab) {
         .await;
     lab.check(ledger).await;
     lab.wait_whole().await;
+}
+
+/// The SQL threads of MariaDB have failed, so only relay logs have the last acknowledged writes.
+pub(super) async fn the_repair_of_an_sql_thread_keeps_its_relay_log(lab: &mut Lab) {
+    let [old, first, second] = lab.roles();
+    for replica in [first, second] {
+        lab[replica].query("SET sql_log_bin = 0; INSERT INTO ledger VALUES (-9, 0)");
+    }
+    lab[old].query("INSERT INTO ledger VALUES (-9, 0); DELETE FROM ledger WHERE id = -9");
+    let ledger = lab.start_ledger().await;
+    lab.servers[old].kill();
+    lab.wait_alert(&["promotion_refused", "leave its IO thread running"])
+        .await;
+    for replica in [first, second] {
+        lab[replica].query("SET sql_log_bin = 0; DELETE FROM ledger WHERE id = -9");
+    }
+    for replica in [first, second] {
+        lab[replica].query("START REPLICA SQL_THREAD");
+    }
+    lab.wait_writer(&[first, second]).await;
+    lab.check(ledger).await;
+    lab.rejoin(old).await;
 }
 
 /// Vitess 17288: the demotion of a primary hung behind a commit that waited for a replica.

@@ -130,6 +130,8 @@ words! {
         RemoveAcker = "remove_acker",
         /// The executor ends sessions that block a replica.
         EndSessions = "end_sessions",
+        /// The executor logs a position that the next writer must have.
+        NotePosition = "note_position",
         /// The first stage of a cutover in a managed domain. `Drain`, `Fence`, `CatchUp` and `Turn`
         /// follow, and `Move` or `Undo` decides.
         Attach = "attach",

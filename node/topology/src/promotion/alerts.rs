@@ -11,7 +11,7 @@ use super::upkeep::Upkeep;
 use super::waits::Wait;
 use super::{
     Cause, Effect, Inspection, LackKind, Memory, Problem, ReplicaFault, Sender, Situation, Step,
-    Waiting,
+    Waiting, relay_logs,
 };
 use crate::decide::{Alert, AlertKind};
 
@@ -296,10 +296,15 @@ pub(super) fn of_hindrance(
             let missing =
                 (server.iter().chain(old)).filter(|server| situation.answer(server).is_none());
             let awaited: Vec<_> = missing.map(ToString::to_string).collect();
-            let advice = if awaited.is_empty() {
+            let comeback =
+                (!awaited.is_empty()).then(|| format!("bring back {}", awaited.join(" or ")));
+            let repair = (server.as_ref())
+                .and_then(|server| relay_logs::repair(server, situation.answer(server)?));
+            let remedies: Vec<_> = comeback.into_iter().chain(repair).collect();
+            let advice = if remedies.is_empty() {
                 String::new()
             } else {
-                format!(" To do: bring back {}.", awaited.join(" or "))
+                format!(" To do: {}.", remedies.join("; or "))
             };
             let text = format!("no server is promoted: {why}. Writes wait.{advice}{force}");
             Some(alert(AlertKind::PromotionRefused, server.as_ref(), text))

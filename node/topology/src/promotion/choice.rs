@@ -8,7 +8,7 @@ use quorumsql_types::ServerAddress;
 
 use super::diagnosis::{Upstream, diagnose, shortened};
 use super::waits::Wait;
-use super::{Backlog, Hold, Inspection, Situation, fitness, zones};
+use super::{Backlog, Hold, Inspection, Situation, fitness, relay_logs, watermark, zones};
 use crate::Position;
 
 /// Why no server is promoted now.
@@ -161,8 +161,19 @@ fn best_acker<'a>(
     is_late: bool,
 ) -> Result<(&'a ServerAddress, &'a Inspection), Hindrance> {
     let ackers = witnesses(situation)?;
-    if let Some((acker, _)) = ackers.iter().find(|(_, own)| !own.is_revoked) {
-        return Err(Hindrance::Waits((*acker).clone(), Wait::Revocation));
+    let receivers = ackers.iter().filter(|(_, own)| !own.is_revoked);
+    let is_at_stake = |acker: &ServerAddress| relay_logs::is_at_stake(situation, acker);
+    if let Some(&(acker, own)) = receivers.min_by_key(|(acker, _)| is_at_stake(acker)) {
+        if !is_at_stake(acker) {
+            return Err(Hindrance::Waits(acker.clone(), Wait::Revocation));
+        }
+        let applier = (ackers.iter()).find(|(_, other)| {
+            other.backlog == Backlog::Applying && other.has_received_all_of(own)
+        });
+        return Err(match (applier, flaw(own)) {
+            (Some((applier, _)), _) => Hindrance::Waits((*applier).clone(), Wait::Backlog),
+            (None, flaw) => flawed(acker, &flaw.unwrap_or_default()),
+        });
     }
     let positions = || {
         let each = ackers
@@ -209,9 +220,9 @@ fn best_acker<'a>(
         (Backlog::Stuck(_), Some(flaw)) => return Err(flawed(target, &flaw)),
         _ => return Err(Hindrance::Waits(target.clone(), Wait::Backlog)),
     }
-    let logged = situation.promotion().position.as_ref();
-    if let Some(logged) = logged.filter(|logged| !inspection.history.includes(logged)) {
-        let text = format!("no synchronous replica has {logged}, which one of them once had");
+    let watermark = situation.promotion().position.as_ref();
+    if let Some(lost) = watermark.filter(|position| !inspection.history.includes(position)) {
+        let text = format!("no synchronous replica has {lost}, which one of them once had");
         return Err(Hindrance::Refused(None, text));
     }
     if !ackers.iter().all(|(_, other)| inspection.has_all_of(other)) {
@@ -306,9 +317,11 @@ fn lack_of_ackers(situation: &Situation<'_>, target: &ServerAddress) -> Hindranc
 pub(super) fn loss(situation: &Situation<'_>, target: &ServerAddress) -> String {
     let promotion = situation.promotion();
     let own = situation.answer(target);
+    let missed = own.and_then(|own| watermark::missed_by(situation, own));
     let is_whole = |ackers: Vec<(_, &Inspection)>| {
         own.is_some_and(|own| {
             !matches!(own.backlog, Backlog::Stuck(_))
+                && missed.is_none()
                 && ackers
                     .iter()
                     .all(|(_, other)| own.has_received_all_of(other))
@@ -349,7 +362,8 @@ pub(super) fn loss(situation: &Situation<'_>, target: &ServerAddress) -> String 
     let positions = [target]
         .into_iter()
         .chain(others)
-        .map(|server| situation.describe_position(server));
+        .map(|server| situation.describe_position(server))
+        .chain(missed.map(|position| format!("a synchronous replica has had {position}")));
     format!(
         "loses every acknowledged write that {target} lacks ({}){spread}{wait}",
         positions.collect::<Vec<_>>().join(", ")

@@ -1,8 +1,9 @@
 //! Tells a MySQL or MariaDB replica's errant transactions from those that writers wrote, also when
 //! the writer is down.
 //!
-//! A transaction is errant if the replica has made it, and nothing shows that a writer had it: not
-//! the writer's last known history, not the Raft log, and no other synchronous replica.
+//! A transaction is errant if the replica or a synchronous replica has made it, and neither the
+//! writer's last known history nor the Raft log has it. That a second replica has the transaction
+//! excuses it only while nothing at all is known of the writer.
 //!
 //! Without the writer's history, the commits of a former writer can be taken for errant. That can
 //! refuse a failover, but loses nothing. The protection has begun with a barrier, which is a commit
@@ -57,19 +58,30 @@ pub fn mark_errant(
         monitored,
         promotion.position.as_ref(),
     ];
-    let errant = |server: &ServerAddress| {
+    let of_writers: Vec<_> = of_writers.into_iter().flatten().collect();
+    let replica = |server: &ServerAddress| {
         let was_primary = server == primary || promotion.old_writer.as_ref() == Some(server);
-        let replica = answer(server).filter(|own| !own.is_writable && !was_primary)?;
-        let others = promotion.ackers.iter().filter(|acker| *acker != server);
-        let mut known = (others.filter_map(answer))
-            .flat_map(|other| [&other.history, &other.received])
-            .chain(of_writers.into_iter().flatten());
-        // With nothing to compare with, there is no evidence against the replica.
-        let extra = replica.applied.beyond(known.next()?)?;
-        let extra = known.try_fold(extra, |extra, known| extra.beyond(known))?;
+        answer(server).filter(|own| !own.is_writable && !was_primary)
+    };
+    let has_made = |server: &ServerAddress, part: &Position| {
         let lacked = last.and_then(|last| last.lacked.get(server));
+        replica(server).is_some_and(|own| own.has_made_any_of(part))
+            || lacked.is_some_and(|lacked| lacked.includes(part))
+    };
+    let errant = |server: &ServerAddress| {
+        // Another member may be a copy with the writer's own `server_id`. An acker cannot.
+        let others = promotion.ackers.iter().filter(|acker| *acker != server);
+        let mut known = of_writers.clone();
+        if known.is_empty() {
+            let others = others.clone().filter_map(answer);
+            known.extend(others.flat_map(|other| [&other.history, &other.received]));
+        }
+        // With nothing to compare with, there is no evidence against the replica.
+        let (first, rest) = known.split_first()?;
+        let extra = replica(server)?.applied.beyond(first)?;
+        let extra = (rest.iter()).try_fold(extra, |extra, known| extra.beyond(known))?;
         select(&extra, |part| {
-            replica.has_made_any_of(part) || lacked.is_some_and(|lacked| lacked.includes(part))
+            has_made(server, part) || others.clone().any(|other| has_made(other, part))
         })
     };
     let found: Vec<_> = inspections.keys().map(errant).collect();

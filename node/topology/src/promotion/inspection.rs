@@ -288,6 +288,10 @@ impl Inspection {
         (self.lacks.iter()).find(|lack| lack.kind == LackKind::Optional(purpose))
     }
 
+    pub(super) fn is_mariadb(&self) -> bool {
+        self.origin.is_some()
+    }
+
     pub(super) fn timeline(&self) -> Option<u32> {
         self.wal.as_ref().map(|wal| wal.timeline)
     }
@@ -351,12 +355,14 @@ impl Inspection {
             && self.applied.contains(&other.applied)
     }
 
-    /// Whether `writer` has everything that this replica has received, apart from the replica's own
-    /// errant transactions, which no client of `writer` has seen.
+    /// Whether `writer` has everything that this replica has received, apart from errant
+    /// transactions, which no client of `writer` has seen.
     pub(super) fn is_covered_by(&self, writer: &Self) -> bool {
-        let Some(extra) = self.received.beyond(&writer.history) else {
-            return writer.history.includes(&self.received);
+        let received = self.received_from_writers();
+        let Some(extra) = received.beyond(&writer.history) else {
+            return writer.history.includes(&received);
         };
+        // The replica's own transactions are errant, also where nothing has marked them yet.
         if let Some(uuid) = &self.uuid {
             return extra.is_only_from(uuid);
         }

@@ -1,5 +1,6 @@
-//! The executor's memory between rounds. The memory paces the work, and lets `doubt` compare
-//! rounds. The proof rests on the Raft log alone, so a new leader starts without the memory.
+//! The executor's memory between rounds. The memory paces the work, and lets `doubt` and
+//! `watermark` compare rounds. The proof rests on the Raft log alone, so a new leader starts
+//! without the memory.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -27,8 +28,7 @@ pub struct Memory {
     pub(super) ended: super::blockers::Ended,
     /// When sessions were last ended.
     pub(super) ended_at: Option<Instant>,
-    /// The furthest position that a synchronous replica of the present writer has applied.
-    pub(super) replayed: Option<crate::Position>,
+    pub(super) watermark: Option<super::watermark::Watermark>,
     /// The conditions noted in this round; `previous` has those of the last. A condition ends when
     /// a round does not note it.
     current: BTreeMap<(ServerAddress, Topic), Instant>,
@@ -101,6 +101,7 @@ impl Memory {
             self.identity.clone_from(&situation.state.identity);
             self.confirmations = before.confirmations;
             self.last_primary = before.last_primary;
+            self.watermark = before.watermark;
             // The clock starts after the drain, so that a long drain does not use up the time that
             // blocking sessions get.
             if matches!(promotion.step, Some(Step::Revoke | Step::Promote)) {

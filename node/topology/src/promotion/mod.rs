@@ -14,7 +14,8 @@
 //! 4. The ackers hold prefixes of one history, so the longest has every acknowledged write
 //!    (`choice`). A replica's own transactions are no part of that history (`errant`).
 //! 5. An acker must still have everything that it confirmed. MySQL and MariaDB can lose their relay
-//!    log in a restart, which also clears the semi-sync flag.
+//!    log in a restart, which also clears the semi-sync flag. Other losses show against the
+//!    `watermark`, and no step causes one (`relay_logs`).
 //! 6. Points 2 and 4 can be broken from outside: a copy of an acker confirms in its place, or a
 //!    restore begins another history. Each round looks for both, and ends the protection (`doubt`).
 //!    Commits that a copy has confirmed since the last round remain at risk.
@@ -40,6 +41,7 @@ mod memory;
 mod options;
 pub mod rebuild;
 mod rehearsal;
+mod relay_logs;
 mod repeats;
 mod request;
 mod situation;
@@ -54,6 +56,7 @@ mod testimony;
 mod tests;
 mod upkeep;
 mod waits;
+mod watermark;
 mod work;
 mod zones;
 
@@ -93,10 +96,17 @@ pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
     }
     alerts.extend(statements::alert(situation, memory));
     let doubt = doubt::find(situation, memory);
+    // The steps compare with the watermark, and their entries log it.
+    let raised = watermark::observe(situation, memory);
+    let raised = &Situation {
+        state: &raised,
+        ..*situation
+    };
     let mut is_weakened = false;
+    let mut is_stalled = false;
     let (mut work, hindrance) = match (state.promotion.step, writer) {
-        (Some(step), _) => steps::advance(situation, memory, step),
-        (None, Some(writer)) => steps::begin(situation, memory, writer).unwrap_or_else(|| {
+        (Some(step), _) => steps::advance(raised, memory, step),
+        (None, Some(writer)) => steps::begin(raised, memory, writer).unwrap_or_else(|| {
             let failures = alerts::failures(situation, memory);
             let troubles = alerts::troubles(situation, memory, writer);
             let own = situation.answer(writer).filter(|own| own.is_writable);
@@ -109,11 +119,12 @@ pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
             ));
             is_weakened =
                 state.promotion.protected && upkeep.as_ref().and_then(Upkeep::weakness).is_some();
+            is_stalled = upkeep.as_ref().is_some_and(Upkeep::is_stalled);
             (upkeep.and_then(|upkeep| upkeep.work()), None)
         }),
         (None, None) => (None, None),
     };
-    alerts.extend(hindrance.and_then(|one| alerts::of_hindrance(situation, memory, one)));
+    alerts.extend(hindrance.and_then(|one| alerts::of_hindrance(raised, memory, one)));
     let mut rehearsal = rehearsal::rehearse(situation, memory);
     if let Some(doubt) = doubt {
         doubt.explain(&mut alerts, rehearsal.as_mut());
@@ -128,8 +139,9 @@ pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
     memory.earlier.clone_from(situation.inspections);
     // Not even a freeze may leave a domain marked as protected when it is not.
     let may_act = situation.is_automatic() || state.promotion.by_operator || is_weakened;
+    let work = slots::amend(situation, memory, work.filter(|_| may_act));
     Next {
-        work: slots::amend(situation, memory, work.filter(|_| may_act)),
+        work: work.or_else(|| watermark::note(situation, memory, is_stalled).map(Work::from)),
         alerts,
         rehearsal,
         diagnoses: memory.faults.all_confirmed(),

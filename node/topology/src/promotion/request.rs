@@ -7,7 +7,9 @@ use super::choice::{self, Hindrance};
 use super::doubt::timelines;
 use super::situation::entry;
 use super::steps::{self, LOST, STUCK};
-use super::{Entry, Promotion, SWITCHED_OVER, Sighting, Situation, Step, fitness, storage, zones};
+use super::{
+    Entry, Promotion, SWITCHED_OVER, Sighting, Situation, Step, fitness, storage, watermark, zones,
+};
 use crate::decide::{Action, Refusal, RoleRequest};
 use crate::{Assignment, Reason, Role};
 
@@ -259,6 +261,14 @@ fn fail_over_to(
         );
         return Err((Reason::StaleData, why));
     }
+    let own = situation.answer(server);
+    if let Some(missed) = own.and_then(|own| watermark::missed_by(situation, own)) {
+        let why = format!(
+            "it lacks {missed}, which a synchronous replica once had. PROMOTE … FORCE {}",
+            choice::loss(situation, server)
+        );
+        return Err((Reason::StaleData, why));
+    }
     let mut entry = steps::fail_over(situation, old, &format!("is replaced by {server}"));
     entry.reason = Reason::Operator;
     entry.promotion.target = Some(server.clone());
@@ -305,7 +315,6 @@ fn force(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
         step: Some(Step::Revoke),
         old_writer: old_writer.cloned(),
         target: Some(server.clone()),
-        position: None,
         forced: true,
         ..before.clone()
     };
@@ -349,6 +358,13 @@ fn abort(situation: &Situation<'_>) -> Outcome {
             "that would go back to {old}, which {state}, and which was the last writer or the last target; bring it back, or see SHOW FAILOVER STATUS for what the promotion waits for"
         );
         return Err((Reason::Down, why));
+    }
+    if (situation.answer(old)).is_some_and(|own| !watermark::is_on_old_writer(situation, own)) {
+        let why = format!(
+            "{old} lacks writes that a synchronous replica once had. PROMOTE … FORCE {}",
+            choice::loss(situation, old)
+        );
+        return Err((Reason::StaleData, why));
     }
     if before.goes_back() {
         return Ok(take_over(situation));

@@ -23,8 +23,8 @@ pub struct Promotion {
     pub old_writer: Option<ServerAddress>,
     /// The next writer, once an operator or the executor has chosen it.
     pub target: Option<ServerAddress>,
-    /// The position that the next writer must have. This is a synchronous replica's position when
-    /// the target was chosen, commits stalled or the promotion was abandoned.
+    /// The position that the next writer must have. This is the watermark, and from step `promote`
+    /// on a synchronous replica's position when the target was chosen or the promotion abandoned.
     pub position: Option<Position>,
     /// An operator began the promotion, so it continues in a frozen domain.
     pub by_operator: bool,

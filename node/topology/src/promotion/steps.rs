@@ -21,7 +21,7 @@ use super::{
     Backlog, Entry, Inspection, Memory, Operation, Promotion, SWITCHED_OVER, Sighting, Situation,
     Step, Work,
 };
-use super::{blockers, bystanders, statements, succession, testimony};
+use super::{blockers, bystanders, relay_logs, statements, succession, testimony, watermark};
 use crate::decide::Action;
 use crate::{Assignment, Reason, Role};
 
@@ -115,6 +115,7 @@ pub(super) fn fail_over(situation: &Situation<'_>, writer: &ServerAddress, what:
         step: Some(Step::Revoke),
         old_writer: Some(writer.clone()),
         target: None,
+        position: watermark::current(situation),
         ..situation.promotion().clone()
     };
     let summary =
@@ -135,11 +136,13 @@ pub(super) fn go_back(
     known: bool,
 ) -> Entry {
     let before = situation.promotion();
+    let protected = before.protected && !known;
+    let watermark = before.position.clone().filter(|_| protected);
     let promotion = Promotion {
-        protected: before.protected && !known,
+        protected,
         step: Some(Step::Promote),
         target: Some(old.clone()),
-        position: succession::position_for_going_back(situation),
+        position: succession::position_for_going_back(situation).or(watermark),
         forced: false,
         ..before.clone()
     };
@@ -358,6 +361,7 @@ fn is_whole(situation: &Situation<'_>, old: &Inspection) -> bool {
         .filter_map(|acker| situation.answer(acker));
     !old.may_lack_commits
         && !timelines::is_unlogged(situation, old)
+        && watermark::is_on_old_writer(situation, old)
         && ackers.all(|acker| !acker.is_writable && acker.is_covered_by(old))
 }
 
@@ -408,7 +412,8 @@ fn receivers<'a>(situation: &Situation<'a>) -> impl Iterator<Item = &'a ServerAd
 }
 
 fn revoke(situation: &Situation<'_>, memory: &Memory, but: Option<&ServerAddress>) -> Option<Work> {
-    let servers = receivers(situation).filter(|server| Some(*server) != but);
+    let servers = receivers(situation)
+        .filter(|server| Some(*server) != but && !relay_logs::is_at_stake(situation, server));
     memory.at_once(servers.map(|server| (server.clone(), Operation::Revoke)))
 }
 

@@ -45,7 +45,7 @@ pub(super) fn replace(
     Some(entry)
 }
 
-/// The position to log when going back: the furthest that a synchronous replica has received.
+/// The position to log when going back: the furthest that a synchronous replica has ever received.
 /// `None` if the synchronous replicas may lack acknowledged writes.
 pub(super) fn position_for_going_back(situation: &Situation<'_>) -> Option<Position> {
     let ackers = choice::witnesses(situation).ok()?;
@@ -55,7 +55,7 @@ pub(super) fn position_for_going_back(situation: &Situation<'_>) -> Option<Posit
             .iter()
             .all(|(_, other)| own.has_received_all_of(other))
     };
-    replicas
-        .find(has_all)
-        .map(Inspection::received_from_writers)
+    let received = replicas.find(has_all)?.received_from_writers();
+    let watermark = situation.promotion().position.clone();
+    (watermark.into_iter().chain([received])).max_by_key(Position::progress)
 }

@@ -46,6 +46,7 @@ const ACTIONS = new Map([
   ["take_over", "taken over"],
   ["remove_acker", "acker removed"],
   ["end_sessions", "blocking sessions ended"],
+  ["note_position", "position noted"],
   ["attach", "new side's standbys attached"],
   ["fence", "old side closed"],
   ["catch_up", "new side catching up"],

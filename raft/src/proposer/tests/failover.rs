@@ -430,3 +430,27 @@ async fn a_lost_writers_position_passes_a_freeze_and_is_kept_until_an_opening() 
     lab.command(writer(Some("b"))).await;
     assert_eq!(lab.domain().last_position, None);
 }
+
+#[tokio::test]
+async fn a_freeze_passes_a_managed_domains_position_but_no_other_change() {
+    let lab = Lab::with_domains().await;
+    lab.ok("INSERT INTO failover_domains (protocol, writer_hostgroup, executor) VALUES ('mysql', 10, 'managed')")
+        .await;
+    lab.copy(load("failover")).await;
+    let state = |position: &str, acker: &str| {
+        Effect::Roles(pb::RoleChange {
+            promotion: Some(pb::Promotion {
+                protected: true,
+                ackers: vec![acker.into()],
+                position: Some(position.into()),
+                ..pb::Promotion::default()
+            }),
+            ..pb::RoleChange::default()
+        })
+    };
+    lab.command(state("6", "b:1")).await;
+    lab.command(freeze()).await;
+    assert_eq!(lab.decide(state("7", "b:1")).await, Committed);
+    assert_eq!(lab.decide(state("8", "c:1")).await, DecisionResult::Frozen);
+    assert_eq!(lab.domain().promotion.position.as_deref(), Some("7"));
+}

@@ -294,7 +294,7 @@ fn wrong_replication(
             let change = dialect.change_source_title();
             lacks.push(blocking(
                 format!("it applies changes with a delay of {delay} s, but its promotion_rule is not must_not"),
-                format!("STOP REPLICA; {change} {option} = 0; START REPLICA"),
+                format!("while the writer runs, because this discards the relay log: STOP REPLICA; {change} {option} = 0; START REPLICA"),
             ));
         }
     }

@@ -17,7 +17,7 @@ const MYSQL_ERRANT_REMEDY: &str = "read them in its binary log. If they changed 
     SET gtid_next = 'AUTOMATIC'";
 
 const MARIADB_ERRANT_REMEDY: &str = "read them in its binary log. If they changed no data, as FLUSH does, \
-    run on the replica: RESET MASTER; START SLAVE SQL_THREAD";
+    and while the writer is up, run on the replica: RESET MASTER; START SLAVE SQL_THREAD";
 
 pub(super) fn diagnose(pair: Pair<'_>) -> Option<Diagnosis> {
     // Extra transactions come first, because they make either thread fail.

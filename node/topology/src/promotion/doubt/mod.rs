@@ -32,7 +32,7 @@ pub(super) fn find(situation: &Situation<'_>, memory: &mut Memory) -> Option<Dou
     let doubt = timelines::doubt(situation, writer);
     if timelines::needs_adoption(situation, writer) {
         // The positions so far belong to another history.
-        (memory.confirmations, memory.replayed) = Default::default();
+        memory.confirmations = Confirmations::default();
     }
     let doubt = doubt.or((memory.confirmations).check(situation, &memory.earlier, writer));
     // A new leader needs two rounds to find what its predecessor knew.

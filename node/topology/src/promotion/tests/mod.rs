@@ -20,6 +20,7 @@ mod strong_reads;
 mod synchronous;
 mod takeovers;
 mod topologies;
+mod watermarks;
 mod zones;
 
 use quorumsql_types::Protocol::{self, Mysql, Pgsql};

@@ -155,7 +155,7 @@ fn no_acknowledged_write_is_lost_and_every_domain_recovers() {
     let (mut promotions, mut forced) = (0, 0);
     let mut unseen = vec![
         "the executor ends session",
-        "which wait; a synchronous replica has replayed",
+        "note_position: a synchronous replica has had",
         "is reached by no synchronous replica",
         "has a full disk",
         "revoke: the target",

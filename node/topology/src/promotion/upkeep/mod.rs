@@ -25,8 +25,8 @@ use quorumsql_types::ServerAddress;
 use super::memory::Topic;
 use super::situation::{entry, names};
 use super::{Backlog, Gap, Inspection, Memory, Operation, Promotion, Situation, Waiting, Work};
+use crate::Reason;
 use crate::decide::Action;
-use crate::{Position, Reason};
 
 /// How long the confirmation of a received commit may take. After this time, no confirmation will
 /// come.
@@ -114,10 +114,6 @@ impl<'a> Upkeep<'a> {
         own: &'a Inspection,
     ) -> Self {
         let (promotion, now, timeout) = (situation.promotion(), situation.now, situation.timeout);
-        let ackers = (promotion.ackers.iter()).filter_map(|acker| situation.answer(acker));
-        let replayed = ackers.filter(|replica| replica.receives_from(writer));
-        let replayed = replayed.map(|replica| replica.applied.clone());
-        memory.replayed = (replayed.chain(memory.replayed.take())).max_by_key(Position::progress);
         let stall = if is_stalled(own, writer, memory) {
             memory.note(writer, Topic::Stalled, now)
         } else {
@@ -169,7 +165,6 @@ impl<'a> Upkeep<'a> {
         }
         (self.end_waiting())
             .or_else(|| super::blockers::end(self.situation, self.memory, self.stall))
-            .or_else(|| self.log_stall())
             .or_else(|| self.attach_ackers())
             .or_else(|| self.require())
             .or_else(|| self.free_commits())
@@ -215,25 +210,6 @@ impl<'a> Upkeep<'a> {
         situation.is_pgsql()
             && situation.domain.policy.min_copies > 1
             && (self.promotion.ackers.iter()).any(|acker| situation.objection(acker).is_none())
-    }
-
-    /// Logs the position of the synchronous replicas during a stall. The replicas may be away for
-    /// long, and return from an old backup.
-    fn log_stall(&self) -> Option<Work> {
-        let position = self.memory.replayed.as_ref()?;
-        let is_logged = (self.promotion.position.as_ref()).is_some_and(|it| it.contains(position));
-        if is_logged || !self.promotion.protected || !self.is_stalled() || !self.outlasts_stalls() {
-            return None;
-        }
-        let summary = format!(
-            "no replica confirms the commits of {}, which wait; a synchronous replica has replayed {position}",
-            self.writer
-        );
-        let promotion = Promotion {
-            position: Some(position.clone()),
-            ..self.promotion.clone()
-        };
-        Some(entry(Action::Protect, Reason::Upkeep, summary, promotion).into())
     }
 
     /// Why commits are unsafe, or do not complete.

@@ -12,7 +12,7 @@ use quorumsql_proto::log::{self as pb, decision::Effect};
 use rusqlite::{OptionalExtension, ToSql, params, params_from_iter};
 
 use super::{cutover, promotion};
-use crate::failover::{self, DecisionResult, DomainRecord, OF_DOMAIN};
+use crate::failover::{self, DecisionResult, DomainRecord, FROZEN_POSITION_LEVEL, OF_DOMAIN};
 use crate::integer::signed;
 use crate::state_machine::apply::Context;
 use crate::state_machine::result::ApplyResult;
@@ -39,6 +39,7 @@ pub(crate) fn apply(
             op,
             &before,
             context.term,
+            context.meta.schema_version,
             limit(context, "failover-openings_max")?,
         )
     };
@@ -74,7 +75,13 @@ pub(crate) fn apply(
     Ok(ApplyResult::ok(context.index))
 }
 
-fn check(op: &pb::Decision, domain: &DomainRecord, term: u64, openings_max: u32) -> DecisionResult {
+fn check(
+    op: &pb::Decision,
+    domain: &DomainRecord,
+    term: u64,
+    level: u32,
+    openings_max: u32,
+) -> DecisionResult {
     if domain
         .lock
         .is_none_or(|lock| (lock.token, lock.term) != (op.token, term))
@@ -86,6 +93,11 @@ fn check(op: &pb::Decision, domain: &DomainRecord, term: u64, openings_max: u32)
     }
     match &op.effect {
         _ if op.by_operator => DecisionResult::Committed,
+        Some(Effect::Roles(change))
+            if level >= FROZEN_POSITION_LEVEL && promotion::only_notes_position(change, domain) =>
+        {
+            DecisionResult::Committed
+        }
         Some(Effect::Roles(change))
             if domain.freeze.is_some() && !promotion::only_unprotects(change) =>
         {

@@ -3,6 +3,8 @@
 use quorumsql_proto::log::{self as pb, decision::Effect};
 use rusqlite::{Connection, params};
 
+use crate::failover::DomainRecord;
+
 /// The domains that RUNTIME hands to the executor.
 const MANAGED: &str = "SELECT protocol, writer_hostgroup FROM base_runtime_failover_domains WHERE executor = 'managed'";
 
@@ -69,4 +71,20 @@ pub(super) fn only_unprotects(change: &pb::RoleChange) -> bool {
     change.roles.is_empty()
         && change.removed.is_empty()
         && change.promotion.as_ref().is_some_and(is_unprotected)
+}
+
+/// Whether a change says no more than which position the next writer must have. That evidence must
+/// outlast the leader, also in a freeze.
+pub(super) fn only_notes_position(change: &pb::RoleChange, domain: &DomainRecord) -> bool {
+    let is_note = |state: &pb::Promotion| {
+        let rest = pb::Promotion {
+            position: domain.promotion.position.clone(),
+            ..state.clone()
+        };
+        state.position != domain.promotion.position && rest == domain.promotion
+    };
+    change.roles.is_empty()
+        && change.removed.is_empty()
+        && !change.counts_as_opening
+        && change.promotion.as_ref().is_some_and(is_note)
 }
