@@ -70,6 +70,7 @@ pub use self::core::{
 pub use divergence::Leave;
 pub use handle::Consensus;
 pub use identity::Identity;
+pub use network::MAX_STATEMENT_BYTES;
 pub use network::limited_stream::{LimitLifter, LimitedStream, StreamLimiter, StreamLimits};
 pub use network::pending_logins::{PendingLogin, PendingLogins};
 pub use network::seeds::Seeds;

@@ -1,16 +1,29 @@
-//! Refuses statements that would overflow SQLite's stack and so end the process.
+//! Refuses statements that would exhaust the memory or overflow SQLite's stack, and so end the process.
 //!
 //! SQLite limits the depth of each expression as written, but then merges subqueries, whose depths add up. Every level
 //! needs a word or an operator, so the count of words and operators bounds the total depth.
 
+use quorumsql_raft::MAX_STATEMENT_BYTES;
 use quorumsql_sql::SqlError;
 use quorumsql_sql::lexer::{Kind, tokens};
+use quorumsql_store::command::Rejection;
 
-use super::error::handler_error;
+use super::error::{handler_error, rejection};
 
 /// The most words and operators of a statement with subqueries. A stack of 2 MiB holds this many levels, and overflows
 /// before 9,000.
 const MAX_TERMS: usize = 2000;
+
+/// Refuses a statement that is too long, before it is parsed: its tokens take up to 32 times its size.
+pub(super) fn check_length(sql: &str) -> Result<(), SqlError> {
+    if sql.len() > MAX_STATEMENT_BYTES {
+        return Err(rejection(Rejection::long_statement(
+            sql.len(),
+            MAX_STATEMENT_BYTES,
+        )));
+    }
+    Ok(())
+}
 
 /// Refuses a statement that could be too deep.
 pub(super) fn check(sql: &str) -> Result<(), SqlError> {

@@ -14,6 +14,9 @@ use super::database::{Column, ColumnKind, Description, Done, Rows, StatementResu
 /// The largest result that is buffered for a client, counting the bytes of the values.
 const MAX_RESULT_BYTES: usize = 256 * 1024 * 1024;
 
+/// The memory of a row beside its values, which is most of a narrow row.
+const ROW_BYTES: usize = 64;
+
 /// The largest text or blob that a statement may create.
 const MAX_VALUE_BYTES: i32 = 64 * 1024 * 1024;
 
@@ -178,11 +181,12 @@ pub fn run(
         for at in 0..names.len() {
             let value: Value = row.get(at)?;
             size += value_size(&value);
+            if size > MAX_RESULT_BYTES {
+                return Err(EngineError::TooLarge);
+            }
             values.push(value);
         }
-        if size > MAX_RESULT_BYTES {
-            return Err(EngineError::TooLarge);
-        }
+        size += ROW_BYTES;
         rows.push(values);
     }
     let columns = columns(names, &declared, rows.first(), types);

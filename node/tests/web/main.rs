@@ -7,6 +7,7 @@
 mod accounts;
 mod client;
 mod description;
+mod limits;
 mod port;
 mod programs;
 mod statements;
@@ -27,6 +28,13 @@ fn rest_serves_the_services_to_those_who_may_call_them() {
     accounts::check(&demo);
     programs::check(&demo, programs.path());
     port::check(&mut demo);
+}
+
+#[test]
+fn a_limit_applies_before_the_work() {
+    let demo = Demo::start(1, &[]);
+    client::allow_slow_changes(&demo, 1);
+    limits::check(&demo);
 }
 
 /// `QUORUMSQL_SCREENSHOTS=DIR` keeps a picture of each page, and `QUORUMSQL_ASSETS=DIR` serves the

@@ -1,15 +1,25 @@
 //! Converts between JSON and the messages of `quorumsql.admin.v1`.
 
+use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use prost::Message as _;
+use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
+use prost::{DecodeError, Message as _};
 use prost_reflect::{
     DescriptorPool, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor, SerializeOptions,
 };
+use quorumsql_ai_tool::JsonExtent;
 use quorumsql_proto::admin::DESCRIPTOR_SET;
+use serde::ser::{Error as _, SerializeMap as _};
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
 use crate::error::ApiError;
+
+/// The most items and members of a request's JSON.
+const MAX_VALUES: usize = 100_000;
+/// The largest answer that is decoded whole. A decoded message can take a hundred times its size.
+const MAX_WHOLE_BYTES: usize = 64 << 10;
 
 pub(crate) static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(DESCRIPTOR_SET).expect("the build has made this descriptor set")
@@ -29,6 +39,11 @@ pub(crate) fn encode(
     fields: &[(String, String)],
 ) -> Result<Vec<u8>, ApiError> {
     let invalid = |error| ApiError::invalid(format!("not a valid {}: {error}", descriptor.name()));
+    if JsonExtent::of(body).values > MAX_VALUES {
+        return Err(ApiError::invalid(format!(
+            "the body has more than {MAX_VALUES} values"
+        )));
+    }
     let mut object = Map::new();
     if !body.is_empty() {
         object = serde_json::from_slice(body).map_err(invalid)?;
@@ -74,21 +89,80 @@ fn add_field(
 
 /// An answer as JSON: with the names of the .proto files, all fields, and numbers as numbers.
 pub(crate) fn to_json(descriptor: MessageDescriptor, bytes: &[u8]) -> Result<String, ApiError> {
-    let options = SerializeOptions::new()
-        .use_proto_field_name(true)
-        .skip_default_fields(false)
-        .stringify_64_bit_integers(false);
-    let message = DynamicMessage::decode(descriptor, bytes).map_err(ApiError::internal)?;
-    let mut json = serde_json::Serializer::new(Vec::new());
-    message
-        .serialize_with_options(&mut json, &options)
-        .map_err(ApiError::internal)?;
-    String::from_utf8(json.into_inner()).map_err(ApiError::internal)
+    serde_json::to_string(&Encoded { descriptor, bytes }).map_err(ApiError::internal)
+}
+
+/// A message that is decoded while it is written as JSON: the lists of a large one item by item.
+struct Encoded<'a> {
+    descriptor: MessageDescriptor,
+    bytes: &'a [u8],
+}
+
+/// The items of a message's lists of messages, by the field's name.
+type Lists<'a> = HashMap<String, Vec<Encoded<'a>>>;
+
+impl<'a> Encoded<'a> {
+    /// Returns the lists of messages, and the encoding of all other fields.
+    fn split(&self) -> Result<(Lists<'a>, Vec<u8>), DecodeError> {
+        let mut lists = Lists::new();
+        let mut others = Vec::new();
+        let mut rest = self.bytes;
+        while !rest.is_empty() {
+            let start = rest;
+            let (number, wire_type) = decode_key(&mut rest)?;
+            let mut value = rest;
+            skip_field(wire_type, number, &mut rest, DecodeContext::default())?;
+            if let Some(field) = self.descriptor.get_field(number)
+                && let Kind::Message(descriptor) = field.kind()
+                && field.is_list()
+                && wire_type == WireType::LengthDelimited
+            {
+                let length = prost::decode_length_delimiter(&mut value)?;
+                let bytes = &value[..length];
+                let list = lists.entry(field.name().into()).or_default();
+                list.push(Encoded { descriptor, bytes });
+            } else {
+                others.extend(&start[..start.len() - rest.len()]);
+            }
+        }
+        Ok((lists, others))
+    }
+
+    fn write_whole<S: Serializer>(&self, bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        let options = SerializeOptions::new()
+            .use_proto_field_name(true)
+            .skip_default_fields(false)
+            .stringify_64_bit_integers(false);
+        let message = DynamicMessage::decode(self.descriptor.clone(), bytes);
+        let message = message.map_err(S::Error::custom)?;
+        message.serialize_with_options(serializer, &options)
+    }
+}
+
+impl Serialize for Encoded<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.bytes.len() <= MAX_WHOLE_BYTES {
+            return self.write_whole(self.bytes, serializer);
+        }
+        let (lists, others) = self.split().map_err(S::Error::custom)?;
+        let members = self.write_whole(&others, serde_json::value::Serializer);
+        let members = members.map_err(S::Error::custom)?;
+        let mut object = serializer.serialize_map(None)?;
+        for (name, value) in members.as_object().into_iter().flatten() {
+            match lists.get(name) {
+                Some(items) => object.serialize_entry(name, items)?,
+                None => object.serialize_entry(name, value)?,
+            }
+        }
+        object.end()
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use quorumsql_proto::admin::{GetConfigRequest, RemoveRequest};
+    use quorumsql_proto::admin::{
+        ExecuteResponse, GetConfigRequest, RemoveRequest, SqlResult, SqlRow, SqlValue,
+    };
 
     use super::*;
 
@@ -118,6 +192,28 @@ mod tests {
             let error = encoded("ClusterAdmin/Remove", body, &[field]).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn a_large_answer_is_written_in_parts_to_the_same_json() {
+        let row = |number: u32| SqlRow {
+            values: [Some(number.to_string()), None]
+                .map(|text| SqlValue { text })
+                .into(),
+        };
+        let result = SqlResult {
+            columns: vec!["a".into(), "b".into()],
+            rows: (0..6000).map(row).collect(),
+            affected: 7,
+            ..SqlResult::default()
+        };
+        let results = vec![result, SqlResult::default()];
+        let bytes = &ExecuteResponse { results }.encode_to_vec();
+        assert!(bytes.len() > MAX_WHOLE_BYTES);
+        let descriptor = method("Sql/Execute").unwrap().output();
+        let answer = Encoded { descriptor, bytes };
+        let whole = answer.write_whole(bytes, serde_json::value::Serializer);
+        assert_eq!(serde_json::to_value(&answer).unwrap(), whole.unwrap());
     }
 
     #[test]

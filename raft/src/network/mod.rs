@@ -24,7 +24,7 @@ pub(crate) mod validity;
 pub(crate) const MAX_MESSAGE_BYTES: usize = 8 << 20;
 /// The size limit of a statement with parameters. The client's node checks the limit, so that leader and followers
 /// refuse alike.
-pub(crate) const MAX_STATEMENT_BYTES: usize = 16 << 20;
+pub const MAX_STATEMENT_BYTES: usize = 16 << 20;
 /// The size limit of a message of the `Internal` service, which must fit a forwarded transaction.
 pub(crate) const MAX_INTERNAL_BYTES: usize = quorumsql_store::command::MAX_CHANGE_BYTES + (2 << 20);
 /// The size limit of a join request.

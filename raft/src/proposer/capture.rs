@@ -175,8 +175,20 @@ fn trigger(table: &TableDescription, layer: Layer, event: &str, op: char) -> Str
             values.push(format!("{source}.{}", column.name));
         }
     }
+    let size = |source: &str| {
+        let values = table
+            .columns
+            .iter()
+            .map(|it| format!("{source}.{}", it.name));
+        format!("qs_size({})", Vec::from_iter(values).join(", "))
+    };
+    let growth = match op {
+        'i' => format!("SELECT qs_grow({});", size("NEW")),
+        'u' => format!("SELECT qs_grow({} - {});", size("NEW"), size("OLD")),
+        _ => String::new(),
+    };
     format!(
-        "CREATE TEMP TRIGGER qs_{op}_{physical} AFTER {event} ON main.{physical} WHEN qs_capturing() BEGIN \
+        "CREATE TEMP TRIGGER qs_{op}_{physical} AFTER {event} ON main.{physical} WHEN qs_capturing() BEGIN {growth} \
          SELECT RAISE(ABORT, 'one statement cannot change more than {MAX_CAPTURED_ROWS} rows') \
          WHERE (SELECT max(seq) FROM {CAPTURE}) >= {MAX_CAPTURED_ROWS}; \
          INSERT INTO {CAPTURE} ({}) VALUES ({}); END;",

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorumsql_proto::log as pb;
-use quorumsql_store::command::{Rejection, Value};
+use quorumsql_store::command::{MAX_CHANGE_BYTES, Rejection, Value};
 use quorumsql_store::sqlite_message::SqliteMessage;
 use quorumsql_store::sqlname;
 use quorumsql_store::state_machine::{StorageError, copy_to_memory, open_connection};
@@ -36,6 +36,8 @@ struct Guard {
     user: bool,
     /// The time at which any running statement is interrupted.
     deadline: Option<Instant>,
+    /// The bytes that the running statement has added to rows. Its change has at least as many.
+    grown_bytes: usize,
     /// The reason for the authorizer's first denial.
     reason: Option<String>,
     /// An error which shows that `state.db` cannot be used.
@@ -96,6 +98,7 @@ impl Speculation {
         let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
         connection
             .create_scalar_function("qs_capturing", 0, flags, move |_| Ok(watched.lock().user))?;
+        add_growth_limit(&connection, guard.clone(), flags)?;
         let watched = guard.clone();
         connection.authorizer(Some(move |context: AuthContext<'_>| {
             authorize(&watched, &context)
@@ -169,6 +172,7 @@ impl Speculation {
         {
             let mut guard = self.guard.lock();
             (guard.user, guard.reason) = (true, None);
+            guard.grown_bytes = 0;
         }
         let affected = self.execute(sql, params);
         self.guard.lock().user = false;
@@ -196,6 +200,10 @@ impl Speculation {
         if let Some(reason) = self.guard.lock().reason.take() {
             return Rejection::admin(reason);
         }
+        let grown_bytes = std::mem::take(&mut self.guard.lock().grown_bytes);
+        if grown_bytes > MAX_CHANGE_BYTES {
+            return Rejection::too_large(grown_bytes, MAX_CHANGE_BYTES);
+        }
         let rejection = Rejection::admin(visible_names(self.schema, &message_of(&error)));
         self.note(error.into());
         rejection
@@ -212,6 +220,29 @@ impl Speculation {
     pub(super) fn take_broken_file(&self) -> Option<StorageError> {
         self.guard.lock().broken_file.take()
     }
+}
+
+/// Adds the functions with which the capture triggers stop a statement as soon as its change is too large.
+fn add_growth_limit(
+    connection: &Connection,
+    guard: Arc<Mutex<Guard>>,
+    flags: FunctionFlags,
+) -> rusqlite::Result<()> {
+    connection.create_scalar_function("qs_size", -1, flags, |call| {
+        let size = |at| call.get_raw(at).as_bytes().map_or(0, <[u8]>::len);
+        Ok((0..call.len()).map(size).sum::<usize>() as i64)
+    })?;
+    connection.create_scalar_function("qs_grow", 1, flags, move |call| {
+        let growth = usize::try_from(call.get::<i64>(0)?).unwrap_or(0);
+        let mut guard = guard.lock();
+        guard.grown_bytes = guard.grown_bytes.saturating_add(growth);
+        if guard.grown_bytes > MAX_CHANGE_BYTES {
+            return Err(rusqlite::Error::UserFunctionError(
+                "the change is too large".into(),
+            ));
+        }
+        Ok(true)
+    })
 }
 
 enum StatementFailure {

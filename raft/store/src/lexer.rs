@@ -92,19 +92,23 @@ impl Token<'_> {
 /// Tokenizes `sql` as a MySQL or PostgreSQL client means the text, with `#` comments, `@@variables`
 /// and `::` casts.
 pub fn tokens(sql: &str) -> Vec<Token<'_>> {
-    scan(sql, Syntax::Client)
+    scan(sql, Syntax::Client).collect()
 }
 
 /// Tokenizes `sql` as SQLite will read the text. SQLite has no `#` comments, so a check that must
 /// see every word that SQLite executes uses this function.
 pub fn sqlite_tokens(sql: &str) -> Vec<Token<'_>> {
-    scan(sql, Syntax::Sqlite)
+    scan(sql, Syntax::Sqlite).collect()
 }
 
-fn scan(sql: &str, syntax: Syntax) -> Vec<Token<'_>> {
+fn scan(sql: &str, syntax: Syntax) -> impl Iterator<Item = Token<'_>> {
+    let first = next_token(sql, 0, syntax);
+    std::iter::successors(first, move |token| next_token(sql, token.end(), syntax))
+}
+
+/// The first token from the offset `at` on.
+fn next_token(sql: &str, mut at: usize, syntax: Syntax) -> Option<Token<'_>> {
     let bytes = sql.as_bytes();
-    let mut found = Vec::new();
-    let mut at = 0;
     while at < bytes.len() {
         let start = at;
         let kind = match bytes[at] {
@@ -173,36 +177,40 @@ fn scan(sql: &str, syntax: Syntax) -> Vec<Token<'_>> {
                 Kind::Sign
             }
         };
-        found.push(Token {
+        return Some(Token {
             kind,
             text: &sql[start..at],
             start,
         });
     }
-    found
+    None
 }
 
 /// Splits a client's query at the semicolons outside quotes and comments. Empty statements are left
 /// out.
 pub fn statements(sql: &str) -> Vec<&str> {
-    let mut pieces = Vec::new();
+    each_statement(sql).collect()
+}
+
+/// Like [`statements`], but takes no memory, however long the query is.
+pub fn each_statement(sql: &str) -> impl Iterator<Item = &str> {
+    let mut tokens = scan(sql, Syntax::Client);
     let mut start = 0;
-    let mut used = false;
-    for token in tokens(sql) {
-        if token.is_sign(';') {
-            if used {
-                pieces.push(sql[start..token.start].trim());
+    std::iter::from_fn(move || {
+        let mut is_used = false;
+        for token in tokens.by_ref() {
+            if !token.is_sign(';') {
+                is_used = true;
+                continue;
             }
+            let piece = &sql[start..token.start];
             start = token.end();
-            used = false;
-        } else {
-            used = true;
+            if is_used {
+                return Some(piece.trim());
+            }
         }
-    }
-    if used {
-        pieces.push(sql[start..].trim());
-    }
-    pieces
+        is_used.then(|| sql[start..].trim())
+    })
 }
 
 fn is_word(byte: u8) -> bool {

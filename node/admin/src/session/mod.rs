@@ -269,6 +269,8 @@ impl AdminSession {
 
 impl Session for AdminSession {
     async fn execute(&mut self, sql: &str, params: &[Value]) -> Result<StatementResult, SqlError> {
+        complexity::check_length(sql)
+            .inspect_err(|_| self.transaction.on_error(self.login.face))?;
         let sql = &*rewrite::hex_strings(sql);
         let value = |at| {
             params
@@ -309,6 +311,8 @@ impl Session for AdminSession {
     }
 
     async fn describe(&mut self, sql: &str) -> Result<Description, SqlError> {
+        complexity::check_length(sql)
+            .inspect_err(|_| self.transaction.on_error(self.login.face))?;
         let mut parameters = 0;
         let command = self.parse(&rewrite::with_parameters(sql, |at| {
             parameters = parameters.max(at + 1);

@@ -21,4 +21,4 @@ pub use self::json::{is_large_integer, large_integer, parse_json_with, replace_n
 pub use self::names::{glob, plain_name};
 pub use self::parameter::{Kind, Parameter};
 pub use self::schema::input_schema;
-pub use self::sizes::{count_within, cut, first_chars};
+pub use self::sizes::{JsonExtent, count_within, cut, first_chars};

@@ -14,6 +14,7 @@ mod details;
 mod errors;
 mod failover;
 mod health;
+pub mod limits;
 mod reflection;
 mod retrieval;
 mod sessions;
@@ -33,7 +34,6 @@ use quorumsql_proto::admin::config_server::ConfigServer;
 use quorumsql_proto::admin::failover_server::FailoverServer;
 use quorumsql_proto::admin::retrieval_server::{Retrieval, RetrievalServer};
 use quorumsql_proto::admin::setup_server::SetupServer;
-use quorumsql_proto::admin::sql_server::SqlServer;
 use quorumsql_proto::admin::traffic_server::TrafficServer;
 use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
 use quorumsql_raft::{Consensus, StreamLimits};
@@ -54,15 +54,12 @@ use self::config::ConfigService;
 use self::credentials::{Credentials, Right};
 pub use self::details::reason_of;
 use self::failover::FailoverService;
+use self::limits::{MAX_MESSAGE_BYTES, MAX_QUERY_BYTES};
 use self::retrieval::RetrievalService;
 use self::sessions::Sessions;
-use self::sql::{MAX_SQL_BYTES, SqlService};
+use self::sql::SqlService;
 use crate::preauth::{PAUSE, PreauthListener};
 
-/// The largest request. The limit is small because a request is read before its account is checked.
-const MAX_MESSAGE_BYTES: usize = 16 * 1024;
-/// The largest search request: the largest `genai-rag_query_max_bytes`, plus filters.
-const MAX_QUERY_BYTES: usize = 64 * 1024 + MAX_MESSAGE_BYTES;
 /// The request bytes that a connection may have in flight, which is HTTP/2's initial window.
 const WINDOW_BYTES: u32 = 65_535;
 /// The most concurrent calls on a connection.
@@ -157,11 +154,7 @@ impl Services {
             admin: admin.clone(),
             sessions: sessions(Right::Change),
         });
-        let sql = SqlServer::new(SqlService(sessions(Right::Read)));
-        let sql = InterceptedService::new(
-            sql.max_decoding_message_size(MAX_SQL_BYTES),
-            sessions(Right::Read),
-        );
+        let sql = InterceptedService::new(SqlService(sessions(Right::Read)), sessions(Right::Read));
         let routes = routes
             .add_service(cluster.max_decoding_message_size(MAX_MESSAGE_BYTES))
             .add_service(failover.max_decoding_message_size(MAX_MESSAGE_BYTES))

@@ -20,13 +20,17 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    pub(super) fn open<T>(&self, request: &Request<T>) -> Result<AdminSession, Status> {
-        let user = self.credentials.check(request, self.right)?;
-        let audience = if self.credentials.check(request, Right::Change).is_ok() {
+    fn audience<T>(&self, request: &Request<T>) -> Audience {
+        if self.credentials.check(request, Right::Change).is_ok() {
             Audience::Admin
         } else {
             Audience::Stats
-        };
+        }
+    }
+
+    pub(super) fn open<T>(&self, request: &Request<T>) -> Result<AdminSession, Status> {
+        let user = self.credentials.check(request, self.right)?;
+        let audience = self.audience(request);
         let peer = request
             .remote_addr()
             .ok_or_else(|| Status::internal("the client has no address"))?;
@@ -43,9 +47,10 @@ impl Sessions {
 
 /// Checks the account before the request is read, because requests can be large.
 impl Interceptor for Sessions {
-    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        self.credentials
-            .check(&request, self.right)
-            .map(|_| request)
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        self.credentials.check(&request, self.right)?;
+        let audience = self.audience(&request);
+        request.extensions_mut().insert(audience);
+        Ok(request)
     }
 }

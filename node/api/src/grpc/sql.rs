@@ -1,19 +1,49 @@
 //! `quorumsql.admin.v1.Sql`.
 
+use std::convert::Infallible;
+use std::task::{Context, Poll};
+
 use prost::Message as _;
-use quorumsql_proto::admin::sql_server::Sql;
+use quorumsql_admin::Audience;
+use quorumsql_proto::admin::sql_server::{Sql, SqlServer};
 use quorumsql_proto::admin::{ExecuteRequest, ExecuteResponse, SqlResult, SqlRow, SqlValue};
 use quorumsql_sql::{Session as _, SqlError, StatementResult, Value, lexer, value};
+use tonic::body::Body;
+use tonic::codegen::{BoxFuture, Service, http};
+use tonic::server::NamedService;
 use tonic::{Request, Response, Status};
 
 use super::MAX_DOCUMENT_BYTES;
 use super::errors::IntoStatus;
+use super::limits::{MAX_SQL_BYTES, MAX_STATS_BYTES};
 use super::sessions::Sessions;
 
-/// The largest request of the service Sql.
-pub(super) const MAX_SQL_BYTES: usize = 4 << 20;
-
+#[derive(Clone)]
 pub(super) struct SqlService(pub(super) Sessions);
+
+impl NamedService for SqlService {
+    const NAME: &str = SqlServer::<Self>::NAME;
+}
+
+/// Serves each call under the limit of its account, which the interceptor has noted.
+impl Service<http::Request<Body>> for SqlService {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<Self::Response, Infallible>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let max_bytes = match request.extensions().get() {
+            Some(Audience::Admin) => MAX_SQL_BYTES,
+            _ => MAX_STATS_BYTES,
+        };
+        let server = SqlServer::new(self.clone());
+        server.max_decoding_message_size(max_bytes).call(request)
+    }
+}
 
 impl Sql for SqlService {
     async fn execute(

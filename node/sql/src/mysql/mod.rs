@@ -16,7 +16,7 @@ use quorumsql_wire::mysql::{Capabilities, Command, PacketWriter, Status as Flags
 use tokio::net::TcpStream;
 
 use super::database::{Database, Done, Session, SqlError, StatementResult, Status};
-use super::lexer::statements;
+use super::lexer::each_statement;
 use super::listener::{Client, LOGIN_TIME, ServeOptions};
 use super::socket::Socket;
 use prepared::PreparedStatements;
@@ -167,13 +167,13 @@ impl<S: Session> Connection<S> {
             self.finish(Err(not_utf8()), sequence);
             return Ok(true);
         };
-        let mut pieces = statements(sql);
-        if pieces.is_empty() {
-            pieces.push(sql);
-        }
+        let mut pieces = each_statement(sql);
+        // The session answers a query without a statement.
+        let mut next = pieces.next().or(Some(sql));
         let mut sequence = sequence;
-        for (at, piece) in pieces.iter().enumerate() {
-            let more = at + 1 < pieces.len();
+        while let Some(piece) = next {
+            next = pieces.next();
+            let more = next.is_some();
             match self
                 .socket
                 .while_connected(self.session.execute(piece, &[]))
@@ -184,6 +184,9 @@ impl<S: Session> Connection<S> {
                     sequence = self.answer(&answer, more, sequence, false).await?;
                     if close {
                         return Ok(false);
+                    }
+                    if self.out.len() >= result::SEND_BYTES {
+                        self.socket.send(&mut self.out).await?;
                     }
                 }
                 Err(error) => {
@@ -201,7 +204,7 @@ impl<S: Session> Connection<S> {
             return Ok(());
         };
         let sql = sql.trim().trim_end_matches(';');
-        if statements(sql).len() > 1 {
+        if each_statement(sql).nth(1).is_some() {
             self.finish(
                 Err(SqlError::new(
                     1064,

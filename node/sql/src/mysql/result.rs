@@ -16,7 +16,7 @@ use crate::socket::Socket;
 use crate::value::{as_kind, text};
 
 /// The buffer size at which rows are sent.
-const SEND_BYTES: usize = 64 * 1024;
+pub(super) const SEND_BYTES: usize = 64 * 1024;
 
 /// Sends a result set, and returns the next sequence id. The last bytes stay in `out` for the
 /// caller to send.

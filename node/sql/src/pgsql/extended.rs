@@ -11,7 +11,7 @@ use quorumsql_wire::pgsql::frontend::{Bind, Format, Formats, FrontendMessage, Pa
 use super::message::{write_columns, write_done, write_notices, write_row};
 use super::parameter::parameter;
 use crate::database::{Column, Description, Session, SqlError, StatementResult, Value};
-use crate::lexer::statements;
+use crate::lexer::each_statement;
 
 /// The most prepared statements, and the most portals, of one connection.
 const MAX_NAMED: usize = 1024;
@@ -109,7 +109,7 @@ impl Extended {
         out: &mut Vec<u8>,
     ) -> Result<(), SqlError> {
         let sql = std::str::from_utf8(parse.sql).map_err(|_| super::message::not_utf8())?;
-        let pieces = statements(sql);
+        let pieces: Vec<_> = each_statement(sql).take(2).collect();
         if pieces.len() > 1 {
             return Err(SqlError::new(
                 1064,

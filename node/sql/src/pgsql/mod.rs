@@ -16,7 +16,7 @@ use quorumsql_wire::pgsql::frontend::FrontendMessage;
 use tokio::net::TcpStream;
 
 use super::database::{Database, Session, SqlError, StatementResult};
-use super::lexer::statements;
+use super::lexer::each_statement;
 use super::listener::{Client, LOGIN_TIME, ServeOptions};
 use super::socket::Socket;
 use extended::Extended;
@@ -167,8 +167,8 @@ impl<S: Session> Connection<S> {
             self.ready();
             return Ok(true);
         };
-        let pieces = statements(sql);
-        if pieces.is_empty() {
+        let mut pieces = each_statement(sql).peekable();
+        if pieces.peek().is_none() {
             backend::empty_query(&mut self.out);
         }
         for piece in pieces {
@@ -181,6 +181,9 @@ impl<S: Session> Connection<S> {
                     self.simple_answer(&answer, piece).await?;
                     if matches!(&answer, StatementResult::Done(done) if done.close) {
                         return Ok(false);
+                    }
+                    if self.out.len() >= SEND_BYTES {
+                        self.socket.send(&mut self.out).await?;
                     }
                 }
                 Err(error) => {

@@ -12,6 +12,8 @@ use axum::extract::{ConnectInfo, RawPathParams, Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodFilter, on};
+use futures::StreamExt as _;
+use quorumsql_api::grpc::limits::{MAX_STATS_BYTES, max_request_bytes};
 use quorumsql_api::web_listener::WebClient;
 use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
 use serde_json::{Value, json};
@@ -25,8 +27,8 @@ use crate::reply::{self, JSON, SharedBody, text_of};
 use crate::routes::{Method, PREFIX, ROUTES, Target};
 use crate::{Port, openapi};
 
-/// The largest body for a stats account: the account's limit on SQL, plus room for JSON's escapes.
-const MAX_STATS_BODY_BYTES: usize = 128 << 10;
+/// How many times longer a text gets in JSON that escapes all but ASCII.
+const JSON_GROWTH: usize = 3;
 /// How long consoles share one status of the cluster.
 const STATUS_AGE: Duration = Duration::from_secs(1);
 /// How long a console waits for a newer status, which takes seconds while the leader hangs.
@@ -150,33 +152,55 @@ async fn long_call(
         return call.stream(&port.web, end).await;
     }
     let max_bytes = if call.caller.is_admin {
-        MAX_DOCUMENT_BYTES
+        let of_service = max_request_bytes(call.method.parent_service().name());
+        (JSON_GROWTH * of_service).min(MAX_DOCUMENT_BYTES)
     } else {
-        MAX_STATS_BODY_BYTES
+        MAX_STATS_BYTES
     };
-    call.body = read_json(request, max_bytes).await?;
+    call.body = read_json(request, max_bytes, MAX_DOCUMENT_BYTES).await?;
     call.answer(&port.web).await.map(reply::json)
 }
 
 /// Reads the body, which may be empty. Requiring the JSON media type keeps out the forms of other
 /// sites, which cannot send that type.
-async fn read_json(request: Request, max_bytes: usize) -> Result<Bytes, ApiError> {
+///
+/// Of a body above `max_bytes`, up to `discard_bytes` more are read and dropped: a client that is
+/// still sending would see a reset connection instead of the refusal.
+async fn read_json(
+    request: Request,
+    max_bytes: usize,
+    discard_bytes: usize,
+) -> Result<Bytes, ApiError> {
     let media_type = text_of(request.headers(), "content-type");
     let is_json = media_type
         .map(|text| text.split(';').next().unwrap_or(text).trim())
         .map(|name| name.eq_ignore_ascii_case(JSON));
-    let body = axum::body::to_bytes(request.into_body(), max_bytes).await;
-    let body = body.map_err(|_| {
+    let too_large = || {
         ApiError::invalid(format!("the body is cut off or above {max_bytes} bytes"))
             .with_http(StatusCode::PAYLOAD_TOO_LARGE)
-    })?;
+    };
+    let mut parts = request.into_body().into_data_stream();
+    let mut body = Vec::new();
+    let mut length = 0;
+    while length <= max_bytes + discard_bytes
+        && let Some(part) = parts.next().await
+    {
+        let part = part.map_err(|_| too_large())?;
+        length += part.len();
+        if length <= max_bytes {
+            body.extend_from_slice(&part);
+        }
+    }
+    if length > max_bytes {
+        return Err(too_large());
+    }
     if !is_json.unwrap_or(body.is_empty()) {
         return Err(
             ApiError::invalid("send the header `Content-Type: application/json`")
                 .with_http(StatusCode::UNSUPPORTED_MEDIA_TYPE),
         );
     }
-    Ok(body)
+    Ok(body.into())
 }
 
 /// The data that a console requests at each refresh, on every page.

@@ -115,7 +115,7 @@ pub(super) async fn log_in(
     address: SocketAddr,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let body = read_json(request, MAX_LOGIN_BYTES).await?;
+    let body = read_json(request, MAX_LOGIN_BYTES, 0).await?;
     // Do not use serde's message, which may quote the password.
     let LoginRequest { user, password } = serde_json::from_slice(&body)
         .map_err(|_| ApiError::invalid(r#"send {"user": "…", "password": "…"}"#))?;

@@ -97,6 +97,19 @@ async fn the_parts_of_a_lost_leader_are_dropped() {
 }
 
 #[tokio::test]
+async fn a_statement_stops_as_soon_as_its_change_is_too_large() {
+    let lab = Lab::new().await;
+    lab.ok(&servers(500, 1)).await;
+    let update = "UPDATE mysql_servers SET comment = printf('%.*c', 1 << 20, 'x')";
+    let rejection = lab.refused(Lab::sql_op(update)).await;
+    let bytes = rejection.message.split(' ').find_map(|it| it.parse().ok());
+    assert!(
+        bytes.is_some_and(|it: usize| it < 66 << 20),
+        "{rejection:?}"
+    );
+}
+
+#[tokio::test]
 async fn a_change_above_64_mib_is_refused() {
     let lab = Lab::new().await;
     upgrade::finalize(&lab).await;

@@ -2,7 +2,7 @@
 //! statistics and the audit need.
 
 use hyper::HeaderMap;
-use quorumsql_ai_tool::cut;
+use quorumsql_ai_tool::{JsonExtent, cut};
 use rmcp::model::ProtocolVersion;
 use serde_json::Value;
 
@@ -109,28 +109,16 @@ fn is_id(id: &Value) -> bool {
 
 /// Checks the nesting depth and the number of values, without allocating.
 fn check_bounds(body: &[u8]) -> Result<(), Refusal> {
-    let (mut depth, mut values, mut in_string) = (0_usize, 0, false);
-    let mut bytes = body.iter();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'"' => in_string = !in_string,
-            b'\\' if in_string => drop(bytes.next()),
-            _ if in_string => {}
-            b'[' | b'{' => (depth, values) = (depth + 1, values + 1),
-            b']' | b'}' => depth = depth.saturating_sub(1),
-            b',' => values += 1,
-            _ => {}
-        }
-        if depth > MAX_DEPTH {
-            return Err(Refusal::NotRequest(
-                "the message nests deeper than 64 levels",
-            ));
-        }
-        if values > MAX_VALUES {
-            return Err(Refusal::NotRequest(
-                "the message has more than 10000 values",
-            ));
-        }
+    let extent = JsonExtent::of(body);
+    if extent.depth > MAX_DEPTH {
+        return Err(Refusal::NotRequest(
+            "the message nests deeper than 64 levels",
+        ));
+    }
+    if extent.values > MAX_VALUES {
+        return Err(Refusal::NotRequest(
+            "the message has more than 10000 values",
+        ));
     }
     Ok(())
 }
