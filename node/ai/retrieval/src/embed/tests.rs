@@ -490,7 +490,10 @@ async fn a_request_that_keeps_being_refused_gets_smaller_whatever_the_status() {
         // Ingest repeats a failed request in the same way.
         let mut vectors = None;
         for _ in 0..20 {
-            vectors = vectors.or(mock.embed(&["a"; 16], Duration::ZERO).await.ok());
+            vectors = mock.embed(&["a"; 16], Duration::ZERO).await.ok();
+            if vectors.is_some() {
+                break;
+            }
         }
         assert_eq!(vectors, Some(vec![vector(1.0); 16]), "{status}");
     }
