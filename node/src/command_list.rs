@@ -57,9 +57,41 @@ const CTL_COMMANDS: Groups = &[
     ),
 ];
 
+const FAILOVER_COMMANDS: Groups = &[
+    (
+        "Look",
+        &[
+            "status", "history", "decision", "watch", "verdicts", "evaluate", "locks",
+        ],
+    ),
+    (
+        "Change the writer",
+        &["prepare", "switchover", "promote", "abort"],
+    ),
+    ("Hold automatic failover", &["freeze", "unfreeze", "ack"]),
+    (
+        "Maintain a server",
+        &[
+            "downtime",
+            "end-downtime",
+            "quarantine",
+            "release",
+            "rebuild",
+        ],
+    ),
+    ("Upgrade PostgreSQL", &["scripts", "cutover"]),
+    (
+        "Rarely needed",
+        &["accept-identity", "take-over", "save-placement"],
+    ),
+];
+
 /// Makes `--help` show the commands in groups. clap itself has headings only for options.
 pub(crate) fn with_groups(program: Command) -> Command {
-    grouped(program, COMMANDS).mut_subcommand("ctl", |ctl| grouped(ctl, CTL_COMMANDS))
+    grouped(program, COMMANDS).mut_subcommand("ctl", |ctl| {
+        grouped(ctl, CTL_COMMANDS)
+            .mut_subcommand("failover", |failover| grouped(failover, FAILOVER_COMMANDS))
+    })
 }
 
 fn grouped(parent: Command, groups: Groups) -> Command {
@@ -127,7 +159,8 @@ mod tests {
     #[test]
     fn each_command_has_one_short_line_in_a_group() {
         let program = command_line();
-        for parent in [&program, program.find_subcommand("ctl").unwrap()] {
+        let ctl = program.find_subcommand("ctl").unwrap();
+        for parent in [&program, ctl, ctl.find_subcommand("failover").unwrap()] {
             let help = parent.clone().render_help().to_string();
             let (list, _) = help.split_once("Options:").unwrap();
             assert!(list.lines().all(|line| line.len() <= 80), "{list}");

@@ -112,6 +112,50 @@ pub struct Module {
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListServersRequest {}
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ServerList {
+    /// By protocol, first hostgroup and address.
+    #[prost(message, repeated, tag = "1")]
+    pub servers: ::prost::alloc::vec::Vec<DatabaseServer>,
+    /// Names the nodes whose connections are missing.
+    #[prost(string, repeated, tag = "2")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DatabaseServer {
+    /// mysql or pgsql.
+    #[prost(string, tag = "1")]
+    pub protocol: ::prost::alloc::string::String,
+    /// host:port.
+    #[prost(string, tag = "2")]
+    pub server: ::prost::alloc::string::String,
+    /// Those in which the server is now.
+    #[prost(uint32, repeated, tag = "3")]
+    pub hostgroups: ::prost::alloc::vec::Vec<u32>,
+    /// writer, reader, backup, offline, quarantined or excluded. Empty outside a failover domain, and before its first decision.
+    #[prost(string, tag = "4")]
+    pub role: ::prost::alloc::string::String,
+    /// online, unchecked, down, not_replicating, lagging, shunned, downtime, offline_soft or offline_hard.
+    #[prost(string, tag = "5")]
+    pub state: ::prost::alloc::string::String,
+    /// Absent if the server is no replica, or cannot tell.
+    #[prost(uint64, optional, tag = "6")]
+    pub lag_ms: ::core::option::Option<u64>,
+    /// Connections that run a statement, or that a session holds.
+    #[prost(uint64, tag = "7")]
+    pub used_connections: u64,
+    /// Connections that wait in a pool.
+    #[prost(uint64, tag = "8")]
+    pub idle_connections: u64,
+}
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListProblemsRequest {}
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]
@@ -1284,6 +1328,30 @@ pub mod cluster_admin_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// The database servers as this node sees them, with the connections of all nodes. Needs no quorum.
+        pub async fn list_servers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListServersRequest>,
+        ) -> std::result::Result<tonic::Response<super::ServerList>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorumsql.admin.v1.ClusterAdmin/ListServers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("quorumsql.admin.v1.ClusterAdmin", "ListServers"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Makes a token for `quorumsql join`, for one voter or learner, or for satellites. Needs an admin account.
         pub async fn create_join_token(
             &mut self,
@@ -1564,6 +1632,11 @@ pub mod cluster_admin_server {
             &self,
             request: tonic::Request<super::ListProblemsRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::ProblemList>, tonic::Status>> + std::marker::Send;
+        /// The database servers as this node sees them, with the connections of all nodes. Needs no quorum.
+        fn list_servers(
+            &self,
+            request: tonic::Request<super::ListServersRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ServerList>, tonic::Status>> + std::marker::Send;
         /// Makes a token for `quorumsql join`, for one voter or learner, or for satellites. Needs an admin account.
         fn create_join_token(
             &self,
@@ -1794,6 +1867,51 @@ pub mod cluster_admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListProblemsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorumsql.admin.v1.ClusterAdmin/ListServers" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListServersSvc<T: ClusterAdmin>(pub Arc<T>);
+                    impl<
+                        T: ClusterAdmin,
+                    > tonic::server::UnaryService<super::ListServersRequest>
+                    for ListServersSvc<T> {
+                        type Response = super::ServerList;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListServersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterAdmin>::list_servers(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListServersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -13,6 +13,7 @@ mod problems;
 pub mod prompt;
 mod pxc_handler;
 mod rag;
+mod servers;
 mod setup;
 pub mod standing;
 mod table;

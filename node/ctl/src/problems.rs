@@ -1,14 +1,14 @@
-//! The problems that `ctl status` and `ctl doctor` show first.
+//! `ctl status`, and the problems that it shares with `ctl doctor`.
 
 use quorumsql_proto::admin::{
-    Consequence, ListProblemsRequest, Problem, ProblemList, StatusResponse,
+    Consequence, DatabaseServer, ListProblemsRequest, Problem, ProblemList, StatusResponse,
 };
 use serde::Serialize;
 use tonic::Code;
 
 use crate::args::GrpcArgs;
 use crate::output::Format;
-use crate::{cluster_admin, hashes, line, refused, status, table, warn};
+use crate::{cluster_admin, hashes, line, refused, servers, status, table, warn};
 
 /// The JSON of `ctl status`.
 #[derive(Serialize)]
@@ -17,6 +17,8 @@ struct Report {
     status: StatusResponse,
     /// `None` if the node's build is too old to list problems.
     problems: Option<Vec<Problem>>,
+    /// `None` if the node's build is too old to list servers.
+    servers: Option<Vec<DatabaseServer>>,
 }
 
 /// Runs `ctl status`. Problems do not change the exit code.
@@ -25,14 +27,21 @@ pub(crate) async fn print_status(
     wants_hashes: bool,
     format: Format,
 ) -> anyhow::Result<()> {
+    // The servers are asked for first, because the node may wait for silent members.
+    let servers = servers::list(connection).await?;
     let status = status(connection).await?;
     let list = list(connection).await?;
-    list.iter().for_each(|list| warn(&list.warnings));
-    let mut page = list
-        .as_ref()
-        .map(|list| text(&list.problems, list.time_ms))
-        .unwrap_or_default()
-        + &table(&status);
+    let mut page = String::new();
+    if let Some(servers) = &servers {
+        let note = |warning| format!("connections are not all counted: {warning}");
+        warn(&Vec::from_iter(servers.warnings.iter().map(note)));
+        page += &servers::text(&servers.servers);
+    }
+    if let Some(list) = &list {
+        warn(&list.warnings);
+        page += &text(&list.problems, list.time_ms);
+    }
+    page += &table(&status);
     if wants_hashes
         || list
             .iter()
@@ -44,6 +53,7 @@ pub(crate) async fn print_status(
     let report = Report {
         status,
         problems: list.map(|list| list.problems),
+        servers: servers.map(|list| list.servers),
     };
     format.print(&report, |_| page)
 }

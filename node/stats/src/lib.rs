@@ -24,6 +24,7 @@ mod processes;
 pub mod rag;
 pub mod resources;
 pub mod sampler;
+mod server_list;
 pub mod servers;
 pub mod spelling;
 pub mod tables;

@@ -21,6 +21,8 @@ pub struct ServerState {
     pub address: ServerAddress,
     /// The first failover domain that the server is a member of.
     pub domain: Option<DomainId>,
+    /// The server's role in that domain; `None` before the domain's first decision.
+    pub role: Option<Role>,
     /// Whether the monitor reaches the server; `None` if the monitor cannot tell.
     pub answers: Option<bool>,
     /// Why the newest health check has failed.
@@ -70,6 +72,7 @@ impl ServerState {
             protocol,
             address,
             domain: None,
+            role: None,
             answers: None,
             error: String::new(),
             read_only: None,
@@ -124,6 +127,7 @@ impl ServerState {
         };
         let assignment = state.assignment(domain, member);
         self.domain = Some(domain.id);
+        self.role = state.is_decided(domain).then_some(assignment.role);
         self.is_foreign =
             self.protocol == Protocol::Pgsql && assignment.reason == Reason::WrongCluster;
         let last_facts = seen.and_then(|seen| seen.facts.as_deref());

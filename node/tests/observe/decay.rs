@@ -167,7 +167,7 @@ async fn decay(lab: &Lab) {
 
     let text = ctl(lab, 1, &["status"]);
     assert!(
-        text.starts_with("problem 1  warning ") && !text.contains('`'),
+        text.contains("\nproblem 1  warning ") && !text.contains('`'),
         "{text}"
     );
     eventually("the findings of doctor", POLLING, async || {

@@ -392,7 +392,9 @@ async fn dead_primaries(lab: &Lab, servers: &mut Servers) {
     ]);
     let text = try_output(&mut ctl).unwrap();
     assert!(
-        text.starts_with("problem 1  critical  Writes to hostgroup 1")
+        text.starts_with("protocol  hostgroups  server ")
+            && text.contains(" down ")
+            && text.contains("\nproblem 1  critical  Writes to hostgroup 1")
             && text.contains("MySQL hostgroup 10 has no writer")
             && !text.contains("hash"),
         "{text}"

@@ -10,6 +10,7 @@ mod description;
 mod limits;
 mod port;
 mod programs;
+mod servers;
 mod statements;
 
 use std::path::Path;
@@ -24,6 +25,7 @@ fn rest_serves_the_services_to_those_who_may_call_them() {
     let mut demo = Demo::start_with(3, &[], &[("QUORUMSQL_NODE__PROGRAMS_DIR", directory)]);
     client::allow_slow_changes(&demo, 3);
     description::check(&demo);
+    servers::check(&demo);
     statements::check(&demo);
     accounts::check(&demo);
     programs::check(&demo, programs.path());

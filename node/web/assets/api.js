@@ -46,11 +46,13 @@ async function call(method, path, body, extraHeaders) {
 /**
  * @template {keyof Answers} Path
  * @param {Path} path
- * @param {Record<string, string | number>} [query]
+ * @param {Record<string, string | number | string[]>} [query]
  * @returns {Promise<Answers[Path]>}
  */
 export function get(path, query = {}) {
-  const pairs = Object.entries(query).map(([name, value]) => [name, String(value)]);
+  const pairs = Object.entries(query).flatMap(([name, values]) =>
+    [values].flat().map((value) => [name, String(value)]),
+  );
   return call("GET", pairs.length > 0 ? `${path}?${new URLSearchParams(pairs)}` : path);
 }
 

@@ -2,7 +2,7 @@
 
 /** @import { Change, Consequence, Domain, Pool } from "./types.d.ts" */
 /** @import { Group } from "./rows.js" */
-import { PROTOCOL_NAMES, PROTOCOLS } from "./format.js";
+import { hostgroup, PROTOCOL_NAMES, PROTOCOLS } from "./format.js";
 import { groupBy } from "./rows.js";
 import { isInUse, poolKey } from "./servers.js";
 
@@ -19,7 +19,7 @@ export const harmless = (text) => ({ text, harmsAll: false });
 export const harmful = (text) => ({ text, harmsAll: true });
 
 /** @param {{ protocol: Pool["protocol"], hostgroup: number }} place */
-const nameOf = ({ protocol, hostgroup }) => `${PROTOCOL_NAMES[protocol]} hostgroup ${hostgroup}`;
+const nameOf = (place) => hostgroup(place.protocol, place.hostgroup);
 /** @param {Domain} domain */
 const nameOfDomain = ({ protocol, writer_hostgroup }) =>
   nameOf({ protocol, hostgroup: writer_hostgroup });

@@ -72,7 +72,7 @@ export function clock(unixMillis) {
  * @param {number} id
  */
 export function hostgroup(protocol, id) {
-  return id < 0 ? PROTOCOL_NAMES[protocol] : `${PROTOCOL_NAMES[protocol]} ${id}`;
+  return id < 0 ? PROTOCOL_NAMES[protocol] : `${PROTOCOL_NAMES[protocol]} hostgroup ${id}`;
 }
 
 /** @param {string} name such as `follow_database` */

@@ -5,9 +5,20 @@ import { badge, lines, quiet } from "./dom.js";
 import { duration } from "./format.js";
 import { conditions, worstTone } from "./problems.js";
 
+const ORDER = new Intl.Collator("en", { numeric: true });
+
 /** @param {Pool} row */
 export function poolKey(row) {
   return [row.protocol, row.hostgroup, row.hostname, row.port];
+}
+
+/**
+ * Orders by protocol, hostgroup and address.
+ * @param {Pool} a
+ * @param {Pool} b
+ */
+export function byPlace(a, b) {
+  return ORDER.compare(poolKey(a).join(), poolKey(b).join());
 }
 
 /**

@@ -13,6 +13,7 @@ import { overviewPage } from "./pages/overview.js";
 import { rulesPage } from "./pages/rules.js";
 import { serversPage } from "./pages/servers.js";
 import { sessionsPage } from "./pages/sessions.js";
+import { settingsPage } from "./pages/settings.js";
 import { statementsPage } from "./pages/statements.js";
 import { workloadPage } from "./pages/workload.js";
 import { Poller } from "./poller.js";
@@ -34,6 +35,7 @@ const PAGES = [
   { path: "statements", title: "Statements", make: statementsPage },
   { path: "sessions", title: "Sessions", make: sessionsPage },
   { path: "rules", title: "Rules", make: rulesPage },
+  { path: "settings", title: "Users and variables", make: settingsPage },
   { path: "config", title: "Configuration", make: configPage },
   { path: "failover", title: "Failover", make: failoverPage },
   { path: "workload", title: "Workload", make: workloadPage },

@@ -239,6 +239,7 @@ export type SqlRow = Record<string, string | undefined>;
 export interface Answers {
   session: Account;
   overview: Overview;
+  config: { document: string };
   "config/diff": Diff;
   "config/history": { revisions: Revision[] };
   "failover/verdicts": { servers: Verdict[] };

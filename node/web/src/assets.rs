@@ -39,6 +39,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/rules.js",
     "pages/servers.js",
     "pages/sessions.js",
+    "pages/settings.js",
     "pages/statements.js",
     "pages/workload.js",
     "poller.js",

@@ -37,6 +37,7 @@ pub(crate) const ROUTES: &[(Method, &str, Target)] = &[
     (Get,    "/stats/{view}",                     View),
     (Post,   "/sql",                              Rpc("Sql/Execute")),
     (Get,    "/cluster",                          Rpc("ClusterAdmin/Status")),
+    (Get,    "/servers",                          Rpc("ClusterAdmin/ListServers")),
     (Get,    "/problems",                         Rpc("ClusterAdmin/ListProblems")),
     (Post,   "/cluster/join-tokens",              Rpc("ClusterAdmin/CreateJoinToken")),
     (Post,   "/cluster/leave",                    Rpc("ClusterAdmin/Leave")),

@@ -1,5 +1,6 @@
 //! `quorumsql.admin.v1.ClusterAdmin`.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_admin::{AdminServer, modules};
@@ -7,13 +8,14 @@ use quorumsql_proto::admin::cluster_admin_server::ClusterAdmin;
 use quorumsql_proto::admin::create_join_token_request::Role;
 use quorumsql_proto::admin::{
     BackupRequest, CreateJoinTokenRequest, CreateJoinTokenResponse, FinalizeUpgradeRequest,
-    FinalizeUpgradeResponse, LeaveRequest, ListProblemsRequest, Member, MemberChangeResponse,
-    MemberRequest, ProblemList, Quorum, RemoveRequest, RemoveResponse, ReplaceRequest,
-    RotatePeerKeyRequest, StatusRequest, StatusResponse, TransferLeadershipRequest,
-    TransferLeadershipResponse,
+    FinalizeUpgradeResponse, LeaveRequest, ListProblemsRequest, ListServersRequest, Member,
+    MemberChangeResponse, MemberRequest, ProblemList, Quorum, RemoveRequest, RemoveResponse,
+    ReplaceRequest, RotatePeerKeyRequest, ServerList, StatusRequest, StatusResponse,
+    TransferLeadershipRequest, TransferLeadershipResponse,
 };
 use quorumsql_raft::membership::exposure;
 use quorumsql_raft::{ClusterStatus, Consensus};
+use quorumsql_runtime::Runtime;
 use quorumsql_store::command::{
     Committed, NodeChange, Op, Origin, Outcome, ReadLevel, Rejection, Request as Write, RequestId,
     random_id,
@@ -43,15 +45,22 @@ const MAX_TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct ClusterAdminService {
     consensus: Consensus,
+    runtime: Arc<Runtime>,
     admin: AdminServer,
     credentials: Credentials,
     backups: Backups,
 }
 
 impl ClusterAdminService {
-    pub(super) fn new(consensus: Consensus, admin: AdminServer, credentials: Credentials) -> Self {
+    pub(super) fn new(
+        consensus: Consensus,
+        runtime: Arc<Runtime>,
+        admin: AdminServer,
+        credentials: Credentials,
+    ) -> Self {
         Self {
             consensus,
+            runtime,
             admin,
             credentials,
             backups: Backups::new(),
@@ -178,6 +187,19 @@ impl ClusterAdmin for ClusterAdminService {
         _: Request<ListProblemsRequest>,
     ) -> Result<Response<ProblemList>, Status> {
         Ok(Response::new(self.admin.statistics().problems()))
+    }
+
+    async fn list_servers(
+        &self,
+        _: Request<ListServersRequest>,
+    ) -> Result<Response<ServerList>, Status> {
+        let admin = self.admin.clone();
+        let effective = self.runtime.effective();
+        let list = move || admin.statistics().server_list(&effective);
+        quorumsql_tasks::spawn_blocking(list)
+            .await
+            .map(Response::new)
+            .map_err(|error| Status::internal(error.to_string()))
     }
 
     #[tracing::instrument(name = "grpc.create_join_token", skip_all)]

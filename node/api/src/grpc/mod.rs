@@ -123,6 +123,7 @@ impl Services {
         let consensus = operator.consensus.clone();
         let cluster = ClusterAdminServer::new(ClusterAdminService::new(
             consensus.clone(),
+            operator.runtime.clone(),
             admin.clone(),
             credentials.clone(),
         ));

@@ -44,9 +44,11 @@ pub enum FailoverVerb {
         #[arg(long, value_name = "INDEX")]
         after: Option<u64>,
     },
-    /// What would be decided now, and why each server would or would not write.
+    /// What would be decided now, and why.
     Evaluate,
-    /// The grants and settings that each server lacks for promotion, or with --to the obstacles to a cutover.
+    /// The grants and settings that servers lack for promotion.
+    ///
+    /// With --to, the obstacles to a cutover.
     Prepare {
         /// Checks a cutover to this primary. Exits with 1 if a finding is more than a note.
         #[arg(long, value_name = "HOST:PORT")]
@@ -58,7 +60,9 @@ pub enum FailoverVerb {
         #[arg(long, requires = "to", value_name = "CAUSES", value_delimiter = ',')]
         accept: Vec<String>,
     },
-    /// Checks PostgreSQL before a major upgrade, and writes the scripts for it (docs/operate/database-upgrade.md).
+    /// Checks the servers, and writes a major upgrade's scripts.
+    ///
+    /// See docs/operate/database-upgrade.md.
     Scripts(ScriptsArgs),
     #[command(flatten)]
     Change(ChangeVerb),
@@ -124,9 +128,13 @@ pub struct ScriptsArgs {
 /// The verbs that change something.
 #[derive(Subcommand, Debug)]
 pub enum ChangeVerb {
-    /// Moves the writer role: a managed domain promotes the server, in others it must be writable.
+    /// Moves the writer role to a server, as planned work.
+    ///
+    /// A managed domain promotes the server. In other domains, the server must be writable.
     Switchover(ServerArgs),
-    /// Names the writer; only a managed domain promotes it in the database.
+    /// Names the writer, as after a failure.
+    ///
+    /// Only a managed domain promotes the server in the database.
     Promote {
         #[command(flatten)]
         target: ServerArgs,
@@ -134,7 +142,7 @@ pub enum ChangeVerb {
         #[arg(long)]
         force: bool,
     },
-    /// Moves a PostgreSQL domain to servers that follow it by logical replication.
+    /// Moves a domain to servers that replicate it logically.
     Cutover {
         #[command(flatten)]
         target: ServerArgs,
@@ -142,9 +150,11 @@ pub enum ChangeVerb {
         #[arg(long, value_name = "CAUSES", value_delimiter = ',')]
         accept: Vec<String>,
     },
-    /// Gives up a promotion or a cutover, and goes back to the old writer.
+    /// Gives up a promotion or cutover, for the old writer.
     Abort(ChangeArgs),
-    /// Stops automatic role changes, in all domains unless --hostgroup is given.
+    /// Stops automatic role changes.
+    ///
+    /// It applies to all domains unless --hostgroup is given.
     Freeze {
         /// For instance 30m [default: until `unfreeze`].
         #[arg(long = "for")]
@@ -152,9 +162,11 @@ pub enum ChangeVerb {
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Ends a freeze, in all domains unless --hostgroup is given.
+    /// Ends a freeze.
+    ///
+    /// It applies to all domains unless --hostgroup is given.
     Unfreeze(ChangeArgs),
-    /// Lets a domain that is blocked for flapping open writers again.
+    /// Ends the block of a domain whose writers have flapped.
     Ack {
         /// A decision of the domain.
         #[arg(long, value_name = "ID")]
@@ -164,9 +176,11 @@ pub enum ChangeVerb {
     },
     /// Takes a server out of use until `release`.
     Quarantine(ServerArgs),
-    /// Ends a quarantine, or withdraws the order to rebuild the server.
+    /// Ends a quarantine, or withdraws the order to rebuild.
     Release(ServerArgs),
-    /// Has the service on a replica's host replace its data with a copy of the writer; `status` shows the progress.
+    /// Replaces a replica's data with a copy of the writer.
+    ///
+    /// The service on the replica's host does the work, and `status` shows the progress.
     Rebuild {
         #[command(flatten)]
         target: ServerArgs,
@@ -174,7 +188,9 @@ pub enum ChangeVerb {
         #[arg(long)]
         discard: bool,
     },
-    /// For a while the server is no candidate and no reason for action; needs --reason.
+    /// Announces work on a server; needs --reason.
+    ///
+    /// For a while the server is no candidate and no reason for action.
     Downtime {
         #[command(flatten)]
         target: ServerArgs,
@@ -184,11 +200,11 @@ pub enum ChangeVerb {
     },
     /// Ends a downtime early.
     EndDowntime(ServerArgs),
-    /// Takes the identity that the servers report now, after the database was rebuilt.
+    /// Accepts the servers' identity after a database is rebuilt.
     AcceptIdentity(ChangeArgs),
-    /// Makes this cluster manage the servers, in place of another cluster.
+    /// Makes this cluster manage the servers in place of another.
     TakeOver(ChangeArgs),
-    /// Writes the hostgroups that the roles give into the servers table (MEMORY).
+    /// Writes the present roles into the servers table (MEMORY).
     SavePlacement(ChangeArgs),
 }
 

@@ -68,7 +68,7 @@ pub struct CtlArgs {
 /// What `ctl` can ask.
 #[derive(Subcommand, Debug)]
 pub enum CtlVerb {
-    /// Shows the cluster's problems and members.
+    /// Shows the servers, the problems and the members.
     Status {
         /// Also shows the revision and hash of each module while all nodes agree.
         #[arg(long)]

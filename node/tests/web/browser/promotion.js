@@ -11,8 +11,8 @@ const address = (port) => `${net}.1:${port}`;
 
 const { browser, page, problems } = await openConsole(1);
 const dialog = page.getByRole("dialog");
-const promotion = page.getByRole("group", { name: "Promotion in PostgreSQL 10" });
-const domain = page.locator("tbody tr", { hasText: "PostgreSQL 10" }).first();
+const promotion = page.getByRole("group", { name: "Promotion in PostgreSQL hostgroup 10" });
+const domain = page.locator("tbody tr", { hasText: "PostgreSQL hostgroup 10" }).first();
 const press = (place, name) => place.getByRole("button", { name, exact: true }).click();
 const sees = (text, place = page) => place.getByText(text).first().waitFor();
 const open = (name) => page.getByRole("navigation").getByRole("link", { name }).click();
@@ -94,7 +94,9 @@ async function readsTheStoryOnTheOverview() {
   await open("Overview");
   const stories = page.locator(".notice", { hasText: "Writes waited" });
   const story = (kind, from, to) =>
-    new RegExp(`^${kind} of PostgreSQL 10 at .* UTC.*from ${address(from)} to ${address(to)}\\.`);
+    new RegExp(
+      `^${kind} of PostgreSQL hostgroup 10 at .* UTC.*from ${address(from)} to ${address(to)}\\.`,
+    );
   await sees(story("Failover", SECOND, FIRST), page.locator(".page"));
   assert.match(await stories.last().innerText(), story("Switchover", FIRST, SECOND));
   assert.equal(await stories.count(), 2, "the aborted switchover has replaced nobody");

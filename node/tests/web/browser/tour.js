@@ -121,6 +121,8 @@ async function watchesTraffic() {
   assert(plain < MAX_FIRST_PAGE_BYTES);
   await page.reload();
   await page.locator(".tiles > div", { hasText: "Servers online6 of 6" }).waitFor();
+  await row("Servers", /PostgreSQL.*writer.*ONLINE/).waitFor();
+  await row("Servers", /MySQL.*reader.*ONLINE.*\d/).waitFor();
   await inspect(page, "overview");
   await open("Nodes");
   await row("Members", "leader").waitFor();
@@ -142,6 +144,16 @@ async function testsARule() {
   await inspect(page, "rules");
 }
 
+async function seesUsersAndVariables() {
+  await open("Users and variables");
+  await row("Users", MARKUP).waitFor();
+  await sees("600000", row("Variables", "mysql-connect_timeout_server_max"));
+  await page.getByLabel("Filter Variables").fill("mysql-monitor_password");
+  await sees("********", row("Variables", "mysql-monitor_password"));
+  assert.equal(await page.getByText(PASSWORD).count(), 0);
+  await inspect(page, "settings");
+}
+
 async function findsAndKillsASession() {
   await open("Sessions");
   await row("Sessions", "pinned (temporary table) by CREATE").waitFor();
@@ -161,11 +173,11 @@ async function drainsAServerAndRollsItBack() {
   const drained = () =>
     admin("SELECT count(*) FROM runtime_mysql_servers WHERE status = 'OFFLINE_SOFT'");
   await open("Servers");
-  await press(row("Hostgroups and servers", "MySQL 10"), "Drain");
+  await press(row("Hostgroups and servers", "MySQL hostgroup 10"), "Drain");
   await isGuarded("Drain", /All writes of MySQL hostgroup 10 stop/);
   await inspect(page, "drain-writer");
   await press(dialog, "Cancel");
-  await press(row("Hostgroups and servers", "MySQL 20"), "Drain");
+  await press(row("Hostgroups and servers", "MySQL hostgroup 20"), "Drain");
   await sees("Reads of MySQL hostgroup 20 continue on", dialog);
   await dialog.getByLabel("Comment").fill("it's slow?");
   await confirm("Drain", "COMMENT 'it''s slow?'");
@@ -201,7 +213,7 @@ async function asksAgainIfAReaderBecomesTheLast() {
   await open("Servers");
   const drained = page.locator("td", { hasText: "OFFLINE_SOFT" });
   await drained.waitFor({ state: "detached" });
-  await press(row("Hostgroups and servers", "MySQL 20"), "Drain");
+  await press(row("Hostgroups and servers", "MySQL hostgroup 20"), "Drain");
   const other = (await dialog.getByText("continue on").textContent()).match(/:(\d+)\.$/)[1];
   const set = (status) =>
     admin(`UPDATE mysql_servers SET status = '${status}' WHERE port = ${other};
@@ -227,9 +239,9 @@ async function showsADeadPrimaryOnEveryPage(primary) {
   const age = await alert.locator("time").innerText();
   await alert.locator("time", { hasNotText: age }).waitFor();
   assert.ok(await effect.isVisible(), "the effects stay open across a refresh");
-  await sees("no writer takes writes", row("Writers", "PostgreSQL 10"));
+  await sees("no writer takes writes", row("Writers", "PostgreSQL hostgroup 10"));
   await page.locator(".tiles > div", { hasText: "Servers online4 of 6" }).waitFor();
-  await sees(/^Failover of MySQL 10 at \d\d:.* Writes waited (about|at least) \d/);
+  await sees(/^Failover of MySQL hostgroup 10 at \d\d:.* Writes waited (about|at least) \d/);
   await sees("Failover", page.locator(".chart .marks .mysql").first());
   await inspect(page, "dead-primary");
   for (const title of ["Rules", "Servers", "Failover"]) {
@@ -255,8 +267,11 @@ async function followsAFailover() {
   await open("Failover");
   const writerOf = (domain, options) =>
     row("Domains", domain).locator("code", options).textContent();
-  const [old, oldOfPgsql] = [await writerOf("MySQL 10"), await writerOf("PostgreSQL 10")];
-  const picture = page.getByRole("figure", { name: "Topology of PostgreSQL 10" });
+  const [old, oldOfPgsql] = [
+    await writerOf("MySQL hostgroup 10"),
+    await writerOf("PostgreSQL hostgroup 10"),
+  ];
+  const picture = page.getByRole("figure", { name: "Topology of PostgreSQL hostgroup 10" });
   const replicas = picture.getByRole("list", { name: `Replicas of ${oldOfPgsql}` });
   await replicas
     .getByRole("listitem")
@@ -267,17 +282,17 @@ async function followsAFailover() {
   await press(row("What the nodes see", /PostgreSQL.*writer/), "Quarantine");
   await isGuarded("Quarantine", /All writes of PostgreSQL hostgroup 10 stop/);
   await press(dialog, "Cancel");
-  await press(row("Domains", "PostgreSQL 10"), "Freeze");
+  await press(row("Domains", "PostgreSQL hostgroup 10"), "Freeze");
   await sees(`If ${oldOfPgsql} dies`, dialog);
   await confirm("Freeze", /FAILOVER FREEZE PGSQL HOSTGROUP 10 IF VERSION \d+/);
   await sees("a writer that dies is not replaced", row("Domains", "frozen"));
   // The demo's database has both protocols, so both writers end.
   await client("SHUTDOWN").catch(() => {});
-  const writer = await writerOf("MySQL 10", { hasNotText: old });
+  const writer = await writerOf("MySQL hostgroup 10", { hasNotText: old });
   await showsADeadPrimaryOnEveryPage(oldOfPgsql);
-  await press(row("Domains", "PostgreSQL 10"), "Unfreeze");
+  await press(row("Domains", "PostgreSQL hostgroup 10"), "Unfreeze");
   await confirm("Unfreeze", "FAILOVER UNFREEZE PGSQL");
-  await writerOf("PostgreSQL 10", { hasNotText: oldOfPgsql });
+  await writerOf("PostgreSQL hostgroup 10", { hasNotText: oldOfPgsql });
   await sees("latched: never becomes the writer", picture);
   const decision = page.locator(".timeline > li", { hasText: `${writer} becomes writer` }).first();
   await decision.locator("summary").first().click();
@@ -291,7 +306,7 @@ async function followsAFailover() {
 
 async function seesWorkloadAndAgents() {
   await open("Workload");
-  await row("Classes", "MySQL 20").waitFor();
+  await row("Classes", "MySQL hostgroup 20").waitFor();
   await inspect(page, "workload");
   await open("MCP and retrieval");
   await row("MCP calls", "run_sql_readonly").waitFor();
@@ -324,7 +339,7 @@ async function saysThatThereIsNoQuorum() {
   for (const node of [1, 2]) process.kill(pidOf(node), "SIGKILL");
   await sees("This node has no quorum");
   await row("Nodes", "no answer").waitFor();
-  await row("Writers", "MySQL 10").waitFor();
+  await row("Writers", "MySQL hostgroup 10").waitFor();
   await inspect(page, "no-quorum");
 }
 
@@ -352,6 +367,7 @@ try {
     findsFailoversAndTheirWaits,
     knowsWhatHarmsAllClients,
     testsARule,
+    seesUsersAndVariables,
     findsAndKillsASession,
     drainsAServerAndRollsItBack,
     asksAgainIfAReaderBecomesTheLast,

@@ -215,7 +215,7 @@ function command(context, verb, domain, member) {
   const word = verb === "Acknowledge" ? "ACK" : verb.toUpperCase();
   const place = `${protocol.toUpperCase()} HOSTGROUP ${integer(writer_hostgroup)}`;
   return {
-    title: `${verb} ${server ?? `hostgroup ${hostgroup(protocol, writer_hostgroup)}`}`,
+    title: `${verb} ${server ?? hostgroup(protocol, writer_hostgroup)}`,
     target: server ?? nameOf(domain),
     consequences: () => consequences(context, verb, domain, member),
     explanation: EXPLANATIONS[verb],

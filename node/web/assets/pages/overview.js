@@ -6,11 +6,12 @@ import { Chart } from "../chart.js";
 import { code, element, fill, notice, quiet, select } from "../dom.js";
 import { clock, count, duration, hostgroup, latency, PROTOCOLS } from "../format.js";
 import { groupBy, whenChanged } from "../rows.js";
-import { isOnline, serverKey } from "../servers.js";
+import { byPlace, isOnline, serverKey } from "../servers.js";
 import { Table } from "../table.js";
 import { writerChanges } from "../writers.js";
 import { closedFirst, domainColumns } from "./failover.js";
 import { NODE_COLUMNS, nodeRows } from "./nodes.js";
+import { serverSummary } from "./servers.js";
 
 const SPANS = { 60000: "Last minute", 300000: "Last 5 minutes", 900000: "Last 15 minutes" };
 /** The node samples every 2 s, and waits for a silent peer for some seconds more. */
@@ -150,6 +151,7 @@ export function overviewPage(context) {
     key: (domain) => [domain.protocol, domain.writer_hostgroup],
     empty: "No replication, Galera or Group Replication hostgroups are configured.",
   });
+  const servers = serverSummary(context);
   /** @type {Pool[] | undefined} */
   let pools;
   const draw = () => {
@@ -170,12 +172,14 @@ export function overviewPage(context) {
   };
   const readPools = async () => {
     pools = (await context.view("servers")).rows;
+    servers.show(groupBy([...pools].sort(byPlace), serverKey));
     draw();
   };
   return {
     content: [
       notices,
       tileBox,
+      servers.panel(),
       element("div", { class: "columns" }, writers.panel(), nodes.panel()),
       element("div", { class: "toolbar" }, quiet("Traffic of all nodes"), span),
       element(

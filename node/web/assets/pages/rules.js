@@ -124,7 +124,7 @@ export function rulesPage(context) {
         title: "Rule",
         cell: (rule) =>
           lines([
-            `${PROTOCOL_NAMES[rule.protocol]} ${rule.id}`,
+            `${PROTOCOL_NAMES[rule.protocol]} rule ${rule.id}`,
             rule.row.active === "0" && badge("quiet", "inactive"),
           ]),
       },

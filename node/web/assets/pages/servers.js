@@ -10,7 +10,16 @@ import { badge, code, lines, notice, quiet } from "../dom.js";
 import { count, dateAndTime, duration, hostgroup, latency, PROTOCOL_NAMES } from "../format.js";
 import { worstTone } from "../problems.js";
 import { Grouping, whenChanged } from "../rows.js";
-import { lagMs, lagText, poolKey, problemsOf, serverTone, troubles } from "../servers.js";
+import {
+  byPlace,
+  lagMs,
+  lagText,
+  poolKey,
+  problemsOf,
+  serverKey,
+  serverTone,
+  troubles,
+} from "../servers.js";
 import { figure, Table, total } from "../table.js";
 import { term } from "../terms.js";
 
@@ -18,7 +27,7 @@ const COMMENTS = `SELECT 'mysql' AS protocol, hostgroup_id, hostname, port, comm
 SELECT 'pgsql' AS protocol, hostgroup_id, hostname, port, comment FROM runtime_pgsql_servers`;
 
 /**
- * @param {Group<Pool>} server
+ * @param {{ rows: Pool[] }} server
  * @param {Problem[]} problems
  */
 function statuses({ rows }, problems) {
@@ -37,18 +46,19 @@ function statuses({ rows }, problems) {
 }
 
 /** @param {Group<Pool>} server */
+function role({ first }) {
+  return lines([first.role || quiet("–"), first.latched && term("role", "latched", "warn")]);
+}
+
+/**
+ * Why the server is out of use.
+ * @param {Group<Pool>} server
+ */
 function why({ first, rows }) {
-  const { role, role_explanation, latched } = first;
-  const isOut = ["offline", "quarantined", "excluded"].includes(role);
+  const isOut = ["offline", "quarantined", "excluded"].includes(first.role);
   // A reason such as "offline (down)" only abbreviates the role and its explanation.
-  const others = troubles(rows).filter((text) => !text.startsWith(`${role} (`));
-  return lines([
-    role
-      ? [role, isOut && quiet(`: ${role_explanation}`)]
-      : others.length === 0 && quiet("configured"),
-    ...others,
-    latched && term("role", "latched", "warn"),
-  ]);
+  const others = troubles(rows).filter((text) => !text.startsWith(`${first.role} (`));
+  return lines([isOut && first.role_explanation, ...others]);
 }
 
 /**
@@ -144,6 +154,45 @@ COMMIT`,
   };
 }
 
+/**
+ * The rows of the hostgroups that the server has not left.
+ * @param {Group<Pool>} server
+ */
+function placed({ rows }) {
+  const present = rows.filter((row) => row.status !== "OFFLINE_HARD");
+  return present.length > 0 ? present : rows;
+}
+
+/**
+ * One line for each server, whatever its hostgroups.
+ * @param {Context} context
+ * @returns {Table<Group<Pool>>}
+ */
+export function serverSummary(context) {
+  const problems = () => context.overview().problems.problems;
+  const ids = (/** @type {Group<Pool>} */ server) =>
+    [...new Set(placed(server).map((row) => row.hostgroup))].sort((a, b) => a - b);
+  return new Table({
+    title: "Servers",
+    hint: "Connections of all nodes",
+    empty: "No servers are configured.",
+    key: ({ first }) => serverKey(first),
+    columns: [
+      { title: "Server", kind: "name", cell: ({ first }) => code(first.server) },
+      { title: "Protocol", cell: ({ first }) => PROTOCOL_NAMES[first.protocol] },
+      { title: "Hostgroups", cell: (server) => ids(server).join(", ") },
+      { title: "Role", cell: role },
+      { title: "Status", cell: (server) => statuses({ rows: placed(server) }, problems()) },
+      {
+        ...figure("Lag", ({ rows }) => lagMs(rows)),
+        cell: ({ rows }) => lagText(rows, problems()),
+      },
+      total("In use", "used"),
+      total("Idle", "free"),
+    ],
+  });
+}
+
 /** @returns {Table<Group<Views["errors"]>>} */
 function errorsTable() {
   return new Table({
@@ -187,7 +236,7 @@ export function serversPage(context) {
     empty: "No servers are configured.",
     key: ({ first }) => poolKey(first),
     search: ({ first }) =>
-      `${PROTOCOL_NAMES[first.protocol]} ${first.hostgroup} ${first.server} ${first.status}`,
+      `${hostgroup(first.protocol, first.hostgroup)} ${first.server} ${first.role} ${first.status}`,
     columns: [
       { title: "Hostgroup", cell: ({ first }) => hostgroup(first.protocol, first.hostgroup) },
       {
@@ -196,6 +245,7 @@ export function serversPage(context) {
         cell: (group) =>
           lines([code(group.first.server), quiet(comments.get(place(group))?.comment)]),
       },
+      { title: "Role", cell: role },
       { title: "Status", cell: (group) => statuses(group, problems()) },
       { title: "Why", kind: "text", cell: why },
       {
@@ -242,7 +292,7 @@ export function serversPage(context) {
         context.view("errors"),
       ]);
       const groups = pools.of(poolView);
-      groups.sort((a, b) => place(a).localeCompare(place(b), "en", { numeric: true }));
+      groups.sort((a, b) => byPlace(a.first, b.first));
       servers.show(groups);
       errors.show(errorGroups.of(errorView));
       comments = await readComments(context.overview().cluster.applied_index);

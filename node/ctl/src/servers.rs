@@ -1,0 +1,52 @@
+//! The database servers, with which `ctl status` begins.
+
+use quorumsql_proto::admin::{DatabaseServer, ListServersRequest, ServerList};
+use tonic::Code;
+
+use crate::args::GrpcArgs;
+use crate::{cluster_admin, columns, refused};
+
+/// Asks the node for the list; `None` if its build is too old to have one.
+pub(crate) async fn list(connection: &GrpcArgs) -> anyhow::Result<Option<ServerList>> {
+    let mut client = cluster_admin(connection).await?;
+    match client.list_servers(ListServersRequest {}).await {
+        Ok(list) => Ok(Some(list.into_inner())),
+        Err(error) if error.code() == Code::Unimplemented => Ok(None),
+        Err(error) => Err(refused(error)),
+    }
+}
+
+/// Formats the servers. Each row starts with the protocol, so that a script that selects a line by
+/// its first word never selects a server.
+pub(crate) fn text(servers: &[DatabaseServer]) -> String {
+    if servers.is_empty() {
+        return "servers    none\n".into();
+    }
+    let header = [
+        "protocol",
+        "hostgroups",
+        "server",
+        "role",
+        "state",
+        "lag",
+        "connections",
+    ];
+    columns(&header, servers.iter().map(row)) + "\n"
+}
+
+fn row(server: &DatabaseServer) -> Vec<String> {
+    let hostgroups = Vec::from_iter(server.hostgroups.iter().map(u32::to_string));
+    let lag = server.lag_ms.map(|ms| format!("{} s", ms / 1000));
+    let used = server.used_connections;
+    let cells = [
+        server.protocol.clone(),
+        hostgroups.join(","),
+        server.server.clone(),
+        server.role.clone(),
+        server.state.clone(),
+        lag.unwrap_or_default(),
+        format!("{used} of {} busy", used + server.idle_connections),
+    ];
+    let or_dash = |cell: String| if cell.is_empty() { "-".into() } else { cell };
+    cells.map(or_dash).into()
+}
