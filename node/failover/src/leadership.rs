@@ -1,4 +1,4 @@
-//! Hands the leader's role to a voter that reaches more servers, when
+//! Hands the leader's role to a voter that reaches more servers or nodes, when
 //! `quorumsql_topology::leadership` says so.
 
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(super) async fn run(exchange: Arc<Exchange>) {
         };
         tracing::warn!(
             to,
-            "handing leadership over, because this node does not reach a database server that other nodes reach"
+            "handing leadership over, because this node does not reach a server or a node that other nodes reach"
         );
         let transfer = node
             .consensus
@@ -61,5 +61,8 @@ fn better(holder: &Holder) -> Option<u64> {
         .filter(|(domain, state)| domain.is_managed() || state.cutover.is_some())
         .map(|(domain, state)| (state, reports.survey(domain, &voters, now)))
         .collect();
-    better_leader(holder.node.id, &voters, &domains)
+    if domains.is_empty() {
+        return None;
+    }
+    better_leader(holder.node.id, &reports.links(&voters), &domains)
 }

@@ -89,6 +89,9 @@ pub(super) struct Report {
     /// or `blockers` has these domains too, and never as drained.
     #[serde(default)]
     pub(super) transactions: Vec<(String, Transactions)>,
+    /// The other voters that answer the node. Only in a complete report.
+    #[serde(default)]
+    pub(super) reached_voters: Vec<u64>,
 }
 
 /// A node's [`TransactionCounts`](quorumsql_dataplane::TransactionCounts) in one domain.

@@ -337,6 +337,7 @@ impl Reporter {
             complete,
             observations: members.filter_map(|server| observed(&server)).collect(),
             stalls: stalls.collect(),
+            reached_voters: self.exchange.node.consensus.answering_voters(),
             fenced,
             ..Report::default()
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
 use quorumsql_topology::decide::Alert;
+use quorumsql_topology::leadership::Links;
 use quorumsql_topology::verdict::Survey;
 use quorumsql_topology::{Domain, DomainId, Observation, ServerId};
 
@@ -42,6 +43,7 @@ struct Observer {
     /// The index from the node's last report, complete or not.
     in_force: u64,
     draining: Vec<(String, usize)>,
+    reached_voters: Vec<u64>,
 }
 
 impl Reports {
@@ -76,6 +78,7 @@ impl Reports {
                     overridden,
                     in_force: report.in_force,
                     draining: report.draining,
+                    reached_voters: report.reached_voters,
                 },
             );
         } else if let Some(observer) = self.observers.get_mut(&node) {
@@ -164,6 +167,13 @@ impl Reports {
             .values()
             .flat_map(|observer| &observer.overridden);
         named.cloned().collect()
+    }
+
+    /// The voters that each of `voters` reaches, if it reports.
+    pub(super) fn links(&self, voters: &[u64]) -> Links {
+        let reached =
+            |voter: &u64| Some((*voter, self.observers.get(voter)?.reached_voters.clone()));
+        voters.iter().filter_map(reached).collect()
     }
 
     pub(super) fn has_heard(&self, node: u64) -> bool {

@@ -1,36 +1,49 @@
-//! Decides when the leader hands its role to a voter that reaches more servers.
+//! Decides when the leader hands its role to a voter that reaches more servers or nodes.
 //!
 //! Only the leader runs the executor. Behind a cut link it can neither release the commits that wait
-//! for a replica, nor promote. The other nodes cannot help, because Raft sees a healthy leader.
+//! for a replica, nor promote. A node that it does not reach gets no lease and no new roles. The other
+//! nodes cannot help, because Raft sees a healthy leader.
 //!
-//! A successor must miss strictly fewer servers, so the same links never send the role back.
+//! A successor must miss strictly less, so that a cut link does not send the role back and forth.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use crate::verdict::{Survey, Verdict};
 use crate::{DomainState, Role};
 
-/// The servers that a voter does not reach although other voters do. Fewer is better, and a writer
-/// outweighs any number of other servers.
+/// The voters that report to the leader, each with the other voters that it reaches.
+pub type Links = BTreeMap<u64, Vec<u64>>;
+
+/// What a voter does not reach although other voters do. Less is better, and an earlier field
+/// outweighs the later ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 struct Missed {
     writers: usize,
-    others: usize,
+    voters: usize,
+    other_servers: usize,
 }
 
-/// The voter that misses the fewest servers of `domains`, if it misses fewer than the `leader`.
+/// The voter that misses the least, if it misses less than the `leader`, and the leader reaches it.
 pub fn better_leader(
     leader: u64,
-    voters: &[u64],
+    links: &Links,
     domains: &[(&DomainState, Survey)],
 ) -> Option<u64> {
-    let scored = voters.iter().map(|&voter| (missed(voter, domains), voter));
-    let (fewest, best) = scored.min()?;
-    (fewest < missed(leader, domains)).then_some(best)
+    let candidates = links.get(&leader)?.iter().copied();
+    let scored = candidates.map(|voter| (missed(voter, links, domains), voter));
+    let (least, best) = scored.min()?;
+    (least < missed(leader, links, domains)).then_some(best)
 }
 
-fn missed(voter: u64, domains: &[(&DomainState, Survey)]) -> Missed {
-    let mut missed = Missed::default();
+fn missed(voter: u64, links: &Links, domains: &[(&DomainState, Survey)]) -> Missed {
+    let alive: BTreeSet<u64> = links.values().flatten().copied().collect();
+    let reached = links.get(&voter).map_or(&[][..], Vec::as_slice);
+    let is_missed = |other: &u64| *other != voter && !reached.contains(other);
+    let mut missed = Missed {
+        voters: alive.into_iter().filter(is_missed).count(),
+        ..Missed::default()
+    };
     for (state, survey) in domains {
         for (server, observations) in &survey.servers {
             // A cut between two hosts also hides the report of the node beside the server, so the
@@ -44,7 +57,7 @@ fn missed(voter: u64, domains: &[(&DomainState, Survey)]) -> Missed {
             }
             match state.roles.get(server).map(|assignment| assignment.role) {
                 Some(Role::Writer) => missed.writers += 1,
-                _ => missed.others += 1,
+                _ => missed.other_servers += 1,
             }
         }
     }
@@ -77,8 +90,8 @@ mod tests {
     use crate::{Assignment, Observation, Reason, Vote};
 
     /// The first server is the writer. Each has a letter for the vote of each voter; `-` is a
-    /// missing report.
-    fn better(leader: u64, servers: &[&str]) -> Option<u64> {
+    /// missing report. The voters that are `cut` do not reach each other.
+    fn better(leader: u64, cut: &[[u64; 2]], servers: &[&str]) -> Option<u64> {
         let address = |port| ServerAddress {
             host: "db".into(),
             port,
@@ -109,25 +122,42 @@ mod tests {
         let mut state = DomainState::default();
         let writer = Assignment::new(Role::Writer, Reason::Operator);
         state.roles.insert(address(1), writer);
-        better_leader(leader, &[1, 2, 3], &[(&state, survey)])
+        let is_linked = |a, b| !cut.contains(&[a, b]) && !cut.contains(&[b, a]);
+        let reached = |voter| {
+            (1..=3)
+                .filter(|&other| other != voter && is_linked(voter, other))
+                .collect()
+        };
+        let reporting = (1..=3).filter(|&voter| is_linked(leader, voter));
+        let links = reporting.map(|voter| (voter, reached(voter))).collect();
+        better_leader(leader, &links, &[(&state, survey)])
     }
 
     #[test]
     fn a_leader_that_misses_a_server_names_a_voter_that_misses_fewer() {
         // The hosts of the two servers are cut off from each other.
-        assert_eq!(better(2, &["-du", "-uu"]), Some(3));
-        assert_eq!(better(1, &["u-u", "s-u"]), Some(3));
+        assert_eq!(better(2, &[[1, 2]], &["-du", "-uu"]), Some(3));
+        assert_eq!(better(1, &[[1, 2]], &["u-u", "s-u"]), Some(3));
         // The leader reaches no server at all.
-        assert_eq!(better(1, &["auu", "auu"]), Some(2));
+        assert_eq!(better(1, &[], &["auu", "auu"]), Some(2));
         // Each voter misses one server.
-        assert_eq!(better(1, &["duu", "udu", "uud"]), Some(2));
-        assert_eq!(better(3, &["duu", "udu", "uud"]), None);
+        assert_eq!(better(1, &[], &["duu", "udu", "uud"]), Some(2));
+        assert_eq!(better(3, &[], &["duu", "udu", "uud"]), None);
+    }
+
+    #[test]
+    fn a_leader_that_misses_a_living_voter_names_one_that_reaches_it_and_the_writer() {
+        assert_eq!(better(2, &[[2, 3]], &["uu-", "uu-"]), Some(1));
+        assert_eq!(better(1, &[[2, 3]], &["uuu", "uud"]), None);
+        assert_eq!(better(2, &[[2, 3]], &["du-", "uu-"]), None);
+        // Nobody reaches the third voter.
+        assert_eq!(better(2, &[[2, 3], [1, 3]], &["uu-", "uu-"]), None);
     }
 
     #[test]
     fn a_server_that_the_majority_has_lost_moves_no_leader() {
         for writer in ["uuu", "udu", "ddd", "ddu", "ss-", "aaa"] {
-            assert_eq!(better(1, &[writer, "uuu"]), None, "{writer}");
+            assert_eq!(better(1, &[], &[writer, "uuu"]), None, "{writer}");
         }
     }
 

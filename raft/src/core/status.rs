@@ -45,6 +45,14 @@ impl Core {
             .map(|acked| (own, acked.elapsed()))
     }
 
+    /// The other voters that answer.
+    pub(crate) fn answering_voters(&self) -> impl Iterator<Item = u64> {
+        let voters: Vec<u64> = self.metrics().membership_config.voter_ids().collect();
+        voters
+            .into_iter()
+            .filter(|id| *id != self.identity.node_id && self.reports.reachable(*id))
+    }
+
     /// The number of voters, the number that answer (including this node), and whether the answering voters are a
     /// majority of every configuration.
     fn quorum(&self, metrics: &Metrics) -> (usize, usize, bool) {

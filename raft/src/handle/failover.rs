@@ -17,6 +17,11 @@ impl Consensus {
         self.inner.core.leadership.subscribe()
     }
 
+    /// The other voters that answer this node, and take part in consensus.
+    pub fn answering_voters(&self) -> Vec<u64> {
+        self.inner.core.answering_voters().collect()
+    }
+
     /// The time since a quorum confirmed this node as the leader of `term`. `None` = this node must not act as leader:
     /// another node leads, a transfer has begun, or the confirmation is older than 0.8 of the leader lease.
     pub fn confirmed_leader(&self, term: u64) -> Option<Duration> {

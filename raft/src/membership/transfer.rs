@@ -13,7 +13,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Transfers leadership before this node stops, if this node leads and another voter answers.
 pub(crate) async fn before_stop(core: &Core) {
-    if core.metrics().state != ServerState::Leader || heirs(core).next().is_none() {
+    if core.metrics().state != ServerState::Leader || core.answering_voters().next().is_none() {
         return;
     }
     if let Err(rejection) = lead(core, None, TRANSFER_TIMEOUT).await {
@@ -22,14 +22,6 @@ pub(crate) async fn before_stop(core: &Core) {
             "leadership could not be handed over"
         );
     }
-}
-
-/// The other voters that answer.
-fn heirs(core: &Core) -> impl Iterator<Item = u64> {
-    let voters: Vec<u64> = core.metrics().membership_config.voter_ids().collect();
-    voters
-        .into_iter()
-        .filter(|id| *id != core.identity.node_id && core.reports.reachable(*id))
 }
 
 /// On the leader: transfers leadership to `to`, or else to the voter with the longest log. Returns when another node
@@ -51,7 +43,9 @@ pub(crate) async fn lead(
         Some(id) => checked(core, id)?,
         None => {
             let matched = core.metrics().replication.unwrap_or_default();
-            let furthest = heirs(core).max_by_key(|id| matched.get(id).copied().flatten());
+            let furthest = core
+                .answering_voters()
+                .max_by_key(|id| matched.get(id).copied().flatten());
             furthest.ok_or_else(|| {
                 Rejection::admin("no other voter answers to which leadership could be handed over")
             })?

@@ -90,10 +90,15 @@ impl Fault {
         PLACES.into_iter().filter(is_lost)
     }
 
-    /// The hosts whose clients must be served during the fault.
+    /// The hosts whose clients must be served during the fault: those that reach a majority and the
+    /// primary, or its successor.
     pub(super) fn spared(self) -> impl Iterator<Item = Place> {
-        let is_spared = move |place: &Place| *place != self.victim && Some(*place) != self.peer;
-        PLACES.into_iter().filter(is_spared)
+        let lost = match (self.victim, self.peer) {
+            (victim, None) | (victim, Some(Place::Primary)) => Some(victim),
+            (Place::Primary, peer) => peer,
+            (_, Some(_)) => None,
+        };
+        PLACES.into_iter().filter(move |place| Some(*place) != lost)
     }
 }
 
