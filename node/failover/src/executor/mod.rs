@@ -15,6 +15,7 @@ mod failures;
 mod grants;
 mod marks;
 mod mysql;
+mod parity;
 mod pgsql;
 mod prepare;
 mod server;

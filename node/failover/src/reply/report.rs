@@ -6,7 +6,7 @@ use quorumsql_raft::ClusterStatus;
 use quorumsql_store::failover::Pause;
 use quorumsql_topology::cutover::Cutover;
 use quorumsql_topology::decide::{self, AlertKind, WriterCandidate};
-use quorumsql_topology::promotion::{Problem, Rehearsal};
+use quorumsql_topology::promotion::{Cause, Problem, Rehearsal};
 use quorumsql_topology::{Assignment, DomainId, Reason, Role};
 use quorumsql_wire::sql::quote::pgsql_identifier;
 
@@ -170,13 +170,20 @@ pub(super) fn evaluation(view: &DomainView) -> Plan {
         effect: problem.effect.to_string(),
         cause: problem.cause.to_string(),
     };
+    // `FAILOVER PREPARE` reads the other reminders from the servers. None has an effect on the result.
+    let reminders = (rehearsal.iter().flat_map(|one| &one.reminders))
+        .filter(|reminder| reminder.cause != Cause::Requirement)
+        .map(|reminder| ServerProblem {
+            effect: String::new(),
+            ..row(reminder)
+        });
     Plan {
         alerts: alerts(view),
         follower: (view.follower.as_ref())
             .map_or_else(String::new, |follower| follower.server.to_string()),
         follower_lag_bytes: follower_lag_bytes(view),
         rehearsal: rehearsal.map_or("", |one| one.result()).into(),
-        rehearsal_problems: problems.map(row).collect(),
+        rehearsal_problems: problems.map(row).chain(reminders).collect(),
         zone_loss: (rehearsal.and_then(|one| one.zone_loss))
             .map_or_else(String::new, |one| one.to_string()),
         unverified: rehearsal

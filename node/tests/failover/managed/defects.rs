@@ -23,6 +23,12 @@ async fn lossy_settings_end_the_protection_but_no_writes() {
             lab.wait_protected(&[1]).await;
         }
 
+        // A time zone counts by its offsets, whatever its name.
+        lab[0].query("SET GLOBAL time_zone = '+05:45'");
+        wait_prepare(&lab, "time_zone is 'SYSTEM'").await;
+        lab[0].query("SET GLOBAL time_zone = 'SYSTEM'");
+        wait_rehearsal(&lab, "ready").await;
+
         // Only the monitor's account sees MariaDB's filter.
         let ManagedServer::MariaDb(writer) = &mut lab.servers[0] else {
             continue;
@@ -83,8 +89,60 @@ async fn a_standby_with_other_collations_is_not_promoted() {
     lab.set_policy("min_copies = 1").await;
     lab[2].query("GRANT CONNECT ON DATABASE demo TO PUBLIC");
     lab[2].query("UPDATE pg_collation SET collversion = '1' WHERE collname = 'en-x-icu'");
-    wait_prepare(&lab, "REFRESH VERSION").await;
+    lab[2].query(r#"CREATE TABLE slots (name text COLLATE "en-x-icu", EXCLUDE (name WITH =))"#);
+    let remedy = "REINDEX INDEX public.slots_name_excl; then ALTER COLLATION";
+    wait_prepare(&lab, remedy).await;
     lab.check(lab.start_ledger().await).await;
     lab.servers[2].kill();
     lab.wait_writer(&[1]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_that_cannot_run_the_database_ranks_last() {
+    let mut lab = Lab::start(Product::Postgres, 1, 3).await;
+    let set = |server: usize, name, value| match &lab[server] {
+        ManagedServer::Postgres(server) => server.set(name, value),
+        _ => panic!("only PostgreSQL has these settings"),
+    };
+    lab.manage("min_copies = 2").await;
+
+    // Effects count, and neither names nor tuning.
+    set(0, "TimeZone", "Europe/Berlin");
+    set(1, "TimeZone", "Europe/Paris");
+    set(1, "work_mem", "77MB");
+    wait_rehearsal(&lab, &format!("degraded {}", lab[2].address())).await;
+    wait_prepare(&lab, "TimeZone = 'Europe/Berlin'").await;
+    set(2, "TimeZone", "Europe/Berlin");
+    wait_rehearsal(&lab, "ready").await;
+
+    lab[0].query("CREATE UNLOGGED TABLE scratch (k int)");
+    wait_prepare(&lab, "public.scratch in the database demo").await;
+    wait_rehearsal(&lab, "ready").await;
+
+    // The name of the library leads to a file in the data directory, which does not replicate.
+    for server in [0, 2] {
+        let ManagedServer::Postgres(server) = &lab[server] else {
+            panic!("only PostgreSQL has extensions")
+        };
+        let library = server.root(
+            "demo",
+            "SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'",
+        );
+        let library = format!("{}/citext.so", library.trim());
+        std::fs::copy(library, server.data().join("local.so")).expect("the library of citext");
+    }
+    lab[0].query("CREATE FUNCTION hash(text) RETURNS int LANGUAGE c AS './local', 'citext_hash'");
+    let problem = "cannot load the library ./local";
+    wait_prepare(&lab, problem).await;
+    lab.assert_refused(lab.switchover_to(1), problem).await;
+
+    // An orderly shutdown leaves both standbys at one position.
+    let prefer = format!(
+        "INSERT INTO failover_servers (protocol, hostname, port, promotion_rule) VALUES ('pgsql', '127.0.0.1', {}, 'prefer')",
+        lab[1].port()
+    );
+    (lab.cluster.execute(&[&prefer, "LOAD FAILOVER TO RUNTIME"])).await;
+    lab.servers[0].shut_down();
+    lab.set_timeout(2000).await; // ends the grace time of a restart
+    lab.wait_writer(&[2]).await;
 }

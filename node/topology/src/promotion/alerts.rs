@@ -205,7 +205,12 @@ pub(super) fn at_risk<'a>(
         }
 
         let effect = match problem.effect {
-            Effect::Refused if matches!(problem.cause, Cause::Login | Cause::Follower) => {
+            Effect::Refused
+                if matches!(
+                    problem.cause,
+                    Cause::Login | Cause::Follower | Cause::Libraries
+                ) =>
+            {
                 "could stop writes"
             }
             Effect::Refused => "could be refused",

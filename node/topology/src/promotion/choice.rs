@@ -146,6 +146,7 @@ pub(super) fn rank(
     (
         flaw(own).is_some(),
         is_held,
+        own.fitness.cannot_run(),
         own.fitness.collations.order,
         own.has_unanswered_check(),
         damage,

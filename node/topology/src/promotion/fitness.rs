@@ -1,5 +1,5 @@
-//! Judges whether a server could work as the writer: whether accounts can log in there, and whether
-//! the other servers could follow it.
+//! Judges whether a server could work as the writer: whether it can run the database, whether
+//! accounts can log in there, and whether the other servers could follow it.
 //!
 //! The evidence can be outdated or wrong, so it only ranks the targets of a failover. A switchover
 //! can wait, and is refused.
@@ -18,6 +18,8 @@ pub struct Fitness {
     pub obstacles: Vec<Obstacle>,
     /// The checks without a result, each as a phrase that can be read alone.
     pub unverified: Vec<String>,
+    /// The first unlogged tables of a PostgreSQL writer.
+    pub unlogged_tables: Vec<String>,
     /// The one piece of evidence that can refuse a failover; see `defects`.
     pub collations: super::Collations,
 }
@@ -38,26 +40,33 @@ pub struct Obstacle {
 /// The consequence of an [`Obstacle`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Harm {
+    /// The server's host lacks a library or a locale that the database uses.
+    CannotRun,
     /// The executor or a user could not log in.
     LocksOut,
     /// This server could not replicate.
     Strands(ServerAddress),
     /// This server's replication could stop later, as with a source of a newer version.
     Endangers(ServerAddress),
-    /// This server has other defaults, so a statement can have another effect there.
-    Differs(ServerAddress),
+    /// The server has other defaults than the writer, so a statement could have another effect.
+    Differs,
 }
 
 impl Harm {
     fn follower(&self) -> Option<&ServerAddress> {
         match self {
-            Self::LocksOut => None,
-            Self::Strands(server) | Self::Endangers(server) | Self::Differs(server) => Some(server),
+            Self::CannotRun | Self::LocksOut | Self::Differs => None,
+            Self::Strands(server) | Self::Endangers(server) => Some(server),
         }
     }
 }
 
 impl Fitness {
+    /// Whether the server is known to be unable to run the database.
+    pub(super) fn cannot_run(&self) -> bool {
+        self.obstacles.iter().any(|one| one.harm == Harm::CannotRun)
+    }
+
     /// Whether `follower` is known to be unable to replicate from this server.
     pub(super) fn strands(&self, follower: &ServerAddress) -> bool {
         (self.obstacles.iter()).any(|one| matches!(&one.harm, Harm::Strands(it) if it == follower))
@@ -99,9 +108,9 @@ pub(super) fn fatal_obstacles<'a>(
         && confirmers.all(|server| own.is_some_and(|own| own.fitness.strands(server)));
     let mut found = obstacles(situation, target);
     found.retain(|one| match &one.harm {
-        Harm::LocksOut => true,
+        Harm::CannotRun | Harm::LocksOut => true,
         Harm::Strands(follower) => commits_wait && could_confirm(follower),
-        Harm::Endangers(_) | Harm::Differs(_) => false,
+        Harm::Endangers(_) | Harm::Differs => false,
     });
     found
 }
@@ -113,6 +122,7 @@ pub(super) struct Damage {
     locked_out: usize,
     stranded: usize,
     endangered: usize,
+    differs: bool,
 }
 
 /// The damage that the promotion of `target` would do.
@@ -120,18 +130,22 @@ pub(super) fn damage(situation: &Situation<'_>, target: &ServerAddress) -> Damag
     let old = situation.promotion().old_writer.as_ref();
     let fatal = fatal_obstacles(situation, target, old);
     let (mut locked_out, mut stranded, mut endangered) = (0, BTreeSet::new(), BTreeSet::new());
+    let mut differs = false;
     for obstacle in obstacles(situation, target) {
         match &obstacle.harm {
             Harm::LocksOut => locked_out += 1,
             Harm::Strands(follower) => stranded.extend([follower]),
             Harm::Endangers(follower) => endangered.extend([follower]),
-            Harm::Differs(_) => {}
+            Harm::Differs => differs = true,
+            // `choice::rank` puts this before all damage.
+            Harm::CannotRun => {}
         }
     }
     Damage {
-        commits_wait: fatal.iter().any(|one| one.harm != Harm::LocksOut),
+        commits_wait: fatal.iter().any(|one| matches!(one.harm, Harm::Strands(_))),
         locked_out,
         stranded: stranded.len(),
         endangered: endangered.len(),
+        differs,
     }
 }

@@ -4,7 +4,6 @@
 
 mod blockers;
 mod connection_settings;
-mod defaults;
 mod dialect;
 mod events;
 mod flushes;
@@ -29,6 +28,7 @@ use self::blockers::LockWatch;
 use self::dialect::Dialect;
 use self::flushes::FlushSearch;
 use self::log_filters::LogFilters;
+pub(super) use self::requirements::parse_version;
 use super::connection::Connection;
 use super::error::ExecutorError;
 use super::marks::MYSQL_NAMED;

@@ -5,12 +5,13 @@ use std::time::Instant;
 
 use quorumsql_topology::promotion::{Harm, Obstacle};
 
+use super::Mysql;
 use super::dialect::Dialect;
 use super::inspection::by_name;
 use super::requirements::{default_tls, parse_version};
-use super::{Mysql, defaults};
 use crate::executor::connection::Row;
 use crate::executor::error::ExecutorError;
+use crate::executor::parity::Settings;
 use crate::executor::verifier::profile::{Database, Epoch, Pair, Profile, Profiled, is_in_network};
 
 const VARIABLES: &str = "'binlog_format', 'have_ssl', 'lower_case_table_names', \
@@ -56,9 +57,7 @@ impl Profiled for Mysql {
         let identity = self.connection.row(ACCOUNT).await?;
         let channel = self.channel().await?;
         let channel_has = |column| channel.as_ref().map(|channel| channel.0.is_on(column));
-        let defaults = defaults::VARIABLES.map(|(name, _)| name).join("', '");
-        let sql =
-            format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({VARIABLES}, '{defaults}')");
+        let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({VARIABLES})");
         let facts = Facts {
             dialect: self.dialect,
             variables: by_name(&self.connection.rows(&sql).await?, "value"),
@@ -66,7 +65,12 @@ impl Profiled for Mysql {
             replicates_with_tls: channel_has("source_ssl_allowed"),
             verifies_source: channel_has("source_ssl_verify_server_cert"),
         };
-        Ok(Profile { epoch, facts })
+        let settings = Settings::of_mysql(&mut self.connection).await?;
+        Ok(Profile {
+            epoch,
+            settings,
+            facts,
+        })
     }
 
     async fn databases(
@@ -81,7 +85,6 @@ impl Profiled for Mysql {
         judge_settings(pair);
         judge_tls(pair);
         judge_version(pair);
-        judge_defaults(pair);
         judge_account(pair);
     }
 }
@@ -230,16 +233,6 @@ fn judge_version(pair: &mut Pair<'_, Facts>) {
             remedy: "upgrade it: replicas first, and the writer after a switchover".into(),
         });
     }
-}
-
-fn judge_defaults(pair: &mut Pair<'_, Facts>) {
-    let candidate = pair.candidate;
-    let follower = pair.follower;
-    pair.fitness.obstacles.extend(defaults::difference(
-        candidate.facts.dialect,
-        (candidate.address, &candidate.facts.variables),
-        (follower.address, &follower.facts.variables),
-    ));
 }
 
 /// The follower logs in with the executor's name, but perhaps as an account for another host.

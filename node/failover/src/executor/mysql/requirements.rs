@@ -163,7 +163,7 @@ pub(super) fn default_tls(dialect: Dialect, version: Version) -> &'static [&'sta
     }
 }
 
-pub(super) fn parse_version(text: &str) -> Version {
+pub(in crate::executor) fn parse_version(text: &str) -> Version {
     let mut numbers = text.split(['.', '-']).map(|one| one.parse().unwrap_or(0));
     [(); 3].map(|()| numbers.next().unwrap_or(0))
 }

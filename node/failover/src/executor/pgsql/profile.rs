@@ -14,6 +14,7 @@ use super::settings::standby_name;
 use crate::executor::connection::Row;
 use crate::executor::error::ExecutorError;
 use crate::executor::grants::{pg_hba_grants, pg_hba_line};
+use crate::executor::parity::{Scope, Settings};
 use crate::executor::verifier::profile::{Database, Epoch, Pair, Profile, Profiled};
 
 const STATE: &str = "SELECT session_user AS role, pg_is_in_recovery() AS in_recovery, \
@@ -116,7 +117,12 @@ impl Profiled for Pgsql {
             hba_file,
             loaded_hash,
         };
-        Ok(Profile { epoch, facts })
+        let settings = Settings::of_pgsql(&mut self.connection, Scope::Results).await?;
+        Ok(Profile {
+            epoch,
+            settings,
+            facts,
+        })
     }
 
     async fn databases(

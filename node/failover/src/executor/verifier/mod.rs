@@ -1,5 +1,5 @@
 //! Gathers the evidence on which a rehearsal's `ready` rests: trial logins, and each server's access
-//! rules, settings and version.
+//! rules, settings, version and libraries.
 //!
 //! ```text
 //! contact: profiles ─► trial: users' logins ─► Fitness ─► evidence ─► the executor's inspections
@@ -8,8 +8,8 @@
 //! failover. It changes nothing, and so needs no lock.
 
 mod attempt;
-mod collations;
 mod contact;
+mod databases;
 mod evidence;
 pub(super) mod profile;
 mod trial;
@@ -37,6 +37,7 @@ use self::profile::{Database, Member, Pair, Profile, Profiled};
 pub(super) use self::trial::Pass;
 use self::trial::{Target, Trial};
 pub(super) use self::users::Users;
+use super::parity::Settings;
 use super::prepare::login;
 use super::sessions::within;
 use crate::holder::Holder;
@@ -58,7 +59,7 @@ pub(super) async fn run<S: Profiled>(
         profiles: BTreeMap::new(),
         users: Users::default(),
         trials: HashMap::new(),
-        collations: collations::Survey::default(),
+        databases: databases::Survey::default(),
     };
     evidence.report.send_replace(Report::default());
     loop {
@@ -75,7 +76,7 @@ struct Verifier<S: Profiled> {
     users: Users,
     /// The key includes the password, so a new password starts anew.
     trials: HashMap<ProbeAccount, Trial>,
-    collations: collations::Survey,
+    databases: databases::Survey,
 }
 
 impl<S: Profiled> Verifier<S> {
@@ -126,7 +127,7 @@ impl<S: Profiled> Verifier<S> {
             let users: Vec<_> = usable.collect();
             is_complete &=
                 Box::pin(
-                    self.collations
+                    self.databases
                         .update(&mut self.contacts, state, &users, &pass),
                 )
                 .await;
@@ -134,8 +135,12 @@ impl<S: Profiled> Verifier<S> {
         let judge = |server: &ServerAddress| {
             let mut fitness = self.judge_logins(id, server, writer);
             self.judge_followers(domain, server, &mut fitness);
+            if let Some(writer) = writer.filter(|writer| *writer != server) {
+                self.judge_settings(server, writer, &mut fitness);
+            }
             if id.protocol == Protocol::Pgsql {
                 self.judge_collations(server, state, &mut fitness);
+                self.databases.judge_parity(server, state, &mut fitness);
             }
             (server.clone(), fitness)
         };
@@ -159,7 +164,7 @@ impl<S: Profiled> Verifier<S> {
         }
         self.profiles
             .retain(|server, _| domain.member(server).is_some());
-        self.collations
+        self.databases
             .retain(|server| domain.member(server).is_some());
         self.trials.retain(|account, trial| {
             trial
@@ -268,7 +273,7 @@ impl<S: Profiled> Verifier<S> {
     }
 
     fn judge_collations(&self, server: &ServerAddress, state: &DomainState, fitness: &mut Fitness) {
-        fitness.collations = self.collations.judge(server, state).unwrap_or(Collations {
+        fitness.collations = self.databases.judge(server, state).unwrap_or(Collations {
             order: SortOrder::Unverified,
             mismatch: None,
         });
@@ -279,6 +284,23 @@ impl<S: Profiled> Verifier<S> {
             fitness
                 .unverified
                 .push(format!("the collations of {server} (not all are read)"));
+        }
+    }
+
+    /// The profile of a lost writer is kept, so the comparison still ranks the targets.
+    fn judge_settings(
+        &self,
+        server: &ServerAddress,
+        writer: &ServerAddress,
+        fitness: &mut Fitness,
+    ) {
+        let settings = |server| Some(&self.profiles.get(server)?.settings);
+        let both = settings(writer).zip(settings(server));
+        if let Some((model, own)) = both {
+            (fitness.obstacles).extend(Settings::obstacle((writer, model), (server, own)));
+        }
+        if !both.is_some_and(|(model, own)| model.is_complete() && own.is_complete()) {
+            (fitness.unverified).push(format!("the settings of {server} (not all are read)"));
         }
     }
 

@@ -9,6 +9,7 @@ use quorumsql_config::ServerAddress;
 use quorumsql_topology::promotion::{Fitness, Harm, Obstacle, ReplicationOption};
 
 use crate::executor::error::ExecutorError;
+use crate::executor::parity::Settings;
 use crate::executor::server::Server;
 
 /// The verifier's work on one server. Nothing here changes the server.
@@ -45,6 +46,7 @@ pub(crate) struct Database {
 /// One server, as the verifier last saw it.
 pub(crate) struct Profile<F> {
     pub(crate) epoch: Epoch,
+    pub(crate) settings: Settings,
     pub(crate) facts: F,
 }
 

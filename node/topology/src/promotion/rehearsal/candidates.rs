@@ -38,8 +38,8 @@ pub(super) fn problems(situation: &Situation<'_>, writer: &ServerAddress) -> Vec
             let cause = match one.harm {
                 Harm::LocksOut => Cause::Login,
                 Harm::Strands(_) | Harm::Endangers(_) => Cause::Follower,
-                // Only a difference from the writer is reported.
-                Harm::Differs(_) => continue,
+                Harm::CannotRun => Cause::Libraries,
+                Harm::Differs => Cause::Defaults,
             };
             let effect = if fatal.contains(&one) {
                 Effect::Refused
@@ -58,25 +58,32 @@ pub(super) fn problems(situation: &Situation<'_>, writer: &ServerAddress) -> Vec
     problems
 }
 
-/// Returns a problem for each replica whose replication from `writer` could stop, and for each
-/// replica with other defaults. One that is never promoted may have its own defaults on purpose.
+/// Returns a problem for each replica whose replication from `writer` could stop.
 pub(super) fn mismatches(situation: &Situation<'_>, writer: &ServerAddress) -> Vec<Problem> {
     let problem = |one: &Obstacle| {
-        let cause = match &one.harm {
-            Harm::Endangers(_) => Cause::Follower,
-            Harm::Differs(replica) if !situation.domain.never_promotes(replica) => Cause::Defaults,
-            Harm::Differs(_) | Harm::LocksOut | Harm::Strands(_) => return None,
-        };
-        Some(Problem::new(
+        Problem::new(
             &one.server,
-            cause,
+            Cause::Follower,
             Effect::Degraded,
             &one.problem,
             &one.remedy,
-        ))
+        )
     };
-    let obstacles = fitness::obstacles(situation, writer);
-    obstacles.into_iter().filter_map(problem).collect()
+    let obstacles = fitness::obstacles(situation, writer).into_iter();
+    let endangering = obstacles.filter(|one| matches!(one.harm, Harm::Endangers(_)));
+    endangering.map(problem).collect()
+}
+
+/// The reminder of the writer's unlogged tables, which a database in good order may have.
+pub(super) fn unlogged((writer, own): (&ServerAddress, &Inspection)) -> Option<Problem> {
+    let tables = &own.fitness.unlogged_tables;
+    let problem = format!(
+        "its unlogged tables are empty after a failover or switchover, such as {}",
+        tables.join(", ")
+    );
+    let remedy = "if their rows matter, run ALTER TABLE … SET LOGGED";
+    (!tables.is_empty())
+        .then(|| Problem::new(writer, Cause::Unlogged, Effect::Degraded, problem, remedy))
 }
 
 /// The checks that have no result.

@@ -24,7 +24,8 @@ use crate::words;
 pub struct Rehearsal {
     /// The problems found, the worst first.
     pub problems: Vec<Problem>,
-    /// The servers' lacks of the kind [`LackKind::Reminder`], which do not change the result.
+    /// Unlogged tables, and the servers' lacks of the kind [`LackKind::Reminder`]. Neither changes
+    /// the result.
     pub reminders: Vec<Problem>,
     /// The things that could not be checked, which do not change the result.
     pub unverified: Vec<String>,
@@ -83,6 +84,10 @@ words! {
         Zone = "zone",
         /// A PostgreSQL collation has another version than its indexes were built with.
         Collation = "collation",
+        /// A replica's host lacks a library or a locale that the database uses.
+        Libraries = "libraries",
+        /// The writer has unlogged tables.
+        Unlogged = "unlogged",
     }
 }
 
@@ -151,11 +156,13 @@ pub(super) fn rehearse(situation: &Situation<'_>, memory: &mut Memory) -> Option
     problems.extend(requirements(situation, Lack::is_unmet));
     let zone_loss = zones::rehearse(situation, &memory.faults, writer, own, &mut problems);
     problems.sort_by_key(|problem| Reverse(problem.effect));
+    let mut reminders = requirements(situation, |lack| lack.kind == LackKind::Reminder);
+    reminders.extend(candidates::unlogged((writer, own)));
     Some(Rehearsal {
         problems,
         zone_loss,
         unverified: candidates::unverified(situation, writer),
-        reminders: requirements(situation, |lack| lack.kind == LackKind::Reminder),
+        reminders,
     })
 }
 

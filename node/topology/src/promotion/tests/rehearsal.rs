@@ -147,6 +147,8 @@ fn errant_transactions_do_not_hide_that_a_writer_has_lost_commits() {
 #[test]
 fn an_unfit_replica_is_promoted_only_if_it_alone_has_every_write() {
     for (harm, rehearsed) in [
+        (Harm::CannotRun, "refused, libraries db:1"),
+        (Harm::Differs, "degraded, defaults db:1"),
         (Harm::LocksOut, "refused, login db:1"),
         (Harm::Strands(address(2)), "refused, follower db:1"),
         (Harm::Endangers(address(2)), "degraded, follower db:1"),
@@ -171,6 +173,8 @@ fn an_unfit_replica_is_promoted_only_if_it_alone_has_every_write() {
 fn a_switchover_is_refused_only_if_it_would_stop_writes() {
     for (protocol, count, min_copies, harm, is_refused) in [
         (Mysql, 3, 1, Harm::LocksOut, true),
+        (Pgsql, 3, 1, Harm::CannotRun, true),
+        (Pgsql, 3, 1, Harm::Differs, false),
         (Pgsql, 3, 2, Harm::Strands(address(2)), true),
         (Pgsql, 3, 1, Harm::Strands(address(2)), false),
         (Pgsql, 4, 2, Harm::Strands(address(2)), false),

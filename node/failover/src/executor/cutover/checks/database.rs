@@ -10,6 +10,7 @@ use super::objects;
 use crate::executor::connection::Connection;
 use crate::executor::cutover::side::Side;
 use crate::executor::error::ExecutorError;
+use crate::executor::parity::Needs;
 
 const EXTENSIONS: &str = "SELECT 'the version of extension ' || extname AS name, '' AS part, \
     extversion AS detail FROM pg_extension";
@@ -121,7 +122,7 @@ impl Pair<'_> {
         Ok(found)
     }
 
-    /// The notes about extensions and statistics.
+    /// The findings about extensions and statistics.
     pub(super) async fn notes(&mut self) -> Result<Vec<Finding>, ExecutorError> {
         let (target, mut found) = (self.target.place().within(self.name), Vec::new());
         for difference in self
@@ -135,6 +136,10 @@ impl Pair<'_> {
                 difference.problem(),
                 "test the applications with the target's version",
             ));
+        }
+        let on_source = Needs::of_database(self.on_source).await?;
+        for problem in (Needs::of_database(self.on_target).await?).unmet(Some(&on_source)) {
+            found.push(target.advise(Cause::Setup, problem, Needs::REMEDY));
         }
         let unanalyzed = self.on_target.row(UNANALYZED).await?;
         if let Some(table) = unanalyzed.get("name") {

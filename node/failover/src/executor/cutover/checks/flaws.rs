@@ -12,6 +12,7 @@ use super::serving::Keyless;
 use crate::executor::connection::Connection;
 use crate::executor::cutover::side::NAME;
 use crate::executor::error::ExecutorError;
+use crate::executor::parity::unlogged_tables;
 
 /// The answer to `flaws.sql`.
 #[derive(Deserialize)]
@@ -81,7 +82,16 @@ impl Flaws {
         newest: u32,
     ) -> Result<Self, ExecutorError> {
         let sql = include_str!("sql/flaws.sql").replace("$1", &newest.to_string());
-        read_json(connection, &sql).await
+        let mut read: Self = read_json(connection, &sql).await?;
+        let flaw = |relation| Flaw {
+            kind: FlawKind::Unlogged,
+            relation,
+            detail: String::new(),
+            other_key: None,
+            has_identity_nothing: false,
+        };
+        (read.flaws).extend(unlogged_tables(connection).await?.into_iter().map(flaw));
+        Ok(read)
     }
 }
 

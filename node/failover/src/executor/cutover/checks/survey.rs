@@ -20,6 +20,7 @@ use crate::executor::cutover::mark::mark;
 use crate::executor::cutover::replication::subscriptions;
 use crate::executor::cutover::side::NAME;
 use crate::executor::error::ExecutorError;
+use crate::executor::parity::{Scope, Settings};
 use crate::executor::server::Server as _;
 
 /// The most databases of the two sides together, with the empty ones.
@@ -373,15 +374,19 @@ impl Survey<'_> {
 
     async fn settings(&mut self) -> Result<(), ExecutorError> {
         let (source, target) = (self.source.side.main(), self.target.side.main());
-        for difference in objects::compare(source, target, include_str!("sql/settings.sql")).await?
-        {
-            let remedy = "make both sides equal, unless the difference is intended";
-            self.found.push(self.target.primary.place().advise(
-                Cause::Settings,
-                difference.problem(),
-                remedy,
-            ));
-        }
+        let old = Settings::of_pgsql(source, Scope::Tuning).await?;
+        let new = Settings::of_pgsql(target, Scope::Tuning).await?;
+        let differences = new.differences(&old);
+        let of_servers = differences.iter().map(|one| format!("its setting {one}"));
+        let unread = (!old.is_complete() || !new.is_complete())
+            .then(|| "the servers' settings were not compared".to_owned());
+        let of_databases =
+            objects::compare(source, target, include_str!("sql/settings.sql")).await?;
+        let of_databases = of_databases.iter().map(objects::Difference::problem);
+        let place = self.target.primary.place();
+        let remedy = "make both sides equal, unless the difference is intended";
+        let problems = of_servers.chain(unread).chain(of_databases);
+        (self.found).extend(problems.map(|problem| place.advise(Cause::Settings, problem, remedy)));
         Ok(())
     }
 

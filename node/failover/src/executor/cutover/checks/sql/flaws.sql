@@ -185,8 +185,6 @@ WITH RECURSIVE publication AS (
   WHERE relrowsecurity AND (rolsuper OR rolbypassrls) IS NOT TRUE AND t.oid NOT IN (TABLE dormant)
     AND (relforcerowsecurity OR NOT by_owner AND pg_has_role(applier, relowner, 'USAGE') IS NOT TRUE)
   UNION ALL
-  SELECT 'unlogged', oid, '' FROM relations WHERE relkind = 'r' AND relpersistence = 'u'
-  UNION ALL
   SELECT 'matview', oid, '' FROM relations WHERE relkind = 'm' AND relispopulated
 )
 SELECT json_build_object(

@@ -1,13 +1,7 @@
--- The settings of one server that applications can notice. Settings of extensions and databases may
--- hold secrets, so they are left out or hashed. roles.sql has the settings of roles.
-SELECT 'setting ' || name AS name, '' AS part, concat_ws(' ', reset_val, unit) AS detail
-FROM pg_settings
-WHERE context IN ('user', 'superuser') AND name NOT LIKE '%.%' AND reset_val <> boot_val
-  OR name IN ('max_connections', 'max_locks_per_transaction', 'max_prepared_transactions',
-              'shared_buffers', 'shared_preload_libraries')
-UNION ALL
-SELECT 'locale of database ' || datname, '', concat_ws(' ', datcollate, datctype,
-  to_jsonb(d) ->> 'daticulocale', to_jsonb(d) ->> 'datlocale')
+-- The settings that the catalog holds for databases. They may be secrets, so they are hashed.
+-- roles.sql has the settings of roles.
+SELECT 'locale of database ' || datname AS name, '' AS part, concat_ws(' ', datcollate, datctype,
+  to_jsonb(d) ->> 'daticulocale', to_jsonb(d) ->> 'datlocale') AS detail
 FROM pg_database AS d WHERE oid >= 16384
 UNION ALL
 SELECT concat('setting ', split_part(entry, '=', 1), ' in database ' || datname),

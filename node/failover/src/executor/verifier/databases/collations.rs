@@ -10,6 +10,9 @@ use super::Server;
 use super::catalog::Versions;
 use crate::executor::connection::advisory;
 
+/// The most indexes that a remedy names.
+const MAX_INDEXES: usize = 20;
+
 /// A used collation of one server.
 struct Use<'a> {
     database: &'a str,
@@ -41,7 +44,7 @@ pub(super) fn judge(server: &Server, references: &[&Server]) -> Collations {
         .find(|used| !used.versions.recorded.is_empty());
     let mut found = Collations {
         order: SortOrder::Same,
-        mismatch: recorded.map(Use::needs_reindex),
+        mismatch: recorded.map(|used| used.needs_reindex(references)),
     };
     if !server.has_other_libraries(references) {
         return found;
@@ -74,7 +77,7 @@ fn uses(server: &Server) -> impl Iterator<Item = Use<'_>> {
             versions: &facts.default,
         });
     let named = server.visits.iter().flat_map(|(database, visit)| {
-        visit.used.iter().map(move |(name, versions)| Use {
+        visit.contents.used.iter().map(move |(name, versions)| Use {
             database,
             name: Some(name),
             versions,
@@ -87,7 +90,7 @@ impl Use<'_> {
     /// The versions of the same collation on another server.
     fn on<'a>(&self, server: &'a Server) -> Option<&'a Versions> {
         match self.name {
-            Some(name) => server.visits.get(self.database)?.used.get(name),
+            Some(name) => server.visits.get(self.database)?.contents.used.get(name),
             None => Some(&server.overview.databases.get(self.database)?.default),
         }
     }
@@ -103,7 +106,26 @@ impl Use<'_> {
         )
     }
 
-    fn needs_reindex(&self) -> Lack {
+    /// The statements that rebuild every index of the database. `CONCURRENTLY` skips those of
+    /// exclusion constraints, so it is advised only if these can be named.
+    fn reindex(&self, references: &[&Server]) -> String {
+        let database = pgsql_identifier(self.database);
+        let visit = (references.iter())
+            .filter_map(|server| server.visits.get(self.database))
+            .find(|visit| visit.failure.is_none());
+        match visit.map(|visit| &visit.contents.exclusions) {
+            Some(exclusions) if exclusions.len() <= MAX_INDEXES => {
+                let each = (exclusions.iter()).map(|index| format!("; REINDEX INDEX {index}"));
+                format!(
+                    "REINDEX DATABASE CONCURRENTLY {database}{}",
+                    String::from_iter(each)
+                )
+            }
+            _ => format!("REINDEX DATABASE {database}"),
+        }
+    }
+
+    fn needs_reindex(&self, references: &[&Server]) -> Lack {
         let database = pgsql_identifier(self.database);
         let refresh = match self.name {
             Some(name) => format!("ALTER COLLATION {name} REFRESH VERSION"),
@@ -112,7 +134,8 @@ impl Use<'_> {
         advisory(
             self.problem(),
             format!(
-                "on the writer, in that database: REINDEX DATABASE CONCURRENTLY {database}; then {refresh}"
+                "on the writer, in that database: {}; then {refresh}",
+                self.reindex(references)
             ),
         )
     }
@@ -120,7 +143,6 @@ impl Use<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::time::Instant;
 
     use super::super::{DomainState, ServerAddress, Survey, Visit};
@@ -196,7 +218,8 @@ mod tests {
             for database in standby.overview.databases.keys() {
                 let visit = Visit {
                     at: Instant::now(),
-                    used: BTreeMap::new(),
+                    contents: Default::default(),
+                    user: None,
                     failure: failure.map(String::from),
                 };
                 standby.visits.insert(database.clone(), visit);

@@ -1,4 +1,4 @@
-//! Reads the versions of a PostgreSQL server's collations. Any role may run these statements.
+//! Reads the databases of a PostgreSQL server, with the versions of their collations. Any role may run these statements.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,7 @@ use quorumsql_servers::probe::ProbeConnection;
 
 use crate::executor::connection::{Connection, Row};
 use crate::executor::error::ExecutorError;
+use crate::executor::parity::{Needs, unlogged_tables};
 
 /// Samples the libraries. ICU's version for a language includes the version of its locale data, and
 /// all locales of glibc have one version (`get_collation_actual_version` in `pg_locale.c`).
@@ -35,6 +36,11 @@ const USED: &str = "SELECT oid::regcollation AS name, collversion AS recorded, \
     WHERE (u.refclassid, u.refobjid, u.refobjsubid) = (d.classid, d.objid, d.objsubid) \
     AND (u.classid = 'pg_class'::regclass OR c.contype = 'c'))))";
 
+/// The indexes that `REINDEX … CONCURRENTLY` skips (manual, "REINDEX").
+const EXCLUSIONS: &str = "SELECT indexrelid::regclass AS name FROM pg_index \
+    JOIN pg_class AS c ON c.oid = indexrelid WHERE indisexclusion AND relkind = 'i' \
+    AND relpersistence <> 't' ORDER BY indexrelid LIMIT 100";
+
 /// `DROP DATABASE` and `CREATE DATABASE … TEMPLATE` wait 5 s for other sessions to end
 /// (`CountOtherDBBackends`), so a visit must be shorter.
 const SETUP: &str = "BEGIN; SET statement_timeout = 3000; SET lock_timeout = 200; SET jit = off; \
@@ -61,6 +67,17 @@ pub(super) struct Database {
     pub(super) default: Versions,
     /// The database has a `CONNECTION LIMIT`, so a visit could take a client's place.
     pub(super) is_limited: bool,
+}
+
+/// The result of a visit to a database.
+#[derive(Default)]
+pub(super) struct Contents {
+    /// The used collations with a version, by name.
+    pub(super) used: BTreeMap<String, Versions>,
+    /// The first indexes of exclusion constraints.
+    pub(super) exclusions: Vec<String>,
+    pub(super) needs: Needs,
+    pub(super) unlogged: Vec<String>,
 }
 
 impl Versions {
@@ -97,15 +114,26 @@ pub(super) async fn overview(connection: &mut Connection) -> Result<Overview, Ex
     })
 }
 
-/// The used collations with a version in the database of `probe`, by name.
-pub(super) async fn used(
-    probe: ProbeConnection,
-) -> Result<BTreeMap<String, Versions>, ExecutorError> {
-    let rows = Connection::new(probe, SETUP).rows(USED).await?;
+/// Reads the database of `probe`.
+pub(super) async fn contents(probe: ProbeConnection) -> Result<Contents, ExecutorError> {
+    let mut connection = Connection::new(probe, SETUP);
+    let needs = Needs::of_database(&mut connection).await?;
+    let rows = connection.rows(USED).await?;
     let versioned = rows
         .iter()
         .filter(|row| row.get("recorded").or(row.get("actual")).is_some());
-    Ok(versioned
-        .map(|row| (row.text("name").into(), Versions::of(row)))
-        .collect())
+    let exclusions = connection.rows(EXCLUSIONS).await?;
+    Ok(Contents {
+        used: versioned
+            .map(|row| (row.text("name").into(), Versions::of(row)))
+            .collect(),
+        exclusions: (exclusions.iter().map(|row| row.text("name").into())).collect(),
+        needs,
+        unlogged: unlogged_tables(&mut connection).await?,
+    })
+}
+
+/// Tries the locales of all databases of the server of `probe`.
+pub(super) async fn locales(probe: ProbeConnection) -> Result<Needs, ExecutorError> {
+    Needs::of_server(&mut Connection::new(probe, SETUP)).await
 }
