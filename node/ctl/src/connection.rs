@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -9,10 +10,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorumsql_host::config::{ConfigError, NodeConfig};
 use quorumsql_host::user_file::FileError;
-use quorumsql_host::{admin_password, ctl_socket, user_file};
+use quorumsql_host::{admin_password, ctl_socket, tls};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::interceptor::{InterceptedService, Interceptor};
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 
 use crate::args::GrpcArgs;
 use crate::exit::ExitError;
@@ -141,18 +144,40 @@ async fn open_port(
     );
     let scheme = if ca.is_some() { "https" } else { "http" };
     let mut endpoint = endpoint(format!("{scheme}://{address}"), call_time)?;
-    if let Some(ca) = ca {
-        let pem =
-            user_file::read_pem(ca).with_context(|| format!("cannot read {}", ca.display()))?;
-        endpoint = endpoint
-            .tls_config(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)))?;
+    if ca.is_some() {
+        let verifier = Arc::new(tls::verifier(ca)?);
+        endpoint = endpoint.tls_config_with_verifier(ClientTlsConfig::new(), verifier)?;
     }
     let unreachable = || {
         ExitError::from(tonic::Status::unavailable(format!(
             "no answer from {address}; is the node running?"
         )))
     };
-    endpoint.connect().await.with_context(unreachable)
+    let channel = endpoint.connect().await.with_context(unreachable)?;
+    anyhow::ensure!(
+        ca.is_some() || !demands_tls(address).await,
+        "the port {address} needs TLS: give --ca with a copy of a node's tls/client-ca.pem"
+    );
+    Ok(channel)
+}
+
+/// Whether the port answers HTTP/2 in plain text with a TLS alert. The channel itself would only
+/// report a broken connection, and only after it has sent the password.
+async fn demands_tls(address: &str) -> bool {
+    /// RFC 9113, section 3.4.
+    const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+    /// RFC 8446, section 5.1.
+    const ALERT: u8 = 21;
+    const PATIENCE: Duration = Duration::from_secs(1);
+    let first_byte = async {
+        let mut socket = TcpStream::connect(address).await?;
+        socket.write_all(PREFACE).await?;
+        socket.read_u8().await
+    };
+    matches!(
+        tokio::time::timeout(PATIENCE, first_byte).await,
+        Ok(Ok(ALERT))
+    )
 }
 
 fn endpoint(uri: String, call_time: Duration) -> anyhow::Result<Endpoint> {

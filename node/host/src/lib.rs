@@ -17,5 +17,6 @@ pub mod renewal;
 pub mod secrets;
 pub mod systemd;
 pub mod telemetry;
+pub mod tls;
 pub mod toml_file;
 pub mod user_file;

@@ -411,6 +411,22 @@ fn grpc_trusts(listen: &str, authorities: &Authorities, ca: &str, trusted: bool)
         "grpc.health.v1.Health/Check",
     ]);
     assert!(plain.is_err(), "{plain:?}");
+
+    let binary = quorumsql_harness::cluster::binary().display().to_string();
+    let endpoint = listen.replace("0.0.0.0", "localhost");
+    let ctl = [
+        &binary,
+        "ctl",
+        "--endpoint",
+        &endpoint,
+        "sql",
+        "-e",
+        "SELECT 1",
+    ];
+    let told = ask(&[&ctl[..], &["--ca", &here]].concat());
+    assert_eq!(told.is_ok(), trusted, "{ca}: {told:?}");
+    let plain = ask(&ctl).expect_err("no answer without TLS");
+    assert!(plain.contains("needs TLS: give --ca"), "{plain}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

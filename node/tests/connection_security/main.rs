@@ -27,6 +27,9 @@ fn check_all(server: Server, nodes: usize, pki: &Pki) {
     identity::check(lab, pki);
     server_tls::check_version_1(lab, pki);
     server_tls::check_params(lab, pki);
+    if lab.pick(false, true) {
+        server_tls::check_self_signed(lab, pki);
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Servers with a version 1 certificate, and `*_servers_ssl_params`.
+//! Servers with a version 1 or a self-signed certificate, and `*_servers_ssl_params`.
 
 use quorumsql_harness::own_file;
 use quorumsql_harness::wait::{PATIENCE, equal, wait_for};
@@ -24,7 +24,7 @@ pub(crate) fn check_version_1(lab: &Lab, pki: &Pki) {
     lab.set(&[("ssl_p2s_crl", &pki.revoke("server"))]);
     lab.awaits_ping("Revoked");
     lab.set(&[("ssl_p2s_crl", ""), ("ssl_p2s_mode", "verify_full")]);
-    lab.awaits_ping("a version 1 certificate has no subjectAltName");
+    lab.awaits_ping("not valid for name");
     lab.set(&[
         ("ssl_p2s_ca", &pki.path("forged.pem")),
         ("ssl_p2s_mode", ""),
@@ -43,6 +43,25 @@ pub(crate) fn check_version_1(lab: &Lab, pki: &Pki) {
     lab.awaits(&demo, version(lab), "TLSv1.3");
     lab.set(&[("ssl_p2s_ca", &pki.path("forged.pem"))]);
     lab.awaits_ping("BadSignature");
+}
+
+/// Gives PostgreSQL the certificate of its manual, "Creating Certificates".
+pub(crate) fn check_self_signed(lab: &Lab, pki: &Pki) {
+    pki.shell(
+        "openssl req -new -x509 -days 365 -nodes -text -out server.pem -keyout self.key -subj /CN=127.0.0.1
+         cat self.key >server.key",
+    );
+    lab.root("SELECT pg_reload_conf()");
+    lab.load(
+        "SERVERS",
+        "DELETE FROM {p}_servers_ssl_params; UPDATE {p}_servers SET use_ssl = 1",
+    );
+    lab.set(&[("monitor_enabled", "true"), ("ssl_p2s_mode", "verify_full")]);
+    lab.set(&[("ssl_p2s_ca", &pki.path("ca.pem"))]);
+    lab.awaits_ping("CaUsedAsEndEntity");
+    lab.set(&[("ssl_p2s_ca", &pki.path("server.pem"))]);
+    lab.awaits_ping("good");
+    lab.awaits(&lab.login("demo", "demo"), version(lab), "TLSv1.3");
 }
 
 /// The variables name the wrong authority, so whatever connects has used a row.

@@ -6,9 +6,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::{directory, words};
-use crate::certificates::{Authority, Validity};
 use crate::own_file;
-use crate::process::{Process, connects, free_port, python_program};
+use crate::process::{Process, connects, free_port, python_program, run};
 
 const SERVER: &str = include_str!("embeddings.py");
 
@@ -64,12 +63,15 @@ impl Embeddings {
             max_tokens,
             pooling,
         };
-        let authority = Authority::new("models");
-        let own = authority.issue(&["127.0.0.1"], Validity::Long);
-        server.write("server.pem", &(own.certificate + &own.key));
+        // A self-signed certificate as OpenSSL makes it: marked as a CA, with only a Common Name.
+        let key = server.file("server.pem");
+        let request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=127.0.0.1 -keyout";
+        let certificate = run(&Vec::from_iter(request.split(' ').chain([&*key])));
+        let key = own_file::read_to_string(key).expect("a key");
+        server.write("server.pem", &format!("{certificate}\n{key}"));
         server.write(
             "ca.pem",
-            &format!("\u{feff}{}", authority.pem.replace('\n', "\r\n")),
+            &format!("\u{feff}{}", certificate.replace('\n', "\r\n")),
         );
         server.write("key", "azure-key\n");
         server.write(

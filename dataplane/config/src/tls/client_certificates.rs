@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use quorumsql_trust::version1::{self, as_version_3};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
@@ -14,7 +15,6 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use x509_parser::extensions::GeneralName;
 
-use super::version1::{self, as_version_3};
 use super::{TlsError, Trust};
 
 /// Limits the cost of certificate path building, which an unauthenticated client can trigger.

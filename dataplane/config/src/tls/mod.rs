@@ -6,7 +6,6 @@
 
 mod client_certificates;
 mod servers;
-mod version1;
 
 use std::fmt;
 use std::io;
@@ -21,7 +20,8 @@ use rustls::server::Acceptor;
 use rustls::{KeyLog, NamedGroup, ServerConfig};
 
 pub use client_certificates::{ClientAuthorities, NoIdentity};
-pub use servers::{Connector, ServerTls, TlsVersions, Trust};
+pub use quorumsql_trust::Trust;
+pub use servers::{Connector, ServerTls, TlsVersions};
 
 /// The ALPN name of PostgreSQL.
 pub const ALPN_POSTGRESQL: &[u8] = b"postgresql";

@@ -1,23 +1,17 @@
-//! TLS settings and certificate verification for connections to database servers.
+//! TLS settings for connections to database servers.
 
 use std::collections::HashMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use quorumsql_trust::version1::as_version_3;
+use quorumsql_trust::{HostName, Trust, Verifier};
 use quorumsql_types::TlsMode;
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, KeyLog, RootCertStore,
-    SignatureScheme, SupportedProtocolVersion,
-};
+use rustls::{ClientConfig, KeyLog, SupportedProtocolVersion};
 
-use super::version1::{self, as_version_3, is_version_1};
 use super::{TlsError, TlsIdentity};
 
 /// The TLS settings for a server: plain text, or a [`Connector`]. Cheap to clone.
@@ -26,29 +20,6 @@ use super::{TlsError, TlsIdentity};
 /// was opened with other settings.
 #[derive(Clone, Debug, Default)]
 pub struct ServerTls(Option<Arc<Connector>>);
-
-/// The trusted certificate authorities (CAs) and their revocation lists.
-#[derive(Clone, Debug, Default)]
-pub struct Trust {
-    /// The CA certificates.
-    pub roots: Vec<CertificateDer<'static>>,
-    /// The certificate revocation lists.
-    pub revoked: Vec<CertificateRevocationListDer<'static>>,
-}
-
-impl Trust {
-    pub(super) fn root_store(&self) -> Arc<RootCertStore> {
-        let mut roots = RootCertStore::empty();
-        let (_, unusable) = roots.add_parsable_certificates(self.roots.iter().cloned());
-        if unusable > 0 {
-            tracing::warn!(
-                unusable,
-                "certificates of authorities that cannot be used are passed over"
-            );
-        }
-        Arc::new(roots)
-    }
-}
 
 /// The versions of TLS that are offered to a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -170,19 +141,14 @@ impl Connector {
             TlsVersions::Only12 => &[&TLS12],
             TlsVersions::Only13 => &[&TLS13],
         };
-        let provider = Arc::new(version1::provider());
-        let verifier = verifier(mode, trust, &provider)?;
-        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(versions)?
-            .dangerous()
-            .with_custom_certificate_verifier(verifier);
+        let builder = verifier(mode, trust)?.into_client(versions)?;
         let mut config = match identity {
             None => builder.with_no_client_auth(),
             Some(TlsIdentity { chain, key }) => {
                 // rustls checks the key against the certificate, and can parse only version 3. The
                 // server still gets the original chain.
                 let read = chain.iter().map(as_version_3).collect();
-                let mut certified = CertifiedKey::from_der(read, key, &provider)?;
+                let mut certified = CertifiedKey::from_der(read, key, builder.crypto_provider())?;
                 certified.cert = chain;
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
             }
@@ -231,105 +197,13 @@ impl fmt::Debug for Connector {
     }
 }
 
-/// Builds the verifier for `mode`. `prefer` and `require` accept any certificate whose key the
-/// server has, `verify_ca` checks the chain, and `verify_full` also checks the host name.
-fn verifier(
-    mode: TlsMode,
-    trust: &Trust,
-    provider: &Arc<CryptoProvider>,
-) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
-    let provider = Arc::clone(provider);
-    if matches!(mode, TlsMode::Disable | TlsMode::Prefer | TlsMode::Require) {
-        return Ok(Arc::new(Verifier {
-            chain: None,
-            checks_name: false,
-            provider,
-        }));
-    }
-    let chain =
-        WebPkiServerVerifier::builder_with_provider(trust.root_store(), Arc::clone(&provider))
-            // As in libpq and libmysqlclient: once there is any revocation list, an unexpired list
-            // must cover every certificate of the chain.
-            .with_crls(trust.revoked.iter().cloned())
-            .enforce_revocation_expiration()
-            .build()
-            .map_err(|error| TlsError::Setup(error.to_string()))?;
-    Ok(Arc::new(Verifier {
-        chain: Some(chain),
-        checks_name: mode == TlsMode::VerifyFull,
-        provider,
-    }))
-}
-
-/// Applies those of rustls's checks that the TLS mode requires, also to X.509 version 1
-/// certificates.
-#[derive(Debug)]
-struct Verifier {
-    checks_name: bool,
-    /// `None` for `prefer` and `require`, which protect against eavesdropping but not
-    /// impersonation.
-    chain: Option<Arc<WebPkiServerVerifier>>,
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let Some(chain) = &self.chain else {
-            return Ok(ServerCertVerified::assertion());
-        };
-        match chain.verify_server_cert(&as_version_3(leaf), intermediates, name, ocsp, now) {
-            // rustls checks the name last, so the chain, validity period and revocation have
-            // passed.
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if !self.checks_name => Ok(ServerCertVerified::assertion()),
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if is_version_1(leaf) => Err(Error::General(
-                "a version 1 certificate has no subjectAltName, which verify_full needs: issue one that has, or use verify_ca".into(),
-            )),
-            verdict => verdict,
+fn verifier(mode: TlsMode, trust: &Trust) -> Result<Verifier, TlsError> {
+    let host_name = match mode {
+        TlsMode::Disable | TlsMode::Prefer | TlsMode::Require => {
+            return Ok(Verifier::accepting_any());
         }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(
-            message,
-            &as_version_3(leaf),
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        leaf: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(
-            message,
-            &as_version_3(leaf),
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider
-            .signature_verification_algorithms
-            .supported_schemes()
-    }
+        TlsMode::VerifyCa => HostName::Ignored,
+        TlsMode::VerifyFull => HostName::Checked,
+    };
+    Verifier::new(trust.clone(), host_name).map_err(|error| TlsError::Setup(error.to_string()))
 }

@@ -2,7 +2,7 @@
 //! trust a private authority. Each line of the input becomes one POST.
 
 use std::collections::HashMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,10 +13,9 @@ use futures::StreamExt as _;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
-use quorumsql_host::user_file;
+use quorumsql_host::{tls, user_file};
 use quorumsql_tasks::{LocalBoxFuture, boxed};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::ServerName;
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -37,12 +36,6 @@ const MAX_REQUESTS: usize = 16;
 const CONNECT_TIME: Duration = Duration::from_secs(10);
 /// The timeout of a request, above the highest `mcp-timeout_ms`.
 const ANSWER_TIME: Duration = Duration::from_secs(330);
-/// The files in which operating systems keep the public certificate authorities.
-const BUNDLES: [&str; 3] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/cert.pem",
-];
 
 /// `mcp-stdio`
 #[derive(clap::Args, Debug)]
@@ -169,7 +162,7 @@ impl Server {
                 .parse()
                 .is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
         let tls = match args.url.scheme_str() {
-            Some("https") => Some(connector(args.ca.as_deref())?),
+            Some("https") => Some(Arc::new(tls::https_client(args.ca.as_deref())?).into()),
             Some("http") if is_local => None,
             _ => bail!(
                 "--url must begin with https://, or the token would cross the network in clear"
@@ -311,21 +304,4 @@ fn header_text(value: &str) -> String {
             base64::engine::general_purpose::STANDARD.encode(value)
         ),
     }
-}
-
-fn connector(ca: Option<&Path>) -> anyhow::Result<TlsConnector> {
-    let file = ca.or_else(|| BUNDLES.iter().map(Path::new).find(|bundle| bundle.exists()));
-    let file = file.context("this system has no authorities: give --ca")?;
-    let pem =
-        user_file::read_pem(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
-    ensure!(!roots.is_empty(), "{} holds no certificate", file.display());
-    let config = rustls::ClientConfig::builder_with_provider(
-        rustls::crypto::ring::default_provider().into(),
-    )
-    .with_safe_default_protocol_versions()?
-    .with_root_certificates(roots)
-    .with_no_client_auth();
-    Ok(Arc::new(config).into())
 }

@@ -3,6 +3,7 @@
 use std::error::Error;
 
 use quorumsql_ai_tool::first_chars;
+use quorumsql_host::tls;
 use reqwest::{Client, StatusCode, Url};
 use serde_json::Value;
 
@@ -57,7 +58,7 @@ pub(super) async fn fetch_keys(url: &Url) -> Result<Vec<Key>, String> {
 /// The JSON document at `url`; `None` for status 404.
 async fn get(url: &Url) -> Result<Option<Value>, String> {
     let failed = |error: reqwest::Error| root_cause(&error);
-    let request = client(url).map_err(failed)?.get(url.clone());
+    let request = client(url)?.get(url.clone());
     let request = request.header(reqwest::header::ACCEPT, "application/json");
     let mut response = request.send().await.map_err(failed)?;
     match response.status() {
@@ -78,7 +79,7 @@ async fn get(url: &Url) -> Result<Option<Value>, String> {
 }
 
 /// A client for one request, so that a new authority of the system counts without a restart.
-fn client(url: &Url) -> reqwest::Result<Client> {
+fn client(url: &Url) -> Result<Client, String> {
     // reqwest uses the process's default TLS provider. An error only means that one is installed
     // already.
     let _installed = rustls::crypto::ring::default_provider().install_default();
@@ -87,11 +88,15 @@ fn client(url: &Url) -> reqwest::Result<Client> {
         // A redirect could lead to a URL without TLS.
         .redirect(reqwest::redirect::Policy::none())
         .no_proxy();
-    match url.scheme() {
+    let builder = match url.scheme() {
         // A host without the system's authorities can still use loopback.
-        "http" => builder.tls_certs_only([]).build(),
-        _ => builder.build(),
-    }
+        "http" => builder.tls_certs_only([]),
+        _ => {
+            let config = tls::https_client(None).map_err(|error| format!("{error:#}"))?;
+            builder.tls_backend_preconfigured(config)
+        }
+    };
+    builder.build().map_err(|error| root_cause(&error))
 }
 
 fn root_cause(error: &(dyn Error + 'static)) -> String {

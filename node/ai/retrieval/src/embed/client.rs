@@ -4,10 +4,10 @@ use std::error::Error;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use quorumsql_host::user_file;
+use quorumsql_host::tls;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Certificate, Client, Proxy, Url};
+use reqwest::{Client, Proxy, Url};
 
 use crate::config::Endpoint;
 
@@ -70,16 +70,13 @@ pub(super) fn build(endpoint: &Endpoint, url: &Url) -> Result<Client, String> {
         let proxy = checked(&proxy.0).map_err(|why| format!("http_proxy: {why}"))?;
         builder = builder.proxy(Proxy::all(proxy).map_err(|_| "http_proxy is invalid")?);
     }
-    let builder = match &endpoint.tls_ca {
-        Some(file) => {
-            let pem = user_file::read_pem(file).map_err(|error| format!("tls_ca: {error}"))?;
-            let authorities = Certificate::from_pem_bundle(pem.as_bytes()).ok();
-            let authorities = authorities.filter(|all| !all.is_empty());
-            builder.tls_certs_only(authorities.ok_or("tls_ca has no certificate in PEM")?)
-        }
+    let builder = match endpoint.tls_ca.as_deref() {
         // A host without the system's authorities can still use plain HTTP.
         None if url.scheme() == "http" => builder.tls_certs_only([]),
-        None => builder,
+        ca => {
+            let config = tls::https_client(ca).map_err(|error| format!("tls_ca: {error:#}"))?;
+            builder.tls_backend_preconfigured(config)
+        }
     };
     builder.build().map_err(|error| root_cause(&error))
 }

@@ -9,7 +9,6 @@ use opentelemetry::trace::{
     self as otel, SpanContext, SpanId, Status, TraceFlags, TraceId, TraceState, TracerProvider as _,
 };
 use opentelemetry::{InstrumentationScope, KeyValue};
-use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig, Identity};
 use opentelemetry_otlp::{SpanExporter as Otlp, WithExportConfig as _, WithTonicConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::resource::{EnvResourceDetector, TelemetryResourceDetector};
@@ -17,13 +16,14 @@ use opentelemetry_sdk::trace::{
     IdGenerator as _, RandomIdGenerator, SdkTracerProvider, SpanData, SpanExporter as _,
 };
 use tokio::runtime::Handle;
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 use tracing_subscriber::filter::{FilterExt as _, LevelFilter, filter_fn};
 use tracing_subscriber::{Layer, Registry};
 
 use super::queue::Queue;
 use super::{ExportSettings, Span, SpanKind, SpanTree, TLS_FAULT, Value};
 use crate::renewal::{Renewable, system_authorities};
-use crate::user_file;
+use crate::{tls, user_file};
 
 const NAME: &str = "quorumsql";
 
@@ -120,10 +120,10 @@ fn exporter(
         .with_tonic()
         .with_endpoint(&settings.endpoint)
         .with_timeout(settings.timeout);
-    if uses_tls(settings) {
-        builder = builder.with_tls_config(tls(settings)?);
-    }
     let _inside = runtime.enter();
+    if uses_tls(settings) {
+        builder = builder.with_channel(tls_channel(settings)?);
+    }
     let mut otlp = builder
         .build()
         .context("the connection to the OTLP collector")?;
@@ -157,21 +157,20 @@ fn own_runtime() -> anyhow::Result<Handle> {
     Ok(Box::leak(Box::new(runtime)).handle().clone())
 }
 
-fn tls(settings: &ExportSettings) -> anyhow::Result<ClientTlsConfig> {
+fn tls_channel(settings: &ExportSettings) -> anyhow::Result<Channel> {
     let mut config = ClientTlsConfig::new().timeout(settings.timeout);
-    config = match &settings.authorities {
-        Some(path) => config.ca_certificate(Certificate::from_pem(pem(path, "CERTIFICATE")?)),
-        None => config.with_native_roots(),
-    };
     if let Some((certificate, key)) = &settings.identity {
         let (certificate, key) = (pem(certificate, "CERTIFICATE")?, pem(key, "PRIVATE KEY")?);
         config = config.identity(Identity::from_pem(certificate, key));
     }
-    Ok(config)
+    let verifier = tls::verifier(settings.authorities.as_deref())?;
+    let endpoint = Endpoint::from_shared(settings.endpoint.clone())?
+        .timeout(settings.timeout)
+        .tls_config_with_verifier(config, Arc::new(verifier))?;
+    Ok(endpoint.connect_lazy())
 }
 
-/// Reads a PEM file that must contain `label`. The library would accept a file without a
-/// certificate, and then trust nobody.
+/// Reads a PEM file that must contain `label`.
 fn pem(path: &Path, label: &str) -> anyhow::Result<String> {
     let text =
         user_file::read_pem(path).with_context(|| format!("cannot read {}", path.display()))?;

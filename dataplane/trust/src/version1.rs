@@ -18,18 +18,15 @@ const INTEGER: u8 = 0x02;
 const VERSION_3: &[u8] = &[0xa0, 3, INTEGER, 1, 2];
 
 /// Converts a version 1 certificate to version 3 form. Returns any other certificate unchanged.
-pub(super) fn as_version_3<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
+#[must_use]
+pub fn as_version_3<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
     with_version(certificate).map_or_else(|| certificate.clone(), CertificateDer::from)
-}
-
-/// Whether the certificate is of version 1.
-pub(super) fn is_version_1(certificate: &[u8]) -> bool {
-    with_version(certificate).is_some()
 }
 
 /// A crypto provider that accepts the CA's signature on a certificate that [`as_version_3`] has
 /// converted.
-pub(super) fn provider() -> CryptoProvider {
+#[must_use]
+pub fn provider() -> CryptoProvider {
     static WRAPPED: LazyLock<Vec<EitherVersion>> = LazyLock::new(|| {
         let plain = ring::default_provider().signature_verification_algorithms;
         plain.all.iter().copied().map(EitherVersion).collect()
@@ -121,7 +118,7 @@ mod tests {
                 let padding = vec![0; usize::from(padding % 600)];
                 let signed = sequence(&[&[INTEGER], fields, &padding]);
                 let read = with_version(&sequence(&[&signed, signature])).unwrap();
-                assert!(!is_version_1(&read));
+                assert_eq!(with_version(&read), None);
                 let (body, _) = split_sequence(&read).unwrap();
                 assert_eq!(split_sequence(body).unwrap().1, signature);
                 assert_eq!(without_version(body), Some(signed));
