@@ -334,7 +334,7 @@ impl Rig {
         // No peer ends a client's TLS in front of MariaDB; HAProxy passes it on to the server.
         let passes_tls = !is_pgsql && duty.tls == Some(TlsSide::Clients);
         if (duty == Duty::default() || passes_tls) && field.has("haproxy", HAPROXY) {
-            let peer = HaProxy::start(&[(format!("127.0.0.1:{}", plain.server), String::new())]);
+            let peer = HaProxy::start(&format!("127.0.0.1:{}", plain.server));
             self.add_peer(HAPROXY, peer.port, peer.process.pid(), peer);
         }
         if is_pgsql && field.has("pgbouncer", PGBOUNCER) {

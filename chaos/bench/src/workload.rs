@@ -89,8 +89,7 @@ pub(crate) async fn run(limits: Limits) -> anyhow::Result<()> {
     )
     .await?;
 
-    let haproxy =
-        wanted("haproxy", HAPROXY).then(|| HaProxy::start(&[(postgres.address(), String::new())]));
+    let haproxy = wanted("haproxy", HAPROXY).then(|| HaProxy::start(&postgres.address()));
     let peer = haproxy
         .as_ref()
         .map(|peer| format!("127.0.0.1:{}", peer.port));

@@ -61,6 +61,13 @@ impl Network {
         }
     }
 
+    /// Drops every packet to a node, also from clients, as after a power cut of its host.
+    pub fn silence(&self, node: usize) {
+        let table = cuts_table(&self.net);
+        let host = &self.nodes[node - 1].1;
+        nft(&format!("add rule ip {table} cuts ip daddr {host} drop"));
+    }
+
     /// Restores all links.
     pub fn heal(&self) {
         nft(&format!("flush chain ip {} cuts", cuts_table(&self.net)));

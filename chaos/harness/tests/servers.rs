@@ -47,6 +47,6 @@ fn postgres_starts_and_haproxy_forwards_to_it() {
         standby.root("demo", "SELECT pg_is_in_recovery()").trim(),
         "t"
     );
-    let balancer = HaProxy::start(&[(server.address(), String::new())]);
+    let balancer = HaProxy::start(&server.address());
     assert!(connects(&format!("127.0.0.1:{}", balancer.port)));
 }

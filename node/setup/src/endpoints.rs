@@ -18,30 +18,23 @@ use crate::tables::{Tables, prefix};
 /// The default of `admin-web_port`, which leaves the port to the bootstrap file.
 const DEFAULT_WEB_PORT: u16 = 6080;
 
-const HAPROXY_DEFAULTS: &str = "\
-# haproxy.cfg
-resolvers dns
-    parse-resolv-conf
-    # While the resolver is silent, the last address stays in use.
-    hold timeout 1d
-    hold other 1d
-    hold refused 1d
-
-defaults
-    mode tcp
-    balance leastconn
-    option redispatch
-    option allbackups
-    default-server inter 500ms fall 2 rise 1 init-addr last,libc,none resolve-prefer ipv4
-    retries 3
-    timeout connect 2s
-    timeout check 2s
-    timeout client 8h
-    timeout server 8h
+/// The one template for HAProxy. A test keeps the examples in `deploy` equal to it.
+///
+/// With `error-status L7OKC`, any answer but 200 drains a server, and only silence marks it down
+/// (HAProxy's manual, "http-check expect"). `tcp-ut` would notice silence too, but it also ends a
+/// session whose node merely does not read, as behind a lock.
+const HAPROXY_TEMPLATE: &str = include_str!("haproxy.cfg");
+/// Where the template's check of `/readyz` begins.
+const HAPROXY_READINESS: &str = "    # A node that is not ready";
+/// Replaces that check. A TCP check cannot tell a drain from a dead node, so it must end no session.
+const HAPROXY_TCP_CHECK: &str = "    # Without /readyz, only TCP notices that a node is silent.
+    default-server fall 2 tcp-ut 30s
 ";
 
-/// Introduces the backup entries. HAProxy takes a server out after 30 s if DNS does not know the
-/// server's name exactly as written.
+/// The options of a server that follows its name. HAProxy takes such a server out after 30 s, with
+/// its sessions, if DNS does not know the name exactly as written. So only DNS may put it in.
+const HAPROXY_BY_DNS: &str = "resolvers dns init-addr none";
+/// Introduces the backup entries.
 const HAPROXY_BACKUPS: &str = "    # For names that only /etc/hosts or a search domain resolves: their addresses at the start.\n";
 
 fn ip(host: &str) -> Option<IpAddr> {
@@ -242,35 +235,38 @@ fn console(member: &Member, planned: &Document) -> Option<String> {
 }
 
 fn haproxy(members: &[&Member], protocols: &[Protocol], findings: &mut Findings) -> String {
-    let mut text = HAPROXY_DEFAULTS.to_owned();
-    for protocol in protocols {
+    let nodes_for = |protocol: Protocol| {
         let node = |member: &&Member| {
-            let clients = Endpoint::for_clients(member, *protocol)?;
+            let clients = Endpoint::for_clients(member, protocol)?;
             let health = Endpoint::of(member, &member.answer.listeners.http);
             let health = health.filter(|health| clients.is_loopback || !health.is_loopback);
             Some((word(&member.name), clients, health))
         };
-        let nodes: Vec<_> = members.iter().filter_map(node).collect();
+        Vec::from_iter(members.iter().filter_map(node))
+    };
+    // A check that cannot reach `/readyz` would take a healthy node out permanently.
+    let mut all = protocols.iter().flat_map(|protocol| nodes_for(*protocol));
+    let checks_readiness = all.all(|(.., health)| health.is_some());
+    let mut text = format!("# haproxy.cfg\n{HAPROXY_TEMPLATE}");
+    if !checks_readiness {
+        text.truncate(text.find(HAPROXY_READINESS).unwrap_or(text.len()));
+        text += HAPROXY_TCP_CHECK;
+        let message = "HAProxy on another host cannot reach /readyz, so it checks only TCP, and \
+            notices late that a node drains";
+        findings.add(Finding::warning(Check::Configuration, message).action(
+            "Set [listen] http = \"0.0.0.0:6070\" in each bootstrap file, restart the nodes, and \
+            run ctl setup again.",
+        ));
+    }
+    for protocol in protocols {
         let port = if *protocol == Protocol::Mysql {
             3306
         } else {
             5432
         };
         let _ = write!(text, "\nlisten {}\n    bind :{port}\n", prefix(*protocol));
-        // A check that cannot reach `/readyz` would take a healthy node out permanently.
-        let checks_readiness = nodes.iter().all(|(.., health)| health.is_some());
-        if checks_readiness {
-            text.push_str("    option httpchk GET /readyz\n");
-        } else {
-            let message = "HAProxy on another host cannot reach /readyz, so it checks only TCP, and \
-                notices late that a node drains";
-            findings.add(Finding::warning(Check::Configuration, message).action(
-                "Set [listen] http = \"0.0.0.0:6070\" in each bootstrap file, restart the nodes, and \
-                 run ctl setup again.",
-            ));
-        }
         let mut backups = String::new();
-        for (name, Endpoint { host, port, .. }, health) in &nodes {
+        for (name, Endpoint { host, port, .. }, health) in &nodes_for(*protocol) {
             let mut target = format!("{host}:{port} check");
             if let Some(health) = health.as_ref().filter(|_| checks_readiness) {
                 if health.host != *host {
@@ -281,7 +277,7 @@ fn haproxy(members: &[&Member], protocols: &[Protocol], findings: &mut Findings)
             if ip(host).is_some() {
                 let _ = writeln!(text, "    server {name} {target}");
             } else {
-                let _ = writeln!(text, "    server {name} {target} resolvers dns");
+                let _ = writeln!(text, "    server {name} {target} {HAPROXY_BY_DNS}");
                 let _ = writeln!(backups, "    server {name}:at-start {target} backup");
             }
         }
@@ -321,25 +317,34 @@ mod tests {
 
     #[test]
     fn haproxy_checks_readiness_only_where_it_can_reach_it() {
-        for (http, end) in [
-            (
-                "0.0.0.0:6070",
-                "GET /readyz\n    server node_1 n1:6133 check port 6070",
-            ),
-            (
-                "10.0.0.1:7",
-                "GET /readyz\n    server node_1 n1:6133 check addr 10.0.0.1 port 7",
-            ),
-            ("127.0.0.1:6070", ":5432\n    server node_1 n1:6133 check"),
-            ("", ":5432\n    server node_1 n1:6133 check"),
+        for (http, target) in [
+            ("0.0.0.0:6070", "n1:6133 check port 6070"),
+            ("10.0.0.1:7", "n1:6133 check addr 10.0.0.1 port 7"),
+            ("127.0.0.1:6070", "n1:6133 check"),
+            ("", "n1:6133 check"),
         ] {
             let mut findings = Findings::default();
             let text = haproxy(&[&member(http)], &[Protocol::Pgsql], &mut findings);
-            let target = end.split_once("node_1 ").unwrap().1;
-            let backup = format!("    server node_1:at-start {target} backup\n");
-            let end = format!("{end} resolvers dns\n{HAPROXY_BACKUPS}{backup}");
+            let end = format!(
+                "    server node_1 {target} {HAPROXY_BY_DNS}\n{HAPROXY_BACKUPS}    \
+                 server node_1:at-start {target} backup\n"
+            );
             assert!(text.ends_with(&end), "{text}");
-            assert_eq!(findings.0.is_empty(), end.contains("readyz"));
+            let checks_readiness = target.contains("port");
+            assert_eq!(findings.0.is_empty(), checks_readiness);
+            assert_eq!(text.contains("GET /readyz"), checks_readiness);
+            assert_eq!(text.contains("shutdown-sessions"), checks_readiness);
+            assert_eq!(text.contains("tcp-ut"), !checks_readiness);
+        }
+    }
+
+    #[test]
+    fn the_examples_have_the_template_for_haproxy() {
+        for example in [
+            include_str!("../../../deploy/compose/haproxy.cfg"),
+            include_str!("../../../deploy/three-nodes/haproxy.cfg"),
+        ] {
+            assert!(example.contains(HAPROXY_TEMPLATE), "{example}");
         }
     }
 

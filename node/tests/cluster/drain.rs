@@ -1,4 +1,4 @@
-//! A node behind HAProxy is drained and stopped: its clients reconnect through HAProxy at the first try and go on.
+//! A node behind HAProxy is drained and stopped, or falls silent: its clients reconnect through HAProxy and go on.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::{Demo, gone};
+use quorumsql_harness::network::Network;
 use quorumsql_harness::servers::{HaProxy, MariaDb};
+use quorumsql_harness::wait::PATIENCE;
 use rustix::process::Signal;
 
 use super::support::{MYSQL, eventually, one, try_mysql};
@@ -27,25 +29,8 @@ async fn clients_of_a_drained_node_go_on_through_the_balancer() {
         ("QUORUMSQL_DRAIN__TRANSACTIONS", "3s"),
     ];
     let demo = Demo::bare(3, &[("mysql", &server.address())], &limits);
-    let nodes: Vec<_> = (1..=3)
-        .map(|node| {
-            (
-                format!("{}:{MYSQL}", demo.host(node)),
-                format!("{}:6070", demo.host(node)),
-            )
-        })
-        .collect();
-    let balancer = HaProxy::start(&nodes);
-    eventually(
-        "HAProxy to see a node as up",
-        Duration::from_secs(20),
-        async || {
-            try_mysql("127.0.0.1", balancer.port, "demo", "demo", None)
-                .await
-                .is_ok()
-        },
-    )
-    .await;
+    let balancer = HaProxy::before_nodes(&[1, 2, 3].map(|node| demo.host(node)), MYSQL);
+    drop(through(&balancer).await);
     let stop = Arc::new(AtomicBool::new(false));
     let clients: Vec<_> = (0..9)
         .map(|_| (Arc::new(Counts::default()), stop.clone()))
@@ -139,7 +124,8 @@ async fn an_open_transaction_may_finish_while_its_node_drains() {
             ("QUORUMSQL_DRAIN__TRANSACTIONS", "20s"),
         ],
     );
-    let mut conn = super::support::mysql(&demo.host(1)).await;
+    let balancer = HaProxy::before_nodes(&[demo.host(1)], MYSQL);
+    let mut conn = through(&balancer).await;
     super::support::execute(
         &mut conn,
         &[
@@ -151,11 +137,10 @@ async fn an_open_transaction_may_finish_while_its_node_drains() {
     .await;
     let pid = demo.pid(1);
     demo.signal(1, Signal::TERM);
-    eventually(
-        "the node to say that it is not ready",
-        Duration::from_secs(10),
-        async || demo.http(1, "/readyz").is_none_or(|(code, _)| code == 503),
-    )
+    // A node that is marked down instead would lose its sessions.
+    eventually("HAProxy to drain the node", PATIENCE, async || {
+        balancer.process.output().contains("sql/s0 is stopping")
+    })
     .await;
     assert_eq!(one(&mut conn, "SELECT COUNT(*) FROM drained").await, "1");
     super::support::execute(&mut conn, &["COMMIT"]).await;
@@ -165,4 +150,27 @@ async fn an_open_transaction_may_finish_while_its_node_drains() {
         async || gone(pid),
     )
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_client_of_a_silent_host_gets_an_error_from_the_balancer() {
+    let mut demo = Demo::start(1, &[]);
+    let network = Network::of(&mut demo, 1);
+    let balancer = HaProxy::before_nodes(&[demo.host(1)], MYSQL);
+    let mut conn = through(&balancer).await;
+
+    network.silence(1);
+    let answer = tokio::time::timeout(PATIENCE, conn.query_drop("SELECT 1")).await;
+    answer.expect("no hang").expect_err("a lost connection");
+    network.heal();
+    assert_eq!(one(&mut through(&balancer).await, "SELECT 1").await, "1");
+}
+
+async fn through(balancer: &HaProxy) -> mysql_async::Conn {
+    eventually("a login through HAProxy", PATIENCE, async || {
+        try_mysql("127.0.0.1", balancer.port, "demo", "demo", Some("demo"))
+            .await
+            .ok()
+    })
+    .await
 }

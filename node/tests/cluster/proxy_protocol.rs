@@ -36,12 +36,8 @@ fn a_header_counts_only_from_listed_networks() {
     let demo = Demo::start(1, &[]);
     let host = demo.host(1);
     let balancers = ["send-proxy", "send-proxy-v2", ""].map(|option| {
-        [MYSQL, PGSQL].map(|port| {
-            HaProxy::start(&[(
-                format!("{host}:{port} source {BALANCER} {option}"),
-                String::new(),
-            )])
-        })
+        [MYSQL, PGSQL]
+            .map(|port| HaProxy::start(&format!("{host}:{port} source {BALANCER} {option}")))
     });
     let [v1, v2, silent] = balancers
         .each_ref()

@@ -84,7 +84,7 @@ impl Site {
         };
         let (name, port, pid, peer): (_, _, _, Box<dyn Any>) = match protocol {
             Protocol::Mysql => {
-                let peer = HaProxy::start(&[(format!("{LOOPBACK}:{peer_target}"), String::new())]);
+                let peer = HaProxy::start(&format!("{LOOPBACK}:{peer_target}"));
                 (HAPROXY, peer.port, peer.process.pid(), Box::new(peer))
             }
             Protocol::Pgsql => {

@@ -18,24 +18,37 @@ pub struct HaProxy {
 }
 
 impl HaProxy {
-    /// Balances connections over `servers`: pairs of an address and the address of an HTTP health
-    /// check (`/readyz`). An empty check address disables the check.
+    /// Passes connections to `server`, an address that options may follow, without a health check.
     ///
     /// # Panics
     /// When HAProxy is not installed.
     #[must_use]
-    pub fn start(servers: &[(String, String)]) -> Self {
+    pub fn start(server: &str) -> Self {
+        let defaults = "defaults\n mode tcp\n retries 3\n timeout connect 5s\n timeout client 600s\n timeout server 600s\n";
+        Self::start_with(defaults, &[server.to_owned()])
+    }
+
+    /// Balances connections over `port` of these nodes, with the settings that `ctl setup` prints.
+    ///
+    /// # Panics
+    /// When HAProxy is not installed.
+    #[must_use]
+    pub fn before_nodes(hosts: &[String], port: u16) -> Self {
+        let server = |host| format!("{host}:{port} check port 6070");
+        Self::start_with(
+            include_str!("../../../../node/setup/src/haproxy.cfg"),
+            &Vec::from_iter(hosts.iter().map(server)),
+        )
+    }
+
+    fn start_with(defaults: &str, servers: &[String]) -> Self {
         let dir = directory("haproxy");
         let port = free_port();
         let mut config = format!(
-            "global\n nbthread 2\n maxconn 9000\ndefaults\n mode tcp\n retries 3\n option redispatch\n timeout connect 5s\n timeout client 600s\n \
-             timeout server 600s\nlisten sql\n bind 127.0.0.1:{port}\n balance roundrobin\n option httpchk GET /readyz\n"
+            "global\n nbthread 2\n maxconn 9000\n{defaults}listen sql\n bind 127.0.0.1:{port}\n"
         );
-        for (number, (server, check)) in servers.iter().enumerate() {
-            let check = check.rsplit_once(':').map_or_else(String::new, |(host, port)| {
-                format!(" check addr {host} port {port} inter 200ms fall 1 rise 1 on-marked-down shutdown-sessions")
-            });
-            config.push_str(&format!(" server s{number} {server}{check}\n"));
+        for (number, server) in servers.iter().enumerate() {
+            config.push_str(&format!(" server s{number} {server}\n"));
         }
         let file = dir.path().join("haproxy.cfg");
         fs::write(&file, config).expect("the directory is ours");
