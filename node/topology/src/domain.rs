@@ -23,6 +23,18 @@ impl DomainId {
         self.to_string().to_uppercase()
     }
 
+    /// What to do for a managed domain that has no open writer and no promotion under way, as
+    /// after a restore. No record then tells which replica has every acknowledged write.
+    pub fn advice_without_writer(self) -> String {
+        format!(
+            "start the primary if it can return, and do not change replication by hand. If it is \
+             lost or stays read-only, the cluster promotes nothing by itself: make sure that no \
+             server takes writes, and run FAILOVER PROMOTE 'HOST:PORT' IN {} FORCE for the most \
+             advanced server, which loses the writes that it lacks",
+            self.in_sql()
+        )
+    }
+
     /// The id that is displayed as `name`.
     pub fn named(name: &str) -> Option<Self> {
         let (protocol, writer) = name.split_once(" hostgroup ")?;

@@ -122,6 +122,8 @@ pub(super) struct DomainState {
     pub(super) kind: DomainKind,
     /// The cluster promotes a replica itself.
     pub(super) is_managed: bool,
+    /// The domain is set to be managed, but has no open writer to begin with, as after a restore.
+    pub(super) awaits_writer: bool,
     pub(super) is_frozen: bool,
     /// This node refuses writes because its route lease has ended.
     pub(super) is_fenced: bool,

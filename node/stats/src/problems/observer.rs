@@ -260,6 +260,7 @@ impl Observer {
                 id,
                 kind: domain.kind,
                 is_managed: state.is_managed(domain),
+                awaits_writer: domain.is_managed() && !state.is_managed(domain),
                 is_frozen: state.frozen,
                 is_fenced: fenced.contains(&(id.protocol, id.writer)),
                 is_unproven: unproven.contains(&(id.protocol, id.writer)),

@@ -90,6 +90,9 @@ async fn a_recovery_script_promotes_despite_lingering_sessions_and_borrowed_name
 
     restore(&mut lab, COPY, &[]);
     lab.wait_alert(&["watching"]).await;
+    lab.wait_alert(&["no_writable_server", "FORCE"]).await;
+    let advice = "SELECT count(*) FROM stats_problems WHERE action LIKE '%HOSTGROUP 10 FORCE%'";
+    lab.cluster.wait(advice, "1").await;
     lab.command(format!("{} FORCE", lab.promote(target))).await;
     lab.wait_writer(&[target]).await;
     lab.wait_protected(&[other]).await;

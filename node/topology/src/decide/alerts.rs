@@ -234,8 +234,11 @@ fn of_domain(draft: &mut Draft<'_>) {
         && !is_switching
         && writers.all(|server| !server.in_downtime && cannot_write(server))
     {
-        let text =
+        let mut text =
             format!("no server takes writes; FAILOVER EVALUATE {hostgroup} says why for each");
+        if domain.is_managed() && !draft.is_managed() && !draft.first {
+            text += &format!(". To do: {}", domain.id.advice_without_writer());
+        }
         draft.alert(AlertKind::NoWritableServer, None, text);
     }
     if let Some(settings) = domain

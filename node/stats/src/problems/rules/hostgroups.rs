@@ -113,7 +113,9 @@ fn action(servers: &[&ServerState], domain: Option<&DomainState>) -> String {
     let hostgroup = domain.id.in_sql();
     let none_answers = servers.iter().all(|server| server.answers == Some(false));
     let remedy = match domain.kind {
-        _ if domain.is_frozen && (domain.is_managed || !able.is_empty()) => {
+        _ if domain.is_frozen
+            && (domain.is_managed || domain.awaits_writer || !able.is_empty()) =>
+        {
             format!("The domain is frozen: run FAILOVER UNFREEZE {hostgroup}.")
         }
         _ if domain.is_managed => {
@@ -131,6 +133,9 @@ fn action(servers: &[&ServerState], domain: Option<&DomainState>) -> String {
             "No replica can be promoted. Bring the primary back: its log and the network show the \
              fault. If another server has taken over, add that one instead."
                 .into()
+        }
+        DomainKind::Pair(_) if domain.awaits_writer => {
+            super::failover::sentence(&domain.id.advice_without_writer())
         }
         DomainKind::Pair(_) => {
             "Promote the replica that is furthest ahead, in the database or with your failover \

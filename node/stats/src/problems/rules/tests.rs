@@ -86,6 +86,7 @@ fn healthy() -> Observations {
             id: DOMAIN,
             kind: DomainKind::Pair(CheckType::ReadOnly),
             is_managed: false,
+            awaits_writer: false,
             is_frozen: false,
             is_fenced: false,
             is_unproven: false,
@@ -410,6 +411,18 @@ fn nobody_is_told_to_promote_by_hand_in_a_managed_domain() {
     for (is_frozen, expected) in [(false, "Do not change"), (true, "FAILOVER UNFREEZE")] {
         let mut seen = healthy();
         (seen.domains[0].is_managed, seen.domains[0].is_frozen) = (true, is_frozen);
+        kill_primary(&mut seen);
+        let action = &findings(&seen)[0].action;
+        assert!(action.contains(expected), "{action}");
+    }
+}
+
+#[test]
+fn a_restored_managed_domain_without_its_primary_needs_force() {
+    for (is_frozen, expected) in [(false, "HOSTGROUP 10 FORCE"), (true, "FAILOVER UNFREEZE")] {
+        let mut seen = healthy();
+        seen.domains[0].awaits_writer = true;
+        seen.domains[0].is_frozen = is_frozen;
         kill_primary(&mut seen);
         let action = &findings(&seen)[0].action;
         assert!(action.contains(expected), "{action}");
