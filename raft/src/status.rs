@@ -85,6 +85,9 @@ pub struct ClusterStatus {
     pub abstention: Option<Abstention>,
     /// This node's tables differ from the majority's, or no version of the tables has a majority.
     pub config_diverged: bool,
+    /// Why load balancers must drop this node: its tables do not follow the cluster's, and waiting for a leader or a
+    /// disk will not change that.
+    pub unfit_for_clients: Option<String>,
     /// The number of voters.
     pub voters: usize,
     /// The number of voters that answer, including this node.

@@ -191,7 +191,7 @@ async fn act_on_verdict(
             )
         }
         Verdict::Wrong(_) => {
-            core.divergence.confirm();
+            core.divergence.outvote();
             let reason = format!(
                 "configuration diverged: a majority of voters has other tables at index {}: {named}",
                 own.index

@@ -133,11 +133,32 @@ impl Core {
         self.readiness.lock().judge(facts, self.contact.age())
     }
 
+    /// See [`crate::status::ClusterStatus::unfit_for_clients`].
+    pub(super) fn unfit_for_clients(&self) -> Option<String> {
+        let stopped = self.stopped.borrow().clone();
+        if self.is_removed() {
+            return Some(stopped.unwrap_or_else(|| Shortfall::Removed.to_string()));
+        }
+        if self.divergence.is_outvoted() {
+            return stopped;
+        }
+        let abstention = self.participation.abstention();
+        abstention
+            .filter(|why| why.is_outdated_copy())
+            .map(|why| why.to_string())
+    }
+
+    fn is_removed(&self) -> bool {
+        let rows = self.roster.rows();
+        let row = rows.get(&self.identity.node_id);
+        self.expelled.load(Ordering::Relaxed) || row.is_some_and(|row| !row.is_member())
+    }
+
     fn shortfall(&self, metrics: &Metrics, peers: &[LivePeer]) -> Option<Shortfall> {
         let own = self.identity.node_id;
         let rows = self.roster.rows();
         let row = rows.get(&own);
-        if self.expelled.load(Ordering::Relaxed) || row.is_some_and(|row| !row.is_member()) {
+        if self.is_removed() {
             return Some(Shortfall::Removed);
         }
         if self.stopped.borrow().is_some() {

@@ -144,6 +144,7 @@ impl Core {
                 .participation
                 .abstention()
                 .filter(|_| self.stopped.borrow().is_none()),
+            unfit_for_clients: self.unfit_for_clients(),
             config_diverged: self.divergence.confirmed(),
             voters,
             voters_reachable,

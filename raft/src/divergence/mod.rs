@@ -67,6 +67,8 @@ struct DivergenceState {
     pending: Mutex<Option<String>>,
     /// A majority contradicts this node, or no root has a majority.
     confirmed: AtomicBool,
+    /// A majority contradicts this node, which therefore never starts again.
+    outvoted: AtomicBool,
     /// The index and root of the last peer that the majority found wrong.
     dismissed: Mutex<Option<(u64, u128)>>,
     leave: watch::Sender<Option<Leave>>,
@@ -139,6 +141,17 @@ impl Divergence {
     /// Whether a majority contradicts this node's tables, or no root has a majority.
     pub(crate) fn confirmed(&self) -> bool {
         self.shared.confirmed.load(Ordering::Relaxed)
+    }
+
+    /// As [`Self::confirm`], for tables that a majority contradicts.
+    pub(crate) fn outvote(&self) {
+        self.confirm();
+        self.shared.outvoted.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a majority contradicts this node's tables.
+    pub(crate) fn is_outvoted(&self) -> bool {
+        self.shared.outvoted.load(Ordering::Relaxed)
     }
 
     /// Asks the process to exit. Only the first call counts.

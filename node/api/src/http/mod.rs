@@ -110,7 +110,7 @@ async fn livez() -> &'static str {
 
 async fn readyz(State(facts): State<HealthFacts>) -> Response {
     let cluster = facts.consensus.status();
-    if let Some(why) = cluster.abstention.filter(|why| why.is_outdated_copy()) {
+    if let Some(why) = cluster.unfit_for_clients {
         return (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response();
     }
     let stopped = cluster

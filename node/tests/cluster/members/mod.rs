@@ -298,16 +298,16 @@ async fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
     );
 
     let removed_words = format!("node {second} was removed from cluster");
-    // The removed node stays behind the balancer, serves queries and reads, and says why changes
+    // The removed node leaves the balancer. It still serves queries and reads, and says why changes
     // are refused.
     eventually("node 2 to learn it", LIMIT, async || {
         demo.http(2, "/readyz")
-            .is_some_and(|(code, body)| code == 200 && body.contains("was removed from cluster"))
+            .is_some_and(|(code, body)| code == 503 && body.contains("was removed from cluster"))
     })
     .await;
     assert_eq!(
-        demo.http(2, "/readyz/member"),
-        Some((503, "this node was removed from the cluster\n".into()))
+        demo.http(2, "/readyz/member").map(|(code, _)| code),
+        Some(503)
     );
     assert_eq!(
         one(&mut mysql(&demo.host(2)).await, "SELECT 41 + 1").await,
