@@ -227,11 +227,11 @@ existed). Every voter holds its private key, also after it was removed. To excha
 
   1. on one voter:        quorumsql client-certificate --new-authority
   2. give clients:        its DATA/tls/client-ca.pem, beside the one that they have
-  3. on each other node:  copy client-ca.pem and client-ca-key.pem into DATA/tls, then quorumsql client-certificate
+  3. on each other node:  copy client-ca.pem into DATA/tls, on voters also client-ca-key.pem, then quorumsql client-certificate
   4. on every node:       SIGHUP, or PROXYSQL RELOAD TLS on its admin port: only now clients are shown the new certificates
   5. take the old authority from the clients
 
-Run it as root or as the user of the node; the node may run meanwhile. A learner needs client-ca-key.pem for step 3 only.";
+Run it as root or as the user of the node; the node may run meanwhile. A voter signs for a learner.";
 
 /// `client-certificate`
 #[derive(Args, Debug)]

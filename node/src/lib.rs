@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod admin_port;
+mod certificate_names;
 mod cli;
 mod command_list;
 mod control_ports;
@@ -146,7 +147,9 @@ fn answer_as_owner(
         }
         NodeCommand::RaftRebuild(_) => runtime()?.block_on(raft_rebuild(config, output)),
         NodeCommand::AcceptServer(args) => accept_server(args, config, output),
-        NodeCommand::ClientCertificate(args) => client_certificate(args, config, output),
+        NodeCommand::ClientCertificate(args) => {
+            runtime()?.block_on(client_certificate(args, config, output))
+        }
     }
 }
 
@@ -167,7 +170,7 @@ fn run(args: &RunArgs, config: &NodeConfig) -> anyhow::Result<()> {
         })
 }
 
-fn client_certificate(
+async fn client_certificate(
     args: &ClientCertificateArgs,
     config: &NodeConfig,
     output: Format,
@@ -184,8 +187,8 @@ fn client_certificate(
     } else {
         ClientAuthority::Present
     };
-    membership::certify_client_ports(&wiring::raft_options(config), authority)?;
-    wiring::add_certificate_names(config)?;
+    let options = wiring::raft_options(config);
+    membership::certify_client_ports(&options, authority, &config.tls.names()).await?;
     let (certificate, authority) = (own.to_string_lossy(), own.with_file_name("client-ca.pem"));
     let authority = authority.to_string_lossy();
     output.print(

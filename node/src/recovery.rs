@@ -134,7 +134,7 @@ fn print_new_cluster(
     NewCluster {
         identity,
         source,
-        same_client_authority,
+        missing_names,
     }: &NewCluster,
     output: Format,
 ) -> anyhow::Result<()> {
@@ -162,8 +162,15 @@ fn print_new_cluster(
         "warning: stop all nodes of the old cluster: they go on serving, and may send writes to another server than the new one does. \
          They come back with an empty data directory and `quorumsql join`"
     );
-    if !same_client_authority {
-        eprintln!("warning: clients that verify certificates need the new tls/client-ca.pem");
+    if !source.has_client_authority {
+        eprintln!(
+            "warning: the key of the CA that clients trust was not saved, so clients that verify certificates need the new tls/client-ca.pem"
+        );
+    }
+    if let Some(reason) = missing_names {
+        eprintln!(
+            "warning: the former certificate for clients is kept, and lacks this host's names ({reason}). `quorumsql client-certificate` issues a new one"
+        );
     }
     Ok(())
 }

@@ -31,6 +31,7 @@ use tokio::task::JoinSet;
 
 use crate::BUILD;
 use crate::admin_port;
+use crate::certificate_names;
 use crate::cli::RunArgs;
 use crate::control_ports::{serve_admin, serve_grpc, serve_http, variable};
 use crate::discovery::Discovery;
@@ -70,11 +71,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     if config.node.is_named_after_host {
         raft.name = identity.name;
     }
-    if let Err(error) = add_certificate_names(&config) {
-        tracing::error!(
-            "the certificate that clients are shown lacks names of [tls] extra_names: {error}"
-        );
-    }
+    certificate_names::add_own(&config).await;
     let certificates = load_certificates(&config)?;
     let interfaces = Arc::new(Interfaces::new(&config, args.reset_interfaces));
     {
@@ -118,6 +115,8 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         failover,
     };
     tasks.spawn(keep_running(runtime.clone(), Runtime::renew_tls));
+    let sharing = certificate_names::share(config.clone(), consensus.clone(), certificates.clone());
+    tasks.spawn(boxed(sharing));
     let _following = follow(&operator, &monitor, observed, &mut tasks);
     if let Some(predecessor) = &predecessor {
         tasks.spawn(boxed(predecessor.clone().inform(operator.clone())));
@@ -265,21 +264,6 @@ pub(crate) fn load_certificates(config: &NodeConfig) -> anyhow::Result<Arc<Certi
     let (chain, key) = config.server_certificate();
     Certificates::load(chain, key, config.node.data_dir.clone())
         .context("the certificate that clients are shown ([tls] server_cert, server_key)")
-}
-
-/// Adds `[tls] extra_names` to the generated certificate, if clients are shown that certificate.
-pub(crate) fn add_certificate_names(config: &NodeConfig) -> Result<(), StartError> {
-    let names = config.tls.names();
-    if names.is_empty() || !unused_values::shows_generated_certificate(config) {
-        return Ok(());
-    }
-    if quorumsql_raft::membership::add_certificate_names(&raft_options(config), &names)? {
-        tracing::info!(
-            ?names,
-            "the certificate that clients are shown has got further names"
-        );
-    }
-    Ok(())
 }
 
 /// Reads the files on which the rest of the start can fail, before an old process gives up anything.

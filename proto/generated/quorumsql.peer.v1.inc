@@ -383,6 +383,40 @@ pub struct Pem {
     #[prost(string, tag = "1")]
     pub text: ::prost::alloc::string::String,
 }
+/// Asks a voter for a certificate that the caller shows to clients.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ServerCertificateRequest {
+    #[prost(string, tag = "1")]
+    pub request_pem: ::prost::alloc::string::String,
+    /// Host names and IP addresses.
+    #[prost(string, repeated, tag = "2")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The authority that is to sign, as DER. A voter that has another one refuses.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub authority: ::prost::bytes::Bytes,
+}
+/// Host names and IP addresses that clients connect to.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientNames {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What clients recognise a cluster by. Stored in backups.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientTrust {
+    #[prost(string, tag = "1")]
+    pub ca_pem: ::prost::alloc::string::String,
+    /// Empty = the node was no voter.
+    #[prost(string, tag = "2")]
+    pub ca_key_pem: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub server_cert_pem: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub server_key_pem: ::prost::alloc::string::String,
+    /// As in JoinResponse.
+    #[prost(string, tag = "5")]
+    pub login_secret: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NextKey {
     #[prost(bytes = "bytes", tag = "1")]
@@ -1890,6 +1924,52 @@ pub mod internal_client {
                 .insert(GrpcMethod::new("quorumsql.peer.v1.Internal", "CertifyKey"));
             self.inner.unary(req, path, codec).await
         }
+        /// Signs for a node without the key of the clients' authority. Builds below level 10 answer UNIMPLEMENTED.
+        pub async fn certify_server(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ServerCertificateRequest>,
+        ) -> std::result::Result<tonic::Response<super::Pem>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorumsql.peer.v1.Internal/CertifyServer",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorumsql.peer.v1.Internal", "CertifyServer"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Tells the leader the caller's `[tls] extra_names`, and returns those of all members. Builds below level 10 answer UNIMPLEMENTED.
+        pub async fn share_client_names(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ClientNames>,
+        ) -> std::result::Result<tonic::Response<super::ClientNames>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorumsql.peer.v1.Internal/ShareClientNames",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("quorumsql.peer.v1.Internal", "ShareClientNames"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Succeeds when the called node has the caller's next key on disk.
         pub async fn confirm_key(
             &mut self,
@@ -2119,6 +2199,16 @@ pub mod internal_server {
             &self,
             request: tonic::Request<super::Pem>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::Pem>, tonic::Status>> + std::marker::Send;
+        /// Signs for a node without the key of the clients' authority. Builds below level 10 answer UNIMPLEMENTED.
+        fn certify_server(
+            &self,
+            request: tonic::Request<super::ServerCertificateRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::Pem>, tonic::Status>> + std::marker::Send;
+        /// Tells the leader the caller's `[tls] extra_names`, and returns those of all members. Builds below level 10 answer UNIMPLEMENTED.
+        fn share_client_names(
+            &self,
+            request: tonic::Request<super::ClientNames>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ClientNames>, tonic::Status>> + std::marker::Send;
         /// Succeeds when the called node has the caller's next key on disk.
         fn confirm_key(
             &self,
@@ -2654,6 +2744,94 @@ pub mod internal_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CertifyKeySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorumsql.peer.v1.Internal/CertifyServer" => {
+                    #[allow(non_camel_case_types)]
+                    struct CertifyServerSvc<T: Internal>(pub Arc<T>);
+                    impl<
+                        T: Internal,
+                    > tonic::server::UnaryService<super::ServerCertificateRequest>
+                    for CertifyServerSvc<T> {
+                        type Response = super::Pem;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ServerCertificateRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Internal>::certify_server(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CertifyServerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorumsql.peer.v1.Internal/ShareClientNames" => {
+                    #[allow(non_camel_case_types)]
+                    struct ShareClientNamesSvc<T: Internal>(pub Arc<T>);
+                    impl<T: Internal> tonic::server::UnaryService<super::ClientNames>
+                    for ShareClientNamesSvc<T> {
+                        type Response = super::ClientNames;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ClientNames>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Internal>::share_client_names(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ShareClientNamesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -26,6 +26,7 @@ pub(super) async fn run(
         revision,
         feature_level,
         created,
+        has_client_authority,
     } = match verb {
         BackupVerb::Create { file, local } => {
             create(connection, file, BackupRequest { local: *local })
@@ -34,9 +35,16 @@ pub(super) async fn run(
         }
         BackupVerb::Verify { file } => recovery::verify(file)?,
     };
+    if !has_client_authority {
+        eprintln!(
+            "warning: this backup lacks the key of the CA that clients trust, so a restore makes a new CA. \
+             Create backups on a voter"
+        );
+    }
     let answer = serde_json::json!({
         "cluster_id": cluster_id, "created": created, "term": term, "index": index,
         "revision": revision, "feature_level": feature_level,
+        "has_client_authority": has_client_authority,
     });
     format.print(&answer, |_| {
         format!(
@@ -58,7 +66,7 @@ async fn create(
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty())
         .unwrap_or(Path::new("."));
-    // The temporary file has mode 0600, because a backup contains passwords.
+    // The temporary file has mode 0600, because a backup contains passwords and keys.
     let mut received = NamedTempFile::new_in(directory)?;
     let mut chunks = cluster_admin(connection)
         .await?

@@ -113,6 +113,7 @@ pub(crate) struct Core {
     pub(crate) membership_turn: tokio::sync::Mutex<()>,
     /// Serialises rotations of this node's key.
     pub(crate) rotation_turn: tokio::sync::Mutex<()>,
+    pub(crate) listed_names: membership::client_names::ListedNames,
     /// Serialises joins.
     pub(crate) join_turn: tokio::sync::Mutex<()>,
     /// The cached read-only connection of [`Self::query`].

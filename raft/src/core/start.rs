@@ -139,6 +139,7 @@ impl Core {
             divergence,
             membership_turn: tokio::sync::Mutex::default(),
             rotation_turn: tokio::sync::Mutex::default(),
+            listed_names: membership::client_names::ListedNames::default(),
             join_turn: tokio::sync::Mutex::default(),
             rows: Mutex::new(None),
             tasks: Mutex::default(),

@@ -1,4 +1,4 @@
-//! Backups, peer certificates and the disk of a running node.
+//! Backups, certificates and the disk of a running node.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -11,8 +11,13 @@ use rustls::pki_types::CertificateDer;
 
 use super::{Consensus, ended};
 use crate::{
-    blocking, error::StartError, full_disk, identity::Layout, membership::rotation,
-    network::certificates::PeerFiles, recovery::backup,
+    blocking,
+    error::StartError,
+    full_disk,
+    identity::Layout,
+    membership::{client_names, clients, rotation},
+    network::certificates::PeerFiles,
+    recovery::backup,
 };
 
 /// The pause between two probes of a full disk.
@@ -54,8 +59,33 @@ impl Consensus {
         let core = &self.inner.core;
         backup::unnamed(
             &core.state,
+            &core.layout,
             &core.snapshots.scratch_file().map_err(StartError::storage)?,
         )
+    }
+
+    /// Tells the cluster this node's `extra_names`, and adds the names of all members to `server-cert.pem`. Returns
+    /// whether that file is now the successor of `shown`. A file that already waits for a reload keeps waiting.
+    ///
+    /// # Errors
+    /// As for [`crate::membership::add_certificate_names`].
+    pub fn share_certificate_names(
+        &self,
+        extra_names: Vec<String>,
+        shown: CertificateDer<'static>,
+    ) -> BoxFuture<'_, Result<bool, StartError>> {
+        Box::pin(async move {
+            let asked = self
+                .spawn(|core| async move { client_names::of_cluster(&core, &extra_names).await });
+            let names = asked.await.unwrap_or_default();
+            let listed = client_names::of_certificate(&shown);
+            if names.iter().all(|name| listed.contains(name)) {
+                return Ok(false);
+            }
+            let core = &self.inner.core;
+            let replaced = clients::add_names(&core.layout, &core.identity, names).await?;
+            Ok(replaced == Some(shown))
+        })
     }
 
     /// The certificate chain that this node presents to peers, and the authorities that this node trusts.

@@ -151,6 +151,7 @@ async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinRes
             String::new()
         }
     };
+    let names = super::client_names::for_newcomer(core, &request.name, &request.raft_addr);
     let response = pb::JoinResponse {
         cluster_id: cluster_id.clone(),
         node_id,
@@ -170,7 +171,7 @@ async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinRes
         server_cert_pem: clients
             .as_ref()
             .unwrap_or(&authority)
-            .issue_server(&request.server_csr, &request.name, &request.raft_addr)
+            .issue_server(&request.server_csr, &request.name, names)
             .map_err(failed)?,
         members: Some(core.roster.members()),
         login_secret: login_secret::load(&core.layout).unwrap_or_default(),

@@ -1,6 +1,6 @@
 //! Fetches the certificate authorities' keys after a promotion, and gets a certificate for a key rotation.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorumsql_proto::peer::{self as pb, internal_client::InternalClient};
 use tonic::{Response, Status};
@@ -104,18 +104,29 @@ async fn ask_voters<T, F>(
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
-    let mut voters = core.status().members;
-    voters.retain(|member| member.voter && member.node_id != core.identity.node_id);
+    let voters = (core.status().members.into_iter())
+        .filter(|member| member.voter && member.node_id != core.identity.node_id)
+        .map(|member| (member.node_id, member.raft_addr))
+        .collect();
+    ask_in_turn(voters, |id, address| core.peers.internal(id, address), call).await
+}
+
+/// As [`ask_voters`], for `voters` with these ids and addresses.
+pub(super) async fn ask_in_turn<T, F>(
+    voters: BTreeMap<u64, String>,
+    connect: impl Fn(u64, &str) -> Result<InternalClient<PeerChannel>, Status>,
+    call: impl Fn(InternalClient<PeerChannel>) -> F,
+) -> Result<T, String>
+where
+    F: Future<Output = Result<Response<T>, Status>>,
+{
     let mut reason = "there is no other voter".to_owned();
-    for voter in voters {
-        let client = core
-            .peers
-            .internal(voter.node_id, &voter.raft_addr)
-            .map_err(|status| explain(&status))?;
+    for (id, address) in voters {
+        let client = connect(id, &address).map_err(|status| explain(&status))?;
         reason = match tokio::time::timeout(PATIENCE, call(client)).await {
             Ok(Ok(answer)) => return Ok(answer.into_inner()),
-            Ok(Err(status)) => format!("node {}: {}", voter.node_id, explain(&status)),
-            Err(_) => format!("node {} does not answer", voter.node_id),
+            Ok(Err(status)) => format!("node {id}: {}", explain(&status)),
+            Err(_) => format!("node {id} does not answer"),
         };
     }
     Err(reason)

@@ -95,22 +95,6 @@ impl Authority {
     pub(crate) fn issue_server(
         &self,
         request_pem: &str,
-        name: &str,
-        raft_addr: &str,
-    ) -> Result<String, rcgen::Error> {
-        let host = raft_addr
-            .rsplit_once(':')
-            .map_or(raft_addr, |(host, _)| host)
-            .trim_matches(['[', ']']);
-        let names = ["localhost", "127.0.0.1", "::1", name, host];
-        let names = names.into_iter().filter_map(server_name).collect();
-        self.issue_server_with(request_pem, name, names)
-    }
-
-    /// Like [`Self::issue_server`], with exactly these alternative names.
-    pub(crate) fn issue_server_with(
-        &self,
-        request_pem: &str,
         subject: &str,
         names: Vec<SanType>,
     ) -> Result<String, rcgen::Error> {

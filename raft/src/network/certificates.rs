@@ -9,7 +9,7 @@ use std::{
 
 use quorumsql_proto::peer as pb;
 
-use super::authority::Authority;
+use super::{authority::Authority, login_secret};
 use crate::own_file;
 use crate::{error::StartError, identity::Layout};
 
@@ -51,26 +51,24 @@ pub(crate) struct ServerFiles {
 }
 
 impl Bundle {
-    /// Keeps the certificate and authority that the clients of a former cluster trust. Returns `false` if the
-    /// authority's key is missing, as on a learner. The new authority then signs for joining nodes, and `client-ca.pem`
-    /// has both authorities.
-    pub(crate) fn keep_client_trust(&mut self, former: &Layout) -> Result<bool, StartError> {
-        self.server = ServerFiles::read(former)?;
-        let (cert, key) = if former.tls().join(CLIENT_CA).exists() {
-            (CLIENT_CA, CLIENT_CA_KEY)
-        } else {
-            (CA, CA_KEY)
-        };
-        let trusted = AuthorityFiles {
-            cert_pem: read(former, cert)?,
-            key_pem: read(former, key).ok(),
-        };
-        let whole = trusted.key_pem.is_some();
-        match &mut self.client_ca {
-            Some(new) if !whole => new.cert_pem += &trusted.cert_pem,
-            other => *other = Some(trusted),
+    /// Keeps the certificate and authority that the clients of a former cluster trust. If the authority's key is
+    /// missing, as on a learner, the new authority signs from now on, and `client-ca.pem` has both authorities.
+    pub(crate) fn keep_client_trust(&mut self, former: &pb::ClientTrust) {
+        if !former.server_cert_pem.is_empty() {
+            self.server = ServerFiles {
+                cert_pem: former.server_cert_pem.clone(),
+                key_pem: former.server_key_pem.clone(),
+            };
         }
-        Ok(whole)
+        match &mut self.client_ca {
+            Some(new) if former.ca_key_pem.is_empty() => new.cert_pem += &former.ca_pem,
+            replaced => {
+                *replaced = Some(AuthorityFiles {
+                    cert_pem: former.ca_pem.clone(),
+                    key_pem: Some(former.ca_key_pem.clone()),
+                });
+            }
+        }
     }
 
     pub(crate) fn write(&self, layout: &Layout) -> io::Result<()> {
@@ -86,7 +84,45 @@ impl Bundle {
     }
 }
 
+/// What the clients of a node recognise its cluster by. Unreadable files are left out, so that they prevent no backup.
+pub(crate) fn client_trust(layout: &Layout) -> pb::ClientTrust {
+    let mut trust = pb::ClientTrust {
+        login_secret: login_secret::load(layout).unwrap_or_default(),
+        ..Default::default()
+    };
+    if let Ok(authority) = AuthorityFiles::read_for_clients(layout) {
+        trust.ca_pem = authority.cert_pem;
+        trust.ca_key_pem = authority.key_pem.unwrap_or_default();
+    }
+    if let Ok(server) = ServerFiles::read(layout) {
+        trust.server_cert_pem = server.cert_pem;
+        trust.server_key_pem = server.key_pem;
+    }
+    trust
+}
+
 impl AuthorityFiles {
+    /// Reads the authority that clients trust, which in a cluster of an earlier build is the members' authority.
+    pub(crate) fn read_for_clients(layout: &Layout) -> Result<Self, StartError> {
+        let (cert, key) = if layout.tls().join(CLIENT_CA).exists() {
+            (CLIENT_CA, CLIENT_CA_KEY)
+        } else {
+            (CA, CA_KEY)
+        };
+        Ok(Self {
+            cert_pem: read(layout, cert)?,
+            key_pem: read(layout, key).ok(),
+        })
+    }
+
+    /// `None` without the key.
+    pub(crate) fn signer(&self) -> Option<Authority> {
+        Some(Authority {
+            cert_pem: self.cert_pem.clone(),
+            key_pem: self.key_pem.clone()?,
+        })
+    }
+
     fn write(&self, layout: &Layout, cert: &str, key: &str) -> io::Result<()> {
         write(layout, cert, &self.cert_pem, 0o644)?;
         self.key_pem

@@ -63,9 +63,7 @@ pub(crate) struct Peers {
 }
 
 struct PeerNetwork {
-    cluster_id: String,
-    node_id: u64,
-    incarnation: String,
+    identity: Identity,
     process: u64,
     participation: Arc<Participation>,
     processes: Processes,
@@ -87,7 +85,22 @@ pub(crate) struct Caller {
     from: MetadataValue<Ascii>,
     to: MetadataValue<Ascii>,
     incarnation: MetadataValue<Ascii>,
-    process: MetadataValue<Ascii>,
+    process: Option<MetadataValue<Ascii>>,
+}
+
+impl Caller {
+    fn new(identity: &Identity, process: Option<u64>, to: u64) -> Self {
+        let value = |text: &str| {
+            MetadataValue::try_from(text).unwrap_or_else(|_| MetadataValue::from_static("invalid"))
+        };
+        Self {
+            cluster: value(&identity.cluster_id),
+            from: identity.node_id.into(),
+            to: to.into(),
+            incarnation: value(&identity.incarnation),
+            process: process.map(Into::into),
+        }
+    }
 }
 
 impl Interceptor for Caller {
@@ -97,7 +110,9 @@ impl Interceptor for Caller {
         headers.insert(metadata::FROM, self.from.clone());
         headers.insert(metadata::TO, self.to.clone());
         headers.insert(metadata::INCARNATION, self.incarnation.clone());
-        headers.insert(metadata::PROCESS, self.process.clone());
+        if let Some(process) = &self.process {
+            headers.insert(metadata::PROCESS, process.clone());
+        }
         Ok(request)
     }
 }
@@ -111,17 +126,9 @@ impl Peers {
         process: u64,
         participation: Arc<Participation>,
     ) -> Self {
-        let Identity {
-            cluster_id,
-            node_id,
-            incarnation,
-            ..
-        } = identity.clone();
         Self {
             shared: Arc::new(PeerNetwork {
-                cluster_id,
-                node_id,
-                incarnation,
+                identity: identity.clone(),
                 process,
                 participation,
                 processes: Processes::default(),
@@ -156,22 +163,7 @@ impl Peers {
             .tls
             .towards(endpoint, id, self.shared.roster.clone())?
             .connect_lazy();
-        let value = |text: &str| {
-            MetadataValue::try_from(text).unwrap_or_else(|_| MetadataValue::from_static("invalid"))
-        };
-        let PeerNetwork {
-            cluster_id,
-            node_id,
-            incarnation,
-            ..
-        } = &*self.shared;
-        let caller = Caller {
-            cluster: value(cluster_id),
-            from: (*node_id).into(),
-            to: id.into(),
-            incarnation: value(incarnation),
-            process: self.process().into(),
-        };
+        let caller = Caller::new(&self.shared.identity, Some(self.process()), id);
         Ok(InterceptedService::new(channel, caller))
     }
 
@@ -223,6 +215,24 @@ impl Peers {
         };
         Ok(channel)
     }
+}
+
+/// A client for node `id` that names no process, so that a call beside the running node is not taken for a clone's.
+pub(crate) fn without_process(
+    identity: &Identity,
+    tls: &PeerTls,
+    roster: &Arc<Roster>,
+    id: u64,
+    address: &str,
+) -> Result<InternalClient<PeerChannel>, Status> {
+    let channel = endpoint(address)
+        .and_then(|endpoint| tls.towards(endpoint, id, roster.clone()))
+        .map_err(|e| Status::unavailable(format!("node {id} at {address}: {e}")))?
+        .connect_lazy();
+    let caller = Caller::new(identity, None, id);
+    Ok(InternalClient::new(InterceptedService::new(
+        channel, caller,
+    )))
 }
 
 /// The endpoint for a long transfer. HTTP/2 pings are off: on a slow link, a ping would wait behind the data and so end
@@ -366,7 +376,7 @@ impl Peer {
             Ok(Err(status)) => Err(from_status(&status)),
             Err(_) => Err(Timeout {
                 action,
-                id: self.peers.shared.node_id,
+                id: self.peers.shared.identity.node_id,
                 target: self.target,
                 timeout,
             }

@@ -1,7 +1,8 @@
 //! A secret that all members share, so that a client's login looks the same on every node.
 //!
 //! The secret is a hash of the key of the members' authority, which every voter has. A joining node
-//! is sent the hash, because a learner does not get the key.
+//! is sent the hash, because a learner does not get the key. A restored cluster keeps the
+//! former secret, because MySQL clients may have the RSA key that is derived from it.
 
 use std::io;
 
@@ -27,7 +28,7 @@ pub(crate) fn load(layout: &Layout) -> Option<String> {
     Some(digits.collect())
 }
 
-/// Stores the secret from the leader's answer to a join.
+/// Stores the secret from the leader's answer to a join, or from a backup.
 pub(crate) fn store(layout: &Layout, secret: &str) -> io::Result<()> {
     write_file(&layout.tls().join(FILE), secret.as_bytes(), 0o600)
 }

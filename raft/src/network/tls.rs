@@ -216,9 +216,9 @@ mod tests {
     fn a_server_certificate_is_no_peer_even_if_its_node_is_named_like_one() {
         let authority = Authority::for_members(CLUSTER).unwrap();
         let request = KeyRequest::new().unwrap().request_pem;
-        let pem = authority
-            .issue_server(&request, &peer_name(1, CLUSTER), "10.0.0.7:6035")
-            .unwrap();
+        let name = peer_name(1, CLUSTER);
+        let names = crate::membership::client_names::own_names(&name, "10.0.0.7:6035");
+        let pem = authority.issue_server(&request, &name, names).unwrap();
         assert!(!is_node(
             &CertificateDer::from_pem_slice(pem.as_bytes()).unwrap(),
             1,

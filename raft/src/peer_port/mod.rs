@@ -27,7 +27,7 @@ use crate::network::{
 use crate::{
     core::{Core, inquiry},
     identity::Identity,
-    membership::{admit, authorities, rotation},
+    membership::{admit, authorities, client_names, clients, rotation},
     snapshots,
     type_config::{LogId, Snapshot, or_zero, term_of},
 };
@@ -391,6 +391,22 @@ impl Internal for Service {
         Ok(Response::new(pb::Pem {
             text: authorities::certify(&self.core, peer(&request)?, &request.get_ref().text)?,
         }))
+    }
+
+    async fn certify_server(
+        &self,
+        request: Request<pb::ServerCertificateRequest>,
+    ) -> Result<Response<pb::Pem>, Status> {
+        let text = clients::sign_for(&self.core, peer(&request)?, request.get_ref())?;
+        Ok(Response::new(pb::Pem { text }))
+    }
+
+    async fn share_client_names(
+        &self,
+        request: Request<pb::ClientNames>,
+    ) -> Result<Response<pb::ClientNames>, Status> {
+        let names = client_names::share(&self.core, peer(&request)?, &request.get_ref().names);
+        Ok(Response::new(pb::ClientNames { names }))
     }
 
     async fn confirm_key(

@@ -4,7 +4,8 @@
 //! running node ── ctl backup create ──► backup ── restore ──► new cluster of one
 //! stopped survivor: state.db + log ───► backup ──────────────► the same, in its own directory (force-new-cluster)
 //! ```
-//! The new cluster has a new id and a new authority, so that no member of the old cluster gets past the TLS handshake.
+//! The new cluster has a new id and a new authority for members, so that no member of the old cluster gets past the
+//! TLS handshake. What clients trust is in the backup, and stays.
 //! The new log begins far beyond the end of the old log, so that fencing tokens and node ids, which are log indexes,
 //! only grow.
 

@@ -20,8 +20,12 @@ use crate::{
     error::StartError,
     identity::{Identity, Layout, new_uuid},
     log_store::LogStore,
-    membership::init::{certify, refuse_formed},
-    network::credentials::PeerTls,
+    membership::{
+        client_names::own_names,
+        clients::add_names,
+        init::{certify, refuse_formed},
+    },
+    network::{credentials::PeerTls, login_secret},
     options::RaftOptions,
     snapshots::Snapshots,
     type_config::{Member, Membership, StoredMembership, Vote, log_id},
@@ -34,14 +38,8 @@ pub struct NewCluster {
     pub identity: Identity,
     /// The backup that was restored.
     pub source: BackupManifest,
-    /// Whether the new cluster keeps the authority that the old cluster's clients trust.
-    pub same_client_authority: bool,
-}
-
-/// A survivor's node id and files in the old cluster.
-pub(super) struct FormerMember {
-    pub(super) node_id: u64,
-    pub(super) files: Layout,
+    /// Why the certificate for clients lacks this host's names, if it does.
+    pub missing_names: Option<String>,
 }
 
 /// Creates a new cluster from a backup, in an empty data directory. Blocks.
@@ -60,13 +58,16 @@ pub fn restore<'a>(
 }
 
 /// Creates the cluster's files. The identity file comes last, so that an incomplete directory does not start.
+/// `predecessor` is a survivor's node id in the old cluster.
 pub(super) async fn found(
     options: &RaftOptions,
     file: &Path,
     purpose: Purpose,
-    predecessor: Option<&FormerMember>,
+    predecessor: Option<u64>,
 ) -> Result<NewCluster, StartError> {
-    let (source, layout) = (backup::verify(file)?, Layout::new(&options.data_dir));
+    let contents = backup::read(file)?;
+    let source = contents.manifest.clone();
+    let layout = Layout::new(&options.data_dir);
     let node_id = first_index(source.index, now_ms());
     let identity = Identity {
         cluster_id: purpose.new_cluster_id().map_err(StartError::storage)?,
@@ -78,13 +79,17 @@ pub(super) async fn found(
     };
 
     let mut bundle = certify(&identity, options)?;
-    let same_client_authority =
-        predecessor.map_or(Ok(false), |former| bundle.keep_client_trust(&former.files))?;
+    bundle.keep_client_trust(&contents.trust);
     layout
         .create()
+        .and_then(|()| login_secret::store(&layout, &contents.trust.login_secret))
         .and_then(|()| bundle.write(&layout))
         .map_err(StartError::storage)?;
-    backup::unpack(file, &layout.state()).map_err(StartError::storage)?;
+    // This host may not be the one that made the backup. A certificate that cannot be extended still serves the
+    // clients that it has served.
+    let names = own_names(&identity.name, &options.advertise);
+    let missing_names = add_names(&layout, &identity, names).await.err();
+    backup::unpack(file, &contents, &layout.state()).map_err(StartError::storage)?;
     new_cluster::rewrite(
         &layout.state(),
         seed(options, &identity, &source, predecessor)?,
@@ -95,7 +100,7 @@ pub(super) async fn found(
     Ok(NewCluster {
         identity,
         source,
-        same_client_authority,
+        missing_names: missing_names.map(|error| error.to_string()),
     })
 }
 
@@ -109,7 +114,7 @@ fn seed(
     options: &RaftOptions,
     identity: &Identity,
     source: &BackupManifest,
-    predecessor: Option<&FormerMember>,
+    predecessor: Option<u64>,
 ) -> Result<ClusterSeed, StartError> {
     let Identity {
         cluster_id,
@@ -153,7 +158,7 @@ fn seed(
             cert_sha256,
             ..Default::default()
         },
-        predecessor: predecessor.map(|former| former.node_id),
+        predecessor,
         entry: pb::LogEntry {
             actor: command.into(),
             statement: format!(

@@ -14,7 +14,7 @@ use quorumsql_tasks::BoxFuture;
 
 use super::{
     Purpose, backup,
-    restore::{self, FormerMember, NewCluster},
+    restore::{self, NewCluster},
 };
 use crate::own_file;
 use crate::{
@@ -118,12 +118,8 @@ pub fn force_new_cluster(
         let kept = options.data_dir.join(format!("old-cluster-{}", now_ms()));
         fs::create_dir(&kept).map_err(StartError::storage)?;
         let file = kept.join("backup");
-        back_up(state, unapplied, &file)?;
+        back_up(state, unapplied, &Layout::new(&options.data_dir), &file)?;
         set_aside(&options.data_dir, &kept).map_err(StartError::storage)?;
-        let predecessor = FormerMember {
-            node_id: identity.node_id,
-            files: Layout::new(&kept),
-        };
         let purpose = if identity.is_drill() {
             Purpose::Drill
         } else {
@@ -136,7 +132,7 @@ pub fn force_new_cluster(
             ))
         };
         Ok((
-            restore::found(options, &file, purpose, Some(&predecessor))
+            restore::found(options, &file, purpose, Some(identity.node_id))
                 .await
                 .map_err(unfinished)?,
             kept,
@@ -177,14 +173,19 @@ async fn open(options: &RaftOptions) -> Result<Survivor, StartError> {
 
 /// Writes a backup that includes the unapplied entries, as an election would: the old leader may have acknowledged
 /// entries whose commit this node never heard of. The entries are applied to a copy, so that the old files stay valid.
-fn back_up(state: StateMachine, unapplied: Vec<ApplyEntry>, file: &Path) -> Result<(), StartError> {
+fn back_up(
+    state: StateMachine,
+    unapplied: Vec<ApplyEntry>,
+    layout: &Layout,
+    file: &Path,
+) -> Result<(), StartError> {
     let scratch = file.with_extension("db");
     let copy = state
         .copy_to(&scratch)
         .and_then(|()| StateMachine::open(&scratch))
         .map_err(StartError::storage)?;
     copy.apply(unapplied).map_err(StartError::storage)?;
-    backup::write(&copy, file)?;
+    backup::write(&copy, layout, file)?;
     drop(copy);
     fs::remove_file(scratch).map_err(StartError::storage)
 }

@@ -52,7 +52,7 @@ pub enum MemberVerb {
 /// `ctl backup …`
 #[derive(Subcommand, Debug)]
 pub enum BackupVerb {
-    /// Writes a backup with every acknowledged change; it contains passwords.
+    /// Writes a backup with every acknowledged change; it contains passwords and keys.
     Create {
         /// Replaced only by a backup that is whole and verified.
         file: PathBuf,

@@ -128,6 +128,13 @@ impl Certificates {
         })
     }
 
+    /// Reloads only the certificate that clients are shown.
+    pub fn reload_shown(&self) -> anyhow::Result<()> {
+        self.files.reload(|| self.read_valid())?;
+        self.publish(false);
+        Ok(())
+    }
+
     fn reload_peers(&self) -> anyhow::Result<()> {
         self.peers
             .get()

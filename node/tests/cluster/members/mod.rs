@@ -1,6 +1,7 @@
 //! Members of a cluster of real processes: replaced, removed, and refused when they come back; leadership on request.
 
 mod certificates;
+mod client_trust;
 mod copies;
 mod disasters;
 mod growth;

@@ -139,7 +139,7 @@ async fn only_certificates_of_members_speak_and_each_refusal_is_in_the_log() {
     };
     let key = KeyRequest::new().unwrap();
     let server = Some((
-        own.issue_server(&key.request_pem, "n1", "127.0.0.1:6035")
+        own.issue_server(&key.request_pem, "n1", Vec::new())
             .unwrap(),
         key.key_pem,
     ));
