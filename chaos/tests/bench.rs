@@ -82,6 +82,16 @@ fn capped_replicas_serve_no_read_that_is_too_stale_for_its_level() {
 }
 
 #[test]
+fn the_servers_costs_are_counted_for_each_way() {
+    let output = run_patiently("bench server-costs --transactions 160 --rounds 2");
+    assert_eq!(figures(&output, &[], "Server's CPU, ms").len(), 5 * 3);
+    let audited = |way, column| figures(&output, &["160 rows, audit trigger", way], column)[0];
+    assert_eq!([audited("direct", "Statements")], [160.0]);
+    assert!(audited("node", "Statements") > 160.0);
+    assert!(audited("PgBouncer", "Logins") < audited("direct", "Logins"));
+}
+
+#[test]
 fn a_crowd_stays_through_loads_a_promotion_and_restarts() {
     let arguments = "bench idle-crowd --nodes 3 --node-clients 200 --seconds 0.1 --patience 120";
     let printed = run_patiently(arguments);

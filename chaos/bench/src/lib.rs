@@ -31,6 +31,7 @@ mod report;
 mod rig;
 mod rounds;
 mod rules;
+mod server_costs;
 mod shapes;
 mod snapshot;
 mod split;
@@ -83,7 +84,9 @@ enum Part {
     FullPool,
     /// The first queries of 256 new PostgreSQL clients, with empty pools, beside HAProxy.
     ColdCrowd,
-    /// Writes of many tenants during a migration and a restart, with and without the catalog check, beside PgBouncer. Fails if a client gets an error.
+    /// PostgreSQL's processor time, statements and logins for TPC-B, an ORM, audit triggers, and Django's migrations and tests: directly, through PgBouncer and through a node.
+    ServerCosts,
+    /// Writes of many tenants during a migration and a restart, and their cost to the server: with and without the catalog check, through PgBouncer and directly. Fails if a client gets an error.
     Tenants,
     /// Point selects of 1,000 and 10,000 clients on 40 connections.
     Crowd,
@@ -165,6 +168,11 @@ pub struct BenchArgs {
     /// For the part tenants: the numbers of schemas. The first is also the number of databases.
     #[arg(long, value_delimiter = ',', default_values_t = [200, 2000], value_parser = clap::value_parser!(u16).range(2..))]
     tenants: Vec<u16>,
+    /// For the part tenants: the shortest time of a migration.
+    #[arg(long, value_name = "SECONDS", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
+    migration: u16,
+    #[command(flatten)]
+    costs: server_costs::CostArgs,
     /// Users in the snapshot.
     #[arg(long, default_value_t = 100_000)]
     users: usize,
@@ -313,8 +321,12 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::FullPool => traffic(&[traffic::FULL_POOL], BOTH),
             Part::ColdCrowd if !generator(Protocol::Pgsql) => Vec::new(),
             Part::ColdCrowd => vec![cold_crowd::run(field, limits)],
-            Part::Tenants => args
-                .for_protocols(|protocol| runtime.block_on(tenants::run(protocol, &args.tenants))),
+            Part::ServerCosts if !generator(Protocol::Pgsql) => Vec::new(),
+            Part::ServerCosts => vec![server_costs::run(&args.costs, limits.rounds)],
+            Part::Tenants => args.for_protocols(|protocol| {
+                let migration = Duration::from_secs(args.migration.into());
+                runtime.block_on(tenants::run(protocol, &args.tenants, migration))
+            }),
             Part::Crowd => (BOTH.iter().filter(|protocol| generator(**protocol)))
                 .map(|protocol| runtime.block_on(crowd::run(*protocol, field, limits)))
                 .collect(),

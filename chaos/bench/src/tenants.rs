@@ -15,16 +15,15 @@ use quorumsql_harness::wait::{PATIENCE, eventually};
 use tokio::task::JoinSet;
 
 use crate::report::{Table, figure, fine, thousands};
-use crate::rig::{PGBOUNCER, wanted};
+use crate::rig::{DIRECT, PGBOUNCER, wanted};
+use crate::server_costs::meter::{Cost, MARIADB_OPTION, Meter, POSTGRES_SETTINGS};
 
 const TABLES: usize = 30;
 const CLIENTS: usize = 16;
 const POOL: u32 = 8;
 /// The writes after which a client turns to another tenant.
 const VISIT: usize = 200;
-/// The shortest time of a migration.
-const MIGRATION: Duration = Duration::from_secs(20);
-const COLUMNS: [&str; 7] = [
+const COLUMNS: [&str; 10] = [
     "way",
     "errors",
     "writes/s",
@@ -32,6 +31,9 @@ const COLUMNS: [&str; 7] = [
     "longest wait, s",
     "check, % of a core",
     "migration, s",
+    "server's CPU, µs/write",
+    "statements/write",
+    "logins",
 ];
 
 #[derive(Clone, Copy)]
@@ -40,6 +42,8 @@ struct Layout {
     tenants: usize,
     /// Each tenant has a PostgreSQL database instead of a schema.
     has_databases: bool,
+    /// The shortest time of a migration.
+    migration: Duration,
 }
 
 #[derive(Default)]
@@ -59,7 +63,11 @@ struct Visitor {
 }
 
 /// Measures each number of schemas in `sizes`, and on PostgreSQL the first number of databases.
-pub(crate) async fn run(protocol: Protocol, sizes: &[u16]) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    protocol: Protocol,
+    sizes: &[u16],
+    migration: Duration,
+) -> anyhow::Result<()> {
     let databases = sizes.first().filter(|_| protocol == Protocol::Pgsql);
     let all = (sizes.iter().map(|size| (size, false))).chain(databases.map(|size| (size, true)));
     for (&tenants, has_databases) in all {
@@ -67,6 +75,7 @@ pub(crate) async fn run(protocol: Protocol, sizes: &[u16]) -> anyhow::Result<()>
             protocol,
             tenants: tenants.into(),
             has_databases,
+            migration,
         })
         .await?;
     }
@@ -93,7 +102,9 @@ async fn compare(layout: Layout) -> anyhow::Result<()> {
         ("node", Some("{}")),
         ("node, sharing = always", Some(r#"{"sharing": "always"}"#)),
         (PGBOUNCER, None),
+        (DIRECT, None),
     ];
+    let mut is_running = true;
     for (step, (name, attributes)) in ways.into_iter().enumerate() {
         let mut address = (lab.demo.host(1), protocol.node_port());
         let _peer;
@@ -103,6 +114,8 @@ async fn compare(layout: Layout) -> anyhow::Result<()> {
                 protocol.name()
             );
             lab.demo.admin(1, &sql);
+        } else if name == DIRECT {
+            address = ("127.0.0.1".into(), lab.server.port());
         } else if protocol == Protocol::Pgsql && wanted("pgbouncer", PGBOUNCER) {
             let peer = PgBouncer::start_with(PeerOptions {
                 connections: POOL,
@@ -116,12 +129,22 @@ async fn compare(layout: Layout) -> anyhow::Result<()> {
         let mut tally = Tally::default();
         let mut seconds = 0.0;
         let mut check = 0.0;
+        let mut cost = Cost::default();
         for half in [0..tenants / 2, tenants / 2..tenants] {
-            restart(&mut lab.demo).await;
+            // Beside another way, the node's monitor would add to that way's cost.
+            if is_running {
+                lab.demo.kill(1);
+            }
+            is_running = attributes.is_some();
+            if is_running {
+                restart(&mut lab.demo).await;
+            }
             check -= check_seconds(&lab)?;
+            let meter = Meter::start(&lab.server)?;
             let began = Instant::now();
             migrate(layout, &address, half, step, &mut tally).await?;
             seconds += began.elapsed().as_secs_f64();
+            meter.add_to(&mut cost, &lab.server)?;
             check += check_seconds(&lab)?;
         }
         table.row(vec![
@@ -132,6 +155,9 @@ async fn compare(layout: Layout) -> anyhow::Result<()> {
             fine(tally.longest.as_secs_f64()),
             figure(100.0 * check / seconds),
             figure(seconds),
+            thousands(1e6 * cost.seconds / f64::from(tally.writes)),
+            fine(cost.statements / f64::from(tally.writes)),
+            thousands(cost.logins),
         ]);
         errors.append(&mut tally.errors);
     }
@@ -145,7 +171,6 @@ async fn compare(layout: Layout) -> anyhow::Result<()> {
 }
 
 async fn restart(demo: &mut Demo) {
-    demo.kill(1);
     demo.restart(1);
     let is_ready = async || {
         demo.http(1, "/readyz")
@@ -184,7 +209,7 @@ async fn migrate(
         .map(|number| visitor().write(number, Arc::clone(&is_over)))
         .collect();
     let mut author = visitor();
-    let mut pace = tokio::time::interval(MIGRATION / u32::try_from(layout.tenants)?);
+    let mut pace = tokio::time::interval(layout.migration / u32::try_from(layout.tenants)?);
     for tenant in migrated {
         pace.tick().await;
         let column = format!(
@@ -295,15 +320,18 @@ impl Layout {
         let lab = Lab::start(match self.protocol {
             Protocol::Mysql => Server::MariaDb(MariaDb::start(
                 1,
-                &["--userstat=1", "--innodb-file-per-table=0"],
+                &[MARIADB_OPTION, "--innodb-file-per-table=0"],
             )),
-            Protocol::Pgsql => Server::Postgres(Postgres::start(&[
-                "max_connections=2000",
-                "shared_preload_libraries=pg_stat_statements",
-                "pg_stat_statements.track_planning=on",
-                "pg_stat_statements.track_utility=off",
-                "pg_stat_statements.max=50000",
-            ])),
+            Protocol::Pgsql => Server::Postgres(Postgres::start(
+                &[
+                    &POSTGRES_SETTINGS[..],
+                    &[
+                        "max_connections=2000",
+                        "pg_stat_statements.track_planning=on",
+                    ],
+                ]
+                .concat(),
+            )),
         });
         let _prepared = lab.root(self.protocol.pick(
             "GRANT ALL ON *.* TO demo; GRANT SELECT, SHOW VIEW, TRIGGER, PROCESS ON *.* TO monitor",
