@@ -17,6 +17,7 @@
 mod author;
 mod checks;
 mod client;
+mod evidence;
 #[path = "../fixtures/mod.rs"]
 mod fixtures;
 mod ledger;
@@ -24,6 +25,9 @@ mod mysql;
 #[path = "../mysql/support.rs"]
 #[allow(dead_code, reason = "each test file uses a part of it")]
 mod mysql_support;
+#[path = "../costs/node.rs"]
+#[allow(dead_code, reason = "each test file uses a part of it")]
+mod node;
 mod pgsql;
 #[path = "../pgsql/support.rs"]
 #[allow(dead_code, reason = "each test file uses a part of it")]
