@@ -114,27 +114,30 @@ fn the_c_libraries_change_the_user_with_each_plugin() {
         "CREATE USER in_clear IDENTIFIED BY 'one', native IDENTIFIED BY 'two', \
          sha2 IDENTIFIED BY 'three', blank",
     );
-    // Each run gets a new salt, so that the node has yet to learn the password of `sha2`.
+    // With each new salt, the node has yet to learn the password of `sha2`.
     let users = "REPLACE INTO mysql_users (username, password, default_hostgroup) VALUES \
                  ('in_clear', 'one', 10), ('native', MYSQL_NATIVE_PASSWORD('two'), 10), \
                  ('sha2', CACHING_SHA2_PASSWORD('three'), 10), ('blank', '', 10)";
     let python = python_program();
     let program = "tests/connection_security/programs/change_user.py";
     let (host, port) = lab.login("", "").address;
+    let check = |library: &str, transport: &str| {
+        let _output = run(&[
+            &python,
+            program,
+            &host,
+            &port.to_string(),
+            library,
+            transport,
+        ]);
+    };
     for offered in ["mysql_native_password", "caching_sha2_password"] {
         lab.set(&[("default_authentication_plugin", offered)]);
-        for library in ["mariadb", "mysql"] {
-            for transport in ["plain", "tls"] {
-                lab.load("USERS", users);
-                let _output = run(&[
-                    &python,
-                    program,
-                    &host,
-                    &port.to_string(),
-                    library,
-                    transport,
-                ]);
-            }
+        for (library, transport) in [("mariadb", "plain"), ("mariadb", "tls"), ("mysql", "tls")] {
+            lab.load("USERS", users);
+            check(library, transport);
         }
+        // This client never asks for the RSA key, so without TLS it needs a known password.
+        check("mysql", "plain");
     }
 }

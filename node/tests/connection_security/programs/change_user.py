@@ -12,6 +12,9 @@ PASSWORDS = {"in_clear": "one", "native": "two", "sha2": "three", "blank": ""}
 PLUGINS = [None, "mysql_native_password", "caching_sha2_password"]
 if uses_tls:
     PLUGINS.append("mysql_clear_password")
+elif library == "mysql":
+    # Without TLS, the extension refuses any named plugin before it connects.
+    PLUGINS = [None]
 
 
 class MariaDb:
@@ -60,6 +63,8 @@ class Mysql:
     """libmysqlclient, which is linked into the C extension of Connector/Python."""
 
     def __init__(self, user, plugin):
+        # First, so that its own OpenSSL is loaded, and not the older one of the system.
+        import _mysql_connector  # noqa: F401
         from mysql.connector.connection_cext import CMySQLConnection
 
         self.connection = CMySQLConnection(
@@ -67,7 +72,7 @@ class Mysql:
             port=int(port),
             user=user,
             password=PASSWORDS[user],
-            auth_plugin=plugin,
+            auth_plugin=plugin or "",
             ssl_disabled=not uses_tls,
         )
 
