@@ -6,8 +6,8 @@ use quorumsql_config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, UserSha
 use quorumsql_servers::pins;
 use quorumsql_servers::pins::mysql::{ConnectionAffinity, Failed, StatementTraits};
 use quorumsql_servers::pins::{Pin, PinSet};
-use quorumsql_servers::sharing::{Databases, Judgement, Key, MissingName};
-use quorumsql_wire::sql::{Effects, SessionChange, StatementFacts};
+use quorumsql_servers::sharing::{CodeEffects, Databases, Key, MissingName};
+use quorumsql_wire::sql::{Effects, SessionChange, StatementFacts, Suspect};
 
 use super::{ExplainStep, NewSession};
 use crate::pipeline::Run;
@@ -47,18 +47,29 @@ pub(super) fn explain(
         _ => {}
     }
     let mut reasons = of_text(session.query.protocol, facts);
-    let (code, cause) =
-        of_stored_code(databases, session, side.writer_of(hostgroup), facts).unwrap_or_default();
+    let sharing = session.user.map(|user| user.sharing).unwrap_or_default();
+    let (code, cause) = (sharing == UserSharing::Verified)
+        .then(|| of_stored_code(databases, session, side.writer_of(hostgroup), facts))
+        .flatten()
+        .unwrap_or_else(|| (CodeEffects::of_suspects(&facts.suspects), None));
     let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
-    reasons.extend(code.pin);
-    if (code.pin.is_some() || code.asks) && side.variables.routing_guard != GuardMode::Off {
+    let of_user = (sharing == UserSharing::Never).then_some(pins::USER);
+    reasons.extend(of_user.or(code.pin()));
+    let may_pin = of_user.is_some() || code.may_leave_state();
+    if may_pin && side.variables.routing_guard != GuardMode::Off {
         hostgroup = run.read.writer.unwrap_or(side.writer_of(hostgroup));
     }
-    if code.asks && reasons.is_empty() {
+    if may_pin && reasons.is_empty() {
         let effect = format!(
             "the connection is checked after the transaction, and kept if it has state{cause}"
         );
-        return (vec![step("applied", pins::DYNAMIC_SQL, &effect)], hostgroup);
+        let is_explicit = code.suspects.iter().any(Suspect::is_explicit);
+        let reason = if is_explicit {
+            pins::STORED_CODE
+        } else {
+            pins::DYNAMIC_SQL
+        };
+        return (vec![step("applied", reason, &effect)], hostgroup);
     }
     let effect = format!(
         "the session keeps its connection to hostgroup {} afterwards{cause}",
@@ -90,28 +101,15 @@ fn of_text(protocol: Protocol, facts: &StatementFacts) -> Vec<&'static str> {
     pins.names().collect()
 }
 
-/// The judgement that comes from the user's sharing mode or the database's stored code, and the
-/// object behind it. Uses the catalog that was read last; none exists until a statement has used
+/// The effects of the database's stored code, and the object behind
+/// them. Uses the catalog that was read last; none exists until a statement has used
 /// the database.
 fn of_stored_code(
     databases: &Databases,
     session: &NewSession<'_>,
     writer: HostgroupId,
     facts: &StatementFacts,
-) -> Option<(Judgement, Option<String>)> {
-    match session.user.map(|user| user.sharing).unwrap_or_default() {
-        UserSharing::Always => return None,
-        UserSharing::Never => {
-            return Some((
-                Judgement {
-                    pin: Some(pins::USER),
-                    ..Judgement::default()
-                },
-                None,
-            ));
-        }
-        UserSharing::Verified => {}
-    }
+) -> Option<(CodeEffects, Option<String>)> {
     let (protocol, origin) = (session.query.protocol, &session.origin);
     let (scope, schema) = match protocol {
         Protocol::Mysql => (
@@ -134,14 +132,11 @@ fn of_stored_code(
     let calls = if facts.effects.contains(Effects::CALLS_UNKNOWN) {
         catalog.judge_calls(protocol, schema, facts, |_| MissingName::Absent)
     } else {
-        Judgement::default()
+        CodeEffects::default()
     };
-    let mut judgement = catalog.judge(schema, facts, calls);
-    let dynamic = judgement.asks.then_some(pins::DYNAMIC_SQL);
-    let reason = judgement.pin.or(dynamic);
-    if catalog.may_hide_state() {
-        judgement.pin = reason;
-    }
-    let cause = reason.and_then(|reason| catalog.cause(protocol, schema, facts, reason));
-    Some((judgement, cause))
+    let code = catalog.judge(schema, facts, calls);
+    let cause = code
+        .may_leave_state()
+        .then(|| catalog.cause(protocol, schema, facts));
+    Some((code, cause.flatten()))
 }

@@ -28,7 +28,7 @@ pub use pin::{Pin, PinSet, Release};
 /// The reason of a pin by a routine that a statement calls.
 pub const ROUTINE: &str = "routine that may leave state";
 /// The reason of a pin by code that runs implicitly, such as a trigger or view.
-pub(crate) const STORED_CODE: &str = "stored code of the database";
+pub const STORED_CODE: &str = "stored code of the database";
 /// The reason of a pin by a setting that dynamic SQL has changed, or may have.
 pub const DYNAMIC_SQL: &str = "dynamic SQL";
 /// The reason of a pin by the user's `sharing` attribute.
@@ -242,14 +242,13 @@ impl PinTickets {
         for reason in reasons {
             if self.causes().all(|(known, _)| known != reason) {
                 stats.pins.add(1);
-                let is_stored = matches!(reason, ROUTINE | STORED_CODE | DYNAMIC_SQL);
                 let ticket = Arc::new(Ticket {
                     cause: causes.add((protocol, hostgroup, reason, facts.digest), facts),
                     protocol,
                     hostgroup,
                     origin: Arc::clone(origin),
                     key: key.cloned(),
-                    object: is_stored.then(|| object_of(reason)).flatten(),
+                    object: object_of(reason),
                 });
                 if let Some(object) = &ticket.object {
                     ticket.cause.object.get_or_init(|| object.clone());

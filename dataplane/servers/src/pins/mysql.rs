@@ -5,8 +5,8 @@
 
 use quorumsql_config::rules::Multiplex;
 use quorumsql_wire::sql::{
-    Effects, MysqlCommand, MysqlSet, SessionValue, StatementClass, StatementFacts, TableName,
-    Transaction,
+    Effects, MysqlCommand, MysqlSet, SessionValue, StatementClass, StatementFacts, Suspects,
+    TableName, Transaction,
 };
 
 use crate::fence::UNSEEN_WRITES;
@@ -30,6 +30,8 @@ pub struct ConnectionAffinity {
     pub locks: Vec<Box<str>>,
     /// How well `locks` matches the locks that the session has on the server.
     pub lock_list: LockList,
+    /// The state that [`Pin::Unchecked`] stands for.
+    pub suspects: Suspects,
     /// The tables of [`Pin::Temporary`].
     pub temporary: TemporaryList,
     /// The client's ids of the statements with an open cursor.

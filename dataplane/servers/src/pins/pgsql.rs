@@ -1,14 +1,13 @@
 //! Derives a PostgreSQL session's pins from its statements.
 //!
-//! Where only the server knows whether a pin has ended, the session asks it with
-//! [`PinSet::question`].
+//! Only the server knows whether the cause of an [askable](PinSet::ASKABLE) pin exists.
 
-use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
+use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Suspect};
 
 use super::{Pin, PinSet};
 
 /// The pins that stand for no state which the client is known to need.
-const PASSING: PinSet = PinSet::of(&[Pin::Sequence, Pin::Unchecked]);
+const PASSING: PinSet = PinSet::of(&[Pin::Sequence, Pin::Unchecked, Pin::Untrusted]);
 
 /// The pins that a statement causes just by running. Pins for settings and sequences depend on its
 /// outcome.
@@ -47,6 +46,22 @@ const ASKED: [(Pin, &str); 5] = [
 ];
 
 impl PinSet {
+    /// The pins that the server can be asked about.
+    pub const ASKABLE: Self =
+        Self::of(&[ASKED[0].0, ASKED[1].0, ASKED[2].0, ASKED[3].0, ASKED[4].0]);
+
+    /// The askable pin that the same command causes when a client sends it.
+    pub fn of_suspect(suspect: &Suspect) -> Self {
+        Self::of(match suspect {
+            Suspect::Temporary => &[Pin::Temporary],
+            Suspect::AdvisoryLock => &[Pin::AdvisoryLock],
+            Suspect::Listen => &[Pin::Listen],
+            Suspect::Prepare => &[Pin::Prepare],
+            Suspect::HoldCursor => &[Pin::HoldCursor],
+            _ => &[],
+        })
+    }
+
     /// The pins that a statement with these effects causes. In doubt the statement pins: a needless
     /// pin costs a connection, but a missing pin causes wrong results.
     pub fn of_pgsql(effects: Effects) -> Self {
@@ -64,13 +79,13 @@ impl PinSet {
         }
     }
 
-    /// A list of SQL expressions, one for each pin that the server can be asked about: its number
-    /// if its cause exists, else NULL.
-    pub(crate) fn askable_numbers() -> String {
-        let of_pin = |(pin, rows): (Pin, &str)| {
-            format!("(SELECT {} FROM pg_catalog.{rows} LIMIT 1)", pin.number())
-        };
-        ASKED.map(of_pin).join(", ")
+    /// An SQL expression for the numbers of those of these askable pins whose causes exist.
+    pub(crate) fn question(self) -> String {
+        let asked = ASKED.iter().filter(|(pin, _)| self.has(*pin));
+        let numbers: Vec<_> = asked
+            .map(|(pin, rows)| format!("(SELECT {} FROM pg_catalog.{rows} LIMIT 1)", pin.number()))
+            .collect();
+        format!("pg_catalog.concat_ws(' ', {})", numbers.join(", "))
     }
 
     /// The pins whose numbers a server has listed; `None` if one is unknown.
@@ -88,25 +103,6 @@ impl PinSet {
         const UNSEEN: PinSet = PinSet::of(&[Pin::StoredCode, Pin::User]);
         let others = self.without(UNSEEN).without(PASSING);
         self.intersects(UNSEEN) && others.without(Self::of(&[Pin::DynamicSql])).is_empty()
-    }
-
-    /// A query that returns no rows if the causes of all pins, sequence state aside, are gone.
-    /// `None` if there is nothing to ask, or if the server cannot answer for one of the pins.
-    pub fn question(self) -> Option<String> {
-        let asked: Vec<_> = ASKED.iter().filter(|(pin, _)| self.has(*pin)).collect();
-        let mut others = self.without(PASSING);
-        others.remove_asked();
-        let parts: Vec<_> = asked
-            .iter()
-            .map(|(_, rows)| format!("SELECT 1 FROM pg_catalog.{rows}"))
-            .collect();
-        (others.is_empty() && !parts.is_empty())
-            .then(|| format!("{} LIMIT 1", parts.join(" UNION ALL ")))
-    }
-
-    /// Removes the pins that [`Self::question`] covers, after the query returned no rows.
-    pub fn remove_asked(&mut self) {
-        ASKED.iter().for_each(|(pin, _)| self.remove(*pin));
     }
 }
 
@@ -154,23 +150,5 @@ mod tests {
                 "{sql}"
             );
         }
-    }
-
-    #[test]
-    fn a_server_is_asked_about_what_it_knows() {
-        let mut pins = PinSet::default();
-        assert_eq!(pins.question(), None);
-        pins.add(Pin::Sequence);
-        assert_eq!(pins.question(), None);
-        pins.add(Pin::Listen);
-        pins.add(Pin::HoldCursor);
-        let question = "SELECT 1 FROM pg_catalog.pg_listening_channels() UNION ALL \
-             SELECT 1 FROM pg_catalog.pg_cursor() WHERE is_holdable LIMIT 1";
-        assert_eq!(pins.question().as_deref(), Some(question));
-        pins.add(Pin::Set);
-        assert_eq!(pins.question(), None);
-        pins.remove(Pin::Set);
-        pins.remove_asked();
-        assert_eq!(pins.reasons(), "sequence state");
     }
 }

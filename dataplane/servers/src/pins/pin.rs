@@ -81,10 +81,12 @@ pins! {
     /// PostgreSQL: only the server knows the new value of a setting.
     Unread: SettingsRead, Some("SET");
     /// PostgreSQL: dynamic SQL has changed a setting or the role, or has run on a connection that
-    /// cannot be reset under its client, or may have left state that no check shows.
+    /// cannot be reset under its client.
     DynamicSql: Reset, Some(DYNAMIC_SQL);
-    /// PostgreSQL: dynamic SQL has run, and may have left state.
-    Unchecked: Check, None;
+    /// Stored code may have left state, and the server has not been asked yet.
+    Unchecked: Check, Some("stored code that has not been checked yet");
+    /// PostgreSQL: dynamic SQL has run, so the connection needs a reset before it is shared.
+    Untrusted: Check, None;
     /// MySQL: the last statement left warnings or an error for SHOW WARNINGS.
     Warnings: Expiry, None;
     /// MySQL: the last statement had SQL_CALC_FOUND_ROWS.
@@ -119,7 +121,8 @@ enum PinEnd {
 const OF_TRANSACTION: PinSet = PinSet::ended_by(PinEnd::Transaction);
 const HIDDEN: PinSet = PinSet::ended_by(PinEnd::Close);
 const SOFT: PinSet = PinSet::ended_by(PinEnd::Expiry);
-const STATE: PinSet = PinSet(!(OF_TRANSACTION.0 | SOFT.0 | PinSet::ended_by(PinEnd::Check).0));
+const CHECKED: PinSet = PinSet::ended_by(PinEnd::Check);
+const STATE: PinSet = PinSet(!(OF_TRANSACTION.0 | SOFT.0 | Pin::Untrusted.bit()));
 
 /// When a session may give its connection back to the pool.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -128,7 +131,7 @@ pub enum Release {
     Now,
     /// When the soft pins expire. They only keep results of the last statements readable.
     AtExpiry,
-    /// After a check has found that dynamic SQL left nothing.
+    /// After a check has found that stored code has left nothing.
     AfterCheck,
     /// Undecided until the changed settings have been read from the server.
     AfterReadingSettings,
@@ -141,7 +144,7 @@ pub enum Release {
 pub struct PinSet(u64);
 
 impl Pin {
-    /// The pin for the reason in a [`Judgement`](crate::sharing::Judgement).
+    /// The pin for the reason of [`CodeEffects::pin`](crate::sharing::CodeEffects::pin).
     pub fn of_stored_code(reason: &str) -> Self {
         if reason == ROUTINE {
             Self::Routine
@@ -200,9 +203,9 @@ impl PinSet {
             Release::Blocked
         } else if self.has(Pin::Unread) {
             Release::AfterReadingSettings
-        } else if self.has_state() {
+        } else if self.without(CHECKED).has_state() {
             Release::Blocked
-        } else if self.has(Pin::Unchecked) {
+        } else if self.intersects(CHECKED) {
             Release::AfterCheck
         } else {
             Release::AtExpiry
@@ -228,9 +231,15 @@ impl PinSet {
         self.intersects(HIDDEN)
     }
 
-    /// Whether hidden state is the only hard reason to keep the connection.
-    pub fn has_only_hidden_state(self) -> bool {
-        self.has_hidden_state() && !self.without(HIDDEN).is_hard()
+    /// Whether the connection may have hidden state, or state that a check has yet to find.
+    #[inline]
+    pub fn has_unseen_state(self) -> bool {
+        self.has_hidden_state() || self.intersects(CHECKED)
+    }
+
+    /// Whether unseen state is the only hard reason to keep the connection.
+    pub fn has_only_unseen_state(self) -> bool {
+        self.has_unseen_state() && !self.without(HIDDEN).without(CHECKED).is_hard()
     }
 
     /// Whether a transaction is open.
@@ -274,6 +283,12 @@ impl PinSet {
         Self(self.0 & !others.0)
     }
 
+    /// The pins that are also in `others`.
+    #[inline]
+    pub const fn within(self, others: Self) -> Self {
+        Self(self.0 & others.0)
+    }
+
     /// Adds a pin.
     #[inline]
     pub fn add(&mut self, pin: Pin) {
@@ -313,7 +328,7 @@ impl PinSet {
     /// Removes the pins that DISCARD ALL ends. A rule's pin stays. A check is still due, because
     /// DISCARD ALL leaves the random seed.
     pub fn discard(&mut self) {
-        self.0 &= Self::ended_by(PinEnd::Rule).0 | Self::ended_by(PinEnd::Check).0;
+        self.0 &= Self::ended_by(PinEnd::Rule).0 | CHECKED.0;
     }
 
     /// Applies a rule's `multiplex`: 0 pins the session, and 1 ends that pin.
@@ -328,7 +343,8 @@ impl PinSet {
 
     /// The names of the pins that outlast the transaction, for statistics.
     pub fn names(self) -> impl Iterator<Item = &'static str> + Clone {
-        self.without(Self::of(&[Pin::Unread])).all_names()
+        self.without(Self::of(&[Pin::Unread, Pin::Unchecked]))
+            .all_names()
     }
 
     /// The names of all pins as one text, for messages.
@@ -353,6 +369,7 @@ mod tests {
             (&[Pin::Warnings, Pin::InsertId], Release::AtExpiry),
             (&[Pin::Sequence], Release::AtExpiry),
             (&[Pin::Sequence, Pin::Unchecked], Release::AfterCheck),
+            (&[Pin::Untrusted], Release::AfterCheck),
             (&[Pin::Unchecked, Pin::Listen], Release::Blocked),
             (&[Pin::Unread, Pin::Listen], Release::AfterReadingSettings),
             (&[Pin::Unread, Pin::Transaction], Release::Blocked),

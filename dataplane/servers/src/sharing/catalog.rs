@@ -5,23 +5,22 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{
-    DYNAMIC_SQL_CALL, DefinedRoutine, Definition, Effects, NameKey, Names, StatementClass,
-    StatementFacts,
+    DefinedRoutine, Definition, Effects, Lifelong, NameKey, Names, StatementClass, StatementFacts,
+    Suspect,
 };
 
 use super::dependents::Dependents;
 use super::graph::Graph;
-use super::object::{CodeEffects, Object, Runs, routine_key};
+use super::object::{CodeEffects, Object, Risk, Runs, routine_key};
 use super::reach::{Reach, Reached};
 use super::{LifelongPin, may_add_code};
-use crate::pins;
 
 /// The findings for one MySQL schema or one PostgreSQL database.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Schema {
     /// The name as the server spells it.
     pub(super) name: String,
-    /// The objects that pin sessions or put a setting's value into plans, each with its reason.
+    /// The objects that may pin sessions or put a setting's value into plans, each with its reason.
     pub(super) objects: BTreeSet<String>,
     pub(super) routines: BTreeSet<String>,
     pub(super) lifelong: BTreeSet<LifelongPin>,
@@ -46,17 +45,15 @@ pub(super) enum Source {
 #[derive(Debug, Default)]
 pub struct Catalog {
     routines: HashMap<Box<str>, CodeEffects>,
-    /// The routines that pin sessions, each with its label and reason.
+    /// The routines that may leave state, each with its label and reason.
     routine_causes: HashMap<Box<str>, String>,
     /// The code that statements run without calling it.
     reach: Reach,
     /// The routines with effects, by name. DDL can use a routine in a default or view that the
     /// catalog never shows, because the object is temporary or its transaction is still open.
     routines_by_name: Reach,
-    /// The objects in `reach` that pin sessions, by their index, each with its label and reason.
+    /// The objects in `reach` that may leave state, by their index, each with its label and reason.
     implicit_causes: HashMap<u32, String>,
-    /// The labels of the objects in `reach` that run dynamic SQL, by their index.
-    dynamic_labels: HashMap<u32, String>,
     /// The label of a routine whose state the server can neither show nor reset.
     hiding_routine: Option<String>,
     /// PostgreSQL: the types that lead to code with effects.
@@ -90,49 +87,6 @@ pub enum MissingName {
     Absent,
 }
 
-/// The possible effects of the stored code that a statement runs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Judgement {
-    /// The reason for which the statement pins its session, if it does.
-    pub pin: Option<&'static str>,
-    /// The statement calls a routine that may write, may read the last generated id, or is unknown.
-    pub calls_write: bool,
-    /// The statement's stored code may read the session's last generated id.
-    pub reads_numbers: bool,
-    /// The statement may define custom settings.
-    pub names_settings: bool,
-    /// The statement may set a parameter for the rest of the transaction.
-    pub sets_locally: bool,
-    /// The statement may run dynamic SQL, so the server is asked what the transaction has left.
-    pub asks: bool,
-}
-
-impl Judgement {
-    /// Combines the judgements of two statements.
-    pub fn with(self, other: Self) -> Self {
-        Self {
-            pin: self.pin.or(other.pin),
-            calls_write: self.calls_write || other.calls_write,
-            reads_numbers: self.reads_numbers || other.reads_numbers,
-            sets_locally: self.sets_locally || other.sets_locally,
-            names_settings: self.names_settings || other.names_settings,
-            asks: self.asks || other.asks,
-        }
-    }
-
-    /// Adds the effects of code that runs implicitly.
-    fn with_implicit(self, Reached { effects, .. }: Reached) -> Self {
-        Self {
-            pin: effects.pins().then_some(pins::STORED_CODE).or(self.pin),
-            calls_write: self.calls_write,
-            reads_numbers: self.reads_numbers || effects.may_read_numbers(),
-            names_settings: self.names_settings || effects.names_settings,
-            sets_locally: self.sets_locally || effects.sets_locally,
-            asks: self.asks || effects.asks,
-        }
-    }
-}
-
 impl Catalog {
     /// Judges all objects. `schemas` supplies the names and problems of the schemas.
     pub(super) fn new(
@@ -143,38 +97,46 @@ impl Catalog {
         let graph = Graph::new(protocol, objects);
         let mut catalog = Self {
             source: Source::Read,
+            hiding_routine: (objects.iter())
+                .find(|object| object.code.keeps == Some(Lifelong::Library))
+                .map(|object| object.label.clone()),
             schemas,
             ..Self::default()
         };
         for index in 0..objects.len() {
             catalog.note_object(&graph, index);
         }
-        if protocol == Protocol::Pgsql {
-            let of_block = CodeEffects {
-                writes: true,
-                sets_locally: true,
-                asks: true,
-                ..CodeEffects::default()
-            };
-            catalog.routines.insert(DYNAMIC_SQL_CALL.into(), of_block);
-        }
         catalog.reach = graph.reach;
         catalog
     }
 
     fn note_object(&mut self, graph: &Graph<'_>, index: usize) {
-        let (object, effects) = (&graph.objects[index], graph.effects[index]);
+        let object = &graph.objects[index];
+        let effects = &graph.effects[index];
+        let mut reason = graph.reasons[index].clone();
+        let mut lifelong = effects.lifelong();
+        if let Some(hiding) = &self.hiding_routine
+            && lifelong.is_none()
+            && effects.suspects.has(&Suspect::Anything)
+        {
+            reason = Some(format!("runs dynamic SQL, which may call {hiding}"));
+            // An extension's internals would bury the operator's own code.
+            lifelong = (!object.is_vouched).then_some(Lifelong::CallsLibrary);
+        }
+        let cause = reason
+            .as_ref()
+            .map(|why| format!("{}: {why}", object.label));
         let schema = self.schemas.entry(object.schema.clone()).or_default();
-        let told = (graph.reasons[index].as_ref()).map(|why| format!("{}: {why}", object.label));
-        let lifelong = graph.reasons[index].clone().map(|reason| LifelongPin {
-            object: object.label.clone(),
-            reason,
-            remedy: "change the code, or add a query rule with multiplex=2 if it leaves no state",
-        });
-        schema.lifelong.extend(lifelong);
-        if object.code.hides_state {
-            self.hiding_routine
-                .get_or_insert_with(|| object.label.clone());
+        let mut listed = cause.clone().filter(|_| effects.risk() >= Risk::Explicit);
+        if let (Some(lifelong), Some(reason)) = (lifelong, reason) {
+            let remedy = lifelong.remedy();
+            let object = object.label.clone();
+            listed = Some(format!("{object}: {reason}; pins for life: {remedy}"));
+            schema.lifelong.insert(LifelongPin {
+                object,
+                reason,
+                remedy,
+            });
         }
         if effects.implicit() != CodeEffects::default() {
             self.types.extend(&object.types);
@@ -182,14 +144,16 @@ impl Catalog {
         }
         if let Some(key) = &object.key {
             let known = self.routines.entry(key.clone()).or_default();
-            *known = known.with(effects);
+            if let Some(cause) = cause.clone().filter(|_| effects.risk() >= known.risk()) {
+                self.routine_causes.insert(key.clone(), cause);
+            }
+            *known = std::mem::take(known).with(effects);
             let reached = Reached {
                 effects: effects.implicit(),
-                ..Reached::default()
+                cause: None,
             };
-            (self.routines_by_name).add(&object.schema, &object.behind, Runs::Always, reached);
-            schema.routines.extend(told.clone());
-            (self.routine_causes).extend(told.clone().map(|told| (key.clone(), told)));
+            (self.routines_by_name).add(&object.schema, &object.behind, Runs::Always, &reached);
+            schema.routines.extend(listed.clone());
         }
         if object.is_immutable && effects.reads_settings {
             self.freezes_settings = true;
@@ -200,10 +164,8 @@ impl Catalog {
         }
         if object.runs.is_some() {
             self.reads_numbers |= effects.reads_numbers;
-            let label = effects.asks.then(|| object.label.clone());
-            (self.dynamic_labels).extend(u32::try_from(index).ok().zip(label));
-            schema.objects.extend(told.clone());
-            (self.implicit_causes).extend(u32::try_from(index).ok().zip(told));
+            schema.objects.extend(listed);
+            (self.implicit_causes).extend(u32::try_from(index).ok().zip(cause));
         }
     }
 
@@ -221,7 +183,6 @@ impl Catalog {
             functions: BTreeSet::new(),
             dependents: Dependents::default(),
             listed: HashSet::new(),
-            dynamic_labels: self.dynamic_labels.clone(),
             source: Source::NotGranted,
             account: self.account.clone(),
             schemas: self.schemas.clone(),
@@ -250,8 +211,8 @@ impl Catalog {
             (missed.keys()).is_none_or(|keys| keys.contains(&NameKey::of(key.as_bytes())))
         };
         let is_worse = |(key, now): (&str, &CodeEffects)| match older.routines.get(key) {
-            Some(before) => now.exceed(*before),
-            None => now.exceed(CodeEffects::default()) && was_missed(key),
+            Some(before) => now.exceed(before),
+            None => now.exceed(&CodeEffects::default()) && was_missed(key),
         };
         self.reach.exceeds(&older.reach)
             || self.routines.iter().any(|(key, now)| is_worse((key, now)))
@@ -266,11 +227,11 @@ impl Catalog {
     }
 
     /// Whether dynamic SQL may call a routine whose state the server can neither show nor reset.
-    pub fn may_hide_state(&self) -> bool {
+    pub(super) fn may_hide_state(&self) -> bool {
         self.hiding_routine.is_some() || self.source == Source::NotGranted
     }
 
-    /// Whether some read in `schema` pins its session without calling a routine. Transactions there
+    /// Whether some read in `schema` may pin its session without calling a routine. Transactions there
     /// must begin on the writer, because a session that is pinned to a reader cannot write.
     #[inline]
     pub fn reads_may_pin(&self, schema: &str) -> bool {
@@ -342,8 +303,13 @@ impl Catalog {
     }
 
     /// Whether any code has effects on the sessions that run it.
-    pub(super) fn has_effects(&self) -> bool {
+    pub fn has_effects(&self) -> bool {
         !self.has_no_hidden_code() || !self.functions.is_empty() || self.freezes_settings
+    }
+
+    /// Whether any code pins sessions without a question.
+    pub(super) fn pins_for_life(&self) -> bool {
+        (self.schemas.values()).any(|schema| !schema.lifelong.is_empty())
     }
 
     /// Whether a text with these `names` may run implicit code that has effects.
@@ -353,7 +319,7 @@ impl Catalog {
 
     /// Whether no verdict of this catalog can be too lenient after PostgreSQL DDL.
     pub(super) fn outlasts(&self, ddl: &Definition) -> bool {
-        let effects_of = |name: &str| self.routines.get(name).copied().unwrap_or_default();
+        let effects_of = |name: &str| self.routines.get(name).cloned().unwrap_or_default();
         let is_known =
             |name: &str| !self.lacks(name) || ddl.routines.iter().any(|new| *new.name == *name);
         // Callers are routed and planned by what the catalog knows of the routine's name.
@@ -366,7 +332,9 @@ impl Catalog {
             (known.writes || !writes)
                 && (known.reads_settings && !new.is_immutable || !reads_settings)
         };
+        let may_reach_effects = ddl.may_reach_all && (self.has_effects() || !self.is_read());
         !ddl.may_have_effects
+            && !may_reach_effects
             && !self.leads_to_effects(("", &[]), &ddl.sources)
             && (ddl.calls.iter()).all(|name| effects_of(name).implicit() == CodeEffects::default())
             && ddl.trigger_functions.iter().all(|name| is_known(name))
@@ -385,31 +353,33 @@ impl Catalog {
         schema: &str,
         facts: &StatementFacts,
         missing: impl Fn(&str) -> MissingName,
-    ) -> Judgement {
-        let unproved = CodeEffects {
-            keeps: true,
-            writes: true,
-            ..CodeEffects::default()
-        };
+    ) -> CodeEffects {
+        let unproved = CodeEffects::of_unseen_routine();
         // A pin would outlast the verdict, which judges the call again.
         let deferred = CodeEffects {
             writes: true,
             reads_numbers: true,
+            reads_settings: true,
             sets_locally: true,
             ..CodeEffects::default()
         };
         let sets = facts.sets.as_deref();
         // An earlier statement in the same text may define the routine or change the schema.
+        let may_define = match (protocol, &facts.definition) {
+            (Protocol::Pgsql, Some(ddl)) => !self.outlasts(ddl),
+            (Protocol::Pgsql, None) => false,
+            (Protocol::Mysql, _) => {
+                facts.has_ddl
+                    || sets.is_none_or(|sets| sets.has_use())
+                    || facts.effects.contains(Effects::EXECUTE_TEXT)
+            }
+        };
         let is_plain = matches!(
             facts.class,
             StatementClass::Read | StatementClass::LockingRead | StatementClass::Write
-        ) || !facts.has_ddl
-            && (protocol == Protocol::Pgsql
-                || sets.is_some_and(|sets| !sets.has_use())
-                    && !facts.effects.contains(Effects::EXECUTE_TEXT));
-        let is_sure = (is_plain || facts.statements == 1)
-            && !facts.calls.is_empty()
-            && !facts.effects.contains(Effects::DEFINES_FUNCTION);
+        );
+        let is_alone = facts.statements == 1 && !facts.effects.contains(Effects::DEFINES_FUNCTION);
+        let is_sure = (is_plain || is_alone || !may_define) && !facts.calls.is_empty();
         let of_name = |name: &str| {
             let key = routine_key(protocol, schema, name);
             // These calls are never built-in, so a missing routine is one that the account cannot
@@ -421,52 +391,59 @@ impl Catalog {
                         || name.contains('.')
                         || name.starts_with("service_get_"));
             match self.routines.get(&key) {
-                Some(effects) => *effects,
-                None if self.is_never_read() || missing(&key) == MissingName::Asked => deferred,
-                None if self.is_read() && !must_exist && missing(&key) == MissingName::Absent => {
-                    CodeEffects::default()
+                Some(effects) => Some(effects),
+                None if self.is_never_read() || missing(&key) == MissingName::Asked => {
+                    Some(&deferred)
                 }
-                None => unproved,
+                None if self.is_read() && !must_exist && missing(&key) == MissingName::Absent => {
+                    None
+                }
+                None => Some(&unproved),
             }
         };
-        let first = if is_sure {
-            CodeEffects::default()
-        } else {
-            unproved
-        };
-        let effects = facts
-            .calls
-            .iter()
-            .fold(first, |all, name| all.with(of_name(name)));
-        Judgement {
-            pin: (effects.keeps_implicitly.then_some(pins::STORED_CODE))
-                .or(effects.keeps.then_some(pins::ROUTINE)),
-            calls_write: effects.pins() || effects.writes || effects.reads_numbers,
-            reads_numbers: effects.may_read_numbers(),
-            names_settings: effects.names_settings,
-            sets_locally: effects.sets_locally,
-            asks: effects.asks,
-        }
+        let called = facts.calls.iter().filter_map(|name| of_name(name));
+        let all = called.chain((!is_sure).then_some(&unproved));
+        let mut effects = all.fold(CodeEffects::default(), CodeEffects::with);
+        effects.writes |= effects.may_leave_state() || effects.reads_numbers;
+        effects
     }
 
-    /// Adds the code that a statement in `schema` runs implicitly, such as triggers and views, to
-    /// `calls`, the result of [`Self::judge_calls`].
+    /// Adds the statement's own blocks, and the code that it runs implicitly in `schema`, such as
+    /// triggers and views, to `calls`, the result of [`Self::judge_calls`].
     #[inline]
-    pub fn judge(&self, schema: &str, facts: &StatementFacts, calls: Judgement) -> Judgement {
-        if self.has_no_hidden_code() {
-            return calls;
+    pub fn judge(
+        &self,
+        schema: &str,
+        facts: &StatementFacts,
+        mut calls: CodeEffects,
+    ) -> CodeEffects {
+        // The reset after dynamic SQL would take the state of triggers that only the first verdict shows.
+        if !self.is_never_read() {
+            calls.suspects.join(&facts.suspects);
         }
-        calls.with_implicit(self.reached(schema, facts))
+        self.with_implicit(calls, || self.reached(schema, facts))
     }
 
     /// Like [`Self::judge`], for the code that PostgreSQL may run while it only plans a statement
     /// with these names: views, policies, and code that no name reveals.
     #[inline]
-    pub fn judge_plan(&self, names: &Names, calls: Judgement) -> Judgement {
-        if self.has_no_hidden_code() {
-            return calls;
+    pub fn judge_plan(&self, names: &Names, calls: CodeEffects) -> CodeEffects {
+        self.with_implicit(calls, || self.reach.of(("", &[]), names, Runs::Always))
+    }
+
+    #[inline]
+    fn with_implicit(
+        &self,
+        mut all: CodeEffects,
+        reached: impl FnOnce() -> Reached,
+    ) -> CodeEffects {
+        if !self.has_no_hidden_code() {
+            all = all.with(&reached().effects);
         }
-        calls.with_implicit(self.reach.of(("", &[]), names, Runs::Always))
+        if all.suspects.has(&Suspect::Anything) && self.may_hide_state() {
+            all.keeps_implicitly.get_or_insert(Lifelong::CallsLibrary);
+        }
+        all
     }
 
     fn reached(&self, schema: &str, facts: &StatementFacts) -> Reached {
@@ -474,46 +451,38 @@ impl Catalog {
         let of = |reach: &Reach, runs| reach.of((&schema, &facts.qualifiers), &facts.names, runs);
         let reached = of(&self.reach, runs_in(facts));
         if facts.has_ddl && self.reach.pins(&schema).is_some() {
-            return reached.with(of(&self.routines_by_name, Runs::Always));
+            return reached.with(&of(&self.routines_by_name, Runs::Always));
         }
         reached
     }
 
-    /// The object for which a statement in `schema` gets the pin `reason`, and what that object
-    /// does: "trigger audit on orders: changes a setting". Called once for each new pin.
+    /// The riskiest object that a statement in `schema` runs, and what that object does: "trigger audit
+    /// on orders: changes a setting". Called once for each new pin.
     #[cold]
     pub fn cause(
         &self,
         protocol: Protocol,
         schema: &str,
         facts: &StatementFacts,
-        reason: &str,
     ) -> Option<String> {
-        if reason == pins::DYNAMIC_SQL {
-            return self.dynamic_cause(facts);
-        }
-        let implicit = (self.reached(schema, facts).cause).filter(|_| reason != pins::ROUTINE);
-        let mut keys = (facts.calls.iter()).map(|name| routine_key(protocol, schema, name));
-        implicit
-            .and_then(|index| self.implicit_causes.get(&index))
-            .or_else(|| keys.find_map(|key| self.routine_causes.get(&key)))
-            .cloned()
-    }
-
-    fn dynamic_cause(&self, facts: &StatementFacts) -> Option<String> {
-        let asks = |name: &str| self.routines.get(name).is_some_and(|effects| effects.asks);
-        let label = match facts.calls.iter().find(|name| asks(name)) {
-            Some(name) if &**name == DYNAMIC_SQL_CALL => "DO block".into(),
-            Some(name) => format!("function {name}"),
-            None => self
-                .dynamic_labels
-                .get(&self.reached("", facts).dynamic?)?
-                .clone(),
+        let reached = self.reached(schema, facts);
+        let implicit = (reached
+            .cause
+            .and_then(|index| self.implicit_causes.get(&index)))
+        .map(|cause| (reached.effects.risk(), cause));
+        let called = facts.calls.iter().filter_map(|name| {
+            let key = routine_key(protocol, schema, name);
+            Some((
+                self.routines.get(&key)?.risk(),
+                self.routine_causes.get(&key)?,
+            ))
+        });
+        let of_block = || {
+            let suspect = facts.suspects.iter().next()?;
+            Some(format!("DO block: {}", suspect.reason()))
         };
-        Some(match &self.hiding_routine {
-            Some(hiding) => format!("{label}: runs dynamic SQL, which may call {hiding}"),
-            None => format!("{label}: runs dynamic SQL"),
-        })
+        let riskiest = called.chain(implicit).max();
+        riskiest.map(|(_, cause)| cause.clone()).or_else(of_block)
     }
 
     /// Whether only explicitly called routines can leave state.

@@ -1,11 +1,12 @@
 //! Spreads the effects of stored code to all code that runs it: to the callers of a routine, and to
 //! the code that names a table or view.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use quorumsql_config::Protocol;
+use quorumsql_wire::sql::{Lifelong, NameKey, Suspect};
 
-use super::object::{CodeEffects, Object, Runs};
+use super::object::{CodeEffects, Object, Risk, Runs};
 use super::reach::{Reach, Reached};
 
 /// The longest chain of tables and views that is followed. Beyond it, names are ignored and each
@@ -50,7 +51,7 @@ pub(super) struct Graph<'o> {
     pub(super) objects: &'o [Object],
     callers: HashMap<Callee<'o>, Vec<usize>>,
     pub(super) effects: Vec<CodeEffects>,
-    /// Why each object pins a session, if the reason is useful to the operator.
+    /// Why each object has its risk, if the reason is useful to the operator.
     pub(super) reasons: Vec<Option<String>>,
     pub(super) reach: Reach,
 }
@@ -71,15 +72,13 @@ impl<'o> Graph<'o> {
                 .iter()
                 .map(|object| CodeEffects::of(&object.code))
                 .collect(),
-            reasons: objects
-                .iter()
-                .map(|object| object.code.keeps.map(str::to_owned))
-                .collect(),
+            reasons: objects.iter().map(own_reason).collect(),
             reach: Reach::default(),
         };
+        graph.pin_users_of_connection_ids();
         graph.spread_to_callers((0..objects.len()).collect());
         graph.pin_readers_of_ids(protocol);
-        graph.pin_dynamic_logins();
+        graph.pin_logins();
         for round in 0.. {
             graph.index(protocol, round < MAX_CHAIN);
             if graph.reach.is_empty() || !graph.spread_by_names() {
@@ -97,14 +96,41 @@ impl<'o> Graph<'o> {
             let callees = oids.chain(object.key.as_deref().map(Callee::Name));
             let callers = callees.filter_map(|callee| self.callers.get(&callee));
             for &caller in callers.flatten() {
-                let before = self.effects[caller];
-                self.effects[caller] = before.with(self.effects[called]);
-                if self.effects[caller].pins() && !before.pins() && self.reasons[called].is_some() {
-                    self.reasons[caller] = Some(format!("calls {}", object.label));
+                let after = self.effects[caller].clone().with(&self.effects[called]);
+                if after.risk() > self.effects[caller].risk() {
+                    let reason = self.reasons[called].as_ref();
+                    self.reasons[caller] = reason.map(|_| format!("calls {}", object.label));
                 }
-                if self.effects[caller] != before {
+                if self.effects[caller] != after {
+                    self.effects[caller] = after;
                     changed.push(caller);
                 }
+            }
+        }
+    }
+
+    fn pin(&mut self, index: usize, reason: Lifelong) {
+        if self.effects[index].keeps.is_none() {
+            self.effects[index].keeps = Some(reason);
+            self.reasons[index] = Some(reason.reason().into());
+        }
+    }
+
+    /// Code that only stores the connection's id in a row pins nobody, unless other code of its schema
+    /// returns the id or finds rows by it. Such rows are session state.
+    fn pin_users_of_connection_ids(&mut self) {
+        let may_find_rows = |Object { code, runs, .. }: &Object| {
+            let has_new_row = |keys: &[NameKey]| keys.contains(&NameKey::of(b"new"));
+            let has_row = code.writes
+                || *runs == Some(Runs::OnWrite)
+                || code.names.keys().is_some_and(has_new_row);
+            code.keeps == Some(Lifelong::ConnectionId) || code.stores_id && !has_row
+        };
+        let finders = self.objects.iter().filter(|object| may_find_rows(object));
+        let schemas: HashSet<_> = finders.map(|object| &object.schema).collect();
+        for (index, object) in self.objects.iter().enumerate() {
+            if object.code.stores_id && schemas.contains(&object.schema) {
+                self.pin(index, Lifelong::ConnectionId);
             }
         }
     }
@@ -114,7 +140,7 @@ impl<'o> Graph<'o> {
     /// A PostgreSQL trigger that writes is exempt: it reads an id that it generated itself, and is
     /// never shown another client's.
     fn reads_earlier_id(&self, protocol: Protocol, index: usize) -> bool {
-        let (runs, effects) = (self.objects[index].runs, self.effects[index]);
+        let (runs, effects) = (self.objects[index].runs, &self.effects[index]);
         let is_own = protocol == Protocol::Pgsql && runs < Some(Runs::Always) && effects.writes;
         runs.is_some() && effects.reads_numbers && !is_own
     }
@@ -123,21 +149,18 @@ impl<'o> Graph<'o> {
     /// a session to another connection only when a statement's text asks for it.
     fn pin_readers_of_ids(&mut self, protocol: Protocol) {
         for index in 0..self.objects.len() {
-            if self.reads_earlier_id(protocol, index) && !self.effects[index].keeps {
-                self.effects[index].keeps = true;
-                self.reasons[index] = Some("reads the session's last generated id".into());
+            if self.reads_earlier_id(protocol, index) {
+                self.pin(index, Lifelong::EarlierResult);
             }
         }
     }
 
-    /// Makes login triggers pin if they run dynamic SQL. The reset after such code would undo what
-    /// the trigger has set for every client of the connection.
-    fn pin_dynamic_logins(&mut self) {
+    /// Makes login triggers pin if they may leave state: that state is meant for every client of the
+    /// connection, and a reset would undo it.
+    fn pin_logins(&mut self) {
         for (index, object) in self.objects.iter().enumerate() {
-            let effects = &mut self.effects[index];
-            if object.is_login_trigger && effects.asks && !effects.keeps {
-                effects.keeps = true;
-                self.reasons[index] = Some("runs dynamic SQL at login".into());
+            if object.is_login_trigger && self.effects[index].may_leave_state() {
+                self.pin(index, Lifelong::Login);
             }
         }
     }
@@ -150,16 +173,12 @@ impl<'o> Graph<'o> {
             // already pin the session.
             let is_named = uses_names && !self.reads_earlier_id(protocol, index);
             let behind = if is_named { &object.behind[..] } else { &[] };
-            let effects = self.effects[index].implicit();
-            let cause = u32::try_from(index).ok().filter(|_| effects.pins());
-            let dynamic = u32::try_from(index).ok().filter(|_| effects.asks);
-            let reached = Reached {
-                effects,
-                cause,
-                dynamic,
+            let reached = &Reached {
+                effects: self.effects[index].implicit(),
+                cause: u32::try_from(index).ok(),
             };
             // A text with unknown names already counts as using every table.
-            if object.is_vouched && !effects.pins() && !behind.is_empty() {
+            if object.is_vouched && reached.effects.risk() < Risk::Explicit && !behind.is_empty() {
                 (self.reach).add_named(&object.schema, behind, runs, reached);
             } else {
                 (self.reach).add(&object.schema, behind, runs, reached);
@@ -179,15 +198,17 @@ impl<'o> Graph<'o> {
     fn spread_by_names(&mut self) -> bool {
         let mut changed = Vec::new();
         for (index, object) in self.objects.iter().enumerate() {
-            let (before, reached) = (self.effects[index], self.reach.of_object(object));
-            self.effects[index] = before.with(reached.effects);
-            if let Some(cause) = reached.cause.filter(|_| !before.pins()) {
+            let reached = self.reach.of_object(object);
+            let after = self.effects[index].clone().with(&reached.effects);
+            let is_worse = after.risk() > self.effects[index].risk();
+            if let Some(cause) = reached.cause.filter(|_| is_worse) {
                 // Code that no name reveals is reached by everything in its schema.
                 let cause = &self.objects[cause as usize];
                 self.reasons[index] = (cause.schema != object.schema || !cause.behind.is_empty())
                     .then(|| format!("reaches {}", cause.label));
             }
-            if self.effects[index] != before {
+            if self.effects[index] != after {
+                self.effects[index] = after;
                 changed.push(index);
             }
         }
@@ -195,4 +216,9 @@ impl<'o> Graph<'o> {
         self.spread_to_callers(changed);
         has_changed
     }
+}
+
+fn own_reason(Object { code, .. }: &Object) -> Option<String> {
+    let suspected = code.suspects.iter().next().map(Suspect::reason);
+    (code.keeps.map(Lifelong::reason).or(suspected)).map(str::to_owned)
 }

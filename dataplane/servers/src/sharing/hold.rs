@@ -5,8 +5,8 @@
 //!    has called a routine, or if the server shows state on it.
 //!    On a full server it also runs the reader's queries (`errand`).
 //! 3. A session that has written on a connection which is gone runs nothing until the verdict.
-//! 4. The verdict pins the session or frees the connection. If it would pin the session to a
-//!    connection that is gone, the session has lost state, and ends.
+//! 4. The verdict frees the connection, or gives it back to its session, which goes on as if it had had
+//!    the verdict in time. If the connection is gone and may have had state, the session ends.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -20,9 +20,10 @@ use quorumsql_observe::statement::KnownStatement;
 use tokio::sync::Notify;
 
 use super::errand::Errand;
-use super::record::{Outcome, Record};
+use super::object::Risk;
+use super::record::{Finding, Outcome, Record};
 use super::{Catalogs, View, reader};
-use crate::pins::{DYNAMIC_SQL, PinCauses, PinTickets, PinnedSession};
+use crate::pins::{PinCauses, PinnedSession, STORED_CODE};
 use crate::pool::{ConnectionRequest, Dialect, Holder, PooledConnection};
 
 /// The error's text for a session that [`Hold::has_lost_state`].
@@ -35,10 +36,6 @@ pub const NO_VERDICT: &str = "the statement has not run: the triggers of this se
 /// A session's connections that wait for a verdict. An empty hold costs one branch.
 pub struct Hold<D: Dialect>(Option<Rc<RefCell<Held<D>>>>);
 
-/// The reason of a pin, and the statement that has caused it. [`DYNAMIC_SQL`] pins only until the
-/// session has checked the connection.
-type Cause = (&'static str, PinTickets);
-
 struct Held<D: Dialect> {
     catalogs: Rc<Catalogs>,
     causes: Arc<PinCauses>,
@@ -50,11 +47,11 @@ struct Held<D: Dialect> {
     cleaning: Option<Record>,
     /// The records of connections that are gone, one for each catalog.
     gone: Vec<Record>,
-    pinned: Vec<(Record, PooledConnection<D>, Cause)>,
+    pinned: Vec<(Record, PooledConnection<D>, Finding)>,
     has_lost_state: bool,
     /// Wakes the task that [`attend`]s to `aside`, while there is one.
     task: Option<Rc<Notify>>,
-    /// Makes the session take a connection that needs the check after dynamic SQL.
+    /// Makes the session take a connection that needs a check.
     wake: Option<Box<dyn Fn()>>,
 }
 
@@ -187,8 +184,8 @@ impl<D: Dialect> Hold<D> {
         self.with(|held| held.in_use.take().map(|record| held.note_gone(record)));
     }
 
-    /// Has the function from `wake` called, now or later, when a connection needs the check after
-    /// dynamic SQL. An idle session would otherwise keep that connection.
+    /// Has the function from `wake` called, now or later, when a connection needs a check. An
+    /// idle session would otherwise keep that connection.
     #[inline]
     pub fn wake_for_check(&mut self, wake: impl FnOnce() -> Box<dyn Fn()>) {
         self.with(|held| {
@@ -197,13 +194,14 @@ impl<D: Dialect> Hold<D> {
         });
     }
 
-    /// The reason for which a verdict has pinned the session to one of these hostgroups.
+    /// The reason for which a verdict has pinned the session, or may, to one of these hostgroups.
     #[inline]
     pub fn pin_in(&self, is_meant: impl Fn(HostgroupId) -> bool) -> Option<&'static str> {
         self.with(|held| {
             let mut pinned = held.pinned.iter();
-            pinned.find_map(|(_, connection, (reason, _))| {
-                is_meant(connection.hostgroup()).then_some(*reason)
+            pinned.find_map(|(_, connection, finding)| {
+                let reason = finding.code.pin().unwrap_or(STORED_CODE);
+                is_meant(connection.hostgroup()).then_some(reason)
             })
         })
     }
@@ -211,7 +209,7 @@ impl<D: Dialect> Hold<D> {
     /// Takes out a connection that pins the session of `holder`. Call this between statements,
     /// while the session has no connection.
     #[cold]
-    pub fn take_pinned(&mut self, holder: &Rc<Holder>) -> Option<(PooledConnection<D>, Cause)> {
+    pub fn take_pinned(&mut self, holder: &Rc<Holder>) -> Option<(PooledConnection<D>, Finding)> {
         let pinned = self.with(|held| {
             held.in_use = None;
             held.pinned.pop()
@@ -222,7 +220,7 @@ impl<D: Dialect> Hold<D> {
         if self.with(|held| is_idle(held) && held.pinned.is_empty() && !held.has_lost_state) {
             self.0 = None;
         }
-        pinned.map(|(_, connection, cause)| (connection.attach(holder), cause))
+        pinned.map(|(_, connection, finding)| (connection.attach(holder), finding))
     }
 
     /// Takes out a connection that was set aside and can serve `request`.
@@ -305,8 +303,9 @@ async fn attend<D: Dialect>(shared: Rc<RefCell<Held<D>>>, woken: Rc<Notify>) {
         let (may_pin, kept) = if let Some((mut aside, errand)) = hold.with(Held::take_for_errand) {
             let is_usable = errand.run(worker.ticker(), &mut aside.connection).await;
             (aside.may_pin, is_usable.then_some(aside))
-        } else if let Some(aside) = hold.with(|held| held.take_wanted(has_session())) {
-            let kept = aside.connection.clean(aside.may_pin && has_session()).await;
+        } else if let Some((aside, may_reset)) = hold.with(|held| held.take_wanted(has_session())) {
+            let may_stay = aside.may_pin && has_session();
+            let kept = aside.connection.clean(may_stay, may_reset).await;
             let with_state = |connection| Aside {
                 connection,
                 born: aside.born,
@@ -364,17 +363,24 @@ impl<D: Dialect> Held<D> {
     }
 
     /// Takes out a connection that another client or the reader needs, or whose place they need.
-    fn take_wanted(&mut self, has_session: bool) -> Option<Aside<D>> {
-        let at = self.aside.iter().position(|(record, aside)| {
-            let connection = &aside.connection;
-            let is_wanted = if D::is_reset_as_new(connection) {
-                connection.is_wanted() || aside.has_errand(record)
-            } else {
-                connection.is_place_wanted()
-            };
-            is_wanted && !(has_session && aside.stays(record))
-        })?;
-        Some(self.take_aside(at))
+    /// Also returns whether a reset cleans that connection.
+    fn take_wanted(&mut self, has_session: bool) -> Option<(Aside<D>, bool)> {
+        let (at, may_reset) =
+            (self.aside.iter().enumerate()).find_map(|(at, (record, aside))| {
+                let connection = &aside.connection;
+                let may_reset = match D::PROTOCOL {
+                    Protocol::Mysql => D::is_reset_as_new(connection),
+                    Protocol::Pgsql => record.is_cleaned_by_reset(),
+                };
+                let is_wanted = if may_reset {
+                    connection.is_wanted()
+                        || D::PROTOCOL == Protocol::Mysql && aside.has_errand(record)
+                } else {
+                    connection.is_place_wanted()
+                };
+                (is_wanted && !(has_session && aside.stays(record))).then_some((at, may_reset))
+            })?;
+        Some((self.take_aside(at), may_reset))
     }
 
     /// PostgreSQL: takes out a connection with the errand that it can run. The errand changes nothing
@@ -414,11 +420,7 @@ impl<D: Dialect> Held<D> {
             }
             match record.verdict(aside.born) {
                 None => self.aside.push((record, aside)),
-                Some(Outcome::Pinned {
-                    reason,
-                    statement,
-                    object,
-                }) if aside.may_pin => {
+                Some(Outcome::Found(mut finding)) if aside.may_pin => {
                     let session = PinnedSession {
                         protocol: D::PROTOCOL,
                         hostgroup: connection.hostgroup(),
@@ -426,12 +428,10 @@ impl<D: Dialect> Held<D> {
                         key: Some(connection.pool_key()),
                     };
                     let causes = (&*self.causes, self.catalogs.worker.stats(D::PROTOCOL));
-                    let mut tickets = PinTickets::default();
-                    tickets.update(causes, session, std::iter::once(reason), &statement, |_| {
-                        object.clone()
-                    });
-                    self.pinned
-                        .push((record, aside.connection, (reason, tickets)));
+                    let pin = finding.code.pin().into_iter();
+                    let object = |_| finding.object.clone();
+                    (finding.tickets).update(causes, session, pin, &finding.statement, object);
+                    self.pinned.push((record, aside.connection, finding));
                 }
                 Some(Outcome::Clean) if !aside.shows_state => {
                     connection.set_withheld(false);
@@ -444,7 +444,7 @@ impl<D: Dialect> Held<D> {
             let verdict = record.verdict(u64::MAX);
             // Dynamic SQL proves no loss: most of it leaves nothing.
             self.has_lost_state |=
-                matches!(verdict, Some(Outcome::Pinned { reason, .. }) if reason != DYNAMIC_SQL);
+                matches!(&verdict, Some(Outcome::Found(it)) if it.code.risk() > Risk::Dynamic);
             verdict.is_none()
         });
         self
@@ -465,7 +465,7 @@ impl<D: Dialect> Held<D> {
         if self
             .pinned
             .iter()
-            .any(|(.., (reason, _))| *reason == DYNAMIC_SQL)
+            .any(|(.., finding)| finding.code.pin().is_none())
         {
             self.wake.iter().for_each(|wake| wake());
         }

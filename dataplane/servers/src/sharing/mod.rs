@@ -1,23 +1,34 @@
-//! Decides whether a database's stored code allows sessions to share connections.
+//! Finds the session state that stored code leaves, so that sessions can share connections.
 //!
-//! Triggers, policies, views, defaults and routines can leave session state that a statement's text
-//! does not show. So each database in use has a catalog reader, a task that polls the writer. The
-//! readers of one server take turns at a few connections (`quota`). A PostgreSQL reader without a
-//! turn polls on an idle connection of the pool (`borrowed`). On a full server, any reader's queries run
-//! on the clients' connections (`errand`).
+//! Triggers, policies, views, defaults and routines can leave state that a statement's text does not
+//! show. Reading their code tells what they *may* leave, never what they have left. So **a suspicion
+//! costs a question, and only the server's answer pins**:
+//!
+//! 1. **Suspect.** The catalog gives each statement its [`CodeEffects`]: the kinds of state that its
+//!    code may leave, with their names where the code has them. Such a statement runs on the writer,
+//!    and its session counts as pinned until the answer, also if the connection is lost.
+//! 2. **Ask.** After the transaction, the session asks the server for those suspects only (`check` in
+//!    each protocol's frontend and backend). The same question ends a client's own pins.
+//! 3. **Follow.** What is there is treated like the client's own: a setting follows the session, and a
+//!    lock or temporary table pins it until that is gone. If nothing is there, the connection is shared.
+//!
+//! Dynamic SQL is judged by its literal parts. Its other parts are not trusted, so a reset follows the
+//! question. State that no question can show pins without one, and is listed as a [`LifelongPin`].
+//!
+//! Step 1 can be late. A statement has no verdict if the catalog is unread or too old
+//! (`state::Verdict`), lacks a routine that it calls, or is in doubt after DDL (`pgsql::ddl`,
+//! `mysql::demand`). The statement then waits briefly for the read, unless that concerns mostly other
+//! tenants. If it runs without a verdict, the session's [`Hold`] keeps the connection from other
+//! clients until the verdict supplies the suspects. Only a missing grant lets sessions share connections
+//! without a catalog.
 //!
 //! ```text
 //! session ─► Lookup ─► View (per worker) ─► Database (per node) ◄─ reader ─► mysql, pgsql
-//!    │                  └─ Catalog::judge: whether a statement pins its session
+//!    │                  └─ Catalog::judge: a statement's suspects
 //!    └─► Hold: connections that wait for a newer verdict
 //! ```
-//! A session judges each statement before it takes a connection, and sends a statement that will
-//! pin to the writer. A statement has no verdict if the catalog is unread or too old
-//! (`state::Verdict`), lacks a routine that it calls, or is in doubt for one of its names
-//! (`pgsql::ddl`, `mysql::demand`). The statement then waits briefly for the read, unless that read
-//! concerns mostly other tenants. If it runs without a verdict, the session's [`Hold`] protects.
-//!
-//! Only a missing grant lets sessions share connections without a catalog.
+//! Each database in use has a `reader`, a task that polls the writer. Its queries run on a connection of
+//! its own, at which the readers of a server take turns (`quota`), or else on a client's (`errand`).
 
 mod accounts;
 mod borrowed;
@@ -52,10 +63,12 @@ use quorumsql_config::{HostgroupId, ProtocolConfig};
 use quorumsql_wire::sql::StatementClass;
 
 pub use accounts::ClientLogin;
-pub use catalog::{Judgement, MissingName};
+pub use catalog::MissingName;
 pub use database::{Databases, Key, may_add_code};
 pub use hold::{Hold, NO_VERDICT, STATE_LOST};
 pub use mysql::grants::Grants;
+pub use object::CodeEffects;
+pub use record::Finding;
 pub use sequences::SequenceUse;
 pub use survey::{CatalogSurvey, SurveyedCode};
 pub use view::{Basis, CatalogWait, Catalogs, Lookup, View};

@@ -1,7 +1,9 @@
 //! The objects of a database that contain code, and what their code does to a session.
 
 use quorumsql_config::Protocol;
-use quorumsql_wire::sql::{Code, NameKey};
+use quorumsql_wire::sql::{Code, Lifelong, NameKey, Suspects};
+
+use crate::pins;
 
 /// The statements that run an object implicitly, as a write runs a trigger. Each variant includes
 /// the statements of those before it.
@@ -66,79 +68,150 @@ impl Object {
     }
 }
 
-/// The effects of an object's code, including all that it runs. See [`Code`] for the fields.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct CodeEffects {
-    /// The code itself, or a routine that it calls, may leave state.
-    pub(super) keeps: bool,
-    /// Implicitly run code, such as a trigger of a table that the object writes, may leave state.
-    pub(super) keeps_implicitly: bool,
-    pub(super) writes: bool,
+/// The effects of stored code, including all that it runs. See [`Code`] for the fields.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct CodeEffects {
+    /// The state that the server must be asked about.
+    pub suspects: Suspects,
+    /// The code itself, or a routine that it calls, pins its session.
+    pub(super) keeps: Option<Lifelong>,
+    /// Implicitly run code, such as a trigger of a table that the object writes, pins its session.
+    pub(super) keeps_implicitly: Option<Lifelong>,
+    /// For a statement: a routine that it calls needs the writer, or is unknown.
+    pub writes: bool,
     pub(super) reads_settings: bool,
     pub(super) reads_numbers: bool,
     /// Implicitly run code reads the session's last generated id.
     pub(super) reads_numbers_implicitly: bool,
-    pub(super) names_settings: bool,
-    pub(super) sets_locally: bool,
-    pub(super) asks: bool,
+    /// The code may define custom settings whose names are not known.
+    pub names_settings: bool,
+    /// The code may set a parameter for the rest of the transaction.
+    pub sets_locally: bool,
+    /// MySQL: the code explains a server's report of a changed session.
+    pub causes_report: bool,
+}
+
+/// The worst that code can leave.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Risk {
+    None,
+    /// The code runs dynamic SQL, most of which leaves nothing.
+    Dynamic,
+    /// The code has a command that leaves state, and the server can tell whether it has.
+    Explicit,
+    Lifelong,
 }
 
 impl CodeEffects {
     pub(super) fn of(code: &Code) -> Self {
         Self {
-            keeps: code.keeps.is_some(),
-            keeps_implicitly: false,
+            suspects: code.suspects.clone(),
+            keeps: code.keeps,
+            keeps_implicitly: None,
             writes: code.writes,
             reads_settings: code.reads_settings,
             reads_numbers: code.reads_numbers,
             reads_numbers_implicitly: false,
             names_settings: code.names_settings,
             sets_locally: code.sets_locally,
-            asks: code.is_dynamic,
+            causes_report: code.causes_report,
         }
     }
 
-    pub(super) fn with(self, other: Self) -> Self {
+    /// The effects of code that may leave the `suspects`, and does nothing else.
+    #[must_use]
+    pub fn of_suspects(suspects: &Suspects) -> Self {
         Self {
-            keeps: self.keeps || other.keeps,
-            keeps_implicitly: self.keeps_implicitly || other.keeps_implicitly,
-            writes: self.writes || other.writes,
-            reads_settings: self.reads_settings || other.reads_settings,
-            reads_numbers: self.reads_numbers || other.reads_numbers,
-            reads_numbers_implicitly: self.reads_numbers_implicitly
-                || other.reads_numbers_implicitly,
-            sets_locally: self.sets_locally || other.sets_locally,
-            names_settings: self.names_settings || other.names_settings,
-            asks: self.asks || other.asks,
+            suspects: suspects.clone(),
+            ..Self::default()
         }
     }
 
-    pub(super) fn pins(self) -> bool {
-        self.keeps || self.keeps_implicitly
+    /// The effects of a routine that no catalog shows.
+    #[must_use]
+    pub fn of_unseen_routine() -> Self {
+        Self {
+            keeps: Some(Lifelong::Unreadable),
+            writes: true,
+            ..Self::default()
+        }
     }
 
-    pub(super) fn may_read_numbers(self) -> bool {
+    /// The effects of both.
+    #[must_use]
+    pub fn with(mut self, other: &Self) -> Self {
+        self.suspects.join(&other.suspects);
+        self.keeps = self.keeps.or(other.keeps);
+        self.keeps_implicitly = self.keeps_implicitly.or(other.keeps_implicitly);
+        self.writes |= other.writes;
+        self.reads_settings |= other.reads_settings;
+        self.reads_numbers |= other.reads_numbers;
+        self.reads_numbers_implicitly |= other.reads_numbers_implicitly;
+        self.names_settings |= other.names_settings;
+        self.sets_locally |= other.sets_locally;
+        self.causes_report |= other.causes_report;
+        self
+    }
+
+    /// Why the code pins its session without a question, if it does.
+    #[inline]
+    pub(super) fn lifelong(&self) -> Option<Lifelong> {
+        let too_many = || self.suspects.are_too_many().then_some(Lifelong::Name);
+        self.keeps.or(self.keeps_implicitly).or_else(too_many)
+    }
+
+    /// The reason of that pin, as the statistics name it.
+    #[inline]
+    pub fn pin(&self) -> Option<&'static str> {
+        let is_called = self.keeps.is_some() && self.keeps_implicitly.is_none();
+        let reason = if is_called {
+            pins::ROUTINE
+        } else {
+            pins::STORED_CODE
+        };
+        self.lifelong().map(|_| reason)
+    }
+
+    pub(super) fn risk(&self) -> Risk {
+        match self.suspects.iter().next() {
+            _ if self.lifelong().is_some() => Risk::Lifelong,
+            Some(suspect) if suspect.is_explicit() => Risk::Explicit,
+            Some(_) => Risk::Dynamic,
+            None => Risk::None,
+        }
+    }
+
+    /// Whether the session is pinned afterwards, or may turn out to be.
+    #[inline]
+    pub fn may_leave_state(&self) -> bool {
+        !self.suspects.is_empty() || self.lifelong().is_some()
+    }
+
+    /// Whether the code may read the session's last generated id.
+    #[inline]
+    pub fn may_read_numbers(&self) -> bool {
         self.reads_numbers || self.reads_numbers_implicitly
     }
 
     /// The effects on a session that runs this code implicitly.
-    pub(super) fn implicit(self) -> Self {
+    pub(super) fn implicit(&self) -> Self {
         Self {
-            keeps_implicitly: self.pins(),
+            suspects: self.suspects.clone(),
+            keeps_implicitly: self.lifelong(),
             reads_numbers_implicitly: self.may_read_numbers(),
             names_settings: self.names_settings,
             sets_locally: self.sets_locally,
-            asks: self.asks,
+            causes_report: self.causes_report,
             ..Self::default()
         }
     }
 
     /// Whether these effects leave something on a connection that was shared under `older`.
-    pub(super) fn exceed(self, older: Self) -> bool {
-        !older.pins()
-            && (self.pins()
+    pub(super) fn exceed(&self, older: &Self) -> bool {
+        older.lifelong().is_none()
+            && (self.lifelong().is_some()
                 || self.names_settings && !older.names_settings
-                || self.asks && !older.asks)
+                || !self.suspects.are_within(&older.suspects))
     }
 }
 

@@ -7,41 +7,39 @@ use std::collections::HashMap;
 
 use quorumsql_wire::sql::{NameKey, Names};
 
-use super::object::{CodeEffects, Object, Runs};
+use super::object::{CodeEffects, Object, Risk, Runs};
 
 /// The implicit code that a text may run.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Reached {
     pub(super) effects: CodeEffects,
-    /// The index of an object that pins the session, if one does.
+    /// The index of the object with the highest risk.
     pub(super) cause: Option<u32>,
-    /// The index of an object that runs dynamic SQL, if one does.
-    pub(super) dynamic: Option<u32>,
 }
 
 impl Reached {
-    pub(super) fn with(self, other: Self) -> Self {
+    pub(super) fn with(self, other: &Self) -> Self {
+        let is_worse = other.effects.risk() > self.effects.risk();
         Self {
-            effects: self.effects.with(other.effects),
-            cause: self.cause.or(other.cause),
-            dynamic: self.dynamic.or(other.dynamic),
+            cause: if is_worse { other.cause } else { self.cause },
+            effects: self.effects.with(&other.effects),
         }
     }
 }
 
 /// The code that each kind of statement reaches, indexed by [`Runs`].
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Levels([Reached; 3]);
 
 impl Levels {
-    fn add(&mut self, runs: Runs, reached: Reached) {
+    fn add(&mut self, runs: Runs, reached: &Reached) {
         for known in &mut self.0[..=runs as usize] {
-            *known = known.with(reached);
+            *known = std::mem::take(known).with(reached);
         }
     }
 
-    fn at(&self, runs: Runs) -> Reached {
-        self.0[runs as usize]
+    fn at(&self, runs: Runs) -> &Reached {
+        &self.0[runs as usize]
     }
 }
 
@@ -59,13 +57,13 @@ impl SchemaReach {
     fn of(&self, keys: Option<&[NameKey]>, runs: Runs) -> Reached {
         let (all, unnamed) = (self.all.at(runs), self.unnamed.at(runs));
         match keys {
-            None => self.open.at(runs),
+            None => self.open.at(runs).clone(),
             // Names add nothing, as for most reads.
-            Some(_) if all.effects == unnamed.effects => unnamed,
+            Some(_) if all.effects == unnamed.effects => unnamed.clone(),
             Some(keys) => keys
                 .iter()
                 .filter_map(|key| self.named.get(key))
-                .fold(unnamed, |known, levels| known.with(levels.at(runs))),
+                .fold(unnamed.clone(), |known, levels| known.with(levels.at(runs))),
         }
     }
 }
@@ -82,7 +80,7 @@ impl Reach {
 
     /// Notes that statements of the kind `runs` reach this code in `schema`, if they have one of
     /// the names `behind`. With no names, all such statements do.
-    pub(super) fn add(&mut self, schema: &str, behind: &[NameKey], runs: Runs, reached: Reached) {
+    pub(super) fn add(&mut self, schema: &str, behind: &[NameKey], runs: Runs, reached: &Reached) {
         if reached.effects == CodeEffects::default() {
             return;
         }
@@ -100,7 +98,7 @@ impl Reach {
         schema: &str,
         behind: &[NameKey],
         runs: Runs,
-        reached: Reached,
+        reached: &Reached,
     ) {
         if reached.effects == CodeEffects::default() {
             return;
@@ -130,10 +128,10 @@ impl Reach {
     pub(super) fn without_names(&self) -> Self {
         let widened = self.0.iter().map(|(name, SchemaReach { all, .. })| {
             let schema = SchemaReach {
-                unnamed: *all,
+                unnamed: all.clone(),
                 named: HashMap::new(),
-                open: *all,
-                all: *all,
+                open: all.clone(),
+                all: all.clone(),
             };
             (name.clone(), schema)
         });
@@ -148,7 +146,7 @@ impl Reach {
         names: &Names,
         runs: Runs,
     ) -> Reached {
-        let add = |known: Reached, schema: &SchemaReach| known.with(schema.of(names.keys(), runs));
+        let add = |known: Reached, schema: &SchemaReach| known.with(&schema.of(names.keys(), runs));
         if qualifiers.iter().any(|name| name.is_empty()) {
             return self.0.values().fold(Reached::default(), add);
         }
@@ -164,7 +162,7 @@ impl Reach {
         let refreshes = |keys: &[NameKey]| keys.contains(&NameKey::of(b"refresh"));
         let runs = if code.writes && code.names.keys().is_some_and(refreshes) {
             Runs::OnDdl
-        } else if code.writes || code.is_dynamic {
+        } else if code.writes || code.is_dynamic() {
             Runs::OnWrite
         } else {
             Runs::Always
@@ -172,12 +170,12 @@ impl Reach {
         self.of((&object.schema, &code.qualifiers), &code.names, runs)
     }
 
-    /// The widest kind of statement that can pin a session in `schema`.
+    /// The widest kind of statement that reaches a command which can pin a session in `schema`.
     pub(super) fn pins(&self, schema: &str) -> Option<Runs> {
         let all = &self.0.get(schema)?.all;
         Runs::ALL
             .into_iter()
-            .rfind(|runs| all.at(*runs).effects.pins())
+            .rfind(|runs| all.at(*runs).effects.risk() >= Risk::Explicit)
     }
 
     /// Whether any statement reaches more here than in `older`.
@@ -187,7 +185,7 @@ impl Reach {
             let older = older.0.get(name).unwrap_or(&nothing);
             let exceeds = |keys: Option<&[NameKey]>| {
                 Runs::ALL.into_iter().any(|runs| {
-                    (schema.of(keys, runs).effects).exceed(older.of(keys, runs).effects)
+                    (schema.of(keys, runs).effects).exceed(&older.of(keys, runs).effects)
                 })
             };
             exceeds(Some(&[])) || schema.named.keys().any(|key| exceeds(Some(&[*key])))

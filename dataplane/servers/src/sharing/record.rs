@@ -8,11 +8,11 @@ use quorumsql_config::Protocol;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_wire::sql::{Effects, StatementFacts};
 
-use super::catalog::{Catalog, Judgement, MissingName};
+use super::catalog::{Catalog, MissingName};
 use super::database::Database;
 use super::mysql::ddl::only_defines;
-use super::{Catalogs, View};
-use crate::pins::{DYNAMIC_SQL, STORED_CODE};
+use super::{Catalogs, CodeEffects, View};
+use crate::pins::PinTickets;
 
 /// The most different statements of a record. A connection with more is closed.
 const MAX_STATEMENTS: usize = 256;
@@ -37,12 +37,20 @@ pub(super) enum Outcome {
     Clean,
     /// The session needs nothing on the connection, but no other client may get it.
     Unclean,
-    /// A statement pins the session because of an `object`.
-    Pinned {
-        reason: &'static str,
-        statement: Rc<KnownStatement>,
-        object: Option<String>,
-    },
+    /// The statements pin the session, or the server must be asked what they have left.
+    Found(Finding),
+}
+
+/// The effects of statements that have run before their verdict.
+pub struct Finding {
+    /// The effects that the session has not followed yet.
+    pub code: CodeEffects,
+    /// The statement to which a pin is attributed.
+    pub statement: Rc<KnownStatement>,
+    /// The cause of the pin in `code`, which counts from the verdict on.
+    pub tickets: PinTickets,
+    /// The object behind that pin.
+    pub(super) object: Option<String>,
 }
 
 impl Record {
@@ -100,6 +108,12 @@ impl Record {
             .for_each(|(schema, statement)| self.add(schema, statement));
     }
 
+    /// PostgreSQL: whether a reset removes all that the statements can have left. It misses the
+    /// variables of libraries, and a catalog that was never read may have any library.
+    pub(super) fn is_cleaned_by_reset(&self) -> bool {
+        self.catalog.is_read() && !self.catalog.may_hide_state()
+    }
+
     pub(super) fn has_outlasted_verdict(&self) -> bool {
         self.first_ticket <= self.database.state.lock().requests.cleared
     }
@@ -115,16 +129,18 @@ impl Record {
 
     fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>) {
         // DDL names the code that it defines without running it.
-        if self.is_ddl(statement) && statement.calls.is_empty() {
+        if self.is_ddl(statement) && statement.calls.is_empty() && statement.suspects.is_empty() {
             return;
         }
-        self.has_call |= statement.effects.contains(Effects::CALLS_UNKNOWN);
+        self.has_call |=
+            statement.effects.contains(Effects::CALLS_UNKNOWN) || !statement.suspects.is_empty();
         self.has_write |= statement.writes || self.has_call;
         let is_same = |(known_schema, known): &Recorded| {
             **known_schema == *schema
                 && known.digest_text == statement.digest_text
                 && known.names == statement.names
                 && known.calls == statement.calls
+                && known.suspects == statement.suspects
                 && known.qualifiers == statement.qualifiers
         };
         if self.statements.len() < MAX_STATEMENTS && !self.statements.iter().any(is_same) {
@@ -140,38 +156,35 @@ impl Record {
         // A stricter verdict may concern a statement from before the record began.
         let is_too_old = born < state.connections.oldest;
         drop(state);
-        let pinned = |reason, (schema, statement): &Recorded| Outcome::Pinned {
-            reason,
-            statement: Rc::clone(statement),
-            object: catalog.cause(self.database.key.protocol, schema, statement, reason),
-        };
-
         let is_first = self.catalog.is_never_read();
         // The record lacks what ran outside its statements, such as a login trigger.
         let mut is_clean =
             self.statements.len() < MAX_STATEMENTS && (!is_first || catalog.is_harmless());
-        let mut unchecked = None;
+        let mut found = CodeEffects::default();
+        let mut cause = None;
         for recorded @ (schema, statement) in &self.statements {
             let now = self.judge_one(catalog, recorded, MissingName::Absent);
             let followed = self.judge_one(&self.catalog, recorded, MissingName::Asked);
-            let is_unchecked = now.asks && !followed.asks;
-            let pin = now
-                .pin
-                .or((is_unchecked && catalog.may_hide_state()).then_some(STORED_CODE));
+            let is_new = now.pin().is_some() || !now.suspects.are_within(&followed.suspects);
             // A server's report of a change was ignored in the hope that the schema is verified.
             let is_unverified = !self.catalog.covers(&schema.to_lowercase())
                 && !catalog.is_verified(&schema.to_lowercase());
-            is_clean &= followed.with(now) == followed && pin.is_none() && !is_unverified;
+            is_clean &= !is_new && !is_unverified && followed.clone().with(&now) == followed;
             // DDL must not pin its author by the code that it defines.
-            if is_first || !self.is_ddl(statement) {
-                if let Some(reason) = pin {
-                    return Some(pinned(reason, recorded));
+            if is_new && (is_first || !self.is_ddl(statement)) {
+                if now.risk() > found.risk() {
+                    cause = Some(recorded);
                 }
-                unchecked = unchecked.or(is_unchecked.then_some(recorded));
+                found = found.with(&now);
             }
         }
-        Some(match unchecked {
-            Some(recorded) => pinned(DYNAMIC_SQL, recorded),
+        Some(match cause {
+            Some((schema, statement)) => Outcome::Found(Finding {
+                code: found,
+                statement: Rc::clone(statement),
+                tickets: PinTickets::default(),
+                object: catalog.cause(self.database.key.protocol, schema, statement),
+            }),
             None if is_clean && !is_too_old => Outcome::Clean,
             None => Outcome::Unclean,
         })
@@ -182,7 +195,7 @@ impl Record {
         catalog: &Catalog,
         (schema, facts): &Recorded,
         missing: MissingName,
-    ) -> Judgement {
+    ) -> CodeEffects {
         let calls = (facts.effects.contains(Effects::CALLS_UNKNOWN))
             .then(|| catalog.judge_calls(self.database.key.protocol, schema, facts, |_| missing));
         catalog.judge(schema, facts, calls.unwrap_or_default())

@@ -7,8 +7,7 @@
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{Effects, StatementFacts};
 
-use super::catalog::Judgement;
-use super::may_add_code;
+use super::{CodeEffects, may_add_code};
 
 /// A request's use of its connection's last sequence values, from least to most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -25,24 +24,23 @@ pub enum SequenceUse {
 }
 
 impl SequenceUse {
-    /// Classifies a text whose stored code has this `judgement`.
-    pub fn of(facts: &StatementFacts, judgement: Judgement) -> Self {
+    /// Classifies a text whose stored code has these effects.
+    pub fn of(facts: &StatementFacts, code: &CodeEffects) -> Self {
         const MAY_READ: Effects = Effects::LAST_INSERT_ID
             .with(Effects::PREPARE_TEXT)
             .with(Effects::EXECUTE_TEXT)
             .with(Effects::HIDDEN)
             .with(Effects::AMBIGUOUS);
-        let runs_unknown_code = judgement.pin.is_some() || judgement.asks;
         // The catalog shows neither temporary objects nor the DDL of an open transaction.
         let defines_unseen_code =
             facts.effects.contains(Effects::TEMP_TABLE) || may_add_code(Protocol::Pgsql, facts);
         if facts.effects.intersects(MAY_READ)
-            || judgement.reads_numbers
-            || runs_unknown_code
+            || code.may_read_numbers()
+            || code.may_leave_state()
             || defines_unseen_code
         {
             Self::MayRead
-        } else if facts.hides_ids || judgement.calls_write && !facts.writes {
+        } else if facts.hides_ids || code.writes && !facts.writes {
             Self::MayBeAsked
         } else {
             Self::Ignores
@@ -82,7 +80,7 @@ mod tests {
             let mut facts = StatementFacts::new();
             scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts);
             assert_eq!(
-                SequenceUse::of(&facts, Judgement::default()),
+                SequenceUse::of(&facts, &CodeEffects::default()),
                 expected,
                 "{sql}"
             );

@@ -5,7 +5,7 @@ use quorumsql_wire::sql::{
     NameKey, Names, ScanOptions, StatementFacts, read_mysql_code, scan_mysql,
 };
 
-use super::Judgement;
+use super::CodeEffects;
 use super::catalog::{Catalog, MissingName, Schema};
 use super::object::{Object, Runs, routine_key};
 use crate::pins;
@@ -40,11 +40,11 @@ fn catalog(objects: &[Object]) -> Catalog {
     Catalog::new(Protocol::Mysql, objects, BTreeMap::from(schemas))
 }
 
-fn pin(catalog: &Catalog, schema: &str, sql: &str) -> Option<&'static str> {
+fn judge(catalog: &Catalog, schema: &str, sql: &str) -> CodeEffects {
     let mut facts = StatementFacts::new();
     scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts);
     let calls = if facts.calls.is_empty() {
-        Judgement::default()
+        CodeEffects::default()
     } else {
         catalog.judge_calls(Protocol::Mysql, schema, &facts, |key| {
             if key.ends_with("builtin") {
@@ -54,13 +54,53 @@ fn pin(catalog: &Catalog, schema: &str, sql: &str) -> Option<&'static str> {
             }
         })
     };
-    catalog.judge(schema, &facts, calls).pin
+    catalog.judge(schema, &facts, calls)
+}
+
+fn pin(catalog: &Catalog, schema: &str, sql: &str) -> Option<&'static str> {
+    judge(catalog, schema, sql).pin()
+}
+
+#[test]
+fn a_statement_gets_only_the_suspects_that_it_reaches() {
+    let catalog = catalog(&[
+        behind("orders", Runs::OnWrite, "SET @last = NEW.id"),
+        behind("carts", Runs::OnWrite, "DO GET_LOCK('cart', 0)"),
+        object("shop", "buy", None, "DELETE FROM carts"),
+    ]);
+    for (sql, expected) in [
+        ("DELETE FROM orders", r#"[Variable("last")]"#),
+        ("CALL buy()", r#"[Lock("'cart'")]"#),
+        ("SELECT * FROM orders", "[]"),
+    ] {
+        let code = judge(&catalog, "shop", sql);
+        let suspects = format!("{:?}", Vec::from_iter(code.suspects.iter()));
+        assert_eq!((code.pin(), &*suspects), (None, expected), "{sql}");
+    }
+    assert!(!catalog.pins_for_life());
+}
+
+#[test]
+fn a_stored_connection_id_pins_only_if_other_code_finds_rows_by_it() {
+    let audit = behind(
+        "orders",
+        Runs::OnWrite,
+        "INSERT INTO log VALUES (CONNECTION_ID())",
+    );
+    let finds = behind(
+        "mine",
+        Runs::Always,
+        "SELECT * FROM log WHERE id = CONNECTION_ID()",
+    );
+    let write = "DELETE FROM orders";
+    assert!(pin(&catalog(std::slice::from_ref(&audit)), "shop", write).is_none());
+    assert!(pin(&catalog(&[audit, finds]), "shop", write).is_some());
 }
 
 #[test]
 fn a_routine_pins_only_its_callers_and_theirs() {
     let catalog = catalog(&[
-        object("shop", "scratch", None, "CREATE TEMPORARY TABLE t (i INT)"),
+        object("shop", "scratch", None, "HANDLER t OPEN"),
         object(
             "shop",
             "outer",
@@ -99,7 +139,7 @@ fn code_that_no_name_reveals_pins_whatever_writes_to_its_schema_from_anywhere() 
             "audit",
             "remember",
             Some(Runs::OnWrite),
-            "SET @last = NEW.id",
+            "SET NEW.id = NEXTVAL(s)",
         ),
         object(
             "shop",
@@ -120,8 +160,8 @@ fn code_that_no_name_reveals_pins_whatever_writes_to_its_schema_from_anywhere() 
         ["kept after a write", "kept after a write", "shared"]
     );
     assert_eq!(
-        catalog.schemas["shop"].objects.first().unwrap(),
-        "copy: reaches remember"
+        catalog.schemas["shop"].lifelong.first().unwrap().reason,
+        "reaches remember"
     );
     for (schema, sql) in [
         ("shop", "DELETE FROM t"),
@@ -142,7 +182,7 @@ fn code_that_no_name_reveals_pins_whatever_writes_to_its_schema_from_anywhere() 
 fn a_view_pins_reads_and_a_replaced_routine_is_stricter() {
     let view = object("shop", "mine", Some(Runs::Always), "SELECT f()");
     let before = catalog(&[view.clone(), object("shop", "f", None, "RETURN @a")]);
-    let after = catalog(&[view, object("shop", "f", None, "RETURN @a := 1")]);
+    let after = catalog(&[view, object("shop", "f", None, "RETURN NEXTVAL(s)")]);
     assert_eq!(
         (before.verdict("shop"), after.verdict("shop")),
         ("shared", "kept")
@@ -159,7 +199,7 @@ fn a_view_pins_reads_and_a_replaced_routine_is_stricter() {
 
 #[test]
 fn a_new_routine_is_stricter_only_if_it_was_called_before_it_existed() {
-    let after = catalog(&[object("shop", "f", None, "RETURN @a := 1")]);
+    let after = catalog(&[object("shop", "f", None, "RETURN NEXTVAL(s)")]);
     let mut missed = Names::default();
     assert!(!after.is_stricter_than(&catalog(&[]), &missed));
     missed.add(b"shop.f");
@@ -189,7 +229,7 @@ fn only_the_names_that_lead_to_state_pin() {
         ),
         view.written_through(),
         view,
-        behind("orders", Runs::OnWrite, "SET @last = NEW.id"),
+        behind("orders", Runs::OnWrite, "SET NEW.id = NEXTVAL(s)"),
         object("shop", "buy", None, "DELETE FROM carts"),
         object("shop", "look", None, "DELETE FROM visits"),
     ]);
@@ -212,11 +252,13 @@ fn only_the_names_that_lead_to_state_pin() {
         assert_eq!(pin(&catalog, schema, sql), None, "{sql}");
     }
     assert_eq!(
-        Vec::from_iter(&catalog.schemas["shop"].objects),
+        Vec::from_iter(
+            (catalog.schemas["shop"].objects.iter()).flat_map(|it| it.split(';').next())
+        ),
         [
             "carts: reaches open_orders",
             "open_orders: reaches orders",
-            "orders: sets a user variable"
+            "orders: uses a seed, a sequence, HANDLER or XA"
         ]
     );
     let stale = catalog.without_proofs();
@@ -233,7 +275,7 @@ fn a_trigger_that_reads_an_earlier_statements_result_pins_every_write() {
 
 #[test]
 fn a_new_way_to_the_same_code_is_stricter() {
-    let trigger = |table| behind(table, Runs::OnWrite, "SET @last = NEW.id");
+    let trigger = |table| behind(table, Runs::OnWrite, "SET NEW.id = NEXTVAL(s)");
     let (one, two) = (
         catalog(&[trigger("orders")]),
         catalog(&[trigger("orders"), trigger("carts")]),
@@ -256,6 +298,6 @@ fn a_chain_that_is_too_long_to_follow_pins_every_write() {
         )
     };
     let mut objects: Vec<_> = (0..500).map(link).collect();
-    objects.push(behind("t500", Runs::OnWrite, "SET @last = 1"));
+    objects.push(behind("t500", Runs::OnWrite, "DO NEXTVAL(s)"));
     assert!(pin(&catalog(&objects), "shop", "DELETE FROM t0").is_some());
 }

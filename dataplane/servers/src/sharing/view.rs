@@ -13,10 +13,10 @@ use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
 use quorumsql_wire::sql::{NameKey, StatementFacts};
 
 use super::accounts::ClientLogin;
-use super::catalog::{Catalog, Judgement, MissingName};
+use super::catalog::{Catalog, MissingName};
 use super::database::{Database, Databases, Key};
 use super::mysql::ddl::{only_defines, schemas_of};
-use super::object::routine_key;
+use super::object::{CodeEffects, routine_key};
 use super::requests::Requests;
 use super::state::State;
 use super::verdicts::retire_unchecked;
@@ -435,7 +435,7 @@ impl View {
     }
 
     /// Judges the routines that a statement in `schema` calls.
-    pub fn judge_calls(&self, schema: &str, facts: &StatementFacts) -> Judgement {
+    pub fn judge_calls(&self, schema: &str, facts: &StatementFacts) -> CodeEffects {
         let missed = self.missed.borrow();
         self.catalog()
             .judge_calls(self.key.protocol, schema, facts, |key| {

@@ -101,7 +101,7 @@ impl SessionState {
             let sql = self.text_mode(sql, &mut options).plain(sql);
             reads_earlier_insert_id(&sql, &options)
         };
-        request.code_reads_id
+        request.code.may_read_numbers()
             || effects.contains(Effects::EXECUTE_TEXT)
             || effects.contains(Effects::LAST_INSERT_ID) && text_reads_id()
     }

@@ -91,13 +91,13 @@ impl SessionState {
         request: &mut Request,
     ) -> Entry {
         let locks = self.locks(request);
+        let may_divert = !request.may_leave_state() && !self.affinity.pins.is_hard();
         let (affinity, admission) = (&self.affinity, &mut request.admission);
         if !request.command.runs() && self.begin.is_none() {
             admission.exempt();
         }
         let standing = slot.standing(admission.class(), locks);
         admission.take_over(slot);
-        let may_divert = request.pin.is_none() && !affinity.pins.is_hard();
         let (scope, side) = (core.scope(), &request.config.mysql);
         admission.enter(scope, side, &mut request.route, standing, may_divert)
     }

@@ -7,8 +7,8 @@ use quorumsql_io::TICK;
 use quorumsql_servers::backend::STOP_LIMIT;
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
-use quorumsql_servers::pins::mysql::{ConnectionAffinity, InsertId, LockList, SelectCount};
-use quorumsql_servers::pins::{Pin, Release};
+use quorumsql_servers::pins::Release;
+use quorumsql_servers::pins::mysql::{ConnectionAffinity, InsertId, SelectCount};
 use quorumsql_servers::pool::{Dialect as _, PooledConnection};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::ResponseKind;
@@ -127,36 +127,6 @@ impl MysqlSession {
         } else if self.entry.is_fast_forward() {
             held.link.send_bytes(Mysql::quit_message());
         }
-    }
-
-    /// Asks the server which locks the session has. The texts cannot tell: GET_LOCK may have
-    /// failed, and a lock must be released as often as it was taken.
-    pub(super) async fn ask_for_locks(&mut self, mut server: PooledConnection<Mysql>) -> Next {
-        let names = self.state.affinity.locks.iter();
-        let columns: Vec<_> = names
-            .map(|name| format!("IS_USED_LOCK({name}) <=> CONNECTION_ID() AS held"))
-            .collect();
-        let question = format!("SELECT {} LIMIT 1", columns.join(", "));
-        let answer = Box::pin(server.select_row(&question));
-        let Ok(Ok(row)) = self.core.ctx.ticker().guard(RESET_LIMIT, answer).await else {
-            return self.lose_held();
-        };
-        self.state.note_internal_select();
-        let affinity = &mut self.state.affinity;
-        let is_answered = !row.is_empty();
-        affinity.lock_list = if is_answered {
-            LockList::Checked
-        } else {
-            LockList::Incomplete
-        };
-        let mut held = row.into_iter();
-        affinity
-            .locks
-            .retain(|_| held.next().flatten().as_deref() != Some("0"));
-        affinity
-            .pins
-            .set(Pin::NamedLock, !is_answered || !affinity.locks.is_empty());
-        self.keep_or_release(server)
     }
 
     /// Ends the soft pins and gives the held connection back. No hard pin may be left.

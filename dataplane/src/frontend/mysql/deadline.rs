@@ -30,8 +30,8 @@ impl MysqlSession {
     /// Arms the timer for the end of the wait for a command, or for the next check whether the
     /// session can release its connection.
     fn arm_idle_deadline(&self) {
-        let may_release = self.held.is_some()
-            && (!self.state.affinity.pins.is_hard() || self.state.may_query_locks());
+        let may_release =
+            self.held.is_some() && (!self.state.affinity.pins.is_hard() || self.state.may_check());
         let time = if may_release {
             TICK
         } else {
@@ -67,8 +67,8 @@ impl MysqlSession {
             Idle::InTransaction => "of (possible) transaction idle",
             Idle::Plain => "inactive",
         };
-        let (pins, queries_locks) = (self.state.affinity.pins, self.state.may_query_locks());
-        let may_release = queries_locks || !pins.is_hard() && self.held.is_some();
+        let (pins, checks) = (self.state.affinity.pins, self.state.may_check());
+        let may_release = checks || !pins.is_hard() && self.held.is_some();
         if !may_release || self.idle_time_left().is_none() {
             tracing::warn!(
                 "Killing client connection {} because {cause} for {}ms",
@@ -77,7 +77,7 @@ impl MysqlSession {
             );
             return self.end();
         }
-        // The query for locks ends the soft pins, so it waits as long as a release would.
+        // The check ends the soft pins, so it waits as long as a release would.
         let is_due = self.core.ctx.ticker().now() >= self.kept_until;
         let may_yield = !pins.has(Pin::FoundRows);
         let Some(held) = self
@@ -89,8 +89,8 @@ impl MysqlSession {
         };
         self.state.affinity.pins.expire();
         self.stays_idle.set(true);
-        if queries_locks {
-            return self.start_dialogue(Task::QueryLocks(held));
+        if checks {
+            return self.start_dialogue(Task::Check(held));
         }
         let next = self.release(held);
         self.arm_idle_deadline();

@@ -24,7 +24,7 @@ impl Request {
     fn may_run_early(&self) -> bool {
         let is_plain = self.command.runs() && self.is_plain_read() && !self.may_need_index();
         let may_pin =
-            self.pin.is_some() || self.may_pin || self.command.asks_for_cursor(&self.packet);
+            self.may_leave_state() || self.may_pin || self.command.asks_for_cursor(&self.packet);
         let is_observed =
             self.cache.is_used() || self.mirrored.is_some() || self.admission.is_limited();
         is_plain && !may_pin && !is_observed && self.route.read().if_behind == IfBehind::UseWriter

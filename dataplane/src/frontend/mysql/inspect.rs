@@ -64,10 +64,9 @@ impl Inspect for MysqlSession {
         if affinity.pins.has(Pin::FoundRows) {
             return self.entry.was_just_active(self.core.ctx.ticker());
         }
-        // The session queries its locks and its insert id within a tick. Losing the connection
+        // The session asks for its state and its insert id within a tick. Losing the connection
         // before that would end the session, or lose the id.
-        self.state.has_unchecked_locks()
-            || affinity.insert_id.is_unreported() && !affinity.pins.is_hard()
+        self.state.has_question() || affinity.insert_id.is_unreported() && !affinity.pins.is_hard()
     }
 
     fn transaction(&self) -> Option<OpenTransaction> {
@@ -178,7 +177,7 @@ impl MysqlSession {
                 Task::QuerySessionState(running, _) | Task::Upload(running, _) => {
                     Some(&running.server)
                 }
-                Task::QueryLocks(server) | Task::GiveBack(server) => Some(server),
+                Task::Check(server) | Task::GiveBack(server) => Some(server),
                 Task::Acquire(request, server) => server.as_ref().filter(|_| request.on_held),
                 Task::ChangeUser(_) | Task::Replicate(_) => None,
                 _ => self

@@ -289,7 +289,7 @@ impl SessionState {
         // Session state rules out a copy. Without the session's temporary table, the copy would use
         // the permanent table of that name, and stored code may have set any variable.
         let cannot = self.affinity.has_untracked_state()
-            || self.affinity.pins.has_hidden_state()
+            || self.affinity.pins.has_unseen_state()
             || core.sharing.has_parked()
             || self.affinity.pins.has(Pin::NextTransaction)
             || payload[0] == byte::STMT_BULK_EXECUTE
@@ -322,7 +322,7 @@ impl SessionState {
         };
         note_answer(&mut capture.tally, answer);
         let copy = MysqlCopy::of(self, request, &capture.plan);
-        let leaves_state = request.pin.is_some() || request.basis.is_provisional();
+        let leaves_state = request.may_leave_state() || request.basis.is_provisional();
         mirror.submit(
             core.scope(),
             &core.account,

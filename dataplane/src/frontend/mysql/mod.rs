@@ -16,6 +16,7 @@ mod admission;
 mod begin;
 mod binlog;
 mod cache;
+mod check;
 mod commands;
 mod connection;
 mod counts;
@@ -65,6 +66,7 @@ use quorumsql_config::intern::Interner;
 use quorumsql_config::{Server, User};
 use quorumsql_io::{Link, driver};
 use quorumsql_observe::logs::EventError;
+use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::mysql::prepared::StatementText;
 use quorumsql_servers::backend::mysql::{Mysql, SessionChanges};
 use quorumsql_servers::pool::PooledConnection;
@@ -134,6 +136,8 @@ struct MysqlSession {
     kept_until: u64,
     /// The session gives `held` back without a command of its client, so its idle time goes on.
     stays_idle: Cell<bool>,
+    /// The latest statement with suspects. The pins that a check finds are attributed to it.
+    suspected_by: Option<Rc<KnownStatement>>,
     transaction_slot: TransactionSlot,
     phase: Phase,
 }
@@ -171,8 +175,8 @@ enum Task {
     QuerySessionState(Box<RunningRequest>, SessionChanges),
     /// Forwards the client's file for `LOAD DATA LOCAL` to the server.
     Upload(Box<RunningRequest>, UploadScanner),
-    /// Asks a server whether the session still has a lock.
-    QueryLocks(PooledConnection<Mysql>),
+    /// Asks a server whether the session has a lock, or state that stored code may have left.
+    Check(PooledConnection<Mysql>),
     /// Clears leftover state from a connection and returns the connection to the pool.
     GiveBack(PooledConnection<Mysql>),
     Kill {
@@ -246,6 +250,13 @@ impl Session for MysqlSession {
                 return Next::Wait;
             }
             SessionEvent::Signal(Signal::Review) => {
+                if self.is_idle() && self.held.is_none() && self.core.hold.is_active() {
+                    self.follow_verdict();
+                    if self.held.is_some() {
+                        self.stays_idle.set(true);
+                        self.arm_timer();
+                    }
+                }
                 return self.review_fast_forward().unwrap_or(Next::Wait);
             }
             SessionEvent::Deadline if matches!(self.phase, Phase::Running(_)) => {
@@ -284,7 +295,7 @@ impl Session for MysqlSession {
                 Box::pin(self.query_session_state(running, changed)).await
             }
             Task::Upload(running, upload) => Box::pin(self.upload(running, upload)).await,
-            Task::QueryLocks(server) => self.ask_for_locks(server).await,
+            Task::Check(server) => Box::pin(self.check(server)).await,
             Task::GiveBack(server) => self.give_back(server).await,
             Task::Kill {
                 id,
@@ -345,6 +356,7 @@ impl Session for MysqlSession {
             held: _,
             kept_until: _,
             stays_idle: _,
+            suspected_by: _,
             transaction_slot: _,
             phase: _,
         } = self;
@@ -383,6 +395,7 @@ impl MysqlSession {
             held: None,
             kept_until: 0,
             stays_idle: Cell::new(false),
+            suspected_by: None,
             transaction_slot: TransactionSlot::default(),
             phase: Phase::Idle,
         }

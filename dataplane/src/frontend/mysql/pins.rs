@@ -1,7 +1,7 @@
 //! The pins that end when the last GET_LOCK lock is released, or the last temporary table is
 //! dropped. A server can list neither, so the session remembers their names.
 
-use quorumsql_servers::backend::mysql::{Leftovers, Mysql, Product};
+use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::{ConnectionAffinity, Failed, LockList, TemporaryList};
 use quorumsql_servers::pool::PooledConnection;
@@ -11,7 +11,6 @@ use quorumsql_wire::sql::{
     temporary_tables,
 };
 
-use super::relay::RunningRequest;
 use super::request::{Request, ServerCommand};
 use crate::session::mysql::state::SessionState;
 
@@ -19,7 +18,7 @@ use crate::session::mysql::state::SessionState;
 const MAX_NAMES: usize = 64;
 
 /// The most locks that a session tracks.
-const MAX_LOCKS: usize = 64;
+pub(super) const MAX_LOCKS: usize = 64;
 /// The most bytes of a parameter in a lock's name.
 const MAX_PARAMETER: usize = 256;
 
@@ -86,32 +85,6 @@ impl SessionState {
                 .all(|name| settings.encoding(name.as_bytes()) == Encoding::Plain);
         let is_readable = settings.encoding(&bound.text.sql) == Encoding::Plain;
         (is_readable && (reads_alike || names.iter().all(|name| is_plain(name)))).then_some(names)
-    }
-
-    /// Whether a query could show that the locks are gone. The query waits for the end of a
-    /// transaction, which keeps the connection anyway.
-    pub(super) fn has_unchecked_locks(&self) -> bool {
-        let affinity = &self.affinity;
-        affinity.pins.has(Pin::NamedLock)
-            && affinity.lock_list == LockList::Unchecked
-            && (!affinity.pins.in_transaction() || affinity.locks.len() > MAX_LOCKS / 2)
-    }
-
-    /// Whether to query the locks right after a command. The query must not replace warnings or a
-    /// count that the client is about to read. MariaDB keeps its warnings, since the query names no
-    /// table.
-    pub(super) fn must_ask_for_locks(&self, running: &RunningRequest) -> bool {
-        let (affinity, server) = (&self.affinity, &running.server.state);
-        self.has_unchecked_locks()
-            && !affinity.pins.has(Pin::FoundRows)
-            && (!affinity.pins.has(Pin::Warnings) || server.product == Product::Mariadb)
-            && running.request.command.runs()
-            && server.kills.is_empty()
-    }
-
-    /// Whether an idle session should ask the server for its locks.
-    pub(super) fn may_query_locks(&self) -> bool {
-        self.has_unchecked_locks() && !self.affinity.pins.in_transaction()
     }
 
     /// Updates the list of temporary tables after a statement in a session with untracked state.

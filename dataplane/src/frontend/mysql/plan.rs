@@ -12,7 +12,7 @@ use quorumsql_policy::pipeline::scan::scan;
 use quorumsql_policy::pipeline::{Action, Plan};
 use quorumsql_servers::pins::mysql::StatementTraits;
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::Basis;
+use quorumsql_servers::sharing::{Basis, CodeEffects};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::sql::{
     Effects, Encoding, MysqlCommand, ScanOptions, StatementClass, StatementFacts,
@@ -180,7 +180,7 @@ impl MysqlSession {
             basis: Basis::default(),
             may_pin: false,
             calls_write: false,
-            code_reads_id: false,
+            code: CodeEffects::default(),
             unsupported: None,
             stand_in: None,
             pin: None,
@@ -230,7 +230,7 @@ impl MysqlSession {
         let hostgroup = match facts.command.as_deref() {
             Some(MysqlCommand::Use(schema))
                 if (!self.state.affinity.pins.is_hard()
-                    || self.state.affinity.pins.has_only_hidden_state())
+                    || self.state.affinity.pins.has_only_unseen_state())
                     && !self.core.default_hostgroup.is_fixed() =>
             {
                 let origin = self.core.origin_in(schema);
@@ -257,7 +257,7 @@ impl MysqlSession {
             basis: Basis::default(),
             may_pin: false,
             calls_write: false,
-            code_reads_id: false,
+            code: CodeEffects::default(),
             unsupported: None,
             stand_in: None,
             pin: None,

@@ -11,7 +11,7 @@ use quorumsql_servers::backend::mysql::prepared::{BoundStatement, StatementText}
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::StatementTraits;
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::Basis;
+use quorumsql_servers::sharing::{Basis, CodeEffects};
 use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::sql::{
     Effects, MysqlCommand, MysqlSet, SettingChanges, StatementClass, Unsupported,
@@ -50,8 +50,8 @@ pub(super) struct Request {
     pub(super) pin: Option<Pin>,
     /// The statement calls a routine that may write.
     pub(super) calls_write: bool,
-    /// The statement's stored code may read the `LAST_INSERT_ID()` of an earlier statement.
-    pub(super) code_reads_id: bool,
+    /// The effects of the stored code that the request may run.
+    pub(super) code: CodeEffects,
     /// The part that has kept the index from answering a statement with `DISTANCE()`.
     pub(super) unsupported: Option<Unsupported>,
     /// What the server gets in place of a prepared statement with `DISTANCE()`.
@@ -111,6 +111,12 @@ impl Request {
     /// The text of the query, or of the prepared statement that the request executes.
     pub(super) fn text<'a>(&'a self, session: &'a SessionState) -> &'a [u8] {
         self.command.text(session, &self.packet)
+    }
+
+    /// Whether the session is pinned afterwards, or a check may find that it is.
+    #[inline]
+    pub(super) fn may_leave_state(&self) -> bool {
+        self.pin.is_some() || !self.code.suspects.is_empty()
     }
 
     /// Whether warnings or an error keep the connection for the session's next statement.

@@ -27,6 +27,7 @@ use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
 use crate::session::mysql::statements::ClientStatement;
 use crate::session::parts::note_answer;
+use crate::worker::session::Signal;
 
 /// Errors at which a server may roll back the whole transaction: record changed, lock wait timeout,
 /// lock table full, and deadlock.
@@ -468,6 +469,11 @@ impl MysqlSession {
         self.state.note_prepared(server, request, answer);
         self.state
             .note_stored_code(&mut self.core, server, request, answer);
+        if !request.code.suspects.is_empty() {
+            self.state.suspect(server, &request.code.suspects);
+            self.suspected_by = Some(Rc::clone(&request.facts));
+        }
+        (self.core.hold).wake_for_check(|| self.entry.signaller(Signal::Review));
         if request.cache.is_used() {
             self.state
                 .store_result(&self.core, self.capabilities, &mut request.cache, answer);
@@ -491,8 +497,8 @@ impl MysqlSession {
             self.entry.set_origin(&self.core.origin);
             self.log().audit(&self.link, AuditEvent::InitDb);
         }
-        if self.state.must_ask_for_locks(&running) {
-            return self.start_dialogue(Task::QueryLocks(running.server));
+        if self.state.must_check(&running) {
+            return self.start_dialogue(Task::Check(running.server));
         }
         self.keep_or_release(running.server)
     }

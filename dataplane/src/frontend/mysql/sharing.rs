@@ -10,7 +10,7 @@ use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_servers::sharing::{CatalogWait, Judgement, View, may_add_code};
+use quorumsql_servers::sharing::{CatalogWait, CodeEffects, View, may_add_code};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
@@ -44,8 +44,8 @@ impl SessionState {
     /// Whether the session is pinned by a state change that the server reports but the statement's
     /// text does not show.
     ///
-    /// Servers also report changes that are not session state: MySQL the SET of a procedure's local
-    /// variable, and MariaDB the first read of a user variable.
+    /// Servers also report changes that are not session state: the SET of a routine's local variable,
+    /// and, with a binary log, the first read of a user variable.
     #[cold]
     pub(super) fn is_pinned_by_report(
         &self,
@@ -65,12 +65,12 @@ impl SessionState {
         if has_call && request.traits.is_opaque() && is_proved {
             return false;
         }
-        // MariaDB reports the variables of a SET STATEMENT, in which drivers wrap a statement that has a
-        // time limit. Only in an unverified schema can the report also stand for an unseen trigger.
-        if request.traits.effects.contains(Effects::SETS_FOR_ITSELF)
-            && request.traits.is_single_plain()
-            && request.pin.is_none()
-        {
+        // MariaDB also reports the variables of a SET STATEMENT, in which drivers wrap a statement that
+        // has a time limit. Only in an unverified schema can the report stand for an unseen trigger too.
+        let effects = request.traits.effects;
+        let is_explained = request.code.causes_report
+            || effects.intersects(Effects::SETS_FOR_ITSELF | Effects::NAMES_USER_VARIABLE);
+        if is_explained && request.traits.is_single_plain() && request.pin.is_none() {
             let is_verified = |view: Rc<View>| {
                 view.catalog()
                     .hides_nothing(self.schema_of(request), &request.facts)
@@ -205,17 +205,16 @@ impl MysqlSession {
         let calls = if request.traits.is_opaque() {
             view.judge_calls(schema, &request.facts)
         } else {
-            Judgement::default()
+            CodeEffects::default()
         };
-        request.calls_write = calls.calls_write && !request.facts.calls_only_vectors;
-        let judgement = view.catalog().judge(schema, &request.facts, calls);
-        request.pin = judgement.pin.map(Pin::of_stored_code);
-        request.code_reads_id = judgement.reads_numbers;
+        request.calls_write = calls.writes && !request.facts.calls_only_vectors;
+        request.code = view.catalog().judge(schema, &request.facts, calls);
+        request.pin = request.code.pin().map(Pin::of_stored_code);
         if view.catalog().reads_may_pin(schema) && self.state.opens_transaction(request) {
             self.move_to_writer(request);
         }
         // Vector functions only read, and the catalog has shown that these leave no session state.
-        if request.facts.calls_only_vectors && request.pin.is_none() {
+        if request.facts.calls_only_vectors && !request.may_leave_state() {
             request.traits.effects = request.traits.effects.without(Effects::CALLS_UNKNOWN);
         }
     }
@@ -226,13 +225,13 @@ impl MysqlSession {
     pub(super) fn place(&mut self, request: &mut Request) {
         request.is_judged = true;
         if !request.on_held
-            && (self.state.affinity.pins.has_hidden_state() || self.core.sharing.has_parked())
+            && (self.state.affinity.pins.has_unseen_state() || self.core.sharing.has_parked())
         {
             self.change_domain(request);
         }
         // A statement that asks for a reader's warnings must stay on its connection.
         let must_stay = || request.on_held && self.state.affinity.concerns(&request.traits);
-        if request.pin.is_some() || request.may_pin && !must_stay() {
+        if request.may_leave_state() || request.may_pin && !must_stay() {
             self.move_to_writer(request);
         }
     }
@@ -261,7 +260,7 @@ impl MysqlSession {
             side.writer_of(server.hostgroup()) == side.writer_of(wanted)
         };
         let own = self.core.sharing.unpark(side, wanted);
-        let is_hidden = self.state.affinity.pins.has_hidden_state();
+        let is_hidden = self.state.affinity.pins.has_unseen_state();
         if let Some(server) = self
             .held
             .take_if(|held| !is_near(held) && (is_hidden || own.is_some()))
@@ -281,7 +280,7 @@ impl MysqlSession {
         if let Some(held) = self
             .held
             .as_ref()
-            .filter(|_| self.state.affinity.pins.has_hidden_state())
+            .filter(|_| self.state.affinity.pins.has_unseen_state())
         {
             held.claim();
             request.route.move_to_writer(held.hostgroup());
@@ -298,19 +297,22 @@ impl MysqlSession {
             && !self.state.affinity.pins.in_transaction()
     }
 
-    /// Pins the session if a new verdict has found that one of its statements leaves state.
+    /// Follows a new verdict that has found that one of the session's statements may leave state.
     #[cold]
     pub(super) fn follow_verdict(&mut self) {
         let is_between_statements = self.held.is_none()
             && self.state.begin.is_none()
             && self.state.lost_transaction.is_none();
         if is_between_statements
-            && let Some((connection, (reason, tickets))) =
-                self.core.hold.take_pinned(self.entry.holder())
+            && let Some((mut connection, finding)) = self.core.hold.take_pinned(self.entry.holder())
         {
-            let affinity = &mut self.state.affinity;
-            affinity.note_hidden_state(Pin::of_stored_code(reason));
-            affinity.tickets = tickets;
+            self.state.suspect(&mut connection, &finding.code.suspects);
+            if let Some(reason) = finding.code.pin() {
+                (self.state.affinity).note_hidden_state(Pin::of_stored_code(reason));
+            }
+            self.state.affinity.tickets = finding.tickets;
+            self.suspected_by = Some(finding.statement);
+            self.kept_until = 0;
             self.held = Some(connection);
         }
     }

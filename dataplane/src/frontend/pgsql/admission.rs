@@ -135,7 +135,7 @@ impl PgsqlSession {
                 request.admission.take_over(&mut server.transaction.slot);
                 server.standing(class)
             });
-        let may_divert = request.verdict.pin.is_none() && self.server.is_none();
+        let may_divert = !request.verdict.may_leave_state() && self.server.is_none();
         let (admission, route) = (&mut request.admission, &mut request.route);
         match admission.enter(
             self.core.scope(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorumsql_io::driver;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
-use quorumsql_servers::pins::{Pin, Release};
+use quorumsql_servers::pins::Release;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -59,8 +59,8 @@ impl PgsqlSession {
     }
 
     /// Releases the connection if the server is idle and no pin is left. First queries the server
-    /// if only the server knows whether a pin has ended, what value a setting has, or what dynamic
-    /// SQL has left.
+    /// if only the server knows whether a pin has ended, what value a setting has, or what stored
+    /// code has left.
     pub(super) fn keep_or_release(&mut self) {
         let (Some(server), None) = (&mut self.server, self.phase.waiting()) else {
             return;
@@ -85,20 +85,10 @@ impl PgsqlSession {
                 Some(question) => server.send_question(OnSuccess::ReadSettings, &question),
                 None => self.keep_or_release(),
             },
-            Release::AfterCheck => {
+            Release::AfterCheck | Release::AtExpiry | Release::Blocked => {
                 server.tickets.retain(server.pins.names());
-                self.deadline = Deadline::New;
-                server.send_check();
-            }
-            Release::AtExpiry | Release::Blocked => {
-                server.tickets.retain(server.pins.names());
-                // Only the server knows whether the pin has ended: a lock must be released as often
-                // as it was taken, a dropped table may not be the temporary one, and a rollback
-                // undoes what its transaction created.
-                if std::mem::take(&mut server.is_doubtful)
-                    && let Some(question) = server.pins.question()
-                {
-                    server.send_question(OnSuccess::Unpin, &question);
+                if server.send_check() {
+                    self.deadline = Deadline::New;
                 }
             }
         }
@@ -114,6 +104,9 @@ impl PgsqlSession {
             .account
             .pool
             .recycle_reserved_of(self.entry.holder());
+        if let Some(server) = &mut self.server {
+            server.end_reading();
+        }
         let Some(AttachedServer {
             mut conn,
             rest,
@@ -175,31 +168,12 @@ impl PgsqlSession {
             !server.conn.is_current()
                 && server.conn.row().is_demoted()
                 && server.is_idle()
-                && !server.pins.has_state()
-                && !server.pins.has(Pin::Unchecked)
+                && !server.pins.is_hard()
                 && !request.effects.contains(Effects::LAST_INSERT_ID)
         };
         if let Some(server) = self.server.take_if(may_leave) {
             self.core.release(server.conn);
         }
-    }
-
-    /// Has the connection closed, because its state is unknown, and warns the client.
-    #[cold]
-    pub(super) fn abandon_check(&mut self, cause: &str) {
-        if let Some(server) = &mut self.server {
-            server.conn.tainted = true;
-            server.pins.remove(Pin::Unchecked);
-            server.pins.remove(Pin::Sequence);
-        }
-        tracing::warn!(
-            session.id = self.entry.id(),
-            cause,
-            "server connection is closed: its state after dynamic SQL cannot be checked"
-        );
-        let text = "server connection closed: any session state that dynamic SQL left is lost";
-        let warning = ErrorFields::warning("01000", text).detail(cause);
-        self.encode_to_client(|out| warning.encode(out));
     }
 }
 

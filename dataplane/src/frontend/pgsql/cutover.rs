@@ -22,7 +22,7 @@ use crate::worker::inspect::{DomainUse, Inspect as _, OpenTransaction, OpenWork}
 use crate::worker::turn::{Intent, Turn};
 
 /// The pins that end without the client's doing.
-const PASSING: PinSet = PinSet::of(&[Pin::Sequence, Pin::Unread]);
+const PASSING: PinSet = PinSet::of(&[Pin::Sequence, Pin::Unread, Pin::Unchecked]);
 
 impl PgsqlSession {
     #[inline]

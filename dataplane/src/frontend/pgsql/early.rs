@@ -30,9 +30,7 @@ impl Request {
         };
         let is_plain =
             self.class == StatementClass::Read && self.retry_after == Some(Failure::Lost);
-        let may_pin = self.verdict.pin.is_some()
-            || self.verdict.asks
-            || self.multiplex == Some(Multiplex::Pin);
+        let may_pin = self.verdict.may_leave_state() || self.multiplex == Some(Multiplex::Pin);
         let is_observed =
             self.cache.is_used() || self.mirror.is_some() || self.admission.is_limited();
         is_short && is_plain && !may_pin && !is_observed && !self.has_run_early

@@ -147,7 +147,7 @@ impl PgsqlSession {
             self.phase = Phase::SkipToSync;
         }
         server.request.cache.on_error(fields);
-        server.is_doubtful = true;
+        server.check.may_have_ended = true;
         // After an internal error, the connection's cached plans may refer to objects that no
         // longer exist.
         server.conn.tainted |= fields.code.starts_with("XX");
@@ -202,12 +202,7 @@ impl PgsqlSession {
             }
             OnSuccess::Begin if is_meant_to_fail => self.begin = None,
             OnSuccess::Begin if self.phase.waiting().is_some() => self.fail(&fields),
-            OnSuccess::Unpin => {}
-            OnSuccess::Check(_) => {
-                if !server.may_repeat_check(&fields) {
-                    self.abandon_check(&fields.message);
-                }
-            }
+            OnSuccess::Check(_) => self.on_failed_check(&fields),
             // The messages sent after the failed command must not run without it.
             _ => {
                 return Err(format!(

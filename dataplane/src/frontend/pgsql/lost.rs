@@ -177,9 +177,6 @@ impl PgsqlSession {
             }
             return Ok(());
         }
-        if server.is_checking() {
-            self.abandon_check(&cause);
-        }
         if let Some(before) = server.transaction.before.take() {
             self.state.settings = before;
         }

@@ -19,7 +19,7 @@ use quorumsql_servers::backend::pgsql::{
 };
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::Judgement;
+use quorumsql_servers::sharing::CodeEffects;
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::{self, Bind};
@@ -49,12 +49,12 @@ impl AttachedServer {
     /// Whether a statement may mean something else without the session's state on this connection.
     /// A copy that lacks a temporary table would use the permanent table of that name.
     fn has_own_state(&self) -> bool {
-        let pins = [Pin::Temporary, Pin::Set, Pin::Unread];
+        let pins = [Pin::Temporary, Pin::Set, Pin::Unread, Pin::Unchecked];
         pins.into_iter().any(|pin| self.pins.has(pin))
             || self.pins.has_hidden_state()
             // A pinned session keeps the settings that dynamic SQL has made in earlier
             // transactions.
-            || self.pins.has(Pin::Unchecked) && self.pins.has_state()
+            || self.pins.has(Pin::Untrusted) && self.pins.has_state()
             || !self.transaction.local.is_empty()
     }
 
@@ -64,7 +64,7 @@ impl AttachedServer {
     pub(super) fn note_local_settings(
         &mut self,
         text: &KnownStatement,
-        judgement: Option<Judgement>,
+        judgement: Option<&CodeEffects>,
     ) {
         let calls = text.effects.contains(Effects::CALLS_UNKNOWN);
         self.transaction.has_local_settings |= judgement.map_or(calls, |code| code.sets_locally)
@@ -175,8 +175,8 @@ impl AttachedServer {
             &core.account,
             original,
             copy,
-            judgement.pin.is_some()
-                || self.pins.has(Pin::Unchecked)
+            judgement.may_leave_state()
+                || self.pins.has_unseen_state()
                 || self.request.verdict.basis.is_provisional(),
         );
     }

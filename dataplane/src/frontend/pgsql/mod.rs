@@ -16,10 +16,10 @@ mod batch;
 mod batch_route;
 mod begin;
 mod cache;
+mod check;
 mod connection;
 mod cutover;
 mod deadline;
-mod dynamic;
 mod early;
 mod error;
 mod error_outcome;
@@ -90,8 +90,8 @@ use crate::worker::WorkerContext;
 use crate::worker::moves::{Departure, Resume, are_movable};
 use crate::worker::session::SessionGuard;
 use crate::worker::vacate::Vacating;
+use check::Check;
 use deadline::Deadline;
-use dynamic::DynamicSql;
 use local::LocalBatch;
 use log::log_close;
 use lost::LostTransaction;
@@ -251,9 +251,7 @@ struct AttachedServer {
     /// The statements that have caused `pins`.
     tickets: PinTickets,
     unread: Unread,
-    dynamic: DynamicSql,
-    /// A pin may have ended since the server was last asked about the pins.
-    is_doubtful: bool,
+    check: Check,
     /// A statement on this connection was mirrored, so a response may have a capture.
     has_mirrored: bool,
     listens: Option<ListenStart>,

@@ -431,6 +431,6 @@ impl Sender<'_> {
             && (effects != facts.effects
                 || !facts.calls_only_vectors
                     && self.session.core.view(&config.pgsql, hostgroup)
-                        .is_none_or(|view| judge_calls(self.session.server.as_deref(), &view, facts).calls_write))
+                        .is_none_or(|view| judge_calls(self.session.server.as_deref(), &view, facts).writes))
     }
 }

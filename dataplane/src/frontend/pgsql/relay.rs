@@ -221,7 +221,7 @@ impl PgsqlSession {
                     .head()
                     .is_some_and(|head| matches!(head.on_success, OnSuccess::ReadSettings)) =>
             {
-                server.on_setting_row(&self.core.ctx, &mut self.state, &self.identity, body)
+                server.on_setting_row(&mut self.core, &mut self.state, &self.identity, body)
             }
             tag::DATA_ROW if server.is_checking() => server.on_check_row(body),
             tag::PARAMETER_DESCRIPTION | tag::ROW_DESCRIPTION | tag::NO_DATA => {

@@ -68,8 +68,11 @@ impl PgsqlSession {
         server.request = request;
         server.begin_exchange();
         // Code can run before its statement is executed, while the server plans it.
-        if server.request.verdict.asks {
-            server.note_dynamic_sql(None);
+        if !server.request.verdict.suspects.is_empty() {
+            let verdict = &server.request.verdict;
+            let suspects = verdict.suspects.clone();
+            let text = verdict.texts().next().cloned();
+            server.suspect(&suspects, text.as_ref());
         }
         if server.request.may_notify() {
             server.note_notifier(&self.core.ctx.shared().notifiers, self.entry.id());

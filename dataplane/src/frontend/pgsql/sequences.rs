@@ -110,7 +110,7 @@ impl Request {
     /// Whether the request may take a number, or read a last value.
     #[inline]
     fn uses_sequences(&self) -> bool {
-        self.verdict.asks || uses_sequences(self.class, self.effects)
+        !self.verdict.suspects.is_empty() || uses_sequences(self.class, self.effects)
     }
 
     /// Makes a Query fail that might end a failed transaction and then read foreign values. No

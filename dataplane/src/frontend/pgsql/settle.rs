@@ -20,9 +20,11 @@ use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, DATE_STYLE, 
 use quorumsql_servers::notifiers::Notifier;
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::{Judgement, may_add_code};
+use quorumsql_servers::sharing::{CodeEffects, may_add_code};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
-use quorumsql_wire::sql::{DYNAMIC_SQL_CALL, Effects, SessionChange, SettingValue, StatementClass};
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::sqlstate;
+use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass};
 
 use super::log::count;
 use super::names::note_sent;
@@ -90,14 +92,15 @@ impl PgsqlSession {
             OnSuccess::Nothing
             | OnSuccess::DefineAgain
             | OnSuccess::Describe { .. }
-            | OnSuccess::Compare { .. }
-            | OnSuccess::Unpin => {}
-            OnSuccess::Check(Some(findings)) => {
-                server.on_checked(&self.core, &self.state, findings)
+            | OnSuccess::Compare { .. } => {}
+            OnSuccess::Check(Some(findings)) => server.on_checked(&self.core, findings),
+            OnSuccess::Check(None) => {
+                let text = "the server's answer is malformed";
+                self.on_failed_check(&ErrorFields::error(sqlstate::PROTOCOL_VIOLATION, text));
             }
-            OnSuccess::Check(None) => self.abandon_check("the server's answer is malformed"),
             OnSuccess::ReadSettings => {
                 server.end_reading();
+                server.note_found_pins(&self.core);
                 server.note_pins(&self.core, &self.state, None);
             }
             OnSuccess::Define {
@@ -154,7 +157,7 @@ impl PgsqlSession {
         if (server.request.config.as_ref()).is_some_and(|config| !config.pgsql.times_statements()) {
             note_answer(&server.conn, micros());
         }
-        server.is_doubtful |= server.request.effects.intersects(ENDS);
+        server.check.may_have_ended |= server.request.effects.intersects(ENDS);
         // PostgreSQL 18 leaves the pipeline's transaction open here. After a Sync that runs
         // nothing, it then reports no transaction, still has one, and fails the next statement.
         server.conn.tainted |=
@@ -408,10 +411,8 @@ impl AttachedServer {
             timer.rows.affected += rows.affected;
             timer.rows.sent += rows.sent;
         }
-        match &mut head.on_success {
-            OnSuccess::Unpin if rows.sent == 0 => self.pins.remove_asked(),
-            OnSuccess::Run(effects) => effects.completed += 1,
-            _ => {}
+        if let OnSuccess::Run(effects) = &mut head.on_success {
+            effects.completed += 1;
         }
         match tag {
             b"DISCARD ALL\0" => {
@@ -450,7 +451,7 @@ impl AttachedServer {
             b"SAVEPOINT\0" => self.doubt_transaction(&state.settings),
             b"COMMIT\0" | b"PREPARE TRANSACTION\0" => self.transaction.before = None,
             b"ROLLBACK\0" => {
-                self.is_doubtful = true;
+                self.check.may_have_ended = true;
                 self.undo_settings(state);
             }
             _ => {}
@@ -486,22 +487,18 @@ impl AttachedServer {
     ) -> OnSuccess {
         let is_declared_stateless = multiplex == Some(Multiplex::AssumeStateless);
         let judgement = if is_declared_stateless {
-            Judgement::default()
+            CodeEffects::default()
         } else {
             self.judge_text(core, config, text)
         };
         self.transaction.has_locks = self.transaction.has_locks && !text.ends
             || text.leaves_locks
-            || judgement.calls_write && !text.calls_only_vectors;
-
-        // A block's own text counts even if the user's attributes overrule the catalog. Its check
-        // waits for the first verdict, because it would reset the settings that triggers have left.
-        let is_dynamic_block = || {
-            text.calls.iter().any(|name| &**name == DYNAMIC_SQL_CALL)
-                && !self.request.verdict.awaits_first()
-        };
-        if judgement.asks || !is_declared_stateless && is_dynamic_block() {
-            self.note_dynamic_sql(Some(text));
+            || judgement.writes && !text.calls_only_vectors;
+        // No name tells whether code that drops a table drops the temporary one.
+        let may_drop = judgement.writes || text.class == StatementClass::Other;
+        self.check.may_have_ended |= may_drop && self.pins.has(Pin::Temporary);
+        if !judgement.suspects.is_empty() {
+            self.suspect(&judgement.suspects, Some(text));
         }
         self.transaction.has_ddl |= may_add_code(Protocol::Pgsql, text);
         if let Some(definition) = &text.definition {
@@ -510,18 +507,19 @@ impl AttachedServer {
                 .get_or_insert_default()
                 .merge(definition);
         }
-        if judgement.pin.is_none()
+        if judgement.pin().is_none()
             && !is_declared_stateless
             && let Some(view) = core.sharing.outdated_view(self.request.verdict.basis)
         {
             core.record_outdated(view, &mut self.conn, "", [text], false);
         }
         let is_judged = self.request.verdict.is_verified && !is_declared_stateless;
-        self.note_local_settings(text, is_judged.then_some(judgement));
+        self.note_local_settings(text, is_judged.then_some(&judgement));
         if text.class == StatementClass::Write {
             self.note_weak_write(core, identity);
         }
-        if text.effects.is_empty() && text.changes.is_empty() && judgement == Judgement::default() {
+        if text.effects.is_empty() && text.changes.is_empty() && judgement == CodeEffects::default()
+        {
             return OnSuccess::Nothing;
         }
         let changes = bound.as_deref().unwrap_or(&text.changes);
@@ -553,7 +551,7 @@ impl AttachedServer {
             pins.add(Pin::Set);
         }
         if let Some(pin) = judgement
-            .pin
+            .pin()
             .map(Pin::of_stored_code)
             .filter(|pin| !self.pins.has(*pin))
         {

@@ -8,13 +8,13 @@ use quorumsql_config::rules::Multiplex;
 use quorumsql_config::{Protocol, ProtocolConfig, RuntimeConfig, UserSharing};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
-use quorumsql_servers::pins::{self, Pin};
-use quorumsql_servers::sharing::{Basis, Judgement, Key, SequenceUse, View};
+use quorumsql_servers::pins::Pin;
+use quorumsql_servers::sharing::{Basis, CodeEffects, Key, SequenceUse, View};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-use quorumsql_wire::sql::{Definition, Effects, FIRST_USER_OID, Names, StatementFacts};
+use quorumsql_wire::sql::{Definition, Effects, FIRST_USER_OID, Names, StatementFacts, Suspects};
 
 use super::request::Request;
-use super::{AttachedServer, PgsqlCore, PgsqlSession, Phase, SessionState};
+use super::{AttachedServer, PgsqlCore, PgsqlSession, Phase, SessionState, TransactionChanges};
 use crate::session::parts::{Activity, Held, Wait};
 
 /// The value of `planned_by` when several sessions have cached plans on a connection.
@@ -33,10 +33,8 @@ pub(super) struct Verdict {
     needs_writer: bool,
     /// Why stored code pins the session.
     pub(super) pin: Option<Pin>,
-    /// The request may run dynamic SQL.
-    pub(super) asks: bool,
-    /// The database has code whose state the check after dynamic SQL cannot see.
-    pub(super) may_hide_state: bool,
+    /// The state that the request may leave already while it is planned.
+    pub(super) suspects: Suspects,
     /// The catalog of the request's database has been read.
     pub(super) is_verified: bool,
     /// The database has had no verdict yet. The first verdict decides about the connection.
@@ -62,12 +60,7 @@ enum Stage {
 impl Verdict {
     /// Whether the session is pinned afterwards, or may turn out to be.
     pub(super) fn may_leave_state(&self) -> bool {
-        self.pin.is_some() || self.asks
-    }
-
-    /// Whether the connection is kept for the database's first verdict, which judges the request.
-    pub(super) fn awaits_first(&self) -> bool {
-        self.is_never_read && self.basis.is_provisional()
+        self.pin.is_some() || !self.suspects.is_empty()
     }
 
     /// Notes a text of the request, whose names tell what code it can reach.
@@ -138,16 +131,17 @@ impl AttachedServer {
         core: &PgsqlCore,
         config: &RuntimeConfig,
         facts: &StatementFacts,
-    ) -> Judgement {
+    ) -> CodeEffects {
         // Hidden code was already judged for the whole request, by the same catalog.
-        if !facts.effects.contains(Effects::CALLS_UNKNOWN) && core.sharing.has_no_hidden_code() {
-            return Judgement::default();
+        let has_code = facts.effects.contains(Effects::CALLS_UNKNOWN) || !facts.suspects.is_empty();
+        if !has_code && core.sharing.has_no_hidden_code() {
+            return CodeEffects::default();
         }
-        core.view(&config.pgsql, self.conn.hostgroup())
-            .map_or_else(Judgement::default, |view| {
-                view.catalog()
-                    .judge("", facts, judge_calls(Some(self), &view, facts))
-            })
+        match core.view(&config.pgsql, self.conn.hostgroup()) {
+            Some(view) => (view.catalog()).judge("", facts, judge_calls(Some(self), &view, facts)),
+            // A block's own text counts even if the user's attributes overrule the catalog.
+            None => CodeEffects::of_suspects(&facts.suspects),
+        }
     }
 
     /// Judges a later statement of a batch before the server plans it. The statement may have
@@ -169,13 +163,9 @@ impl AttachedServer {
             && self.request.multiplex != Some(Multiplex::AssumeStateless)
             && let Some(view) = core.view(&config.pgsql, self.conn.hostgroup())
         {
-            let judgement = (view.catalog()).judge_plan(&facts.names, Judgement::default());
-            if judgement.pin.is_some() {
-                self.pins.add(Pin::StoredCode);
-            }
-            if judgement.asks {
-                self.note_dynamic_sql(None);
-            }
+            let judgement = (view.catalog()).judge_plan(&facts.names, CodeEffects::default());
+            self.pins.add_if(Pin::StoredCode, judgement.pin().is_some());
+            self.suspect(&judgement.suspects, None);
             if judgement.names_settings {
                 core.account.login.names.add(UNKNOWN_NAMES);
                 self.conn.state.names.add(UNKNOWN_NAMES);
@@ -346,7 +336,7 @@ impl PgsqlSession {
         ))
     }
 
-    /// Pins the session if a new verdict has found that one of its statements leaves state.
+    /// Follows a new verdict that has found that one of the session's statements may leave state.
     #[cold]
     pub(super) fn follow_verdict(&mut self) {
         let is_between_requests = self.server.is_none()
@@ -357,17 +347,14 @@ impl PgsqlSession {
             return;
         }
         self.core.note_no_connection();
-        if let Some((connection, (reason, tickets))) =
-            self.core.hold.take_pinned(self.entry.holder())
-        {
+        if let Some((connection, finding)) = self.core.hold.take_pinned(self.entry.holder()) {
             self.attach(connection, Effects::NONE);
             if let Some(server) = &mut self.server {
-                if reason == pins::DYNAMIC_SQL {
-                    server.note_dynamic_sql(None);
-                } else {
+                server.suspect(&finding.code.suspects, Some(&finding.statement));
+                if let Some(reason) = finding.code.pin() {
                     server.pins.add(Pin::of_stored_code(reason));
                 }
-                server.tickets = tickets;
+                server.tickets = finding.tickets;
             }
         }
     }
@@ -390,17 +377,26 @@ pub(super) fn judge_calls(
     server: Option<&AttachedServer>,
     view: &View,
     facts: &StatementFacts,
-) -> Judgement {
+) -> CodeEffects {
     if !facts.effects.contains(Effects::CALLS_UNKNOWN) {
-        return Judgement::default();
+        return CodeEffects::default();
     }
     // The catalog cannot know functions that the open transaction has defined.
-    if server.is_some_and(|server| server.transaction.has_new_functions) {
-        return Judgement {
-            pin: Some(pins::ROUTINE),
-            calls_write: true,
-            ..Judgement::default()
+    if let Some(TransactionChanges {
+        has_new_functions: true,
+        ddl,
+        ..
+    }) = server.map(|it| &it.transaction)
+    {
+        let catalog = view.catalog();
+        let is_harmless = ddl.as_ref().is_none_or(|ddl| !ddl.may_have_effects);
+        let mut code = if is_harmless && catalog.is_read() && !catalog.has_effects() {
+            CodeEffects::default()
+        } else {
+            CodeEffects::of_unseen_routine()
         };
+        code.writes = true;
+        return code;
     }
     view.judge_calls("", facts)
 }
@@ -423,7 +419,6 @@ impl Request {
             (catalog.may_freeze_settings(), catalog.may_read_last_id());
         self.verdict.is_verified = catalog.is_read();
         self.verdict.is_never_read = catalog.is_never_read();
-        self.verdict.may_hide_state = catalog.may_hide_state();
         self.verdict.needs_writer =
             (self.begins || has_deferred_begin) && catalog.reads_may_pin("");
         if is_declared_stateless {
@@ -434,11 +429,11 @@ impl Request {
             self.verdict.needs_writer = true;
             self.cache.leave();
         }
-        let calls = self.texts.iter().fold(Judgement::default(), |all, text| {
-            all.with(judge_calls(server, view, text))
+        let calls = self.texts.iter().fold(CodeEffects::default(), |all, text| {
+            all.with(&judge_calls(server, view, text))
         });
         // A function that has just been replaced may write.
-        if !calls.calls_write && !self.texts.is_empty() && !view.needs_writer(ticket) {
+        if !calls.writes && !self.texts.is_empty() && !view.needs_writer(ticket) {
             self.effects = self.effects.without(Effects::CALLS_UNKNOWN);
         }
         let verdict = &mut self.verdict;
@@ -449,13 +444,13 @@ impl Request {
                 }),
             None => catalog.judge_plan(&Names::default(), calls),
         };
-        self.verdict.pin = all.pin.map(Pin::of_stored_code);
-        self.verdict.asks = all.asks;
+        self.verdict.pin = all.pin().map(Pin::of_stored_code);
+        self.verdict.suspects = all.suspects;
         if catalog.has_cached_sequence() && !self.verdict.basis.is_provisional() {
             let uses = self.verdict.texts().map(|text| {
                 SequenceUse::of(
                     text,
-                    catalog.judge("", text, judge_calls(server, view, text)),
+                    &catalog.judge("", text, judge_calls(server, view, text)),
                 )
             });
             self.verdict.sequences = uses.max().unwrap_or_default();

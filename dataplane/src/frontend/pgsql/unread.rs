@@ -2,19 +2,19 @@
 //! follow the session from then on like any other.
 //!
 //! That is so where a text does not show the value (`SET TIME ZONE INTERVAL …`, an expression in
-//! `set_config`), where a savepoint or a procedure may have undone the change, and where the server
+//! `set_config`), where stored code may have set it, where a savepoint or a procedure may have undone the change, and where the server
 //! reports a change that no statement has asked for.
 
 use std::sync::atomic::Ordering;
 
+use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, Settings};
 use quorumsql_servers::pins::Pin;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
-use super::{AttachedServer, PgsqlIdentity, SessionState};
-use crate::worker::WorkerContext;
+use super::{AttachedServer, PgsqlCore, PgsqlIdentity, SessionState};
 
 /// The most settings that are read at once.
 const LIMIT: usize = 512;
@@ -75,13 +75,14 @@ impl AttachedServer {
     }
 
     /// The query for the unread settings, if any are left. It returns a row for each, with the
-    /// value that the session has set, or NULL.
+    /// value that the session has set, or NULL, and whether the session may not set that value itself.
     pub(super) fn question_of_settings(&mut self) -> Option<String> {
         let Unread {
             names, surprises, ..
         } = &mut self.unread;
         // A value that a function has set for its transaction has been restored.
         surprises.retain(|(name, before)| self.conn.state.reported(name) != before.as_deref());
+        surprises.retain(|(name, _)| !names.contains(&name.to_ascii_lowercase()));
         let is_plain = |name: &String| {
             name.bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"_.".contains(&byte))
@@ -98,12 +99,11 @@ impl AttachedServer {
             self.end_reading();
             return None;
         }
-        Some(format!(
-            "SELECT n, (SELECT pg_catalog.current_setting(n, true) WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_settings \
-             WHERE pg_catalog.lower(name) OPERATOR(pg_catalog.=) n AND source OPERATOR(pg_catalog.<>) 'session')) \
-             FROM pg_catalog.unnest('{{\"{}\"}}'::pg_catalog.text[]) AS n",
-            plain.join("\",\"")
-        ))
+        let seen = &self.conn.state.names;
+        let rows = plain
+            .iter()
+            .map(|name| question_of(name, seen.has(name) || name == "role"));
+        Some(rows.collect::<Vec<_>>().join(" UNION ALL "))
     }
 
     /// Notes whether the request that has just ended, or was lost, may have committed unread
@@ -130,6 +130,9 @@ impl AttachedServer {
     }
 
     pub(super) fn end_reading(&mut self) {
+        // The connection may have a name that nobody knows of, and that no reset removes.
+        let is_unseen = |name: &String| name.contains('.') && !self.conn.state.names.has(name);
+        self.conn.tainted |= self.unread.names.iter().any(is_unseen);
         self.unread = Unread::default();
         self.pins.remove(Pin::Unread);
     }
@@ -138,13 +141,13 @@ impl AttachedServer {
     #[cold]
     pub(super) fn on_setting_row(
         &mut self,
-        ctx: &WorkerContext,
+        core: &mut PgsqlCore,
         state: &mut SessionState,
         identity: &PgsqlIdentity,
         body: &[u8],
     ) {
         let row = backend::decode_data_row(body).unwrap_or_default();
-        let [Some(name), value] = row[..] else {
+        let [Some(name), value, is_restricted] = row[..] else {
             return self.pins.add(Pin::Set);
         };
         let (Ok(name), Ok(value)) = (str::from_utf8(name), value.map(str::from_utf8).transpose())
@@ -152,24 +155,52 @@ impl AttachedServer {
             return self.pins.add(Pin::Set);
         };
         let start = &identity.start;
-        if !self.unread.names.iter().any(|known| known == name) {
+        let Some(at) = self.unread.names.iter().position(|known| known == name) else {
             if value.is_some() || state.settings.get(name) != start.get(name) {
                 // Stored code has set this parameter, and may have left other state.
                 self.pins.add(Pin::Routine);
             } else {
                 // The server has reloaded its configuration. New clients are told the new value.
                 self.conn.tainted = true;
-                ctx.dialer.new_defaults.fetch_add(1, Ordering::Relaxed);
+                core.ctx.dialer.new_defaults.fetch_add(1, Ordering::Relaxed);
             }
             return;
-        }
+        };
+        self.unread.names.swap_remove(at);
 
         let change = match value {
-            Some(value) => SessionChange::set(name.into(), value.into()),
+            // A SECURITY DEFINER function has set it, and no other connection would take the value.
+            Some(_) if is_restricted == Some(b"t") => SessionChange::Unfollowed,
+            Some(value) => {
+                state.made_names.add(name);
+                state.made_names.remove(UNKNOWN_NAMES);
+                core.account.login.names.add(name);
+                self.conn.state.names.add(name);
+                (identity.worker.names).note(&core.account.key, &self.conn.state.names);
+                SessionChange::set(name.into(), value.into())
+            }
             None => SessionChange::Reset(name.into()),
         };
         self.follow(state, identity, &change);
     }
+}
+
+/// The row for one setting. The list of all settings costs the server ten times as much as a value, so
+/// it is read only for a setting that exists, and is not known to be the session's `own`.
+fn question_of(name: &str, is_own: bool) -> String {
+    const IS: &str = "OPERATOR(pg_catalog.=)";
+    let value = format!("pg_catalog.current_setting('{name}', true)");
+    if is_own {
+        return format!("SELECT '{name}', {value}, false");
+    }
+    let is_allowed =
+        format!("context {IS} 'user' OR pg_catalog.current_setting('is_superuser') {IS} 'on'");
+    format!(
+        "SELECT '{name}', CASE WHEN pg_catalog.bool_and(source {IS} 'session' \
+         AND ({is_allowed} OR NOT setting {IS} reset_val)) IS NOT FALSE THEN {value} END, \
+         NOT pg_catalog.bool_and({is_allowed}) FROM pg_catalog.pg_show_all_settings() \
+         WHERE {value} IS NOT NULL AND pg_catalog.lower(name) {IS} '{name}'"
+    )
 }
 
 impl SessionState {

@@ -41,7 +41,7 @@ impl Held {
     fn is_parkable(self) -> bool {
         self.activity == Activity::Idle
             && match self.protocol {
-                Protocol::Mysql => self.pins.has_only_hidden_state(),
+                Protocol::Mysql => self.pins.has_only_unseen_state(),
                 Protocol::Pgsql => self.pins.is_only_stored_code(),
             }
     }

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use quorumsql_config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, UserSharing};
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_servers::pins::{Pin, PinSet, PinTickets, PinnedSession};
+use quorumsql_servers::pins::{
+    DYNAMIC_SQL, Pin, PinSet, PinTickets, PinnedSession, ROUTINE, STORED_CODE,
+};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::sharing::{Basis, CatalogWait, Lookup, View};
 use quorumsql_wire::sql::StatementFacts;
@@ -238,10 +240,33 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
     #[cold]
     pub(crate) fn note_pins(
         &self,
-        (pins, tickets): (PinSet, &mut PinTickets),
+        pins: (PinSet, &mut PinTickets),
         hostgroup: HostgroupId,
         schema: &str,
         facts: &KnownStatement,
+    ) {
+        let is_of_code = |reason| matches!(reason, ROUTINE | STORED_CODE | DYNAMIC_SQL);
+        self.attribute(pins, hostgroup, (schema, facts), is_of_code);
+    }
+
+    /// Like [`Self::note_pins`], for pins that a check has found after the stored code of `facts`.
+    #[cold]
+    pub(crate) fn note_found_pins(
+        &self,
+        pins: (PinSet, &mut PinTickets),
+        hostgroup: HostgroupId,
+        schema: &str,
+        facts: &KnownStatement,
+    ) {
+        self.attribute(pins, hostgroup, (schema, facts), |_| true);
+    }
+
+    fn attribute(
+        &self,
+        (pins, tickets): (PinSet, &mut PinTickets),
+        hostgroup: HostgroupId,
+        (schema, facts): (&str, &KnownStatement),
+        is_of_code: impl Fn(&'static str) -> bool,
     ) {
         let protocol = D::PROTOCOL;
         let session = PinnedSession {
@@ -253,7 +278,7 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         let causes = (&*self.ctx.shared().pins, self.stats());
         tickets.update(causes, session, pins.names(), facts, |reason| {
             let view = self.view(self.ctx.config().side(protocol), hostgroup)?;
-            view.catalog().cause(protocol, schema, facts, reason)
+            is_of_code(reason).then(|| view.catalog().cause(protocol, schema, facts))?
         });
     }
 }

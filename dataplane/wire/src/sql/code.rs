@@ -1,15 +1,29 @@
 //! The effects of stored code on its session: of a routine, trigger, view or block.
 //!
-//! The code is scanned word by word, not parsed. Anything that may leave state counts as leaving
-//! it.
+//! The code is scanned word by word, not parsed. The scan tells what the code may leave, never what
+//! it has left.
 
-use super::Names;
+use std::ops::Range;
+
+use super::token::Token;
+use super::{Lifelong, Names, Suspect, Suspects};
+
+/// The most tokens that are searched for the ends of a call or statement.
+pub(super) const REACH: usize = 2000;
+
+/// The first words of a composed text that is a write or DDL.
+const COMPOSED_VERBS: [&str; 17] = [
+    "alter", "analyze", "comment", "create", "delete", "drop", "grant", "insert", "lock", "merge",
+    "refresh", "reindex", "rename", "replace", "revoke", "truncate", "update",
+];
 
 /// The effects of a body itself, without the routines that it calls.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Code {
-    /// Why the code pins its session, as a phrase: "takes a lock".
-    pub keeps: Option<&'static str>,
+    /// The state that the code may leave, and that a server can be asked about.
+    pub suspects: Suspects,
+    /// Why the code pins its session without a question.
+    pub keeps: Option<Lifelong>,
     /// The code may change data, and so fire triggers.
     pub writes: bool,
     /// The code's result may depend on a setting or on the role.
@@ -21,11 +35,11 @@ pub struct Code {
     pub names_settings: bool,
     /// PostgreSQL: the code sets a parameter for the rest of the transaction.
     pub sets_locally: bool,
-    /// PL/pgSQL: the code runs dynamic SQL, so the server is asked afterwards for leftover state.
-    pub is_dynamic: bool,
-    /// The code leaves state that the server can neither show nor reset, such as a library's
-    /// variables. `keeps` is set too.
-    pub hides_state: bool,
+    /// MySQL: the server may report a changed session although the code leaves nothing, as for the
+    /// SET of a local variable or the first read of a user variable.
+    pub causes_report: bool,
+    /// The code uses the connection's id, but does not compare it.
+    pub stores_id: bool,
     /// The routines that the code may call, in lower case. MySQL: `name` or `schema.name`.
     pub calls: Vec<Box<str>>,
     /// MySQL: the names before a dot, in lower case, which include all schemas.
@@ -37,25 +51,56 @@ pub struct Code {
 }
 
 impl Code {
-    /// Notes a reason to pin. Only the first reason is kept.
-    pub fn keep(&mut self, reason: &'static str) {
-        self.keeps.get_or_insert(reason);
+    /// Notes a reason to pin. Only the first is kept, except that a library's variables always count:
+    /// they concern all dynamic SQL of the database.
+    pub fn keep(&mut self, reason: Lifelong) {
+        if self.keeps.is_none() || reason == Lifelong::Library {
+            self.keeps = Some(reason);
+        }
     }
 
-    /// Like [`Self::keep`], for state that the server can neither show nor reset.
-    pub fn hide(&mut self, reason: &'static str) {
-        self.hides_state = true;
-        self.keep(reason);
+    /// Whether the code runs a text that its literals show only in part.
+    #[must_use]
+    pub fn is_dynamic(&self) -> bool {
+        self.suspects.has(&Suspect::Composed) || self.suspects.has(&Suspect::Anything)
     }
 
-    /// Whether a session that runs this code is pinned, or must follow what the code does.
+    /// Whether a session that runs this code may be pinned, or must follow what the code does.
     #[must_use]
     pub fn has_effects(&self) -> bool {
         self.keeps.is_some()
+            || !self.suspects.is_empty()
             || self.reads_numbers
             || self.names_settings
             || self.sets_locally
-            || self.is_dynamic
+            || self.causes_report
+            || self.stores_id
+    }
+
+    /// Notes the call of `pg_backend_pid()` or `CONNECTION_ID()` at `call`.
+    ///
+    /// An audit row only stores the id. Code that finds rows by the id keeps session state in a table,
+    /// unless that table is the server's own list of sessions.
+    pub(super) fn note_connection_id(&mut self, call: Cursor<'_, '_>) {
+        const COMPARES: [&str; 5] = ["where", "if", "elsif", "elseif", "when"];
+        let is_within = |word: &&Word<'_>| **word != Word::Symbol(b';') && word.plain() != "then";
+        let (before, after) = call.words.split_at(call.at);
+        let mut before = before.iter().rev().take(REACH).take_while(is_within);
+        let after = after.iter().take(REACH).take_while(is_within);
+        let is_of_server = |name: &str| {
+            name.starts_with("pg_stat_") || matches!(name, "pg_locks" | "processlist" | "threads")
+        };
+        let mut names = before.clone().chain(after).filter_map(Word::name);
+        if names.any(is_of_server) {
+            return;
+        }
+        let start = if call.is(-1, b'.') { -3 } else { -1 };
+        let has_operator = call.is(start, b'=') || call.is(3, b'=');
+        if has_operator && before.any(|word| COMPARES.contains(&word.plain())) {
+            self.keep(Lifelong::ConnectionId);
+        } else {
+            self.stores_id = true;
+        }
     }
 
     /// Removes duplicate names.
@@ -81,26 +126,35 @@ pub(super) enum Word<'a> {
     Quoted(Box<str>),
     String(&'a [u8]),
     Symbol(u8),
-    UserVariable,
+    UserVariable(Box<str>),
+    SystemVariable { is_global: bool, name: Box<str> },
     Other,
 }
 
 impl<'a> Word<'a> {
-    /// Reads tokens up to the end of their text.
-    pub(super) fn all(mut next: impl FnMut() -> super::token::Token<'a>) -> Vec<Self> {
-        use super::token::Token;
+    /// Reads tokens up to the end of `text`, each with its position there.
+    pub(super) fn all(
+        text: &[u8],
+        mut next: impl FnMut() -> (Token<'a>, Range<usize>),
+    ) -> (Vec<Self>, Vec<Range<usize>>) {
         std::iter::from_fn(|| {
-            Some(match next() {
+            let (token, span) = next();
+            let word = match token {
                 Token::End => return None,
                 Token::Word(_, text) => Self::Plain(lower(text)),
                 Token::Quoted(text) => Self::Quoted(lower(text)),
                 Token::String(text) => Self::String(text),
                 Token::Symbol(symbol) => Self::Symbol(symbol),
-                Token::UserVariable => Self::UserVariable,
-                Token::Number(_) | Token::SystemVariable(..) => Self::Other,
-            })
+                Token::UserVariable => Self::UserVariable(lower(&text[span.start + 1..span.end])),
+                Token::SystemVariable(scope, name) => Self::SystemVariable {
+                    is_global: scope.eq_ignore_ascii_case(b"global"),
+                    name: lower(name),
+                },
+                Token::Number(_) => Self::Other,
+            };
+            Some((word, span))
         })
-        .collect()
+        .unzip()
     }
 
     /// The text of an unquoted word; empty for any other token.
@@ -110,6 +164,14 @@ impl<'a> Word<'a> {
         } else {
             ""
         }
+    }
+
+    fn begins_write(&self) -> bool {
+        let Self::String(text) = self else {
+            return false;
+        };
+        let mut words = text.trim_ascii_start().split(u8::is_ascii_whitespace);
+        (words.next()).is_some_and(|verb| COMPOSED_VERBS.contains(&&*lower(verb)))
     }
 
     /// The text of a token that may be a name.
@@ -150,5 +212,52 @@ impl<'w, 'a> Cursor<'w, 'a> {
 
     pub(super) fn is(self, offset: isize, symbol: u8) -> bool {
         *self.get(offset) == Word::Symbol(symbol)
+    }
+
+    /// The position `offset` tokens further on.
+    pub(super) fn after(self, offset: usize) -> Self {
+        Self {
+            at: self.at + offset,
+            ..self
+        }
+    }
+
+    /// Whether the expression here yields the text of a write or DDL. A variable does if each of its
+    /// assignments does, or appends to it.
+    pub(super) fn is_composed_write(self) -> bool {
+        let variable = self.first_operand();
+        // The limit bounds the work for a body that has little else than EXECUTEs.
+        if matches!(variable, Word::String(_)) || self.words.len() > 5 * REACH {
+            return variable.begins_write();
+        }
+        let values = (0..self.words.len()).filter_map(|at| Self { at, ..self }.value_of(variable));
+        let mut operands = values
+            .map(Self::first_operand)
+            .filter(|operand| *operand != variable && operand.plain() != "null")
+            .peekable();
+        operands.peek().is_some() && operands.all(Word::begins_write)
+    }
+
+    /// The start of the value, if an assignment to `variable` begins here.
+    fn value_of(self, variable: &Word<'_>) -> Option<Self> {
+        if self.get(0) != variable {
+            return None;
+        }
+        // A declaration has a type before its value.
+        let operator = if self.get(1).name().is_some() { 2 } else { 1 };
+        let mut value = self.after(operator);
+        if value.is(0, b':') {
+            value = value.after(1);
+        }
+        (value.is(0, b'=') || value.word(0) == "default").then(|| value.after(1))
+    }
+
+    /// The token that gives the text of the expression here its beginning.
+    fn first_operand(self) -> &'w Word<'a> {
+        let is_wrapper = |word: &&Word<'_>| {
+            **word == Word::Symbol(b'(') || matches!(word.plain(), "format" | "concat")
+        };
+        let wrappers = self.words.iter().skip(self.at).take_while(is_wrapper);
+        self.after(wrappers.count()).get(0)
     }
 }

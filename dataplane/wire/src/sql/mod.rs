@@ -32,6 +32,7 @@ mod readings;
 mod skeleton;
 mod spooky;
 mod strict;
+mod suspects;
 mod token;
 mod values;
 mod workload;
@@ -55,19 +56,20 @@ pub use mysql::{
     MysqlSet, NAMES, NAMES_COLLATE, NearestRows, Offset, SelectedDistance, SessionValue,
     SetStatements, SettingChanges, TableName, TemporaryTables, TlsVariable, Unsupported,
     UserAssignment, UserLiteral, inner_statement, is_mysql_builtin, local_files, lock_names,
-    nearest_rows, optional_setting, read_mysql_code, reads_earlier_insert_id, scan_mysql,
-    skipped_rows, temporary_tables, without_double_quoted,
+    may_be_garbled, nearest_rows, optional_setting, read_mysql_code, reads_earlier_insert_id,
+    scan_mysql, setting_literal, skipped_rows, temporary_tables, without_double_quoted,
 };
 pub use names::{FIRST_USER_OID, NameKey, Names};
 pub use pgsql::{
-    ConfigCall, DYNAMIC_SQL_CALL, DefinedRoutine, Definition, Prelude, RESERVED_PREFIX,
-    SessionChange, SettingValue, exclusive_database, is_pgsql_builtin, note_pgsql_call,
-    read_pgsql_code, scan_pgsql, stateful_pgsql_builtins,
+    ConfigCall, DefinedRoutine, Definition, Prelude, RESERVED_PREFIX, SessionChange, SettingValue,
+    exclusive_database, is_pgsql_builtin, note_pgsql_call, read_pgsql_code, scan_pgsql,
+    stateful_pgsql_builtins,
 };
 pub use readings::other_readings;
 pub use skeleton::{Dialect, NoSkeleton, Skeleton};
 pub use spooky::spooky_hash64;
 pub use strict::strict_digest;
+pub use suspects::{Lifelong, Suspect, Suspects};
 pub use workload::WorkloadClass;
 
 /// How digests are made and strings are read; the `*-query_digests_*` variables.
@@ -199,6 +201,8 @@ pub struct StatementFacts {
     pub changes: Vec<SessionChange>,
     /// PostgreSQL: the leading statements that only set parameters.
     pub prelude: Prelude,
+    /// PostgreSQL: the state that the text's DO blocks may leave by themselves.
+    pub suspects: Suspects,
     /// PostgreSQL: the text's changes to stored code.
     pub definition: Option<Box<Definition>>,
     /// The hints in the first comment.
@@ -242,6 +246,7 @@ impl StatementFacts {
         self.names.clear();
         self.command = None;
         self.sets = None;
+        self.suspects = Suspects::default();
         self.definition = None;
         self.changes.clear();
         self.prelude = Prelude::default();

@@ -228,13 +228,22 @@ impl Backend {
         &mut self,
         queries: &[&str],
     ) -> Result<Vec<Vec<Option<String>>>, BrokenBackend> {
-        let commands: Vec<_> = queries.iter().map(|sql| query(sql)).collect();
+        let answers = self.try_select_rows(queries).await?;
+        Ok(answers.into_iter().map(Result::unwrap_or_default).collect())
+    }
+
+    /// Like [`Self::select_rows`], with the error's number for a query that fails.
+    pub(super) async fn try_select_rows(
+        &mut self,
+        queries: &[impl AsRef<str>],
+    ) -> Result<Vec<Result<Row, u16>>, BrokenBackend> {
+        let commands: Vec<_> = queries.iter().map(|sql| query(sql.as_ref())).collect();
         self.send_commands(&commands.iter().map(Vec::as_slice).collect::<Vec<_>>())
             .await?;
         let (mut unread, mut rows) = (Vec::new(), Vec::new());
         for _ in queries {
             let all = self.read_rows(MAX_CONTROL, &mut unread).await?;
-            rows.push(all.into_iter().flatten().next().unwrap_or_default());
+            rows.push(all.map(|all| all.into_iter().next().unwrap_or_default()));
         }
         expect_end(&unread)?;
         Ok(rows)
@@ -256,18 +265,22 @@ impl Backend {
         let rows = self.read_rows(limit, &mut unread).await?;
         expect_end(&unread)?;
         let texts = |row: Row| row.into_iter().map(Option::unwrap_or_default).collect();
-        Ok(rows.map(|rows| rows.into_iter().map(texts).collect()))
+        Ok((rows.ok()).map(|rows| rows.into_iter().map(texts).collect()))
     }
 
-    /// Reads a result set. `None` stands for an error.
+    /// Reads a result set, or the number of an error.
     async fn read_rows(
         &mut self,
         limit: usize,
         unread: &mut Vec<u8>,
-    ) -> Result<Option<Vec<Row>>, BrokenBackend> {
+    ) -> Result<Result<Vec<Row>, u16>, BrokenBackend> {
         let response = self.read_response(ResponseKind::Results, limit, unread);
-        let (Ok(answer), payloads) = response.await? else {
-            return Ok(None);
+        let (answer, payloads) = match response.await? {
+            (Ok(answer), payloads) => (answer, payloads),
+            (Err(payload), _) => {
+                let code = payload.get(1..).and_then(<[u8]>::first_chunk);
+                return Ok(Err(code.map_or(0, |code| u16::from_le_bytes(*code))));
+            }
         };
         // Before the rows come the column count, the definitions and, without DEPRECATE_EOF, an EOF.
         let columns = payloads
@@ -288,9 +301,10 @@ impl Backend {
             });
             cells.collect::<Result<Row, WireError>>()
         };
-        Ok(Some(
-            rows.take(count).map(decode).collect::<Result<_, _>>()?,
-        ))
+        Ok(Ok(rows
+            .take(count)
+            .map(decode)
+            .collect::<Result<_, _>>()?))
     }
 
     /// Asks whether commits of this user, and the commit of connection `thread` in particular, are

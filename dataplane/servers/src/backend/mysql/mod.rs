@@ -6,6 +6,7 @@
 
 pub mod align;
 pub mod call;
+pub mod check;
 mod compression;
 mod init;
 pub(crate) mod login;
@@ -354,10 +355,13 @@ impl Dialect for Mysql {
 
     /// Only MariaDB shows user variables to every account.
     async fn shows_state(backend: &mut Self::Backend) -> Option<bool> {
-        const VARIABLES: &str = "SELECT 1 FROM information_schema.USER_VARIABLES WHERE VARIABLE_VALUE IS NOT NULL LIMIT 1";
+        const VARIABLES: &str =
+            "SELECT 1 FROM information_schema.USER_VARIABLES WHERE VARIABLE_VALUE IS NOT NULL";
+        let followed = backend.state.settings.user_variables.names().count();
+        let sql = format!("{VARIABLES} LIMIT {followed}, 1");
         Some(
             backend.state.product == Product::Mariadb
-                && !backend.select_row(VARIABLES).await.ok()?.is_empty(),
+                && !backend.select_row(&sql).await.ok()?.is_empty(),
         )
     }
 

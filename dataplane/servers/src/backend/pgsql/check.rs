@@ -1,6 +1,7 @@
-//! The check after dynamic SQL: one batch that asks what the session has, and resets the connection
-//! if it has nothing.
+//! The questions by which a session learns what its connection has. Each yields one row of
+//! [`Findings`] and one ReadyForQuery.
 //!
+//! [`Question::Everything`] asks what the session has, and resets the connection if it has nothing.
 //! The reset must not run if there is state, so the server decides, in a DO block (`check.sql`).
 //! The block first looks for objects, locks and the like. Then it resets all settings and restores
 //! the tracked ones. If that changes a setting whose name is known, the dynamic SQL has set it, and
@@ -26,35 +27,67 @@ const READ_FINDINGS: &[u8] = b"SELECT pg_catalog.current_setting('quorumsql.chec
 
 static BLOCK: LazyLock<String> = LazyLock::new(|| {
     include_str!("check.sql")
-        .replace("{askable}", &PinSet::askable_numbers())
+        .replace("{askable}", &PinSet::ASKABLE.question())
         .replace("{settings}", &Pin::DynamicSql.number().to_string())
 });
 
-/// The server's answer to the check.
+/// DISCARD ALL would also drop the client's `lastval()`, and the statements and plans that the
+/// connection has prepared for all clients. Statements of SQL's PREPARE are therefore asked for.
+const RESET: &str =
+    "RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *; DISCARD TEMP";
+
+/// A question to the server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Question {
+    /// Which of these askable pins have a cause?
+    Kinds(PinSet),
+    /// What has the session, apart from custom settings with unknown names? If nothing, the connection
+    /// is reset to the settings that it is known to have.
+    Everything,
+    /// The connection is reset to the settings that it was opened with.
+    Reset,
+}
+
+/// The server's answer to a [`Question`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Findings {
-    /// The state that the session has. If there is none, the connection has been reset.
+    /// The state that the session has.
     pub pins: PinSet,
-    /// The number of protocol-level statements on the connection.
-    pub statements: usize,
+    /// The number of protocol-level statements on the connection, unless only kinds were asked for.
+    pub statements: Option<usize>,
 }
 
 impl Findings {
     /// Decodes the body of the check's only DataRow.
     pub fn decode(row: &[u8]) -> Option<Self> {
-        let [Some(pins), Some(statements)] = backend::decode_data_row(row).ok()?[..] else {
+        let [pins, statements, ..] = backend::decode_data_row(row).ok()?[..] else {
             return None;
         };
         Some(Self {
-            pins: PinSet::from_numbers(str::from_utf8(pins).ok()?)?,
-            statements: str::from_utf8(statements).ok()?.parse().ok()?,
+            pins: PinSet::from_numbers(str::from_utf8(pins.unwrap_or_default()).ok()?)?,
+            statements: statements.and_then(|count| str::from_utf8(count).ok()?.parse().ok()),
         })
     }
 }
 
 impl ConnectionState {
-    /// Appends the check. It yields one row of [`Findings`] and one ReadyForQuery.
-    pub fn encode_check(&self, out: &mut Vec<u8>) {
+    /// Appends the messages that ask `question`.
+    pub fn encode_check(&self, question: Question, out: &mut Vec<u8>) {
+        let sql = match question {
+            Question::Everything => return self.encode_full_check(out),
+            Question::Kinds(pins) => format!("SELECT {}, NULL", pins.question()),
+            Question::Reset => format!(
+                "{RESET}; SELECT pg_catalog.max({}) FILTER (WHERE from_sql), \
+                 pg_catalog.count(*) FILTER (WHERE NOT from_sql), pg_catalog.pg_advisory_unlock_all(), \
+                 pg_catalog.setseed({}) FROM pg_catalog.pg_prepared_statement()",
+                Pin::Prepare.number(),
+                new_seed()
+            ),
+        };
+        frontend::query(out, sql.as_bytes());
+    }
+
+    fn encode_full_check(&self, out: &mut Vec<u8>) {
         let seed = new_seed();
         // RESET ALL leaves these three as they are.
         let mut steps = vec![

@@ -4,7 +4,7 @@ DECLARE
   step pg_catalog.text[];
   names pg_catalog.text[];
   had pg_catalog.text[];
-  pins pg_catalog.text := pg_catalog.concat_ws(' ', {askable});
+  pins pg_catalog.text := {askable};
 BEGIN
   IF pins OPERATOR(pg_catalog.=) '' THEN
     SELECT pg_catalog.array_agg(n), pg_catalog.array_agg(pg_catalog.current_setting(n, true)) INTO names, had

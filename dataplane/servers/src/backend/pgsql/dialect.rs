@@ -11,7 +11,7 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::scram::ScramError;
 use quorumsql_wire::pgsql::sqlstate;
 
-use super::check::Findings;
+use super::check::{Findings, Question};
 use super::login::connect;
 use super::names::{self, SettingNames};
 use super::{BackendError, ConnectionState, Credentials, PgBackend};
@@ -194,7 +194,7 @@ impl Dialect for Pgsql {
 
     async fn shows_state(backend: &mut Self::Backend) -> Option<bool> {
         let mut batch = Vec::new();
-        backend.state.encode_check(&mut batch);
+        backend.state.encode_check(Question::Everything, &mut batch);
         let findings = Findings::decode(&backend.run(&batch).await.ok()?)?;
         Some(!findings.pins.is_empty())
     }

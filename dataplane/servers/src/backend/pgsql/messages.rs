@@ -126,18 +126,15 @@ impl PgBackend {
     /// # Errors
     /// After any error the connection must be closed.
     pub async fn reset(&mut self) -> Result<(), BackendError> {
-        let rollback = if self.status == TransactionStatus::Idle {
-            ""
-        } else {
-            "ROLLBACK"
-        };
-        for sql in [rollback, "DISCARD ALL", "RESET ROLE"] {
-            self.query(sql).await?;
+        if self.status != TransactionStatus::Idle {
+            self.query("ROLLBACK").await?;
         }
+        self.query("DISCARD ALL").await?;
+        let mut rest = "RESET ROLE".to_owned();
         if std::mem::take(&mut self.state.has_doubtful_seed) {
-            self.query(&format!("SELECT pg_catalog.setseed({})", new_seed()))
-                .await?;
+            rest += &format!("; SELECT pg_catalog.setseed({})", new_seed());
         }
+        self.query(&rest).await?;
         self.state.forget();
         self.state.settings = self.state.opened.clone();
         self.run_init_connect().await?;

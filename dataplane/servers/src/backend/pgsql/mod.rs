@@ -2,7 +2,7 @@
 //!
 //! A [`PgBackend`] is one connection. [`pending`] lists the responses that it owes, [`settings`]
 //! and [`names`] track its parameters, [`prepared`] tracks its prepared statements, and
-//! [`messages`] runs the proxy's internal commands. [`check`] asks what dynamic SQL has left.
+//! [`messages`] runs the proxy's internal commands. [`check`] asks what state the connection has.
 
 mod cancel;
 pub mod check;

@@ -52,9 +52,9 @@ impl<D: Dialect> PooledConnection<D> {
         (self.connection.as_mut()).is_some_and(|connection| connection.is_alive())
     }
 
-    /// Frees the connection's place for another client. Returns the connection instead if it
-    /// `may_stay`, and the server shows session state on it.
-    pub(crate) async fn clean(mut self, may_stay: bool) -> Option<Self> {
+    /// Frees the connection's place for another client, by a reset if it `may_reset`. Returns the
+    /// connection instead if it `may_stay`, and the server shows session state on it.
+    pub(crate) async fn clean(mut self, may_stay: bool, may_reset: bool) -> Option<Self> {
         let worker = Rc::clone(&self.pool.worker);
         let ticker = worker.ticker();
         if may_stay
@@ -66,7 +66,7 @@ impl<D: Dialect> PooledConnection<D> {
             return Some(self);
         }
         let defaults = worker.dialer.new_defaults.load(Ordering::Relaxed);
-        if D::is_reset_as_new(&self)
+        if may_reset
             && ticker
                 .guard(CLEAN_LIMIT, Box::pin(D::reset(&mut self)))
                 .await
@@ -87,7 +87,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// Makes a connection that no session needs fit for others, if a reset can do that.
     pub(crate) fn reset_or_close(self) {
         if D::is_reset_as_new(&self) {
-            driver::spawn(async move { drop(self.clean(false).await) });
+            driver::spawn(async move { drop(self.clean(false, true).await) });
         } else {
             self.close();
         }

@@ -142,7 +142,9 @@ pub(super) async fn read_once(source: &mut impl CatalogSource) -> Result<Catalog
     for name in names.collect::<BTreeSet<_>>() {
         let mut rows = Vec::new();
         for account in &accounts {
-            rows.push(account.read_schema(source, name).await?);
+            let mut own = account.read_schema(source, name).await?;
+            account.restore_bodies(source, &mut own).await?;
+            rows.push(own);
         }
         read.push(Arc::new(SchemaCode::new(name.clone(), &accounts, &rows)));
     }
@@ -279,6 +281,9 @@ impl Schemas {
             }
             let hashes: Vec<_> = rows.iter().map(|rows| rows.hashes).collect();
             if hashes != listed.hashes {
+                for (account, rows) in self.accounts.iter().zip(&mut rows) {
+                    account.restore_bodies(accounts, rows).await?;
+                }
                 let readers = Arc::clone(&self.accounts);
                 let scan = move || SchemaCode::new(name, &readers, &rows);
                 let code = judge_off_worker(accounts.catalogs, scan).await?;

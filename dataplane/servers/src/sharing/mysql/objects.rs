@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use quorumsql_config::Protocol;
-use quorumsql_wire::sql::{Code, NameKey, is_mysql_builtin, read_mysql_code};
+use quorumsql_wire::sql::{Code, Lifelong, NameKey, Suspect, is_mysql_builtin, read_mysql_code};
 
-use super::queries::{Account, SchemaRows};
+use super::queries::{Account, GARBLED, SchemaRows};
 use super::visibility::{Visibility, spread_problems};
 use crate::sharing::accounts::Rows;
 use crate::sharing::catalog::{Catalog, Schema};
@@ -133,7 +133,7 @@ pub(super) fn catalog(accounts: &[Account], read: &[Arc<SchemaCode>]) -> Catalog
     };
     for Object { code, .. } in &mut objects {
         if !code.calls.iter().all(|key| is_shown(key)) {
-            code.keep("calls a routine that no account sees");
+            code.keep(Lifelong::Unreadable);
         }
     }
 
@@ -164,6 +164,8 @@ struct Definition<'r> {
     sql_mode: &'r str,
     table: &'r str,
     parameters: Vec<&'r str>,
+    /// `text` may have lost escapes, and SHOW CREATE has not given the original.
+    is_garbled: bool,
 }
 
 /// Definitions by kind, schema and name.
@@ -176,9 +178,11 @@ fn definitions<'r>(rows: impl Iterator<Item = &'r Vec<String>>) -> Definitions<'
             continue;
         };
         let routine = kind.strip_prefix("parameter of ");
+        let garbled = kind.strip_prefix(GARBLED);
         let known = all
-            .entry((routine.unwrap_or(kind), schema, name))
+            .entry((routine.or(garbled).unwrap_or(kind), schema, name))
             .or_default();
+        known.is_garbled |= garbled.is_some();
         if routine.is_some() {
             known.parameters.push(text);
         } else if !text.is_empty() {
@@ -191,7 +195,7 @@ fn definitions<'r>(rows: impl Iterator<Item = &'r Vec<String>>) -> Definitions<'
 fn object((kind, schema, name): (&str, &str, &str), definition: &Definition<'_>) -> Object {
     let mut code = if definition.text.is_empty() {
         Code {
-            keeps: Some("has a body that no account sees, or that is not SQL"),
+            keeps: Some(Lifelong::Unreadable),
             writes: true,
             ..Code::default()
         }
@@ -202,6 +206,22 @@ fn object((kind, schema, name): (&str, &str, &str), definition: &Definition<'_>)
             &definition.parameters,
         )
     };
+    if definition.is_garbled {
+        code.keep(Lifelong::Unreadable);
+    }
+    let suspects = std::mem::take(&mut code.suspects);
+    for mut suspect in suspects.iter().cloned() {
+        if let Suspect::Table { schema: own, .. } = &mut suspect
+            && own.is_empty()
+        {
+            // The question is sent in the client's character set.
+            if !schema.is_ascii() {
+                code.keep(Lifelong::Name);
+            }
+            *own = schema.into();
+        }
+        code.suspects.add(suspect);
+    }
     for call in &mut code.calls {
         *call = routine_key(Protocol::Mysql, schema, call);
     }

@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use quorumsql_wire::sql::quote::mysql_string;
+use quorumsql_wire::sql::may_be_garbled;
+use quorumsql_wire::sql::quote::{mysql_identifier, mysql_string};
 
 use super::grants::Grants;
 use crate::sharing::accounts::{AccountKind, Accounts, Failure, Rows};
@@ -34,6 +35,9 @@ const ROUTINES: &str = "SELECT LOWER(ROUTINE_TYPE), ROUTINE_SCHEMA, ROUTINE_NAME
     FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA";
 const PARAMETERS: &str = "SELECT CONCAT('parameter of ', LOWER(ROUTINE_TYPE)), SPECIFIC_SCHEMA, SPECIFIC_NAME, PARAMETER_NAME, '', '' \
     FROM information_schema.PARAMETERS WHERE SPECIFIC_SCHEMA";
+
+/// Precedes the kind in a row whose definition may have lost escapes.
+pub(super) const GARBLED: &str = "garbled ";
 
 /// The privileges of one account, and the schemas that it sees.
 #[derive(PartialEq, Eq)]
@@ -173,6 +177,39 @@ impl Account {
             applied,
             hashes,
         })
+    }
+
+    /// Replaces the bodies that `information_schema` may have garbled by those of SHOW CREATE, which
+    /// keeps the original text but costs a query for each object.
+    pub(super) async fn restore_bodies(
+        &self,
+        source: &mut impl CatalogSource,
+        rows: &mut SchemaRows,
+    ) -> Result<(), Failure> {
+        for row in &mut rows.objects {
+            let [kind, schema, name, body, sql_mode, _] = &mut row[..] else {
+                continue;
+            };
+            let has_body = matches!(kind.as_str(), "trigger" | "function" | "procedure");
+            if !has_body || !may_be_garbled(body.as_bytes(), sql_mode) {
+                continue;
+            }
+            let (schema, name) = (mysql_identifier(schema), mysql_identifier(name));
+            let sql = format!("SHOW CREATE {kind} {schema}.{name}");
+            let shown = match source.query(self.who, &sql).await {
+                // The object may just have been dropped.
+                Err(Failure::NotGranted(_) | Failure::Failed(_)) => Vec::new(),
+                rows => rows?.concat(),
+            };
+            // Both texts agree up to the body's first quote.
+            let start = body.split(['\'', '"']).next().unwrap_or_default();
+            let original = (shown.get(2)).and_then(|whole| whole.get(whole.find(start)?..));
+            match original.filter(|_| !start.is_empty()) {
+                Some(original) => *body = original.into(),
+                None => kind.insert_str(0, GARBLED),
+            }
+        }
+        Ok(())
     }
 }
 

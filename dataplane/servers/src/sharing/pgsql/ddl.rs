@@ -47,11 +47,11 @@ impl UnreadDdl {
 
     /// Decides which statements are in doubt under `catalog`, and returns whether any is.
     ///
-    /// Dropped code only causes needless pins, so it counts only where a read is cheap.
+    /// Dropped code matters only if it has pinned for life, and counts only where a read is cheap.
     pub(in crate::sharing) fn judge(&mut self, catalog: &Catalog, is_large: bool) -> bool {
         self.doubted = match &self.all {
             None => Doubted::None,
-            Some(all) if all.drops && !is_large && catalog.has_effects() => Doubted::All,
+            Some(all) if all.drops && !is_large && catalog.pins_for_life() => Doubted::All,
             Some(all) if catalog.outlasts(all) => Doubted::None,
             Some(all) => (all.targets.keys())
                 .filter(|_| catalog.is_read())
@@ -123,9 +123,27 @@ mod tests {
             "DO $$ BEGIN CREATE TYPE mood AS ENUM ('ok'); ALTER TABLE visits ADD m mood; END $$",
             "CREATE TEMP TABLE visits (a int DEFAULT remember())",
             "GRANT CREATE, USAGE ON SCHEMA s TO app; DROP SCHEMA old CASCADE",
+            "DO $$ BEGIN EXECUTE format('ALTER TABLE %I.logins ADD n int', s); END $$",
             "BEGIN; INSERT INTO visits VALUES (1) ON CONFLICT DO NOTHING; COMMIT",
         ] {
             assert_eq!(doubted(ddl), "", "{ddl}");
+        }
+    }
+
+    #[test]
+    fn without_code_that_has_effects_only_new_code_causes_doubt() {
+        let catalog = objects::catalog(&Vec::new(), &Vec::new(), &Vec::new(), String::new());
+        for (ddl, expected) in [
+            ("ALTER TABLE a RENAME TO b", false),
+            ("CREATE TYPE pair AS (a int, b int)", false),
+            ("DO $$ BEGIN EXECUTE 'CREATE VIEW ' || a; END $$", false),
+            ("CREATE RULE r AS ON DELETE TO t DO SELECT setseed(0)", true),
+            ("ALTER FUNCTION f SET app.t = 1", true),
+            ("DO $$ BEGIN EXECUTE 'CREATE FUNCTION ' || a; END $$", true),
+        ] {
+            let mut unread = UnreadDdl::default();
+            unread.add(&scan(ddl).definition.unwrap());
+            assert_eq!(unread.judge(&catalog, false), expected, "{ddl}");
         }
     }
 
@@ -172,7 +190,8 @@ mod tests {
             (&touch("LANGUAGE plperl AS 'return'"), "visits"),
             ("CREATE EXTENSION dblink", ALL),
             ("CREATE RULE r AS ON DELETE TO visits DO SELECT 1", ALL),
-            ("DO $$ BEGIN EXECUTE 'CREATE ' || a; END $$", ALL),
+            ("DO $$ BEGIN EXECUTE 'CREATE VIEW ' || a; END $$", ALL),
+            ("DO $$ BEGIN EXECUTE a; END $$", ALL),
         ] {
             assert_eq!(doubted(ddl), tables, "{ddl}");
         }

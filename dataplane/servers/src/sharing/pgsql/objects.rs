@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{
-    Code, FIRST_USER_OID, NameKey, is_pgsql_builtin, note_pgsql_call, read_pgsql_code,
+    Code, FIRST_USER_OID, Lifelong, NameKey, is_pgsql_builtin, note_pgsql_call, read_pgsql_code,
 };
 
 use crate::sharing::accounts::Rows;
@@ -259,7 +259,7 @@ impl<'r> Row<'r> {
             // An alias of a built-in function.
             "internal" => note_compiled_call(self.source, &mut code),
             "c" => self.note_library(&mut code),
-            _ => code.hide("is in a language that keeps variables"),
+            _ => code.keep(Lifelong::Library),
         }
         code.names_settings |= self.names_settings;
         // A query of a parent table applies no policy of its children, so only writes follow a link.
@@ -279,7 +279,7 @@ impl<'r> Row<'r> {
         let is_known = LIBRARIES.split(',').any(|known| known == self.library);
         code.writes |= self.volatility == "v" && WRITING_LIBRARIES.contains(&self.library);
         if self.volatility == "v" && !is_known {
-            code.hide("is VOLATILE, in a library that may keep state");
+            code.keep(Lifelong::Library);
         } else if self.volatility != "i" && (!is_known || SQL_LIBRARIES.contains(&self.library)) {
             code.names.open();
         }

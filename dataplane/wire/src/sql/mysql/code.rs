@@ -1,50 +1,91 @@
 //! Bodies of stored routines, triggers and views, and the expressions of column defaults.
 
 use std::collections::HashSet;
+use std::ops::Range;
 
-use super::functions;
 use super::lexer::Lexer;
 use super::schemas::named_schemas;
-use crate::sql::Names;
+use super::{functions, optional_setting};
 use crate::sql::code::{Code, Cursor, Word};
-use crate::sql::token::Token;
-
-const SETS: &str = "changes a setting";
+use crate::sql::{Lifelong, Suspect};
 
 /// Scans a body that was defined under `sql_mode`. `parameters` are its routine's parameter names.
 #[must_use]
 pub fn read_mysql_code(body: &[u8], sql_mode: &str, parameters: &[&str]) -> Code {
-    let backslash = !sql_mode.contains("NO_BACKSLASH_ESCAPES");
-    let mut lexer = Lexer::new(body, backslash, sql_mode.contains("ANSI_QUOTES"));
-    // `information_schema` drops the escapes in strings, so that `'it''s'` reads `'it's'` there.
-    let (mut is_garbled, mut names) = (false, Names::default());
-    let words = Word::all(|| {
-        let token = lexer.next();
-        names.add_token(token);
-        if let Token::String(inner) = token {
-            let span = lexer.span();
-            is_garbled |= inner.len() + 2 > span.len()
-                || body.get(span.end).is_some_and(u8::is_ascii_alphanumeric);
+    let mut code = Code::default();
+    let locals = parameters.iter().map(|name| name.to_lowercase()).collect();
+    let words = read(body, sql_mode, (Clause::Other, locals), &mut code);
+    code.schemas = named_schemas(&words);
+    if code.is_dynamic() {
+        code.writes = true;
+        code.names.open();
+        for word in &words {
+            // A SET in a part of a write belongs to an UPDATE.
+            if let Word::String(text) = word {
+                read(text, sql_mode, (Clause::Columns, HashSet::new()), &mut code);
+            }
         }
-        token
+    }
+    code.finished()
+}
+
+/// Whether `information_schema` may have hidden code in this body. It drops the escapes in strings,
+/// so that `'it''s'` reads `'it's'` there, and the code up to the next quote looks like a string.
+#[must_use]
+pub fn may_be_garbled(body: &[u8], sql_mode: &str) -> bool {
+    let mut lexer = lexer(body, sql_mode);
+    let (words, spans) = Word::all(body, || (lexer.next(), lexer.span()));
+    let is_text = |byte: &u8| !b"@(;\\'\"`#".contains(byte);
+    words.iter().zip(spans).any(|(word, span)| {
+        let Word::String(inner) = word else {
+            return false;
+        };
+        let is_closed = inner.len() + 2 <= span.len();
+        let touches_word = body.get(span.end).is_some_and(u8::is_ascii_alphanumeric);
+        !is_closed || touches_word || !inner.iter().all(is_text)
+    })
+}
+
+fn lexer<'a>(body: &'a [u8], sql_mode: &str) -> Lexer<'a> {
+    let backslash = !sql_mode.contains("NO_BACKSLASH_ESCAPES");
+    Lexer::new(body, backslash, sql_mode.contains("ANSI_QUOTES"))
+}
+
+/// Adds the effects of `body` to `code`, and returns its words.
+fn read<'a>(
+    body: &'a [u8],
+    sql_mode: &str,
+    (clause, locals): (Clause, HashSet<String>),
+    code: &mut Code,
+) -> Vec<Word<'a>> {
+    let mut lexer = lexer(body, sql_mode);
+    let (words, spans) = Word::all(body, || {
+        let token = lexer.next();
+        code.names.add_token(token);
+        (token, lexer.span())
     });
+    if lexer.is_ambiguous() {
+        code.keep(Lifelong::Unreadable);
+    }
     let mut reader = Reader {
-        locals: parameters.iter().map(|name| name.to_lowercase()).collect(),
+        body,
+        spans: &spans,
+        code: std::mem::take(code),
+        locals,
+        clause,
         ..Reader::default()
     };
     for at in 0..words.len() {
         reader.on_token(Cursor { words: &words, at });
     }
-    if lexer.is_ambiguous() {
-        reader.code.keep("has a comment that only some servers run");
+    *code = reader.code;
+    if reader.sets_next_transaction {
+        code.keep(Lifelong::Setting);
     }
-    if is_garbled {
-        reader
-            .code
-            .keep("has a quote in a string, which the catalog does not show as it is");
+    if reader.has_open_statement {
+        code.keep(Lifelong::DynamicSql);
     }
-    (reader.code.names, reader.code.schemas) = (names, named_schemas(&words));
-    reader.code.finished()
+    words
 }
 
 /// Whether a call of this name is taken for a built-in function, without a look at the catalog.
@@ -68,7 +109,10 @@ enum Clause {
 }
 
 #[derive(Default)]
-struct Reader {
+struct Reader<'b> {
+    body: &'b [u8],
+    /// The position of each word in `body`.
+    spans: &'b [Range<usize>],
     code: Code,
     /// Parameters and declared variables. A SET of any other name sets a system variable.
     locals: HashSet<String>,
@@ -80,9 +124,13 @@ struct Reader {
     /// The current statement will have done so at its semicolon.
     inserts: bool,
     counts: bool,
+    /// No START TRANSACTION has followed a SET TRANSACTION yet.
+    sets_next_transaction: bool,
+    /// No DEALLOCATE has followed a PREPARE yet.
+    has_open_statement: bool,
 }
 
-impl Reader {
+impl Reader<'_> {
     fn on_token(&mut self, here: Cursor<'_, '_>) {
         let begins_item = self.depth == 0 && here.is(-1, b',');
         if self.clause == Clause::Set && (begins_item || here.word(-1) == "set") {
@@ -98,30 +146,102 @@ impl Reader {
             }
             Word::Symbol(b'(') => self.depth += 1,
             Word::Symbol(b')') => self.depth = self.depth.saturating_sub(1),
-            Word::UserVariable => self.user_variable(here),
+            Word::UserVariable(name) => self.user_variable(here, name),
             Word::Plain(name) | Word::Quoted(name) => self.name(here, name),
             _ => {}
         }
     }
 
     fn assignment(&mut self, here: Cursor<'_, '_>) {
-        let is_local =
-            |name| here.is(1, b'.') && matches!(name, "new" | "old") || self.locals.contains(name);
-        if *here.get(0) != Word::UserVariable && !here.get(0).name().is_some_and(is_local) {
-            self.code.keep(SETS);
+        let is_scope = |word| matches!(word, "session" | "local") && here.get(1).name().is_some();
+        match here.get(0) {
+            Word::UserVariable(_)
+            | Word::SystemVariable {
+                is_global: true, ..
+            } => {}
+            Word::SystemVariable { name, .. } => self.setting(name),
+            Word::Plain(name) | Word::Quoted(name) => match &**name {
+                "new" | "old" if here.is(1, b'.') => {}
+                name if self.locals.contains(name) => self.code.causes_report = true,
+                // The second item of SET TRANSACTION.
+                "read" | "isolation" | "global" => {}
+                "transaction" => self.sets_next_transaction = true,
+                scope if is_scope(scope) && here.word(1) == "transaction" => {
+                    self.setting("transaction_isolation");
+                    self.setting("transaction_read_only");
+                }
+                scope if is_scope(scope) => self.setting(here.get(1).name().unwrap_or_default()),
+                name => self.setting(name),
+            },
+            _ => self.code.keep(Lifelong::Setting),
         }
     }
 
-    /// Notes a write to a user variable. A read is harmless, because a client that has set the
-    /// variable is pinned anyway.
-    fn user_variable(&mut self, here: Cursor<'_, '_>) {
+    fn setting(&mut self, name: &str) {
+        self.code.causes_report = true;
+        match name {
+            // Each response shows the first, and a server restores the second when the code ends.
+            "autocommit" | "sql_mode" => {}
+            // Unless it is set, its value is the present time.
+            "timestamp" => self.code.keep(Lifelong::Setting),
+            _ if optional_setting(name).is_none() => self.code.keep(Lifelong::Setting),
+            _ => self.code.suspects.add(Suspect::Setting(name.into())),
+        }
+    }
+
+    /// A read leaves nothing, and finds the session's own value.
+    fn user_variable(&mut self, here: Cursor<'_, '_>, name: &str) {
+        self.code.causes_report = true;
         let is_condition = here.is(-1, b'(')
             || matches!(
                 here.word(-1),
                 "if" | "elseif" | "when" | "where" | "and" | "or" | "not" | "while" | "until"
             );
-        if self.clause == Clause::Targets || here.is(1, b':') || here.is(1, b'=') && !is_condition {
-            self.code.keep("sets a user variable");
+        let is_target = self.clause == Clause::Targets || here.is(1, b':');
+        if is_target || here.is(1, b'=') && !is_condition {
+            let name = plain(name.trim_matches(['`', '\'', '"']).as_bytes());
+            self.suspect(name.map(Suspect::Variable));
+        }
+    }
+
+    /// Notes state that a server can show only by its name. `None` stands for a name that is not plain.
+    fn suspect(&mut self, suspect: Option<Suspect>) {
+        match suspect {
+            Some(suspect) => self.code.suspects.add(suspect),
+            None => self.code.keep(Lifelong::Name),
+        }
+    }
+
+    /// The name at `here` as the body spells it, because the case of a table's name may count.
+    fn spelling(&self, here: Cursor<'_, '_>) -> Option<Box<str>> {
+        here.get(0).name()?;
+        let text = &self.body[self.spans[here.at].clone()];
+        let quoted = text
+            .strip_prefix(b"`")
+            .and_then(|rest| rest.strip_suffix(b"`"));
+        let double_quoted = || text.strip_prefix(b"\"")?.strip_suffix(b"\"");
+        plain(quoted.or_else(double_quoted).unwrap_or(text))
+    }
+
+    /// The table that follows `TEMPORARY TABLE`, which begins at `here`.
+    fn table(&self, here: Cursor<'_, '_>) -> Option<Suspect> {
+        let condition = (2..).take_while(|at| matches!(here.word(*at), "if" | "not" | "exists"));
+        let first = here.after(2 + condition.count());
+        let (schema, name) = if first.is(1, b'.') {
+            (self.spelling(first)?, self.spelling(first.after(2))?)
+        } else {
+            ("".into(), self.spelling(first)?)
+        };
+        Some(Suspect::Table { schema, name })
+    }
+
+    /// Notes that the code runs the text of the expression at `text`.
+    fn dynamic_sql(&mut self, text: Cursor<'_, '_>) {
+        if text.is_composed_write() {
+            self.code.causes_report = true;
+            self.code.suspects.add(Suspect::Composed);
+        } else {
+            self.code.keep(Lifelong::DynamicSql);
         }
     }
 
@@ -150,10 +270,10 @@ impl Reader {
         if is_qualified {
             // MariaDB's Oracle mode: `sequence.nextval`.
             if matches!(name, "nextval" | "currval") {
-                self.code.keep("uses a sequence");
+                self.code.keep(Lifelong::OtherState);
             }
         } else if here.is(1, b':') && here.is(2, b'=') && !self.locals.contains(name) {
-            self.code.keep(SETS);
+            self.setting(name);
         } else {
             self.keyword(here);
         }
@@ -161,16 +281,23 @@ impl Reader {
 
     fn function(&mut self, here: Cursor<'_, '_>, name: &str) {
         match name {
-            "get_lock" | "service_get_read_locks" | "service_get_write_locks" => {
-                self.code.keep("takes a lock")
+            "get_lock" => self.suspect(lock(here)),
+            // The session may be pinned by this lock.
+            "release_lock" => lock(here)
+                .into_iter()
+                .for_each(|it| self.code.suspects.add(it)),
+            "service_get_read_locks" | "service_get_write_locks" => {
+                self.code.keep(Lifelong::Library)
             }
-            "connection_id" | "ps_current_thread_id" => self.code.keep("uses the connection's id"),
-            "nextval" | "setval" | "lastval" => self.code.keep("uses a sequence"),
-            "last_insert_id" if !here.is(2, b')') => self.code.keep("sets LAST_INSERT_ID()"),
+            "connection_id" | "ps_current_thread_id" => self.code.note_connection_id(here),
+            "nextval" | "setval" | "lastval" => self.code.keep(Lifelong::OtherState),
+            // A server restores the id after a function or trigger, and the session reads it after a
+            // CALL.
+            "last_insert_id" if !here.is(2, b')') => self.inserts = true,
             "last_insert_id" => self.code.reads_numbers |= !self.has_inserted,
             "row_count" | "found_rows" if !self.has_counted => {
                 self.code.reads_numbers = true;
-                self.code.keep("reads the counts of the statement before");
+                self.code.keep(Lifelong::EarlierResult);
             }
             _ => {}
         }
@@ -200,19 +327,64 @@ impl Reader {
             "from" if self.clause == Clause::Targets && self.depth == 0 => {
                 self.clause = Clause::Other
             }
-            "create" | "alter" | "drop" | "truncate" | "rename" => self.code.writes = true,
-            "temporary" if before != "drop" => self.code.keep("makes a temporary table"),
-            "prepare" | "execute" => self.code.keep("runs SQL that it puts together"),
-            "handler" if !matches!(before, "continue" | "exit" | "undo") => {
-                self.code.keep("opens a HANDLER")
+            "start" if here.word(1) == "transaction" => self.sets_next_transaction = false,
+            "create" | "alter" | "drop" | "truncate" | "rename" => {
+                self.code.writes = true;
+                // The question would miss a temporary table under its new name.
+                let has_table = |it: &Suspect| matches!(it, Suspect::Table { .. });
+                if word == "rename" && self.code.suspects.iter().any(has_table) {
+                    self.code.keep(Lifelong::Name);
+                }
             }
-            "xa" | "backup" if here.is(-1, b';') || matches!(before, "begin" | "then" | "else") => {
-                self.code.keep("takes a lock");
+            // The session may be pinned by this table.
+            "temporary" if before == "drop" => {
+                (self.table(here).into_iter()).for_each(|it| self.code.suspects.add(it))
             }
-            "value" if matches!(before, "next" | "previous") => self.code.keep("uses a sequence"),
+            "temporary" if matches!(before, "create" | "replace") => {
+                self.code.causes_report = true;
+                self.suspect(self.table(here));
+            }
+            "prepare" if matches!(before, "deallocate" | "drop") => self.has_open_statement = false,
+            "prepare" if here.word(2) == "from" => {
+                self.has_open_statement = true;
+                self.dynamic_sql(here.after(3));
+            }
+            "execute" if here.word(1) == "immediate" => self.dynamic_sql(here.after(2)),
+            // The statement is the client's, or that of another routine.
+            "execute" if begins_statement(here) && !self.code.is_dynamic() => {
+                self.code.keep(Lifelong::DynamicSql)
+            }
+            "handler" if here.word(2) == "open" || here.is(2, b'.') && here.word(4) == "open" => {
+                self.code.keep(Lifelong::OtherState)
+            }
+            "xa" | "backup" if begins_statement(here) => self.code.keep(Lifelong::OtherState),
+            "value" if matches!(before, "next" | "previous") => {
+                self.code.keep(Lifelong::OtherState)
+            }
             _ => {}
         }
     }
+}
+
+fn begins_statement(here: Cursor<'_, '_>) -> bool {
+    here.begins_statement() || matches!(here.word(-1), "do" | "repeat")
+}
+
+/// The lock that the call at `here` names, if its first argument is a plain string.
+fn lock(here: Cursor<'_, '_>) -> Option<Suspect> {
+    match here.get(2) {
+        Word::String(name) if here.is(3, b',') || here.is(3, b')') => {
+            Some(Suspect::Lock(format!("'{}'", plain(name)?).into()))
+        }
+        _ => None,
+    }
+}
+
+/// The name, if it means the same within any quotes, in any character set and `sql_mode`.
+fn plain(name: &[u8]) -> Option<Box<str>> {
+    let is_plain = |byte: &u8| (b' '..=b'~').contains(byte) && !b"'\"`\\".contains(byte);
+    let is_usable = (1..=64).contains(&name.len()) && name.iter().all(is_plain);
+    is_usable.then(|| String::from_utf8_lossy(name).into())
 }
 
 #[cfg(test)]
@@ -224,28 +396,81 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_on_the_connection_keeps_it() {
+    fn what_no_question_shows_pins_for_life() {
         for body in [
-            "CREATE TEMPORARY TABLE t AS SELECT 1",
-            "SELECT p INTO @p FROM prices",
-            "SELECT a, b FROM t INTO result, @b",
-            "IF x THEN SET @msg = 'a'; SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = @msg; END IF",
-            "SELECT @n := 1",
-            "CALL p(1, @out)",
-            "GET DIAGNOSTICS CONDITION 1 @e = MESSAGE_TEXT",
-            "BEGIN DECLARE CONTINUE HANDLER FOR NOT FOUND SET @done = 1; END",
-            "SET foreign_key_checks = 0",
-            "SET result = 1, sql_mode = ''",
-            "SET @@session.time_zone = '+01:00'",
             "SET ROLE admin",
-            "DO GET_LOCK('job', 0)",
+            "SET sql_log_bin = 0",
+            "SET TRANSACTION READ ONLY",
+            "DO GET_LOCK(CONCAT('job', id), 0)",
+            "BEGIN CREATE TEMPORARY TABLE t (a INT); ALTER TABLE t RENAME TO u; END",
             "EXECUTE IMMEDIATE q",
-            "RETURN connection_id()",
+            "EXECUTE IMMEDIATE CONCAT('CREATE TEMPORARY TABLE ', t, ' (a INT)')",
+            "BEGIN PREPARE s FROM 'DELETE FROM t'; EXECUTE s; END",
+            "HANDLER t OPEN",
+            "DELETE FROM context WHERE id = connection_id()",
             "RETURN ROW_COUNT()",
-            "BEGIN SELECT 'it's'; SET @a = 1; SELECT 'it's'; END",
             "nextval(`demo`.`s`)",
         ] {
             assert!(read(body).keeps.is_some(), "{body}");
+        }
+    }
+
+    #[test]
+    fn other_state_is_suspected_by_its_name() {
+        for (body, expected) in [
+            (
+                "CREATE TEMPORARY TABLE T AS SELECT 1",
+                r#"Table { schema: "", name: "T" }"#,
+            ),
+            (
+                "CREATE TEMPORARY TABLE IF NOT EXISTS `A`.t (a INT)",
+                r#"Table { schema: "A", name: "t" }"#,
+            ),
+            ("SELECT a, b FROM t INTO result, @B", r#"Variable("b")"#),
+            ("IF x THEN SET @`a b` = 'a'; END IF", r#"Variable("a b")"#),
+            ("SELECT @n := 1", r#"Variable("n")"#),
+            ("CALL p(1, @out)", r#"Variable("out")"#),
+            (
+                "GET DIAGNOSTICS CONDITION 1 @e = MESSAGE_TEXT",
+                r#"Variable("e")"#,
+            ),
+            (
+                "DECLARE CONTINUE HANDLER FOR NOT FOUND SET @done = 1",
+                r#"Variable("done")"#,
+            ),
+            (
+                "SET result = 1, SESSION foreign_key_checks = 0",
+                r#"Setting("foreign_key_checks")"#,
+            ),
+            (
+                "SET @@session.time_zone = '+01:00'",
+                r#"Setting("time_zone")"#,
+            ),
+            ("DO GET_LOCK('Job', 0)", r#"Lock("'Job'")"#),
+            (
+                "EXECUTE IMMEDIATE CONCAT('UPDATE ', t, ' SET a = 1')",
+                "Composed",
+            ),
+            (
+                "BEGIN SET @s = CONCAT('DROP TABLE ', t); PREPARE s FROM @s; EXECUTE s; DROP PREPARE s; END",
+                r#"Variable("s") Composed"#,
+            ),
+        ] {
+            let code = read(body);
+            let found = Vec::from_iter(code.suspects.iter().map(|it| format!("{it:?}")));
+            assert_eq!((code.keeps, &*found.join(" ")), (None, expected), "{body}");
+        }
+    }
+
+    #[test]
+    fn a_lost_escape_is_noticed_wherever_it_hides_code() {
+        for (body, expected) in [
+            ("SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'can't'", true),
+            ("BEGIN SELECT '''; SET @a = 1; SELECT '''; END", true),
+            (r"BEGIN SELECT 'a\'; CALL p; SELECT 'b'; END", true),
+            ("INSERT INTO log VALUES ('insert', 'of a row: 50 %')", false),
+        ] {
+            assert_eq!(may_be_garbled(body.as_bytes(), ""), expected, "{body}");
         }
     }
 
@@ -254,13 +479,17 @@ mod tests {
         for body in [
             "BEGIN DECLARE a, b DECIMAL(5, 2); SET a = f(1, 2), b = 2, result = 3; END",
             "BEGIN DECLARE s TEXT CHARACTER SET utf8mb4; SELECT v INTO s FROM t WHERE w = @w; END",
-            "SET NEW.changed = NOW()",
+            "SET NEW.changed = NOW(), NEW.process = CONNECTION_ID()",
+            "INSERT INTO audit (handler, execute, prepare, temporary) VALUES (1, 2, 3, 4)",
+            "BEGIN SET TRANSACTION READ ONLY; START TRANSACTION; COMMIT; END",
+            "BEGIN UPDATE numbers SET n = LAST_INSERT_ID(n + 1); RETURN LAST_INSERT_ID(); END",
             "UPDATE t SET v = 1, w = 'SET @a = 1'",
             "IF @quiet IS NULL OR @quiet = 0 THEN INSERT INTO log (who) VALUES (@who); END IF",
             "SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'no'",
             "BEGIN DECLARE EXIT HANDLER FOR SQLEXCEPTION ROLLBACK; DELETE FROM t; SELECT ROW_COUNT(); END",
         ] {
-            assert_eq!(read(body).keeps, None, "{body}");
+            let code = read(body);
+            assert!(code.keeps.is_none() && code.suspects.is_empty(), "{body}");
         }
     }
 

@@ -18,7 +18,7 @@ mod schemas;
 mod set;
 mod similarity;
 
-pub use code::{is_mysql_builtin, read_mysql_code};
+pub use code::{is_mysql_builtin, may_be_garbled, read_mysql_code};
 pub use command::{MysqlCommand, SessionValue, TlsVariable};
 pub use files::local_files;
 pub use found_rows::{FoundRows, Offset, skipped_rows};
@@ -32,7 +32,7 @@ pub use nearest::{
 pub use quoting::without_double_quoted;
 pub use set::{
     ACCESS_MODE, ExecutedSets, ISOLATION, MysqlSet, NAMES, NAMES_COLLATE, SetStatements,
-    SettingChanges, UserAssignment, UserLiteral, optional_setting,
+    SettingChanges, UserAssignment, UserLiteral, optional_setting, setting_literal,
 };
 
 use super::{Effects, ScanOptions, StatementFacts};

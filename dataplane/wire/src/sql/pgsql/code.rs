@@ -1,12 +1,9 @@
 //! Bodies in SQL and PL/pgSQL.
 
 use super::lexer::Lexer;
-use super::{composed, functions};
-use crate::sql::Effects;
-use crate::sql::code::{Code, Cursor, Word};
-
-/// The most tokens that are searched for the end of a call or statement.
-const REACH: usize = 2000;
+use super::{SessionChange, composed, functions};
+use crate::sql::code::{Code, Cursor, REACH, Word, lower};
+use crate::sql::{Effects, Lifelong, Suspect};
 
 /// Statements that change data.
 const WRITES: &[&str] = &[
@@ -32,12 +29,6 @@ const WRITES: &[&str] = &[
     "truncate",
 ];
 
-const SETS: &str = "changes a setting";
-const USES_PROCESS: &str = "uses the state of the server process";
-
-/// The entry in a statement's calls that stands for the dynamic SQL of its DO block.
-pub const DYNAMIC_SQL_CALL: &str = "execute dynamic sql";
-
 /// The origin of a scanned text.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
@@ -48,24 +39,15 @@ enum Source {
     Clauses,
 }
 
-impl Source {
-    /// Notes state that the server can be asked for. In a literal, that state only makes the code
-    /// count as dynamic SQL.
-    fn leaves(self, reason: &'static str, code: &mut Code) {
-        if self == Self::Body {
-            code.keep(reason);
-        } else {
-            code.is_dynamic = true;
-        }
-    }
-}
-
 /// Reads the body of a function, a procedure or a `DO` block.
 #[must_use]
 pub fn read_pgsql_code(body: &[u8]) -> Code {
     let mut code = Code::default();
     read(body, Source::Body, &mut code);
-    code.names = super::names::of_body(body, code.is_dynamic);
+    code.names = super::names::of_body(body);
+    if code.is_dynamic() {
+        code.names.open();
+    }
     code.finished()
 }
 
@@ -81,16 +63,19 @@ pub fn note_pgsql_call(name: &str, code: &mut Code) {
         call.effects
     });
     code.reads_numbers |= effects.contains(Effects::LAST_INSERT_ID);
-    if name.starts_with("set_config") || name == "set_limit" {
-        code.keep(SETS);
-    } else if effects.contains(Effects::LOCK) {
-        code.keep("takes an advisory lock");
+    code.stores_id |= name == "pg_backend_pid";
+    if name.starts_with("set_config") {
+        code.keep(Lifelong::Setting);
+    } else if name == "set_limit" {
+        note_setting("pg_trgm.similarity_threshold".into(), code);
+    } else if effects.intersects(Effects::LOCK | Effects::MAY_UNPIN) {
+        code.suspects.add(Suspect::AdvisoryLock);
     } else if effects.contains(Effects::CALLS_UNKNOWN) || name.starts_with("crosstab") {
-        code.keep("runs SQL that it is given");
-    } else if effects.contains(Effects::SEED) || name == "pg_backend_pid" {
-        code.keep(USES_PROCESS);
-    } else if effects.contains(Effects::HIDDEN) {
-        code.hide(USES_PROCESS);
+        code.suspects.add(Suspect::Anything);
+    } else if effects.contains(Effects::SEED) {
+        code.keep(Lifelong::OtherState);
+    } else if effects.contains(Effects::HIDDEN) && name != "pg_backend_pid" {
+        code.keep(Lifelong::Library);
     }
 }
 
@@ -101,14 +86,10 @@ pub fn is_pgsql_builtin(name: &str) -> bool {
 }
 
 fn read(body: &[u8], source: Source, code: &mut Code) {
-    let (mut lexer, mut spans) = (Lexer::new(body, false), Vec::new());
-    let words = Word::all(|| {
-        let (token, span) = lexer.next_with_span();
-        spans.push(span);
-        token
-    });
+    let mut lexer = Lexer::new(body, false);
+    let (words, spans) = Word::all(body, || lexer.next_with_span());
     if lexer.has_escaped_names() {
-        code.keep("has a name with Unicode escapes");
+        code.keep(Lifelong::Unreadable);
     }
     for at in 0..words.len() {
         let here = Cursor { words: &words, at };
@@ -116,18 +97,18 @@ fn read(body: &[u8], source: Source, code: &mut Code) {
             continue;
         };
         if name == "pg_temp" {
-            source.leaves("uses a temporary object", code);
+            code.suspects.add(Suspect::Temporary);
         }
         if here.is(1, b'(') {
             call(here, name, source, code);
         } else if name == "set_config" && source != Source::Body {
-            code.keep(SETS);
+            code.keep(Lifelong::Setting);
         }
         if !here.is(-1, b'.') {
             keyword(here, source, code);
         }
     }
-    if source == Source::Body && code.is_dynamic {
+    if source == Source::Body && code.is_dynamic() {
         (code.writes, code.sets_locally) = (true, true);
         let texts = composed::texts(body, &words, &spans);
         let has_clauses = texts.iter().any(|text| composed::lacks_set_clause(text));
@@ -150,24 +131,83 @@ fn call(here: Cursor<'_, '_>, name: &str, source: Source, code: &mut Code) {
     if is_plain && functions::is_grammar(name.as_bytes(), before.as_bytes()) || before == "into" {
         return;
     }
-    let is_literal = source != Source::Body;
-    let takes_lock = || {
-        functions::lookup(name.as_bytes()).is_some_and(|call| call.effects.contains(Effects::LOCK))
-    };
-    if is_literal && (here.is(-1, b'%') && !is_insert_target(here) || takes_lock()) {
-        code.is_dynamic = true;
-    } else if name == "set_config" && is_local(here) {
-        code.sets_locally = true;
-        code.names_settings |= !matches!(here.get(2), Word::String(name) if !name.contains(&b'.'));
+    if source != Source::Body && here.is(-1, b'%') {
+        if !is_before_columns(here) {
+            code.suspects.add(Suspect::Anything);
+        }
+    } else if name == "pg_backend_pid" {
+        code.note_connection_id(here);
+    } else if name == "set_config" {
+        set_config(here, code);
     } else {
         note_pgsql_call(name, code);
     }
 }
 
-/// `INTO %I (…)`, `INTO %I.%I (…)`, `INTO name.%I (…)`.
-fn is_insert_target(here: Cursor<'_, '_>) -> bool {
-    here.word(-2) == "into"
-        || here.is(-2, b'.') && [-4, -5].iter().any(|at| here.word(*at) == "into")
+fn set_config(here: Cursor<'_, '_>, code: &mut Code) {
+    let name = match here.get(2) {
+        Word::String(name) if here.is(3, b',') => Some(lower(name)),
+        Word::String(name) if here.is(3, b':') && here.is(6, b',') => Some(lower(name)),
+        _ => None,
+    };
+    // The last argument may be an expression that is true.
+    code.sets_locally = true;
+    match name {
+        _ if is_local(here) => code.names_settings |= name.is_none_or(|name| name.contains('.')),
+        // `format()` may complete the name.
+        Some(name) if !name.is_empty() => note_setting(name.into(), code),
+        _ => code.keep(Lifelong::Setting),
+    }
+}
+
+/// Notes a change of the setting `name` that outlasts the transaction.
+fn note_setting(name: String, code: &mut Code) {
+    match name.as_str() {
+        "seed" => code.keep(Lifelong::OtherState),
+        // Its value does not tell whether it was set.
+        "session_authorization" => code.suspects.add(Suspect::Anything),
+        _ => match SessionChange::unread(name) {
+            SessionChange::Unread(name) => code.suspects.add(Suspect::Setting(name.into())),
+            SessionChange::Local(_) => {}
+            _ => code.keep(Lifelong::Setting),
+        },
+    }
+}
+
+/// Reads the SET or RESET that begins at `verb`.
+fn set(verb: Cursor<'_, '_>, code: &mut Code) {
+    let is_scoped = verb.word(1) == "session" && !verb.is(2, b'.');
+    let first = verb.after(1 + usize::from(is_scoped));
+    let mut name = first.get(0).name().unwrap_or_default().to_owned();
+    let mut end = first.after(1);
+    while end.is(0, b'.') {
+        name = format!("{name}.{}", end.get(1).name().unwrap_or("?"));
+        end = end.after(2);
+    }
+    let is_whole = end.is(0, b'=') || end.is(0, b';') || matches!(end.word(0), "to" | "from");
+    let name = match name.as_str() {
+        "all" => return code.suspects.add(Suspect::Setting("".into())),
+        "characteristics" => return code.suspects.add(Suspect::Anything),
+        "authorization" => "session_authorization",
+        "names" => "client_encoding",
+        "role" => "role",
+        "schema" => "search_path",
+        "time" => "timezone",
+        name if is_whole => name,
+        _ => "",
+    };
+    note_setting(name.into(), code);
+}
+
+/// Whether the parenthesis after a `%I` holds columns: `INTO %I (…)`, `ON %I.%I (…)`.
+fn is_before_columns(here: Cursor<'_, '_>) -> bool {
+    let precedes_table = |at: &isize| {
+        matches!(
+            here.word(*at),
+            "into" | "table" | "exists" | "on" | "references"
+        )
+    };
+    precedes_table(&-2) || here.is(-2, b'.') && [-4, -5].iter().any(precedes_table)
 }
 
 /// Whether the last argument of a `set_config` is the constant `true`.
@@ -203,47 +243,45 @@ fn keyword(here: Cursor<'_, '_>, source: Source, code: &mut Code) {
         }
         "set" if matches!(next, "constraints" | "transaction") => {}
         "set" if source == Source::Clauses && may_be_clause(here) => {}
-        "set" | "reset" | "discard" if begins => code.keep(SETS),
-        "listen" if begins => source.leaves("listens", code),
-        "prepare" | "deallocate" if begins => source.leaves("prepares a statement", code),
+        "set" | "reset" if begins => set(here, code),
+        // The full check also notices that the proxy's prepared statements are gone.
+        "discard" | "deallocate" if begins => code.suspects.add(Suspect::Anything),
+        "listen" | "unlisten" if begins => code.suspects.add(Suspect::Listen),
+        "prepare" if begins => code.suspects.add(Suspect::Prepare),
         "load"
             if begins
                 && (has_argument
                     || source != Source::Body && (here.is(1, b'%') || here.is(1, b'$'))) =>
         {
-            code.hide("loads a library")
+            code.keep(Lifelong::Library)
         }
-        "do" if begins && (has_argument || next == "language") => code.keep("runs a block"),
+        "do" if begins && (has_argument || next == "language") => code.keep(Lifelong::Unreadable),
         "do" if begins && !matches!(next, "nothing" | "update") => {
-            source.leaves("runs a block", code)
+            code.suspects.add(Suspect::Anything)
         }
-        "hold" if before == "with" => source.leaves("opens a cursor WITH HOLD", code),
+        "hold" if before == "with" => code.suspects.add(Suspect::HoldCursor),
         "temp" | "temporary"
             if matches!(before, "create" | "replace" | "local" | "global" | "into")
                 && (before != "into" || here.get(1).name().is_some_and(|next| next != "from"))
                 && !is_dropped_at_commit(here) =>
         {
-            source.leaves("makes a temporary object", code);
+            code.suspects.add(Suspect::Temporary);
         }
-        "pg_settings" if before == "update" || here.word(-3) == "update" => code.keep(SETS),
+        "pg_settings" if before == "update" || here.word(-3) == "update" => {
+            code.keep(Lifelong::Setting)
+        }
         "pg_settings" => code.reads_settings = true,
         "execute" if matches!(next, "function" | "procedure" | "on") => {}
         "execute" => match constant_of_execute(here).filter(|_| source == Source::Body) {
             Some(text) => read(&text, Source::Literals, code),
-            None => code.is_dynamic = true,
+            None if here.after(1).is_composed_write() => code.suspects.add(Suspect::Composed),
+            None => code.suspects.add(Suspect::Anything),
         },
         _ => {}
     }
     // `UPDATE pg_catalog.pg_settings`.
     if word == "pg_catalog" && here.word(2) == "pg_settings" {
-        keyword(
-            Cursor {
-                at: here.at + 2,
-                ..here
-            },
-            source,
-            code,
-        );
+        keyword(here.after(2), source, code);
     }
 }
 
@@ -293,37 +331,121 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_outlives_the_transaction_keeps_the_connection() {
+    fn what_no_question_shows_pins_for_life() {
         for body in [
-            "BEGIN PERFORM set_config('app.t', t, false); END",
-            "SELECT pg_catalog.set_config('app.t', 'a', NOT true)",
-            "BEGIN IF x THEN /* c */ SET ROLE limited; END IF; END",
-            "RESET ALL",
-            "BEGIN CREATE TEMP TABLE t (i int); END",
-            "CREATE TABLE pg_temp.t (i int)",
-            "SELECT 1 INTO TEMP t",
-            "SELECT pg_advisory_lock(1)",
-            "SELECT pg_backend_pid()",
-            "BEGIN LISTEN news; END",
+            "BEGIN PERFORM set_config('app.' || k, t, false); END",
+            "SELECT pg_backend_pid() FROM t WHERE pid = pg_backend_pid()",
             "UPDATE pg_catalog.pg_settings SET setting = 'a'",
-            "DECLARE c CURSOR WITH HOLD FOR SELECT 1",
-            "BEGIN EXECUTE 'SET ROLE x'; END",
             "BEGIN EXECUTE 'SET ' || name || ' = 1'; END",
-            "BEGIN EXECUTE 'SE' || 'T a.b = ' || v; END",
+            "BEGIN EXECUTE 'SET app.user_' || name || ' = 1'; END",
+            "BEGIN EXECUTE format('SET app.%I = 1', name); END",
+            "BEGIN EXECUTE format('SELECT set_config(''app.%s'', $1, false)', name); END",
             "BEGIN q := format('RESET %s', name); EXECUTE q; END",
-            "BEGIN EXECUTE 'SELECT ''' || f(v, '''') || '''; SET a.b = 1'; END",
-            "BEGIN EXECUTE E'SELECT 1;\\nSET a.b = ' || v; END",
-            "BEGIN EXECUTE 'SELECT set_config(''a.b'', ' || v || ', false)'; END",
             "BEGIN EXECUTE format('SELECT %I($1, $2, false)', 'set_config'); END",
-            "BEGIN q := 'UPDATE ' || t; EXECUTE 'SET a.b = ' || v; END",
             "BEGIN IF TG_OP = 'UPDATE' THEN EXECUTE 'SET ' || v; END IF; END",
             "BEGIN EXECUTE 'SELECT setseed(' || v || ')'; END",
             "BEGIN EXECUTE 'DO $x$ BEGIN ' || v || ' END $x$'; END",
-            "BEGIN EXECUTE q; LISTEN news; END",
-            "SELECT * FROM crosstab(q)",
+            "BEGIN EXECUTE 'LOAD ' || quote_literal(v); END",
         ] {
             assert!(read_pgsql_code(body.as_bytes()).keeps.is_some(), "{body}");
         }
+    }
+
+    #[test]
+    fn other_state_is_suspected_by_its_kind_and_name() {
+        for (statements, expected) in [
+            (
+                "PERFORM set_config('App.T', t, false)",
+                r#"Setting("app.t")"#,
+            ),
+            (
+                "PERFORM set_config('a.b'::text, 'a', NOT true)",
+                r#"Setting("a.b")"#,
+            ),
+            (
+                "IF x THEN /* c */ SET ROLE limited; END IF",
+                r#"Setting("role")"#,
+            ),
+            ("SET SESSION TIME ZONE 'UTC'", r#"Setting("timezone")"#),
+            ("RESET ALL", r#"Setting("")"#),
+            ("CREATE TEMP TABLE t (i int)", "Temporary"),
+            ("CREATE TABLE pg_temp.t (i int)", "Temporary"),
+            ("SELECT 1 INTO TEMP t", "Temporary"),
+            ("PERFORM pg_advisory_lock(1)", "AdvisoryLock"),
+            (
+                "EXECUTE 'DECLARE c CURSOR WITH HOLD FOR SELECT 1'",
+                "HoldCursor",
+            ),
+            (
+                "EXECUTE format('SET search_path TO %I', s)",
+                r#"Setting("search_path")"#,
+            ),
+            (
+                "EXECUTE 'SE' || 'T a.b = ' || v",
+                r#"Setting("a.b") Anything"#,
+            ),
+            (
+                "EXECUTE E'SELECT 1;\\nSET a.b = ' || v",
+                r#"Setting("a.b") Anything"#,
+            ),
+            ("EXECUTE q; LISTEN news", "Listen Anything"),
+            ("PERFORM * FROM crosstab(q)", "Anything"),
+            ("EXECUTE format('SELECT %I(1)', q)", "Anything"),
+            ("EXECUTE format('SELECT %L', q) || r", "Anything"),
+            ("EXECUTE 'SET LOCAL work_mem = ' || v", "Anything"),
+            (
+                "EXECUTE 'SELECT set_config(''a.b'', ' || v || ', true)'",
+                "Anything",
+            ),
+            (
+                "EXECUTE q; RAISE NOTICE 'reset of % is done', t",
+                "Anything",
+            ),
+            ("IF action = 'load' THEN EXECUTE q; END IF", "Anything"),
+            (
+                "q := 'DELETE FROM t'; IF a THEN q := b; END IF; EXECUTE q",
+                "Anything",
+            ),
+            (
+                "EXECUTE 'UPDATE ' || quote_ident(t) || ' SET ' || c || ' = 1'",
+                "Composed",
+            ),
+            (
+                "EXECUTE format('UPDATE %I ' || 'SET a = $1', t)",
+                "Composed",
+            ),
+            ("EXECUTE 'UPDATE t '\n 'SET a = ' || v", "Composed"),
+            (
+                "q := 'UPDATE ' || t; q := q || ' SET a = 1'; EXECUTE q",
+                "Composed",
+            ),
+            (
+                "c := 'SET a = 1'; EXECUTE concat('UPDATE ', t, c)",
+                "Composed",
+            ),
+            (
+                "EXECUTE 'ALTER ROLE ' || r || ' SET search_path = app'",
+                "Composed",
+            ),
+            (
+                "EXECUTE format('CREATE INDEX ON %I (%s)', t, c)",
+                "Composed",
+            ),
+            (
+                "EXECUTE 'CREATE TEMP TABLE ' || t || ' ()'",
+                "Temporary Composed",
+            ),
+        ] {
+            let code = read_pgsql_code(format!("BEGIN {statements}; END").as_bytes());
+            let found = Vec::from_iter(code.suspects.iter().map(|it| format!("{it:?}")));
+            assert_eq!(
+                (code.keeps, &*found.join(" ")),
+                (None, expected),
+                "{statements}"
+            );
+        }
+        let code = read_pgsql_code(b"BEGIN EXECUTE 'SELECT mine(' || v || ')'; END");
+        assert!(code.writes && code.calls.contains(&"mine".into()));
     }
 
     #[test]
@@ -337,40 +459,13 @@ mod tests {
             "BEGIN PERFORM set_config('app.t', f(a, b), true); END",
             "CREATE TEMP TABLE t (i int) ON COMMIT DROP",
             "SELECT pg_advisory_xact_lock(1)",
+            "INSERT INTO log VALUES (pg_backend_pid())",
+            "SELECT query FROM pg_stat_activity WHERE pid = pg_backend_pid()",
             "BEGIN EXECUTE format('INSERT INTO %I.%I (a) VALUES ($1)', s, t) USING new.a; END",
         ] {
             let code = read_pgsql_code(body.as_bytes());
-            assert_eq!((code.keeps, code.is_dynamic), (None, false), "{body}");
+            assert!(code.keeps.is_none() && code.suspects.is_empty(), "{body}");
         }
-    }
-
-    #[test]
-    fn the_server_is_asked_if_an_execute_is_the_only_fault() {
-        for statements in [
-            "EXECUTE q",
-            "EXECUTE format('SELECT %s', q)",
-            "EXECUTE format('SELECT %I(1)', q)",
-            "EXECUTE format('SELECT %L', q) || r",
-            "EXECUTE 'CREATE TEMP TABLE t (i int)'",
-            "EXECUTE 'SELECT pg_advisory_lock(' || n || ')'",
-            "EXECUTE 'UPDATE ' || quote_ident(t) || ' SET ' || c || ' = 1'",
-            "EXECUTE format('UPDATE %I ' || 'SET a = $1', t)",
-            "EXECUTE 'UPDATE t '\n 'SET a = ' || v",
-            "q := 'UPDATE ' || t; q := q || ' SET a = 1'; EXECUTE q",
-            "c := 'SET a = 1'; EXECUTE concat('UPDATE ', t, c)",
-            "EXECUTE 'INSERT INTO ' || t || ' VALUES (1) ON CONFLICT (a) DO UPDATE SET a = 2'",
-            "EXECUTE 'ALTER ROLE ' || r || ' SET search_path = app'",
-            "EXECUTE 'SET LOCAL work_mem = ' || v",
-            "EXECUTE 'SELECT set_config(''a.b'', ' || v || ', true)'",
-            "EXECUTE q; RAISE NOTICE 'reset of % is done', t",
-            "IF action = 'load' THEN EXECUTE q; END IF",
-        ] {
-            let code = read_pgsql_code(format!("BEGIN {statements}; END").as_bytes());
-            assert_eq!((code.keeps, code.is_dynamic), (None, true), "{statements}");
-        }
-        let code = read_pgsql_code(b"BEGIN EXECUTE 'SELECT mine(' || v || ')'; END");
-        assert!(code.writes && code.calls.contains(&"mine".into()));
-        assert!(read_pgsql_code(b"BEGIN EXECUTE 'LOAD ' || quote_literal(v); END").hides_state);
     }
 
     #[test]

@@ -1,14 +1,15 @@
 //! The objects that DDL changes, and the code that it gives them.
 //!
-//! A statement that is not understood may change anything.
+//! A statement that is not understood may lead any name to the code that exists.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::code::read_pgsql_code;
+use super::composed;
 use super::lexer::Lexer;
 use crate::sql::code::{Code, Cursor, Word};
-use crate::sql::{NameKey, Names, StatementClass, StatementFacts};
+use crate::sql::{NameKey, Names, StatementClass, StatementFacts, Suspect};
 
 /// The longest text that is read.
 const MAX_TEXT: usize = 1 << 20;
@@ -21,6 +22,11 @@ const WITHOUT_CODE: &str =
     "database group on publication role schema subscription tablespace temp temporary user";
 /// The words with which `ALTER TABLE` lets other names lead to the table's code.
 const LINKS: &str = "attach inherit references";
+/// The words of a statement that may bring code, or a sequence's cache, which its text does not show.
+const UNSEEN_CODE: &str = "aggregate cache extension function language procedure routine";
+/// The words of composed DDL that may lead a name to the code behind another.
+const COMPOSED_LINKS: &str =
+    "attach inherit inherits like partition policy references rename rule trigger view";
 
 /// The changes that one or more DDL statements make to stored code.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -37,6 +43,8 @@ pub struct Definition {
     pub routines: BTreeSet<DefinedRoutine>,
     /// The new code itself may have effects on a session, or its text does not tell.
     pub may_have_effects: bool,
+    /// The `targets` may now lead to any code that exists, as after a RENAME.
+    pub may_reach_all: bool,
     /// Code may have been dropped.
     pub drops: bool,
     /// The database of a `DROP DATABASE … WITH (FORCE)`.
@@ -104,6 +112,7 @@ impl Definition {
             .extend(other.trigger_functions.iter().cloned());
         self.routines.extend(other.routines.iter().cloned());
         self.may_have_effects |= other.may_have_effects;
+        self.may_reach_all |= other.may_reach_all;
         self.drops |= other.drops;
         if self.calls.len().max(self.routines.len()) > MAX_ROUTINES {
             *self = Self::default();
@@ -118,12 +127,7 @@ impl Definition {
 
     fn read_text(&mut self, sql: &[u8], is_block: bool) {
         let mut lexer = Lexer::new(sql, false);
-        let mut spans = Vec::new();
-        let words = Word::all(|| {
-            let (token, span) = lexer.next_with_span();
-            spans.push(span);
-            token
-        });
+        let (words, spans) = Word::all(sql, || lexer.next_with_span());
         if lexer.has_escaped_names() {
             return self.note_unknown();
         }
@@ -140,6 +144,9 @@ impl Definition {
                 _ => false,
             }
         };
+        if (0..words.len()).any(|at| is_verb(&at) && words[at].plain() == "execute") {
+            self.read_composed(sql, &composed::texts(sql, &words, &spans));
+        }
         for start in (0..words.len()).filter(is_verb) {
             let is_end = |at: &usize| words[*at] == Word::Symbol(b';') || is_verb(at);
             let end = (start + 1..words.len()).find(is_end).unwrap_or(words.len());
@@ -149,9 +156,36 @@ impl Definition {
                 spans: &spans[start..end],
             };
             if self.read_statement(&statement, is_block).is_none() {
-                self.note_unknown();
+                self.read_unclear(&statement);
             }
         }
+    }
+
+    /// Reads a statement that is not understood.
+    fn read_unclear(&mut self, statement: &Statement<'_, '_>) {
+        self.targets.open();
+        self.may_reach_all = true;
+        self.may_have_effects |=
+            statement.word(0) == "do" || UNSEEN_CODE.split(' ').any(|word| statement.has(word));
+        self.note_code(&statement.code_after(0));
+    }
+
+    /// Judges the dynamic SQL of a `block` by the `texts` of its literals. The polls find what the
+    /// computed parts define.
+    fn read_composed(&mut self, block: &[u8], texts: &[Vec<u8>]) {
+        let literals = String::from_utf8_lossy(&texts.join(&b' ')).to_lowercase();
+        let has_word_of = |list| {
+            let mut words =
+                literals.split(|symbol: char| !symbol.is_alphanumeric() && symbol != '_');
+            words.any(|word| is_among(word, list))
+        };
+        let code = read_pgsql_code(block);
+        let is_plain = code.suspects.iter().all(|it| *it == Suspect::Composed);
+        self.targets.open();
+        self.calls.extend(code.calls);
+        self.may_reach_all |= has_word_of(COMPOSED_LINKS);
+        self.may_have_effects |=
+            !is_plain || code.keeps.is_some() || code.names_settings || has_word_of(UNSEEN_CODE);
     }
 
     /// Returns `None` if the statement is not understood.
@@ -161,7 +195,8 @@ impl Definition {
             ("do", _) if !is_block && statement.has_known_language() => {
                 self.read_text(statement.body(1).or_else(|| statement.body(3))?, true);
             }
-            ("do" | "execute", _) => return None,
+            ("do", _) => return None,
+            ("execute", _) => {}
             ("drop", "database") if statement.has("force") => {
                 self.forced_drop = super::exclusive_database(statement.sql);
             }
@@ -208,7 +243,7 @@ impl Definition {
                 _ => {}
             }
         }
-        self.may_have_effects |= statement.follows("rename", "to");
+        self.may_reach_all |= statement.follows("rename", "to");
         // The code that the relation already has matters only if it gets new users, or may be gone.
         let is_linked =
             statement.word(0) == "alter" && LINKS.split(' ').any(|word| statement.has(word));

@@ -5,9 +5,8 @@ use crate::sql::Names;
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
 
-/// The names in a routine's body. A body that `is_dynamic` needs no complete list, because the
-/// server is asked for leftover state.
-pub(super) fn of_body(body: &[u8], is_dynamic: bool) -> Names {
+/// The names in a routine's body.
+pub(super) fn of_body(body: &[u8]) -> Names {
     let (mut lexer, mut names) = (Lexer::new(body, false), Names::default());
     let (mut strings, mut executes) = (Vec::new(), false);
     loop {
@@ -22,7 +21,7 @@ pub(super) fn of_body(body: &[u8], is_dynamic: bool) -> Names {
     }
     for text in strings.into_iter().filter(|_| executes) {
         names.add_pgsql_string(text);
-        if !is_dynamic && takes_a_name(text) {
+        if takes_a_name(text) {
             names.open();
         }
     }

@@ -148,9 +148,7 @@ pub enum OnSuccess {
     Begin,
     /// The rows hold the current values of session settings.
     ReadSettings,
-    /// If there are no rows, the state that pinned the session is gone.
-    Unpin,
-    /// The connection has been checked after dynamic SQL. Holds the findings once they arrive.
+    /// The server has answered a question about its state. Holds the findings once they arrive.
     Check(Option<Findings>),
 }
 

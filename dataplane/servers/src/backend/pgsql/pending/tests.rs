@@ -106,13 +106,13 @@ fn what_fails_has_not_happened() {
     assert!(pending.is_idle());
     // After a Query fails, its ReadyForQuery is still due.
     pending.push(PendingResponse {
-        on_success: OnSuccess::Unpin,
+        on_success: OnSuccess::ReadSettings,
         ..PendingResponse::new(Expects::Query)
     });
     assert!(matches!(
         pending.fail(),
         Some(PendingResponse {
-            on_success: OnSuccess::Unpin,
+            on_success: OnSuccess::ReadSettings,
             ..
         })
     ));

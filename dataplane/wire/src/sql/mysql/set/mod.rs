@@ -62,8 +62,7 @@ impl SettingChanges {
             let Some(index) = self.computed.iter().position(|at| *at == place) else {
                 return Some(variable.clone());
             };
-            let (kind, name) = variables::find(variable.0)?;
-            kind.literal_of_told(name, values.get(index)?.as_deref())
+            setting_literal(variable.0, values.get(index)?.as_deref())
         };
         Self {
             variables: self
@@ -138,6 +137,14 @@ pub fn optional_setting(variable: &str) -> Option<&'static str> {
         (Kind::ReadOnly, _) => Some(ACCESS_MODE),
         (_, name) => Some(name),
     }
+}
+
+/// The key of `variable` in [`SettingChanges`], and the literal for the value that a server has
+/// `told`. `None` if the value cannot be restored on another connection.
+#[must_use]
+pub fn setting_literal(variable: &str, told: Option<&str>) -> Option<(&'static str, String)> {
+    let (kind, name) = variables::find(variable)?;
+    kind.literal_of_told(name, told)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,7 +3,7 @@
 use super::{FOREIGN_NAME, Lead, MAX_DEPTH, Statement};
 use crate::sql::code::lower;
 use crate::sql::keyword::Keyword;
-use crate::sql::pgsql::code::{DYNAMIC_SQL_CALL, is_pgsql_builtin, read_pgsql_code};
+use crate::sql::pgsql::code::{is_pgsql_builtin, read_pgsql_code};
 use crate::sql::pgsql::functions;
 use crate::sql::{Effects, StatementClass};
 
@@ -103,9 +103,11 @@ impl<'a> Statement<'a> {
     /// Adds the effects of a DO block's body, which runs at once.
     pub(super) fn hidden(&mut self, body: &[u8]) {
         let code = read_pgsql_code(body);
-        if code.keeps.is_some() || code.names_settings {
+        if code.keeps.is_some() {
             self.effects |= Effects::HIDDEN;
         }
+        self.suspects.join(&code.suspects);
+        self.names_settings |= code.names_settings;
         if code.reads_numbers {
             self.effects |= Effects::LAST_INSERT_ID;
         }
@@ -121,13 +123,6 @@ impl<'a> Statement<'a> {
         }
         for name in code.calls.iter().filter(|name| !is_pgsql_builtin(name)) {
             self.calls_unknown(name.as_bytes());
-        }
-        if code.is_dynamic && code.keeps.is_none() {
-            self.calls_unknown(DYNAMIC_SQL_CALL.as_bytes());
-            // At the limit of names, the marker for dynamic SQL may be lost.
-            if self.calls.len() == CALLS {
-                self.effects |= Effects::HIDDEN;
-            }
         }
     }
 }

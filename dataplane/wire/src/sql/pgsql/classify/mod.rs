@@ -11,7 +11,7 @@ use super::session::SessionChange;
 use super::similarity::{self, Similarity};
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
-use crate::sql::{Effects, Hints, StatementClass, StatementFacts};
+use crate::sql::{Effects, Hints, StatementClass, StatementFacts, Suspect, Suspects};
 
 /// Deeper parentheses are not followed: such a statement is never a plain read.
 const MAX_DEPTH: u32 = 1000;
@@ -138,6 +138,10 @@ struct Statement<'a> {
     /// The unknown functions that the statement calls. An empty name stands for code without a
     /// name.
     calls: Vec<Box<str>>,
+    /// The state that a DO block may leave.
+    suspects: Suspects,
+    /// A DO block sets a custom setting for its transaction.
+    names_settings: bool,
     /// The qualifier before the dot of `name`, or of the next name.
     qualifier: Option<&'a [u8]>,
     /// The name is a table, an alias or a type, so parentheses after it are not a call.
@@ -317,6 +321,9 @@ impl<'a> Statement<'a> {
         if matches!(self.class, StatementClass::Read | StatementClass::Neutral) {
             self.effects |= self.questions.finish();
         }
+        if self.suspects.are_too_many() {
+            self.effects |= Effects::HIDDEN;
+        }
         if self.temporary {
             self.effects |= Effects::TEMP_TABLE;
         }
@@ -337,6 +344,13 @@ impl<'a> Statement<'a> {
         scan.add(self.class, self.effects);
         scan.writes = writes;
         scan.leaves_locks &= had_locks || !only_sets;
+        scan.suspects.join(&self.suspects);
+        if !self.suspects.iter().all(Suspect::is_explicit) {
+            scan.names.open();
+        }
+        if self.names_settings {
+            scan.changes.push(SessionChange::Local(String::new()));
+        }
         for name in self.calls.drain(..) {
             if !scan.calls.contains(&name) {
                 scan.calls.push(name);

@@ -1,0 +1,126 @@
+//! Asks a server which of the suspected state a connection has. MySQL lists no session state to an
+//! ordinary account, so each question needs a name.
+
+use quorumsql_wire::sql::quote::mysql_identifier;
+use quorumsql_wire::sql::{SettingChanges, Suspect, setting_literal};
+
+use super::call::BrokenBackend;
+use super::{Backend, Product};
+
+/// The errors of SHOW CREATE TABLE without a temporary table: no such schema or table, or no privilege.
+/// A temporary table needs none, even if a definer's routine has made it.
+const NO_TABLE: [u16; 4] = [1044, 1049, 1142, 1146];
+
+/// The server's answer to a check.
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// The suspects that exist. A setting is among them only if it cannot follow the session.
+    pub found: Vec<Suspect>,
+    /// The suspects for which the server has given no answer.
+    pub unanswered: Vec<Suspect>,
+    /// The settings that have other values than the connection was known to have.
+    pub changes: SettingChanges,
+}
+
+impl Backend {
+    /// Asks about `suspects`, in one round trip.
+    pub async fn check(&mut self, suspects: Vec<Suspect>) -> Result<Findings, BrokenBackend> {
+        let mut queries = Vec::new();
+        // The constant keeps the query valid if only tables are suspected.
+        let mut columns = vec!["1".to_owned()];
+        for suspect in &suspects {
+            match suspect {
+                Suspect::Table { schema, name } => {
+                    let (schema, name) = (mysql_identifier(schema), mysql_identifier(name));
+                    queries.push(format!("SHOW CREATE TABLE {schema}.{name}"));
+                }
+                _ => columns.extend(self.columns(suspect)),
+            }
+        }
+        // MariaDB forgets the error for a missing table only at a statement that names a table.
+        let from = if queries.is_empty() {
+            ""
+        } else {
+            " FROM (SELECT 1) AS t"
+        };
+        queries.push(format!(
+            "SELECT {} AS c{from} LIMIT 1",
+            columns.join(" AS c, ")
+        ));
+        let mut tables = self.try_select_rows(&queries).await?;
+        let row = tables.pop().and_then(Result::ok).unwrap_or_default();
+        let mut values = row.into_iter().skip(1);
+        let mut tables = tables.into_iter();
+
+        let mut findings = Findings::default();
+        for suspect in suspects {
+            let exists = match &suspect {
+                Suspect::Table { .. } => match tables.next() {
+                    Some(Ok(mut row)) => row
+                        .drain(..)
+                        .nth(1)
+                        .map(|definition| ascii(definition).starts_with("CREATE TEMPORARY")),
+                    Some(Err(code)) if NO_TABLE.contains(&code) => Some(false),
+                    _ => None,
+                },
+                Suspect::Setting(name) => (values.next().zip(values.next()))
+                    .map(|values| !self.follow(name, values, &mut findings.changes)),
+                _ => values.next().map(|value| ascii(value) != "0"),
+            };
+            match exists {
+                Some(true) => findings.found.push(suspect),
+                Some(false) => {}
+                None => findings.unanswered.push(suspect),
+            }
+        }
+        Ok(findings)
+    }
+
+    /// The expressions that show a suspect other than a table.
+    fn columns(&self, suspect: &Suspect) -> Vec<String> {
+        match suspect {
+            Suspect::Lock(name) => vec![format!("IS_USED_LOCK({name}) <=> CONNECTION_ID()")],
+            Suspect::Variable(name) => vec![self.state.settings.user_variable_differs(name)],
+            Suspect::Setting(name) => {
+                // MariaDB has the longer names only from 11.1 on.
+                let name = match (self.state.product, &**name) {
+                    (Product::Mariadb, "transaction_isolation") => "tx_isolation",
+                    (Product::Mariadb, "transaction_read_only") => "tx_read_only",
+                    (_, name) => name,
+                };
+                // The cast makes the values independent of `character_set_results`.
+                let column = |scope| format!("CAST(@@{scope}.{name} AS BINARY)");
+                vec![column("SESSION"), column("GLOBAL")]
+            }
+            _ => vec!["0".into()],
+        }
+    }
+
+    /// Adds the setting's value to `changes` if it is new. Returns `false` if that value cannot be
+    /// restored on another connection.
+    fn follow(
+        &self,
+        name: &str,
+        (value, global): (Option<String>, Option<String>),
+        changes: &mut SettingChanges,
+    ) -> bool {
+        let Some((key, literal)) = setting_literal(name, value.as_deref()) else {
+            return false;
+        };
+        // An `init_connect` may have given the connection other values than the global ones.
+        let began_with_globals = self.state.setup.is_none() && self.may_be_reset_for_others();
+        let is_unchanged = match self.state.settings.variables.get(key) {
+            Some(known) => *known == literal,
+            None => began_with_globals && value == global,
+        };
+        if !is_unchanged {
+            changes.variables.push((key, literal));
+        }
+        true
+    }
+}
+
+/// An ASCII value without the zeros that a `character_set_results` such as utf16 adds.
+fn ascii(value: Option<String>) -> String {
+    value.unwrap_or_default().replace('\0', "")
+}

@@ -1,0 +1,194 @@
+//! The check after a transaction: asks the server about the state that stored code may have left, and
+//! about locks that may have ended. [`quorumsql_servers::sharing`] explains the mechanism.
+
+use std::time::Duration;
+
+use quorumsql_servers::backend::mysql::check::Findings;
+use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql, Product};
+use quorumsql_servers::pins::mysql::{ConnectionAffinity, LockList, SelectCount, TemporaryList};
+use quorumsql_servers::pins::{Pin, PinSet, Release};
+use quorumsql_servers::pool::PooledConnection;
+use quorumsql_wire::sql::{Suspect, Suspects};
+
+use super::MysqlSession;
+use super::connection::number;
+use super::pins::MAX_LOCKS;
+use super::relay::RunningRequest;
+use crate::frontend::drive::Next;
+use crate::session::mysql::state::SessionState;
+
+/// How long a check may take. A session ends without its answer, so a busy server must have time.
+const CHECK_LIMIT: Duration = Duration::from_secs(10);
+
+impl SessionState {
+    /// Notes that a statement, even a failed one, may have left the `suspects` on `server`.
+    #[cold]
+    pub(super) fn suspect(&mut self, server: &mut Backend, suspects: &Suspects) {
+        if suspects.has(&Suspect::Composed) {
+            server.state.leave(Leftovers::OfSession);
+        }
+        let affinity = &mut self.affinity;
+        for suspect in suspects.iter().filter(|suspect| suspect.is_explicit()) {
+            affinity.suspects.add(suspect.clone());
+            affinity.pins.add(Pin::Unchecked);
+        }
+        if affinity.suspects.are_too_many() {
+            affinity.note_hidden_state(Pin::StoredCode);
+        }
+    }
+
+    /// Whether an answer about the suspects can free the connection. The code may have dropped the
+    /// table, or released the lock, that pins the session.
+    #[inline]
+    fn has_due_suspects(&self) -> bool {
+        const ASKED: PinSet = PinSet::of(&[Pin::Temporary, Pin::NamedLock]);
+        let pins = self.affinity.pins;
+        pins.has(Pin::Unchecked) && pins.without(ASKED).release() == Release::AfterCheck
+    }
+
+    /// Whether a check is due. It waits for the end of a transaction, which keeps the connection
+    /// anyway.
+    #[inline]
+    pub(super) fn has_question(&self) -> bool {
+        let affinity = &self.affinity;
+        let has_unchecked_locks = affinity.pins.has(Pin::NamedLock)
+            && affinity.lock_list == LockList::Unchecked
+            && (!affinity.pins.in_transaction() || affinity.locks.len() > MAX_LOCKS / 2);
+        has_unchecked_locks || self.has_due_suspects()
+    }
+
+    /// Whether an idle session should ask its server.
+    pub(super) fn may_check(&self) -> bool {
+        self.has_question() && !self.affinity.pins.in_transaction()
+    }
+
+    /// Whether to ask right after a command. The check must not replace warnings or a count that the
+    /// client is about to read. But a client whose every call has a warning must not keep the connection
+    /// from those who wait.
+    #[inline]
+    pub(super) fn must_check(&self, running: &RunningRequest) -> bool {
+        let pins = self.affinity.pins;
+        let may_ask = || {
+            !pins.has(Pin::Warnings)
+                || self.check_keeps_warnings(&running.server)
+                || self.has_due_suspects() && running.server.is_wanted()
+        };
+        self.has_question()
+            && !pins.has(Pin::FoundRows)
+            && may_ask()
+            && running.request.command.runs()
+            && running.server.state.kills.is_empty()
+    }
+
+    /// MariaDB keeps its warnings as long as no statement names a table.
+    fn check_keeps_warnings(&self, server: &Backend) -> bool {
+        let is_table = |suspect: &Suspect| matches!(suspect, Suspect::Table { .. });
+        server.state.product == Product::Mariadb && !self.affinity.suspects.iter().any(is_table)
+    }
+
+    /// Takes out all that the check asks about. The texts cannot tell which locks the session has:
+    /// GET_LOCK may have failed, and a lock must be released as often as it was taken.
+    fn take_questions(&mut self) -> Vec<Suspect> {
+        let mut questions = Vec::new();
+        if self.has_due_suspects() {
+            self.affinity.pins.remove(Pin::Unchecked);
+            questions.extend(std::mem::take(&mut self.affinity.suspects).iter().cloned());
+        }
+        let locks = self.affinity.locks.iter().cloned();
+        questions.extend(locks.map(Suspect::Lock));
+        questions.sort_unstable();
+        questions.dedup();
+        questions
+    }
+}
+
+impl MysqlSession {
+    /// Asks the server, and then keeps or releases the connection.
+    pub(super) async fn check(&mut self, mut server: PooledConnection<Mysql>) -> Next {
+        let state = &mut self.state;
+        if state.has_due_suspects() && !state.check_keeps_warnings(&server) {
+            state.affinity.pins.remove(Pin::Warnings);
+        }
+        let before = state.affinity.pins;
+        let asks_count =
+            state.affinity.count == SelectCount::Unreported && state.has_due_suspects();
+        let questions = state.take_questions();
+        let asked = Box::pin(async {
+            // A procedure's SELECT may have a count that only the connection knows.
+            if asks_count {
+                let count = server.select_row("SELECT FOUND_ROWS() LIMIT 1").await?;
+                state.found_rows = count
+                    .into_iter()
+                    .flatten()
+                    .next()
+                    .as_deref()
+                    .and_then(number);
+                state.affinity.count = SelectCount::Known;
+            }
+            server.check(questions.clone()).await
+        });
+        let Ok(Ok(findings)) = self.core.ctx.ticker().guard(CHECK_LIMIT, asked).await else {
+            // Without an answer, the session counts as pinned.
+            self.state.affinity.pins = before;
+            return self.lose_held();
+        };
+        state.note_internal_select();
+        state.apply(&findings.changes);
+        server.state.settings.apply(&findings.changes);
+        // The proxy never restores a variable that the hostgroup ignores.
+        let setup = server.state.setup.as_deref();
+        let spoils = (findings.changes.variables.iter())
+            .any(|(name, _)| setup.is_some_and(|setup| setup.ignores(name)));
+        follow(&mut state.affinity, &questions, findings);
+        // The report of a temporary table may have covered that of another change.
+        if spoils || before.has(Pin::Temporary) && !state.affinity.pins.has(Pin::Temporary) {
+            server.state.leave(Leftovers::OfSession);
+        }
+        if let Some(facts) = self.suspected_by.take() {
+            let ConnectionAffinity { pins, tickets, .. } = &mut state.affinity;
+            let schema = &state.settings.schema;
+            (self.core).note_found_pins((*pins, tickets), server.hostgroup(), schema, &facts);
+        }
+        self.keep_or_release(server)
+    }
+}
+
+/// Pins the session by what the server has shown, and ends the pins that it has not shown.
+fn follow(affinity: &mut ConnectionAffinity, questions: &[Suspect], findings: Findings) {
+    let name_of = |suspect: &Suspect| match suspect {
+        Suspect::Table { schema, name } => {
+            Some((Some(schema.as_bytes().into()), name.as_bytes().into()))
+        }
+        _ => None,
+    };
+    if let TemporaryList::Complete(tables) = &mut affinity.temporary {
+        let asked: Vec<_> = questions.iter().filter_map(name_of).collect();
+        tables.retain(|table| !asked.contains(table));
+        affinity.pins.set(Pin::Temporary, !tables.is_empty());
+    }
+    affinity.locks.clear();
+    if affinity.lock_list == LockList::Unchecked {
+        affinity.lock_list = LockList::Checked;
+    }
+    if findings
+        .unanswered
+        .iter()
+        .any(|suspect| matches!(suspect, Suspect::Lock(_)))
+    {
+        affinity.lock_list = LockList::Incomplete;
+    }
+    for suspect in findings.found.into_iter().chain(findings.unanswered) {
+        match suspect {
+            Suspect::Lock(name) => affinity.locks.push(name),
+            Suspect::Table { .. } => {
+                affinity.pins.add(Pin::Temporary);
+                if let TemporaryList::Complete(tables) = &mut affinity.temporary {
+                    tables.extend(name_of(&suspect));
+                }
+            }
+            _ => affinity.note_hidden_state(Pin::StoredCode),
+        }
+    }
+    let has_locks = affinity.lock_list == LockList::Incomplete || !affinity.locks.is_empty();
+    affinity.pins.set(Pin::NamedLock, has_locks);
+}

@@ -1,0 +1,203 @@
+//! The check after a transaction: asks the server about the state that stored code may have left, and
+//! about pins that may have ended. [`quorumsql_servers::sharing`] explains the mechanism.
+//!
+//! Suspected settings are read like any setting whose value no text shows ([`super::unread`]).
+
+use std::rc::Rc;
+
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::backend::pgsql::check::{Findings, Question};
+use quorumsql_servers::backend::pgsql::pending::OnSuccess;
+use quorumsql_servers::backend::pgsql::settings::affects_literals;
+use quorumsql_servers::pins::{Pin, PinSet};
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::sqlstate;
+use quorumsql_wire::sql::{Suspect, Suspects};
+
+use super::{AttachedServer, PgsqlCore, PgsqlSession};
+
+/// What a session does not know about its connection.
+#[derive(Default)]
+pub(super) struct Check {
+    /// The askable pins whose causes stored code may have left.
+    suspected: PinSet,
+    /// Dynamic SQL may have left anything.
+    suspects_anything: bool,
+    /// The cause of a pin may be gone: a lock must be released as often as it was taken, a dropped
+    /// table may not be the temporary one, and a rollback undoes what its transaction created.
+    pub(super) may_have_ended: bool,
+    /// The latest statement with suspects. The pins that a check finds are attributed to it.
+    text: Option<Rc<KnownStatement>>,
+    /// The question that was sent last.
+    asked: Option<Question>,
+    /// A cancel request has hit that question once.
+    was_cancelled: bool,
+}
+
+impl Check {
+    /// The next question for a session with these `pins`, outside a transaction.
+    fn question(&self, pins: PinSet) -> Option<Question> {
+        // Other state keeps the connection anyway.
+        if (pins
+            .without(PinSet::ASKABLE)
+            .without(PinSet::of(&[Pin::Unchecked])))
+        .has_state()
+        {
+            return None;
+        }
+        let own = pins.within(PinSet::ASKABLE);
+        if !self.suspected.is_empty() || self.may_have_ended && !own.is_empty() {
+            let mut asked = self.suspected;
+            asked.join(own);
+            Some(Question::Kinds(asked))
+        } else if !own.is_empty() {
+            // A reset would take state from a client that can keep it.
+            None
+        } else if self.suspects_anything {
+            Some(Question::Everything)
+        } else {
+            pins.has(Pin::Untrusted).then_some(Question::Reset)
+        }
+    }
+}
+
+impl AttachedServer {
+    /// Notes that a message which is sent now may leave the `suspects`, whether or not it succeeds.
+    #[cold]
+    pub(super) fn suspect(&mut self, suspects: &Suspects, text: Option<&Rc<KnownStatement>>) {
+        for suspect in suspects.iter() {
+            match suspect {
+                Suspect::Setting(name) => {
+                    self.conn.state.has_other_literals |= affects_literals(name);
+                    self.doubt(name, &self.conn.state.settings.clone());
+                }
+                Suspect::Composed => self.distrust(),
+                Suspect::Anything => {
+                    self.distrust();
+                    self.check.suspects_anything = true;
+                    self.check.may_have_ended = true;
+                    // Plans may be made under settings that end with the transaction.
+                    self.conn.state.has_other_literals = true;
+                }
+                _ => self.check.suspected.join(PinSet::of_suspect(suspect)),
+            }
+        }
+        self.note_unchecked();
+        if let Some(text) = text {
+            self.check.text = Some(Rc::clone(text));
+        }
+    }
+
+    fn distrust(&mut self) {
+        self.pins.add(Pin::Untrusted);
+        self.conn.state.has_doubtful_seed = true;
+        // A reset would undo `init_connect`, and a reserved connection is never reset under its client.
+        let is_kept = self.conn.is_reserved() || self.conn.state.init_connect().is_some();
+        self.pins.add_if(Pin::DynamicSql, is_kept);
+    }
+
+    fn note_unchecked(&mut self) {
+        let is_unchecked = self.check.suspects_anything || !self.check.suspected.is_empty();
+        self.pins.set(Pin::Unchecked, is_unchecked);
+    }
+
+    /// Sends the next question, and returns whether there is one.
+    #[cold]
+    pub(super) fn send_check(&mut self) -> bool {
+        let Some(question) = self.check.question(self.pins) else {
+            return false;
+        };
+        self.check.asked = Some(question);
+        self.check.may_have_ended = false;
+        let mut batch = Vec::new();
+        self.conn.state.encode_check(question, &mut batch);
+        self.send_internal_command(OnSuccess::Check(None), |out| out.extend_from_slice(&batch));
+        true
+    }
+
+    /// Whether the server works on the check, and on nothing of the client's.
+    pub(super) fn is_checking(&self) -> bool {
+        let head = self.conn.due.head();
+        head.is_some_and(|head| matches!(head.on_success, OnSuccess::Check(_)))
+    }
+
+    /// Keeps the check's row until the server has committed a reset.
+    #[cold]
+    pub(super) fn on_check_row(&mut self, body: &[u8]) {
+        if let Some(head) = self.conn.due.head_mut() {
+            head.on_success = OnSuccess::Check(Findings::decode(body));
+        }
+    }
+
+    /// Pins the session by what the server has shown, and ends the pins that it has not shown.
+    #[cold]
+    pub(super) fn on_checked(&mut self, core: &PgsqlCore, findings: Findings) {
+        if let Some(count) = findings.statements {
+            self.conn.state.prepared.verify_count(count);
+        }
+        self.check.was_cancelled = false;
+        match self.check.asked.take() {
+            Some(Question::Kinds(asked)) => {
+                self.pins = self.pins.without(asked);
+                self.check.suspected = PinSet::default();
+            }
+            // The state has prevented the reset, so the question is repeated when that state is gone.
+            Some(Question::Everything) if !findings.pins.is_empty() => {}
+            Some(Question::Reset) => {
+                self.conn.state.settings = self.conn.state.opened.clone();
+                self.trust();
+            }
+            _ => self.trust(),
+        }
+        self.note_unchecked();
+        self.pins.join(findings.pins);
+        self.note_found_pins(core);
+    }
+
+    fn trust(&mut self) {
+        self.check.suspects_anything = false;
+        self.pins.remove(Pin::Untrusted);
+    }
+
+    /// Attributes new pins to the latest statement with suspects, and to its stored code.
+    pub(super) fn note_found_pins(&mut self, core: &PgsqlCore) {
+        if let Some(text) = self.check.text.as_deref().filter(|_| self.pins.has_state()) {
+            let pins = (self.pins, &mut self.tickets);
+            core.note_found_pins(pins, self.conn.hostgroup(), "", text);
+        }
+    }
+}
+
+impl PgsqlSession {
+    /// Handles a question that the server has not answered.
+    #[cold]
+    pub(super) fn on_failed_check(&mut self, fields: &ErrorFields) {
+        let Some(server) = &mut self.server else {
+            return;
+        };
+        // A cancel request may have been meant for the statement before the check.
+        let is_cancelled = fields.code == sqlstate::QUERY_CANCELED;
+        if is_cancelled && !std::mem::replace(&mut server.check.was_cancelled, true) {
+            server.check.may_have_ended = true;
+            return;
+        }
+        if let Some(Question::Kinds(pins)) = server.check.asked {
+            // The suspects count as found until a later question is answered.
+            let statements = None;
+            return server.on_checked(&self.core, Findings { pins, statements });
+        }
+        // Nothing would ever end a pin, so the connection is closed instead.
+        server.conn.tainted = true;
+        server.trust();
+        server.note_unchecked();
+        server.pins.remove(Pin::Sequence);
+        tracing::warn!(
+            session.id = self.entry.id(),
+            cause = fields.message,
+            "server connection is closed: its state after dynamic SQL cannot be checked"
+        );
+        let text = "server connection closed: any session state that dynamic SQL left is lost";
+        let warning = ErrorFields::warning("01000", text).detail(&*fields.message);
+        self.encode_to_client(|out| warning.encode(out));
+    }
+}
