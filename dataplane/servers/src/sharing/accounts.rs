@@ -19,6 +19,10 @@ use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The time after which a login is tried again on a full server.
 const RETRY_FULL_AFTER: Duration = Duration::from_secs(2);
+/// How long a query on a full server waits for a worker that has a connection.
+const PICKUP_LIMIT: Duration = Duration::from_secs(1);
+/// How long such a query may take a client's connection.
+const ERRAND_LIMIT: Duration = Duration::from_secs(10);
 /// MySQL's `ER_CON_COUNT_ERROR`.
 const TOO_MANY_CONNECTIONS: u16 = 1040;
 /// How long the monitor stays out of a database that a client is about to drop, rename or copy.
@@ -299,7 +303,22 @@ impl<'a> Accounts<'a> {
                 Protocol::Pgsql => key.scope.to_string(),
             },
         };
-        errand::ask(self.catalogs, self.database, lender, sql).await
+        let given_up = async {
+            let never = std::future::pending::<()>();
+            let _is_over = (self
+                .catalogs
+                .worker
+                .ticker()
+                .guard(PICKUP_LIMIT, pin!(never)))
+            .await;
+        };
+        let asked = errand::ask(
+            (self.catalogs, self.database),
+            lender,
+            (sql, ERRAND_LIMIT),
+            given_up,
+        );
+        asked.await.ok().map(|(rows, _)| rows)
     }
 
     async fn connect(&mut self, who: AccountKind) -> Result<ProbeConnection, Failure> {

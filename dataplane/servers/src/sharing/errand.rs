@@ -1,13 +1,14 @@
-//! Runs a catalog reader's queries on the clients' connections while the server has no room for the
-//! reader's login.
+//! Runs a catalog reader's query on a client's connection. The reader posts the query as an *errand*,
+//! and the first worker that has a connection runs it: one of the pool, or one that a session has set
+//! aside (`hold`).
 //!
-//! Closing a connection to make room would not do: on a server that other programs have filled, they
-//! take the place. So the reader posts each query as an *errand*, and the first worker that has a
-//! connection runs it. That connection is in the pool, or a session has set it aside (`hold`).
+//! That spares a PostgreSQL poll its login, and serves all queries while the server is full. Closing a
+//! connection to make room would not do: on a server that other programs have filled, they take the
+//! place.
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorumsql_config::Protocol;
 use quorumsql_io::{Ticker, driver};
@@ -19,34 +20,39 @@ use super::state::{ReaderPhase, State};
 use super::{Catalogs, MAX_ANSWER};
 use crate::pool::{Dialect, Lender, Pool, PooledConnection};
 
-/// How long the reader waits for a worker that has a connection.
-const PICKUP_LIMIT: Duration = Duration::from_secs(1);
-/// The time after which the connection is closed because its server does not answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
-
 /// A query that waits for a connection.
 pub(super) struct Errand {
     lender: Arc<Lender>,
     sql: String,
+    /// The time after which the connection is closed because its server does not answer.
+    limit: Duration,
     /// The workers that are looking for a connection in their pools.
     workers: Vec<usize>,
-    answer: oneshot::Sender<Rows>,
+    answer: oneshot::Sender<(Rows, Duration)>,
 }
 
-/// Has `sql` run on a connection of `lender`. Returns `None` if no worker has one, or if the query
-/// fails: the error may be due to the connection's last client, and so proves nothing.
+/// Why an errand has no answer.
+pub(super) enum Unanswered {
+    NoConnection,
+    /// The error may be due to the connection's last client, and so proves nothing.
+    Failed,
+}
+
+/// Has `sql` run within `limit` on a connection of `lender`, if a worker finds one before `given_up`.
+/// Returns the rows, and the time that the server has taken.
 pub(super) async fn ask(
-    catalogs: &Rc<Catalogs>,
-    database: &Arc<Database>,
+    (catalogs, database): (&Rc<Catalogs>, &Arc<Database>),
     lender: Lender,
-    sql: &str,
-) -> Option<Rows> {
+    (sql, limit): (&str, Duration),
+    given_up: impl Future<Output = ()>,
+) -> Result<(Rows, Duration), Unanswered> {
     let (answer, mut answered) = oneshot::channel();
     {
         let state = &mut *database.state.lock();
         state.errand = Some(Errand {
             lender: Arc::new(lender),
             sql: sql.into(),
+            limit,
             workers: Vec::new(),
             answer,
         });
@@ -54,12 +60,15 @@ pub(super) async fn ask(
     }
     // The statements and connections that wait for a verdict make their workers look too.
     database.attempts.send_replace(());
-    let ticker = catalogs.worker.ticker();
-    if let Ok(rows) = ticker.guard(PICKUP_LIMIT, &mut answered).await {
-        return rows.ok();
+    tokio::select! {
+        biased;
+        answer = &mut answered => return answer.or(Err(Unanswered::Failed)),
+        () = given_up => {}
     }
-    database.state.lock().errand = None;
-    answered.await.ok()
+    if database.state.lock().errand.take().is_some() {
+        return Err(Unanswered::NoConnection);
+    }
+    answered.await.or(Err(Unanswered::Failed))
 }
 
 /// Lets this worker's pool run the database's errand, if there is one.
@@ -119,12 +128,13 @@ impl Errand {
         ticker: &Ticker,
         connection: &mut PooledConnection<D>,
     ) -> bool {
+        let began = Instant::now();
         let query = Box::pin(D::read_catalog(connection, &self.sql, MAX_ANSWER));
-        let Ok(Ok(rows)) = ticker.guard(ANSWER_LIMIT, query).await else {
+        let Ok(Ok(rows)) = ticker.guard(self.limit, query).await else {
             return false;
         };
         // The reader may have ended.
-        let _sent = rows.map(|rows| self.answer.send(rows));
+        let _sent = rows.map(|rows| self.answer.send((rows, began.elapsed())));
         true
     }
 }

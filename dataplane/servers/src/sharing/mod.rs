@@ -31,7 +31,6 @@
 //! its own, at which the readers of a server take turns (`quota`), or else on a client's (`errand`).
 
 mod accounts;
-mod borrowed;
 mod budget;
 mod catalog;
 mod database;

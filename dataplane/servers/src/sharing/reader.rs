@@ -2,11 +2,12 @@
 //!
 //! A reader that has a turn at the server's [`Quota`] polls every two seconds. When another reader
 //! needs the turn, the reader ends, and the next statement that finds an old verdict starts a new
-//! one. That reader needs a turn only if it cannot confirm the verdict on a borrowed connection.
+//! one. That reader needs a turn only if it cannot confirm the verdict on a client's connection.
 //!
-//! Each attempt first waits for the server's budget (`budget`).
+//! A query has two [`Way`]s to a server. [`Step`] shows how a reader chooses between them.
 
 use std::collections::HashSet;
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,17 +19,16 @@ use quorumsql_wire::sql::NameKey;
 use tokio::sync::SemaphorePermit;
 
 use super::accounts::{Account, AccountKind, Accounts, Failure};
-use super::borrowed::{self, Outcome};
 use super::catalog::Catalog;
 use super::database::{Database, MAX_READERS};
+use super::errand::Unanswered;
 use super::mysql::changes::ChangeDetector;
-use super::progress::Progress;
+use super::progress::{Change, Progress};
 use super::quota::{Quota, Snapshot};
 use super::state::{Freshness, ReaderEvent, ReaderPhase, State};
 use super::verdicts::{Attempt, publish};
 use super::{Catalogs, errand, mysql, pgsql};
-use crate::backend::pgsql::Pgsql;
-use crate::pool::{DatabaseUse, Lender, PooledConnection};
+use crate::pool::{DatabaseUse, Lender};
 use crate::probe::ProbedServer;
 
 /// Ticks between two polls (two seconds).
@@ -41,6 +41,8 @@ const SLOW_ATTEMPT: Duration = Duration::from_secs(1);
 const LEAVE_LIMIT: Duration = Duration::from_secs(2);
 /// How many ticks a routine poll waits for an idle connection of the pool.
 const BORROW_TICKS: u64 = 5;
+/// How long a poll may take a client's connection.
+const BORROW_LIMIT: Duration = Duration::from_secs(2);
 /// How long a reader borrows no connection after a poll on one has failed. Each failure is a line
 /// in the server's log.
 const BORROW_PAUSE: Duration = Duration::from_secs(60);
@@ -78,10 +80,57 @@ pub(super) struct Memory {
     accounts: [Account; 2],
     /// The last attempt was slow, and had to give way.
     is_slow: bool,
-    /// The reader has kept no connection after its last attempt, so it first borrows one.
-    has_left: bool,
+    /// The way that the next attempt of a turn tries first.
+    way: Way,
     /// When a poll on a borrowed connection last failed.
     borrow_failed: Option<Instant>,
+}
+
+/// A way to the server.
+#[derive(Clone, Copy)]
+enum Way {
+    /// The reader's own connection, which needs a turn.
+    Own,
+    /// A client's connection (`errand`). It has that client's account, so a poll there can only confirm
+    /// the verdict. Any other answer is checked on the reader's own connection.
+    Borrowed,
+}
+
+/// What a reader does next for one server.
+///
+/// ```text
+///             no free turn                        confirmed
+/// AwaitBudget ───────────► PollWithoutTurn ───────────────────────► Leave
+///      │                          │                                   ▲
+///      └──────► AwaitTurn ◄───────┘                                   │
+///                   └─► Try(Borrowed) ─► Try(Own) ─► KeepTurn ────────┘
+///                             ▲                         │     turn is wanted
+///                             └──── next poll is due ───┘
+/// ```
+/// An attempt begins at `Try(Own)` while the reader has kept its connection.
+#[derive(Clone, Copy)]
+enum Step {
+    AwaitBudget,
+    PollWithoutTurn,
+    AwaitTurn,
+    Try(Way),
+    KeepTurn,
+    Leave,
+}
+
+/// A reader's permits of the server's [`Quota`].
+struct Turn<'q> {
+    slow: Option<SemaphorePermit<'q>>,
+    _permit: Option<SemaphorePermit<'q>>,
+}
+
+/// How an attempt on the reader's own connection has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AttemptEnd {
+    Answered,
+    Unanswered,
+    /// See [`Reader::limit`].
+    GaveWay,
 }
 
 /// Records that clients use the database under `name`, so that a PAUSE of it ends the reader.
@@ -141,6 +190,23 @@ fn is_drained(catalogs: &Catalogs, database: &Database, used: &DatabaseUse) -> b
         || rows.cutovers(key.protocol).is_closing(key.hostgroup)
 }
 
+impl Memory {
+    fn new(server: ProbedServer, former: Option<Box<Self>>) -> Box<Self> {
+        let schemas = former.map(|former| former.poll_state.mysql);
+        Box::new(Self {
+            server,
+            poll_state: PollState {
+                mysql: schemas.unwrap_or_default(),
+                ..PollState::default()
+            },
+            accounts: Default::default(),
+            is_slow: false,
+            way: Way::Own,
+            borrow_failed: None,
+        })
+    }
+}
+
 struct Reader<'a> {
     catalogs: &'a Rc<Catalogs>,
     database: &'a Arc<Database>,
@@ -152,44 +218,9 @@ impl Reader<'_> {
         loop {
             if let Some(server) = self.server() {
                 let former = memory.take_if(|memory| memory.server != server);
-                let memory = memory.get_or_insert_with(|| {
-                    Box::new(Memory {
-                        server,
-                        poll_state: PollState {
-                            mysql: former
-                                .map(|former| former.poll_state.mysql)
-                                .unwrap_or_default(),
-                            ..PollState::default()
-                        },
-                        accounts: Default::default(),
-                        is_slow: false,
-                        has_left: false,
-                        borrow_failed: None,
-                    })
-                });
-                let quota =
-                    (self.catalogs.databases).quota(memory.server.protocol, &memory.server.address);
-                if !self.await_budget(&quota).await {
+                let memory = memory.get_or_insert_with(|| Memory::new(server, former));
+                if self.serve(memory).await.is_break() {
                     break;
-                }
-                let is_crowded = !quota.has_free_turn();
-                if is_crowded {
-                    quota.note_crowded();
-                }
-                let Memory {
-                    server,
-                    poll_state,
-                    borrow_failed,
-                    ..
-                } = &mut **memory;
-                if !(is_crowded
-                    && self
-                        .confirm_on_borrowed(server, &quota, &mut poll_state.pgsql, borrow_failed)
-                        .await)
-                {
-                    // One borrowed poll is enough.
-                    memory.has_left &= !is_crowded;
-                    self.take_turn(memory, &quota).await;
                 }
             } else {
                 let attempt = Attempt::begin(&mut self.database.state.lock());
@@ -241,8 +272,81 @@ impl Reader<'_> {
         quota.admits(self.database.state.lock().requests.priority())
     }
 
-    /// Polls on a connection of the pool. Returns whether that has confirmed the verdict.
-    async fn confirm_on_borrowed(
+    /// Takes the [`Step`]s for one server. Breaks if no attempt is needed any more.
+    async fn serve(&self, memory: &mut Memory) -> ControlFlow<()> {
+        let Memory {
+            server,
+            poll_state,
+            accounts,
+            is_slow,
+            way,
+            borrow_failed,
+        } = memory;
+        let server = &*server;
+        let quota = &(self.catalogs.databases).quota(server.protocol, &server.address);
+        let mut accounts = Accounts::new(self.catalogs, self.database, server, accounts);
+        let mut turn = None;
+        let mut step = Step::AwaitBudget;
+        loop {
+            step = match step {
+                Step::AwaitBudget if !self.await_budget(quota).await => {
+                    return ControlFlow::Break(());
+                }
+                Step::AwaitBudget if quota.has_free_turn() => Step::AwaitTurn,
+                Step::AwaitBudget => Step::PollWithoutTurn,
+                Step::PollWithoutTurn => {
+                    quota.note_crowded();
+                    if self
+                        .confirm(server, quota, &mut poll_state.pgsql, borrow_failed)
+                        .await
+                    {
+                        Step::Leave
+                    } else {
+                        *way = Way::Own;
+                        Step::AwaitTurn
+                    }
+                }
+                Step::AwaitTurn => {
+                    turn = self.await_turn(server, quota, *is_slow).await;
+                    turn.as_ref().map_or(Step::Leave, |_| Step::Try(*way))
+                }
+                Step::Try(Way::Borrowed) => {
+                    if self
+                        .confirm(server, quota, &mut poll_state.pgsql, borrow_failed)
+                        .await
+                    {
+                        Step::KeepTurn
+                    } else if self.is_dismissed() {
+                        Step::Leave
+                    } else {
+                        Step::Try(Way::Own)
+                    }
+                }
+                Step::Try(Way::Own) => {
+                    let slow = turn.as_mut().and_then(|turn| turn.slow.take());
+                    let end = self.attempt(&mut accounts, poll_state, quota, slow).await;
+                    *is_slow = end == AttemptEnd::GaveWay;
+                    *way = if accounts.is_connected() {
+                        Way::Own
+                    } else {
+                        Way::Borrowed
+                    };
+                    match end {
+                        AttemptEnd::Answered => Step::KeepTurn,
+                        AttemptEnd::Unanswered | AttemptEnd::GaveWay => Step::Leave,
+                    }
+                }
+                Step::KeepTurn if self.keep_turn(server, quota).await => Step::Try(*way),
+                Step::KeepTurn | Step::Leave => break,
+            };
+        }
+        (self.database.state.lock()).note_reader(ReaderEvent::LeftTurn);
+        accounts.disconnect().await;
+        ControlFlow::Continue(())
+    }
+
+    /// Polls on a client's connection. Returns whether that has confirmed the verdict.
+    async fn confirm(
         &self,
         server: &ProbedServer,
         quota: &Arc<Quota>,
@@ -250,136 +354,116 @@ impl Reader<'_> {
         failed: &mut Option<Instant>,
     ) -> bool {
         let has_failed = failed.is_some_and(|at| at.elapsed() < BORROW_PAUSE);
-        if has_failed
-            || !progress.has_fingerprint()
-            || self.database.state.lock().requests.must_read
-        {
+        if has_failed || !progress.has_fingerprint() {
             return false;
         }
-        let Some(mut connection) = self.borrow(server).await else {
-            return false;
-        };
+        // The statement that has caused a routine poll runs first. It would otherwise open a second
+        // connection.
+        self.await_ticks(1).await;
         let (mut attempt, accounts) = {
             let state = &mut *self.database.state.lock();
+            if state.requests.must_read {
+                return false;
+            }
             (Attempt::begin(state), state.connections.accounts.clone())
-        };
-        if attempt.must_read {
-            progress.require_read();
-        }
-        let (ticker, asked) = (self.catalogs.worker.ticker(), Instant::now());
-        let outcome = borrowed::poll(&mut connection, ticker, progress, accounts.as_deref()).await;
-        attempt.charge(quota, attempt.priority, asked.elapsed());
-        // `DROP DATABASE` has closed the idle connections meanwhile, and waits for this one.
-        if self.database.state.lock().reader != ReaderPhase::Stopping {
-            connection.end_loan();
-        }
-        match outcome {
-            Outcome::Unchanged(snapshot) => {
-                attempt.snapshot = snapshot.map(|text| Snapshot::new(quota, asked, text));
-                let unchanged = Ok(ReadResult::default());
-                publish(self.catalogs, self.database, attempt, unchanged);
-                true
-            }
-            Outcome::Different => false,
-            Outcome::Failed => {
-                *failed = Some(Instant::now());
-                false
-            }
-        }
-    }
-
-    /// Takes a connection to the database from this worker's pool. A routine poll first lets
-    /// the statement that has caused it run, which would otherwise open a second connection.
-    async fn borrow(&self, server: &ProbedServer) -> Option<PooledConnection<Pgsql>> {
-        let ticker = self.catalogs.worker.ticker();
-        let until = ticker.now() + BORROW_TICKS;
-        tokio::select! {
-            biased;
-            () = self.urgent() => {}
-            () = ticker.next_tick() => {}
-        }
-        let given_up = async {
-            while ticker.now() < until {
-                tokio::select! {
-                    biased;
-                    // A login is quicker than the wait.
-                    () = self.urgent() => return,
-                    () = ticker.next_tick() => {}
-                }
-            }
         };
         let lender = Lender {
             address: server.address.clone(),
             scope: self.database.key.scope.to_string(),
         };
-        self.catalogs.pgsql_pool.borrow(&lender, given_up).await
+        let sql = pgsql::confirmation(progress);
+        let asked = Instant::now();
+        let given_up = async {
+            // This lets the worker look into its pool, even if the wait ends at once.
+            driver::yield_now().await;
+            self.await_ticks(BORROW_TICKS).await;
+        };
+        let errand = errand::ask(
+            (self.catalogs, self.database),
+            lender,
+            (&sql, BORROW_LIMIT),
+            given_up,
+        );
+        let (rows, spent) = match errand.await {
+            Ok(answer) => answer,
+            Err(Unanswered::NoConnection) => return false,
+            Err(Unanswered::Failed) => {
+                *failed = Some(Instant::now());
+                return false;
+            }
+        };
+        attempt.charge(quota, attempt.priority, spent);
+        let [snapshot, hash, polled @ ..] = &rows.concat()[..] else {
+            return false;
+        };
+        let mut next = progress.clone();
+        if next.note(polled) != Change::None || accounts.as_ref() != Some(hash) {
+            return false;
+        }
+        *progress = next;
+        // A standby has no snapshot.
+        attempt.snapshot =
+            (!snapshot.is_empty()).then(|| Snapshot::new(quota, asked, snapshot.clone()));
+        publish(
+            self.catalogs,
+            self.database,
+            attempt,
+            Ok(ReadResult::default()),
+        );
+        true
     }
 
-    /// Waits for a turn, and polls until the turn is needed elsewhere or no longer here.
-    async fn take_turn(&self, memory: &mut Memory, quota: &Arc<Quota>) {
-        let server = &memory.server;
+    /// Waits for this many `ticks`, unless the verdict is awaited: a login is then quicker.
+    async fn await_ticks(&self, ticks: u64) {
+        for _ in 0..ticks {
+            tokio::select! {
+                biased;
+                () = self.urgent() => return,
+                () = self.catalogs.worker.ticker().next_tick() => {}
+            }
+        }
+    }
+
+    /// Waits for a turn. Returns `None` after a PAUSE, or if another server is to be read.
+    async fn await_turn<'q>(
+        &self,
+        server: &ProbedServer,
+        quota: &'q Quota,
+        is_slow: bool,
+    ) -> Option<Turn<'q>> {
         let turn = async {
-            let slow = if memory.is_slow {
+            let slow = if is_slow {
                 quota.slow.acquire().await.ok()
             } else {
                 None
             };
-            (slow, quota.turn(self.urgent()).await)
+            let _permit = quota.turn(self.urgent()).await;
+            Turn { slow, _permit }
         };
-        let (mut slow, _turn) = tokio::select! {
+        tokio::select! {
             biased;
-            permits = turn => permits,
-            () = self.interrupted(server, || self.is_paused(&self.database.state.lock())) => return,
-        };
-        let mut accounts =
-            Accounts::new(self.catalogs, self.database, server, &mut memory.accounts);
-        loop {
-            let has_left = memory.has_left;
-            let progress = &mut memory.poll_state.pgsql;
-            if !(has_left
-                && self
-                    .confirm_on_borrowed(server, quota, progress, &mut memory.borrow_failed)
-                    .await)
-            {
-                if has_left && self.is_dismissed() {
-                    break;
-                }
-                let goes_on = self
-                    .attempt(&mut accounts, &mut memory.poll_state, quota, slow.take())
-                    .await;
-                memory.is_slow = goes_on.is_none();
-                memory.has_left = !accounts.is_connected();
-                if goes_on != Some(true) {
-                    break;
-                }
-            }
-            self.database
-                .state
-                .lock()
-                .note_reader(ReaderEvent::KeptTurn);
-            let keeps_turn = || !quota.has_waiters() && self.server().as_ref() == Some(server);
-            let asked_for_turn = async {
-                while !quota.has_waiters() {
-                    quota.wanted.notified().await;
-                }
-            };
-            // The connection stays during the wait for the budget: a full server would give no new one.
-            let is_due =
-                async { self.next_attempt(keeps_turn).await && self.await_budget(quota).await };
-            let polls_again = tokio::select! {
-                biased;
-                () = asked_for_turn => false,
-                is_due = is_due => is_due && keeps_turn(),
-            };
-            if !polls_again {
-                break;
-            }
+            turn = turn => Some(turn),
+            () = self.interrupted(server, || self.is_paused(&self.database.state.lock())) => None,
         }
-        self.database
-            .state
-            .lock()
-            .note_reader(ReaderEvent::LeftTurn);
-        accounts.disconnect().await;
+    }
+
+    /// Waits for the next attempt. Returns `false` if the turn is needed elsewhere, or no longer here.
+    async fn keep_turn(&self, server: &ProbedServer, quota: &Arc<Quota>) -> bool {
+        (self.database.state.lock()).note_reader(ReaderEvent::KeptTurn);
+        let keeps_turn = || !quota.has_waiters() && self.server().as_ref() == Some(server);
+        let asked_for_turn = async {
+            while !quota.has_waiters() {
+                quota.wanted.notified().await;
+            }
+        };
+        // The connection stays during the wait for the budget: a full server would give no new one.
+        let is_due =
+            async { self.next_attempt(keeps_turn).await && self.await_budget(quota).await };
+        tokio::select! {
+            biased;
+            () = asked_for_turn => false,
+            is_due = is_due => is_due && keeps_turn(),
+        }
     }
 
     /// Whether a client needs the database without connections, and nobody waits for a verdict.
@@ -388,21 +472,22 @@ impl Reader<'_> {
         state.reader == ReaderPhase::Stopping && !state.requests.is_pending()
     }
 
-    /// Reads on the reader's own connection, and publishes the outcome. Returns whether the server
-    /// answers, or `None` as [`Self::limit`] does.
+    /// Reads on the reader's own connection, and publishes the outcome.
     async fn attempt<'q>(
         &self,
         accounts: &mut Accounts<'_>,
         poll_state: &mut PollState,
         quota: &'q Arc<Quota>,
         slow: Option<SemaphorePermit<'q>>,
-    ) -> Option<bool> {
+    ) -> AttemptEnd {
         let server = accounts.server;
         let mut attempt = Attempt::begin(&mut self.database.state.lock());
         let read = read(accounts, poll_state, quota, &mut attempt);
         let outcome = self.limit(read, server, quota, slow).await;
         attempt.charge(quota, attempt.priority, std::mem::take(&mut accounts.spent));
-        let outcome = outcome?;
+        let Some(outcome) = outcome else {
+            return AttemptEnd::GaveWay;
+        };
         let is_read = matches!(&outcome, Ok(result) if result.refusal.is_none());
         let answers = is_read || accounts.is_connected();
         if matches!(&outcome, Err(Failure::Unreachable(_))) {
@@ -421,7 +506,11 @@ impl Reader<'_> {
             accounts.close(AccountKind::Monitor);
             accounts.close(AccountKind::Client);
         }
-        Some(answers)
+        if answers {
+            AttemptEnd::Answered
+        } else {
+            AttemptEnd::Unanswered
+        }
     }
 
     /// Runs an attempt within its limits. Returns `None` if it must begin again, because it was

@@ -92,7 +92,7 @@ impl SessionState {
     ) -> Entry {
         let locks = self.locks(request);
         let may_divert = !request.may_leave_state() && !self.affinity.pins.is_hard();
-        let (affinity, admission) = (&self.affinity, &mut request.admission);
+        let admission = &mut request.admission;
         if !request.command.runs() && self.begin.is_none() {
             admission.exempt();
         }

@@ -361,7 +361,7 @@ impl PgsqlSession {
             .filter(|server| must_fail(server))
         {
             if !server.conn.due.awaits_sync() {
-                server.discard_foreign_numbers(self.state.sequences);
+                server.discard_foreign_numbers(self.state.sequences, false);
             }
             // No statement has this name, so the server fails at the position of the client's
             // message.

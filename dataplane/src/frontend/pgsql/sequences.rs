@@ -145,11 +145,17 @@ fn uses_sequences(class: StatementClass, effects: Effects) -> bool {
 impl AttachedServer {
     /// Discards the connection's values unless they are the session's latest. Returns whether it
     /// has sent the discard.
-    pub(super) fn discard_foreign_numbers(&mut self, own: Sequences) -> bool {
+    pub(super) fn discard_foreign_numbers(&mut self, own: Sequences, precedes_query: bool) -> bool {
         let discards = own.are_foreign(self.conn.state.sequences);
         if discards {
             self.conn.state.sequences = 0;
-            self.send_own_statement(DISCARD);
+            // One message costs the server less than six. It closes the unnamed statement and portal,
+            // but so does the client's own Query.
+            if precedes_query {
+                self.send_question(OnSuccess::Nothing, DISCARD);
+            } else {
+                self.send_own_statement(DISCARD);
+            }
         }
         discards
     }
@@ -169,7 +175,7 @@ impl AttachedServer {
             && !first.takes_snapshot()
             && !first.only_ends()
             && !own.spares_cache(first)
-            && self.discard_foreign_numbers(own);
+            && self.discard_foreign_numbers(own, first.text.is_some());
         if begins_anew {
             self.send_own_statement("COMMIT AND CHAIN");
         }
@@ -202,13 +208,13 @@ impl AttachedServer {
                     && !request.text.as_deref().is_some_and(raises_isolation)
                     && self.conn.state.reported(SINCE_VERSION_14).is_some();
                 if !can_wait {
-                    self.discard_foreign_numbers(*own);
+                    self.discard_foreign_numbers(*own, request.text.is_some());
                 }
             }
             TransactionStatus::InTransaction
                 if uses_sequences || self.request.only_begins() && !request.only_ends() =>
             {
-                self.discard_foreign_numbers(*own);
+                self.discard_foreign_numbers(*own, request.text.is_some());
             }
             TransactionStatus::Failed
                 if uses_sequences && own.are_foreign(self.conn.state.sequences) =>

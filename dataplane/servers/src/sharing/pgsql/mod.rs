@@ -26,7 +26,7 @@ pub(super) const SNAPSHOT: &str = "SELECT concat_ws(' ', txid_current_snapshot()
     (SELECT count(*) FROM pg_roles WHERE rolvaliduntil < now())) WHERE NOT pg_is_in_recovery()";
 
 /// Hashes the roles and defaults that decide who may log in, and with which settings.
-pub(super) const ACCOUNTS: &str = "SELECT hashtext(concat(\
+const ACCOUNTS: &str = "SELECT hashtext(concat(\
     (SELECT string_agg(concat(rolname, rolcanlogin, rolvaliduntil < now(), rolsuper), ',' ORDER BY oid) FROM pg_roles), \
     (SELECT string_agg(concat(setdatabase, ' ', setrole, setconfig), ',' ORDER BY setdatabase, setrole) FROM pg_db_role_setting), \
     (SELECT concat(datallowconn, datacl) FROM pg_database WHERE datname = current_database()), \
@@ -35,6 +35,15 @@ pub(super) const ACCOUNTS: &str = "SELECT hashtext(concat(\
 const DEPENDENTS: &str = include_str!("dependents.sql");
 /// Has a row if the database has so many schemas that most belong to other tenants.
 const IS_LARGE: &str = "SELECT 1 FROM pg_namespace WHERE nspname !~ '^pg_' OFFSET 20 LIMIT 1";
+
+/// A poll in one row: a [`SNAPSHOT`], the hash of the accounts, and the columns for [`Progress::note`].
+/// The timeout bounds the time for which a locked catalog takes a client's connection.
+pub(super) fn confirmation(progress: &Progress) -> String {
+    format!(
+        "SET LOCAL statement_timeout = 1000; SELECT ({SNAPSHOT}), ({ACCOUNTS}), * FROM (\n{}) AS poll",
+        progress.poll()
+    )
+}
 
 /// Reads the catalog as the monitor or, if the server refuses that, as a client.
 pub(super) async fn read(
