@@ -26,6 +26,7 @@ impl Validator for RowValidator {
             warnings.extend(super::unbuilt::warning(table));
             warnings.extend(super::tls::check_params(table)?);
             warnings.extend(super::unbuilt::ignored_values(table));
+            warnings.extend(check_line_breaks(table)?);
             match (table.table.as_str(), &built) {
                 ("mysql_servers" | "pgsql_servers", Module::Servers(_, servers)) => {
                     warnings.extend(check_hostnames(table)?);
@@ -127,6 +128,21 @@ fn check_hostnames(table: &TableRows) -> Result<Vec<String>, String> {
         Ok(mistake.map(|mistake| row.error("hostname", mistake)))
     })?;
     Ok(warnings.into_iter().flatten().collect())
+}
+
+/// Warns of each pattern that ends in a line break, as a YAML block gives it.
+fn check_line_breaks(table: &TableRows) -> Result<Vec<String>, String> {
+    const MISTAKE: &str = "ends in a line break, so it matches only statements that have one there; \
+        in YAML, begin the block with |- or >-";
+    let mut warnings = Vec::new();
+    for column in table.columns.iter().filter(|name| name.starts_with("match_")) {
+        let of_column = each(table, |row| {
+            let pattern = row.optional_text(column)?.unwrap_or_default();
+            Ok(pattern.ends_with('\n').then(|| row.error(column, MISTAKE)))
+        })?;
+        warnings.extend(of_column.into_iter().flatten());
+    }
+    Ok(warnings)
 }
 
 /// Warns if the table has rows but no user can log in.

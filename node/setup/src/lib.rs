@@ -141,12 +141,10 @@ impl Checker {
                 let (monitor, executor) =
                     (self.stored_monitor(tables), self.stored_executor(tables));
                 for mut group in Group::all(tables, &effective, &monitor, executor.as_ref()) {
-                    promotion::check_settings(tables, &group, &mut findings);
                     group.add_users(tables, &mut findings);
                     group.splits = Some(traffic::splits(tables, &group));
                     groups.push(group);
                 }
-                tables.check(&mut findings);
                 tables.check_conflicts(&mut findings);
             }
             self.omit_following_sides(&mut groups, &mut findings).await;
@@ -261,11 +259,10 @@ impl Checker {
             }
             let plan = planned.map(|planned| {
                 let tables = Tables::new(&planned, wish.protocol);
-                tables.check_monitor(&mut findings);
                 tables.check_conflicts(&mut findings);
                 let config = self.surveyor.dataplane.config();
                 weak_commits::check(&config, &survey, 0, &layout, &mut findings);
-                split::check_user(tables, group, &layout, &wish.user, &mut findings);
+                split::check_user(tables, &layout, &wish.user, &mut findings);
                 storage::check(tables, group, &layout, &mut findings);
                 capacity::check(
                     tables,
@@ -274,7 +271,6 @@ impl Checker {
                     survey.nodes(),
                     &mut findings,
                 );
-                promotion::check_settings(tables, group, &mut findings);
                 response.failover = promotion::describe(tables, group, &layout);
                 response.reads = split::describe(tables, &wish.user, &layout);
                 endpoints::describe(&mut response, tables, &wish, &survey, &mut findings);

@@ -60,40 +60,6 @@ pub(crate) fn obstacle(group: &Group, layout: &Layout) -> Option<Finding> {
     Some(finding.of(group.protocol).action(action))
 }
 
-/// Reports settings with which a managed domain would never promote.
-pub(crate) fn check_settings(tables: Tables<'_>, group: &Group, findings: &mut Findings) {
-    let Some(row) = managed_row(tables, group) else {
-        return;
-    };
-    let (protocol, hostgroup) = (prefix(group.protocol), group.hostgroups[0]);
-    let name = tables.variable("executor_username");
-    let mut add = |finding: Finding| findings.add(finding.of(group.protocol));
-    if name.is_empty() {
-        let message =
-            format!("hostgroup {hostgroup} is managed, but {protocol}-executor_username is empty");
-        add(Finding::error(Check::Promotion, message).action("Run ctl setup with --managed."));
-    } else if name == tables.variable("monitor_username") || tables.user(name).is_some() {
-        let message = format!(
-            "{name} is also the monitor's or a client's account, but the executor ends all other \
-             sessions of its account"
-        );
-        let statement = format!("SET {protocol}-executor_username = 'NAME'");
-        add(Finding::error(Check::Promotion, message).admin_action(
-            protocol,
-            "variables",
-            &statement,
-        ));
-    }
-    if group.size() < 3 && text(row, "min_copies") != "1" {
-        let message = format!(
-            "hostgroup {hostgroup} has fewer than three servers in service, so with min_copies = 2 \
-             no replica is promoted: none would be left to confirm its commits"
-        );
-        add(Finding::warning(Check::Promotion, message)
-            .action("Add a replica, or set min_copies = 1 in failover_domains."));
-    }
-}
-
 /// Reports the problems that the rehearsal of a failover found. These are only warnings: clients
 /// are served, and maintenance may be under way.
 pub(crate) fn add_rehearsal(

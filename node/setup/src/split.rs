@@ -1,19 +1,18 @@
-//! The read/write split that `--split` sets up: the query rule, the settings that could defeat the
-//! rule, and the description of its cost.
+//! The read/write split that `--split` sets up: the query rule, and the description of its cost.
+//! `quorumsql_runtime::conflicts` finds the settings that defeat the rule.
 
 use std::collections::BTreeSet;
 
 use quorumsql_config::Protocol;
 use quorumsql_documents::Row;
+pub(crate) use quorumsql_runtime::conflicts::SPLIT_COMMENT as RULE_COMMENT;
 
 use crate::databases::ANY;
 use crate::findings::{Check, Finding, Findings};
 use crate::group::Group;
 use crate::replication::Layout;
-use crate::tables::{self, Tables, number, prefix, text};
+use crate::tables::{self, Tables, text};
 
-/// Marks the rule, so that a second run recognizes the rule even after the operator has edited it.
-pub(crate) const RULE_COMMENT: &str = "ctl setup --split";
 pub(crate) const CONSISTENCY: &str = "read_consistency";
 pub(crate) const WRITER_READS: &str = "monitor_writer_is_also_reader";
 
@@ -66,24 +65,6 @@ pub(crate) fn missing_scopes(
         .collect()
 }
 
-/// Whether `rule` only says that all statements, or all reads, go to the writer.
-fn is_general(rule: &Row, group: &Group) -> bool {
-    let matches_all = |column| {
-        let pattern = text(rule, column).trim_matches(['^', '.', '*', '+', '$', ' ']);
-        pattern.is_empty() || pattern.eq_ignore_ascii_case("SELECT")
-    };
-    number(rule, "destination_hostgroup") == Some(group.hostgroups[0])
-        && [
-            "match_digest",
-            "match_pattern",
-            "digest",
-            "client_addr",
-            "proxy_port",
-        ]
-        .into_iter()
-        .all(matches_all)
-}
-
 /// The consistency of the reads that `rule` routes.
 fn consistency(tables: Tables<'_>, rule: &Row) -> String {
     let of_row = |row| {
@@ -103,80 +84,29 @@ pub(crate) fn check(tables: Tables<'_>, group: &Group, layout: &Layout, findings
         .active_users()
         .filter(|user| group.has(user, "default_hostgroup"))
     {
-        check_user(tables, group, layout, text(user, "username"), findings);
+        check_user(tables, layout, text(user, "username"), findings);
     }
 }
 
-/// Reports the settings that defeat the split of `user`, if the user has a split.
-pub(crate) fn check_user(
-    tables: Tables<'_>,
-    group: &Group,
-    layout: &Layout,
-    user: &str,
-    findings: &mut Findings,
-) {
-    let Some(rule) = rule(tables, user) else {
+/// Reports a consistency of `user` that does not suit the servers, if the user has a split.
+pub(crate) fn check_user(tables: Tables<'_>, layout: &Layout, user: &str, findings: &mut Findings) {
+    let Some(rule) = rule(tables, user).filter(|rule| text(rule, "active") == "1") else {
         return;
     };
-    let (name, id) = (prefix(tables.protocol), text(rule, "rule_id"));
-    let mut add = |finding: Finding| findings.add(finding.of(tables.protocol));
-    let warning = |message: String| Finding::warning(Check::Configuration, message);
-    if text(rule, "active") != "1" {
-        let statement = format!("UPDATE {name}_query_rules SET active = 1 WHERE rule_id = {id}");
-        let finding = warning(format!(
-            "rule {id}, which splits the reads of {user}, is not active"
-        ));
-        return add(finding.admin_action(name, "query rules", &statement));
-    }
-    let guard = tables.variable("routing_guard");
-    if guard != "redirect" {
-        let message = format!(
-            "{name}-routing_guard is {guard}, so the split would not keep locking reads on the writer"
-        );
-        let statement = format!("SET {name}-routing_guard = 'redirect'");
-        add(Finding::error(Check::Configuration, message).admin_action(
-            name,
-            "variables",
-            &statement,
-        ));
-    }
     let level = consistency(tables, rule);
-    if level == "strong" && layout.lacks_positions {
-        add(without_positions(tables.protocol, layout, user));
+    let finding = if level == "strong" && layout.lacks_positions {
+        without_positions(tables.protocol, layout, user)
     } else if level != "strong" && !layout.lacks_positions {
         let message = format!(
             "{user} has {CONSISTENCY} {level}, so a connection pool may not see its own writes"
         );
-        add(warning(message).action(
+        Finding::warning(Check::Configuration, message).action(
             "Set it to strong in the user's attributes (docs/configure/read-write-split.md).",
-        ));
-    }
-    let mut pairs = tables.rows("replication_hostgroups").iter();
-    if tables.is_on(WRITER_READS) && pairs.any(|pair| group.has(pair, "writer_hostgroup")) {
-        let message = format!("{name}-{WRITER_READS} is true, so many reads stay on the writer");
-        add(warning(message).admin_action(
-            name,
-            "variables",
-            &format!("SET {name}-{WRITER_READS} = false"),
-        ));
-    }
-    for other in tables.rows("query_rules") {
-        let is_overridden = text(other, "active") == "1"
-            && text(other, "apply") != "1"
-            && !is_general(other, group)
-            && ["", user].contains(&text(other, "username"))
-            && number(other, "rule_id") < number(rule, "rule_id")
-            && number(other, "destination_hostgroup")
-                .is_some_and(|id| Some(id) != number(rule, "destination_hostgroup"));
-        if is_overridden {
-            let other = text(other, "rule_id");
-            let message =
-                format!("rule {id} overrides the hostgroup of rule {other} for reads of {user}");
-            let statement =
-                format!("UPDATE {name}_query_rules SET apply = 1 WHERE rule_id = {other}");
-            add(warning(message).admin_action(name, "query rules", &statement));
-        }
-    }
+        )
+    } else {
+        return;
+    };
+    findings.add(finding.of(tables.protocol));
 }
 
 /// The finding for strong reads that no replica can serve.

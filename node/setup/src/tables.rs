@@ -5,7 +5,7 @@ use quorumsql_documents::{Document, Row};
 use quorumsql_runtime::conflicts::{self, Conflict};
 use serde_json::{Map, Value};
 
-use crate::findings::{Check, Finding, Findings};
+use crate::findings::{Check, Finding, Findings, Severity};
 use crate::group::Server;
 
 /// Tables that give hostgroups a meaning, without the protocol's prefix.
@@ -181,51 +181,21 @@ impl<'a> Tables<'a> {
         first
     }
 
-    /// Reports settings that keep clients from being served.
-    pub(crate) fn check(self, findings: &mut Findings) {
-        let (servers, name) = (self.rows("servers"), prefix(self.protocol));
-        if servers.is_empty() {
-            return;
-        }
-        self.check_monitor(findings);
-        for user in self.active_users() {
-            let hostgroup = text(user, "default_hostgroup");
-            let mut of_domains = self
-                .domains()
-                .flat_map(|row| ["writer_hostgroup", "reader_hostgroup"].map(|it| text(row, it)));
-            if !servers
-                .iter()
-                .any(|row| text(row, "hostgroup_id") == hostgroup)
-                && !of_domains.any(|id| id == hostgroup)
-            {
-                let message = format!(
-                    "{} has default_hostgroup {hostgroup}, which has no servers",
-                    text(user, "username")
-                );
-                findings.add(
-                    Finding::warning(Check::Configuration, message)
-                        .of(self.protocol)
-                        .action(
-                            "Statements that no rule routes will fail. Correct the user's row.",
-                        ),
-                );
-            }
-        }
-        if self.rows("users").is_empty() {
-            let message = format!("{name}_users is empty, so no client can log in");
-            findings.add(
-                Finding::error(Check::Configuration, message)
-                    .of(self.protocol)
-                    .action("Add a user with quorumsql ctl setup."),
-            );
-        }
-    }
-
-    /// Reports the rules that another setting switches off.
+    /// Reports the mistakes that the tables alone show.
     pub(crate) fn check_conflicts(self, findings: &mut Findings) {
-        for Conflict { message, remedy } in conflicts::all(self.protocol, self.document) {
-            let finding = Finding::warning(Check::Configuration, message);
-            findings.add(finding.of(self.protocol).action(remedy));
+        for conflict in conflicts::all(self.protocol, self.document) {
+            let severity = if conflict.is_error {
+                Severity::Error
+            } else {
+                Severity::Warning
+            };
+            let check = if conflict.is_of_promotion {
+                Check::Promotion
+            } else {
+                Check::Configuration
+            };
+            let finding = Finding::new(severity, check, conflict.message);
+            findings.add(finding.of(self.protocol).action(conflict.remedy));
         }
     }
 
@@ -233,22 +203,5 @@ impl<'a> Tables<'a> {
     pub(crate) fn conflicts_as_warnings(self) -> Vec<String> {
         let all = conflicts::all(self.protocol, self.document);
         all.iter().map(Conflict::warning).collect()
-    }
-
-    pub(crate) fn check_monitor(self, findings: &mut Findings) {
-        if !self.is_on("monitor_enabled") {
-            let name = prefix(self.protocol);
-            let message = "the monitor is off: no failover is followed, and strong reads stay \
-                on the writer";
-            findings.add(
-                Finding::warning(Check::Configuration, message)
-                    .of(self.protocol)
-                    .admin_action(
-                        name,
-                        "variables",
-                        &format!("SET {name}-monitor_enabled = true"),
-                    ),
-            );
-        }
     }
 }

@@ -59,14 +59,12 @@ impl Cause {
         } else {
             format!(" for {}", list(&users))
         };
-        Conflict {
-            message: format!(
-                "{part}{name}_query_rules rule_id {} has no effect{scope}: {}",
-                list(&ids),
-                self.reason(name)
-            ),
-            remedy: self.remedy(name, &ids.join(", ")),
-        }
+        let message = format!(
+            "{part}{name}_query_rules rule_id {} has no effect{scope}: {}",
+            list(&ids),
+            self.reason(name)
+        );
+        Conflict::new(message, self.remedy(name, &ids.join(", ")))
     }
 
     fn reason(self, name: &str) -> String {
@@ -130,7 +128,7 @@ impl Cause {
 }
 
 /// Lists the first names, and counts the others.
-fn list(names: &[String]) -> String {
+pub(super) fn list(names: &[String]) -> String {
     match names.len().saturating_sub(MAX_NAMED) {
         0 => names.join(", "),
         more => format!("{} and {more} more", names[..MAX_NAMED].join(", ")),

@@ -1,10 +1,14 @@
-//! Finds the query rules that another setting switches off. `LOAD` warns of them, and `ctl setup`
-//! and `ctl doctor` report them in the same words.
+//! Finds the mistakes that show only across rows or tables. `LOAD` and `ctl apply` warn of them, and
+//! `ctl setup` and `ctl doctor` report them in the same words.
 //!
-//! The data plane decides for each statement (`quorumsql_policy::pipeline::cache`). This module
-//! knows no statement, so it names only the causes that hold for all reads of a rule and a user.
+//! This file finds the query rules that another setting switches off. The data plane decides that for
+//! each statement (`quorumsql_policy::pipeline::cache`). No statement is known here, so only causes
+//! that hold for all reads of a rule and a user are named.
 
 mod cause;
+mod domains;
+mod routes;
+mod split;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +21,7 @@ use quorumsql_store::command::{ReadTable, TableRows, Value};
 use quorumsql_store::tables::Schema;
 
 use self::cause::Cause;
+pub use self::split::SPLIT_COMMENT;
 use crate::row::{Row, each};
 use crate::rows;
 use crate::variable_map::{VariableMap, prefix};
@@ -31,17 +36,46 @@ const RULES: &str = "QUERY RULES";
 const USERS: &str = "USERS";
 const VARIABLES: &str = "VARIABLES";
 const SERVERS: &str = "SERVERS";
+/// The tables that define failover domains, without the protocol's prefix.
+const DOMAIN_TABLES: [&str; 4] = [
+    "replication_hostgroups",
+    "galera_hostgroups",
+    "group_replication_hostgroups",
+    "aws_aurora_hostgroups",
+];
+/// A module of both protocols.
+const FAILOVER: &str = "FAILOVER";
 
-/// Rules that have no effect for one reason.
+/// A mistake in the tables.
 #[derive(Debug)]
 pub struct Conflict {
-    /// Names the rules, the users and the reason.
+    /// Names the rows and the effect.
     pub message: String,
-    /// How to make the rules work.
+    /// How to correct the mistake.
     pub remedy: String,
+    /// Clients or failovers fail, so `ctl doctor` fails too.
+    pub is_error: bool,
+    /// The mistake concerns automatic failover.
+    pub is_of_promotion: bool,
 }
 
 impl Conflict {
+    fn new(message: String, remedy: impl Into<String>) -> Self {
+        Self {
+            message,
+            remedy: remedy.into(),
+            is_error: false,
+            is_of_promotion: false,
+        }
+    }
+
+    fn into_error(self) -> Self {
+        Self {
+            is_error: true,
+            ..self
+        }
+    }
+
     /// The warning that a `LOAD` gives.
     pub fn warning(&self) -> String {
         format!("{}. {}", self.message, self.remedy)
@@ -121,6 +155,14 @@ pub(crate) fn warnings(loaded: &[&str], read: &ReadTable<'_>) -> Vec<String> {
 
 /// Tables with an invalid row count as empty: other checks name that row.
 fn find(tables: Tables<'_>, is_loaded: impl Fn(&str) -> bool) -> Vec<Conflict> {
+    let mut found = domains::find(tables, &is_loaded);
+    found.extend(routes::find(tables, &is_loaded));
+    found.extend(split::find(tables, &is_loaded));
+    found.extend(rules_without_effect(tables, is_loaded));
+    found
+}
+
+fn rules_without_effect(tables: Tables<'_>, is_loaded: impl Fn(&str) -> bool) -> Vec<Conflict> {
     if ![RULES, USERS, VARIABLES, SERVERS]
         .into_iter()
         .any(&is_loaded)
@@ -193,7 +235,41 @@ fn causes<'a>(
 
 impl Tables<'_> {
     fn module(self, name: &str) -> String {
+        if name == FAILOVER {
+            return name.into();
+        }
         format!("{} {name}", prefix(self.protocol).to_ascii_uppercase())
+    }
+
+    /// The advice to run an admin `statement`, and to load `module`.
+    fn advise(self, module: &str, statement: &str) -> String {
+        let module = self.module(module);
+        format!("In quorumsql ctl sql: {statement}; LOAD {module} TO RUNTIME")
+    }
+
+    /// Like [`Self::rows`], for this protocol's rows of a table that both protocols share.
+    fn shared_rows<T>(
+        self,
+        module: &str,
+        name: &str,
+        parse: impl Fn(Row<'_>) -> Option<T>,
+    ) -> Vec<T> {
+        let parse_own = |row: Row<'_>| {
+            let is_own = row.text("protocol")? == prefix(self.protocol);
+            Ok(is_own.then(|| parse(row)).flatten())
+        };
+        let parsed = (self.read)(module, name).and_then(|table| each(&table, parse_own).ok());
+        parsed.into_iter().flatten().flatten().collect()
+    }
+
+    /// The writer and the reader hostgroup of each row of the tables with these names.
+    fn pairs(self, names: &[&str]) -> Vec<[u32; 2]> {
+        let pair = |row: Row<'_>| {
+            let writer = row.number("writer_hostgroup").ok()?;
+            Some([writer, row.number("reader_hostgroup").ok()?])
+        };
+        let of_table = |name: &&str| self.rows(SERVERS, name, pair);
+        names.iter().flat_map(of_table).collect()
     }
 
     /// The table `PREFIX_name`.

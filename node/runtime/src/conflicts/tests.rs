@@ -98,3 +98,47 @@ fn only_the_load_of_a_module_with_a_part_in_the_conflict_warns() {
         assert_eq!(found.len(), count, "{module}: {found:?}");
     }
 }
+
+#[test]
+fn rows_that_point_at_a_hostgroup_without_servers_are_named() {
+    let servers = "pgsql_servers: [{hostgroup_id: 10, hostname: db1}]";
+    let pair = "pgsql_replication_hostgroups: [{writer_hostgroup: 10, reader_hostgroup: 20}]";
+    let to = |id| format!("rule_id: 7, active: 1, destination_hostgroup: {id}");
+    let lost = "{username: app, default_hostgroup: 1}, {username: old, active: 0}";
+    let of_user = "pgsql_users (app) has default_hostgroup 1, which has no servers";
+    let of_rule = "pgsql_query_rules (7) has destination_hostgroup 20, which has no servers";
+    assert_found(lost, &[&to(10)], servers, of_user);
+    assert_found(lost, &[&to(10)], "", "");
+    assert_found(PLAIN, &[&to(20)], servers, of_rule);
+    assert_found(PLAIN, &[&to(20)], &format!("{servers}\n{pair}"), "");
+    assert_found("", &[&to(10)], servers, "pgsql_users is empty");
+}
+
+#[test]
+fn settings_that_prevent_a_failover_or_defeat_a_split_are_named() {
+    let domain = "pgsql_servers: [{hostgroup_id: 10, hostname: a}, {hostgroup_id: 20, hostname: b}]
+pgsql_replication_hostgroups: [{writer_hostgroup: 10, reader_hostgroup: 20}]";
+    let with = |variables: &str| format!("{domain}\npgsql_variables: {{{variables}}}");
+    let managed = |executor: &str, copies: u8| {
+        format!(
+            "{}\nfailover_domains: [{{protocol: pgsql, writer_hostgroup: 10, executor: managed, \
+             min_copies: {copies}}}]",
+            with(&format!("executor_username: '{executor}'"))
+        )
+    };
+    let idle = "rule_id: 1";
+    assert_found(PLAIN, &[idle], &with("monitor_enabled: false"), "is off");
+    assert_found(PLAIN, &[idle], &managed("executor", 1), "");
+    assert_found(PLAIN, &[idle], &managed("executor", 2), "fewer than three");
+    assert_found(PLAIN, &[idle], &managed("", 1), "nothing is protected");
+    assert_found(PLAIN, &[idle], &managed("app", 1), "a client's account");
+
+    let split = format!("rule_id: 9, {SPLIT}, username: app, comment: {SPLIT_COMMENT}");
+    let only_readers = with("monitor_writer_is_also_reader: false");
+    let earlier = "rule_id: 1, active: 1, match_digest: orders, destination_hostgroup: 10";
+    assert_found(PLAIN, &[&split], &only_readers, "");
+    assert_found(PLAIN, &[&split], domain, "many reads stay on the writer");
+    assert_found(PLAIN, &[earlier, &split], &only_readers, "9 overrides");
+    let inactive = split.replace("active: 1", "active: 0");
+    assert_found(PLAIN, &[&inactive], domain, "is not active");
+}

@@ -2,7 +2,6 @@
 
 mod firewall;
 mod lookups;
-mod managed;
 pub(crate) mod tls;
 
 use std::time::Duration;
@@ -61,7 +60,6 @@ pub(super) fn after_load(
         warnings.extend(firewall::warning(committed, protocol, loaded));
         warnings.extend(tls::after_load(committed, protocol, loaded));
         warnings.extend(lookups::warning(committed, protocol, loaded));
-        warnings.extend(managed::warning(committed, protocol, loaded));
     }
     if loaded("MYSQL SERVERS") && committed.has_dormant_aurora {
         warnings.push(format!(
