@@ -1,8 +1,10 @@
 //! The state shared by all logins to servers: those of the pools, the monitor and user lookups.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex};
 
+use quorumsql_config::ServerAddress;
 use quorumsql_wire::pgsql::client_keys::KnownKeys;
 
 use crate::dns::NameCache;
@@ -27,6 +29,8 @@ pub struct Dialer {
     /// The servers that may be sent a readable password.
     pub known_servers: KnownServers,
     pub(crate) full_servers: FullServers,
+    /// The servers that have refused the monitor's default account. Nobody else tries it there.
+    pub(crate) without_monitor: parking_lot::Mutex<HashSet<ServerAddress>>,
     /// The warnings that came with recent logins.
     pub login_warnings: LoginWarnings,
     /// The passwords that the configuration refers to.

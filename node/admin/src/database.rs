@@ -158,10 +158,12 @@ fn find(values: &BTreeMap<String, String>, user: &str) -> Option<(Audience, Stri
     };
     // With a password reference, the stored password is unused and may still be the default.
     let is_stored = value_or_default(values, "mysql-monitor_password_ref").is_empty();
-    let monitor = || {
-        (is_stored && value_or_default(values, "mysql-monitor_username") == user)
-            .then(|| value_or_default(values, "mysql-monitor_password").to_owned())
-    };
+    let password = value_or_default(values, "mysql-monitor_password");
+    // A cluster without stats accounts gets none with a well-known password.
+    let is_closed =
+        password == "monitor" && value_or_default(values, "admin-stats_credentials").is_empty();
+    let is_monitor = !user.is_empty() && value_or_default(values, "mysql-monitor_username") == user;
+    let monitor = || (is_stored && is_monitor && !is_closed).then(|| password.to_owned());
     listed("admin-admin_credentials")
         .map(|secret| (Audience::Admin, secret))
         .or_else(|| {

@@ -216,6 +216,18 @@ impl Board {
         }
     }
 
+    /// Drops the findings about a server whose checks pause. The pools then judge the server by their
+    /// own logins, as while the monitor is off.
+    pub(super) fn forget(&self, target: &Arc<Target>) {
+        let state = &mut *self.state.lock();
+        let entry = state.servers.get_mut(&target.server);
+        if let Some(entry) = entry.filter(|entry| Arc::ptr_eq(&entry.target, target)) {
+            let was_silent = std::mem::take(&mut entry.record).is_silent();
+            state.count_silent(state.silent - usize::from(was_silent));
+            self.publish_soon(state, None, ObservedChange::Status, Instant::now());
+        }
+    }
+
     /// Schedules the publication of a `change` of one `server`, or else of all. Latency and lag change
     /// all the time, so they are published for all servers together, and more rarely in a large fleet.
     fn publish_soon(

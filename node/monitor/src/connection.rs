@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use quorumsql_config::Protocol;
-use quorumsql_runtime::{RoleCheck, Target};
 use quorumsql_servers::fence::BootTime;
-use quorumsql_servers::pool::ConnectError;
+use quorumsql_runtime::{AccountSource, RoleCheck, Target};
+use quorumsql_servers::pool::{ConnectError, Fault};
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 use tokio::time::Instant;
 
@@ -31,6 +31,18 @@ pub(super) struct MonitorConnection {
     is_writable: bool,
     /// The server itself has let a check time out, and has answered none since.
     is_silent: bool,
+    account: Account,
+}
+
+/// What the server has said of the monitor's account.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Account {
+    /// The account is the default, the checks are optional, and no login has worked yet.
+    Guessed,
+    /// The server has refused the guess.
+    Missing,
+    /// The operator has named the account, the server needs it, or a login has worked.
+    Expected,
 }
 
 impl Probe for MonitorConnection {
@@ -57,7 +69,9 @@ impl Probe for MonitorConnection {
         let login = self
             .logins
             .outcome(|| Box::pin(Self::connect(connector.clone(), Arc::clone(target))));
-        let connection = login.await.map_err(Failure::from);
+        let connection = login.await;
+        self.note_login(connection.as_ref().err());
+        let connection = connection.map_err(Failure::from);
         let connection =
             connection.inspect_err(|failure| self.sighting.shut_down |= failure.is_shutdown)?;
         self.replication.on_connect();
@@ -93,6 +107,10 @@ impl Probe for MonitorConnection {
         !self.is_silent
     }
 
+    fn lacks_account(&self) -> bool {
+        self.account == Account::Missing
+    }
+
     fn sighting(&self) -> Sighting {
         self.sighting.clone()
     }
@@ -101,7 +119,15 @@ impl Probe for MonitorConnection {
 impl MonitorConnection {
     pub(super) fn new(connector: ProbeConnector, target: Arc<Target>) -> Self {
         let replication = mysql::Replication::new(target.testifies);
+        let is_guess =
+            target.is_optional && target.settings.account_source == AccountSource::Default;
+        connector.set_lacks_monitor(&target.server.1, false);
         Self {
+            account: if is_guess {
+                Account::Guessed
+            } else {
+                Account::Expected
+            },
             connector,
             target,
             open: None,
@@ -113,6 +139,27 @@ impl MonitorConnection {
             is_writable: false,
             is_silent: false,
         }
+    }
+
+    fn note_login(&mut self, error: Option<&ConnectError>) {
+        if self.account == Account::Expected {
+            return;
+        }
+        self.account = match error {
+            None => Account::Expected,
+            // For an account that does not exist, MySQL 9 asks for a randomly chosen plugin.
+            Some(
+                ConnectError::Server {
+                    fault: Fault::Client,
+                    ..
+                }
+                | ConnectError::Unusable(_)
+                | ConnectError::UnfitPassword(_),
+            ) => Account::Missing,
+            Some(_) => return,
+        };
+        let lacks = self.account == Account::Missing;
+        (self.connector).set_lacks_monitor(&self.target.server.1, lacks);
     }
 
     /// Refreshes the server's DNS entry. The refresh is urgent if the writer may have moved: while

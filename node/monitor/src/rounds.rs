@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use quorumsql_runtime::Target;
 use quorumsql_tasks::restart_on_panic;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::Instrument as _;
 
 use super::board::{Board, FollowUp};
@@ -23,6 +23,8 @@ const REQUEST_PAUSE: Duration = Duration::from_millis(50);
 const RECHECK_PAUSE: Duration = Duration::from_millis(5);
 /// Pause between probes while a domain's next writable server is searched for.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
+/// The pause after a server has refused the default account. Each refusal is a line in its log.
+const NO_ACCOUNT_PAUSE: Duration = Duration::from_secs(3600);
 
 /// Runs checks on one server.
 pub(super) trait Probe {
@@ -40,6 +42,11 @@ pub(super) trait Probe {
     /// Notes that the check has timed out. Returns whether it was still waiting for the resolver,
     /// which says nothing about the server.
     fn blames_resolver(&mut self) -> bool {
+        false
+    }
+
+    /// Whether the server has refused the default account, and can do without checks.
+    fn lacks_account(&self) -> bool {
         false
     }
 
@@ -138,6 +145,19 @@ async fn run_checks(
             sighting: probe.sighting(),
         };
         let follow_up = board.record(&target, result);
+        if probe.lacks_account() {
+            let (protocol, server) = &target.server;
+            tracing::info!(
+                ?protocol,
+                %server,
+                "the server refuses the monitor's default account, so it gets no health checks; \
+                 to have them, create an account and set *-monitor_password"
+            );
+            board.forget(&target);
+            sleep(NO_ACCOUNT_PAUSE).await;
+            agenda = Agenda::new(Arc::clone(&target), Instant::now());
+            continue;
+        }
         if follow_up.reconnect {
             probe.close();
         }

@@ -69,7 +69,7 @@ fn side(
         client_tls: shown
             .filter(|_| variables::offers_tls(&from))
             .map(|shown| carried.clients.refresh(&from, protocol, shown)),
-        monitor: super::targets::monitor_account(&committed.variables, protocol),
+        monitor: super::targets::monitor_account(committed, protocol),
     };
     let (generation, key_log): (u64, Arc<dyn KeyLog>) = match shown {
         Some(shown) => (shown.generation, shown.key_log.clone()),

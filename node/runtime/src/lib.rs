@@ -100,7 +100,7 @@ pub use self::{
     overrides::{LocalChange, LocalOverride, LocalOverrides},
     routes::ProgramRoute,
     states::States,
-    targets::{AuroraCheck, RoleCheck, Schedule, Target, Targets},
+    targets::{AccountSource, AuroraCheck, RoleCheck, Schedule, Target, Targets},
 };
 
 /// The shortest pause before a configuration that failed to apply is tried again.

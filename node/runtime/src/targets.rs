@@ -1,7 +1,7 @@
 //! The servers that the monitor probes, and the settings of each check. The targets are derived
 //! from the committed rows and published when they change.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,9 @@ use quorumsql_wire::sql::quote::mysql_identifier;
 use super::Effective;
 use super::source::{Committed, Side};
 use crate::variable_map::VariableMap;
+
+/// The default name of the monitor's account, and also its default password.
+const DEFAULT_ACCOUNT: &str = "monitor";
 
 /// Every member of a domain, and every other server that is not OFFLINE_HARD.
 pub type Targets = HashMap<ServerId, Arc<Target>>;
@@ -38,6 +41,8 @@ pub struct Target {
     pub lag: bool,
     /// Set if the lag check reads Aurora's list of instances.
     pub aurora: Option<AuroraCheck>,
+    /// No routing depends on the checks, so they end if the server has no account for them.
+    pub is_optional: bool,
     /// The account and the schedules of the checks.
     pub settings: Arc<MonitorSettings>,
 }
@@ -69,6 +74,8 @@ pub enum RoleCheck {
 pub struct MonitorSettings {
     /// The account with which the monitor logs in.
     pub account: Arc<ProbeAccount>,
+    /// Who has chosen `account`.
+    pub account_source: AccountSource,
     /// Schedule of the connect check.
     pub connect: Schedule,
     /// Schedule of the ping check.
@@ -104,6 +111,17 @@ pub struct MonitorSettings {
     pub history: Duration,
 }
 
+/// Where the monitor's account comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AccountSource {
+    /// The operator has set a name, a password or a reference.
+    Named,
+    /// The variables have their defaults, so the account may or may not exist.
+    Default,
+    /// `monitor_username` is empty and no password is set. Only servers that cannot do without checks get the default name.
+    Absent,
+}
+
 /// When one kind of check runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Schedule {
@@ -135,13 +153,17 @@ pub(crate) fn targets(effective: &Effective) -> Targets {
         .collect()
 }
 
-/// The monitor's account; `None` if the monitor is disabled.
+/// The monitor's account; `None` if the monitor is disabled, or if nothing needs an absent account.
 pub(crate) fn monitor_account(
-    variables: &VariableMap,
+    committed: &Committed,
     protocol: Protocol,
 ) -> Option<Arc<ProbeAccount>> {
+    let variables = &committed.variables;
     let is_enabled = variables.of(protocol).flag("monitor_enabled", true);
-    is_enabled.then(|| MonitorSettings::read(variables, protocol).account)
+    let settings = MonitorSettings::read(variables, protocol);
+    let has_domains = !committed.side(protocol).servers.domains.is_empty();
+    let is_absent = settings.account_source == AccountSource::Absent && !has_domains;
+    (is_enabled && !is_absent).then_some(settings.account)
 }
 
 impl Effective {
@@ -187,12 +209,17 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
         .collect();
     let watched = watched_for_lag(committed.side(protocol));
     let mut targets = HashMap::new();
+    let mut needed = HashSet::new();
     for row in &committed.side(protocol).servers.rows {
         let domain = domains.get(&row.hostgroup);
         if domain.is_none() && row.status == ServerStatus::OfflineHard {
             continue;
         }
         let server = (protocol, row.address.clone());
+        let needs_lag = row.max_replication_lag > 0 || watched.contains(&row.hostgroup);
+        if domain.is_some() || needs_lag {
+            needed.insert(server.clone());
+        }
         let target = targets
             .entry(server.clone())
             .or_insert_with(|| Target::new(server, Arc::clone(&settings)));
@@ -205,10 +232,7 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
             DomainKind::GroupReplication(_) => RoleCheck::Group,
         });
         // Galera and Group Replication have queues instead, which the role check reads.
-        target.lag |= (row.max_replication_lag > 0
-            || watched.contains(&row.hostgroup)
-            || role.is_none()
-            || settings.heartbeat.is_some())
+        target.lag |= (needs_lag || role.is_none() || settings.heartbeat.is_some())
             && matches!(role, None | Some(RoleCheck::ReadOnly(_)));
         target.role = target.role.or(role);
         target.testifies |= domain.is_some_and(|domain| domain.is_managed());
@@ -219,6 +243,12 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
         );
     }
     add_aurora_checks(committed, protocol, &mut targets);
+    for (server, target) in &mut targets {
+        target.is_optional = !needed.contains(server) && target.aurora.is_none();
+    }
+    if settings.account_source == AccountSource::Absent {
+        targets.retain(|_, target| !target.is_optional);
+    }
     targets
 }
 
@@ -276,6 +306,7 @@ impl Target {
             testifies: false,
             lag: false,
             aurora: None,
+            is_optional: false,
             settings,
         }
     }
@@ -327,17 +358,23 @@ impl MonitorSettings {
         let heartbeat = from
             .text("monitor_replication_lag_use_percona_heartbeat")
             .filter(|table| !table.is_empty());
-        let (user, password) = (
-            text("monitor_username", "monitor"),
-            text("monitor_password", "monitor"),
-        );
+        let user = text("monitor_username", DEFAULT_ACCOUNT);
+        let password = text("monitor_password", DEFAULT_ACCOUNT);
         let reference = PasswordRef::of_variable(&text("monitor_password_ref", ""));
+        let has_password = password != DEFAULT_ACCOUNT || reference.is_some();
+        let (user, account_source) = match user.as_str() {
+            "" if has_password => (DEFAULT_ACCOUNT.into(), AccountSource::Named),
+            "" => (DEFAULT_ACCOUNT.into(), AccountSource::Absent),
+            DEFAULT_ACCOUNT if !has_password => (user, AccountSource::Default),
+            _ => (user, AccountSource::Named),
+        };
         Self {
             account: Arc::new(ProbeAccount {
                 user,
                 password: Password::of(&password, reference.as_ref()),
                 database: text("monitor_dbname", "postgres"),
             }),
+            account_source,
             connect: schedule("connect", 120_000, 600, 1),
             ping,
             read_only: role("read_only", 1_000),

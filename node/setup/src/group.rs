@@ -56,6 +56,9 @@ pub(crate) struct Group {
     #[serde(skip)]
     pub(crate) vouched: Vec<String>,
     pub(crate) monitor: Account,
+    /// The servers get no health checks, so a refusal of the monitor's account is no finding.
+    #[serde(skip)]
+    pub(crate) needs_no_monitor: bool,
     /// The executor's account, if the domain is managed or is to become managed.
     pub(crate) executor: Option<Account>,
     pub(crate) users: Vec<Account>,
@@ -218,6 +221,7 @@ impl Group {
             empty: Vec::new(),
             with_data: Vec::new(),
             vouched: Vec::new(),
+            needs_no_monitor: false,
             monitor: monitor.clone(),
             executor: None,
             users: Vec::new(),

@@ -77,6 +77,8 @@ pub use self::trial::Trial;
 /// The most calls that a node works on at once.
 const MAX_CALLS: usize = 4;
 
+/// The default name of the monitor's account.
+const MONITOR: &str = "monitor";
 /// The default name of the executor's account.
 const EXECUTOR: &str = "executor";
 
@@ -141,6 +143,8 @@ impl Checker {
                 let (monitor, executor) =
                     (self.stored_monitor(tables), self.stored_executor(tables));
                 for mut group in Group::all(tables, &effective, &monitor, executor.as_ref()) {
+                    group.needs_no_monitor =
+                        group.kind == Kind::Hostgroup && tables.names_no_monitor();
                     group.add_users(tables, &mut findings);
                     group.splits = Some(traffic::splits(tables, &group));
                     groups.push(group);
@@ -415,7 +419,11 @@ impl Checker {
     }
 
     fn stored_monitor(&self, tables: Tables<'_>) -> Account {
-        self.stored(tables, "monitor", tables.variable("monitor_dbname"))
+        let mut account = self.stored(tables, "monitor", tables.variable("monitor_dbname"));
+        if account.name.is_empty() {
+            account.name = MONITOR.into();
+        }
+        account
     }
 
     fn stored_executor(&self, tables: Tables<'_>) -> Option<Account> {

@@ -150,7 +150,12 @@ fn of_visit(
     let mut found = Vec::new();
     for (login, subject) in [(&visit.monitor, monitor)].into_iter().chain(tried) {
         match login {
-            Err(refusal) => found.push(subject.refused(refusal)),
+            Err(refusal) => {
+                let is_of_server = matches!(refusal.cause, Cause::Unreachable | Cause::Tls);
+                if is_of_server || !(subject.is_monitor && group.needs_no_monitor) {
+                    found.push(subject.refused(refusal));
+                }
+            }
             Ok(access) => {
                 let monitor = (monitor, monitor_account.as_str());
                 let of_defect = |defect| subject.defect(defect, access, group, layout, monitor);

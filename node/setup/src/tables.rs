@@ -6,7 +6,7 @@ use quorumsql_runtime::conflicts::{self, Conflict};
 use serde_json::{Map, Value};
 
 use crate::findings::{Check, Finding, Findings, Severity};
-use crate::group::Server;
+use crate::group::{DEFAULT_MONITOR_PASSWORD, Server};
 
 /// Tables that give hostgroups a meaning, without the protocol's prefix.
 const HOSTGROUP_TABLES: [&str; 6] = [
@@ -90,6 +90,13 @@ impl<'a> Tables<'a> {
 
     pub(crate) fn is_on(self, variable: &str) -> bool {
         matches!(self.variable(variable), "true" | "1")
+    }
+
+    /// Whether the operator has said that there is no account for the monitor.
+    pub(crate) fn names_no_monitor(self) -> bool {
+        self.variable("monitor_username").is_empty()
+            && self.variable("monitor_password") == DEFAULT_MONITOR_PASSWORD
+            && self.variable("monitor_password_ref").is_empty()
     }
 
     /// The row with a user's settings. A name can have a second row, for the servers only.

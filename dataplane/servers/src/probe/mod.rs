@@ -198,6 +198,16 @@ impl ProbeConnector {
         Self { caller, ..self }
     }
 
+    /// Tells the node's other logins whether `server` lacks the monitor's account.
+    pub fn set_lacks_monitor(&self, server: &ServerAddress, lacks: bool) {
+        let mut servers = self.dialer.without_monitor.lock();
+        if lacks {
+            servers.insert(server.clone());
+        } else {
+            servers.remove(server);
+        }
+    }
+
     /// Opens a connection and logs in.
     ///
     /// # Errors

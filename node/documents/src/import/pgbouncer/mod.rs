@@ -125,7 +125,7 @@ fn convert(mut import: Import, mut ini: Ini, passwords: &Settings, hba: Option<&
     import.report(
         Changed,
         "monitoring",
-        "the nodes check the servers with the account of pgsql-monitor_username; create it there",
+        "the nodes check the servers only if these have the account of pgsql-monitor_username",
     );
     import.finish()
 }
