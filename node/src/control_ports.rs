@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use quorumsql_admin::AdminServer;
 use quorumsql_api::grpc::credentials::Credentials;
+use quorumsql_api::grpc::hosts::{self, HostReceiver};
 use quorumsql_api::grpc::{self, Protection, Services};
 use quorumsql_api::http;
 use quorumsql_failover::operator::Operator;
@@ -25,7 +26,7 @@ use tokio::task::JoinSet;
 use crate::BUILD;
 use crate::handover::Sockets;
 
-/// Serves health and metrics, and returns the sources of both.
+/// Serves health and metrics. Returns the sources of both, and the port's gRPC clients.
 pub(crate) fn serve_http(
     config: &NodeConfig,
     life: &Arc<Lifecycle>,
@@ -34,7 +35,7 @@ pub(crate) fn serve_http(
     certificates: &Arc<Certificates>,
     sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
-) -> anyhow::Result<http::HealthFacts> {
+) -> anyhow::Result<(http::HealthFacts, HostReceiver)> {
     let seen = http::HealthFacts {
         build: BUILD,
         life: life.clone(),
@@ -53,14 +54,15 @@ pub(crate) fn serve_http(
         seen.decisions.clone(),
         operator.clone(),
     )));
+    let (sender, hosts) = hosts::channel();
     let address = &config.listen.http;
     if !address.is_empty() {
         let listener = sockets
             .listen(address)
             .with_context(|| format!("listen.http = {address}"))?;
-        http::spawn(listener, seen.clone())?;
+        http::spawn(listener, seen.clone(), sender)?;
     }
-    Ok(seen)
+    Ok((seen, hosts))
 }
 
 /// Serves the gRPC API, unless the bootstrap file turns it off. Returns the services, which the
@@ -70,6 +72,7 @@ pub(crate) fn serve_grpc(
     operator: Operator,
     admin: AdminServer,
     retrieval: Arc<quorumsql_ai::Retrieval>,
+    hosts: HostReceiver,
     certificates: &Arc<Certificates>,
     sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
@@ -104,6 +107,12 @@ pub(crate) fn serve_grpc(
     tasks.spawn(boxed(async move {
         if let Err(error) = serving.await {
             tracing::error!(%error, "the admin gRPC listener ended");
+        }
+    }));
+    let serving = hosts::serve(hosts, services.clone());
+    tasks.spawn(boxed(async move {
+        if let Err(error) = serving.await {
+            tracing::error!(%error, "the health port no longer answers database hosts");
         }
     }));
     serve_ctl_socket(config, services.clone(), sockets, tasks);

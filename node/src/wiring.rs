@@ -153,7 +153,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
             quorumsql_stats::problems::run(statistics, node.runtime, certificates, alerts)
         },
     ));
-    let health = serve_http(
+    let (health, hosts) = serve_http(
         &config,
         &life,
         &operator,
@@ -201,6 +201,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         operator.clone(),
         admin.clone(),
         retrieval,
+        hosts,
         &certificates,
         &mut sockets,
         &mut tasks,

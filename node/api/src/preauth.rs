@@ -28,6 +28,9 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 /// The first byte of a TLS handshake, with which no HTTP request begins.
 const TLS_HANDSHAKE: u8 = 0x16;
 
+/// The name of HTTP/2 in a TLS handshake.
+pub(crate) const HTTP_2: &[u8] = b"h2";
+
 /// A connection to a port that accepts both plain text and TLS.
 pub(crate) type PlainOrTls = Either<TcpStream, TlsStream<TcpStream>>;
 
@@ -46,7 +49,7 @@ impl PreauthListener {
 }
 
 impl PreauthListener<PlainOrTls> {
-    /// Listens for HTTP/1.1 with or without TLS. Accepts until `end`; clients that connected
+    /// Listens for HTTP/1.1 with or without TLS, and for HTTP/2 with TLS. Accepts until `end`; clients that connected
     /// earlier are still served.
     pub(crate) fn open_either(
         listener: TcpListener,
@@ -63,7 +66,8 @@ impl PreauthListener<PlainOrTls> {
                     return Some(Either::Left(socket));
                 }
                 let mut config = ServerConfig::clone(&shown.grpc);
-                config.alpn_protocols = vec![b"http/1.1".to_vec()];
+                // The server's order decides, so only a client without HTTP/1.1 gets HTTP/2.
+                config.alpn_protocols = vec![b"http/1.1".to_vec(), HTTP_2.to_vec()];
                 handshake(Arc::new(config), socket).await.map(Either::Right)
             }
         })

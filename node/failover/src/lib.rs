@@ -78,7 +78,7 @@ use tokio::task::JoinSet;
 use self::command::CommandError;
 use self::exchange::Exchange;
 pub use self::executor::{
-    claim_query, grants, lacks, pg_hba_grants, pg_hba_line, slot_grant, weak_default,
+    claim_query, grants, lacks, pg_hba_grants, pg_hba_line, setting_lacks, slot_grant, weak_default,
 };
 use self::holder::Holder;
 pub use self::lease::Renewal;

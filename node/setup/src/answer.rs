@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bypass::Bypass;
 use crate::group::Kind;
+use crate::scripts::Step;
 use crate::statements::Product;
 use crate::traffic::Symptom;
 
@@ -35,6 +36,9 @@ pub(crate) struct Listeners {
     pub(crate) grpc: String,
     #[serde(default)]
     pub(crate) grpc_has_tls: bool,
+    /// The health port answers the service for database hosts.
+    #[serde(default)]
+    pub(crate) http_serves_hosts: bool,
 }
 
 /// The results of one member's logins to one server.
@@ -49,6 +53,9 @@ pub(crate) struct Visit {
     pub(crate) state: Option<State>,
     /// The server's unmet requirements for promotion; `None` if the executor's login was not tried.
     pub(crate) executor: Option<Result<Vec<Lack>, Refusal>>,
+    /// If the executor cannot log in, the unmet requirements that another account has seen.
+    #[serde(default)]
+    pub(crate) settings: Vec<Lack>,
 }
 
 /// A row of `FAILOVER PREPARE`.
@@ -59,6 +66,9 @@ pub(crate) struct Lack {
     /// The remedy is a `GRANT` or `ALTER ROLE`. An older member does not say so.
     #[serde(default)]
     pub(crate) is_account_sql: bool,
+    /// The remedy as a step of the server's script. An older member gives none.
+    #[serde(default)]
+    pub(crate) step: Option<Step>,
     /// The executor does not rely on the server until the problem is fixed.
     pub(crate) blocks: bool,
 }

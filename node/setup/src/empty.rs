@@ -5,10 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorumsql_config::Protocol;
 use quorumsql_documents::{Document, Row};
-use quorumsql_host::escape::shell_quoted;
-use quorumsql_host::own_file;
 use quorumsql_proto::admin::{Topology, TopologyServer};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
@@ -18,8 +15,8 @@ use crate::group::{Group, Kind, Server};
 use crate::plan::row;
 use crate::request::Wish;
 use crate::survey::Survey;
-use crate::tables::{Tables, prefix, text};
-use crate::{EXECUTOR, capacity, endpoints, promotion};
+use crate::tables::{Tables, prefix};
+use crate::{capacity, service};
 
 const LOOKUP_TIME: Duration = Duration::from_secs(5);
 /// The columns of `*_servers_ssl_params` that may differ among servers with the same TLS.
@@ -140,24 +137,10 @@ pub(crate) fn report(
 ) {
     let group = &survey.groups[0];
     for EmptyHost { server, addresses } in &group.empty {
-        let nodes = endpoints::grpc(survey);
         let is_remote = !addresses.iter().any(IpAddr::is_loopback);
-        if is_remote && nodes.is_only_local {
-            let message =
-                "no other host can reach the nodes' gRPC, as the service on a database host must";
-            let action = "Set [listen] grpc in the nodes' bootstrap files, restart the nodes one at a time, and run ctl setup again.";
-            findings.add(Finding::warning(Check::Node, message).action(action));
-        }
-        let mut command = format!(
-            "sudo quorumsql rejoin-setup --server {server} --nodes {}",
-            nodes.addresses.join(",")
-        );
-        command += &replication_arguments(planned, group);
-        if nodes.demands_tls {
-            command += &match authority.and_then(only_certificate) {
-                Some(certificate) => format!(" --ca-base64 {certificate}"),
-                None => " --ca FILE".into(),
-            };
+        let command = service::command(planned, survey, server, authority);
+        if let Some(finding) = service::unreachable(survey, is_remote) {
+            findings.add(finding);
         }
         let message =
             "nothing listens on this port, so it counts as an empty host, and was not checked";
@@ -169,33 +152,13 @@ pub(crate) fn report(
     }
 }
 
-/// The arguments with which a PostgreSQL host replicates as the executor does.
-fn replication_arguments(planned: Tables<'_>, group: &Group) -> String {
-    let mut arguments = String::new();
-    if group.protocol != Protocol::Pgsql {
-        return arguments;
-    }
-    if let Some(executor) = group.executor.as_ref().filter(|own| own.name != EXECUTOR) {
-        arguments += &format!(" --executor-user={}", shell_quoted(&executor.name));
-    }
-    let domain = promotion::managed_row(planned, group);
-    let options = domain.map_or("", |row| text(row, "replication_options"));
-    if !options.is_empty() {
-        arguments += &format!(" --replication-options={}", shell_quoted(options));
-    }
-    arguments
-}
-
-/// The Base64 text of a PEM file with a single certificate.
-fn only_certificate(file: &Path) -> Option<String> {
-    let pem = own_file::read_to_string(file).ok()?;
-    let (marks, body): (Vec<_>, Vec<_>) = pem.lines().partition(|line| line.starts_with("-----"));
-    (marks == ["-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----"]).then(|| body.concat())
-}
-
 #[cfg(test)]
 mod tests {
+    use quorumsql_config::Protocol;
+    use quorumsql_host::escape::shell_quoted;
+
     use super::*;
+    use crate::tables::text;
 
     fn server(host: &str) -> Server {
         Server {

@@ -93,15 +93,17 @@ pub(crate) fn grpc(survey: &Survey) -> Grpc {
     };
     for member in &survey.members {
         let listeners = &member.answer.listeners;
-        if let Some(Endpoint {
-            host,
-            port,
-            is_loopback,
-        }) = Endpoint::of(member, &listeners.grpc)
-        {
+        let own = Endpoint::of(member, &listeners.grpc);
+        // A member of a cluster has its health port open to other hosts already.
+        let health = Endpoint::of(member, &listeners.http)
+            .filter(|health| listeners.http_serves_hosts && !health.is_loopback)
+            .filter(|_| own.as_ref().is_some_and(|own| own.is_loopback));
+        let has_tls = health.is_some() || listeners.grpc_has_tls;
+        if let Some(endpoint) = health.or(own) {
+            let Endpoint { host, port, .. } = &endpoint;
             grpc.addresses.push(format!("{host}:{port}"));
-            grpc.demands_tls |= listeners.grpc_has_tls;
-            grpc.is_only_local &= is_loopback;
+            grpc.demands_tls |= has_tls;
+            grpc.is_only_local &= endpoint.is_loopback;
         }
     }
     grpc

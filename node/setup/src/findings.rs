@@ -4,6 +4,7 @@ use quorumsql_config::Protocol;
 use quorumsql_host::escape::one_line;
 use quorumsql_proto::admin;
 
+use crate::scripts::Step;
 use crate::tables::prefix;
 
 pub(crate) const RUN_THE_SQL: &str = "Run the SQL below.";
@@ -56,6 +57,8 @@ pub(crate) struct Finding {
     /// unknown.
     pub(crate) sql_server: String,
     pub(crate) pg_hba: Vec<String>,
+    /// The action as a step in the script of `server`.
+    pub(crate) step: Option<Step>,
 }
 
 #[derive(Default, Debug)]
@@ -77,6 +80,7 @@ impl Finding {
             sql: Vec::new(),
             sql_server: String::new(),
             pg_hba: Vec::new(),
+            step: None,
         }
     }
 
@@ -209,7 +213,7 @@ pub(crate) fn list(names: &[String]) -> String {
     }
 }
 
-fn extend_unique(known: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
+pub(crate) fn extend_unique(known: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
     for one in more {
         if !known.contains(&one) {
             known.push(one);

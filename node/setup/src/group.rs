@@ -6,6 +6,7 @@ use std::fmt;
 
 use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_documents::Row;
+use quorumsql_host::config::is_loopback;
 use quorumsql_runtime::Effective;
 use quorumsql_topology::proof::VOUCHED_REPLICAS;
 use quorumsql_topology::{Domain, DomainKind};
@@ -125,6 +126,10 @@ impl Server {
             host: self.host.as_str().into(),
             port: self.port,
         }
+    }
+
+    pub(crate) fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.host.parse().is_ok_and(is_loopback)
     }
 
     pub(crate) fn is(&self, other: &Self) -> bool {

@@ -34,6 +34,8 @@ mod replication;
 mod request;
 mod route;
 mod routing;
+mod scripts;
+mod service;
 mod split;
 mod state;
 mod statements;
@@ -249,7 +251,10 @@ impl Checker {
                 monitor_account,
                 ..SetupResponse::default()
             };
-            let planned = plan::plan(tables, &wish, &survey, &layout, &mut findings);
+            let mut planned = plan::plan(tables, &wish, &survey, &layout, &mut findings);
+            let hosts = planned.as_mut().filter(|_| wish.managed).map(|planned| {
+                self.plan_hosts(tables, planned, &survey, &layout, &mut findings)
+            });
             if let Some(planned) = &planned {
                 let (tables, router) = (
                     Tables::new(planned, wish.protocol),
@@ -299,9 +304,49 @@ impl Checker {
             });
             response.blocked = plan.is_none() || findings.has_errors() && !request.force;
             (response.sql, response.pg_hba) = (findings.sql(), findings.pg_hba());
+            if let Some(hosts) = hosts {
+                response.scripts = scripts::write(hosts, &findings);
+            }
             response.findings = findings.into_messages();
             Ok((response, plan))
         })
+    }
+
+    /// The servers that get a script. The plan that hands them over also adds the account of the
+    /// service for database hosts, and each script then ends with the service's installation.
+    fn plan_hosts(
+        &self,
+        in_force: Tables<'_>,
+        planned: &mut Document,
+        survey: &Survey,
+        layout: &Layout,
+        findings: &mut Findings,
+    ) -> Vec<scripts::Host> {
+        let group = &survey.groups[0];
+        let is_managed = |tables| promotion::managed_row(tables, group).is_some();
+        let hands_over = !is_managed(in_force) && is_managed(Tables::new(planned, group.protocol));
+        // One account serves the hosts of both protocols.
+        let password = self
+            .generated_password("service", Protocol::Pgsql, service::ACCOUNT)
+            .filter(|password| hands_over && service::add_account(planned, password));
+        let planned = Tables::new(planned, group.protocol);
+        let is_remote = group.servers.iter().any(|server| !server.is_loopback());
+        if let Some(finding) = service::unreachable(survey, hands_over && is_remote) {
+            findings.add(finding);
+        }
+        let host = |(index, server): (usize, &group::Server)| {
+            let command = service::command(planned, survey, server, self.authority.as_deref());
+            scripts::Host {
+                server: server.to_string(),
+                is_primary: layout.writer == Some(index),
+                service: if hands_over {
+                    service::steps(&command, password.as_deref())
+                } else {
+                    Vec::new()
+                },
+            }
+        };
+        group.servers.iter().enumerate().map(host).collect()
     }
 
     /// Reads through this node once the plan is committed, and says which server has answered.

@@ -66,6 +66,8 @@ pub(crate) fn judge(
             let outcome = visit.and_then(|visit| visit.executor.as_ref());
             if let Some((executor, outcome)) = executor.as_ref().zip(outcome) {
                 found.extend(executor.judge(outcome));
+                let settings = visit.iter().flat_map(|visit| &visit.settings);
+                found.extend(settings.map(|lack| executor.lack(lack)));
             }
             for mut finding in found {
                 finding.nodes.push((*node).into());

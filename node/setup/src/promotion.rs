@@ -177,13 +177,14 @@ impl<'a> Executor<'a> {
         }
     }
 
-    fn lack(&self, lack: &Lack) -> Finding {
+    pub(crate) fn lack(&self, lack: &Lack) -> Finding {
         let severity = if lack.blocks {
             Severity::Error
         } else {
             Severity::Warning
         };
-        let finding = Finding::new(severity, Check::Promotion, &lack.problem);
+        let mut finding = Finding::new(severity, Check::Promotion, &lack.problem);
+        finding.step.clone_from(&lack.step);
         if !lack.is_account_sql {
             return finding.action(&lack.remedy);
         }

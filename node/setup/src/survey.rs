@@ -213,6 +213,7 @@ impl Surveyor {
             web: self.listen.web.clone(),
             grpc: self.listen.grpc.clone(),
             grpc_has_tls: self.listen.demands_tls(&self.listen.grpc),
+            http_serves_hosts: !self.listen.grpc.is_empty(),
             web_has_tls: self.listen.demands_tls(&self.listen.web),
         }
     }

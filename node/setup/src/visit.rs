@@ -5,17 +5,19 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use quorumsql_config::{Password, PasswordRef, ProbeAccount, Protocol};
+use quorumsql_failover::setting_lacks;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 use quorumsql_servers::sharing::Grants;
 use quorumsql_servers::versions::ServerVersions;
-use quorumsql_topology::promotion::Remedy;
+use quorumsql_topology::promotion::{self, Remedy};
 use quorumsql_wire::sql::quote::mysql_identifier;
 use tokio::time::{Instant, timeout};
 
 use crate::answer::{Access, Cause, Defect, Lack, Login, Refusal, State, Visit};
 use crate::bypass::Bypass;
 use crate::group::{Account, Group, Kind};
+use crate::scripts::Step;
 use crate::statements::Product;
 
 const LOGIN_TIME: Duration = Duration::from_secs(5);
@@ -73,6 +75,7 @@ impl Visitor<'_> {
             users: Vec::new(),
             state: None,
             executor: None,
+            settings: Vec::new(),
         };
         // The first session that opens also answers the questions about the other accounts.
         let mut first = None;
@@ -120,6 +123,13 @@ impl Visitor<'_> {
                 refusal.account_exists = column(found).pop().map(|flag| flag == "t");
             }
         }
+        if let (Some(Err(_)), Some(session)) = (&visit.executor, first) {
+            // The account serves only to name the login; no statement uses it.
+            let account = probe_account(account, "");
+            let server = self.server.clone();
+            let lacks = setting_lacks(session.connection, server, account, self.domain).await;
+            visit.settings = lacks.into_iter().flatten().map(Lack::from).collect();
+        }
         visit
     }
 
@@ -148,13 +158,7 @@ impl Visitor<'_> {
             host: None,
             is_port_closed: false,
         })?;
-        let rows = lacks.into_iter().map(|lack| Lack {
-            blocks: lack.prevents_protection(),
-            problem: lack.problem,
-            remedy: lack.remedy.to_string(),
-            is_account_sql: matches!(lack.remedy, Remedy::AccountSql(_)),
-        });
-        Ok(rows.collect())
+        Ok(lacks.into_iter().map(Lack::from).collect())
     }
 
     /// Logs in as `user`. With `has_monitor`, `first` is the monitor's session.
@@ -315,6 +319,18 @@ impl Visitor<'_> {
             defects.push(Defect::Process);
         }
         defects
+    }
+}
+
+impl From<promotion::Lack> for Lack {
+    fn from(lack: promotion::Lack) -> Self {
+        Self {
+            blocks: lack.prevents_protection(),
+            problem: lack.problem,
+            remedy: lack.remedy.to_string(),
+            is_account_sql: matches!(lack.remedy, Remedy::AccountSql(_)),
+            step: Step::of(lack.remedy),
+        }
     }
 }
 

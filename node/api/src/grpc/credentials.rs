@@ -95,6 +95,13 @@ impl Credentials {
         self.check_header(authorization(request), request.remote_addr(), right)
     }
 
+    /// Whether `request` names a stats account. An admin account does not count.
+    pub(super) fn is_of_stats_account<T>(&self, request: &Request<T>) -> bool {
+        let accounts = (self.source)("admin-stats_credentials");
+        let client = authorization(request).zip(request.remote_addr());
+        client.is_some_and(|(header, from)| is_listed(&accounts, header, from))
+    }
+
     /// Checks the header `authorization` of a client at `from`, and returns the user's name.
     pub fn check_header(
         &self,

@@ -15,6 +15,7 @@ mod errors;
 mod failover;
 mod health;
 pub mod limits;
+pub mod hosts;
 mod reflection;
 mod retrieval;
 mod sessions;

@@ -1,5 +1,5 @@
 //! The listener of the HTTP port. A client that starts a TLS handshake gets TLS, so that load
-//! balancers and Prometheus can share the port.
+//! balancers and Prometheus can share the port. A gRPC client is passed to `grpc::hosts`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,7 +12,8 @@ use tokio::net::TcpListener;
 use tokio_util::either::Either;
 
 use super::HealthFacts;
-use crate::preauth::{PlainOrTls, PreauthListener};
+use crate::grpc::hosts::HostSender;
+use crate::preauth::{HTTP_2, PlainOrTls, PreauthListener};
 
 /// The limits on connections. A request is only a line and some headers.
 const STREAM_LIMITS: StreamLimits = StreamLimits {
@@ -44,16 +45,18 @@ impl Connected<IncomingStream<'_, Door>> for Peer {
 pub(super) struct Door {
     listener: PreauthListener<PlainOrTls>,
     local: SocketAddr,
+    hosts: HostSender,
 }
 
 impl Door {
-    pub(super) fn open(listener: TcpListener, facts: &HealthFacts) -> io::Result<Self> {
+    pub(super) fn open(listener: TcpListener, facts: &HealthFacts, hosts: HostSender) -> io::Result<Self> {
         let (local, life) = (listener.local_addr()?, facts.life.clone());
         let end = async move { life.handed_over().await };
         let certificates = facts.certificates.clone();
         Ok(Self {
             listener: PreauthListener::open_either(listener, STREAM_LIMITS, end, certificates),
             local,
+            hosts,
         })
     }
 }
@@ -63,11 +66,16 @@ impl axum::serve::Listener for Door {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Self::Io, SocketAddr) {
-        match self.listener.next().await {
-            Some(arrival) => arrival,
-            // A new process has taken over the port.
-            None => std::future::pending().await,
+        while let Some((stream, address)) = self.listener.next().await {
+            match stream.get_ref() {
+                Either::Right(tls) if tls.get_ref().1.alpn_protocol() == Some(HTTP_2) => {
+                    self.hosts.pass(stream, address);
+                }
+                _ => return (stream, address),
+            }
         }
+        // A new process has taken over the port.
+        std::future::pending().await
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

@@ -31,6 +31,7 @@ use tokio::net::TcpListener;
 
 use self::door::{Door, Peer};
 pub use self::failover::DecisionTotals;
+use crate::grpc::hosts::HostSender;
 
 /// The sources of the health checks and the metrics.
 #[derive(Clone)]
@@ -61,8 +62,8 @@ pub struct HealthFacts {
     pub programs: Programs,
 }
 
-/// Serves until the process ends.
-pub fn spawn(listener: std::net::TcpListener, facts: HealthFacts) -> anyhow::Result<()> {
+/// Serves until the process ends. Clients that speak gRPC go to `hosts`.
+pub fn spawn(listener: std::net::TcpListener, facts: HealthFacts, hosts: HostSender) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -71,7 +72,7 @@ pub fn spawn(listener: std::net::TcpListener, facts: HealthFacts) -> anyhow::Res
         .spawn(move || {
             runtime.block_on(async {
                 let served = match TcpListener::from_std(listener)
-                    .and_then(|listener| Door::open(listener, &facts))
+                    .and_then(|listener| Door::open(listener, &facts, hosts))
                 {
                     Ok(door) => {
                         axum::serve(

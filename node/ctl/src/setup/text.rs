@@ -56,7 +56,11 @@ pub(super) fn checks_and_plan(response: &SetupResponse, shown: &[Finding]) -> St
         &[],
     );
     text += &findings(&response.findings, shown);
-    text += &remedies(&response.sql, &response.pg_hba);
+    let sql = match response.scripts.as_str() {
+        "" => &response.sql,
+        _ => &response.scripts,
+    };
+    text += &remedies(sql, &response.pg_hba);
     if !response.monitor_account.is_empty() {
         text += &format!("\n{}", line(&response.monitor_account));
     }

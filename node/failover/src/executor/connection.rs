@@ -48,6 +48,12 @@ impl Connection {
         }
     }
 
+    /// Skips the setup and the mark, for a session of another account than the executor's.
+    pub(super) fn leave_session_alone(&mut self) {
+        self.setup = None;
+        self.mark = None;
+    }
+
     pub(super) fn with_max_answer(self, max_answer: usize) -> Self {
         Self { max_answer, ..self }
     }

@@ -44,7 +44,7 @@ pub use self::grants::{grants, pg_hba_grants, pg_hba_line, slot_grant};
 pub use self::marks::claim_query;
 pub(crate) use self::pgsql::standby_name;
 pub use self::pgsql::weak_default;
-pub use self::prepare::lacks;
+pub use self::prepare::{lacks, setting_lacks};
 pub(crate) use self::prepare::problems;
 use self::server::Server;
 use self::sessions::Sessions;

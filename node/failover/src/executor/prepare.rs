@@ -12,9 +12,10 @@ use quorumsql_topology::promotion::{Lack, LackKind};
 use quorumsql_topology::{Domain, DomainId};
 use tokio::sync::oneshot;
 
+use super::connection::Connection;
 use super::error::ExecutorError;
 use super::mysql::Mysql;
-use super::pgsql::Pgsql;
+use super::pgsql::{Pgsql, requirements};
 use super::server::{Login, Monitor, Server as _, TIMEOUTS_IF_FAR};
 use super::sessions::within;
 
@@ -51,15 +52,42 @@ pub async fn lacks(
     account: ProbeAccount,
     domain: Option<&Domain>,
 ) -> Result<Vec<Lack>, String> {
-    let login = Login {
+    let lacks = read_lacks(connection, login_in(domain, server, account), None).await;
+    unmet(lacks)
+}
+
+/// The part of [`lacks`] that concerns the server's settings, read on a connection of any `account`.
+///
+/// # Errors
+/// A query fails.
+pub async fn setting_lacks(
+    connection: ProbeConnection,
+    server: ProbedServer,
+    account: ProbeAccount,
+    domain: Option<&Domain>,
+) -> Result<Vec<Lack>, String> {
+    let login = login_in(domain, server, account);
+    unmet(match login.server.protocol {
+        Protocol::Mysql => Mysql::new(connection, login).setting_lacks().await,
+        Protocol::Pgsql => {
+            let connection = &mut Connection::new(connection, "SET search_path = pg_catalog");
+            requirements::setting_lacks(connection, login.may_lag).await
+        }
+    })
+}
+
+fn login_in(domain: Option<&Domain>, server: ProbedServer, account: ProbeAccount) -> Login {
+    Login {
         may_lag: domain.is_some_and(|domain| domain.never_promotes(&server.address)),
         server,
         account,
         replication_options: domain
             .map(|domain| domain.policy.replication_options.clone())
             .unwrap_or_default(),
-    };
-    let lacks = read_lacks(connection, login, None).await;
+    }
+}
+
+fn unmet(lacks: Result<Vec<Lack>, ExecutorError>) -> Result<Vec<Lack>, String> {
     let mut lacks = lacks.map_err(|error| error.to_string())?;
     lacks.retain(Lack::is_unmet);
     Ok(lacks)

@@ -201,6 +201,12 @@ pub struct Lack {
 pub enum Remedy {
     /// A `GRANT` or `ALTER ROLE`, which `ctl setup` adds to the SQL that it prints.
     AccountSql(String),
+    /// Statements that change a setting of this server.
+    Setting(String),
+    /// A statement that changes a setting of this server from its next start on.
+    SettingAtRestart(String),
+    /// An instruction in words that ends with a restart of this server.
+    Restart(String),
     /// Any other statement, or an instruction in words.
     Advice(String),
 }
@@ -217,15 +223,20 @@ impl Remedy {
     pub fn with_place(&self) -> String {
         match self {
             Self::AccountSql(sql) => format!("{sql} /* on the writer */"),
-            Self::Advice(text) => text.clone(),
+            other => other.to_string(),
         }
     }
 }
 
 impl fmt::Display for Remedy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::AccountSql(text) | Self::Advice(text)) = self;
-        f.write_str(text)
+        match self {
+            Self::SettingAtRestart(sql) => write!(f, "{sql}; -- then restart the server"),
+            Self::AccountSql(text)
+            | Self::Setting(text)
+            | Self::Restart(text)
+            | Self::Advice(text) => f.write_str(text),
+        }
     }
 }
 

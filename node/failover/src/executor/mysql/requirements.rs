@@ -46,15 +46,8 @@ impl Mysql {
         let sql = "SELECT VERSION() AS version, CURRENT_USER() AS account";
         let identity = self.connection.row(sql).await?;
         let version = parse_version(identity.text("version"));
-        let (product, oldest, oldest_name) = match dialect {
-            Dialect::Mysql => ("MySQL", [8, 0, 26], "8.0.26"),
-            Dialect::Mariadb => ("MariaDB", [10, 11, 0], "10.11"),
-        };
-        if version < oldest {
-            return Ok(vec![blocking(
-                format!("its version is {}", identity.text("version")),
-                format!("upgrade to {product} {oldest_name} or later"),
-            )]);
+        if let Some(lack) = old_version(identity.text("version"), dialect) {
+            return Ok(vec![lack]);
         }
 
         let mut lacks = Vec::new();
@@ -80,14 +73,7 @@ impl Mysql {
             ));
         }
 
-        let names = [
-            &SETTINGS.map(|(name, ..)| name)[..],
-            &FILTERS,
-            &[events::SCHEDULER],
-            &lossy_settings::names(),
-        ]
-        .concat();
-        let variables = self.variables(&names).await?;
+        let variables = self.variables(&required_names()).await?;
         lacks.extend(wrong_settings(&variables, dialect));
         lacks.extend(wrong_start_options(&variables, dialect));
         let channels = match self.channels().await {
@@ -150,6 +136,54 @@ impl Mysql {
         }
         Ok(lacks)
     }
+}
+
+impl Mysql {
+    /// The part of [`Self::requirements`] that any account can see.
+    pub(in crate::executor) async fn setting_lacks(mut self) -> Result<Vec<Lack>, ExecutorError> {
+        self.connection.leave_session_alone();
+        let dialect = self.dialect;
+        let identity = self.connection.row("SELECT VERSION() AS version").await?;
+        if let Some(lack) = old_version(identity.text("version"), dialect) {
+            return Ok(vec![lack]);
+        }
+        let variables = self.variables(&required_names()).await?;
+        let mut lacks = wrong_settings(&variables, dialect);
+        lacks.extend(wrong_start_options(&variables, dialect));
+        lacks.extend(wrong_replication(&variables, &[], dialect, true));
+        let role = if variables.is_writable() {
+            Role::Writer
+        } else {
+            Role::Replica
+        };
+        lacks.extend(lossy_settings::lacks(&variables.values, role, dialect));
+        lacks.extend(events::running_scheduler(&variables, dialect));
+        Ok(lacks)
+    }
+}
+
+/// The variables that the requirements concern.
+fn required_names() -> Vec<&'static str> {
+    [
+        &SETTINGS.map(|(name, ..)| name)[..],
+        &FILTERS,
+        &[events::SCHEDULER],
+        &lossy_settings::names(),
+    ]
+    .concat()
+}
+
+fn old_version(version: &str, dialect: Dialect) -> Option<Lack> {
+    let (product, oldest, oldest_name) = match dialect {
+        Dialect::Mysql => ("MySQL", [8, 0, 26], "8.0.26"),
+        Dialect::Mariadb => ("MariaDB", [10, 11, 0], "10.11"),
+    };
+    (parse_version(version) < oldest).then(|| {
+        blocking(
+            format!("its version is {version}"),
+            format!("upgrade to {product} {oldest_name} or later"),
+        )
+    })
 }
 
 /// The TLS switches that a former primary gets as a replica, from the executor or by default.
@@ -216,9 +250,9 @@ fn wrong_settings(variables: &Variables, dialect: Dialect) -> Vec<Lack> {
             _ => format!("{name} = {}", good[0]),
         };
         let remedy = if needs_restart {
-            format!("put {setting} into the option file, and restart")
+            Remedy::Restart(format!("put {setting} into the option file, and restart"))
         } else {
-            dialect.set_permanently(&setting)
+            Remedy::Setting(dialect.set_permanently(&setting))
         };
         lacks.push(blocking(format!("{name} is {value}"), remedy));
     }
@@ -252,7 +286,7 @@ fn wrong_start_options(variables: &Variables, dialect: Dialect) -> Vec<Lack> {
             let name = dialect.variable(flag);
             lacks.push(Lack {
                 problem: format!("it starts with {name} on, which only the executor may set"),
-                remedy: format!("remove {name} from the option file, and restart").into(),
+                remedy: Remedy::Restart(format!("remove {name} from the option file, and restart")),
                 // Such a replica confirms commits although the Raft log does not list it.
                 kind: if flag == REPLICA_FLAG {
                     LackKind::Blocking

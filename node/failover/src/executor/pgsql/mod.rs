@@ -8,7 +8,7 @@ mod inspection;
 mod kept_wal;
 mod operations;
 mod profile;
-mod requirements;
+pub(super) mod requirements;
 mod revocation;
 mod settings;
 mod slots;

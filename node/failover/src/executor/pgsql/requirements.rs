@@ -52,13 +52,11 @@ pub(super) async fn lacks(
     connection: &mut Connection,
     login: &Login,
 ) -> Result<Vec<Lack>, ExecutorError> {
-    let rows = connection.rows(SETTINGS).await?;
-    let column = |column| (rows.iter().map(|row| (row.text("name"), row.text(column)))).collect();
-    let (values, sources): (Row, Row) = (column("setting"), column("source"));
-    if values.number::<u32>("server_version_num")? < MIN_VERSION {
-        let problem = format!("it is PostgreSQL {}", values.text("server_version"));
-        return Ok(vec![blocking(problem, "upgrade to PostgreSQL 15 or later")]);
+    let found = Settings::read(connection).await?;
+    if let Some(lack) = found.old_version()? {
+        return Ok(vec![lack]);
     }
+    let values = &found.values;
     let mut lacks = missing_grants(&connection.row(&privileges_query()).await?);
     // An alert names the first lack only, and this one can lose data.
     lacks.splice(..0, super::unarchived::lack(connection).await?);
@@ -67,11 +65,6 @@ pub(super) async fn lacks(
         let (conninfo, options) = (values.text("primary_conninfo"), &login.replication_options);
         lacks.extend(connection_settings::unlisted(conninfo, options));
     }
-    let found = Settings {
-        values,
-        sources,
-        contexts: column("context"),
-    };
     lacks.extend(found.lacks(login.may_lag));
     lacks.extend(found.risks(login.may_lag));
     lacks.extend(slots::lacks(connection, login).await?);
@@ -90,6 +83,20 @@ pub(super) async fn lacks(
         let remedy = "change pgsql-executor_password or replication_options";
         lacks.push(blocking(problem.to_string(), remedy));
     }
+    Ok(lacks)
+}
+
+/// The part of [`lacks`] that any role can see.
+pub(in crate::executor) async fn setting_lacks(
+    connection: &mut Connection,
+    may_lag: bool,
+) -> Result<Vec<Lack>, ExecutorError> {
+    let found = Settings::read(connection).await?.without_own_values();
+    if let Some(lack) = found.old_version()? {
+        return Ok(vec![lack]);
+    }
+    let mut lacks = found.lacks(may_lag);
+    lacks.extend(found.risks(may_lag));
     Ok(lacks)
 }
 
@@ -171,6 +178,43 @@ fn missing_grants(held: &Row) -> Vec<Lack> {
 }
 
 impl Settings {
+    async fn read(connection: &mut Connection) -> Result<Self, ExecutorError> {
+        let rows = connection.rows(SETTINGS).await?;
+        let column =
+            |column| (rows.iter().map(|row| (row.text("name"), row.text(column)))).collect();
+        Ok(Self {
+            values: column("setting"),
+            sources: column("source"),
+            contexts: column("context"),
+        })
+    }
+
+    /// Drops the values that the session's role or database has set, which are not the server's.
+    fn without_own_values(self) -> Self {
+        let of_server = |row: &Row| {
+            let kept = row.iter().filter(|(name, _)| !self.is_of_session(name));
+            kept.collect()
+        };
+        Self {
+            values: of_server(&self.values),
+            sources: of_server(&self.sources),
+            contexts: of_server(&self.contexts),
+        }
+    }
+
+    fn is_of_session(&self, name: &str) -> bool {
+        matches!(
+            self.sources.text(name),
+            "global" | "database" | "user" | "database user"
+        )
+    }
+
+    fn old_version(&self) -> Result<Option<Lack>, ExecutorError> {
+        let is_old = self.values.number::<u32>("server_version_num")? < MIN_VERSION;
+        let problem = format!("it is PostgreSQL {}", self.values.text("server_version"));
+        Ok(is_old.then(|| blocking(problem, "upgrade to PostgreSQL 15 or later")))
+    }
+
     fn lacks(&self, may_lag: bool) -> Vec<Lack> {
         let mut lacks = Vec::new();
         let is = |name, value| self.values.text(name) == value;
@@ -212,12 +256,11 @@ impl Settings {
             if self.is_on_command_line(name) {
                 lacks.push(blocking(
                     format!("its command line sets {name}, so ALTER SYSTEM has no effect"),
-                    format!("restart the server without {name} on its command line"),
+                    Remedy::Restart(format!("restart the server without {name} on its command line")),
                 ));
             }
         }
-        let source = self.sources.text("synchronous_commit");
-        if matches!(source, "global" | "database" | "user" | "database user") {
+        if self.is_of_session("synchronous_commit") {
             lacks.push(blocking(
                 "the executor's role or database has its own synchronous_commit, which hides the server's",
                 "RESET synchronous_commit by ALTER ROLE or ALTER DATABASE; psql's \\drds shows where it is set",
@@ -288,14 +331,14 @@ impl Settings {
     fn wrong(&self, name: &str, good: &str, effect: &str) -> Lack {
         let change = format!("ALTER SYSTEM SET {name} = '{good}'");
         let remedy = match name {
-            _ if self.is_on_command_line(name) => {
-                format!("restart the server with -c {name}='{good}' on its command line")
+            _ if self.is_on_command_line(name) => Remedy::Restart(format!(
+                "restart the server with -c {name}='{good}' on its command line"
+            )),
+            "allow_alter_system" => {
+                Remedy::Advice(format!("set {name} = {good} in postgresql.conf, and reload"))
             }
-            "allow_alter_system" => format!("set {name} = {good} in postgresql.conf, and reload"),
-            _ if self.contexts.text(name) == "postmaster" => {
-                format!("{change}; -- then restart the server")
-            }
-            _ => format!("{change}; SELECT pg_reload_conf()"),
+            _ if self.contexts.text(name) == "postmaster" => Remedy::SettingAtRestart(change),
+            _ => Remedy::Setting(format!("{change}; SELECT pg_reload_conf()")),
         };
         let value = self.values.text(name);
         blocking(format!("{name} is {value}, so {effect}"), remedy)

@@ -16,7 +16,7 @@ const GRPC_PORT: u16 = 6034;
 /// `rejoin-setup`
 #[derive(Args, Debug)]
 pub struct SetupArgs {
-    /// The nodes' gRPC listeners; the port defaults to 6034.
+    /// The nodes' health ports (6070, with --ca) or gRPC listeners; the port defaults to 6034.
     #[arg(long, required = true, value_name = "HOST:PORT,…")]
     #[arg(value_delimiter = ',', value_parser = parse_node)]
     pub(super) nodes: Vec<String>,

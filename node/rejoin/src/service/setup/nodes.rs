@@ -50,7 +50,7 @@ pub(super) async fn ask(
             None => "TLS needs --ca",
         };
         bail!(
-            "no node with a quorum admits {}: {}. The nodes' [listen] grpc must be open to this host, {tls}, and admin-stats_credentials must have the account",
+            "no node with a quorum admits {}: {}. The nodes' health or gRPC port must be open to this host, {tls}, and admin-stats_credentials must have the account",
             args.user,
             errors.join("; ")
         );

@@ -366,7 +366,7 @@ impl Survey<'_> {
                             .within("postgres")
                             .mend(cause, lack.problem, sql)
                     }
-                    Remedy::Advice(text) => place.advise(cause, lack.problem, text),
+                    other => place.advise(cause, lack.problem, other.to_string()),
                 });
             }
         }

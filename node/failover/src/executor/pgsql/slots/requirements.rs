@@ -78,7 +78,7 @@ fn remedies(settings: &Settings, names: &[&str], role: &str) -> Vec<Remedy> {
     grant
         .map(Remedy::AccountSql)
         .into_iter()
-        .chain(restart.map(Remedy::Advice))
+        .chain(restart.map(Remedy::Restart))
         .collect()
 }
 
