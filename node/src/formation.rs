@@ -9,6 +9,7 @@ use quorumsql_raft::RaftOptions;
 use quorumsql_raft::Seeds;
 use quorumsql_raft::membership::{self, Formation, Newcomer, SeedRow};
 use quorumsql_store::command::Value;
+use quorumsql_store::tables::NEW_CLUSTER_VALUES;
 
 /// The seeds of the bootstrap file, if any. Also reads the files of the cluster secret and of the
 /// admin password.
@@ -40,22 +41,16 @@ pub(crate) async fn await_cluster(
     Ok(formation != Formation::Stopped)
 }
 
-/// The rows of a cluster's first entry: the account `admin`, and the variables whose built-in
-/// defaults are meant only for upgraded clusters.
-pub(crate) fn first_variables(password: &str) -> Vec<SeedRow> {
-    let row = |(name, value): (&str, &str)| SeedRow {
+/// The rows of a cluster's first entry: the account `admin`, the values of new clusters, and `more`.
+pub(crate) fn first_variables(password: &str, more: &[(&str, &str)]) -> Vec<SeedRow> {
+    let row = |(name, value): &(&str, &str)| SeedRow {
         table: "global_variables".into(),
         columns: vec!["variable_name".into(), "variable_value".into()],
-        values: vec![Value::Text(name.into()), Value::Text(value.into())],
+        values: vec![Value::Text((*name).into()), Value::Text((*value).into())],
     };
-    [
-        ("admin-admin_credentials", &*format!("admin:{password}")),
-        ("mysql-enable_load_data_local_infile", "true"),
-        ("mysql-read_consistency", "session"),
-        ("pgsql-read_consistency", "session"),
-    ]
-    .map(row)
-    .into()
+    let admin = [("admin-admin_credentials", &*format!("admin:{password}"))];
+    let all = admin.iter().chain(&NEW_CLUSTER_VALUES).chain(more);
+    all.map(row).collect()
 }
 
 pub(crate) fn password_file(config: &NodeConfig) -> Option<&Path> {
@@ -80,7 +75,7 @@ impl EmptyNode<'_> {
 impl Newcomer for EmptyNode<'_> {
     fn first_rows(&self) -> Result<Vec<SeedRow>, String> {
         let password = self.keep_password().map_err(|error| format!("{error:#}"))?;
-        Ok(first_variables(&password))
+        Ok(first_variables(&password, &[]))
     }
 
     fn waits(&self, reason: &str) {

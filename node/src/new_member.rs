@@ -46,7 +46,7 @@ async fn create_cluster(
     password: &str,
     output: Format,
 ) -> anyhow::Result<()> {
-    let first_rows = formation::first_variables(password);
+    let first_rows = formation::first_variables(password, &[]);
     let report = membership::init(&wiring::raft_options(config), first_rows).await?;
     admin_password::keep(&config.node.data_dir, password)?;
     let kept_at = admin_password::kept_at(&config.node.data_dir);

@@ -10,13 +10,18 @@ use parking_lot::Mutex;
 use quorumsql_sql::engine::EngineError;
 use quorumsql_sql::lexer::{sqlite_tokens, tokens};
 use quorumsql_store::command::Channel;
-use quorumsql_store::revisions::MASK;
+use quorumsql_store::secrets::{MASK, mask};
 use quorumsql_store::sqlname::{replicated_name, rewrite_qualified};
 use quorumsql_store::tables::{Schema, is_secret_variable};
 use rusqlite::Connection;
+use rusqlite::functions::FunctionFlags;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::types::ValueRef;
 
 use super::read::opened_tables;
+
+/// The SQL function with which the copies of tables are masked.
+const MASK_FUNCTION: &str = "masked_secret";
 
 /// Whether a session sees passwords.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,6 +62,12 @@ pub(super) fn mask_tables(
 ) -> Result<String, EngineError> {
     let stored = Schema::of(connection)?;
     let masking_update = |table: &str| masking_update(stored, table);
+    connection.create_scalar_function(MASK_FUNCTION, 2, FunctionFlags::SQLITE_UTF8, |call| {
+        Ok(match call.get_raw(1) {
+            ValueRef::Null => None,
+            value => Some(mask(&call.get::<String>(0)?, value.as_str().unwrap_or(MASK))),
+        })
+    })?;
     for table in tables {
         let Some(update) = masking_update(table) else {
             continue;
@@ -172,7 +183,7 @@ fn revealing(action: &AuthAction<'_>) -> Option<String> {
 /// The SET clause of the UPDATE that masks a table; `None` if the table has no secrets.
 fn masking_update(schema: &Schema, table: &str) -> Option<String> {
     let table = table.to_ascii_lowercase();
-    let masked = |column: &&str| format!("{column} = iif({column} <> '', '{MASK}', {column})");
+    let masked = |column: &&str| format!("{column} = {MASK_FUNCTION}('{column}', {column})");
     match table.trim_start_matches("runtime_") {
         "global_variables" | "node_overrides" => {
             let names: Vec<_> = Schema::newest()

@@ -1,9 +1,9 @@
 //! Converts between documents and rows as the tables store them.
 
 use quorumsql_store::command::{Layer, Value};
-use quorumsql_store::revisions::MASK;
+use quorumsql_store::secrets::{MASK, mask};
 use quorumsql_store::tables::{
-    ColumnDescription, ModuleDescription, Schema, TableDescription, is_secret_variable,
+    ColumnDescription, ModuleDescription, NEW_CLUSTER_VALUES, Schema, TableDescription, is_secret_variable,
 };
 use rusqlite::ffi::{SQLITE_CONSTRAINT_PRIMARYKEY, SQLITE_CONSTRAINT_UNIQUE};
 use rusqlite::types::ValueRef;
@@ -199,9 +199,12 @@ impl Document {
     /// Drops empty tables, and the variables and non-key columns that have their default.
     pub fn drop_defaults(&mut self, schema: &Schema) {
         self.variables.retain(|name, value| {
-            schema
-                .variable(name)
-                .is_none_or(|variable| variable.default != value)
+            // New and upgraded clusters differ in these, so a file must name them to rebuild either.
+            let depends_on_age = NEW_CLUSTER_VALUES.iter().any(|(other, _)| other == name);
+            depends_on_age
+                || schema
+                    .variable(name)
+                    .is_none_or(|variable| variable.default != value)
         });
         self.tables.retain(|_, rows| !rows.is_empty());
         for (table, rows) in &mut self.tables {
@@ -222,24 +225,50 @@ impl Document {
 
     /// Replaces secrets by the mask, which a plan reads as "keep the present value".
     pub fn mask(&mut self) {
-        let variables = self
-            .variables
-            .iter_mut()
-            .filter(|(name, _)| is_secret_variable(name))
-            .map(|(_, value)| value);
-        let columns = self.tables.iter_mut().flat_map(|(table, rows)| {
-            let secrets = Schema::newest()
-                .table(table)
-                .map(|table| table.secrets)
-                .unwrap_or_default();
-            rows.iter_mut()
-                .flatten()
-                .filter(move |(name, _)| secrets.contains(&name.as_str()))
-                .filter_map(|(_, cell)| cell.as_mut())
-        });
-        variables
-            .chain(columns)
-            .filter(|secret| !secret.is_empty())
-            .for_each(|secret| MASK.clone_into(secret));
+        for secret in self.secrets() {
+            *secret.value = mask(secret.column, secret.value);
+        }
     }
+
+    /// The secret variables, and the secret columns that are not NULL.
+    pub(crate) fn secrets(&mut self) -> Vec<Secret<'_>> {
+        let mut found = Vec::new();
+        for (owner, value) in &mut self.variables {
+            if is_secret_variable(owner) {
+                found.push(Secret {
+                    owner,
+                    row: None,
+                    column: "variable_value",
+                    value,
+                });
+            }
+        }
+        for (owner, rows) in &mut self.tables {
+            let table = Schema::newest().table(owner);
+            let columns = table.map(|table| table.secrets).unwrap_or_default();
+            for (row, number) in rows.iter_mut().zip(1..) {
+                for (column, cell) in row {
+                    if let Some(value) = cell.as_mut().filter(|_| columns.contains(&&**column)) {
+                        found.push(Secret {
+                            owner,
+                            row: Some(number),
+                            column,
+                            value,
+                        });
+                    }
+                }
+            }
+        }
+        found
+    }
+}
+
+/// A secret value of a document.
+pub(crate) struct Secret<'a> {
+    /// The table or the variable.
+    pub(crate) owner: &'a str,
+    /// The position in the table, counted from 1.
+    pub(crate) row: Option<usize>,
+    pub(crate) column: &'a str,
+    pub(crate) value: &'a mut String,
 }

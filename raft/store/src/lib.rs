@@ -17,6 +17,7 @@
 //! | [`state_machine`] | applies entries; running hashes and snapshots |
 //! | [`revisions`] | reads history and diffs; plans rollbacks |
 //! | [`failover`], [`feeds`], [`mcp_tokens`], [`members`], [`pauses`] | replicated state that has no layers |
+//! | [`secrets`] | masks passwords |
 //! | [`discovery`] | the level of discovery, and the mark of its rows |
 //! | [`invalid_rows`] | finds the rows of a module that a check refuses |
 //! | [`lexer`], [`sqlname`], [`sqlfn`], [`sqlite_message`] | helpers for SQLite's dialect |
@@ -36,6 +37,7 @@ pub mod meta;
 pub mod pauses;
 pub mod rejection;
 pub mod revisions;
+pub mod secrets;
 mod sha256_crypt;
 pub mod sqlfn;
 pub mod sqlite_message;

@@ -5,7 +5,8 @@ mod discovered;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_store::command::{Layer, TableRows, Value};
-use quorumsql_store::revisions::{MASK, RowDiff};
+use quorumsql_store::revisions::RowDiff;
+use quorumsql_store::secrets::{MASK, unmask_keys};
 use quorumsql_store::tables::{
     ModuleDescription, Schema, TableDescription, is_secret_variable, needs_upgrade,
 };
@@ -286,6 +287,7 @@ fn keep_secrets(
     let is_hashed = table
         .position("backend")
         .is_some_and(|at| row[at] == Value::Integer(0));
+    unmask_attributes(table, row, present)?;
     // A reference may replace an omitted password, but a reference must not vanish without a
     // replacement.
     let omits_password = table
@@ -339,5 +341,35 @@ fn keep_secrets(
     Ok(())
 }
 
+/// Gives the masked keys of a user's `attributes` their stored values.
+fn unmask_attributes(
+    table: &TableDescription,
+    row: &mut StoredRow,
+    present: Option<&StoredRow>,
+) -> Result<(), DocumentError> {
+    for column in table.secrets {
+        let Some(at) = table.position(column) else {
+            continue;
+        };
+        let text = |row: &StoredRow| stored::text(&row[at]).unwrap_or_default();
+        let stored = present.map(text).unwrap_or_default();
+        match unmask_keys(column, &text(row), &stored) {
+            Ok(Some(whole)) => row[at] = Value::Text(whole),
+            Ok(None) => {}
+            Err(key) => {
+                let name = stored::text(&row[0]).unwrap_or_default();
+                let why = format!(
+                    "{} ('{name}'): {key} in {column} is {MASK}, but the cluster has no value for it",
+                    table.name
+                );
+                return Err(DocumentError::refused(table.name, why));
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod export_tests;
 #[cfg(test)]
 mod tests;

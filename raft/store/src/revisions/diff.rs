@@ -5,11 +5,9 @@ use rusqlite::Connection;
 use super::delta::{self, Delta};
 use super::{RevisionError, current};
 use crate::command::{Layer, Value};
+use crate::secrets::{self, MASK};
 use crate::state_machine::row;
-use crate::tables::{Schema, TableDescription, UserAttribute, is_secret_variable};
-
-/// Shown instead of a secret.
-pub const MASK: &str = "********";
+use crate::tables::{Schema, TableDescription, is_secret_variable};
 
 /// The state that MEMORY is compared with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -155,10 +153,8 @@ impl RowDiff {
                 let shown = |value| {
                     if !secret_row && !table.secrets.contains(&column.name) {
                         value
-                    } else if column.name == "attributes" {
-                        mask_attributes(&value)
                     } else {
-                        mask(&value)
+                        mask(column.name, &value)
                     }
                 };
                 columns.push(ColumnDiff {
@@ -178,29 +174,10 @@ impl RowDiff {
     }
 }
 
-/// Masks the values in a user's `attributes` that may be secrets, or the whole text if it is no
-/// JSON object.
-fn mask_attributes(value: &Value) -> Value {
-    let Value::Text(text) = value else {
-        return mask(value);
-    };
-    let Ok(serde_json::Value::Object(mut attributes)) = serde_json::from_str(text) else {
-        return mask(value);
-    };
-    for (key, value) in &mut attributes {
-        // An unknown key may be the misspelling of a secret one.
-        if UserAttribute::named(key).is_none_or(|known| known.is_secret) {
-            *value = MASK.into();
-        }
-    }
-    Value::Text(serde_json::Value::Object(attributes).to_string())
-}
-
-/// Masks a secret. NULL and the empty text stay visible, so the reader sees that no secret is set.
-fn mask(value: &Value) -> Value {
+fn mask(column: &str, value: &Value) -> Value {
     match value {
         Value::Null => Value::Null,
-        Value::Text(text) if text.is_empty() => value.clone(),
+        Value::Text(text) => Value::Text(secrets::mask(column, text)),
         _ => Value::Text(MASK.into()),
     }
 }

@@ -12,7 +12,8 @@ use rusqlite::Connection;
 
 use crate::integer::{signed, unsigned};
 pub use delta::rows_at;
-pub use diff::{Baseline, ColumnDiff, MASK, RowDiff, between, diff};
+pub use crate::secrets::MASK;
+pub use diff::{Baseline, ColumnDiff, RowDiff, between, diff};
 pub use rollback::{RollbackPlan, plan as plan_rollback};
 
 /// Why history cannot be read.

@@ -6,6 +6,14 @@ use super::schema::FIRST;
 /// emulated. Tools choose their statements by it.
 pub const ADMIN_VERSION: &str = "3.0.10-quorumsql";
 
+/// The variables with which a new cluster starts. Their built-in defaults are meant only for upgraded
+/// clusters.
+pub const NEW_CLUSTER_VALUES: [(&str, &str); 3] = [
+    ("mysql-enable_load_data_local_infile", "true"),
+    ("mysql-read_consistency", "session"),
+    ("pgsql-read_consistency", "session"),
+];
+
 /// Type of a variable's value; all values are stored as text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VariableKind {
