@@ -213,6 +213,30 @@ pub fn each_statement(sql: &str) -> impl Iterator<Item = &str> {
     })
 }
 
+/// Removes the `#` comments of a client's text, which SQLite would take for parameters. Other
+/// comments stay, because they may be hints.
+pub fn without_hash_comments(sql: &str) -> String {
+    let mut kept = String::with_capacity(sql.len());
+    let mut at = 0;
+    let places = tokens(sql).into_iter().map(|token| (token.start, token.end()));
+    for (start, end) in places.chain([(sql.len(), sql.len())]) {
+        // Only blanks and comments lie between two tokens.
+        while at < start {
+            let next = match &sql.as_bytes()[at..] {
+                [b'#', ..] | [b'-', b'-', ..] => find(sql.as_bytes(), at, b"\n"),
+                [b'/', b'*', ..] => find(sql.as_bytes(), at + 2, b"*/"),
+                _ => at + 1,
+            };
+            let piece = &sql[at..next];
+            kept.push_str(if piece.starts_with('#') { "\n" } else { piece });
+            at = next;
+        }
+        kept.push_str(&sql[start..end]);
+        at = end;
+    }
+    kept
+}
+
 fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte >= 0x80
 }
@@ -334,5 +358,12 @@ mod tests {
             }
             let _ = statements(sql);
         });
+    }
+
+    #[test]
+    fn only_comments_that_begin_with_a_hash_are_removed() {
+        let script = "# it's; one\nSELECT '#' /* # */ -- #\n, 2 # two\n;# end";
+        let expected = "\nSELECT '#' /* # */ -- #\n, 2 \n;\n";
+        assert_eq!(without_hash_comments(script), expected);
     }
 }

@@ -59,6 +59,7 @@ impl Sql for SqlService {
                 session.max_message_bytes()
             )));
         }
+        let sql = lexer::without_hash_comments(&sql);
         let statements = lexer::statements(&sql);
         let mut values = distribute(&statements, parameters)?.into_iter();
         let (mut results, mut bytes) = (Vec::new(), 0);

@@ -7,6 +7,7 @@ pub(crate) mod text;
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use quorumsql_documents::yaml;
@@ -19,7 +20,7 @@ use quorumsql_proto::admin::{
 use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
 
 use super::exit::ExitError;
-use super::{Connection, connect_for, warn};
+use super::{Connection, connect_for, line, warn};
 use crate::args::GrpcArgs;
 use crate::args::config::{ApplyArgs, CommitArgs, ConfigCommand, ConfigVerb};
 use crate::output::{Format, write};
@@ -132,6 +133,28 @@ async fn config(connection: &GrpcArgs, verb: &ConfigVerb, format: Format) -> any
             Ok(())
         }
     }
+}
+
+/// The line of `ctl status` about edits that are in MEMORY and not in force. Empty if there are none,
+/// or if the node does not tell at once, as without a quorum or for a stats account.
+pub(crate) async fn staged_edits(connection: &GrpcArgs) -> String {
+    const PATIENCE: Duration = Duration::from_secs(2);
+    let diff = async {
+        let request = DiffRequest::default();
+        let answer = client(connection).await.ok()?.diff(request).await.ok()?;
+        answer.into_inner().changes
+    };
+    let changes = tokio::time::timeout(PATIENCE, diff).await.ok().flatten();
+    let tables = changes.into_iter().flat_map(|changes| changes.tables);
+    let names: Vec<_> = tables.map(|changed| changed.table).collect();
+    if names.is_empty() {
+        return String::new();
+    }
+    let text = format!(
+        "staged     edits of {} were never loaded; quorumsql ctl config diff shows them",
+        names.join(", ")
+    );
+    line(&text) + "\n"
 }
 
 async fn apply(connection: &GrpcArgs, args: &ApplyArgs, format: Format) -> anyhow::Result<()> {
