@@ -133,7 +133,9 @@ pub(crate) enum CliCommand {
 /// Commands that open a node's data directory. They run as its owner: see [`crate::owner`].
 #[derive(Subcommand, Debug)]
 pub(crate) enum NodeCommand {
-    /// Runs a node that was made by `init` or `join`.
+    /// Runs a node, from one FILE or as `init` or `join` has made it.
+    ///
+    /// See docs/start/one-file.md.
     Run(RunArgs),
     /// Makes this node the first member of a new cluster.
     ///
@@ -290,6 +292,11 @@ pub(crate) struct AcceptServerArgs {
 /// `run`
 #[derive(Args, Debug)]
 pub(crate) struct RunArgs {
+    /// A .yaml file, pgbouncer.ini or proxysql.cnf. It is applied at the start and on SIGHUP, if it has changed.
+    pub(crate) file: Option<PathBuf>,
+    /// Serves FILE even if it has settings that are not supported, or that need a decision.
+    #[arg(long, requires = "file")]
+    pub(crate) accept_findings: bool,
     #[command(flatten)]
     pub(crate) config: ConfigArgs,
     /// File that holds the process id while the node runs.

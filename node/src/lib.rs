@@ -23,6 +23,7 @@ mod owner;
 mod passwords;
 mod recovery;
 mod scheduler;
+mod served_file;
 mod service;
 mod shutdown;
 mod spans;

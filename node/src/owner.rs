@@ -19,11 +19,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, bail};
-use quorumsql_host::config::{BootstrapEdit, DEFAULT_FILE, NodeConfig, StagedEdit};
+use quorumsql_host::config::{BootstrapEdit, DEFAULT_FILE, NodeConfig, StagedEdit, served};
 use quorumsql_host::{admin_password, own_file};
 use rustix::fs::{Access, MemfdFlags};
 
 use crate::cli::{NodeCommand, RecoveryCommand};
+use crate::served_file;
 
 const ROOT: u32 = 0;
 /// The most entries of a data directory that are searched for another user's files.
@@ -64,9 +65,10 @@ pub(crate) fn run(
     command: &NodeCommand,
     answer: impl FnOnce(&NodeConfig) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    let (config, staged) = load(command)?;
+    let file = bootstrap_file(command)?;
+    let (config, staged) = load(command, file.as_deref())?;
     let data_dir = std::path::absolute(&config.node.data_dir)?;
-    let ownership = Ownership::of(&data_dir, command.bootstrap_file())?;
+    let ownership = Ownership::of(&data_dir, file.as_deref())?;
     let other = match decide(rustix::process::geteuid().as_raw(), ownership) {
         Decision::Proceed => None,
         Decision::RepeatAs(owner) => Some(owner),
@@ -128,12 +130,28 @@ pub(crate) fn foreign_file_advice(data_dir: &Path) -> Option<String> {
     ))
 }
 
+/// The bootstrap file, unless it is the default one. A served file stands for its node's.
+fn bootstrap_file(command: &NodeCommand) -> anyhow::Result<Option<PathBuf>> {
+    match command {
+        NodeCommand::Run(args) => served_file::bootstrap_file(args),
+        _ => Ok(command.bootstrap_file().map(served::resolve)),
+    }
+}
+
 #[expect(clippy::disallowed_methods, reason = "`run` checks the owner next")]
-fn load(command: &NodeCommand) -> anyhow::Result<(NodeConfig, Option<StagedEdit>)> {
+fn load(
+    command: &NodeCommand,
+    file: Option<&Path>,
+) -> anyhow::Result<(NodeConfig, Option<StagedEdit>)> {
     if matches!(command, NodeCommand::Run(args) if args.inherit_config) {
         return Ok((quorumsql_host::channel::first_message()?, None));
     }
-    let file = command.bootstrap_file();
+    if let NodeCommand::Run(args) = command
+        && let Some(served) = &args.file
+    {
+        let config = served_file::node_config(served, args.accept_findings, file)?;
+        return Ok((config, None));
+    }
     let member = command.new_member();
     let address = member.and_then(|member| member.advertise.as_ref());
     let edit = match (address, command) {

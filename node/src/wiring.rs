@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use futures::FutureExt as _;
 use quorumsql_admin::AdminServer;
 use quorumsql_ai as ai;
 use quorumsql_dataplane::DataPlane;
@@ -43,6 +44,7 @@ use crate::local::NodeFacts;
 use crate::logs;
 use crate::passwords::PasswordReader;
 use crate::scheduler;
+use crate::served_file::{self, Applier};
 use crate::service::{Service, recover_from_full_disk};
 use crate::shutdown::Signals;
 use crate::unused_values;
@@ -57,6 +59,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     }
     let life = Arc::new(Lifecycle::new());
     let mut signals = Signals::install()?;
+    let applier = Applier::new(args, &config)?;
     unused_values::log(&config)?;
     let mut raft = RaftOptions {
         seeds: formation::seeds(&config)?,
@@ -64,6 +67,9 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     };
     if !formation::await_cluster(&config, &raft, signals.any_stop()).await? {
         return Ok(());
+    }
+    if applier.is_some() {
+        served_file::init(args, &config, &raft).await?;
     }
     // Check the identity before any other file, so that a wiped directory is reported as such.
     let identity = quorumsql_raft::membership::identity(&raft)?;
@@ -226,12 +232,21 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     let supervisor = ai::Supervisor::new(parts, |addresses| sockets.lend(addresses));
     tasks.spawn(boxed(interfaces.clone().once_bound(supervisor.run())));
     // The ports of the bootstrap file are bound before those that variables name.
-    serve_admin(&config, admin, &certificates, &mut sockets, &mut tasks)?;
-    tasks.spawn(boxed(interfaces.clone().open(
-        operator.clone(),
-        life.clone(),
-        statistics.clone(),
-    )));
+    serve_admin(
+        &config,
+        admin.clone(),
+        &certificates,
+        &mut sockets,
+        &mut tasks,
+    )?;
+    let open = (interfaces.clone()).open(operator.clone(), life.clone(), statistics.clone());
+    if let Some(applier) = applier {
+        let (apply, in_force) = applier.start(admin, life.clone());
+        tasks.spawn(boxed(apply));
+        tasks.spawn(boxed(in_force.then(|()| open)));
+    } else {
+        tasks.spawn(boxed(open));
+    }
 
     let recovery = recover_from_full_disk(consensus.clone(), life.clone());
     tasks.spawn(boxed(recovery));

@@ -6915,6 +6915,9 @@ pub struct SetupResponse {
     /// What was done with the login of `dba_user`, or would be without `dry_run`; empty if it was not needed.
     #[prost(string, tag = "19")]
     pub monitor_account: ::prost::alloc::string::String,
+    /// With `managed`: for each server, all that is left to do there, in order. It includes `sql`.
+    #[prost(string, tag = "20")]
+    pub scripts: ::prost::alloc::string::String,
 }
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]

@@ -65,7 +65,10 @@ pub(super) fn mask_tables(
     connection.create_scalar_function(MASK_FUNCTION, 2, FunctionFlags::SQLITE_UTF8, |call| {
         Ok(match call.get_raw(1) {
             ValueRef::Null => None,
-            value => Some(mask(&call.get::<String>(0)?, value.as_str().unwrap_or(MASK))),
+            value => Some(mask(
+                &call.get::<String>(0)?,
+                value.as_str().unwrap_or(MASK),
+            )),
         })
     })?;
     for table in tables {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use quorumsql_host::config::{ConfigError, NodeConfig};
+use quorumsql_host::config::{ConfigError, NodeConfig, served};
 use quorumsql_host::user_file::FileError;
 use quorumsql_host::{admin_password, ctl_socket, tls};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -58,11 +58,15 @@ pub(crate) async fn connect_for(
         reason = "ctl only reads the data directory"
     )]
     let config = config
-        .map(|file| NodeConfig::load(Some(file)))
+        .map(|file| NodeConfig::load(Some(&served::resolve(file))))
         .transpose()?;
     if args.endpoint.is_none() && args.ca.is_none() {
         let data_dir = config.clone().unwrap_or_else(host_config).node.data_dir;
-        if let Some((channel, socket)) = open_socket(&data_dir, call_time).await {
+        let mut local = open_socket(&data_dir, call_time).await;
+        if local.is_none() && config.is_none() {
+            local = open_socket_of_served_file(call_time).await?;
+        }
+        if let Some((channel, socket)) = local {
             let names_account = password.is_some() || args.user != ADMIN;
             let header = names_account.then(|| basic(&args.user, password.as_deref()));
             let authorization = Authorization {
@@ -131,6 +135,27 @@ async fn open_socket(
     let socket = ctl_socket::Address::open(data_dir).ok()?;
     let endpoint = endpoint(format!("unix://{}", socket.path()), call_time).ok()?;
     Some((endpoint.connect().await.ok()?, socket))
+}
+
+/// Finds the node that this user has started with `quorumsql run FILE`.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "ctl only reads the data directory"
+)]
+async fn open_socket_of_served_file(
+    call_time: Duration,
+) -> anyhow::Result<Option<(Channel, ctl_socket::Address)>> {
+    let mut running = Vec::new();
+    for bootstrap in served::all_bootstraps() {
+        if let Ok(config) = NodeConfig::load(Some(&bootstrap)) {
+            running.extend(open_socket(&config.node.data_dir, call_time).await);
+        }
+    }
+    anyhow::ensure!(
+        running.len() < 2,
+        "several nodes run here: name the file that yours serves with --config"
+    );
+    Ok(running.pop())
 }
 
 async fn open_port(

@@ -11,6 +11,7 @@
 //! password.
 #![forbid(unsafe_code)]
 
+mod environment;
 mod error;
 pub mod import;
 mod libconfig;

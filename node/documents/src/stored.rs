@@ -3,7 +3,8 @@
 use quorumsql_store::command::{Layer, Value};
 use quorumsql_store::secrets::{MASK, mask};
 use quorumsql_store::tables::{
-    ColumnDescription, ModuleDescription, NEW_CLUSTER_VALUES, Schema, TableDescription, is_secret_variable,
+    ColumnDescription, ModuleDescription, NEW_CLUSTER_VALUES, Schema, TableDescription,
+    is_secret_variable,
 };
 use rusqlite::ffi::{SQLITE_CONSTRAINT_PRIMARYKEY, SQLITE_CONSTRAINT_UNIQUE};
 use rusqlite::types::ValueRef;

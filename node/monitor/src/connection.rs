@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use quorumsql_config::Protocol;
-use quorumsql_servers::fence::BootTime;
 use quorumsql_runtime::{AccountSource, RoleCheck, Target};
+use quorumsql_servers::fence::BootTime;
 use quorumsql_servers::pool::{ConnectError, Fault};
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 use tokio::time::Instant;

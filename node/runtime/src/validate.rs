@@ -135,7 +135,11 @@ fn check_line_breaks(table: &TableRows) -> Result<Vec<String>, String> {
     const MISTAKE: &str = "ends in a line break, so it matches only statements that have one there; \
         in YAML, begin the block with |- or >-";
     let mut warnings = Vec::new();
-    for column in table.columns.iter().filter(|name| name.starts_with("match_")) {
+    for column in table
+        .columns
+        .iter()
+        .filter(|name| name.starts_with("match_"))
+    {
         let of_column = each(table, |row| {
             let pattern = row.optional_text(column)?.unwrap_or_default();
             Ok(pattern.ends_with('\n').then(|| row.error(column, MISTAKE)))

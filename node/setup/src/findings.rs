@@ -50,7 +50,7 @@ pub(crate) struct Finding {
     /// The clients that the cause affects.
     pub(crate) clients: Vec<String>,
     /// Further servers that show the same cause.
-    other_servers: Vec<String>,
+    pub(crate) other_servers: Vec<String>,
     pub(crate) action: String,
     pub(crate) sql: Vec<String>,
     /// The server on which to run `sql`. Empty if that server is the writer and the writer is

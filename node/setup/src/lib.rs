@@ -252,9 +252,10 @@ impl Checker {
                 ..SetupResponse::default()
             };
             let mut planned = plan::plan(tables, &wish, &survey, &layout, &mut findings);
-            let hosts = planned.as_mut().filter(|_| wish.managed).map(|planned| {
-                self.plan_hosts(tables, planned, &survey, &layout, &mut findings)
-            });
+            let hosts = planned
+                .as_mut()
+                .filter(|_| wish.managed)
+                .map(|planned| self.plan_hosts(tables, planned, &survey, &layout, &mut findings));
             if let Some(planned) = &planned {
                 let (tables, router) = (
                     Tables::new(planned, wish.protocol),

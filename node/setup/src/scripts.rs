@@ -13,8 +13,8 @@ use crate::findings::{Finding, Findings, extend_unique};
 /// A change of one server's configuration.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Step {
-    /// Statements, or a comment with the instruction.
-    line: String,
+    /// A statement on each line, or a comment with the instruction.
+    text: String,
     needs_restart: bool,
 }
 
@@ -29,16 +29,21 @@ pub(crate) struct Host {
 impl Step {
     /// `None` for the SQL of an account, which replicates and is among a finding's `sql`.
     pub(crate) fn of(remedy: Remedy) -> Option<Self> {
-        let (line, needs_restart) = match remedy {
+        // `ALTER SYSTEM` must be sent alone. The last part may be a comment.
+        let sql = |sql: &str| {
+            let end = if sql.contains("; --") { "" } else { ";" };
+            one_line(sql).replace("; ", ";\n") + end
+        };
+        let by_hand = |text: &str| format!("-- By hand: {}", one_line(text));
+        let (text, needs_restart) = match remedy {
             Remedy::AccountSql(_) => return None,
-            Remedy::Setting(sql) if sql.contains("; --") => (sql, false),
-            Remedy::Setting(sql) => (format!("{sql};"), false),
-            Remedy::SettingAtRestart(sql) => (format!("{sql};"), true),
-            Remedy::Restart(text) => (format!("-- By hand: {text}"), true),
-            Remedy::Advice(text) => (format!("-- By hand: {text}"), false),
+            Remedy::Setting(text) => (sql(&text), false),
+            Remedy::SettingAtRestart(text) => (sql(&text), true),
+            Remedy::Restart(text) => (by_hand(&text), true),
+            Remedy::Advice(text) => (by_hand(&text), false),
         };
         Some(Self {
-            line,
+            text,
             needs_restart,
         })
     }
@@ -51,9 +56,8 @@ pub(crate) fn write(mut hosts: Vec<Host>, findings: &Findings) -> String {
     for host in hosts {
         let lines = steps(&host, &findings.0);
         if !lines.is_empty() {
-            let heading = format!("-- On {}, as an administrator\n", host.server);
-            let lines = lines.iter().map(|line| format!("{}\n", one_line(line)));
-            scripts.push(heading + &lines.collect::<String>());
+            let heading = format!("-- On {}, as an administrator\n", one_line(&host.server));
+            scripts.push(heading + &lines.join("\n") + "\n");
         }
     }
     scripts.join("\n")
@@ -64,7 +68,7 @@ fn steps(host: &Host, findings: &[Finding]) -> Vec<String> {
         let own = findings.iter().filter(|it| it.server == host.server);
         let steps = own.filter_map(|finding| finding.step.as_ref());
         let steps = steps.filter(move |step| step.needs_restart == needs_restart);
-        steps.map(|step| step.line.clone())
+        steps.map(|step| step.text.clone())
     };
     let mut lines = Vec::new();
     extend_unique(&mut lines, settings(true));
@@ -73,7 +77,8 @@ fn steps(host: &Host, findings: &[Finding]) -> Vec<String> {
     }
     extend_unique(&mut lines, settings(false));
     for finding in findings.iter().filter(|it| it.sql_server == host.server) {
-        extend_unique(&mut lines, finding.sql.iter().cloned());
+        let statements = finding.sql.iter().map(|sql| one_line(sql).into_owned());
+        extend_unique(&mut lines, statements);
     }
     let needs_pg_hba = |finding: &Finding| {
         !finding.pg_hba.is_empty() && (finding.server.is_empty() || finding.server == host.server)
@@ -84,7 +89,11 @@ fn steps(host: &Host, findings: &[Finding]) -> Vec<String> {
                 .into(),
         );
     }
-    lines.extend(host.service.iter().map(|line| format!("-- {line}")));
+    lines.extend(
+        host.service
+            .iter()
+            .map(|line| format!("-- {}", one_line(line))),
+    );
     lines
 }
 
@@ -97,7 +106,7 @@ mod tests {
     fn replicas_and_restarts_come_first() {
         let at = |server: &str, remedy| Finding {
             step: Step::of(remedy),
-            ..Finding::warning(Check::Promotion, "").at(server)
+            ..Finding::warning(Check::Promotion, "").at(&server)
         };
         let findings = Findings(vec![
             Finding {
@@ -115,7 +124,9 @@ mod tests {
         };
         let written = write(["db1", "db2", "db3"].map(host).into(), &findings);
         let starts: Vec<_> = written.lines().map(|line| line.get(..5)).collect();
-        let expected = ["-- On", "-- By", "", "-- On", "SET b", "-- Re", "SET a", "CREAT"];
+        let expected = [
+            "-- On", "-- By", "", "-- On", "SET b", "-- Re", "SET a", "CREAT",
+        ];
         assert_eq!(starts, expected.map(|start| start.get(..5)), "{written}");
         assert!(written.starts_with("-- On db2"), "{written}");
     }

@@ -21,7 +21,9 @@ const STATS_ACCOUNTS: &str = "admin-stats_credentials";
 /// whether `password` is the account's.
 pub(crate) fn add_account(planned: &mut Document, password: &str) -> bool {
     let accounts = planned.variables.entry(STATS_ACCOUNTS.into()).or_default();
-    let mut listed = accounts.split(';').filter_map(|it| it.trim().split_once(':'));
+    let mut listed = accounts
+        .split(';')
+        .filter_map(|it| it.trim().split_once(':'));
     if let Some((_, stored)) = listed.find(|(name, _)| *name == ACCOUNT) {
         return stored == password;
     }

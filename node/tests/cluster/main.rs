@@ -34,6 +34,7 @@ mod random_admin;
 mod replicated_rule;
 mod restart;
 mod sandbox;
+mod served_file;
 mod setup;
 mod statistics;
 mod storage;

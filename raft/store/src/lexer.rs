@@ -218,7 +218,9 @@ pub fn each_statement(sql: &str) -> impl Iterator<Item = &str> {
 pub fn without_hash_comments(sql: &str) -> String {
     let mut kept = String::with_capacity(sql.len());
     let mut at = 0;
-    let places = tokens(sql).into_iter().map(|token| (token.start, token.end()));
+    let places = tokens(sql)
+        .into_iter()
+        .map(|token| (token.start, token.end()));
     for (start, end) in places.chain([(sql.len(), sql.len())]) {
         // Only blanks and comments lie between two tokens.
         while at < start {

@@ -41,7 +41,8 @@ pub fn mask(column: &str, text: &str) -> String {
 /// # Errors
 /// The masked key that `stored` lacks.
 pub fn unmask_keys(column: &str, given: &str, stored: &str) -> Result<Option<String>, String> {
-    let Some(mut wanted) = attributes(column, given).filter(|all| all.values().any(|it| it == MASK))
+    let Some(mut wanted) =
+        attributes(column, given).filter(|all| all.values().any(|it| it == MASK))
     else {
         return Ok(None);
     };

@@ -62,6 +62,16 @@ pub enum ConfigError {
     Refused(#[from] SqlError),
 }
 
+impl ConfigError {
+    /// Whether the same change may succeed later: the cluster has no leader, its queue is full, or
+    /// the outcome is unknown.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Refused(error)
+            if matches!(error.mysql_code, 1205 | 1290) || error.pgsql_state == "08007")
+    }
+}
+
 impl From<ConfigError> for SqlError {
     fn from(error: ConfigError) -> Self {
         match error {
@@ -101,13 +111,14 @@ impl AdminSession {
     /// meanwhile.
     pub fn commit_document(
         &mut self,
-        document: Document,
+        mut document: Document,
         goal: Goal,
         staged: StagedEdits,
         options: ChangeSet,
     ) -> BoxFuture<'_, Result<CommitReport, ConfigError>> {
         Box::pin(async move {
             check_table_names(&options.allow_empty)?;
+            document.check_filled_in()?;
             let allowed = if options.force {
                 Vec::new()
             } else {

@@ -49,7 +49,11 @@ pub(super) struct Door {
 }
 
 impl Door {
-    pub(super) fn open(listener: TcpListener, facts: &HealthFacts, hosts: HostSender) -> io::Result<Self> {
+    pub(super) fn open(
+        listener: TcpListener,
+        facts: &HealthFacts,
+        hosts: HostSender,
+    ) -> io::Result<Self> {
         let (local, life) = (listener.local_addr()?, facts.life.clone());
         let end = async move { life.handed_over().await };
         let certificates = facts.certificates.clone();

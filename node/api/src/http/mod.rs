@@ -63,7 +63,11 @@ pub struct HealthFacts {
 }
 
 /// Serves until the process ends. Clients that speak gRPC go to `hosts`.
-pub fn spawn(listener: std::net::TcpListener, facts: HealthFacts, hosts: HostSender) -> anyhow::Result<()> {
+pub fn spawn(
+    listener: std::net::TcpListener,
+    facts: HealthFacts,
+    hosts: HostSender,
+) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

@@ -106,6 +106,13 @@ pub(super) async fn run(
         warn(unbuilt::warning(&import.document).as_slice());
         return report(&import, None, format);
     }
+    // A database and a running ProxySQL hold real passwords, which no environment may replace.
+    if matches!(
+        source,
+        ImportSource::ProxysqlConfig { .. } | ImportSource::Pgbouncer { .. }
+    ) {
+        import.document.fill_in(|name| std::env::var(name).ok())?;
+    }
     submit(connection, &import, args, format, &name).await
 }
 
@@ -167,7 +174,7 @@ async fn submit(
 
 /// Removes the line number from an error. The number refers to the converted document, which the
 /// user has never seen.
-fn without_line(status: Status) -> Status {
+pub(super) fn without_line(status: Status) -> Status {
     let located = status.message().strip_prefix("line ");
     match located.and_then(|rest| rest.split_once(": ")) {
         Some((_, cause)) => Status::new(status.code(), cause),

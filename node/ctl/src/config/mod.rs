@@ -160,6 +160,8 @@ pub(crate) async fn staged_edits(connection: &GrpcArgs) -> String {
 async fn apply(connection: &GrpcArgs, args: &ApplyArgs, format: Format) -> anyhow::Result<()> {
     let document = read_document(&args.file)
         .with_context(|| format!("cannot read {}", args.file.display()))?;
+    let filled = fill_in(&document)?;
+    let is_rewritten = filled.is_some();
     let options = Some(CommitOptions {
         dry_run: args.dry_run,
         ..options(&args.commit)
@@ -168,12 +170,19 @@ async fn apply(connection: &GrpcArgs, args: &ApplyArgs, format: Format) -> anyho
         client(connection)
             .await?
             .apply(ApplyRequest {
-                document,
+                document: filled.unwrap_or(document),
                 options,
                 discard_staged: args.discard_staged,
                 allow_empty: args.allow_empty.clone(),
             })
-            .await,
+            .await
+            .map_err(|status| {
+                if is_rewritten {
+                    import::without_line(status)
+                } else {
+                    status
+                }
+            }),
     )?;
     print_commit(format, &done)?;
     if args.exit_code {
@@ -181,6 +190,17 @@ async fn apply(connection: &GrpcArgs, args: &ApplyArgs, format: Format) -> anyho
     } else {
         Ok(())
     }
+}
+
+/// The document with the environment's values for its `${NAME}`; `None` if it has no such name.
+fn fill_in(text: &str) -> anyhow::Result<Option<String>> {
+    if !text.contains("${") {
+        return Ok(None);
+    }
+    let (mut document, lines) = yaml::parse_with_lines(text)?;
+    let filled = document.fill_in(|name| std::env::var(name).ok());
+    let has_any = filled.map_err(|error| lines.locate(error))?;
+    Ok(has_any.then(|| yaml::write(&document)))
 }
 
 fn read_document(file: &Path) -> anyhow::Result<String> {

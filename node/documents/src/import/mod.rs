@@ -5,7 +5,9 @@
 
 mod files;
 pub mod pgbouncer;
+mod places;
 pub mod proxysql;
+pub mod served;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,6 +20,7 @@ use serde::Serialize;
 pub use crate::limits::Excess;
 use crate::{Document, DocumentError, spelling};
 pub use files::FileScope;
+use places::Places;
 
 /// The result of an import.
 #[derive(Debug, Default)]
@@ -28,8 +31,10 @@ pub struct Import {
     pub findings: Vec<Finding>,
     /// Mistakes by table. A mistake fails the import unless its table is skipped.
     mistakes: Vec<(String, ImportError)>,
-    /// `FILE: line N` for each variable, if the source is a file.
-    places: BTreeMap<String, String>,
+    /// Where each setting and row stands, if the source is a file.
+    places: Places,
+    /// PgBouncer's settings of its own listeners, which only `run FILE` uses.
+    listeners: BTreeMap<String, String>,
 }
 
 /// A difference between the source and the imported configuration.
@@ -63,6 +68,15 @@ pub enum ImportError {
     /// A file cannot be read.
     #[error("cannot read {0}: {1}")]
     File(PathBuf, FileError),
+    /// The name of a file to serve does not tell its format.
+    #[error(
+        "{0}: the name must end in .yaml or .json, in .ini for PgBouncer, or in .cnf for ProxySQL; \
+         a node's own file goes after --config"
+    )]
+    UnknownFormat(PathBuf),
+    /// A file to serve has a mistake. The text names the file and the line.
+    #[error("{0}")]
+    Refused(String),
     /// A file has nothing but comments.
     #[error("{0}: nothing to import: the file has no settings")]
     Empty(PathBuf),
@@ -161,7 +175,7 @@ impl Import {
         match Schema::newest().check_variable(&name, &value) {
             Ok(()) => drop(self.document.variables.insert(name, value)),
             Err(why) => {
-                let place = self.places.get(&name).map(|place| format!("{place}: "));
+                let place = self.places.of_name(&name).map(|place| format!("{place}: "));
                 let explanation = format!("left out: {}{why}", place.unwrap_or_default());
                 // A newer ProxySQL may take more values for a variable that tunes its internals.
                 let class = match Schema::newest().variable(&name).map(|known| known.effect) {

@@ -143,7 +143,8 @@ fn an_export_with_its_secrets_filled_in_rebuilds_the_cluster() {
 #[test]
 fn a_masked_attribute_keeps_its_value_beside_a_changed_one_and_is_never_stored() {
     let user = |attributes: serde_json::Value| {
-        let rows = json!([{ "username": "app", "password": "", "attributes": attributes.to_string() }]);
+        let rows =
+            json!([{ "username": "app", "password": "", "attributes": attributes.to_string() }]);
         yaml::parse(&json!({ "pgsql_users": rows }).to_string()).unwrap()
     };
     let masked = user(json!({ "additional_password": MASK, "sharing": "never" }));

@@ -12,6 +12,11 @@ pub(super) fn of_process() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os().map(move |(name, value)| (lossy(name), lossy(value)))
 }
 
+/// The variable that overrides `section.key`.
+pub(super) fn name_of(key: &str) -> String {
+    format!("{PREFIX}{}", key.replace('.', "__").to_ascii_uppercase())
+}
+
 /// Puts each variable of the form `QUORUMSQL_SECTION__KEY` into `table`. Variables without `__` belong to other tools
 /// (`QUORUMSQL_BIN`, `QUORUMSQL_ENDPOINT`) and are left alone.
 pub(super) fn overlay(

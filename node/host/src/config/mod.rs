@@ -11,6 +11,7 @@ mod environment;
 mod ipv6;
 mod listeners;
 mod sections;
+pub mod served;
 mod span;
 
 use std::path::{Path, PathBuf};

@@ -114,7 +114,8 @@ fn of_rules(tables: Tables<'_>, split: &Rule, rules: &[Rule], pairs: &[[u32; 2]]
     let Rule { id, user, .. } = split;
     let switch_on = |column: &str, rule: i64| {
         let name = prefix(tables.protocol);
-        let statement = format!("UPDATE {name}_query_rules SET {column} = 1 WHERE rule_id = {rule}");
+        let statement =
+            format!("UPDATE {name}_query_rules SET {column} = 1 WHERE rule_id = {rule}");
         tables.advise(RULES, &statement)
     };
     if !split.is_active {

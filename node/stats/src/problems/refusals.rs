@@ -22,12 +22,22 @@ struct Streak {
     reason: String,
     count: u32,
     last: Instant,
+    /// Nobody will try again, so the refusal counts until a file is accepted.
+    is_lasting: bool,
 }
 
 impl ConfigRefusals {
     /// Notes that a file was refused.
     pub fn record(&self, reason: &str) {
         self.record_at(reason, Instant::now());
+    }
+
+    /// Notes that the node's own file was refused, which no person has seen.
+    pub fn record_lasting(&self, reason: &str) {
+        self.record(reason);
+        if let Some(streak) = &mut *self.0.lock() {
+            streak.is_lasting = true;
+        }
     }
 
     /// Notes that a file was accepted.
@@ -47,6 +57,7 @@ impl ConfigRefusals {
             reason,
             count: earlier.saturating_add(1),
             last: now,
+            is_lasting: false,
         });
     }
 
@@ -54,7 +65,8 @@ impl ConfigRefusals {
     pub(super) fn repeated(&self, now: Instant) -> Option<String> {
         let streak = self.0.lock();
         let streak = streak.as_ref()?;
-        (streak.count >= REPEATS && now - streak.last < WINDOW).then(|| streak.reason.clone())
+        let keeps_coming = streak.count >= REPEATS && now - streak.last < WINDOW;
+        (keeps_coming || streak.is_lasting).then(|| streak.reason.clone())
     }
 }
 

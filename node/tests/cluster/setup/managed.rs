@@ -1,7 +1,12 @@
 //! `--managed`, for servers that are set up already and have no account for the executor.
 
+use std::process::Command;
+
+use quorumsql_ctl::standing::NodeClient;
 use quorumsql_harness::client::{Client, pgsql_login};
+use quorumsql_harness::cluster::binary;
 use quorumsql_harness::servers::{MariaDb, Postgres};
+use quorumsql_host::admin_password;
 use tokio_postgres::Config;
 
 use super::lab::Lab;
@@ -20,6 +25,7 @@ pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
         .exits(8)
         .says("\nhost postgres executor 127.0.0.1/32 scram-sha-256\n");
     let refused = refused.says("GRANT ALTER SYSTEM ON PARAMETER primary_slot_name");
+    the_first_run_lists_every_step(&refused.stdout, servers);
     for server in servers {
         add_to_hba(server, &refused.lines(&["host postgres "]));
     }
@@ -47,6 +53,7 @@ pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
     let protected = format!("managed protected, ackers {}", standby.address());
     lab.ctl("failover status").says(&protected);
     lab.ctl(&setup).exits(0).says("Nothing to change");
+    the_health_port_answers_only_the_service(lab, &refused.stdout);
     let exported = lab
         .ctl("config get")
         .exits(0)
@@ -65,6 +72,52 @@ pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
         let _done = primary.root("postgres", statement);
     }
     standby.catch_up(primary);
+}
+
+/// The executor cannot log in yet, so other accounts have read the settings.
+fn the_first_run_lists_every_step(output: &str, [primary, standby]: &[Postgres; 2]) {
+    let heading = |server: &Postgres| format!("\n-- On {}, as", server.address());
+    let restart = "\nALTER SYSTEM SET wal_log_hints = 'on';\n-- Restart this server";
+    let service = "sudo quorumsql rejoin-setup --server ";
+    let mut rest = output;
+    for part in [
+        &heading(standby),
+        restart,
+        service,
+        &heading(primary),
+        restart,
+        "\nCREATE ROLE executor",
+        service,
+    ] {
+        let found = rest.split_once(part);
+        (_, rest) = found.unwrap_or_else(|| panic!("{part} is missing or early in:\n{output}"));
+    }
+}
+
+fn the_health_port_answers_only_the_service(lab: &Lab, output: &str) {
+    let (_, password) = output.split_once("the account rejoin is ").unwrap();
+    let password = password.lines().next().unwrap();
+    let data = lab.directory.path().join("1/data");
+    let admin_password = admin_password::kept(&data).unwrap().unwrap();
+    let ca = data.join("tls/client-ca.pem");
+    let port = format!("{}:6070", lab.host(1));
+    let domains = async |account| {
+        let mut client = NodeClient::connect(&port, Some(&ca), account).await?;
+        client.domains("pgsql").await
+    };
+    run(async {
+        let listed = domains(("rejoin", password)).await.unwrap();
+        assert_eq!(listed[0].executor, "managed");
+        for account in [("rejoin", "wrong"), ("admin", &admin_password)] {
+            let refusal = domains(account).await.unwrap_err().to_string();
+            assert!(refusal.contains("admin-stats_credentials"), "{refusal}");
+        }
+    });
+    let mut sql = Command::new(binary());
+    sql.args(["ctl", "--endpoint", &port, "--user", "rejoin", "--ca"]);
+    sql.arg(&ca).args(["sql", "-e", "SELECT 1"]);
+    let answer = sql.env("QUORUMSQL_ADMIN_PASSWORD", password).output();
+    assert!(!answer.unwrap().status.success());
 }
 
 fn doctor_names_the_users_that_opt_out(lab: &Lab, primary: &Postgres) {
@@ -127,12 +180,14 @@ pub(super) fn mariadb_is_told_what_it_lacks(lab: &Lab, [primary, replica]: &[Mar
     let refused = lab
         .ctl(&setup)
         .exits(8)
-        .says("the executor's account executor does not exist");
+        .says("the executor's account executor does not exist")
+        .says("-- By hand: put read_only = 1 into the option file");
     let _done = primary.root(&refused.statements().concat());
     let _unsafe = replica.root("SET GLOBAL sync_binlog = 0");
     replica.catch_up(primary);
     let refused = lab.ctl(&setup).exits(8).says("sync_binlog");
-    assert_eq!(refused.statements(), [""; 0]);
+    let refused = refused.says("\nSET GLOBAL sync_binlog = 1;");
+    assert!(!refused.stdout.contains("\nGRANT "), "{}", refused.stdout);
 
     refused.does_not_say("seems to manage");
     let _created = primary.root("CREATE USER orchestrator@'127.0.0.1' IDENTIFIED BY 'o'");

@@ -11,8 +11,8 @@ mod rollback;
 use rusqlite::Connection;
 
 use crate::integer::{signed, unsigned};
-pub use delta::rows_at;
 pub use crate::secrets::MASK;
+pub use delta::rows_at;
 pub use diff::{Baseline, ColumnDiff, RowDiff, between, diff};
 pub use rollback::{RollbackPlan, plan as plan_rollback};
 

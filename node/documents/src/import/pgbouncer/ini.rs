@@ -49,8 +49,8 @@ impl Ini {
 pub(super) fn parse(text: &str) -> Result<Ini, DocumentError> {
     let (mut ini, mut section, mut budget) = (Ini::default(), String::new(), Budget::default());
     for (line, number) in lines(text) {
-        match line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            Some((name, _)) => section = name.trim().to_ascii_lowercase(),
+        match section_of(line) {
+            Some(name) => section = name,
             None if line.contains(FOREIGN) => return Err(DocumentError::syntax(number, NOT_UTF8)),
             None => ini
                 .add(&section, line, &mut budget)
@@ -58,6 +58,29 @@ pub(super) fn parse(text: &str) -> Result<Ini, DocumentError> {
         }
     }
     Ok(ini)
+}
+
+/// The line of each setting, database and user, under the name that findings use.
+pub(super) fn subjects(text: &str) -> Vec<(String, usize)> {
+    let mut section = String::new();
+    let mut found = Vec::new();
+    for (line, number) in lines(text) {
+        if let Some(name) = section_of(line) {
+            section = name;
+        } else if let Some((name, _)) = assignment(line) {
+            let subject = match section.as_str() {
+                "pgbouncer" => name.to_ascii_lowercase(),
+                _ => format!("[{section}] {name}"),
+            };
+            found.push((subject, number));
+        }
+    }
+    found
+}
+
+fn section_of(line: &str) -> Option<String> {
+    let (name, _) = line.strip_prefix('[')?.split_once(']')?;
+    Some(name.trim().to_ascii_lowercase())
 }
 
 /// Parses the user list into passwords by user.

@@ -27,6 +27,15 @@ const ANY: &str = "*";
 /// Marks the query rule that does nothing but replace the rules from before the import.
 pub const PLACEHOLDER_COMMENT: &str = "pgsql_databases names the hostgroup of each database";
 
+/// The settings that say where PgBouncer listens, and with which certificate.
+pub(super) const LISTENERS: [&str; 5] = [
+    "listen_addr",
+    "listen_port",
+    "unix_socket_dir",
+    "client_tls_cert_file",
+    "client_tls_key_file",
+];
+
 /// Reads the file, the `auth_hba_file`, and `user_list` or else the `auth_file`.
 pub fn read(
     path: &Path,
@@ -49,6 +58,15 @@ pub fn read(
         None => Settings::new(),
     };
     let mut import = Import::default();
+    for (subject, line) in ini::subjects(&source.text) {
+        import.places.add_name(&subject, source.place(line));
+    }
+    for name in LISTENERS {
+        let value = ini.pgbouncer.get(name).cloned();
+        import
+            .listeners
+            .extend(value.map(|value| (name.to_owned(), value)));
+    }
     let hba = read_hba(&mut import, &mut ini, path, scope);
     let mut import = convert(import, ini, &passwords, hba.as_ref());
     if let Some(file) = user_list

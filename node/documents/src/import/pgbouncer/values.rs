@@ -67,7 +67,7 @@ pub(super) fn normalize(name: &str, value: &str) -> Result<String, String> {
         .iter()
         .any(|start| value.contains(start));
     match name {
-        "port" if value.parse::<u16>().is_err() => Err(wrong("a port")),
+        "port" | "listen_port" if value.parse::<u16>().is_err() => Err(wrong("a port")),
         _ if NUMBERS.contains(&name) && value.parse::<u32>().is_err() => {
             Err(wrong("a whole number"))
         }

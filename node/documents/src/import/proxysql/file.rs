@@ -33,8 +33,12 @@ pub fn read(path: &Path, scope: FileScope<'_>) -> Result<Import, ImportError> {
         lines,
         mut import,
     } = file;
-    let place = |name: &String| Some((name.clone(), source.place(lines.of_name(name)?)));
-    import.places = import.document.variables.keys().filter_map(place).collect();
+    let Document { tables, variables } = &import.document;
+    for name in variables.keys().chain(tables.keys()) {
+        if let Some(line) = lines.of_name(name) {
+            import.places.add_name(name, source.place(line));
+        }
+    }
     Ok(import)
 }
 
@@ -105,7 +109,11 @@ impl ConfigFile {
             let mut known = row.clone();
             known.retain(|name, _| table.column(name).is_some());
             match stored::insert(&scratch, table, &known) {
-                Ok(()) => usable.push(row),
+                Ok(()) => {
+                    let place = self.source.place(line);
+                    self.import.places.add_row(table.name, &row, place);
+                    usable.push(row);
+                }
                 Err(RowError::Duplicate(_)) => {
                     report(
                         Changed,

@@ -241,7 +241,7 @@ pub fn migrate_file(import: Import) -> Import {
 }
 
 /// A warning for the operator before the variable `name` gets `value`.
-fn caution(name: &str, value: &str) -> Option<&'static str> {
+pub(super) fn caution(name: &str, value: &str) -> Option<&'static str> {
     Some(match name {
         "admin-admin_credentials" => "replaces the cluster's admin accounts, yours included",
         "mcp-enabled" if value == "true" => {

@@ -256,7 +256,9 @@ impl Settings {
             if self.is_on_command_line(name) {
                 lacks.push(blocking(
                     format!("its command line sets {name}, so ALTER SYSTEM has no effect"),
-                    Remedy::Restart(format!("restart the server without {name} on its command line")),
+                    Remedy::Restart(format!(
+                        "restart the server without {name} on its command line"
+                    )),
                 ));
             }
         }
@@ -334,9 +336,9 @@ impl Settings {
             _ if self.is_on_command_line(name) => Remedy::Restart(format!(
                 "restart the server with -c {name}='{good}' on its command line"
             )),
-            "allow_alter_system" => {
-                Remedy::Advice(format!("set {name} = {good} in postgresql.conf, and reload"))
-            }
+            "allow_alter_system" => Remedy::Advice(format!(
+                "set {name} = {good} in postgresql.conf, and reload"
+            )),
             _ if self.contexts.text(name) == "postmaster" => Remedy::SettingAtRestart(change),
             _ => Remedy::Setting(format!("{change}; SELECT pg_reload_conf()")),
         };

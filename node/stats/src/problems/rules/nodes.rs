@@ -238,12 +238,12 @@ fn local_override(node: &NodeState) -> Option<Finding> {
 
 fn refused_config(node: &NodeState) -> Option<Finding> {
     Some(Finding {
-        summary:
-            "A configuration file is refused again and again: none of its changes is in force."
-                .into(),
+        summary: "A configuration file is refused: none of its changes is in force.".into(),
         cause: format!("{}.", node.config_refusal.as_ref()?.trim_end_matches('.')),
-        action: "Correct the file that your deployment applies, such as config in the Helm chart."
-            .into(),
+        action:
+            "Correct the file of quorumsql run, and send SIGHUP; or the file that your deployment \
+                 applies, such as config in the Helm chart."
+                .into(),
         ..Finding::new(Kind::ConfigRefused, Warning, Subject::Cluster)
     })
 }

@@ -1,0 +1,294 @@
+//! `quorumsql run FILE`: makes a cluster of one, and keeps its configuration equal to a file.
+//!
+//! The data directory records the configuration that was applied last. A file that still says the
+//! same is not applied again, so a restart undoes no later change. The record also shows what has
+//! left the file.
+
+use std::io::{ErrorKind, Write as _};
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use quorumsql_admin::{AdminServer, Audience, ChangeSet, ConfigError, StagedEdits};
+use quorumsql_documents::import::served::{FIRST_VALUES, NodeKeys, ServedFile, undo_removed};
+use quorumsql_documents::import::{Finding, FindingClass};
+use quorumsql_documents::plan::Goal;
+use quorumsql_documents::{Document, yaml};
+use quorumsql_host::config::{NodeConfig, served};
+use quorumsql_host::lifecycle::Lifecycle;
+use quorumsql_host::{admin_password, own_file};
+use quorumsql_raft::RaftOptions;
+use quorumsql_raft::error::StartError;
+use quorumsql_raft::membership;
+use quorumsql_store::command::Rejection;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::oneshot;
+
+use crate::cli::RunArgs;
+use crate::formation;
+
+/// The record's name in the data directory.
+const RECORD: &str = "applied-file.yaml";
+/// The author of the revisions.
+const AUTHOR: &str = "file";
+/// The time between two attempts while the cluster takes no change.
+const RETRY: Duration = Duration::from_millis(200);
+/// How long clients wait for a changed file at a start. A node without a quorum must still serve.
+const START_PATIENCE: Duration = Duration::from_secs(10);
+
+/// The bootstrap file for `run`, unless it is the default one or the environment stands in for it.
+pub(crate) fn bootstrap_file(args: &RunArgs) -> anyhow::Result<Option<PathBuf>> {
+    let has_directory = std::env::var_os("QUORUMSQL_NODE__DATA_DIR").is_some();
+    match &args.file {
+        Some(file) if args.config.config.is_none() && !has_directory => served::bootstrap_of(file)
+            .map(Some)
+            .with_context(|| format!("cannot read {}", file.display())),
+        _ => Ok(args.config.config.clone()),
+    }
+}
+
+/// The node's settings: the listeners of the file at `path`, and loopback for all others. Writes a
+/// `bootstrap` file that is missing.
+pub(crate) fn node_config(
+    path: &Path,
+    accepts_findings: bool,
+    bootstrap: Option<&Path>,
+) -> anyhow::Result<NodeConfig> {
+    let file = read(path, accepts_findings)?;
+    if let Some(missing) = bootstrap.filter(|path| !path.exists()) {
+        served::create_bootstrap(missing)?;
+    }
+    // A protocol that the file does not use leaves its port to other programs.
+    let listener = |prefix, address| if file.uses(prefix) { address } else { "" };
+    let defaults = [
+        ("listen.mysql", listener("mysql", "127.0.0.1:6033")),
+        ("listen.pgsql", listener("pgsql", "127.0.0.1:6133")),
+    ];
+    NodeConfig::load_served(bootstrap, &defaults, &file.node.0)
+        .with_context(|| format!("cannot serve {}", path.display()))
+}
+
+fn read(path: &Path, accepts_findings: bool) -> anyhow::Result<ServedFile> {
+    let file = ServedFile::read(path, |name| std::env::var(name).ok())?;
+    if !accepts_findings {
+        file.check_findings()?;
+    }
+    Ok(file)
+}
+
+/// Makes the cluster, unless the data directory belongs to one.
+pub(crate) async fn init(
+    args: &RunArgs,
+    config: &NodeConfig,
+    options: &RaftOptions,
+) -> anyhow::Result<()> {
+    // Only `init --advertise` puts an address into the file that `run` has written. A member that has
+    // lost its disk must not become a second cluster.
+    let was_member = args.config.config.is_none()
+        && !config.cluster.advertise.is_empty()
+        && std::env::var_os("QUORUMSQL_CLUSTER__ADVERTISE").is_none();
+    if was_member || !matches!(membership::identity(options), Err(StartError::Empty)) {
+        return Ok(());
+    }
+    let password = admin_password::choose(formation::password_file(config))?;
+    membership::init(
+        options,
+        formation::first_variables(&password, &FIRST_VALUES),
+    )
+    .await?;
+    admin_password::keep(&config.node.data_dir, &password)?;
+    tracing::info!(
+        "the password of the account admin is kept in {}",
+        admin_password::kept_at(&config.node.data_dir).display()
+    );
+    Ok(())
+}
+
+/// Applies the file at the start, and at each SIGHUP.
+pub(crate) struct Applier {
+    path: PathBuf,
+    accepts_findings: bool,
+    data_dir: PathBuf,
+    hangup: Signal,
+    /// The listeners that the file named at the start.
+    listeners: Option<NodeKeys>,
+}
+
+/// Why the file is not in force.
+enum Failure {
+    /// The file has a mistake. The text names the line.
+    Refused(String),
+    /// The cluster takes no change at present.
+    Later,
+}
+
+impl Applier {
+    /// `None` unless `run` has a file. Call this early, so that no SIGHUP is missed.
+    pub(crate) fn new(args: &RunArgs, config: &NodeConfig) -> std::io::Result<Option<Self>> {
+        let Some(path) = &args.file else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            path: path.clone(),
+            accepts_findings: args.accept_findings,
+            data_dir: config.node.data_dir.clone(),
+            hangup: signal(SignalKind::hangup())?,
+            listeners: None,
+        }))
+    }
+
+    /// Returns the task that applies the file, and the wait after which clients may connect.
+    pub(crate) fn start(
+        self,
+        admin: AdminServer,
+        life: Arc<Lifecycle>,
+    ) -> (impl Future<Output = ()>, impl Future<Output = ()>) {
+        let has_served = self.data_dir.join(RECORD).exists();
+        let (applied, first_outcome) = oneshot::channel();
+        let wait = async move {
+            if has_served {
+                let _late = tokio::time::timeout(START_PATIENCE, first_outcome).await;
+            } else if first_outcome.await.is_err() {
+                // The node is ending, and has nothing to serve.
+                std::future::pending::<()>().await;
+            }
+        };
+        let task = async move {
+            let mut applier = self;
+            match applier.apply(&admin).await {
+                Err(refusal) if !has_served => return life.fail(refusal),
+                outcome => applier.report(&admin, outcome),
+            }
+            let _unheard = applied.send(());
+            while applier.hangup.recv().await.is_some() {
+                let outcome = applier.apply(&admin).await;
+                applier.report(&admin, outcome);
+            }
+        };
+        (task, wait)
+    }
+
+    fn report(&self, admin: &AdminServer, outcome: Result<(), String>) {
+        let refusals = &admin.statistics().config_refusals;
+        match outcome {
+            Ok(()) => refusals.clear(),
+            Err(refusal) => {
+                tracing::error!(
+                    "the file is refused, and the configuration stays as it is: {refusal}"
+                );
+                refusals.record_lasting(&refusal);
+            }
+        }
+    }
+
+    async fn apply(&mut self, admin: &AdminServer) -> Result<(), String> {
+        let path = self.path.clone();
+        let accepts_findings = self.accepts_findings;
+        let read = quorumsql_tasks::spawn_blocking(move || read(&path, accepts_findings)).await;
+        let file = read
+            .map_err(anyhow::Error::from)
+            .flatten()
+            .map_err(|error| format!("{error:#}"))?;
+        if *self.listeners.get_or_insert_with(|| file.node.clone()) != file.node {
+            tracing::warn!("the file's new listeners take effect at the node's next start");
+        }
+        loop {
+            match self.apply_if_changed(admin, &file).await {
+                Ok(()) => return Ok(()),
+                Err(Failure::Refused(refusal)) => return Err(refusal),
+                Err(Failure::Later) => tokio::time::sleep(RETRY).await,
+            }
+        }
+    }
+
+    async fn apply_if_changed(
+        &self,
+        admin: &AdminServer,
+        file: &ServedFile,
+    ) -> Result<(), Failure> {
+        let own_failure = |error: anyhow::Error| Failure::Refused(format!("{error:#}"));
+        let password = admin_password::kept(&self.data_dir).map_err(own_failure)?;
+        let mut document = file.document(password.as_deref());
+        let text = yaml::write(&document);
+        match self.read_record().map_err(own_failure)? {
+            Some(previous) if yaml::write(&previous) == text => {
+                tracing::info!("{} has not changed", self.path.display());
+                return Ok(());
+            }
+            Some(previous) => undo_removed(&mut document, &previous, password.as_deref()),
+            None => {}
+        }
+        let failure = |error| Failure::of(error, file);
+        let mut session = admin
+            .grpc_session(AUTHOR.into(), Audience::Admin, Ipv4Addr::LOCALHOST.into())
+            .map_err(|error| failure(error.into()))?;
+        let options = ChangeSet {
+            text: "APPLY".into(),
+            comment: self.path.display().to_string(),
+            // A file that has lost all its servers or users is more likely damaged than meant.
+            allow_empty: vec!["others".into()],
+            ..ChangeSet::default()
+        };
+        let commit = session.commit_document(document, Goal::Apply, StagedEdits::Refuse, options);
+        let report = commit.await.map_err(failure)?;
+        file.findings().iter().for_each(log);
+        for warning in session.take_warnings() {
+            tracing::warn!("{}", file.locate(&warning));
+        }
+        tracing::info!(
+            revision = report.revision,
+            "{} is in force",
+            self.path.display()
+        );
+        if let Err(error) = self.write_record(&text) {
+            tracing::error!(%error, "cannot write {RECORD}, so the next start applies the file again");
+        }
+        Ok(())
+    }
+
+    fn read_record(&self) -> anyhow::Result<Option<Document>> {
+        let path = self.data_dir.join(RECORD);
+        let parsed = match own_file::read_to_string(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            read => read
+                .map_err(anyhow::Error::from)
+                .and_then(|text| Ok(yaml::parse(&text)?)),
+        };
+        parsed
+            .map(Some)
+            .with_context(|| format!("cannot read {}", path.display()))
+    }
+
+    /// Only the node's user can read the new file, which has the passwords.
+    fn write_record(&self, text: &str) -> std::io::Result<()> {
+        let mut file = tempfile::NamedTempFile::new_in(&self.data_dir)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist(self.data_dir.join(RECORD))?;
+        own_file::open(&self.data_dir)?.sync_all()
+    }
+}
+
+impl Failure {
+    fn of(error: ConfigError, file: &ServedFile) -> Self {
+        match error {
+            _ if error.is_transient() => Self::Later,
+            ConfigError::Document(error) => Self::Refused(file.explain(&error)),
+            ConfigError::Refused(error) => {
+                let message = error.message.replacen(Rejection::ADMIN_PREFIX, "", 1);
+                Self::Refused(file.locate(&message))
+            }
+            other => Self::Refused(other.to_string()),
+        }
+    }
+}
+
+fn log(finding: &Finding) {
+    if finding.class <= FindingClass::NotSupported {
+        tracing::warn!("{finding}");
+    } else {
+        tracing::info!("{finding}");
+    }
+}
