@@ -332,7 +332,10 @@ impl<'a> Accounts<'a> {
         let client = self.database.state.lock().clients.login.clone();
         let is_vacated =
             (self.database.state.lock().vacated).is_some_and(|at| at.elapsed() < VACATED_FOR);
-        let (login, proof) = match (who, &side.monitor, client) {
+        let without_monitor = &self.catalogs.worker.dialer.without_monitor;
+        let is_refused = without_monitor.lock().contains(&self.server.address);
+        let monitor = side.monitor.as_ref().filter(|_| !is_refused);
+        let (login, proof) = match (who, monitor, client) {
             (AccountKind::Monitor, Some(monitor), _) if !is_vacated => {
                 (account(&monitor.user, &monitor.password), None)
             }
