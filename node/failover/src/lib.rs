@@ -90,6 +90,8 @@ use self::reporter::Reporter;
 #[derive(Clone)]
 pub struct Failover {
     exchange: Arc<Exchange>,
+    /// Outlasts the other tasks, because the old process of a restart still serves `strong` reads.
+    _proofs: Arc<JoinSet<()>>,
 }
 
 impl Failover {
@@ -125,8 +127,9 @@ impl Failover {
             first.take().unwrap_or_else(&new_reporter).run()
         })));
         let node = exchange.node.clone();
-        node.refresh_writer_proofs(&node.runtime.effective(), None);
-        tasks.spawn(boxed(restart_on_panic(move || {
+        node.refresh_writer_proofs(&node.runtime.effective());
+        let mut proofs = JoinSet::new();
+        proofs.spawn(boxed(restart_on_panic(move || {
             writer_proof::run(node.clone())
         })));
         let own = exchange.clone();
@@ -135,7 +138,10 @@ impl Failover {
         tasks.spawn(boxed(restart_on_panic(move || {
             leadership::run(own.clone())
         })));
-        Self { exchange }
+        Self {
+            exchange,
+            _proofs: Arc::new(proofs),
+        }
     }
 
     /// Sends a request to the leader, and returns when the effect is in force on this node. The
@@ -208,13 +214,12 @@ impl Failover {
         *self.exchange.node.renewal.lock()
     }
 
-    /// Routes by the lease of the process that has taken over in a restart. The tasks that do this
-    /// otherwise have ended.
+    /// Routes by the lease of the process that has taken over in a restart.
     pub fn follow_lease(&self, effective: &Effective, renewal: Option<Renewal>) {
         let node = &self.exchange.node;
         let renewal = renewal.or_else(|| self.renewal());
+        *node.renewal.lock() = renewal;
         node.dataplane.set_fences(lease::fences(effective, renewal));
-        node.refresh_writer_proofs(effective, renewal);
     }
 
     /// The managed domains in which this node refuses `strong` reads, for lack of proof that the

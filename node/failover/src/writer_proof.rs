@@ -17,7 +17,7 @@ use quorumsql_topology::promotion::{TESTIMONY_TIME, writer_proven_at};
 use quorumsql_topology::{Domain, DomainId};
 
 use super::executor::standby_name;
-use super::lease::{self, Renewal};
+use super::lease;
 use super::local::{LocalNode, RETRY};
 
 /// The pause between two requests for testimony, which leaves most of [`TESTIMONY_TIME`] for the
@@ -36,8 +36,7 @@ pub(super) async fn run(node: Arc<LocalNode>) {
     let mut effective = node.runtime.watch();
     loop {
         let before = effective.borrow_and_update().clone();
-        let renewal = *node.renewal.lock();
-        let pause = node.refresh_writer_proofs(&before, renewal);
+        let pause = node.refresh_writer_proofs(&before);
         let changed = effective.wait_for(|now| {
             now.committed.index != before.committed.index || now.overrides != before.overrides
         });
@@ -49,11 +48,8 @@ pub(super) async fn run(node: Arc<LocalNode>) {
 
 impl LocalNode {
     /// Sets the data plane's proofs, and returns the time until that is due again.
-    pub(super) fn refresh_writer_proofs(
-        &self,
-        effective: &Effective,
-        renewal: Option<Renewal>,
-    ) -> Duration {
+    pub(super) fn refresh_writer_proofs(&self, effective: &Effective) -> Duration {
+        let renewal = *self.renewal.lock();
         let mut proofs = Vec::new();
         let mut overdue = Vec::new();
         let mut pause = Duration::MAX;

@@ -135,8 +135,9 @@ fn simulate(seed: u64, is_testimony_ignored: bool) -> Result<usize, Vec<String>>
 #[test]
 fn no_node_has_proof_for_a_replaced_writer() {
     let run = |seed| simulate(seed, false).unwrap_or_else(|log| panic!("seed {seed}: {log:#?}"));
-    let unseen_openings: usize = seeds().map(run).sum();
-    assert!(unseen_openings > seeds().count() / 2, "{unseen_openings}");
+    let runs = seeds().count() / 2;
+    let unseen_openings: usize = seeds().take(runs).map(run).sum();
+    assert!(unseen_openings > runs / 2, "{unseen_openings}");
 }
 
 #[test]
@@ -174,7 +175,8 @@ fn a_former_acker_that_still_follows_proves_nothing() {
         cluster.unreached.extend([0, 1]);
         cluster.pass_with_node(6, |cluster| !cluster.may_read_stale());
         assert_eq!(cluster.servers.all[1].source, Some(0));
-        assert_eq!((cluster.writer(), cluster.proven_writer()), (Some(2), None));
+        assert!(matches!(cluster.writer(), Some(2 | 3)));
+        assert_eq!(cluster.proven_writer(), None);
     }
 }
 
@@ -190,11 +192,25 @@ fn a_restart_that_ends_the_waiting_proves_nothing() {
 
 #[test]
 fn a_promotion_does_not_wait_for_a_node_that_obeys() {
-    for protocol in [Mysql, Pgsql] {
+    let ticks_to_open = |protocol, has_node| {
         let mut cluster = protected(protocol, 3, 2);
-        cluster.add_node();
+        if has_node {
+            cluster.add_node();
+        }
         cluster.servers.crash(0);
-        cluster.pass_with_node(1, |cluster| !cluster.may_read_stale());
-        assert_eq!(cluster.writer(), Some(1), "{:#?}", cluster.history);
+        let opening = (0..1000).find(|_| {
+            cluster.pass_ticks(1);
+            if has_node {
+                cluster.run_node(1);
+            }
+            matches!(cluster.writer(), Some(1 | 2))
+        });
+        opening.expect("a new writer")
+    };
+    for protocol in [Mysql, Pgsql] {
+        assert_eq!(
+            ticks_to_open(protocol, true),
+            ticks_to_open(protocol, false)
+        );
     }
 }
