@@ -139,6 +139,11 @@ pub(crate) async fn a_commit_that_waits_for_its_replica_is_not_cancelled(server:
             server.ack_waiters()
         ));
         answered(client).await;
+
+        // The server's own timeout still runs while a procedure commits, and ends the wait too.
+        let client = proxy.client(&["SET statement_timeout = 1000"]).await;
+        let commits = "DO 'BEGIN INSERT INTO t VALUES (226); COMMIT; END'";
+        answered(client.will_get(commits, unknown(server))).await;
     }
     server.require_acks(false);
 }
