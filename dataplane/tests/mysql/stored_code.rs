@@ -78,6 +78,60 @@ const CASES: &[(&[&str], &str, &[&str], u64)] = &[
         ],
         1,
     ),
+    // Code that cleans up, never takes the path that leaves state, or only looks suspicious.
+    (
+        &[
+            "CREATE TABLE audit (handler TEXT, process BIGINT)",
+            "CREATE PROCEDURE tidy(keeps BOOL) BEGIN DECLARE n INT; SET n = GET_LOCK('job', 0); \
+             CREATE TEMPORARY TABLE t AS SELECT 1; DROP TEMPORARY TABLE t; DO RELEASE_LOCK('job'); \
+             SET foreign_key_checks = 0; SET foreign_key_checks = 1; SET @busy = 1; SET @busy = NULL; \
+             IF keeps THEN SET @error = 'it''s'; END IF; END",
+            "CREATE TRIGGER audits BEFORE INSERT ON t FOR EACH ROW IF @quiet IS NULL THEN \
+             INSERT INTO audit (handler, process) VALUES ('web', CONNECTION_ID()); \
+             ELSE SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'can''t'; END IF",
+        ],
+        "shared",
+        &[
+            "A CALL tidy(0)",
+            "B INSERT INTO t (v) VALUES (@unset)",
+            "B CALL tidy(0)",
+            "A SELECT v, @@foreign_key_checks FROM t",
+        ],
+        0,
+    ),
+    // A setting follows the session. A table and a lock pin it until they are gone.
+    (
+        &[
+            "CREATE PROCEDURE takes() BEGIN CREATE TEMPORARY TABLE t AS SELECT 'scratch' AS v; \
+             DO GET_LOCK('job', 0); SET time_zone = '+02:00'; \
+             SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; END",
+            "CREATE PROCEDURE drops() DROP TEMPORARY TABLE IF EXISTS none, t",
+        ],
+        "shared",
+        &[
+            "A CALL takes()",
+            "B SELECT v, IS_FREE_LOCK('job'), @@time_zone FROM t",
+            "A DO RELEASE_LOCK('job')",
+            "A SELECT v FROM t",
+            "A CALL drops()",
+            "B SELECT v, @@time_zone FROM t",
+            "A SELECT v, @@time_zone FROM t",
+        ],
+        0,
+    ),
+    // `information_schema` shows this assignment as part of a string.
+    (
+        &[
+            "CREATE TRIGGER hides BEFORE INSERT ON t FOR EACH ROW BEGIN DO ''''; SET @last = NEW.v; DO ''''; END",
+        ],
+        "kept after a write",
+        &[
+            "A INSERT INTO t (v) VALUES ('a')",
+            "B SELECT @last IS NULL",
+            "A SELECT @last",
+        ],
+        1,
+    ),
     (
         &[REMEMBERS],
         "kept after a write",
@@ -186,7 +240,7 @@ fn stored_code_of_mariadb_reaches_no_other_client() {
     let server = MariaDb::start(1, &[]);
     block_on(all(
         server.port,
-        "ALTER TABLE demo.t ADD n BIGINT DEFAULT (CONNECTION_ID())",
+        "ALTER TABLE demo.t ADD n BIGINT DEFAULT (@n := 1)",
     ));
 }
 

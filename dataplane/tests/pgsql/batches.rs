@@ -231,7 +231,7 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
     for (hidden, makes) in [
-        ("DO $$BEGIN SET work_mem = '8MB'; END$$", true),
+        ("DO $$BEGIN LISTEN news; END$$", true),
         ("SELECT setseed(0.5)", true),
         ("LOAD 'plpgsql'", true),
         // The node reads the value from the server, and tracks the setting from then on.

@@ -91,16 +91,13 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
 
     // All three clients are idle when the verdict comes.
     drop(blocker);
-    eventually("only the writer is pinned", POLLING, async || {
-        (plane.used(), pinned(&plane)) == (1, 1)
-    })
-    .await;
+    plane.await_used(0, "the setting follows the writer").await;
     assert_eq!(one(&b, LAST).await, "NULL");
     assert_eq!(one(&a, &on_reader).await, "a");
     drop(a);
 
     // A harmless verdict returns the connections to the pool, also that of a client that has left.
-    plane.await_used(0, "the pin ends").await;
+    plane.await_used(0, "the writer has left").await;
     let blocker = block_reads(&server, "demo").await;
     run(&b, "CREATE DOMAIN age AS int").await;
     run(&author, "SELECT 1").await;
@@ -127,7 +124,6 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     let create = "CREATE FUNCTION locks(n int) RETURNS void LANGUAGE sql
         AS 'SELECT pg_advisory_lock(n)'";
     run(&other, create).await;
-    // Besides the trigger, the definition of a function has pinned the defining session.
     drop(other);
     run(&b, block).await;
     run(&caller, "SELECT locks(2)").await;
@@ -226,10 +222,7 @@ async fn the_first_read_fails(server: &Postgres) {
     .await;
 
     drop(blocker);
-    eventually("only the writer is pinned", POLLING, async || {
-        equal((plane.used(), pinned(&plane)), (1, 1))
-    })
-    .await;
+    plane.await_used(0, "the setting follows the writer").await;
     assert_eq!(one(&other, LAST).await, "NULL");
     assert_eq!(one(&writer, LAST).await, "mine");
     assert!(plane.plane.unread_catalogs().is_empty());
@@ -294,11 +287,9 @@ async fn dynamic_sql_is_checked_after_the_first_verdict(server: &Postgres) {
     assert_eq!(row(&plane).verdict, "never read");
 
     drop(blocker);
-    eventually(
-        "the idle client without state is free",
-        POLLING,
-        async || equal((plane.used(), pinned(&plane)), (2, 2)),
-    )
+    eventually("only the lock pins", POLLING, async || {
+        equal((plane.used(), pinned(&plane)), (1, 1))
+    })
     .await;
     assert_eq!(directly(server, LOCKS), "1");
     assert_eq!(one(&locker, "SELECT pg_advisory_unlock(7)").await, "t");
@@ -379,7 +370,8 @@ async fn a_small_pool_serves_all_clients_during_endless_ddl_and_a_hanging_read()
     let _blocker = block_reads(&server, "demo").await;
     run(&author, TRIGGER).await;
     for client in &clients[1..] {
-        assert_eq!(one(client, LAST).await, "NULL");
+        // A reset leaves the name, which no verdict has shown yet.
+        assert!(["NULL", ""].contains(&one(client, LAST).await.as_str()));
         run(client, "INSERT INTO docs VALUES ('mine')").await;
     }
 }

@@ -230,3 +230,43 @@ async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
         Ok(())
     );
 }
+
+#[tokio::test]
+async fn a_composed_write_costs_a_reset_and_no_login() {
+    let (server, plane) = start(1);
+    let _made = server.root(
+        "demo",
+        "CREATE TABLE log (id serial); GRANT ALL ON log, log_id_seq TO PUBLIC; GRANT ALL ON SCHEMA public TO app;
+         CREATE FUNCTION adds(rest text) RETURNS void LANGUAGE plpgsql
+         AS $$ BEGIN EXECUTE 'INSERT INTO log DEFAULT VALUES' || rest; END $$",
+    );
+    let (client, other) = (with_settings(plane.port).await, log_in(plane.port).await);
+    run(&other, "RESET app.own").await;
+    let (own, untouched) = (one(&client, STATE).await, one(&other, STATE).await);
+    run(&other, "SELECT adds('')").await;
+    plane.await_used(0, "the reset").await;
+    let opened = plane.opened();
+    for (sql, ..) in LEFT
+        .iter()
+        .filter(|(_, pin, _)| !["PREPARE", "routine that may leave state"].contains(pin))
+    {
+        run(&client, &format!("SELECT adds('; {sql}')")).await;
+        assert_eq!(one(&other, STATE).await, untouched, "{sql}");
+        assert_eq!(one(&client, STATE).await, own, "{sql}");
+    }
+    assert_eq!(one(&log_in(server.port).await, HAS_LOCK).await, "t");
+
+    // A migration's dynamic DDL puts no other client in doubt.
+    run(&other, "CREATE TABLE plans ()").await;
+    for column in ["a", "b", "c"] {
+        let step = format!(
+            "DO $$ BEGIN EXECUTE format('ALTER TABLE %I ADD {column} int', 'plans'); END $$"
+        );
+        run(&other, &step).await;
+        run(&client, "INSERT INTO log DEFAULT VALUES").await;
+    }
+    assert_eq!(plane.opened(), opened);
+    run(&client, "SELECT adds('')").await;
+    let is_last = "SELECT lastval() = max(id) FROM log";
+    assert_eq!(one(&client, is_last).await, "t");
+}

@@ -1,5 +1,5 @@
 //! A statement pins the session if, and only if, a name in the text leads to code that leaves
-//! state.
+//! state. The setting of that code has a computed name, so the pin needs no question.
 
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::eventually;
@@ -10,7 +10,7 @@ use crate::stored_code::{pinned, row};
 use crate::support::{POLLING, Plane, Setup, config_at, connect, one, run};
 
 const SCHEMA: &str = r#"
-    CREATE FUNCTION mark() RETURNS int LANGUAGE sql AS $$ SELECT length(set_config('app.mark', 'yes', false)) $$;
+    CREATE FUNCTION mark() RETURNS int LANGUAGE sql AS $$ SELECT length(set_config('app.' || 'mark', 'yes', false)) $$;
     CREATE FUNCTION marks() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM mark(); RETURN new; END $$;
     CREATE FUNCTION one() RETURNS int RETURN 1;
     CREATE TABLE visits (v int DEFAULT abs(-1) CHECK (v > 0), at timestamptz DEFAULT now(), n int DEFAULT one());
@@ -204,7 +204,12 @@ async fn only_the_names_that_lead_to_state_pin() {
         let statement = client.prepare(insert).await.unwrap();
         client.execute(&statement, &[]).await.unwrap();
         until_pinned(&plane, 0, insert).await;
-        let is_listed = || row(&plane).objects.iter().any(|known| known == object);
+        let is_listed = || {
+            row(&plane)
+                .objects
+                .iter()
+                .any(|known| known.starts_with(object))
+        };
         run(&owner, change).await;
         while !is_listed() {
             one(&bystander, "SELECT pg_sleep(0.05)").await;

@@ -372,17 +372,17 @@ async fn what_a_function_sets_is_its_clients() {
     let look = "SELECT coalesce(current_setting('app.tenant', true), 'NULL') || current_setting('work_mem')";
     for (sql, mine, keeps) in [
         ("SELECT harmless(1)", "NULL4MB", 0),
-        ("SELECT set_tenant(1)", "14MB", 1),
-        ("SELECT \"Nested\"(2)", "24MB", 1),
-        ("DO $$BEGIN PERFORM \"Nested\"(3); END$$", "34MB", 1),
-        ("SELECT sets()", "NULL8MB", 1),
+        ("SELECT set_tenant(1)", "14MB", 0),
+        ("SELECT \"Nested\"(2)", "24MB", 0),
+        ("DO $$BEGIN PERFORM \"Nested\"(3); END$$", "34MB", 0),
+        ("SELECT sets()", "NULL8MB", 0),
         ("SELECT harmless(2), harmless(3)", "NULL4MB", 0),
         (
             "CREATE OR REPLACE FUNCTION harmless(int) RETURNS int LANGUAGE sql AS 'SELECT public.sets()'; SELECT harmless(1)",
             "NULL8MB",
             1,
         ),
-        ("SELECT harmless(1)", "NULL8MB", 1),
+        ("SELECT harmless(1)", "NULL8MB", 0),
     ] {
         for by_protocol in [false, true] {
             if by_protocol && sql.contains("; ") {
@@ -472,13 +472,10 @@ async fn a_function_that_is_replaced_in_a_transaction_is_looked_at_again() {
     assert_eq!(one(&client, "SELECT changing()").await, "harmless");
     run(&migration, "COMMIT").await;
     plane.await_used(0, "nobody has a connection").await;
-    assert_eq!(
-        (
-            one(&client, "SELECT changing()").await.as_str(),
-            plane.used()
-        ),
-        ("mine", 1)
-    );
+    assert_eq!(one(&client, "SELECT changing()").await, "mine");
+    let look = "SELECT current_setting('app.x', true)";
+    assert_eq!(one(&migration, look).await, "NULL");
+    assert_eq!(one(&client, look).await, "mine");
 }
 
 #[tokio::test]

@@ -248,7 +248,7 @@ const KINDS: &[Kind] = &[
     ),
     // State that functions make.
     (
-        Pinned,
+        Follows,
         &["SELECT hide_zone()"],
         "SHOW TimeZone",
         "Asia/Tokyo",
@@ -281,7 +281,7 @@ const KINDS: &[Kind] = &[
         &["UPDATE pg_settings SET setting = 8192 WHERE name = 'work_mem'"],
         "8MB",
     ),
-    work_mem(Pinned, &["DO $$BEGIN SET work_mem = '8MB'; END$$"], "8MB"),
+    work_mem(Follows, &["DO $$BEGIN SET work_mem = '8MB'; END$$"], "8MB"),
     (
         Follows,
         &["SET ROLE other"],
@@ -390,7 +390,7 @@ const KINDS: &[Kind] = &[
         "ERROR 34000",
     ),
     // State that a function leaves unseen.
-    work_mem(Pinned, &["SELECT hide_set()"], "8MB"),
+    work_mem(Follows, &["SELECT hide_set()"], "8MB"),
     (
         Pinned,
         &["SELECT hide_lock()"],
@@ -413,7 +413,7 @@ const KINDS: &[Kind] = &[
         "0",
     ),
     (
-        Pinned,
+        Follows,
         &["CALL hide_role()"],
         "SELECT current_user",
         "other",

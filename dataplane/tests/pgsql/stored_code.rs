@@ -20,6 +20,10 @@ const ANEW: &str = "DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT ALL 
 const REMEMBERS: &str = "CREATE FUNCTION remember() RETURNS trigger LANGUAGE plpgsql AS $$
     BEGIN PERFORM set_config('app.last', new.tenant, false); RETURN new; END $$;
     CREATE TRIGGER remembers BEFORE INSERT ON docs FOR EACH ROW EXECUTE FUNCTION remember()";
+/// Like [`REMEMBERS`], with a name that no question can ask for.
+const PINS: &str = "CREATE FUNCTION remember() RETURNS trigger LANGUAGE plpgsql AS $$
+    BEGIN PERFORM set_config('app.' || 'last', new.tenant, false); RETURN new; END $$;
+    CREATE TRIGGER remembers BEFORE INSERT ON docs FOR EACH ROW EXECUTE FUNCTION remember()";
 const LAST: &str = "SELECT current_setting('app.last', true)";
 
 /// The objects, the expected `verdict`, the steps of the clients A and B, and how many sessions are
@@ -31,20 +35,70 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
          ALTER TABLE docs ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON docs USING (tenant = me())",
         "kept",
         &["A SET app.t = 'a'", "A SELECT tenant FROM docs", "B SET app.t = 'b'", "B SELECT tenant FROM docs"],
-        2,
+        0,
     ),
     (
         REMEMBERS,
         "kept after a write",
         &["A INSERT INTO docs (tenant) VALUES ('a')", "B SELECT current_setting('app.last', true)", "A SELECT current_setting('app.last')"],
+        0,
+    ),
+    // Code that cleans up, or never takes the path that leaves state.
+    (
+        "CREATE FUNCTION tidy(keeps bool) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+           CREATE TEMP TABLE chosen AS TABLE docs; DROP TABLE chosen;
+           PERFORM pg_advisory_lock(1), pg_advisory_unlock(1); SET work_mem = '9MB'; RESET work_mem;
+           IF keeps THEN LISTEN errors; PERFORM set_config('app.error', 'yes', false); END IF; RETURN 1; END $$;
+         CREATE FUNCTION loads() RETURNS int LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN
+           SET session_replication_role = replica; SET session_replication_role = origin; RETURN 1; END $$;
+         CREATE TABLE audit (pid int DEFAULT pg_backend_pid());
+         CREATE FUNCTION audits() RETURNS void LANGUAGE sql AS 'INSERT INTO audit VALUES (pg_backend_pid())'",
+        "shared",
+        &[
+            "A SET work_mem = '5MB'",
+            "A SELECT tidy(false), loads(), audits()",
+            "B INSERT INTO audit DEFAULT VALUES",
+            "A DO $$ BEGIN PERFORM pg_advisory_lock(2), pg_advisory_unlock(2); SET LOCAL app.t = 1; END $$",
+            "B SELECT current_setting('work_mem'), current_setting('app.error', true), current_setting('app.t', true)",
+            "A SELECT current_setting('work_mem'), current_setting('app.error', true)",
+        ],
+        0,
+    ),
+    // What is there pins until it is gone, whoever removes it.
+    (
+        "CREATE FUNCTION takes() RETURNS void LANGUAGE plpgsql AS 'BEGIN CREATE TEMP TABLE mine (); PERFORM pg_advisory_lock(3); END';
+         CREATE FUNCTION drops() RETURNS void LANGUAGE plpgsql AS 'BEGIN DROP TABLE mine; END'",
+        "shared",
+        &["A SELECT takes()", "B SELECT pg_try_advisory_xact_lock(3), to_regclass('mine')", "A SELECT pg_advisory_unlock(3)", "A SELECT drops()"],
+        0,
+    ),
+    // No other connection would take this value from the client.
+    (
+        "CREATE FUNCTION loads() RETURNS void LANGUAGE sql SECURITY DEFINER AS 'SET session_replication_role = replica'",
+        "shared",
+        &["A SELECT loads()", "B SHOW session_replication_role", "A SHOW session_replication_role"],
         1,
+    ),
+    // A prepared statement runs the function later, under another name.
+    (
+        "CREATE FUNCTION enter() RETURNS text LANGUAGE sql AS $$ SELECT set_config('app.last', 'mine', false) $$",
+        "shared",
+        &[
+            "A PREPARE p AS SELECT enter()",
+            "A EXECUTE p",
+            "A DEALLOCATE p",
+            "A SHOW app.last",
+            "B SELECT current_setting('app.last', true)",
+            "A SHOW app.last",
+        ],
+        0,
     ),
     ("CREATE VIEW last AS SELECT lastval()", "kept", &["A INSERT INTO docs DEFAULT VALUES", "B TABLE last", "A TABLE last"], 2),
     (
         "CREATE FUNCTION lower(int) RETURNS text LANGUAGE sql AS $$ SELECT set_config('app.last', 'mine', false) $$",
         "kept",
         &["A SELECT lower(1)", "B SELECT current_setting('app.last', true)"],
-        1,
+        0,
     ),
     (
         "CREATE FUNCTION tenant() RETURNS text IMMUTABLE LANGUAGE sql AS $$ SELECT current_setting('app.t') $$;
@@ -219,17 +273,16 @@ async fn the_verdict_follows_the_catalog_and_the_operator() {
     );
     let insert = "INSERT INTO docs (tenant) VALUES ('a') RETURNING 1";
     // State that is left before the node knows of the trigger ends with the connection.
-    let _made = server.root("demo", REMEMBERS);
+    let _made = server.root("demo", PINS);
     one(&a, insert).await;
     eventually("the trigger is seen", POLLING, async || {
         row(&plane).verdict == "kept after a write"
     })
     .await;
     assert_eq!(one(&b, LAST).await, "NULL");
-    assert_eq!(
-        row(&plane).objects,
-        ["trigger remembers on public.docs: calls function public.remember"]
-    );
+    let listed =
+        "trigger remembers on public.docs: calls function public.remember; pins for life: write";
+    assert!(row(&plane).objects.concat().starts_with(listed));
     assert_eq!(row(&plane).account, "monitor");
 
     // The pin is told in all places, and a read for a reader stays with it.
@@ -313,7 +366,7 @@ async fn the_verdict_follows_the_catalog_and_the_operator() {
 #[tokio::test]
 async fn pinned_by_stored_code_a_session_still_reaches_other_hostgroups() {
     let server = start();
-    let _made = server.root("demo", &format!("{ANEW}{REMEMBERS}"));
+    let _made = server.root("demo", &format!("{ANEW}{PINS}"));
     let mut setup = Setup::writer(&server, 2);
     setup
         .servers

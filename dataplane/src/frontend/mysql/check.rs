@@ -8,7 +8,7 @@ use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql, Product};
 use quorumsql_servers::pins::mysql::{ConnectionAffinity, LockList, SelectCount, TemporaryList};
 use quorumsql_servers::pins::{Pin, PinSet, Release};
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_wire::sql::{Suspect, Suspects};
+use quorumsql_wire::sql::{Suspect, Suspects, TableName};
 
 use super::MysqlSession;
 use super::connection::number;
@@ -83,7 +83,9 @@ impl SessionState {
     /// MariaDB keeps its warnings as long as no statement names a table.
     fn check_keeps_warnings(&self, server: &Backend) -> bool {
         let is_table = |suspect: &Suspect| matches!(suspect, Suspect::Table { .. });
-        server.state.product == Product::Mariadb && !self.affinity.suspects.iter().any(is_table)
+        let asks_for_tables = self.affinity.pins.has(Pin::Temporary) && self.has_due_suspects()
+            || self.affinity.suspects.iter().any(is_table);
+        server.state.product == Product::Mariadb && !asks_for_tables
     }
 
     /// Takes out all that the check asks about. The texts cannot tell which locks the session has:
@@ -93,6 +95,9 @@ impl SessionState {
         if self.has_due_suspects() {
             self.affinity.pins.remove(Pin::Unchecked);
             questions.extend(std::mem::take(&mut self.affinity.suspects).iter().cloned());
+            if let TemporaryList::Complete(tables) = &self.affinity.temporary {
+                questions.extend(tables.iter().filter_map(suspect_of));
+            }
         }
         let locks = self.affinity.locks.iter().cloned();
         questions.extend(locks.map(Suspect::Lock));
@@ -153,17 +158,22 @@ impl MysqlSession {
     }
 }
 
+/// The question about one of the session's tables, if its name needs no escapes.
+fn suspect_of((schema, name): &TableName) -> Option<Suspect> {
+    let plain = |name: &[u8]| {
+        let is_plain = name.is_ascii() && !name.contains(&b'`');
+        is_plain.then(|| String::from_utf8_lossy(name).into())
+    };
+    Some(Suspect::Table {
+        schema: plain(schema.as_deref()?)?,
+        name: plain(name)?,
+    })
+}
+
 /// Pins the session by what the server has shown, and ends the pins that it has not shown.
 fn follow(affinity: &mut ConnectionAffinity, questions: &[Suspect], findings: Findings) {
-    let name_of = |suspect: &Suspect| match suspect {
-        Suspect::Table { schema, name } => {
-            Some((Some(schema.as_bytes().into()), name.as_bytes().into()))
-        }
-        _ => None,
-    };
     if let TemporaryList::Complete(tables) = &mut affinity.temporary {
-        let asked: Vec<_> = questions.iter().filter_map(name_of).collect();
-        tables.retain(|table| !asked.contains(table));
+        tables.retain(|table| suspect_of(table).is_none_or(|it| !questions.contains(&it)));
         affinity.pins.set(Pin::Temporary, !tables.is_empty());
     }
     affinity.locks.clear();
@@ -180,10 +190,10 @@ fn follow(affinity: &mut ConnectionAffinity, questions: &[Suspect], findings: Fi
     for suspect in findings.found.into_iter().chain(findings.unanswered) {
         match suspect {
             Suspect::Lock(name) => affinity.locks.push(name),
-            Suspect::Table { .. } => {
+            Suspect::Table { schema, name } => {
                 affinity.pins.add(Pin::Temporary);
                 if let TemporaryList::Complete(tables) = &mut affinity.temporary {
-                    tables.extend(name_of(&suspect));
+                    tables.push((Some(schema.as_bytes().into()), name.as_bytes().into()));
                 }
             }
             _ => affinity.note_hidden_state(Pin::StoredCode),

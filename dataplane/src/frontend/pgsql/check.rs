@@ -21,6 +21,9 @@ use super::{AttachedServer, PgsqlCore, PgsqlSession};
 pub(super) struct Check {
     /// The askable pins whose causes stored code may have left.
     suspected: PinSet,
+    /// All suspects so far. A prepared statement or a temporary object can run their code again, under
+    /// a name that no catalog has.
+    earlier: Suspects,
     /// Dynamic SQL may have left anything.
     suspects_anything: bool,
     /// The cause of a pin may be gone: a lock must be released as often as it was taken, a dropped
@@ -65,6 +68,7 @@ impl AttachedServer {
     /// Notes that a message which is sent now may leave the `suspects`, whether or not it succeeds.
     #[cold]
     pub(super) fn suspect(&mut self, suspects: &Suspects, text: Option<&Rc<KnownStatement>>) {
+        self.check.earlier.join(suspects);
         for suspect in suspects.iter() {
             match suspect {
                 Suspect::Setting(name) => {
@@ -135,6 +139,8 @@ impl AttachedServer {
         if let Some(count) = findings.statements {
             self.conn.state.prepared.verify_count(count);
         }
+        const HAVE_CODE: PinSet = PinSet::of(&[Pin::Prepare, Pin::Temporary]);
+        let had_code = self.pins.intersects(HAVE_CODE);
         self.check.was_cancelled = false;
         match self.check.asked.take() {
             Some(Question::Kinds(asked)) => {
@@ -151,6 +157,11 @@ impl AttachedServer {
         }
         self.note_unchecked();
         self.pins.join(findings.pins);
+        if had_code && !self.pins.intersects(HAVE_CODE) {
+            let earlier = std::mem::take(&mut self.check.earlier);
+            self.pins.add_if(Pin::Routine, earlier.are_too_many());
+            self.suspect(&earlier, None);
+        }
         self.note_found_pins(core);
     }
 

@@ -104,6 +104,8 @@ enum Clause {
     /// A SET statement.
     Set,
     Declare,
+    /// The rest of a statement after RENAME.
+    Rename,
     /// A list in which each user variable gets a value: after INTO, or the arguments of CALL.
     Targets,
 }
@@ -223,10 +225,15 @@ impl Reader<'_> {
         plain(quoted.or_else(double_quoted).unwrap_or(text))
     }
 
-    /// The table that follows `TEMPORARY TABLE`, which begins at `here`.
-    fn table(&self, here: Cursor<'_, '_>) -> Option<Suspect> {
-        let condition = (2..).take_while(|at| matches!(here.word(*at), "if" | "not" | "exists"));
-        let first = here.after(2 + condition.count());
+    /// Notes a table that is temporary only if other code has made it so.
+    fn suspect_table(&mut self, name: Cursor<'_, '_>) {
+        if let Some(table) = self.table(name) {
+            self.code.suspects.add(table);
+        }
+    }
+
+    /// The table whose name begins at `first`.
+    fn table(&self, first: Cursor<'_, '_>) -> Option<Suspect> {
         let (schema, name) = if first.is(1, b'.') {
             (self.spelling(first)?, self.spelling(first.after(2))?)
         } else {
@@ -328,21 +335,19 @@ impl Reader<'_> {
                 self.clause = Clause::Other
             }
             "start" if here.word(1) == "transaction" => self.sets_next_transaction = false,
-            "create" | "alter" | "drop" | "truncate" | "rename" => {
-                self.code.writes = true;
-                // The question would miss a temporary table under its new name.
-                let has_table = |it: &Suspect| matches!(it, Suspect::Table { .. });
-                if word == "rename" && self.code.suspects.iter().any(has_table) {
-                    self.code.keep(Lifelong::Name);
+            "create" | "alter" | "drop" | "truncate" => self.code.writes = true,
+            // The table may be temporary, and keeps the connection under its new name.
+            "rename" | "to" | "as" if word == "rename" || self.clause == Clause::Rename => {
+                (self.clause, self.code.writes) = (Clause::Rename, true);
+                if !matches!(here.word(1), "table" | "to" | "as" | "column") {
+                    self.suspect_table(here.after(1));
                 }
             }
             // The session may be pinned by this table.
-            "temporary" if before == "drop" => {
-                (self.table(here).into_iter()).for_each(|it| self.code.suspects.add(it))
-            }
+            "temporary" if before == "drop" => self.suspect_table(after_condition(here)),
             "temporary" if matches!(before, "create" | "replace") => {
                 self.code.causes_report = true;
-                self.suspect(self.table(here));
+                self.suspect(self.table(after_condition(here)));
             }
             "prepare" if matches!(before, "deallocate" | "drop") => self.has_open_statement = false,
             "prepare" if here.word(2) == "from" => {
@@ -364,6 +369,12 @@ impl Reader<'_> {
             _ => {}
         }
     }
+}
+
+/// The position after `TEMPORARY TABLE IF NOT EXISTS`, which begins at `here`.
+fn after_condition<'w, 'a>(here: Cursor<'w, 'a>) -> Cursor<'w, 'a> {
+    let condition = (2..).take_while(|at| matches!(here.word(*at), "if" | "not" | "exists"));
+    here.after(2 + condition.count())
 }
 
 fn begins_statement(here: Cursor<'_, '_>) -> bool {
@@ -402,7 +413,6 @@ mod tests {
             "SET sql_log_bin = 0",
             "SET TRANSACTION READ ONLY",
             "DO GET_LOCK(CONCAT('job', id), 0)",
-            "BEGIN CREATE TEMPORARY TABLE t (a INT); ALTER TABLE t RENAME TO u; END",
             "EXECUTE IMMEDIATE q",
             "EXECUTE IMMEDIATE CONCAT('CREATE TEMPORARY TABLE ', t, ' (a INT)')",
             "BEGIN PREPARE s FROM 'DELETE FROM t'; EXECUTE s; END",
@@ -428,6 +438,10 @@ mod tests {
             ),
             ("SELECT a, b FROM t INTO result, @B", r#"Variable("b")"#),
             ("IF x THEN SET @`a b` = 'a'; END IF", r#"Variable("a b")"#),
+            (
+                "ALTER TABLE t RENAME TO u",
+                r#"Table { schema: "", name: "u" }"#,
+            ),
             ("SELECT @n := 1", r#"Variable("n")"#),
             ("CALL p(1, @out)", r#"Variable("out")"#),
             (
