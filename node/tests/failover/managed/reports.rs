@@ -96,12 +96,11 @@ pub(super) async fn the_repair_of_an_sql_thread_keeps_its_relay_log(lab: &mut La
     lab.servers[old].kill();
     lab.wait_alert(&["promotion_refused", "leave its IO thread running"])
         .await;
+    lab.wait_rounds(first).await;
     for replica in [first, second] {
         lab[replica].query("SET sql_log_bin = 0; DELETE FROM ledger WHERE id = -9");
     }
-    for replica in [first, second] {
-        lab[replica].query("START REPLICA SQL_THREAD");
-    }
+    lab[first].query("START REPLICA SQL_THREAD");
     lab.wait_writer(&[first, second]).await;
     lab.check(ledger).await;
     lab.rejoin(old).await;

@@ -158,6 +158,7 @@ impl Memory {
             (Operation::Barrier(_) | Operation::Await(_), Ok(())) => Duration::ZERO,
             (
                 Operation::Disconnect
+                | Operation::StartApplier
                 | Operation::Attach {
                     confirms: false, ..
                 },

@@ -17,11 +17,8 @@ pub(super) fn is_at_stake(situation: &Situation<'_>, server: &ServerAddress) -> 
     };
     let can_wait = match &own.backlog {
         Backlog::Applied => false,
-        // A backlog that a live source refills would never end, and `Revoke` itself starts an SQL
-        // thread that was stopped by hand.
-        Backlog::Applying => {
-            (own.source.as_ref()).is_some_and(|link| link.is_running && !link.is_receiving)
-        }
+        // A backlog that a live source refills would never end.
+        Backlog::Applying => own.source.as_ref().is_some_and(|link| !link.is_receiving),
         Backlog::Stuck(_) => true,
     };
     let is_applied_elsewhere = (promotion.ackers.iter().chain(&promotion.old_writer))

@@ -116,6 +116,7 @@ impl Series {
             | Operation::Barrier(_)
             | Operation::EndSessions(_)
             | Operation::DisconnectOthers(_)
+            | Operation::StartApplier
             | Operation::Promote(_) => true,
         }
     }

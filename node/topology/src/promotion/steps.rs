@@ -412,9 +412,16 @@ fn receivers<'a>(situation: &Situation<'a>) -> impl Iterator<Item = &'a ServerAd
 }
 
 fn revoke(situation: &Situation<'_>, memory: &Memory, but: Option<&ServerAddress>) -> Option<Work> {
-    let servers = receivers(situation)
-        .filter(|server| Some(*server) != but && !relay_logs::is_at_stake(situation, server));
-    memory.at_once(servers.map(|server| (server.clone(), Operation::Revoke)))
+    let operation = |server: &ServerAddress| {
+        if !relay_logs::is_at_stake(situation, server) {
+            return Some((server.clone(), Operation::Revoke));
+        }
+        // The thread may have been stopped by hand, or by a cause that has passed.
+        let link = situation.answer(server)?.source.as_ref()?;
+        (!link.is_running).then(|| (server.clone(), Operation::StartApplier))
+    };
+    let servers = receivers(situation).filter(|server| Some(*server) != but);
+    memory.at_once(servers.filter_map(operation))
 }
 
 /// The entry for step `promote`. After this entry, the promotion cannot go back to the old writer.

@@ -45,6 +45,8 @@ pub enum Operation {
     /// Cuts the replica off from its source, and lets it apply its backlog. The operation does not
     /// wait for the result; a later inspection brings the proof.
     Revoke,
+    /// MariaDB: starts a stopped SQL thread, unless that would discard the relay log.
+    StartApplier,
     /// Waits until the replica has applied this position.
     Await(Position),
     /// Makes commits wait for one of these replicas, even if the set is empty; `None` ends the
@@ -85,6 +87,7 @@ impl fmt::Display for Operation {
         match self {
             Self::StopWrites => f.write_str("stop writes"),
             Self::Revoke => f.write_str("revoke"),
+            Self::StartApplier => f.write_str("start the SQL thread"),
             Self::Await(position) => write!(f, "await {position}"),
             Self::Require(Some(_)) => f.write_str("require a replica's confirmation"),
             Self::Require(None) => f.write_str("stop requiring confirmations"),

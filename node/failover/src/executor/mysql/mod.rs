@@ -124,6 +124,7 @@ impl Mysql {
             Operation::EndSessions(ids) => self.end_blockers(ids).await,
             Operation::StopWrites => self.stop_writes().await,
             Operation::Revoke => self.revoke().await,
+            Operation::StartApplier => self.start_applier().await,
             Operation::Await(position) => self.await_position(position).await,
             Operation::Require(ackers) => self.require(ackers.is_some()).await,
             Operation::Promote(ackers) => self.promote(ackers.as_ref()).await,

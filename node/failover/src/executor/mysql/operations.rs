@@ -18,6 +18,8 @@ use crate::executor::error::ExecutorError;
 /// replica.
 const ROLLBACK_PATIENCE: Duration = Duration::from_millis(700);
 
+const START_APPLIER: &str = "START REPLICA SQL_THREAD";
+
 impl Mysql {
     /// Sets global variables in the given order.
     async fn set(&mut self, variables: &[(&str, &str)]) -> Result<(), ExecutorError> {
@@ -70,18 +72,25 @@ impl Mysql {
         result
     }
 
+    /// MariaDB drops its relay log when a thread starts while both are stopped.
+    pub(super) async fn start_applier(&mut self) -> Result<(), ExecutorError> {
+        let channel = self.channel().await?;
+        if channel.is_some_and(|channel| channel.io_runs() && !channel.sql_runs()) {
+            self.connection.execute(START_APPLIER).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn revoke(&mut self) -> Result<(), ExecutorError> {
         let Some(channel) = self.channel().await? else {
             return Ok(());
         };
-        let start = "START REPLICA SQL_THREAD";
-        // MariaDB drops its relay log when a thread starts while both are stopped.
-        if self.dialect == Dialect::Mariadb && channel.io_runs() && !channel.sql_runs() {
-            self.connection.execute(start).await?;
+        if self.dialect == Dialect::Mariadb && !channel.sql_runs() {
+            self.start_applier().await?;
         }
         self.stop_io_thread().await?;
         if self.dialect == Dialect::Mysql && !channel.sql_runs() {
-            self.connection.execute(start).await?;
+            self.connection.execute(START_APPLIER).await?;
         }
         Ok(())
     }

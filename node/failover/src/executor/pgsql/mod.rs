@@ -122,7 +122,10 @@ impl Server for Pgsql {
     ) -> Result<(), ExecutorError> {
         self.reload_if_due().await?;
         match operation {
-            Operation::StopWrites | Operation::Dismiss | Operation::Disconnect => Ok(()),
+            Operation::StopWrites
+            | Operation::StartApplier
+            | Operation::Dismiss
+            | Operation::Disconnect => Ok(()),
             Operation::Revoke => self.revoke().await,
             Operation::DisconnectOthers(kept) => self.disconnect_others(kept).await,
             Operation::EndSessions(pids) => self.end_blockers(pids).await,

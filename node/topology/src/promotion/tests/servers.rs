@@ -567,6 +567,8 @@ impl Servers {
                     Waiting::Off
                 };
             }
+            // The test itself mends the cause of an error.
+            Operation::StartApplier => {}
             Operation::Dismiss => (server.flag, server.is_connected) = (false, false),
             Operation::Disconnect => {
                 for replica in self.all.iter_mut().filter(|other| other.source == Some(at)) {
