@@ -73,7 +73,8 @@ pub(super) async fn upkeep_empties_no_relay_log(lab: &mut Lab) {
     lab[ahead].query("START SLAVE SQL_THREAD");
     lab.wait_alert(&["promotion_refused", "once had", "FORCE loses every"])
         .await;
-    lab.assert_refused(lab.promote(ahead), "once had").await;
+    lab.assert_refused(lab.promote(ahead), "replica has had")
+        .await;
     assert!(!lab[ahead].is_writable() && !lab[behind].is_writable());
 
     drop(block);
