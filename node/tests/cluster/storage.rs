@@ -1,6 +1,6 @@
 //! The leader's disk hangs, and then the next leader's disk is full. The first node goes on by
 //! itself, and the second once it has room, with or without a restart. Both report their fault and
-//! keep serving.
+//! keep serving. A node that has lost its files stops being ready.
 
 use std::fs;
 use std::io::Write;
@@ -91,6 +91,15 @@ async fn a_leader_whose_disk_hangs_or_is_full_steps_down_and_serves_on() {
         all.windows(2).all(|pair| pair[0] == pair[1]),
         "the nodes differ"
     );
+
+    // Lost files do not come back, and the others can serve this node's clients.
+    let broken = full % 3 + 1;
+    fs::remove_file(demo.node_dir(broken).join("data/state.db")).expect("the tables");
+    eventually("the node to leave the balancer", LIMIT, async || {
+        demo.http(broken, "/readyz")
+            .is_some_and(|(code, text)| code == 503 && text.contains("state.db"))
+    })
+    .await;
 }
 
 /// Adds a row through `node`, with retries: while the leader changes, the write may be refused or

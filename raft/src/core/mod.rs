@@ -123,6 +123,8 @@ pub(crate) struct Core {
     pub(crate) roster: Arc<Roster>,
     /// Set once this node knows that it is no longer a member, so that peers refuse its calls.
     pub(crate) expelled: AtomicBool,
+    /// Set once consensus has stopped for a cause that, unlike a full disk, does not end by itself.
+    pub(crate) stopped_for_good: AtomicBool,
     /// Logs the callers that the peer port refuses.
     pub(crate) refusals: Arc<Refusals>,
     /// Limits the joins that wait for `join_turn`.

@@ -139,7 +139,11 @@ impl Core {
         if self.is_removed() {
             return Some(stopped.unwrap_or_else(|| Shortfall::Removed.to_string()));
         }
-        if self.divergence.is_outvoted() {
+        // A node with a failed disk misses every failover. It stays only while the others have no quorum, because they
+        // are no better then.
+        let is_left_behind = self.stopped_for_good.load(Ordering::Relaxed)
+            && matches!(self.readiness(&self.metrics()), Readiness::Unready(_));
+        if is_left_behind || self.divergence.is_outvoted() {
             return stopped;
         }
         let abstention = self.participation.abstention();

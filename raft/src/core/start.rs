@@ -145,6 +145,7 @@ impl Core {
             tasks: Mutex::default(),
             roster,
             expelled: AtomicBool::new(false),
+            stopped_for_good: AtomicBool::new(false),
             refusals: Arc::default(),
             joins: Semaphore::new(membership::WAITING_JOINS),
             killer: OnceLock::new(),

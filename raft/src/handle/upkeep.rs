@@ -28,7 +28,8 @@ const PROBES_WITH_ROOM: u32 = 6;
 
 impl Consensus {
     /// Waits until consensus has stopped on a full disk, and that disk has room again. A new
-    /// process can then go on with the same files. After any other stop, this waits for ever.
+    /// process can then go on with the same files. After any other stop, this records that the stop
+    /// is for good, and waits for ever.
     pub fn room_regained(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let core = &self.inner.core;
@@ -40,6 +41,7 @@ impl Consensus {
             // `core` keeps the sender alive.
             let _has_stopped = stopped.wait_for(Option::is_some).await.is_ok();
             if core.expelled.load(Ordering::Relaxed) || !is_full().await.unwrap_or(false) {
+                core.stopped_for_good.store(true, Ordering::Relaxed);
                 return std::future::pending().await;
             }
             let mut with_room = 0;
