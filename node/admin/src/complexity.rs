@@ -5,7 +5,7 @@
 
 use quorumsql_raft::MAX_STATEMENT_BYTES;
 use quorumsql_sql::SqlError;
-use quorumsql_sql::lexer::{Kind, tokens};
+use quorumsql_sql::lexer::{Kind, each_token};
 use quorumsql_store::command::Rejection;
 
 use super::error::{handler_error, rejection};
@@ -14,19 +14,26 @@ use super::error::{handler_error, rejection};
 /// before 9,000.
 const MAX_TERMS: usize = 2000;
 
-/// Refuses a statement that is too long, before it is parsed: its tokens take up to 32 times its size.
-pub(super) fn check_length(sql: &str) -> Result<(), SqlError> {
+/// The most tokens of any statement, each of which takes 32 bytes of memory. An INSERT of 16 MiB has fewer.
+const MAX_TOKENS: usize = 8_000_000;
+
+/// Refuses a statement that is too long or could be too deep. Must run before the statement is parsed.
+pub(super) fn check(sql: &str) -> Result<(), SqlError> {
     if sql.len() > MAX_STATEMENT_BYTES {
         return Err(rejection(Rejection::long_statement(
             sql.len(),
             MAX_STATEMENT_BYTES,
         )));
     }
-    Ok(())
+    if sql.len() > MAX_TOKENS && each_token(sql).nth(MAX_TOKENS).is_some() {
+        return Err(handler_error(format!(
+            "a statement can have at most {MAX_TOKENS} words, values and signs"
+        )));
+    }
+    check_depth(sql)
 }
 
-/// Refuses a statement that could be too deep.
-pub(super) fn check(sql: &str) -> Result<(), SqlError> {
+fn check_depth(sql: &str) -> Result<(), SqlError> {
     if sql.len() <= MAX_TERMS {
         return Ok(());
     }
@@ -58,7 +65,7 @@ pub(super) fn check(sql: &str) -> Result<(), SqlError> {
 /// `$a(')` and `:::a(')` as parameters.
 fn without_literals(sql: &str) -> Option<String> {
     let (mut code, mut end) = (String::new(), 0);
-    for token in tokens(sql) {
+    for token in each_token(sql) {
         if token.kind == Kind::Parameter
             || sql[end..token.start].contains('#')
             || sql[token.start..].starts_with(":::")
@@ -79,6 +86,13 @@ fn without_literals(sql: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_statement_of_too_many_tokens_is_refused_and_one_long_value_is_not() {
+        let commas = ",".repeat(MAX_TOKENS);
+        assert!(check(&format!("SELECT {commas}")).is_err());
+        assert!(check(&format!("SELECT '{commas}'")).is_ok());
+    }
 
     #[test]
     fn depths_that_add_up_are_refused_and_long_lists_are_not() {

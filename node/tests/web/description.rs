@@ -9,7 +9,7 @@ use crate::client::{Answer, Rest, api, curl};
 
 const PASSWORD: &str = "hunter2-of-the-test";
 /// The operations that a stats account may call. None changes anything but the caller's session.
-const FOR_STATS: [&str; 17] = [
+const FOR_STATS: [&str; 18] = [
     "GetDescription",
     "GetAccount",
     "LogOut",
@@ -18,6 +18,7 @@ const FOR_STATS: [&str; 17] = [
     "Sql_Execute",
     "ClusterAdmin_Status",
     "ClusterAdmin_ListProblems",
+    "ClusterAdmin_ListServers",
     "Failover_GetStatus",
     "Failover_ListVerdicts",
     "Failover_ListLocks",

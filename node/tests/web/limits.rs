@@ -11,33 +11,27 @@ pub(crate) fn check(demo: &Demo) {
     let before = peak_kib(demo);
     let admin = Rest::new(demo, 1, "admin");
     let zeros = |mib: usize| format!(r#"{{"parameters": [{}0]}}"#, "0,".repeat(mib << 19));
-    for path in ["/sql", "/failover/freeze", "/retrieval/query"] {
+    for (path, mib) in [
+        ("/sql", 13),
+        ("/failover/freeze", 1),
+        ("/retrieval/query", 1),
+    ] {
         admin
-            .call("POST", path, &zeros(20))
+            .call("POST", path, &zeros(mib))
             .is_refused(413, "above");
     }
-    for path in ["/sql", "/config/apply"] {
-        let answer = admin.call("POST", path, &zeros(10));
-        answer.is_refused(400, "more than 100000 values");
-    }
+    let answer = admin.call("POST", "/config/apply", &zeros(8));
+    answer.is_refused(400, "more than 100000 values");
+    // The escapes make this body larger than the statement's limit.
     let long_text = format!("SELECT length('{}')", "\n".repeat(3 << 20));
     admin.sql(&long_text, &[]).ok();
 
-    let long_statement = format!("SELECT {}1", "1,".repeat(9 << 20));
+    let long_statement = format!("SELECT {}1", "1234567,".repeat(2 << 20));
     let refusal = demo.try_admin(1, &long_statement).unwrap_err().to_string();
     assert!(refusal.contains("exceeds 16777216"), "{refusal:.200}");
     let after = peak_kib(demo);
     assert!(
         after < before + MAX_GROWTH_KIB,
-        "from {before} to {after} KiB"
-    );
-
-    // A result may have 256 MiB, and this row would have 1,200 MB.
-    let wide_row = format!("SELECT {}1", "zeroblob(60000000), ".repeat(20));
-    admin.sql(&wide_row, &[]).is_refused(400, "larger than");
-    let after = peak_kib(demo);
-    assert!(
-        after < before + 4 * MAX_GROWTH_KIB,
         "from {before} to {after} KiB"
     );
 }

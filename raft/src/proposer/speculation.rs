@@ -23,8 +23,9 @@ use tokio::time::Instant;
 use super::authorizer::{self, Access};
 use super::capture::{self, capture_ddl};
 
-/// SQLite instructions between two checks of the deadline (about 20 µs).
-const INSTRUCTIONS_PER_CHECK: i32 = 2_000;
+/// SQLite instructions between two checks of the deadline (about 2 µs). An instruction can add 16 MiB to a
+/// temporary table in memory, so this also bounds how far a late statement grows.
+const INSTRUCTIONS_PER_CHECK: i32 = 200;
 
 /// The size limit of a value, a row and a statement.
 const MAX_VALUE_BYTES: i32 = 16 << 20;

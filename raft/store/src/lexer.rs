@@ -92,7 +92,12 @@ impl Token<'_> {
 /// Tokenizes `sql` as a MySQL or PostgreSQL client means the text, with `#` comments, `@@variables`
 /// and `::` casts.
 pub fn tokens(sql: &str) -> Vec<Token<'_>> {
-    scan(sql, Syntax::Client).collect()
+    each_token(sql).collect()
+}
+
+/// Like [`tokens`], but takes no memory, however long the text is.
+pub fn each_token(sql: &str) -> impl Iterator<Item = Token<'_>> {
+    scan(sql, Syntax::Client)
 }
 
 /// Tokenizes `sql` as SQLite will read the text. SQLite has no `#` comments, so a check that must
@@ -194,7 +199,7 @@ pub fn statements(sql: &str) -> Vec<&str> {
 
 /// Like [`statements`], but takes no memory, however long the query is.
 pub fn each_statement(sql: &str) -> impl Iterator<Item = &str> {
-    let mut tokens = scan(sql, Syntax::Client);
+    let mut tokens = each_token(sql);
     let mut start = 0;
     std::iter::from_fn(move || {
         let mut is_used = false;

@@ -7,7 +7,7 @@ use quorumsql_tasks::BoxFuture;
 use crate::error::{handler_error, syntax_error};
 use crate::parse::{Command, ConsoleCommand, CopyCommand};
 use crate::read::{Audience, describe_query};
-use crate::{complexity, explain, failover, show_config};
+use crate::{explain, failover, show_config};
 
 use super::AdminSession;
 use super::stats_account::refuse_stats_user;
@@ -22,7 +22,6 @@ impl AdminSession {
             if self.audience == Audience::Stats {
                 refuse_stats_user(&command, sql)?;
             }
-            complexity::check(sql)?;
             match command {
                 Command::Read => {
                     let query = self.query(sql, &[]);

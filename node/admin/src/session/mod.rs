@@ -123,7 +123,6 @@ impl AdminSession {
         if self.audience == Audience::Stats {
             stats_account::refuse_stats_user(&command, sql)?;
         }
-        complexity::check(sql)?;
         self.check_satellite(&command)?;
         self.check_read_only(&command).await?;
         match command {
@@ -269,8 +268,7 @@ impl AdminSession {
 
 impl Session for AdminSession {
     async fn execute(&mut self, sql: &str, params: &[Value]) -> Result<StatementResult, SqlError> {
-        complexity::check_length(sql)
-            .inspect_err(|_| self.transaction.on_error(self.login.face))?;
+        complexity::check(sql).inspect_err(|_| self.transaction.on_error(self.login.face))?;
         let sql = &*rewrite::hex_strings(sql);
         let value = |at| {
             params
@@ -311,8 +309,7 @@ impl Session for AdminSession {
     }
 
     async fn describe(&mut self, sql: &str) -> Result<Description, SqlError> {
-        complexity::check_length(sql)
-            .inspect_err(|_| self.transaction.on_error(self.login.face))?;
+        complexity::check(sql).inspect_err(|_| self.transaction.on_error(self.login.face))?;
         let mut parameters = 0;
         let command = self.parse(&rewrite::with_parameters(sql, |at| {
             parameters = parameters.max(at + 1);
