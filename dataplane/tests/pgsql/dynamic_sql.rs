@@ -236,7 +236,8 @@ async fn a_composed_write_costs_a_reset_and_no_login() {
     let (server, plane) = start(1);
     let _made = server.root(
         "demo",
-        "CREATE TABLE log (id serial); GRANT ALL ON log, log_id_seq TO PUBLIC; GRANT ALL ON SCHEMA public TO app;
+        // A composed name would reach the trigger of `jobs`, which needs the full check.
+        "DROP TABLE jobs; CREATE TABLE log (id serial); GRANT ALL ON log, log_id_seq TO PUBLIC; GRANT ALL ON SCHEMA public TO app;
          CREATE FUNCTION adds(rest text) RETURNS void LANGUAGE plpgsql
          AS $$ BEGIN EXECUTE 'INSERT INTO log DEFAULT VALUES' || rest; END $$",
     );

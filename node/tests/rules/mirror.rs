@@ -213,7 +213,7 @@ async fn a_copy_has_every_setting_or_is_skipped(lab: &Lab) {
                 "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; BEGIN",
                 false,
             ),
-            ("CALL enter()", false),
+            ("CALL enter()", true),
         ],
         &[
             ("BEGIN; SET app.tenant = 'a'", true),

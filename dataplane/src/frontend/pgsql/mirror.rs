@@ -49,17 +49,17 @@ impl AttachedServer {
     /// Whether a statement may mean something else without the session's state on this connection.
     /// A copy that lacks a temporary table would use the permanent table of that name.
     fn has_own_state(&self) -> bool {
-        let pins = [Pin::Temporary, Pin::Set, Pin::Unread, Pin::Unchecked];
+        let pins = [Pin::Temporary, Pin::Set, Pin::Unread];
         pins.into_iter().any(|pin| self.pins.has(pin))
             || self.pins.has_hidden_state()
             // A pinned session keeps the settings that dynamic SQL has made in earlier
             // transactions.
-            || self.pins.has(Pin::Untrusted) && self.pins.has_state()
+            || self.pins.has(Pin::Untrusted) && !self.pins.has_only_unseen_state()
             || !self.transaction.local.is_empty()
     }
 
-    /// Notes whether a text that is sent now sets the transaction's mode, or runs code that sets
-    /// something for the transaction. Without a `judgement` every function may.
+    /// Notes whether a text that is sent now sets the transaction's mode, or runs code that may
+    /// leave something for the transaction. Without a `judgement` every function may.
     #[inline]
     pub(super) fn note_local_settings(
         &mut self,
@@ -67,7 +67,8 @@ impl AttachedServer {
         judgement: Option<&CodeEffects>,
     ) {
         let calls = text.effects.contains(Effects::CALLS_UNKNOWN);
-        self.transaction.has_local_settings |= judgement.map_or(calls, |code| code.sets_locally)
+        self.transaction.has_local_settings |= judgement
+            .map_or(calls, |code| code.sets_locally || code.may_leave_state())
             || text.effects.contains(Effects::TRANSACTION_SETTING)
             || text.begins() && raises_isolation(text);
     }

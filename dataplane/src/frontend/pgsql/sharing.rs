@@ -389,7 +389,7 @@ pub(super) fn judge_calls(
     }) = server.map(|it| &it.transaction)
     {
         let catalog = view.catalog();
-        let is_harmless = ddl.as_ref().is_none_or(|ddl| !ddl.may_have_effects);
+        let is_harmless = ddl.as_ref().is_some_and(|ddl| !ddl.may_have_effects);
         let mut code = if is_harmless && catalog.is_read() && !catalog.has_effects() {
             CodeEffects::default()
         } else {
