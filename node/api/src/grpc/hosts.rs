@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use axum::routing::any_service;
 use quorumsql_proto::limits::CALL_TIME;
 use quorumsql_raft::LimitedStream;
 use quorumsql_tasks::BoxFuture;
@@ -65,7 +66,7 @@ pub fn serve(hosts: HostReceiver, services: Services) -> BoxFuture<'static, anyh
         let all = services.routes.into_axum_router();
         let mut offered = Routes::default().into_axum_router();
         for call in CALLS {
-            offered = offered.route_service(call, all.clone());
+            offered = offered.route(call, any_service(all.clone()));
         }
         let admit = move |request: Request<()>| {
             if !services.credentials.is_of_stats_account(&request) {
