@@ -23,11 +23,15 @@ async fn lossy_settings_end_the_protection_but_no_writes() {
             lab.wait_protected(&[1]).await;
         }
 
-        // A time zone counts by its offsets, whatever its name.
+        // Another time zone is named, with the zone of the host for `SYSTEM`.
         lab[0].query("SET GLOBAL time_zone = '+05:45'");
         wait_prepare(&lab, "time_zone is 'SYSTEM'").await;
         lab[0].query("SET GLOBAL time_zone = 'SYSTEM'");
-        wait_rehearsal(&lab, "ready").await;
+        let prepare = format!("FAILOVER PREPARE {}", lab.domain());
+        let is_equal = |rows: &str| !rows.contains("defaults differ");
+        (lab.cluster
+            .wait_node(1, &prepare, "no difference", is_equal))
+        .await;
 
         // Only the monitor's account sees MariaDB's filter.
         let ManagedServer::MariaDb(writer) = &mut lab.servers[0] else {
