@@ -247,9 +247,10 @@ async fn a_composed_write_costs_a_reset_and_no_login() {
     run(&other, "SELECT adds('')").await;
     plane.await_used(0, "the reset").await;
     let opened = plane.opened();
+    // The server reports a new `application_name`, and so shows that state without a question.
     for (sql, ..) in LEFT
         .iter()
-        .filter(|(_, pin, _)| !["PREPARE", "routine that may leave state"].contains(pin))
+        .filter(|(sql, ..)| !sql.contains("application_name"))
     {
         run(&client, &format!("SELECT adds('; {sql}')")).await;
         assert_eq!(one(&other, STATE).await, untouched, "{sql}");

@@ -490,12 +490,8 @@ async fn no_kind_of_state_is_seen_by_another_client() {
         );
         check(&plane, maker, &other, kind).await;
     }
-    // Two kinds turn `standard_conforming_strings` off, and each costs two connections.
-    assert_eq!(
-        plane.opened(),
-        if has_old_strings() { 27 } else { 23 },
-        "all of them shared one connection, but for DO, functions and SETs that are not followed, which may do what nothing undoes"
-    );
+    // A custom setting's name, and state that no reset is known to clear, each cost connections.
+    assert!(plane.opened() <= 11, "{} logins", plane.opened());
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Suspect};
 use super::{Pin, PinSet};
 
 /// The pins that stand for no state which the client is known to need.
-const PASSING: PinSet = PinSet::of(&[Pin::Sequence, Pin::Unchecked, Pin::Untrusted]);
+const PASSING: PinSet = PinSet::of(&[Pin::Sequence, Pin::Unchecked]);
 
 /// The pins that a statement causes just by running. Pins for settings and sequences depend on its
 /// outcome.

@@ -85,8 +85,6 @@ pins! {
     DynamicSql: Reset, Some(DYNAMIC_SQL);
     /// Stored code may have left state, and the server has not been asked yet.
     Unchecked: Check, Some("stored code that has not been checked yet");
-    /// PostgreSQL: dynamic SQL has run, so the connection needs a reset before it is shared.
-    Untrusted: Check, None;
     /// MySQL: the last statement left warnings or an error for SHOW WARNINGS.
     Warnings: Expiry, None;
     /// MySQL: the last statement had SQL_CALC_FOUND_ROWS.
@@ -122,7 +120,7 @@ const OF_TRANSACTION: PinSet = PinSet::ended_by(PinEnd::Transaction);
 const HIDDEN: PinSet = PinSet::ended_by(PinEnd::Close);
 const SOFT: PinSet = PinSet::ended_by(PinEnd::Expiry);
 const CHECKED: PinSet = PinSet::ended_by(PinEnd::Check);
-const STATE: PinSet = PinSet(!(OF_TRANSACTION.0 | SOFT.0 | Pin::Untrusted.bit()));
+const STATE: PinSet = PinSet(!(OF_TRANSACTION.0 | SOFT.0));
 
 /// When a session may give its connection back to the pool.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -369,7 +367,6 @@ mod tests {
             (&[Pin::Warnings, Pin::InsertId], Release::AtExpiry),
             (&[Pin::Sequence], Release::AtExpiry),
             (&[Pin::Sequence, Pin::Unchecked], Release::AfterCheck),
-            (&[Pin::Untrusted], Release::AfterCheck),
             (&[Pin::Unchecked, Pin::Listen], Release::Blocked),
             (&[Pin::Unread, Pin::Listen], Release::AfterReadingSettings),
             (&[Pin::Unread, Pin::Transaction], Release::Blocked),

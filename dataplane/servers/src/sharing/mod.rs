@@ -12,8 +12,8 @@
 //! 3. **Follow.** What is there is treated like the client's own: a setting follows the session, and a
 //!    lock or temporary table pins it until that is gone. If nothing is there, the connection is shared.
 //!
-//! Dynamic SQL is judged by its literal parts. Its other parts are not trusted, so a reset follows the
-//! question. State that no question can show pins without one, and is listed as a [`LifelongPin`].
+//! Dynamic SQL is judged by its literal parts. Its other parts are not trusted, so the connection is reset
+//! before another client gets it. State that no question can show pins without one, and is listed as a [`LifelongPin`].
 //!
 //! Step 1 can be late. A statement has no verdict if the catalog is unread or too old
 //! (`state::Verdict`), lacks a routine that it calls, or is in doubt after DDL (`pgsql::ddl`,

@@ -123,7 +123,8 @@ impl SessionState {
                 }
             }
             _ => {
-                let may_rename = request.traits.class == StatementClass::Other
+                let is_do = request.facts.statements == 1 && request.facts.verb() == "DO";
+                let may_rename = request.traits.class == StatementClass::Other && !is_do
                     || matches!(&*request.facts.verb(), "ALTER" | "RENAME");
                 if known.is_empty()
                     || is_unknown

@@ -16,6 +16,7 @@ use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
+use super::check::Check;
 use super::deadline::CANCELLED;
 use super::messages::MessageStep;
 use super::names::prefer_named;
@@ -68,7 +69,10 @@ impl PgsqlSession {
         if server.needs_ping(config, request) && self.begin.is_none() {
             self.entry.log.enter(logs::Phase::Connect);
             self.send_ping(request);
-        } else if !server.is_ready(&self.state, request) {
+            return Break(MessageStep::Hold);
+        }
+        server.reset_if_untrusted();
+        if !server.is_ready(&self.state, request) {
             self.entry.log.enter(logs::Phase::Connect);
             server.align(&self.state);
         } else if self.begin.is_some() {
@@ -180,7 +184,7 @@ impl PgsqlSession {
             pins: PinSet::default(),
             tickets: Default::default(),
             unread: Default::default(),
-            check: Default::default(),
+            check: Check::of(self.entry.id()),
             has_mirrored: false,
             listens: None,
             transaction: TransactionChanges::default(),

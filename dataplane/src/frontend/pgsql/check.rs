@@ -24,6 +24,8 @@ pub(super) struct Check {
     /// All suspects so far. A prepared statement or a temporary object can run their code again, under
     /// a name that no catalog has.
     earlier: Suspects,
+    /// The id of the session.
+    session: u32,
     /// Dynamic SQL may have left anything.
     suspects_anything: bool,
     /// The cause of a pin may be gone: a lock must be released as often as it was taken, a dropped
@@ -38,6 +40,13 @@ pub(super) struct Check {
 }
 
 impl Check {
+    pub(super) fn of(session: u32) -> Self {
+        Self {
+            session,
+            ..Self::default()
+        }
+    }
+
     /// The next question for a session with these `pins`, outside a transaction.
     fn question(&self, pins: PinSet) -> Option<Question> {
         // Other state keeps the connection anyway.
@@ -53,13 +62,9 @@ impl Check {
             let mut asked = self.suspected;
             asked.join(own);
             Some(Question::Kinds(asked))
-        } else if !own.is_empty() {
-            // A reset would take state from a client that can keep it.
-            None
-        } else if self.suspects_anything {
-            Some(Question::Everything)
         } else {
-            pins.has(Pin::Untrusted).then_some(Question::Reset)
+            // The reset of the full check would take settings from a client that can keep them.
+            (self.suspects_anything && own.is_empty()).then_some(Question::Everything)
         }
     }
 }
@@ -78,6 +83,8 @@ impl AttachedServer {
                 Suspect::Composed => self.distrust(),
                 Suspect::Anything => {
                     self.distrust();
+                    // A reserved connection is never reset under its client.
+                    self.pins.add_if(Pin::DynamicSql, self.conn.is_reserved());
                     self.check.suspects_anything = true;
                     self.check.may_have_ended = true;
                     // Plans may be made under settings that end with the transaction.
@@ -93,11 +100,22 @@ impl AttachedServer {
     }
 
     fn distrust(&mut self) {
-        self.pins.add(Pin::Untrusted);
-        self.conn.state.has_doubtful_seed = true;
-        // A reset would undo `init_connect`, and a reserved connection is never reset under its client.
-        let is_kept = self.conn.is_reserved() || self.conn.state.init_connect().is_some();
+        self.conn.state.untrusted_after = Some(self.check.session);
+        // A reset would undo `init_connect`.
+        let is_kept = self.conn.state.init_connect().is_some();
         self.pins.add_if(Pin::DynamicSql, is_kept);
+    }
+
+    /// Resets a connection on which another client has run dynamic SQL. The reset has waited for this
+    /// moment because it then travels with the next statement, and replaces `DISCARD SEQUENCES`.
+    #[inline]
+    pub(super) fn reset_if_untrusted(&mut self) {
+        let last = self.conn.state.untrusted_after;
+        if last.is_some_and(|session| session != self.check.session) {
+            for sql in self.conn.state.begin_reset() {
+                self.send_question(OnSuccess::Nothing, &sql);
+            }
+        }
     }
 
     fn note_unchecked(&mut self) {
@@ -149,11 +167,10 @@ impl AttachedServer {
             }
             // The state has prevented the reset, so the question is repeated when that state is gone.
             Some(Question::Everything) if !findings.pins.is_empty() => {}
-            Some(Question::Reset) => {
-                self.conn.state.settings = self.conn.state.opened.clone();
-                self.trust();
+            _ => {
+                self.check.suspects_anything = false;
+                self.conn.state.untrusted_after = None;
             }
-            _ => self.trust(),
         }
         self.note_unchecked();
         self.pins.join(findings.pins);
@@ -163,11 +180,6 @@ impl AttachedServer {
             self.suspect(&earlier, None);
         }
         self.note_found_pins(core);
-    }
-
-    fn trust(&mut self) {
-        self.check.suspects_anything = false;
-        self.pins.remove(Pin::Untrusted);
     }
 
     /// Attributes new pins to the latest statement with suspects, and to its stored code.
@@ -199,7 +211,7 @@ impl PgsqlSession {
         }
         // Nothing would ever end a pin, so the connection is closed instead.
         server.conn.tainted = true;
-        server.trust();
+        server.check.suspects_anything = false;
         server.note_unchecked();
         server.pins.remove(Pin::Sequence);
         tracing::warn!(

@@ -17,7 +17,7 @@ use quorumsql_servers::backend::pgsql::settings::Settings;
 use quorumsql_servers::backend::pgsql::{
     BackendError, PgBackend, Pgsql, ends_connection, send_cancel,
 };
-use quorumsql_servers::pins::Pin;
+use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::CodeEffects;
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
@@ -49,12 +49,13 @@ impl AttachedServer {
     /// Whether a statement may mean something else without the session's state on this connection.
     /// A copy that lacks a temporary table would use the permanent table of that name.
     fn has_own_state(&self) -> bool {
+        const UNCHECKED: PinSet = PinSet::of(&[Pin::Unchecked]);
         let pins = [Pin::Temporary, Pin::Set, Pin::Unread];
         pins.into_iter().any(|pin| self.pins.has(pin))
             || self.pins.has_hidden_state()
             // A pinned session keeps the settings that dynamic SQL has made in earlier
             // transactions.
-            || self.pins.has(Pin::Untrusted) && !self.pins.has_only_unseen_state()
+            || self.conn.state.untrusted_after.is_some() && self.pins.without(UNCHECKED).has_state()
             || !self.transaction.local.is_empty()
     }
 

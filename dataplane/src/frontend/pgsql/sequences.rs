@@ -123,8 +123,12 @@ impl Request {
     }
 
     fn takes_snapshot(&self) -> bool {
-        use StatementClass::{LockingRead, Read, Write};
+        use StatementClass::{Ddl, LockingRead, Read, Write};
+        // LOCK has the class of DDL, and takes no snapshot.
+        let defines =
+            |text: &Rc<KnownStatement>| matches!(&*text.verb(), "CREATE" | "ALTER" | "DROP");
         matches!(self.class, Read | LockingRead | Write)
+            || self.class == Ddl && self.verdict.texts().next().is_some_and(defines)
     }
 }
 

@@ -403,6 +403,9 @@ impl AttachedServer {
         let Some(head) = self.conn.due.head_mut() else {
             return;
         };
+        if head.expects == Expects::OwnCommands && tag == b"DISCARD ALL\0" {
+            return;
+        }
         let rows = rows_of(tag);
         if head.is_logged {
             entry.log.with(|trace| trace.add_rows(rows));

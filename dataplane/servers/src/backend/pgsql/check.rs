@@ -31,11 +31,6 @@ static BLOCK: LazyLock<String> = LazyLock::new(|| {
         .replace("{settings}", &Pin::DynamicSql.number().to_string())
 });
 
-/// DISCARD ALL would also drop the client's `lastval()`, and the statements and plans that the
-/// connection has prepared for all clients. Statements of SQL's PREPARE are therefore asked for.
-const RESET: &str =
-    "RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *; DISCARD TEMP";
-
 /// A question to the server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Question {
@@ -44,8 +39,6 @@ pub enum Question {
     /// What has the session, apart from custom settings with unknown names? If nothing, the connection
     /// is reset to the settings that it is known to have.
     Everything,
-    /// The connection is reset to the settings that it was opened with.
-    Reset,
 }
 
 /// The server's answer to a [`Question`].
@@ -60,11 +53,11 @@ pub struct Findings {
 impl Findings {
     /// Decodes the body of the check's only DataRow.
     pub fn decode(row: &[u8]) -> Option<Self> {
-        let [pins, statements, ..] = backend::decode_data_row(row).ok()?[..] else {
+        let [Some(pins), statements] = backend::decode_data_row(row).ok()?[..] else {
             return None;
         };
         Some(Self {
-            pins: PinSet::from_numbers(str::from_utf8(pins.unwrap_or_default()).ok()?)?,
+            pins: PinSet::from_numbers(str::from_utf8(pins).ok()?)?,
             statements: statements.and_then(|count| str::from_utf8(count).ok()?.parse().ok()),
         })
     }
@@ -73,21 +66,10 @@ impl Findings {
 impl ConnectionState {
     /// Appends the messages that ask `question`.
     pub fn encode_check(&self, question: Question, out: &mut Vec<u8>) {
-        let sql = match question {
-            Question::Everything => return self.encode_full_check(out),
-            Question::Kinds(pins) => format!("SELECT {}, NULL", pins.question()),
-            Question::Reset => format!(
-                "{RESET}; SELECT pg_catalog.max({}) FILTER (WHERE from_sql), \
-                 pg_catalog.count(*) FILTER (WHERE NOT from_sql), pg_catalog.pg_advisory_unlock_all(), \
-                 pg_catalog.setseed({}) FROM pg_catalog.pg_prepared_statement()",
-                Pin::Prepare.number(),
-                new_seed()
-            ),
-        };
-        frontend::query(out, sql.as_bytes());
-    }
-
-    fn encode_full_check(&self, out: &mut Vec<u8>) {
+        if let Question::Kinds(pins) = question {
+            let sql = format!("SELECT {}, NULL", pins.question());
+            return frontend::query(out, sql.as_bytes());
+        }
         let seed = new_seed();
         // RESET ALL leaves these three as they are.
         let mut steps = vec![

@@ -6,7 +6,6 @@ use quorumsql_wire::pgsql::backend::{self, TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::{WireError, frame, frontend};
 
-use super::check::new_seed;
 use super::names::SettingNames;
 use super::pending::{Expects, OnSuccess, PendingResponse};
 use super::settings::{Settings, encode};
@@ -98,6 +97,9 @@ impl PgBackend {
     /// [`BackendError::Server`] if the server rejects a value. After any other error the connection
     /// must be closed.
     pub async fn align(&mut self, want: &Settings) -> Result<(), BackendError> {
+        if self.state.untrusted_after.is_some() {
+            self.reset().await?;
+        }
         let steps = self.state.steps_to(want);
         if !steps.is_empty() {
             let mut request = Vec::with_capacity(256);
@@ -120,8 +122,7 @@ impl PgBackend {
         self.run(&request).await.map(drop)
     }
 
-    /// Rolls back a client's open transaction and clears all session state. `RESET ROLE` is needed
-    /// because DISCARD ALL drops the login's role on older servers ([`Settings::discarded`]).
+    /// Rolls back a client's open transaction and clears all session state.
     ///
     /// # Errors
     /// After any error the connection must be closed.
@@ -129,14 +130,9 @@ impl PgBackend {
         if self.status != TransactionStatus::Idle {
             self.query("ROLLBACK").await?;
         }
-        self.query("DISCARD ALL").await?;
-        let mut rest = "RESET ROLE".to_owned();
-        if std::mem::take(&mut self.state.has_doubtful_seed) {
-            rest += &format!("; SELECT pg_catalog.setseed({})", new_seed());
+        for sql in self.state.begin_reset() {
+            self.query(&sql).await?;
         }
-        self.query(&rest).await?;
-        self.state.forget();
-        self.state.settings = self.state.opened.clone();
         self.run_init_connect().await?;
         let is_restored = self.read_state().await? == self.state.at_login;
         is_restored.then_some(()).ok_or(BackendError::NotRestored)

@@ -91,8 +91,9 @@ pub struct ConnectionState {
     pub planned_by: u32,
     /// Settings that affect literals have changed since the connection's plans were last discarded.
     pub has_other_literals: bool,
-    /// Dynamic SQL has run, and may have set the seed of `random()`.
-    pub has_doubtful_seed: bool,
+    /// The session whose dynamic SQL has run since the last reset. No other client may use the
+    /// connection before the next one.
+    pub untrusted_after: Option<u32>,
     /// A login event trigger may have run on the connection.
     pub has_login_trigger: bool,
     /// The fingerprint of the state after the login, which a reset must restore.
@@ -240,6 +241,24 @@ impl ConnectionState {
             .as_ref()
             .map(|setup| setup.statements.clone())
             .filter(|sql| !sql.is_empty())
+    }
+
+    /// The queries that reset an idle connection, apart from `init_connect`. None of them can fail for
+    /// lack of a right, and the state is updated at once, so a client's statement may follow without
+    /// a wait.
+    ///
+    /// `RESET ROLE` is needed because DISCARD ALL drops the login's role on older servers
+    /// ([`Settings::discarded`]). DISCARD ALL leaves the seed of `random()`.
+    pub fn begin_reset(&mut self) -> [String; 2] {
+        let seed =
+            (self.untrusted_after.take()).map(|_| format!("; SET seed = {}", check::new_seed()));
+        self.forget();
+        self.prepared.unnamed = 0;
+        self.settings = self.opened.clone();
+        [
+            "DISCARD ALL".into(),
+            format!("RESET ROLE{}", seed.unwrap_or_default()),
+        ]
     }
 
     /// Records that DISCARD ALL has run on the connection.

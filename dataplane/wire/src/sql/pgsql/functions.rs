@@ -190,6 +190,7 @@ const CLAUSES: &[(&str, &[&str])] = &[
     ("by", &["group", "order", "partition"]),
     ("conflict", &["on"]),
     ("filter", &[")"]),
+    ("key", &["foreign", "primary"]),
     ("materialized", &["as", "not"]),
     ("over", &[")"]),
     ("set", &["update"]),

@@ -25,9 +25,9 @@ impl<'a> Statement<'a> {
                         | Keyword::Prepare
                         | Keyword::Execute
                 )
-            ) || self
-                .name
-                .is_some_and(|name| name.eq_ignore_ascii_case(b"recursive"));
+            ) || self.name.is_some_and(|name| {
+                name.eq_ignore_ascii_case(b"recursive") || name.eq_ignore_ascii_case(b"references")
+            });
         }
     }
 

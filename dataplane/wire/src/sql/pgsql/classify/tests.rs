@@ -515,6 +515,10 @@ fn functions_of_which_nothing_is_known_are_named() {
         ("CALL count(1)", &["count"]),
         ("SELECT dblink_exec('x')", &["dblink_exec"]),
         ("DO $$begin perform lower('x'), mine(1); end$$", &["mine"]),
+        (
+            "ALTER TABLE t ADD FOREIGN KEY (a) REFERENCES \"s\".\"u\" (b), ADD CHECK (mine(a))",
+            &["mine"],
+        ),
         ("DO LANGUAGE plperl 'mine()'", &["", "mine"]),
         ("PREPARE p AS SELECT mine()", &["mine"]),
     ] {
