@@ -38,13 +38,16 @@ impl Places {
         self.names.get(name).map(String::as_str)
     }
 
-    /// The place of the row that `message` names as `table (first values)`, or else that of the
-    /// first name in `message`.
+    /// The place of the row that `message` names as `table (first values)` or `table rule_id N`, or
+    /// else that of the first name in `message`.
     pub(super) fn of_message(&self, message: &str) -> Option<&str> {
         let words = || message.split(|sign: char| !sign.is_alphanumeric() && !"_-".contains(sign));
         let of_row = |table: &str| {
-            let (_, rest) = message.split_once(&format!("{table} ("))?;
-            let (values, _) = rest.split_once(')')?;
+            let after = |start: &str| Some(message.split_once(&format!("{table} {start}"))?.1);
+            let values = match after("(") {
+                Some(rest) => rest.split_once(')')?.0,
+                None => after("rule_id ")?.split([',', ':']).next()?,
+            };
             let key = format!("{table} ({}, ", values.replace('\'', ""));
             let (found, place) = self.rows.range(key.clone()..).next()?;
             found.starts_with(&key).then_some(place.as_str())

@@ -87,10 +87,11 @@ impl ServedFile {
         Ok(file)
     }
 
-    /// Whether the file has servers or users for the protocol with this prefix.
+    /// Whether the file has a table or a variable of the protocol with this prefix.
     pub fn uses(&self, prefix: &str) -> bool {
-        let mut tables = self.import.document.tables.iter();
-        tables.any(|(name, rows)| name.starts_with(prefix) && !rows.is_empty())
+        let Document { tables, variables } = &self.import.document;
+        let mut names = tables.keys().chain(variables.keys());
+        names.any(|name| name.starts_with(prefix))
     }
 
     /// The findings to log.
