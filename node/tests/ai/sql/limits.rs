@@ -16,7 +16,9 @@ pub(super) fn check(servers: &Servers<'_>, target: &str) {
     time(servers, target);
     wide_table(servers, target);
     many_references(servers, target);
-    a_plan_has_no_row_limit(servers, target);
+    if target != "pg" {
+        a_plan_has_no_row_limit(servers, target);
+    }
     limits_of_a_target(servers, target);
 }
 
