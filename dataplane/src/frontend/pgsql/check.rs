@@ -106,12 +106,18 @@ impl AttachedServer {
         self.pins.add_if(Pin::DynamicSql, is_kept);
     }
 
-    /// Resets a connection on which another client has run dynamic SQL. The reset has waited for this
-    /// moment because it then travels with the next statement, and replaces `DISCARD SEQUENCES`.
+    /// Whether another client has run dynamic SQL on the connection since its last reset.
+    #[inline]
+    pub(super) fn is_untrusted(&self) -> bool {
+        let last = self.conn.state.untrusted_after;
+        last.is_some_and(|session| session != self.check.session)
+    }
+
+    /// Resets an untrusted connection. The reset has waited for this moment because it then travels with
+    /// the next statement, and replaces `DISCARD SEQUENCES`.
     #[inline]
     pub(super) fn reset_if_untrusted(&mut self) {
-        let last = self.conn.state.untrusted_after;
-        if last.is_some_and(|session| session != self.check.session) {
+        if self.is_untrusted() {
             for sql in self.conn.state.begin_reset() {
                 self.send_question(OnSuccess::Nothing, &sql);
             }

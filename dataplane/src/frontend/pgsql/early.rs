@@ -57,8 +57,9 @@ impl PgsqlSession {
         self.attach(conn, request.effects);
         let is_unfit = |server: &mut Box<AttachedServer>| {
             let may_pin = server.conn.state.has_login_trigger && !request.verdict.is_verified;
-            let is_ready =
-                server.is_ready(&self.state, request) && server.conn.has_no_pending_cancel();
+            let is_ready = server.is_ready(&self.state, request)
+                && !server.is_untrusted()
+                && server.conn.has_no_pending_cancel();
             early.is_some() && (may_pin || !is_ready)
         };
         if let Some(server) = self.server.take_if(is_unfit) {
