@@ -37,7 +37,7 @@ const SCRIPTS: &[&[&str]] = &[
     &["SET @a = 1", "SET @a = 2, time_zone = 'bad'"],
     &["SET @a = '+01:00'", "SET time_zone = @a"],
     &["BEGIN", "SET @a = 3", "ROLLBACK"],
-    &["SET @a = 4, @user_id = 1; INSERT INTO signed VALUES (@a + 1, NULL)"],
+    &["SET @a = 4, @user_id = 'eve'; INSERT INTO signed VALUES (@a + 1, NULL)"],
 ];
 
 pub(crate) async fn all(server: u16) {
