@@ -77,6 +77,25 @@ fn has_unknown_state(request: &Request, answer: &ServerResponse, changed: Sessio
         || request.has_doubtful_sets(answer)
 }
 
+/// The effects that the request's text may have, but that the answer shows not to have happened.
+fn uncalled_effects(request: &Request, answer: &ServerResponse) -> Effects {
+    const OF_BODY: Effects = Effects::USER_VARIABLE
+        .with(Effects::LOCK)
+        .with(Effects::CONNECTION_ID)
+        .with(Effects::NEXTVAL)
+        .with(Effects::CALC_FOUND_ROWS)
+        .with(Effects::HIDDEN);
+    if request.facts.defines_routine && answer.further_results == 0 {
+        // No statement has followed the definition, and the body is only stored.
+        OF_BODY
+    } else if answer.last_rows == Some(0) {
+        // With `sql_select_limit = 0` a SELECT calls nothing.
+        Effects::RELEASE_LOCKS
+    } else {
+        Effects::NONE
+    }
+}
+
 /// Whether a statement may have opened a table. With autocommit off, MySQL keeps the table's
 /// metadata lock until COMMIT even if no transaction begins, as with MyISAM or after an error.
 fn may_open_table(request: &Request) -> bool {
@@ -166,12 +185,7 @@ impl SessionState {
             || request.facts.leaves_locks
             || request.calls_write;
         affinity.note_transaction(is_open);
-        // With `sql_select_limit = 0` a SELECT calls nothing.
-        let uncalled = if answer.last_rows == Some(0) {
-            Effects::RELEASE_LOCKS
-        } else {
-            Effects::NONE
-        };
+        let uncalled = uncalled_effects(request, answer);
         affinity.after(
             StatementTraits {
                 effects: sent.effects.without(uncalled),
@@ -204,6 +218,8 @@ impl SessionState {
                 .intersects(Effects::CONNECTION_ID | Effects::AMBIGUOUS);
         if affinity.pins.has(Pin::Rule)
             || failed == Failed::Yes && sent.effects.intersects(Effects::PINS)
+            // The schedule of an event is computed at its definition.
+            || sent.effects.intersects(uncalled) && request.facts.defines_routine
         {
             server.state.leave(Leftovers::OfSession);
         }

@@ -77,7 +77,7 @@ pub(super) const PGSQL: Dialect = Dialect {
         "UNLISTEN news",
     ],
     failing: "RAISE 'refused'",
-    nested_call: "v := v || nested(n)",
+    nested_call: "v := v || helper(n)",
     calls: &[
         &["SELECT called({n})"],
         &["SELECT * FROM seen"],
@@ -89,7 +89,7 @@ pub(super) const PGSQL: Dialect = Dialect {
             "COMMIT",
         ],
         &["BEGIN", "SELECT called({n})", "ROLLBACK"],
-        &["DO $$ BEGIN PERFORM nested({n}); END $$"],
+        &["DO $$ BEGIN PERFORM helper({n}); END $$"],
     ],
     probes: &[
         &["SELECT count(*) FROM scratch"],
@@ -114,7 +114,7 @@ pub(super) const PGSQL: Dialect = Dialect {
         ],
         &[
             "SELECT late{unique}()",
-            "CREATE FUNCTION late{unique}() RETURNS text LANGUAGE sql AS 'SELECT nested({n})'",
+            "CREATE FUNCTION late{unique}() RETURNS text LANGUAGE sql AS 'SELECT helper({n})'",
             "SELECT late{unique}()",
         ],
     ],
@@ -173,11 +173,11 @@ pub(super) const MYSQL: Dialect = Dialect {
         "SET v = CONCAT_WS('', v, @user_id); SET @user_id = NULL",
     ],
     failing: "SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'can''t'",
-    nested_call: "SET v = CONCAT(v, nested(n))",
+    nested_call: "SET v = CONCAT(v, helper(n))",
     calls: &[
         &["CALL called({n})"],
         &["SELECT v FROM seen"],
-        &["SELECT nested({n})"],
+        &["SELECT helper({n})"],
         &[
             "INSERT INTO notes (who, n) VALUES ('{me}', {n})",
             "SELECT fired FROM notes WHERE who = '{me}'",
@@ -206,7 +206,7 @@ pub(super) const MYSQL: Dialect = Dialect {
         ],
         &[
             "SELECT late{unique}()",
-            "CREATE FUNCTION late{unique}() RETURNS TEXT RETURN nested({n})",
+            "CREATE FUNCTION late{unique}() RETURNS TEXT RETURN helper({n})",
             "SELECT late{unique}()",
         ],
     ],

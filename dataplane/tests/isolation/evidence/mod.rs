@@ -34,7 +34,7 @@ const TURNS: usize = 100;
 /// The routines' argument is below this.
 const ARGUMENTS: usize = 4;
 /// The first routine is called by the others.
-const ROUTINES: [&str; 4] = ["nested", "called", "in_trigger", "in_view"];
+const ROUTINES: [&str; 4] = ["helper", "called", "in_trigger", "in_view"];
 
 /// A client of each database.
 struct Pair {
@@ -202,7 +202,13 @@ impl Run<'_> {
                     let routine = self.dice.of(&ROUTINES);
                     self.define(&mut clients[place], routine).await;
                 }
-                2 => self.send_any(&mut clients[place], dialect.migrations).await,
+                2 => {
+                    // On MySQL, an ALTER may have renamed the session's temporary table.
+                    let author = &mut clients[place];
+                    author.had_lasting_state |=
+                        author.has_state && self.protocol == Protocol::Mysql;
+                    self.send_any(author, dialect.migrations).await;
+                }
                 3 => self.replace(&mut clients, place).await,
                 4..=6 => {
                     self.history.push("the bystander changes connection".into());
@@ -236,9 +242,8 @@ impl Run<'_> {
 }
 
 fn hunt(server: &Server) {
-    let pick = server.protocol();
-    let dialect = pick.pick(&MYSQL, &PGSQL);
-    let protocol = pick.pick(Protocol::Mysql, Protocol::Pgsql);
+    let dialect = server.protocol().pick(&MYSQL, &PGSQL);
+    let protocol = server.protocol().pick(Protocol::Mysql, Protocol::Pgsql);
     let number = |name| variable(name).map(|text| text.parse::<u64>().unwrap());
     let first = number("SEED").unwrap_or(1);
     let end = Instant::now() + Duration::from_secs(number("SECONDS").unwrap_or(depth(0, 60)));

@@ -174,6 +174,9 @@ pub struct StatementFacts {
     pub needs_row_count: bool,
     /// MariaDB: the text reads `@@last_gtid`.
     pub needs_last_gtid: bool,
+    /// MySQL: the text begins with the definition of a stored program. The scan cannot tell where
+    /// its body ends, so `effects` include those of the body, which does not run now.
+    pub defines_routine: bool,
     /// The text has a FROM or TABLE, and so may read a table.
     pub names_table: bool,
     /// The routines that cause [`Effects::CALLS_UNKNOWN`], in lower case, and for MySQL with their
@@ -236,6 +239,7 @@ impl StatementFacts {
         self.needs_select = false;
         self.needs_row_count = false;
         self.needs_last_gtid = false;
+        self.defines_routine = false;
         self.names_table = false;
         self.calls.clear();
         self.calls_only_vectors = false;

@@ -559,6 +559,7 @@ impl<'a> Statement<'a> {
         }
         scan.needs_select |= self.needs_select && !scan.found_rows.is_replaced();
         scan.needs_last_gtid |= self.needs_last_gtid;
+        scan.defines_routine |= scan.statements == 0 && self.defines_routine();
         scan.needs_row_count |= self.needs_row_count && scan.statements == 0;
         scan.found_rows = match scan.statements {
             0 => self.found_rows(),

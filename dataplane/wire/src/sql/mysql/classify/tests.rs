@@ -167,7 +167,6 @@ fn statements_with_effects() {
             Write,
             writes | Effects::LAST_INSERT_ID,
         ),
-        ("CREATE FUNCTION f() RETURNS INT RETURN @a := 1", Ddl, reads),
         (
             "SET STATEMENT max_statement_time=1 FOR SELECT 1",
             Read,

@@ -39,7 +39,7 @@ impl Statement<'_> {
             (Token::Symbol(b','), _) if is_set => VariableContext::SetItem,
             _ => VariableContext::Other,
         };
-        if assigns && (!self.defines_routine() || self.is_past_semicolon) {
+        if assigns {
             self.effects |= Effects::USER_VARIABLE;
         }
     }
@@ -47,13 +47,12 @@ impl Statement<'_> {
     /// Whether the complete statement has no other way to write a variable that it names. CALL,
     /// GET DIAGNOSTICS and blocks have.
     pub(super) fn shows_all_assignments(&self) -> bool {
-        let is_plain = matches!(
+        matches!(
             self.class,
             StatementClass::Read
                 | StatementClass::LockingRead
                 | StatementClass::Write
                 | StatementClass::Set
-        );
-        is_plain || self.defines_routine()
+        )
     }
 }
