@@ -113,6 +113,9 @@ pub(super) fn note(situation: &Situation<'_>, memory: &Memory, is_stalled: bool)
     let mark = memory.watermark.as_ref()?;
     let is_applied =
         |position: &Position| ackers(situation).any(|acker| acker.history.includes(position));
+    // Such a domain stays protected while its standbys are away, perhaps to return from a backup.
+    let is_waiting_for_standbys =
+        is_stalled && situation.is_pgsql() && situation.domain.policy.min_copies > 1;
     let is_due = match &promotion.position {
         Some(logged) if *logged == mark.position => false,
         // The logged position has turned out to end in a torn record.
@@ -120,7 +123,7 @@ pub(super) fn note(situation: &Situation<'_>, memory: &Memory, is_stalled: bool)
         // A replica that loses its backlog falls behind this position already. So a backlog that
         // keeps growing costs one entry.
         Some(logged) if !is_applied(logged) && ackers(situation).next().is_some() => false,
-        Some(_) | None => !is_applied(&mark.position),
+        Some(_) | None => is_waiting_for_standbys || !is_applied(&mark.position),
     };
     let is_in_danger = if situation.answer(&mark.primary).is_some() {
         let is_stopped = |acker: &ServerAddress| {
