@@ -147,9 +147,24 @@ impl Mysql {
             self.stop_replica().await?;
             self.connection.execute("RESET REPLICA ALL").await?;
         }
+        if self.dialect == Dialect::Mariadb {
+            self.continue_sequence().await?;
+        }
         self.set(&[(REPLICA_FLAG, "0")]).await?;
         self.require(ackers.is_some()).await?;
         self.set(&[("read_only", "0")]).await
+    }
+
+    /// A MariaDB that has logged nothing since `RESET MASTER`, the remedy for errant transactions,
+    /// numbers its commits from 1 again. Its replicas would refuse them as out of order.
+    async fn continue_sequence(&mut self) -> Result<(), ExecutorError> {
+        let sql = "SELECT @@global.gtid_binlog_state AS logged, @@global.gtid_slave_pos AS applied";
+        let row = self.connection.row(sql).await?;
+        if !row.text("logged").is_empty() || row.text("applied").is_empty() {
+            return Ok(());
+        }
+        let applied = quote::string(row.text("applied"));
+        self.set(&[("gtid_binlog_state", &applied)]).await
     }
 
     /// Rolls back a transaction that arrived only in part. MySQL's `STOP REPLICA` would wait a
