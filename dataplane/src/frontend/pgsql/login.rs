@@ -136,9 +136,9 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
         sequences: Sequences::of(session.id()),
         ..SessionState::default()
     };
-    Some(Box::new(PgsqlSession::new(
-        link, session, core, identity, state,
-    )))
+    let mut client = Box::new(PgsqlSession::new(link, session, core, identity, state));
+    client.arm_timer();
+    Some(client)
 }
 
 /// Runs the login. `names` receives the user and the database that the client asks for.
