@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumsql_topology::leadership::{BetterLeader, Successor, better_leader};
+use quorumsql_topology::leadership::{Successor, better_leader};
 
 use super::exchange::Exchange;
 use super::holder::Holder;
@@ -47,7 +47,7 @@ pub(super) async fn run(exchange: Arc<Exchange>) {
 }
 
 /// The voter that is better placed to run the executors. Other domains need only the nodes' reports.
-fn better(holder: &Holder) -> Option<BetterLeader> {
+fn better(holder: &Holder) -> Option<u64> {
     let consensus = &holder.node.consensus;
     if consensus.identity().is_drill() {
         return None;

@@ -24,27 +24,16 @@ struct Missed {
     other_servers: usize,
 }
 
-/// A voter that misses less than the leader.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct BetterLeader {
-    voter: u64,
-    reaches_more_writers: bool,
-}
-
 /// The voter that misses the least, if it misses less than the `leader`, and the leader reaches it.
 pub fn better_leader(
     leader: u64,
     links: &Links,
     domains: &[(&DomainState, Survey)],
-) -> Option<BetterLeader> {
+) -> Option<u64> {
     let candidates = links.get(&leader)?.iter().copied();
     let scored = candidates.map(|voter| (missed(voter, links, domains), voter));
-    let (least, voter) = scored.min()?;
-    let own = missed(leader, links, domains);
-    (least < own).then_some(BetterLeader {
-        voter,
-        reaches_more_writers: least.writers < own.writers,
-    })
+    let (least, best) = scored.min()?;
+    (least < missed(leader, links, domains)).then_some(best)
 }
 
 fn missed(voter: u64, links: &Links, domains: &[(&DomainState, Survey)]) -> Missed {
@@ -81,25 +70,15 @@ pub struct Successor(Option<(u64, Instant)>);
 
 impl Successor {
     /// Notes the present result of [`better_leader`], and returns that voter once it has been the
-    /// result for long enough. The nodes notice a server's failure or return at different moments,
-    /// which must not move the leader. `timeout` is `failover-executor_timeout_ms`.
-    pub fn due(
-        &mut self,
-        better: Option<BetterLeader>,
-        timeout: Duration,
-        now: Instant,
-    ) -> Option<u64> {
-        let before = self.0.take();
-        let better = better?;
-        let since = match before {
-            Some((voter, since)) if voter == better.voter => since,
-            _ => now,
+    /// result for `patience`. The nodes notice a server's failure or return at different moments,
+    /// which must not move the leader.
+    pub fn due(&mut self, better: Option<u64>, patience: Duration, now: Instant) -> Option<u64> {
+        self.0 = match (self.0, better) {
+            (Some((known, since)), Some(voter)) if known == voter => Some((voter, since)),
+            (_, better) => better.map(|voter| (voter, now)),
         };
-        self.0 = Some((better.voter, since));
-        // A leader that reaches the writer releases its waiting commits within two timeouts. An
-        // earlier successor would begin that wait anew.
-        let patience = timeout * if better.reaches_more_writers { 1 } else { 3 };
-        (now.duration_since(since) >= patience).then_some(better.voter)
+        let (voter, since) = self.0?;
+        (now.duration_since(since) >= patience).then_some(voter)
     }
 }
 
@@ -151,7 +130,7 @@ mod tests {
         };
         let reporting = (1..=3).filter(|&voter| is_linked(leader, voter));
         let links = reporting.map(|voter| (voter, reached(voter))).collect();
-        better_leader(leader, &links, &[(&state, survey)]).map(|better| better.voter)
+        better_leader(leader, &links, &[(&state, survey)])
     }
 
     #[test]
@@ -183,23 +162,17 @@ mod tests {
     }
 
     #[test]
-    fn only_a_lasting_advantage_moves_the_leader_and_a_missed_writer_does_so_soonest() {
+    fn only_a_lasting_advantage_moves_the_leader() {
         let began = Instant::now();
         let mut successor = Successor::default();
-        for (second, voter, reaches_more_writers, expected) in [
-            (0, Some(2), true, None),
-            (2, None, true, None),
-            (3, Some(2), true, None),
-            (5, Some(3), true, None),
-            (7, Some(3), true, None),
-            (8, Some(3), true, Some(3)),
-            (13, Some(3), false, None),
-            (14, Some(3), false, Some(3)),
+        for (second, better, expected) in [
+            (0, Some(2), None),
+            (2, None, None),
+            (3, Some(2), None),
+            (5, Some(3), None),
+            (7, Some(3), None),
+            (8, Some(3), Some(3)),
         ] {
-            let better = voter.map(|voter| BetterLeader {
-                voter,
-                reaches_more_writers,
-            });
             let now = began + Duration::from_secs(second);
             assert_eq!(successor.due(better, Duration::from_secs(3), now), expected);
         }
