@@ -145,7 +145,7 @@ fn an_import_from_pgbouncer_gets_a_split_and_a_failover() {
     let _made = primary.root("demo",
         "DROP ROLE monitor; CREATE ROLE app LOGIN PASSWORD 'p'; CREATE ROLE member ROLE app;
          CREATE ROLE dba LOGIN SUPERUSER PASSWORD 's3cret'; CREATE ROLE weak LOGIN PASSWORD 's3cret';
-         CREATE TABLE orders (id int); CREATE VIEW marked AS SELECT pg_try_advisory_lock(1);
+         CREATE TABLE orders (id int); CREATE VIEW marked AS SELECT set_config('geqo', 'off', false);
          GRANT ALL ON orders, marked TO app");
     let (standby, port) = (primary.standby(), primary.port);
     file(&lab, "users.txt", r#""app" "p""#);
