@@ -28,8 +28,10 @@ const HAPROXY_TEMPLATE: &str = include_str!("haproxy.cfg");
 const HAPROXY_READINESS: &str = "    # A node that is not ready";
 /// Replaces that check. A TCP check cannot tell a drain from a dead node, so it must end no session.
 const HAPROXY_TCP_CHECK: &str = "    # Without /readyz, only TCP notices that a node is silent.
-    default-server fall 2 tcp-ut 30s
+    default-server fall 2
 ";
+/// Goes on each server's line, because HAProxy 2.6 ignores it in `default-server`.
+const HAPROXY_TCP_TIMEOUT: &str = " tcp-ut 30s";
 
 /// The options of a server that follows its name. HAProxy takes such a server out after 30 s, with
 /// its sessions, if DNS does not know the name exactly as written. So only DNS may put it in.
@@ -275,6 +277,8 @@ fn haproxy(members: &[&Member], protocols: &[Protocol], findings: &mut Findings)
                     let _ = write!(target, " addr {}", health.host);
                 }
                 let _ = write!(target, " port {}", health.port);
+            } else {
+                target += HAPROXY_TCP_TIMEOUT;
             }
             if ip(host).is_some() {
                 let _ = writeln!(text, "    server {name} {target}");
@@ -322,8 +326,8 @@ mod tests {
         for (http, target) in [
             ("0.0.0.0:6070", "n1:6133 check port 6070"),
             ("10.0.0.1:7", "n1:6133 check addr 10.0.0.1 port 7"),
-            ("127.0.0.1:6070", "n1:6133 check"),
-            ("", "n1:6133 check"),
+            ("127.0.0.1:6070", "n1:6133 check tcp-ut 30s"),
+            ("", "n1:6133 check tcp-ut 30s"),
         ] {
             let mut findings = Findings::default();
             let text = haproxy(&[&member(http)], &[Protocol::Pgsql], &mut findings);
