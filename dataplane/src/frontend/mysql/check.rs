@@ -121,13 +121,9 @@ impl MysqlSession {
         let asked = Box::pin(async {
             // A procedure's SELECT may have a count that only the connection knows.
             if asks_count {
-                let count = server.select_row("SELECT FOUND_ROWS() LIMIT 1").await?;
-                state.found_rows = count
-                    .into_iter()
-                    .flatten()
-                    .next()
-                    .as_deref()
-                    .and_then(number);
+                let row = server.select_row("SELECT FOUND_ROWS() LIMIT 1").await?;
+                let count = row.into_iter().flatten().next();
+                state.found_rows = count.as_deref().and_then(number);
                 state.affinity.count = SelectCount::Known;
             }
             server.check(questions.clone()).await

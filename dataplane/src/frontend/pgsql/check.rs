@@ -16,6 +16,9 @@ use quorumsql_wire::sql::{Suspect, Suspects};
 
 use super::{AttachedServer, PgsqlCore, PgsqlSession};
 
+/// The pins whose objects can run stored code under a name that no catalog has.
+const HAVE_CODE: PinSet = PinSet::of(&[Pin::Prepare, Pin::Temporary]);
+
 /// What a session does not know about its connection.
 #[derive(Default)]
 pub(super) struct Check {
@@ -49,12 +52,10 @@ impl Check {
 
     /// The next question for a session with these `pins`, outside a transaction.
     fn question(&self, pins: PinSet) -> Option<Question> {
+        let mut others = pins.without(PinSet::ASKABLE);
+        others.remove(Pin::Unchecked);
         // Other state keeps the connection anyway.
-        if (pins
-            .without(PinSet::ASKABLE)
-            .without(PinSet::of(&[Pin::Unchecked])))
-        .has_state()
-        {
+        if others.has_state() {
             return None;
         }
         let own = pins.within(PinSet::ASKABLE);
@@ -163,7 +164,6 @@ impl AttachedServer {
         if let Some(count) = findings.statements {
             self.conn.state.prepared.verify_count(count);
         }
-        const HAVE_CODE: PinSet = PinSet::of(&[Pin::Prepare, Pin::Temporary]);
         let had_code = self.pins.intersects(HAVE_CODE);
         self.check.was_cancelled = false;
         match self.check.asked.take() {
