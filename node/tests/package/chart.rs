@@ -353,7 +353,7 @@ fn the_usual_values_of_charts_are_taken() {
 fn mcp_is_reached_through_the_service_only_if_it_has_a_port() {
     for (values, port) in [("service.mcpPort=443", Some(443)), ("threads=1", None)] {
         let release = Release::render(values);
-        let name = &release.set()["metadata"]["name"];
+        let name = &"db-quorumsql".into();
         let mcp = |ports: &Value| items(ports).iter().find(|it| it["name"] == "mcp").cloned();
         let of_service = mcp(&release.object("Service", name)["spec"]["ports"]);
         assert_eq!(of_service.and_then(|it| it["port"].as_u64()), port);
