@@ -142,7 +142,8 @@ impl<'a, I: Iterator<Item = char>> YamlReader<'a, I> {
             return Ok(Some(match event {
                 Event::Nothing | Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => continue,
                 Event::StreamEnd | Event::SequenceEnd | Event::MappingEnd => break,
-                Event::Scalar(text, style, 0, None) => self.scalar(text.into_owned(), style)?,
+                // The text is copied, because the parser reserves over 100 bytes even for one letter.
+                Event::Scalar(text, style, 0, None) => self.scalar(String::from(&*text), style)?,
                 Event::SequenceStart(0, None) => self.list(depth + 1)?,
                 Event::MappingStart(0, None) => self.group(depth + 1)?,
                 _ => return Err(self.error("anchors, aliases and tags are not supported; quote a value that begins with &, * or !")),
@@ -209,6 +210,7 @@ impl<'a, I: Iterator<Item = char>> YamlReader<'a, I> {
             ));
         }
         check_unique(&members, line)?;
+        members.shrink_to_fit();
         Ok(Tree::Group(members))
     }
 
@@ -280,6 +282,13 @@ mod tests {
         let expected = "mysql_variables:\n  have_ssl: \"no\"\nmysql_users:\n  \
                         - {username: \"1e3\", password: \"007\", active: 1, comment: null}\nscheduler: []\n";
         assert_eq!(write(&parse(text).unwrap()), expected);
+    }
+
+    #[test]
+    fn a_short_value_takes_little_memory() {
+        let document = parse("mysql_users: [{username: a}]").unwrap();
+        let value = document.tables["mysql_users"][0]["username"].as_ref();
+        assert!(value.unwrap().capacity() <= 8);
     }
 
     #[test]
