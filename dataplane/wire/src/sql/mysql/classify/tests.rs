@@ -160,6 +160,11 @@ fn statements_with_effects() {
         ("SET @a := 1, @b := 2", Set, reads),
         ("SET time_zone = @a := 'UTC'", Set, writes),
         ("SET @a = @b", Set, writes),
+        (
+            "SET time_zone = f(@a)",
+            Set,
+            writes | Effects::CALLS_UNKNOWN,
+        ),
         ("DO 1; SET @a = 1", Other, reads | Effects::MULTI),
         ("CALL p(@a)", Call, writes | Effects::CALLS_UNKNOWN),
         (

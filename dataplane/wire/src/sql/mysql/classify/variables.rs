@@ -47,12 +47,11 @@ impl Statement<'_> {
     /// Whether the complete statement has no other way to write a variable that it names. CALL,
     /// GET DIAGNOSTICS and blocks have.
     pub(super) fn shows_all_assignments(&self) -> bool {
-        matches!(
-            self.class,
-            StatementClass::Read
-                | StatementClass::LockingRead
-                | StatementClass::Write
-                | StatementClass::Set
-        )
+        match self.class {
+            StatementClass::Read | StatementClass::LockingRead | StatementClass::Write => true,
+            // In a SET, MariaDB lets a function have OUT parameters.
+            StatementClass::Set => !self.effects.contains(Effects::CALLS_UNKNOWN),
+            _ => false,
+        }
     }
 }
