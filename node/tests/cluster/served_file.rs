@@ -1,4 +1,8 @@
 //! `quorumsql run FILE`, in a network of its own, where the usual ports are free.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 
 use std::fs;
 use std::net::TcpListener;

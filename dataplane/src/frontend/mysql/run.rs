@@ -30,6 +30,10 @@ pub(super) enum Progress {
 }
 
 /// Where a request comes from.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "only an argument; a box would allocate"
+)]
 pub(super) enum Source {
     New(NewStatement),
     Planned(Request),
