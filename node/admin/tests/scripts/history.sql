@@ -18,6 +18,7 @@ mysql_users | mysql_users | + | ('ann', 1) | password | NULL | ********
 LOAD ALL TO RUNTIME IF REVISION 1 WAIT ALL 500 COMMENT 'first'
 ----
 ok 0: revision 2, 2 rows changed in mysql_servers, 1 row changed in mysql_users, live on all nodes
+warning: mysql_users (ann) has default_hostgroup 0, which has no servers. …
 
 SHOW CONFIG DIFF AGAINST RUNTIME
 ----
@@ -43,6 +44,7 @@ ok 1
 LOAD ALL TO RUNTIME
 ----
 ok 0: revision 3, …
+warning: mysql_users (ann) has default_hostgroup 0, which has no servers. …
 
 # Looking back.
 
@@ -117,6 +119,7 @@ ROLLBACK CONFIG TO 2 FOR MYSQL SERVERS DRY RUN
 [module | table | op | key | column | old | new]
 mysql_servers | mysql_servers | + | (1, 'b', 3306) | weight | NULL | 5
 warning: the rollback discards staged rows of mysql_servers that were not loaded: 1
+warning: mysql_users (ann) has default_hostgroup 0, which has no servers. …
 
 ROLLBACK CONFIG TO 2 IF REVISION 2
 ----
@@ -126,10 +129,12 @@ ROLLBACK CONFIG TO 2 FOR MYSQL SERVERS COMMENT 'b is back'
 ----
 ok 0: revision 4, 1 row changed in mysql_servers
 warning: the rollback discards staged rows of mysql_servers that were not loaded: 1
+warning: mysql_users (ann) has default_hostgroup 0, which has no servers. …
 
 ROLLBACK CONFIG TO 2
 ----
 ok 0: revision 5, 1 row changed in mysql_users, 1 row changed in global_variables
+warning: mysql_users (ann) has default_hostgroup 0, which has no servers. …
 
 SHOW CONFIG DIFF AGAINST REVISION 2
 ----

@@ -52,11 +52,17 @@ class MariaDb:
             raise RuntimeError(self.lib.mysql_error(self.handle).decode())
 
     def change_user(self, user, password):
-        self.check(self.lib.mysql_change_user(self.handle, user.encode(), password.encode(), None))
+        self.check(
+            self.lib.mysql_change_user(
+                self.handle, user.encode(), password.encode(), None
+            )
+        )
 
     def current_user(self):
         self.check(self.lib.mysql_query(self.handle, b"SELECT CURRENT_USER()"))
-        return self.lib.mysql_fetch_row(self.lib.mysql_store_result(self.handle))[0].decode()
+        return self.lib.mysql_fetch_row(self.lib.mysql_store_result(self.handle))[
+            0
+        ].decode()
 
 
 class Mysql:
@@ -77,7 +83,12 @@ class Mysql:
         )
 
     def change_user(self, user, password):
-        self.connection.cmd_change_user(user, password)
+        from mysql.connector import Error
+
+        try:
+            self.connection.cmd_change_user(user, password)
+        except Error as error:
+            raise RuntimeError(str(error)) from error
 
     def current_user(self):
         return self.connection.info_query("SELECT CURRENT_USER()")[0]
@@ -95,7 +106,7 @@ for plugin in PLUGINS:
 
 try:
     client.change_user("in_clear", "wrong")
-except Exception as error:
+except RuntimeError as error:
     assert "Access denied" in str(error), error
 else:
     sys.exit("a wrong password has changed the user")
