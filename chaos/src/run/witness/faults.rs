@@ -136,6 +136,15 @@ impl Faults {
         }
     }
 
+    /// Whether a node may lose its lease while its monitor cannot log in. Nothing then proves the
+    /// writer, and the node must refuse `strong` reads.
+    pub(super) fn may_end_both_proofs(&self) -> bool {
+        let costs_lease = |fault: &Fault| fault.subject() == Subject::Node;
+        let hinders_monitor =
+            |fault: &Fault| fault.subject() == Subject::Monitor || *fault == Fault::PrimaryFull;
+        self.0.iter().any(costs_lease) && self.0.iter().any(hinders_monitor)
+    }
+
     /// Whether the node that is the victim cannot be expected to serve.
     pub(super) fn stop_victim(&self) -> bool {
         self.0

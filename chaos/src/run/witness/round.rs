@@ -59,6 +59,10 @@ impl Scenario {
         let rest = self.clients.rest().await;
         let mut requests = self.clients.requests(began);
         requests.retain(|request| !(faults.stop_victim() && request.node == Some(leader)));
+        if faults.may_end_both_proofs() {
+            let is_refusal = |error: &String| error.contains("strong read refused");
+            requests.retain(|request| !request.error.as_ref().is_some_and(is_refusal));
+        }
         let mut violations = verdict::harm(&requests);
         violations.extend(verdict::silence(&requests, &alarms, ended));
         if let Ok(last) = self.site.cluster.ask(LAST_REVOCATION).await

@@ -26,6 +26,7 @@ SAMPLES = {
     "'pgoutput'{option}": "'pgoutput'",
     "'{goal}'": "'0/0'",
     "0x{}": "0x61",
+    "0 FROM {slots}": "0 FROM (SELECT 0 AS id) AS slots",
     "> {end}": "> 0",
     "@@global.{name}": "@@global.port",
     "@@{timer}": "@@wait_timeout",
