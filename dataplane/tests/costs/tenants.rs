@@ -29,10 +29,6 @@ async fn run(client: &mut Client, script: &str) -> String {
     values
 }
 
-fn used(node: &Node) -> u64 {
-    node.plane.stats().pool.iter().map(|row| row.used).sum()
-}
-
 #[tokio::test]
 async fn mariadb_is_asked_only_for_the_schemas_in_use_and_those_that_they_reach() {
     let server = MariaDb::start(1, &["--log-output=TABLE"]);
@@ -174,11 +170,12 @@ async fn postgresql_sends_the_tenants_code_once_and_ddl_doubts_all_that_reaches_
         );
     }
     run(direct, "COMMIT").await;
-    eventually("the pins", PATIENCE, async || {
-        used(&node) == 4 && node.pins() == 4
-    })
-    .await;
+    // The setting follows each writer, once the verdict has named it.
+    node.await_release().await;
     for (writer, sql) in &mut writers {
         assert_eq!(run(writer, "SHOW app.last").await, "7", "{sql}");
+        let seen = run(plain, "SELECT current_setting('app.last', true)").await;
+        assert_ne!(seen, "7", "{sql}");
     }
+    assert_eq!(node.pins(), 0);
 }

@@ -32,6 +32,8 @@ SAMPLES = {
     "@@{timer}": "@@wait_timeout",
     "FROM {clients}": "FROM (SELECT 0 AS pid, true AS is_protected) AS clients",
     "SHOW CREATE TABLE {name}": "SHOW CREATE TABLE mysql.db",
+    "SHOW CREATE TABLE {schema}.{name}": "SHOW CREATE TABLE mysql.db",
+    "SHOW CREATE {kind} {schema}.{name}": "SHOW CREATE TABLE mysql.db",
     "SHOW {name}": "SHOW port",
     "flush_lsn >= '{}'": "flush_lsn >= '0/0'",
     "pg_catalog.{rows}": "pg_catalog.pg_locks",

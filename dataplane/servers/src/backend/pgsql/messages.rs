@@ -190,14 +190,22 @@ impl PgBackend {
         sql: &str,
         limit: usize,
     ) -> Result<Option<Vec<Vec<String>>>, BackendError> {
-        // A message of its own, because some of these settings decide how the query is parsed. The
-        // timeout bounds the time for which a locked catalog takes the connection from the clients.
-        const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL role = none; \
+        // The timeout bounds the time for which a locked catalog takes the connection from the clients.
+        const SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL role = none; \
             SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL client_encoding = UTF8; \
             SET LOCAL standard_conforming_strings = on; SET LOCAL quote_all_identifiers = off; \
             SET LOCAL jit = off; SET LOCAL statement_timeout = 5000";
+        // The server parses a whole message before it runs any of it. The settings need an earlier
+        // message only if they decide what the query's text means, which they do not for a poll.
+        let needs_block = !sql.is_ascii() || sql.contains('\\');
         let (mut request, mut rows) = (Vec::new(), Vec::new());
-        frontend::query(&mut request, sql.as_bytes());
+        let mut outcome = Ok(());
+        if needs_block {
+            outcome = self.query(&format!("BEGIN; {SETTINGS}")).await;
+            frontend::query(&mut request, sql.as_bytes());
+        } else {
+            frontend::query(&mut request, format!("{SETTINGS}; {sql}").as_bytes());
+        }
         let keep = |body: &[u8]| {
             let text =
                 |value: Option<&[u8]>| String::from_utf8_lossy(value.unwrap_or_default()).into();
@@ -209,7 +217,6 @@ impl PgBackend {
             );
             Ok(())
         };
-        let mut outcome = self.query(BEGIN).await;
         if outcome.is_ok() {
             outcome = self.run_with(&request, limit, keep).await;
         }
@@ -218,7 +225,9 @@ impl PgBackend {
             Err(BackendError::Server(fields)) if !ends_connection(fields.severity) => None,
             Err(error) => return Err(error),
         };
-        self.query("ROLLBACK").await?;
+        if needs_block {
+            self.query("ROLLBACK").await?;
+        }
         Ok(rows)
     }
 
