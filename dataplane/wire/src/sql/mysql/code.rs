@@ -344,7 +344,10 @@ impl Reader<'_> {
                 }
             }
             // The session may be pinned by this table.
-            "temporary" if before == "drop" => self.suspect_table(after_condition(here)),
+            "temporary" if before == "drop" => {
+                self.code.causes_report = true;
+                self.suspect_table(after_condition(here));
+            }
             "temporary" if matches!(before, "create" | "replace") => {
                 self.code.causes_report = true;
                 self.suspect(self.table(after_condition(here)));
