@@ -133,7 +133,7 @@ pub(crate) enum CliCommand {
 /// Commands that open a node's data directory. They run as its owner: see [`crate::owner`].
 #[derive(Subcommand, Debug)]
 pub(crate) enum NodeCommand {
-    /// Runs a node, from one FILE or as `init` or `join` has made it.
+    /// Runs a node, from one FILE or after `init` or `join`.
     ///
     /// See docs/start/one-file.md.
     Run(RunArgs),
