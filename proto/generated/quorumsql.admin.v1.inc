@@ -1033,7 +1033,7 @@ pub struct ServerProblem {
     /// Only from the rehearsal: degraded, delayed or refused.
     #[prost(string, tag = "4")]
     pub effect: ::prost::alloc::string::String,
-    /// Only from the rehearsal: choice, suspended, requirement, errant, backlog, replay, slot, login, follower, zone, defaults or collation.
+    /// Only from the rehearsal: choice, suspended, requirement, errant, backlog, replay, slot, login, follower, zone, defaults, collation, libraries or unlogged.
     #[prost(string, tag = "5")]
     pub cause: ::prost::alloc::string::String,
 }
@@ -6983,7 +6983,7 @@ pub struct Finding {
     /// `error` or `warning`.
     #[prost(string, tag = "1")]
     pub severity: ::prost::alloc::string::String,
-    /// `node`, `connection`, `login`, `pg_hba`, `grant`, `replication`, `capacity`, `promotion`, `handover`, `routing`, `traffic`, `configuration` or `problem`.
+    /// `node`, `connection`, `login`, `pg_hba`, `grant`, `replication`, `capacity`, `promotion`, `handover`, `routing`, `traffic`, `pins`, `configuration` or `problem`.
     #[prost(string, tag = "2")]
     pub check: ::prost::alloc::string::String,
     /// Empty if the finding is about the cluster.
