@@ -214,7 +214,10 @@ impl Applier {
         let text = yaml::write(&document);
         match self.read_record().map_err(own_failure)? {
             Some(previous) if yaml::write(&previous) == text => {
-                tracing::info!("{} has not changed", self.path.display());
+                tracing::info!(
+                    "the tables and variables of {} have not changed",
+                    self.path.display()
+                );
                 return Ok(());
             }
             Some(previous) => undo_removed(&mut document, &previous, password.as_deref()),

@@ -83,6 +83,9 @@ impl ServedFile {
         if let Err(error) = filled {
             return Err(ImportError::Refused(file.explain(&error)));
         }
+        // An import replaces the account `admin`, and warns of that. Here the account stays.
+        let is_void = |it: &Finding| it.subject == ADMIN_ACCOUNTS && it.class == NeedsDecision;
+        file.import.findings.retain(|finding| !is_void(finding));
         file.close_default_accounts();
         Ok(file)
     }

@@ -62,6 +62,8 @@ fn proxysqls_sample_file_is_served_without_its_default_accounts() {
     let variables = file.document(Some("kept")).variables;
     assert_eq!(variables[ADMIN_ACCOUNTS], "admin:kept;ops:x");
     assert_eq!(variables[STATS_ACCOUNTS], "");
+    let mut findings = file.findings().iter();
+    assert!(!findings.any(|it| it.explanation.contains("yours included")));
     assert!(file.uses("mysql") && !file.uses("pgsql"));
 }
 
