@@ -21,7 +21,7 @@ pub(crate) const DATABASE: &str = "postgres";
 const IN_DATABASE: &str = "-- Run the following while connected to the database postgres.";
 
 const FOR_SLOTS: &str =
-    "-- With the next grant, the executor keeps slots. Set max_slot_wal_keep_size on every server.";
+    "-- With the next grant, the executor keeps slots, up to max_slot_wal_keep_size.";
 
 /// Whether `row` of `failover_domains` belongs to `group`.
 pub(crate) fn is_row_of(group: &Group, row: &Row) -> bool {

@@ -85,7 +85,7 @@ fn steps(host: &Host, findings: &[Finding]) -> Vec<String> {
     };
     if findings.iter().any(needs_pg_hba) {
         lines.push(
-            "-- By hand: add the lines below to pg_hba.conf, and run SELECT pg_reload_conf()"
+            "-- By hand: see that pg_hba.conf has the lines below, and run SELECT pg_reload_conf()"
                 .into(),
         );
     }

@@ -343,7 +343,7 @@ impl<'a> Judge<'a> {
             return;
         }
         let start = if is_pgsql {
-            "See its log and primary_conninfo. If replay is paused: SELECT pg_wal_replay_resume(). In a managed domain, ctl failover status names the cause."
+            "After a restart of the primary, it needs 5 s to reconnect. Otherwise see its log and primary_conninfo. If replay is paused: SELECT pg_wal_replay_resume(). In a managed domain, ctl failover status names the cause."
         } else {
             "See Last_IO_Error and Last_SQL_Error in SHOW REPLICA STATUS, then START REPLICA. If the primary is lost, see ctl failover status first: a start can discard the relay log."
         };

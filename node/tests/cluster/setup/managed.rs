@@ -83,6 +83,7 @@ fn the_first_run_lists_every_step(output: &str, [primary, standby]: &[Postgres; 
     for part in [
         &heading(standby),
         restart,
+        "ALTER SYSTEM SET max_slot_wal_keep_size",
         service,
         &heading(primary),
         restart,

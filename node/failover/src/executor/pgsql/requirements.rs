@@ -20,7 +20,7 @@ const SETTINGS: &str = "SELECT name, setting, source, context FROM pg_settings W
     'data_sync_retry', 'ignore_checksum_failure', 'ignore_invalid_pages', 'zero_damaged_pages', \
     'recovery_target', 'recovery_target_lsn', 'recovery_target_name', 'recovery_target_time', \
     'recovery_target_xid', 'in_hot_standby', \
-    'max_wal_senders', 'primary_conninfo', 'recovery_min_apply_delay', \
+    'max_slot_wal_keep_size', 'max_wal_senders', 'primary_conninfo', 'recovery_min_apply_delay', \
     'recovery_target_timeline', 'server_version', 'server_version_num', 'synchronous_commit', \
     'synchronous_standby_names', 'wal_keep_size', 'wal_log_hints')";
 
@@ -97,6 +97,10 @@ pub(in crate::executor) async fn setting_lacks(
     }
     let mut lacks = found.lacks(may_lag);
     lacks.extend(found.risks(may_lag));
+    // Setup's grants will let the executor keep slots.
+    if found.values.text("max_slot_wal_keep_size") == "-1" {
+        lacks.push(slots::no_wal_limit());
+    }
     Ok(lacks)
 }
 

@@ -13,7 +13,7 @@ use tempfile::NamedTempFile;
 use crate::service::state::create_passable;
 
 const HEADER: &str = "# Written by quorumsql rejoin-setup. After an edit, restart the service.\n\
-    # All keys: /usr/share/doc/quorumsql/manual/operate/promotion-recovery.md\n";
+    # All keys: /usr/share/doc/quorumsql/manual/reference/rejoin.md\n";
 /// The permission bits of the group and of others.
 const OPEN_TO_OTHERS: u32 = 0o077;
 

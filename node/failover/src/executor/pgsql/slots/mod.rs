@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use quorumsql_config::ServerAddress;
 use quorumsql_topology::promotion::{Slot, SlotKind, Slots, UsedSlot, rebuild};
 
-pub(super) use self::requirements::lacks;
+pub(super) use self::requirements::{lacks, no_wal_limit};
 use super::Pgsql;
 use super::settings::{self, is_standby_name, standby_name};
 use crate::executor::connection::{Connection, Row};

@@ -25,6 +25,15 @@ pub(in crate::executor::pgsql) async fn lacks(
     Ok(judge(&slots, &settings, state.is_on("in_recovery"), &role))
 }
 
+/// The remedy is not a `Setting`, which `ctl setup` would put into a script: a limit can invalidate
+/// the operator's own slots, so the operator chooses it.
+pub(in crate::executor::pgsql) fn no_wal_limit() -> Lack {
+    advisory(
+        "max_slot_wal_keep_size is -1, so as a standby it keeps no slots for the other members, whose WAL a failover may lose",
+        "ALTER SYSTEM SET max_slot_wal_keep_size = '16GB'; SELECT pg_reload_conf() -- or what its disk allows; this limits all slots",
+    )
+}
+
 fn judge(slots: &Slots, settings: &Settings, is_standby: bool, role: &str) -> Vec<Lack> {
     let mut lacks = Vec::new();
     if slots.used != UsedSlot::None && !slots.may_keep {
@@ -36,10 +45,7 @@ fn judge(slots: &Slots, settings: &Settings, is_standby: bool, role: &str) -> Ve
         lacks.extend(remedies.map(|remedy| blocking(&problem, remedy)));
     }
     if slots.may_keep && slots.wal_limit.is_none() {
-        lacks.push(advisory(
-            "max_slot_wal_keep_size is -1, so as a standby it keeps no slots for the other members, whose WAL a failover may lose",
-            "ALTER SYSTEM SET max_slot_wal_keep_size = '16GB'; SELECT pg_reload_conf() -- or what its disk allows; this limits all slots",
-        ));
+        lacks.push(no_wal_limit());
     }
     let failover: Vec<_> = slots.failover().map(|slot| &*slot.name).collect();
     if !failover.is_empty() {
