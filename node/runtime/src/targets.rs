@@ -111,10 +111,12 @@ pub struct MonitorSettings {
     pub history: Duration,
 }
 
+const CONNECT_INTERVAL_MS: u64 = 120_000;
+
 /// Where the monitor's account comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AccountSource {
-    /// The operator has set a name, a password or a reference.
+    /// The operator has set a name, a password, a reference or the interval of the connect check.
     Named,
     /// The variables have their defaults, so the account may or may not exist.
     Default,
@@ -362,10 +364,13 @@ impl MonitorSettings {
         let password = text("monitor_password", DEFAULT_ACCOUNT);
         let reference = PasswordRef::of_variable(&text("monitor_password_ref", ""));
         let has_password = password != DEFAULT_ACCOUNT || reference.is_some();
+        let connect = schedule("connect", CONNECT_INTERVAL_MS, 600, 1);
+        // Whoever tunes the check of logins wants to see those that fail.
+        let is_tuned = connect.interval != Duration::from_millis(CONNECT_INTERVAL_MS);
         let (user, account_source) = match user.as_str() {
             "" if has_password => (DEFAULT_ACCOUNT.into(), AccountSource::Named),
             "" => (DEFAULT_ACCOUNT.into(), AccountSource::Absent),
-            DEFAULT_ACCOUNT if !has_password => (user, AccountSource::Default),
+            DEFAULT_ACCOUNT if !has_password && !is_tuned => (user, AccountSource::Default),
             _ => (user, AccountSource::Named),
         };
         Self {
@@ -375,7 +380,7 @@ impl MonitorSettings {
                 database: text("monitor_dbname", "postgres"),
             }),
             account_source,
-            connect: schedule("connect", 120_000, 600, 1),
+            connect,
             ping,
             read_only: role("read_only", 1_000),
             lag: schedule(

@@ -271,5 +271,12 @@ pgsql_users: [{{username: demo, password: demo}}]",
         });
         let log = without.process.output();
         assert_eq!(log.matches("authentication failed").count(), 1, "{log}");
+
+        let _tuned =
+            home.sql("SET pgsql-monitor_connect_interval = 1000; LOAD PGSQL VARIABLES TO RUNTIME");
+        wait_for("further logins", PATIENCE, || {
+            let log = without.process.output();
+            log.matches("authentication failed").count() > 3
+        });
     });
 }
