@@ -14,6 +14,7 @@ pub mod client;
 pub mod cluster;
 pub mod demo_client;
 mod depth;
+pub mod generated_page;
 pub mod installed;
 pub mod lab;
 pub mod ledger;
