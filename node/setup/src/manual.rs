@@ -66,7 +66,7 @@ fn the_manual_has_the_printed_sql_of_the_application() {
 
 #[test]
 fn the_manual_has_the_printed_sql_of_the_executor() {
-    assert_documented("Executor", "executor", |product, account| {
+    assert_documented("Failover user", "executor", |product, account| {
         let missing = Refusal {
             cause: Cause::Password,
             text: String::new(),
