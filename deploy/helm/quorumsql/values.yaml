@@ -1,4 +1,5 @@
 # See docs/start/containers.md.
+# As a subchart, it can be turned off with `condition: quorumsql.enabled` in the parent's Chart.yaml.
 
 image:
   # Where you have pushed the image of deploy/container/Containerfile. Required.
@@ -24,14 +25,17 @@ threads: 2
 config: null
 #  mysql_servers: [{hostgroup_id: 10, hostname: db1}]
 #  mysql_users: [{username: app, password: "secret", default_hostgroup: 10}]
-# In place of `config`: a Secret of yours with the key config.yaml.
+# In place of `config`: a Secret of yours with the key config.yaml. After you change it, `helm test` waits
+# until the change is in force.
 existingConfigSecret: ""
 # An empty list in the configuration removes a table's last rows. For these four tables, it does so only if
-# they are named here: mysql_servers, mysql_users, pgsql_servers, pgsql_users.
+# they are named here: mysql_servers, mysql_users, pgsql_servers, pgsql_users. Later upgrades reuse the
+# value, so clear it afterwards, with --set-json 'allowEmpty=[]'.
 allowEmpty: []
 # Helm waits until the configuration is in force, and fails if it is refused. The check is a hook that
 # reads the pods' logs, with a Role for that. An injected sidecar, as of a service mesh, keeps the hook's pod
 # from completing: turn the injection off in podAnnotations, which that pod gets too, or turn this off.
+# While it is off, only the alert config_refused tells you of a refusal.
 checkConfig: true
 
 # When most volumes are lost: at its next start, this pod becomes the only member of a new cluster.
@@ -101,6 +105,8 @@ podSecurityContext:
 securityContext: {}
 
 # Both objects need the Prometheus Operator. Its Prometheus usually selects them by a label, such as {release: monitoring}.
+# The series get the job quorumsql/NAMESPACE/RELEASE, so several releases can share a Prometheus. Without the
+# operator, scrape the port `health` of the Service NAME-nodes, with server_name set to localhost.
 serviceMonitor:
   enabled: false
   labels: {}
@@ -120,6 +126,7 @@ prometheusRule:
 
 # Further keys of the bootstrap file, such as {name: QUORUMSQL_LOG__LEVEL, value: debug}.
 extraEnv: []
-# For your own certificates, or the programs of the scheduler.
+# For the programs of the scheduler, or for your own certificate. Name its two files in extraEnv, as
+# QUORUMSQL_TLS__SERVER_CERT and QUORUMSQL_TLS__SERVER_KEY. A renewed certificate needs no restart.
 extraVolumes: []
 extraVolumeMounts: []
