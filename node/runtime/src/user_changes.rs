@@ -51,8 +51,7 @@ impl Protections {
         let attributes = attributes_of(row).unwrap_or_default();
         let key = |name: &'static str| attributes.get(name).map(|_| name);
         let flag = |name: &'static str| (row.flag(name) == Ok(true)).then_some(name);
-        let has_password = row.text("password").is_ok_and(|it| !it.is_empty())
-            && attributes["additional_password"] != "";
+        let has_password = row.text("password").is_ok_and(|it| !it.is_empty());
         let forbids_hints = attributes
             .get("hints")
             .is_some_and(|it| it != true && it != 1);
@@ -170,12 +169,7 @@ mod tests {
             (open, open, false, ""),
             (reference, certificate, false, "loses password_ref"),
             (stored, open, false, "its password,"),
-            (
-                stored,
-                ("own", r#"{"additional_password": ""}"#),
-                false,
-                "its password,",
-            ),
+            (stored, ("own", r#"{"additional_password": ""}"#), false, ""),
             (
                 ("own", r#"{"allowed_networks": [], "hba": []}"#),
                 stored,

@@ -97,6 +97,8 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
             additional_password: attributes
                 .get("additional_password")
                 .and_then(|value| value.as_str())
+                // As in ProxySQL, an empty text means none. It must not admit the empty password.
+                .filter(|written| !written.is_empty())
                 .map(password_hashes::additional_password)
                 .map(in_force),
             sharing: match attributes.get("sharing") {

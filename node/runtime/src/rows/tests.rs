@@ -90,6 +90,13 @@ fn good_rows_become_values() {
 }
 
 #[test]
+fn an_empty_additional_password_is_none() {
+    let row = USER.replace("attributes=", r#"attributes={"additional_password":""}"#);
+    let users = users(&table("mysql_users", &[&row])).unwrap();
+    assert_eq!(users[0].additional_password, None);
+}
+
+#[test]
 fn bad_rules_are_refused_by_row_and_column() {
     for (change, expected) in [
         (
