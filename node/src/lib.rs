@@ -22,6 +22,8 @@ mod new_member;
 mod owner;
 mod passwords;
 mod recovery;
+#[cfg(test)]
+mod reference;
 mod scheduler;
 mod served_file;
 mod service;

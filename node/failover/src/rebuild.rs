@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorumsql_config::ServerAddress;
 use quorumsql_proto::admin::Alert;
+use quorumsql_topology::decide::StatusAlert;
 use quorumsql_topology::promotion::rebuild::{
     self, Change, Event, Order, Past, Stage, StandbyHistory,
 };
@@ -139,11 +140,11 @@ pub(crate) fn alerts(view: &DomainView) -> impl Iterator<Item = Alert> {
         let (has_stopped, progress) = progress(view, server, order);
         Alert {
             name: if has_stopped {
-                "rebuild_stopped"
+                StatusAlert::RebuildStopped
             } else {
-                "rebuild"
+                StatusAlert::Rebuild
             }
-            .into(),
+            .to_string(),
             message: format!("{server}, stage {}: {progress}", order.stage),
             server: server.to_string(),
         }

@@ -2,14 +2,22 @@
 
 use rusqlite::Connection;
 
-/// The names that MySQL tables use for the column that PostgreSQL tables call `database`.
-const NAMES_OF_DATABASE: [&str; 3] = ["schemaname", "schema", "db"];
+/// The columns that the twins name differently: the MySQL name, and the PostgreSQL name.
+const RENAMED: [(&str, &str); 7] = [
+    ("schemaname", "database"),
+    ("schema", "database"),
+    ("db", "database"),
+    ("errno", "sqlstate"),
+    ("mysql_info", "pgsql_info"),
+    ("num_params", "num_param_types"),
+    ("tls_version", "ssl_protocol_version_range"),
+];
 
 /// A column as the page shows it.
 #[derive(Clone)]
 pub(super) struct Column {
     pub(super) name: String,
-    pub(super) kind: String,
+    /// Empty if the default is NULL or the empty string.
     pub(super) default: String,
     /// Remarks, each without a full stop.
     pub(super) notes: Vec<String>,
@@ -17,16 +25,18 @@ pub(super) struct Column {
 }
 
 impl Column {
+    /// The name, with the notes.
     pub(super) fn label(&self) -> String {
         let bold = if self.is_key { "**" } else { "" };
-        format!("{bold}`{}`{bold}", self.name)
+        let name = format!("{bold}`{}`{bold}", self.name);
+        if self.notes.is_empty() {
+            return name;
+        }
+        format!("{name} ({})", self.notes.join("; "))
     }
 
     fn corresponds_to(&self, pgsql: &Self) -> bool {
-        let is_renamed = pgsql.name == "database" && NAMES_OF_DATABASE.contains(&&*self.name);
-        (self.name == pgsql.name || is_renamed)
-            && self.kind == pgsql.kind
-            && self.is_key == pgsql.is_key
+        self.name == pgsql.name || RENAMED.contains(&(&self.name, &pgsql.name))
     }
 
     /// This MySQL column, with notes on how its PostgreSQL twin differs.
@@ -45,23 +55,28 @@ impl Column {
         }
         joined
     }
+
+    fn only_for(&self, product: &str) -> Self {
+        let mut column = self.clone();
+        column.notes.insert(0, format!("{product} only"));
+        column
+    }
 }
 
-/// Merges the columns of both tables. `None` unless the MySQL table has all PostgreSQL columns, in the same order.
-pub(super) fn joined(mysql: &[Column], pgsql: &[Column]) -> Option<Vec<Column>> {
-    let mut pgsql = pgsql.iter().peekable();
-    let mut columns = Vec::new();
-    for column in mysql {
-        columns.push(match pgsql.next_if(|twin| column.corresponds_to(twin)) {
-            Some(twin) => column.joined_with(twin),
-            None => {
-                let mut alone = column.clone();
-                alone.notes.insert(0, "MySQL only".into());
-                alone
-            }
-        });
-    }
-    pgsql.peek().is_none().then_some(columns)
+/// Merges the columns of both tables. Those that only PostgreSQL has come last.
+pub(super) fn joined(mysql: &[Column], pgsql: &[Column]) -> Vec<Column> {
+    let of_mysql =
+        mysql.iter().map(
+            |column| match pgsql.iter().find(|twin| column.corresponds_to(twin)) {
+                Some(twin) => column.joined_with(twin),
+                None => column.only_for("MySQL"),
+            },
+        );
+    let of_pgsql = pgsql
+        .iter()
+        .filter(|twin| !mysql.iter().any(|column| column.corresponds_to(twin)))
+        .map(|column| column.only_for("PostgreSQL"));
+    of_mysql.chain(of_pgsql).collect()
 }
 
 /// The columns of a `CREATE TABLE` statement, as parsed by SQLite.
@@ -69,20 +84,20 @@ pub(super) fn read(table: &str, definition: &str) -> Vec<Column> {
     let read = || -> rusqlite::Result<_> {
         let connection = Connection::open_in_memory()?;
         connection.execute_batch(definition)?;
-        let sql = r#"SELECT name, type, dflt_value, "notnull", pk FROM pragma_table_info(?1)"#;
+        let sql = r#"SELECT name, dflt_value, "notnull", pk FROM pragma_table_info(?1)"#;
         let mut statement = connection.prepare(sql)?;
         let columns = statement.query_map([table], |row| {
-            let (default, is_required): (Option<String>, bool) = (row.get(2)?, row.get(3)?);
+            let default: Option<String> = row.get(1)?;
+            let is_required: bool = row.get(2)?;
             Ok(Column {
                 name: row.get(0)?,
-                kind: row.get(1)?,
-                default: match default {
-                    Some(default) => super::code(&default),
+                default: match default.as_deref() {
                     None if is_required => "required".into(),
-                    None => "`NULL`".into(),
+                    None | Some("NULL" | "''") => String::new(),
+                    Some(default) => super::code(default.trim_matches('\'')),
                 },
                 notes: Vec::new(),
-                is_key: row.get(4)?,
+                is_key: row.get(3)?,
             })
         })?;
         columns.collect()

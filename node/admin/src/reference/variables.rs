@@ -2,7 +2,7 @@
 
 use quorumsql_store::tables::{Schema, VariableDescription, VariableEffect, VariableKind};
 
-use super::{OLDEST_LEVEL, code, level_note};
+use super::{code, read};
 
 const INTRODUCTION: &str = "\
 # Variables
@@ -10,20 +10,14 @@ const INTRODUCTION: &str = "\
 Variables are the rows of `global_variables`, under ProxySQL's names. On an \
 [admin port](../configure/admin.md), set one with `SET name = value`, then run \
 `LOAD MYSQL VARIABLES TO RUNTIME` (or `PGSQL`, `ADMIN`, `FAILOVER`, `MCP`, `GENAI`). \
-The value applies to the whole cluster; limits count per node. A boolean is `true` or `false`.
+The value applies to the whole cluster; limits count per node.
 
-| Status | Meaning |
-|---|---|
-| In force: [admin](#admin-variables), [MySQL and PostgreSQL](#mysql-and-postgresql-variables), [failover](#failover-variables), [MCP](#mcp-variables), [GenAI](#genai-variables) | The variable works as described. |
-| [Not built](#not-built) | quorumsql lacks the feature, or the setting for it. |
-| [No meaning here](#no-meaning-here) | The variable has nothing to act on, for the reason in its row. |
+A name that begins with `*-` stands for two variables: `*-max_connections` is `mysql-max_connections` \
+and `pgsql-max_connections`. The allowed values follow the default, in parentheses.
 
-Variables of the last two kinds are accepted and stored, so that existing configurations load. \
-LOAD warns if one differs from its default.
+The variables that are [not built](#not-built) or have [no meaning here](#no-meaning-here) are \
+accepted and stored, so that existing configurations load. LOAD warns if one differs from its default.
 ";
-
-/// Lines of a name pattern and the reason why such variables have no meaning. The first match counts.
-const REASONS: &str = include_str!("reasons.tsv");
 
 /// The sections of variables in force, with the prefixes of their names.
 const IN_FORCE: [(&str, &[&str]); 5] = [
@@ -46,90 +40,87 @@ pub(super) fn page() -> String {
             .filter(|one| prefixes.iter().any(|prefix| one.name.starts_with(prefix)));
         lines.push(section_in_force(title, &own.collect::<Vec<_>>()));
     }
-    lines.push("## Not built\n\n| Variable | Default | Values |\n|---|---|---|".into());
-    lines.extend(rows(having(VariableEffect::NotBuilt), cells));
-    lines.push(section_without_meaning(
-        &having(VariableEffect::Meaningless).collect::<Vec<_>>(),
-    ));
+    let not_built = join_twins(having(VariableEffect::NotBuilt), |_| String::new());
+    lines.push(format!("## Not built\n\n{}.\n", names(&not_built)));
+    lines.push(section_without_meaning(having(VariableEffect::Meaningless)));
     lines.join("\n") + "\n"
 }
 
+/// One variable or a pair of twins, and what the page says of them.
+struct Entry {
+    name: String,
+    text: String,
+}
+
+fn names<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
+    Vec::from_iter(entries.into_iter().map(|entry| code(&entry.name))).join(", ")
+}
+
+/// A table with one row for each description. Variables with equal descriptions share the row.
 fn section_in_force(title: &str, variables: &[&VariableDescription]) -> String {
-    let levels = variables.iter().map(|one| first_level(one.name));
-    let lowest = levels.min().expect("a section has variables");
-    let mut lines = vec![format!("## {title} variables\n")];
-    if lowest > OLDEST_LEVEL {
-        lines.push(format!("These variables need feature level {lowest}.\n"));
-    }
-    lines.push("| Variable | Default | Values | Meaning |\n|---|---|---|---|".into());
-    lines.extend(rows(variables.iter().copied(), |one| {
-        let level = Some(first_level(one.name)).filter(|level| *level > lowest);
-        let note = level.map(level_note).unwrap_or_default();
-        format!("{} | {}{note}", cells(one), one.meaning)
-    }));
-    lines.join("\n") + "\n"
-}
-
-/// The section "No meaning here", with one row for each reason.
-fn section_without_meaning(variables: &[&VariableDescription]) -> String {
+    let entries = join_twins(variables.iter().copied(), |variable| {
+        format!("{} | {}", default_and_values(variable), variable.meaning)
+    });
     let mut section =
-        "\n## No meaning here\n\n| Why | Variables (default; values) |\n|---|---|".to_owned();
-    let mut reasons = Vec::new();
-    for why in variables.iter().map(|one| reason(one.name)) {
-        if !reasons.contains(&why) {
-            reasons.push(why);
-        }
-    }
-    for why in reasons {
-        let own = variables.iter().filter(|one| reason(one.name) == why);
-        let describe = |one: &VariableDescription| match one.kind {
-            VariableKind::Bool => code(one.default),
-            _ => format!("{}; {}", code(one.default), values(one)),
-        };
-        let items: Vec<_> = join_twins(own.copied(), describe)
-            .iter()
-            .map(|(names, text)| format!("{names} ({text})"))
-            .collect();
-        section += &format!("\n| {why} | {} |", items.join(", "));
+        format!("## {title} variables\n\n| Variable | Default | Meaning |\n|---|---|---|\n");
+    for (text, names) in grouped(&entries) {
+        section += &format!("| {names} | {text} |\n");
     }
     section
 }
 
-/// The rows of a table whose first column has the names. `describe` gives the other cells.
-fn rows<'a>(
-    variables: impl Iterator<Item = &'a VariableDescription>,
-    describe: impl Fn(&VariableDescription) -> String,
-) -> impl Iterator<Item = String> {
-    join_twins(variables, describe)
-        .into_iter()
-        .map(|(names, cells)| format!("| {names} | {cells} |"))
+/// The section "No meaning here", with one item for each reason.
+fn section_without_meaning<'a>(variables: impl Iterator<Item = &'a VariableDescription>) -> String {
+    let reasons = read("reasons.tsv");
+    let entries = join_twins(variables, |variable| reason(&reasons, variable.name).into());
+    let mut section = "## No meaning here\n".to_owned();
+    for (why, names) in grouped(&entries) {
+        section += &format!("\n- {names}: {why}");
+    }
+    section
 }
 
-/// Pairs names with descriptions. A PostgreSQL variable joins the preceding MySQL twin if the descriptions are equal.
+/// Each distinct text, with the names of its entries.
+fn grouped(entries: &[Entry]) -> Vec<(&str, String)> {
+    let mut groups: Vec<(&str, String)> = Vec::new();
+    for entry in entries {
+        if groups.iter().all(|(text, _)| *text != entry.text) {
+            let equal = entries.iter().filter(|other| other.text == entry.text);
+            groups.push((&entry.text, names(equal)));
+        }
+    }
+    groups
+}
+
+/// A PostgreSQL variable joins the preceding MySQL twin if the descriptions are equal.
 fn join_twins<'a>(
     variables: impl Iterator<Item = &'a VariableDescription>,
     describe: impl Fn(&VariableDescription) -> String,
-) -> Vec<(String, String)> {
-    let mut joined: Vec<(String, String)> = Vec::new();
+) -> Vec<Entry> {
+    let mut joined: Vec<Entry> = Vec::new();
     for variable in variables {
-        let (name, description) = (code(variable.name), describe(variable));
-        let twin = name.replace("`pgsql-", "`mysql-");
+        let text = describe(variable);
+        let twin = variable.name.replacen("pgsql-", "mysql-", 1);
         match joined.last_mut() {
-            Some((names, text)) if *names == twin && *text == description => {
-                *names += &format!(" and {name}");
+            Some(last) if last.name == twin && last.text == text => {
+                last.name = twin.replacen("mysql-", "*-", 1);
             }
-            _ => joined.push((name, description)),
+            _ => joined.push(Entry {
+                name: variable.name.into(),
+                text,
+            }),
         }
     }
     joined
 }
 
-fn reason(name: &str) -> &'static str {
-    let mut lines = REASONS.lines().filter_map(|line| line.split_once('\t'));
+/// Why a variable has no meaning. Each line of `reasons` has a name pattern and a reason, and the
+/// first match counts.
+fn reason<'a>(reasons: &'a str, name: &str) -> &'a str {
+    let mut lines = reasons.lines().filter_map(|line| line.split_once('\t'));
     let found = lines.find(|(pattern, _)| matches(pattern, name));
-    found
-        .unwrap_or_else(|| panic!("reasons.tsv lacks {name}"))
-        .1
+    let (_, reason) = found.unwrap_or_else(|| panic!("reasons.tsv lacks {name}"));
+    reason
 }
 
 /// Whether `name` matches `pattern`, in which `*` stands for any text.
@@ -142,30 +133,26 @@ fn matches(pattern: &str, name: &str) -> bool {
     }
 }
 
-/// The first feature level that has the variable. `since` may be too high, because a later description replaces the
-/// first.
-fn first_level(name: &str) -> u32 {
-    (0..=Schema::newest().version)
-        .find(|level| Schema::at(*level).variable(name).is_some())
-        .expect("the newest level has it")
+fn default_and_values(variable: &VariableDescription) -> String {
+    let default = code(variable.default);
+    match values(variable) {
+        Some(values) => format!("{default} ({values})"),
+        None => default,
+    }
 }
 
-fn cells(variable: &VariableDescription) -> String {
-    format!("{} | {}", code(variable.default), values(variable))
-}
-
-fn values(variable: &VariableDescription) -> String {
+/// The allowed values, unless the type says all.
+fn values(variable: &VariableDescription) -> Option<String> {
     let hint = variable.max_or_allowed;
     match (variable.kind, variable.min, hint.parse::<i64>()) {
-        (VariableKind::Bool, ..) => "boolean".into(),
-        (VariableKind::Int, Some(min), Ok(max)) => format!("{min} to {max}"),
-        (VariableKind::Int, Some(min), Err(_)) => format!("{min} or more"),
-        (VariableKind::Int, None, Ok(max)) => format!("up to {max}"),
-        (VariableKind::Int, None, Err(_)) => "an integer".into(),
+        (VariableKind::Bool, ..) | (VariableKind::Int, None, Err(_)) => None,
+        (VariableKind::Int, Some(min), Ok(max)) => Some(format!("{min}–{max}")),
+        (VariableKind::Int, Some(min), Err(_)) => Some(format!("{min} or more")),
+        (VariableKind::Int, None, Ok(max)) => Some(format!("up to {max}")),
         (VariableKind::String, ..) => match variable.allowed() {
-            Some(words) => words.into_iter().map(code).collect::<Vec<_>>().join(", "),
-            None if hint.is_empty() => "text".into(),
-            None => hint.replace('|', ", "),
+            Some(words) => Some(Vec::from_iter(words.into_iter().map(code)).join(", ")),
+            None if hint.is_empty() => None,
+            None => Some(hint.replace('|', ", ")),
         },
     }
 }

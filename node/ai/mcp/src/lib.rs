@@ -34,6 +34,8 @@ mod instructions;
 pub mod oauth;
 mod output;
 mod pipeline;
+#[cfg(test)]
+mod reference;
 mod registry;
 mod request;
 pub mod rules;

@@ -4,6 +4,7 @@
 use quorumsql_config::Placement;
 use quorumsql_proto::admin::{Alert, DomainLock, DomainStatus, Plan};
 use quorumsql_tasks::BoxFuture;
+use quorumsql_topology::decide::StatusAlert;
 use quorumsql_topology::{Domain, DomainId, DomainKind, MinorityPolicy, Phase};
 use rusqlite::{OptionalExtension as _, Row};
 
@@ -21,7 +22,7 @@ impl Operator {
             let domains = selector.select(&effective.committed.domains)?;
             let plans = self.evaluations(&domains).await.unwrap_or_else(|error| {
                 let alerts = vec![Alert {
-                    name: "no_holder".into(),
+                    name: StatusAlert::NoHolder.to_string(),
                     message: error.to_string(),
                     ..Alert::default()
                 }];
@@ -68,7 +69,7 @@ impl Operator {
                  made from, and has not been seen writable since",
                 status.writers.join(", ")
             );
-            let name = "undecided".into();
+            let name = StatusAlert::Undecided.to_string();
             status.alerts.insert(
                 0,
                 Alert {
@@ -94,7 +95,7 @@ impl Operator {
             status.alerts.insert(
                 0,
                 Alert {
-                    name: "fenced".into(),
+                    name: StatusAlert::Fenced.to_string(),
                     message,
                     ..Alert::default()
                 },
@@ -106,7 +107,7 @@ impl Operator {
             status.alerts.insert(
                 0,
                 Alert {
-                    name: "writer_unproven".into(),
+                    name: StatusAlert::WriterUnproven.to_string(),
                     message: message.into(),
                     ..Alert::default()
                 },
@@ -127,7 +128,7 @@ impl Operator {
             status.alerts.insert(
                 0,
                 Alert {
-                    name: "local_override".into(),
+                    name: StatusAlert::LocalOverride.to_string(),
                     message,
                     ..Alert::default()
                 },

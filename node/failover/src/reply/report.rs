@@ -5,7 +5,7 @@ use quorumsql_proto::admin::{Alert, NodeVote, Plan, ServerPlan, ServerProblem, S
 use quorumsql_raft::ClusterStatus;
 use quorumsql_store::failover::Pause;
 use quorumsql_topology::cutover::Cutover;
-use quorumsql_topology::decide::{self, AlertKind, WriterCandidate};
+use quorumsql_topology::decide::{self, AlertKind, StatusAlert, WriterCandidate};
 use quorumsql_topology::promotion::{Cause, Problem, Rehearsal};
 use quorumsql_topology::{Assignment, DomainId, Reason, Role};
 use quorumsql_wire::sql::quote::pgsql_identifier;
@@ -36,7 +36,10 @@ pub fn alerts(view: &DomainView) -> Vec<Alert> {
         }
     });
     let downtimes = view.record.downtimes.iter().map(|((host, port), pause)| {
-        alert("downtime", format!("{host}:{port}, {}", describe(pause)))
+        alert(
+            StatusAlert::Downtime.as_str(),
+            format!("{host}:{port}, {}", describe(pause)),
+        )
     });
     let by_hand = view
         .state
@@ -45,16 +48,19 @@ pub fn alerts(view: &DomainView) -> Vec<Alert> {
         .filter(|(_, assignment)| **assignment == Assignment::latched(Reason::Operator));
     let by_hand = by_hand.map(|(server, _)| {
         alert(
-            "quarantined",
+            StatusAlert::Quarantined.as_str(),
             format!("by an operator, until FAILOVER RELEASE '{server}'"),
         )
     });
     let inactive = (!view.domain.policy.active)
-        .then(|| alert("inactive", "nothing is decided: see failover_domains.active, failover-enabled and *-monitor_enabled".into()));
+        .then(|| alert(StatusAlert::Inactive.as_str(), "nothing is decided: see failover_domains.active, failover-enabled and *-monitor_enabled".into()));
     found
         .chain(downtimes)
         .chain(crate::rebuild::alerts(view))
-        .chain(abandoned_cutover(view).map(|message| alert("cutover_abandoned", message)))
+        .chain(
+            abandoned_cutover(view)
+                .map(|message| alert(StatusAlert::CutoverAbandoned.as_str(), message)),
+        )
         .chain(by_hand)
         .chain(inactive)
         .collect()

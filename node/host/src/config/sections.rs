@@ -1,4 +1,5 @@
-//! The sections of the bootstrap file, with their defaults.
+//! The sections of the node's configuration file, with their defaults. The comments of the sections
+//! and their keys are the text of `docs/reference/node-file.md`.
 
 use std::path::PathBuf;
 
@@ -7,71 +8,101 @@ use serde::{Deserialize, Serialize};
 use super::Span;
 
 /// `[node]`
+///
+/// A relative `import_dir` or `logs_dir` is below `data_dir`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeSection {
-    /// Name in the cluster, unique; empty = the host's name.
+    /// A unique name of up to 63 letters, digits, `-`, `_` or `.`. Empty means the host's name at
+    /// the first start. To change it later, replace the node.
     pub name: String,
     /// No name was given, so `name` is that of the host.
     #[serde(skip)]
     pub is_named_after_host: bool,
-    /// The directory for everything that this node stores.
+    /// The directory for everything that the node stores.
     pub data_dir: PathBuf,
-    /// The scheduler starts only programs below this directory; empty = none.
+    /// The only directory from which the scheduler, REST routes and password references start
+    /// programs. Empty means that no program starts.
     pub programs_dir: PathBuf,
-    /// Where admin statements read and write configuration files; a relative path is below `data_dir`.
+    /// Where admin statements read and write configuration files.
     pub import_dir: PathBuf,
-    /// Where the event, audit and slow logs are written; a relative path is below `data_dir`.
+    /// An existing directory for the query, audit and slow logs. Empty means `data_dir`.
     pub logs_dir: PathBuf,
-    /// Workers of the data plane; 0 = one per core.
+    /// Worker threads, at most 255. 0 means one per core.
     pub threads: usize,
-    /// The I/O driver of the workers.
+    /// `auto` takes `io_uring` from Linux 6.15 on, and otherwise `epoll`. `io_uring` needs Linux 6.1,
+    /// and the node does not start if the system refuses it.
     pub io: Io,
-    /// An idle worker gets this many clients before the next worker gets any; 0 spreads clients
+    /// How many new clients an idle worker gets before the next worker gets any. 0 spreads clients
     /// evenly.
     pub pack_clients: usize,
-    /// The node's rack or availability zone. Servers that a hostgroup lists under this name are
-    /// preferred.
+    /// The node's rack or availability zone. The node prefers the servers that a hostgroup lists
+    /// under this name.
     pub zone: String,
 }
 
-/// `[listen]`: `host:port`, several separated by `;` for the two traffic listeners; empty = not offered.
+/// `[listen]`
+///
+/// Each value is `ADDRESS:PORT`. An empty value turns the listener off, except for `peer`. `mysql`,
+/// `pgsql` and `mcp` also take host names, and several listeners separated by `;`. `mysql` and
+/// `pgsql` also take the path of a Unix socket.
+///
+/// The `*-interfaces` variables change the same listeners, as in `SET NODE id mysql-interfaces =
+/// …`. **The later change wins**, whether in the file or in the variable. The node warns at its
+/// start while a variable overrules the file, and `quorumsql run --reset-interfaces` returns to the
+/// file's values.
+///
+/// If the node cannot listen on an address of the file, it exits with code 1. For `mcp` and `web`,
+/// it starts and tries again every second. If the address is from `mysql-interfaces` or
+/// `pgsql-interfaces`, the node starts with the variable's other addresses, and raises
+/// `node_trouble`. **If none is left, it uses the file's value, which may be open to more
+/// networks.** `PROXYSQL RESUME` and `PROXYSQL RESTART` fail instead, and change nothing.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ListenSection {
-    /// MySQL clients. A new or edited value sets this node's `mysql-interfaces`.
+    /// MySQL clients (`mysql-interfaces`).
     pub mysql: String,
-    /// PostgreSQL clients. A new or edited value sets this node's `pgsql-interfaces`.
+    /// PostgreSQL clients (`pgsql-interfaces`).
     pub pgsql: String,
-    /// Admin, MySQL protocol.
+    /// The admin interface, MySQL protocol.
     pub admin_mysql: String,
-    /// Admin, PostgreSQL protocol.
+    /// The admin interface, PostgreSQL protocol.
     pub admin_pgsql: String,
-    /// Admin gRPC.
+    /// `quorumsql ctl` and gRPC.
     pub grpc: String,
-    /// Other nodes, mutual TLS.
+    /// The other nodes, with mutual TLS.
     pub peer: String,
-    /// Health and metrics.
+    /// Health checks and metrics.
     pub http: String,
-    /// MCP clients, while `mcp-enabled` is set; this node's `mcp-interfaces`.
+    /// The MCP server, while `mcp-enabled` is set (`mcp-interfaces`).
     pub mcp: String,
     /// The web console and REST, while `admin-web_enabled` is set.
     pub web: String,
-    /// Allows the admin listeners off loopback without TLS.
+    /// Outside loopback, the admin, gRPC and web listeners require TLS, and `/metrics` requires TLS
+    /// and an account. `true` lifts both requirements.
     pub allow_insecure: bool,
 }
 
 /// `[cluster]`
+///
+/// `init --advertise` and `join --advertise` add `advertise`, and put `peer` and `http` on all
+/// addresses unless the file sets them. If the advertised name has only IPv6 addresses, `peer` must
+/// listen on IPv6, as with `[::]:6035`; `--advertise` chooses that by itself.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClusterSection {
-    /// Address under which other nodes reach the peer listener; empty = `listen.peer`.
+    /// The `HOST` or `HOST:PORT` at which other nodes reach this node. Empty means the value of
+    /// `peer`, which must then not be `0.0.0.0`. The default port is that of `peer`. Only a cluster
+    /// of one node adopts a changed value; in a larger cluster, replace the node.
     pub advertise: String,
-    /// The advertised addresses of the nodes that form a cluster automatically, separated by `;`.
+    /// The advertised addresses of 3 to 9 nodes, this node included, separated by `;`. They form a
+    /// cluster without `init` and `join`. The default port is 6035.
     pub seeds: String,
-    /// The file with the secret that the seeds share.
+    /// Required with `seeds`: a file with their shared secret, one line of at least 32 random
+    /// characters.
     pub secret_file: PathBuf,
-    /// The file with the password of `admin` for the new cluster; empty for a random password.
+    /// With `seeds`, a file with the first password of `admin`. Empty means a generated password.
+    /// To change the password later, set `admin-admin_credentials`.
     pub admin_password_file: PathBuf,
 }
 
@@ -98,34 +129,42 @@ pub enum LogStore {
     Sqlite,
 }
 
-/// `[raft]`: must be equal on all nodes.
+/// `[raft]`
+///
+/// Use the same values on all nodes. With the defaults, an election starts after 0.9 to 1.2 s
+/// without a leader. For a cluster across continents, double `heartbeat`, `election_min` and
+/// `election_max`. Slow disks need no other timings: an election waits for their flushes, and at a
+/// second for each flush, changes resume after about 8 s.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RaftSection {
-    /// `sled` or `sqlite`.
+    /// The storage engine of the Raft log: `sled` or `sqlite`. A node does not start with a changed
+    /// value; replace the node instead.
     pub log_store: LogStore,
-    /// Interval of the leader's heartbeats.
+    /// The interval of the leader's heartbeats. No leader lasts unless a round trip between voters
+    /// is shorter.
     pub heartbeat: Span,
-    /// The shortest time that a follower waits, after the leader's lease ends, before it stands for
-    /// election.
+    /// The shortest wait for an election after the leader's lease expires; at least 1.5 heartbeats.
     pub election_min: Span,
-    /// The longest such wait, which is also the length of the leader's lease.
+    /// The longest such wait, and the lease; at least 3 heartbeats, and above `election_min`. If
+    /// you set only `election_min`, to 600 ms or more, this is twice that value, but at most
+    /// `storage_timeout`.
     pub election_max: Span,
-    /// The node suspends consensus while its disk takes longer than this to make the log or a commit
-    /// durable.
+    /// The longest disk flush before the node suspends its part in Raft; at least `election_max`.
     pub storage_timeout: Span,
 }
 
-/// `[tls]`: the paths of the operator's certificate and key; empty for the generated files under
-/// `data_dir/tls`.
+/// `[tls]`
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TlsSection {
-    /// The certificate that clients are shown.
+    /// The PEM certificate chain for [TLS](docs/configure/tls.md) on the client, admin and gRPC
+    /// ports. Empty means the generated `tls/server-cert.pem` in `data_dir`.
     pub server_cert: PathBuf,
-    /// The certificate's private key.
+    /// The certificate's private key. Empty means `tls/server-key.pem` in `data_dir`.
     pub server_key: PathBuf,
-    /// Further host names and IP addresses of the generated certificate, separated by `;`.
+    /// Further host names and IP addresses for the generated certificates of all nodes, separated
+    /// by `;`.
     pub extra_names: String,
 }
 
@@ -164,11 +203,13 @@ pub enum LogFormat {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogSection {
-    /// A level, or tracing directives such as `info,quorumsql_raft=debug`.
+    /// `off`, `error`, `warn`, `info`, `debug`, `trace`, or directives such as
+    /// `info,quorumsql_raft=debug`.
     pub level: String,
     /// `text` or `json`.
     pub format: LogFormat,
-    /// File to append to, reopened on SIGUSR1; empty = standard error.
+    /// The file to append to. Empty means standard error. SIGUSR1 or `PROXYSQL FLUSH LOGS` reopens
+    /// the file.
     pub file: PathBuf,
 }
 
@@ -176,15 +217,16 @@ pub struct LogSection {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OtelSection {
-    /// OTLP/gRPC endpoint such as `http://127.0.0.1:4317`; empty = that of the environment, if any.
+    /// An OpenTelemetry collector (OTLP over gRPC), such as `https://collector:4317`. Without this
+    /// key or `OTEL_EXPORTER_OTLP_ENDPOINT`, nothing is traced.
     pub endpoint: String,
     /// Samples one in this many statements that have no `traceparent`; 0 samples none.
     pub one_in: u32,
-    /// Slow statements without a `traceparent` are sampled too.
+    /// Also samples statements that exceed `*-long_query_time`.
     pub keep_slow: bool,
-    /// The most statements a second that get spans.
+    /// The most traced statements a second.
     pub max_per_second: u32,
-    /// Spans include the statements' literals.
+    /// Puts the statements' values into spans.
     pub literals: bool,
 }
 
@@ -201,14 +243,16 @@ impl Default for OtelSection {
 }
 
 /// `[drain]`
+///
+/// The three phases of a graceful shutdown.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DrainSection {
-    /// The time for load balancers to see `/readyz` fail, during which the node still serves.
+    /// The node still serves, while load balancers notice that `/readyz` fails.
     pub initial_wait: Span,
-    /// Time over which idle clients are closed.
+    /// Idle clients are disconnected gradually.
     pub idle_spread: Span,
-    /// Time for open transactions to end.
+    /// Open transactions may finish. Then all sessions are disconnected.
     pub transactions: Span,
 }
 

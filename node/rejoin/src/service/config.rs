@@ -1,4 +1,5 @@
-//! The service's configuration file.
+//! The agent's configuration file. The comments of the sections and their keys are the text of
+//! `docs/reference/node-file.md`.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -36,14 +37,25 @@ pub(super) enum Product {
     Mysql(MysqlSettings),
 }
 
+/// Keys outside a section
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ConfigFile {
+    /// This server's `host:port`, as in `*_servers`. The name must resolve to this host.
     server: String,
+    /// The server's data directory. The agent runs the server's programs as its owner, with that
+    /// user's supplementary groups.
     data_dir: PathBuf,
+    /// The agent's own directory, by default `/var/lib/quorumsql-rejoin/UNIT`. The server's user
+    /// must be able to enter it.
     state_dir: Option<PathBuf>,
+    /// The most MiB of discarded transactions that are kept, by default 1024.
     keep_mib: Option<u32>,
+    /// A command that replaces `systemctl`, as a list of words. It runs as root, so `pg_ctl` needs
+    /// `runuser -u postgres --` before it. On PostgreSQL, use a fast shutdown. **On MySQL and
+    /// MariaDB, it must be a `kill -9`.**
     stop: Option<Vec<String>>,
+    /// The corresponding command that starts the server.
     start: Option<Vec<String>>,
     cluster: ClusterSettings,
     postgresql: Option<PgsqlSettings>,
@@ -53,45 +65,55 @@ struct ConfigFile {
     rebuild: RebuildSettings,
 }
 
-/// `[cluster]`
+/// `[cluster]` of the agent
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClusterSettings {
-    /// The nodes' gRPC ports.
+    /// The nodes' health ports, or their gRPC ports.
     pub(super) nodes: Vec<String>,
+    /// A copy of a node's `tls/client-ca.pem`.
     pub(super) ca: Option<PathBuf>,
+    /// An account of `admin-stats_credentials`.
     pub(super) user: String,
+    /// The file with that account's password.
     pub(super) password_file: PathBuf,
 }
 
-/// `[postgresql]`: the arguments of `quorumsql rejoin`.
+/// `[postgresql]`
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PgsqlSettings {
+    /// The directory of the server's programs.
     pub(super) bindir: PathBuf,
+    /// The failover user.
     pub(super) user: String,
-    /// `None` uses the owner's `~/.pgpass`, or a `passfile` among the options.
+    /// The file with its password. Without this key, the owner's `~/.pgpass` or a `passfile` among
+    /// the options applies.
     pub(super) password_file: Option<PathBuf>,
+    /// The value of `failover_domains.replication_options`.
     #[serde(default)]
     pub(super) replication_options: String,
 }
 
-/// `[mariadb]` and `[mysql]`
+/// `[mariadb]` or `[mysql]`
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct MysqlSettings {
-    /// `@@log_bin_index`
+    /// The value of `@@log_bin_index`.
     pub(super) binlog_index: PathBuf,
+    /// The server's socket, by default `/run/mysqld/mysqld.sock`.
     #[serde(default = "default_socket")]
     pub(super) socket: String,
-    /// An account that needs no privilege.
+    /// A local account, which needs no privilege; by default `root`.
     #[serde(default = "default_user")]
     pub(super) user: String,
+    /// The file with that account's password.
     pub(super) password_file: Option<PathBuf>,
-    /// MariaDB's program, with any options that are in no option file.
+    /// MariaDB's program, with any options that are in no option file; by default
+    /// `["/usr/sbin/mariadbd"]`.
     #[serde(default = "default_program")]
     pub(super) mariadbd: Vec<String>,
-    /// MySQL's program, likewise.
+    /// The same for MySQL; by default `["/usr/sbin/mysqld"]`.
     #[serde(default = "default_mysqld")]
     pub(super) mysqld: Vec<String>,
 }
@@ -100,12 +122,17 @@ pub(super) struct MysqlSettings {
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct RebuildSettings {
-    /// Replaces `pg_basebackup` or the clone.
+    /// A command that replaces `pg_basebackup` or MySQL's clone, as a list of words. MariaDB needs
+    /// one.
     pub(super) command: Option<Vec<String>>,
-    /// The account on the donor of a clone.
+    /// MySQL: the account on the primary for the clone.
     pub(super) user: Option<String>,
+    /// The file with that account's password.
     pub(super) password_file: Option<PathBuf>,
+    /// MySQL: the CA of the primary's certificate. Without this key, the certificate is not
+    /// verified.
     pub(super) ca: Option<PathBuf>,
+    /// The most automatic rebuilds in 24 hours, by default 0.
     pub(super) automatic_per_day: u8,
 }
 

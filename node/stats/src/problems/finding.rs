@@ -21,51 +21,124 @@ words! {
 }
 
 words! {
-    /// The kind of a problem. The words are in metrics and alert rules.
+    /// The kind of a problem. The words are in metrics and alert rules, and the comments are the
+    /// text of `docs/reference/alerts.md`.
     Kind {
+        /// Critical. A failover domain has no usable primary, or no server of a user's default
+        /// hostgroup answers.
         NoWriter = "no_writer",
+        /// Critical. No server answers in another hostgroup that rules or statements need. Repair
+        /// or add a server.
         NoServer = "no_server",
+        /// Critical. The primary answers health checks, but no writes.
         WritesStalled = "writes_stalled",
+        /// Critical. A node has lost the leader, and refuses writes. Take it out of the load
+        /// balancer, and repair its network.
         NodeFenced = "node_fenced",
+        /// A domain has a [failover alert](#failover-alerts). Critical if writes wait or two
+        /// primaries serve.
         FailoverAlert = "failover_alert",
+        /// Info. The primary has changed in the last 10 minutes. Rewind or rebuild a failed primary
+        /// before it runs again.
         WriterChanged = "writer_changed",
+        /// Warning. For 7 s, a discovery source has failed, been empty or named unusable servers.
         DiscoveryFailing = "discovery_failing",
+        /// Warning. A server does not answer. Bring it back as a replica, or set `OFFLINE_HARD`.
         ServerDown = "server_down",
+        /// Warning. A server is kept out of use.
         ServerShunned = "server_shunned",
+        /// Info. An operator has set a server offline, quarantined it, or put it into maintenance
+        /// mode.
         ServerOffline = "server_offline",
+        /// Warning. A replica does not receive or does not apply changes. Read its status and its
+        /// log.
         ReplicaStopped = "replica_stopped",
+        /// Warning. The lag is above `max_replication_lag`, or above 10 s without that limit. Look
+        /// for large transactions, long queries or a slow disk. Give a deliberately delayed replica
+        /// a limit above its delay.
         ReplicaLagging = "replica_lagging",
+        /// Warning, or info if the servers have no positions. In the last minute, reads have needed
+        /// a replica whose [position proves nothing](docs/configure/read-write-split.md#positions).
         ReplicaUnproven = "replica_unproven",
+        /// Warning. Clients queue at a server's `max_connections` or at a limit of `pgsql_pools`.
+        /// Critical if the queue stands still or clients time out. Find the sessions in
+        /// `stats_*_connection_holders`, or raise the limit.
         PoolFull = "pool_full",
+        /// Warning. For 10 s, the node could not read the triggers, views and functions of a
+        /// running server. Connections are reset between clients, and writes may wait.
         CatalogUnread = "catalog_unread",
+        /// Warning. A server refuses a node's login. Critical at 3 refusals without a success.
         ServerLoginsRefused = "server_logins_refused",
+        /// Warning. Within the last hour, PostgreSQL has sent a warning at an account's latest
+        /// login, such as that its password will expire.
         ServerWarning = "server_warning",
+        /// Warning. A node has refused 3 logins, or one because of a connection limit. Critical at
+        /// 3 refusals because of a limit.
         LoginsRefused = "logins_refused",
+        /// Critical. A password's file or program gives no password.
         PasswordUnreadable = "password_unreadable",
+        /// Statements fail with [outage errors, or many are rejected](#classes-of-errors). Read the
+        /// errors in `stats_*_errors`.
         StatementsFailing = "statements_failing",
+        /// Warning. A circuit breaker refuses statements. Relieve the hostgroup that
+        /// `stats_workload_breakers` names.
         BreakerOpen = "breaker_open",
+        /// Warning. Logins to an MCP target fail.
         TargetFailing = "target_failing",
+        /// Warning. An embedding endpoint gives no usable vectors.
         EndpointFailing = "endpoint_failing",
+        /// Warning. The OAuth issuer's keys cannot be fetched.
         IssuerFailing = "issuer_failing",
+        /// Critical. A node finds no leader, so there is no failover and no change of the
+        /// configuration. [Bring a majority back](docs/operate/backup.md#lost-majority).
         NoQuorum = "no_quorum",
+        /// Warning. A node has been silent for 3 s.
         NodeLost = "node_lost",
+        /// Warning, or critical without a quorum. For 6 s, a node has not reached a server that
+        /// other nodes reach. Repair the node's network.
         NodeCutOff = "node_cut_off",
+        /// Critical. A node has left Raft, waits for its disk, was reverted to a snapshot, has
+        /// diverged tables or an invalid row, or cannot bind its `*-interfaces`.
         NodeTrouble = "node_trouble",
+        /// Critical. Two processes claim to be one member. Stop the clone.
         NodeCloned = "node_cloned",
+        /// Warning. For 10 s, a member has been behind the leader without advancing.
         NodeBehind = "node_behind",
+        /// Warning. For 10 s, a node's health checks have taken all the time of their thread. That
+        /// node counts no timeout against a server, so it misses a server that falls silent.
         ChecksBehind = "checks_behind",
+        /// Warning. The `name` or `advertise` in a node's configuration file differs from the
+        /// cluster's record, which stays in force. Undo the edit, or replace the node.
         BootstrapIgnored = "bootstrap_ignored",
+        /// Warning. A node has been starting, paused or draining for 10 s.
         NodeNotServing = "node_not_serving",
+        /// Warning. A node has a [local override](docs/operate/backup.md#local-overrides). Make the
+        /// change for the cluster, and drop the override.
         LocalOverride = "local_override",
+        /// Warning. The file of `quorumsql run FILE` was refused. Or one applied file was refused 3
+        /// times in a row, as when the Helm chart keeps trying a faulty `config`.
         ConfigRefused = "config_refused",
+        /// Info. The nodes run different builds.
         MixedBuilds = "mixed_builds",
+        /// Info. An upgrade of the nodes is not finalized.
         UpgradePending = "upgrade_pending",
+        /// Info. The cluster was restored with `--drill`.
         Drill = "drill",
+        /// Warning. A node's certificate, chain or CA has under 21 days left. Critical under a day.
+        /// The certificates of database servers and clients are not watched.
         CertificateExpiring = "certificate_expiring",
+        /// Warning. Changed TLS files cannot be used, so the node keeps the former ones. Correct
+        /// the files.
         CertificateRefused = "certificate_refused",
+        /// Warning. The data directory's disk has under 10 % and under 5 GiB free. Critical without
+        /// a free inode, or below the size of `state.db` plus 8 MiB.
         DiskLow = "disk_low",
+        /// Warning. The limit of open files is too low, or 85 % of it is used. Critical at 97 %.
+        /// Raise `LimitNOFILE`.
         DescriptorsLow = "descriptors_low",
+        /// Warning. A node's clock is over 2 s from the median.
         ClockSkew = "clock_skew",
+        /// Warning. The name of a server or member repeatedly fails to resolve.
         DnsFailing = "dns_failing",
     }
 }

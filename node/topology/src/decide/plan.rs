@@ -188,58 +188,150 @@ pub struct Alert {
 }
 
 words! {
-    /// The name of an alert.
+    /// The name of an alert that the leader raises. The comments are the text of
+    /// `docs/reference/alerts.md`.
     AlertKind {
+        /// **Writes wait**: no server is up and writable. Without automatic failover, promote a
+        /// replica.
         NoWritableServer = "no_writable_server",
+        /// Only some nodes reach the primary. Repair the network, or see
+        /// `failover_domains.partial_visibility`.
         WriterPartiallyVisible = "writer_partially_visible",
+        /// **Writes wait**: several servers are writable, and none is clearly the primary. Make all
+        /// but one read-only, or use `FAILOVER PROMOTE … FORCE`.
         AmbiguousWriter = "ambiguous_writer",
+        /// A second server is writable, and gets no traffic. Make it a replica.
         TwoWritable = "two_writable",
+        /// Two parts of a Galera cluster or replication group claim to be primary. Stop the wrong
+        /// part.
         TwoComponents = "two_components",
+        /// Two PostgreSQL primaries run on different timelines. Stop the quarantined server, and
+        /// look there for lost rows.
         SplitBrainDatabase = "split_brain_database",
+        /// A former PostgreSQL primary runs on its old timeline, and gets no traffic. Make it a
+        /// replica.
         StaleTimeline = "stale_timeline",
+        /// **Writes wait**: the promoted server lacks transactions. Apply them, or accept the loss
+        /// with `FAILOVER PROMOTE … FORCE`.
         StaleData = "stale_data",
+        /// A server has not been seen to follow the primary, and is quarantined. If the alert
+        /// stays, repair replication.
         Diverged = "diverged",
+        /// A server has another system identifier, state UUID or group name. Correct its row. If
+        /// you have rebuilt the database, run `FAILOVER ACCEPT IDENTITY HOSTGROUP n`.
         WrongCluster = "wrong_cluster",
+        /// A secondary of a replication group is writable. Set `super_read_only`.
         Inconsistent = "inconsistent",
+        /// The only member that can take writes is desynced or behind. Bring another member back.
         LastResort = "last_resort",
+        /// The primary serves the reads. Bring a replica back.
         ReadersEmpty = "readers_empty",
+        /// A member of the group has no row. Add the row.
         UnknownMember = "unknown_member",
-        /// The server answers, but the monitor cannot read its state.
+        /// A server refuses the monitor's login or a part of a check. Check the monitor's password
+        /// and grants.
         UpUnknown = "up_unknown",
+        /// A server has been starting for a minute. Read its log.
         Starting = "starting",
+        /// An operator has stopped automatic role changes. `FAILOVER UNFREEZE` resumes them.
         Frozen = "frozen",
+        /// Primaries have failed too often, so **the next one is not replaced**. Find the cause.
+        /// The block ends with `failover-openings_window_ms`, or with `FAILOVER ACK HOSTGROUP n`.
         Blocked = "blocked",
+        /// **Writes wait** for a replica's confirmation. Check the synchronous replicas.
         AcksMissing = "acks_missing",
+        /// **Writes wait or fail**, because the primary's disk is full. Make room.
         StorageFull = "storage_full",
+        /// **Writes wait**: the primary answers health checks, but no write for
+        /// `failover-write_stall_ms`. If only one write waits on a node, the alert takes 12 times
+        /// as long. Check the primary's locks, synchronous replicas and disk. With automatic
+        /// failover, the alert names the switchover that moves the primary.
         Stalled = "stalled",
-        /// The writer of a managed domain shows that it does not flush a log.
+        /// **Writes wait**: the primary has not flushed a log for 5 s. Automatic failover replaces
+        /// it after 30 s. Check its storage, or run the switchover that the alert names.
         StorageHung = "storage_hung",
-        /// Nodes reach different machines under one name.
+        /// **Writes wait** on the nodes where the primary's name leads to another machine. Make the
+        /// name resolve alike everywhere.
         SeveralMachines = "several_machines",
-        /// No node reaches a server that is not the writer.
+        /// No node has reached a replica for 3 s. Bring it back read-only, or fix or delete its
+        /// row. `OFFLINE_HARD` and maintenance mode silence the alert.
         ReplicaDown = "replica_down",
+        /// A replica has not replicated for 3 s. Repair replication, or leave its channel out of
+        /// `mysql-monitor_replication_channels`.
         ReplicaStopped = "replica_stopped",
-        /// A server of a managed domain lacks a grant or a setting.
+        /// Automatic failover lacks a grant, a setting or enough servers. Run `FAILOVER PREPARE`.
         Unprepared = "unprepared",
-        /// The writer of a managed domain could not be replaced now.
+        /// A promotion would be refused, or no replica confirms and **commits may wait**. Bring
+        /// back the named replica, or quarantine it if it is gone for good. The alert also names a
+        /// running copy of a replica, which you must stop, and a restored primary, which you must
+        /// adopt.
         Unprotected = "unprotected",
-        /// The rehearsal of a failover has found a problem that no other alert names.
+        /// The readiness check has found an obstacle to the next failover. Apply the alert's
+        /// remedy.
         FailoverAtRisk = "failover_at_risk",
+        /// **Writes wait**: no replica provably has every acknowledged write. Bring back the named
+        /// server.
         PromotionRefused = "promotion_refused",
+        /// **Writes wait**: a step of a promotion is slow. Apply the alert's remedy.
         PromotionWaits = "promotion_waits",
+        /// A former primary does not replicate. Rejoin or rebuild it.
         NeedsRejoin = "needs_rejoin",
-        /// The executor has repeated an operation without effect.
+        /// The cluster has repeated an operation without effect, or has given a replica its former
+        /// settings back. It now pauses for 30 s to 5 minutes, or for 5 s while commits wait. Fix
+        /// the named cause. `FAILOVER ACK HOSTGROUP n` tries again at once.
         Ineffective = "ineffective",
-        /// Despite `confirm_from`, the loss of the writer's zone would stop writes.
+        /// The loss of the primary's zone would stop writes. Bring back or add replicas in other
+        /// zones.
         ZoneAtRisk = "zone_at_risk",
-        /// The other side of a cutover has stopped following the writer.
+        /// The other side of a cutover has stopped replicating from the primary, so a cutover would
+        /// be refused. Its slots may keep WAL on the primary. Repair the subscription, or clean
+        /// that side up.
         FollowerBroken = "follower_broken",
-        /// A restored or forced cluster is still looking for another cluster's executor.
+        /// The cluster waits 20 s to see whether another cluster manages the servers.
         Watching = "watching",
-        /// This cluster leaves the servers of a managed domain alone.
+        /// Another cluster manages the servers, or too few answer to rule that out, so **this
+        /// cluster replaces no primary**. Stop one cluster, bring the servers back, or run
+        /// `FAILOVER TAKE OVER HOSTGROUP n`.
         NotManaging = "not_managing",
-        /// This cluster manages the domain, and another cluster is set to manage some of its servers too.
+        /// Another cluster watches this domain's servers, or manages some of them. Stop that
+        /// cluster, or delete the wrong rows.
         OtherCluster = "other_cluster",
+    }
+}
+
+words! {
+    /// The name of an alert that the status of a domain adds to the leader's. The comments are the
+    /// text of `docs/reference/alerts.md`.
+    StatusAlert {
+        /// No leader answers this node. [Restore the quorum](docs/operate/backup.md#lost-majority).
+        NoHolder = "no_holder",
+        /// This node refuses writes until a leader answers it again.
+        Fenced = "fenced",
+        /// This node refuses `strong` reads, because neither a leader nor the servers confirm its
+        /// primary. Send the clients to another node, and repair the network.
+        WriterUnproven = "writer_unproven",
+        /// This node writes to a server that an operator has named. Wait for the quorum.
+        LocalOverride = "local_override",
+        /// After a restore or `force-new-cluster`, the old cluster's primary is unconfirmed. If the
+        /// alert stays, look for a freeze, or [replace a dead
+        /// primary](docs/operate/backup.md#if-the-primary-is-lost-too).
+        Undecided = "undecided",
+        /// A restore or `force-new-cluster` has found a cutover under way, and does not continue
+        /// it. **Both sides may be closed.** Find the side with the newest writes, and run the
+        /// alert's SQL only there. If that side is quarantined, delete the other side's rows and
+        /// run `FAILOVER ACCEPT IDENTITY HOSTGROUP n`. Then run `FAILOVER ACK HOSTGROUP n`.
+        CutoverAbandoned = "cutover_abandoned",
+        /// A server is being rebuilt.
+        Rebuild = "rebuild",
+        /// A rebuild has failed. Fix the named cause; the agent then tries again.
+        RebuildStopped = "rebuild_stopped",
+        /// A server is in maintenance mode. `FAILOVER END DOWNTIME` ends it.
+        Downtime = "downtime",
+        /// An operator has quarantined a server. `FAILOVER RELEASE` ends that.
+        Quarantined = "quarantined",
+        /// Automatic decisions are off. Check `failover_domains.active`, `failover-enabled` and
+        /// `*-monitor_enabled`.
+        Inactive = "inactive",
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorumsql_proto::admin::Alert;
-use quorumsql_topology::decide::{ACCEPT_IDENTITY, AlertKind};
+use quorumsql_topology::decide::{ACCEPT_IDENTITY, AlertKind, StatusAlert};
 use quorumsql_topology::{DomainId, DomainKind, Reason};
 
 use super::acks;
@@ -81,7 +81,7 @@ fn fence(seen: &Observations, domain: &DomainState) -> Option<Finding> {
 
 fn unproven(seen: &Observations, domain: &DomainState) -> Option<Finding> {
     domain.is_unproven.then(|| Finding {
-        name: "writer_unproven".into(),
+        name: StatusAlert::WriterUnproven.to_string(),
         summary: format!(
             "{} has an unproven writer on some nodes: they refuse its strong reads.",
             subject(domain.id)
@@ -138,7 +138,7 @@ fn writer_change(seen: &Observations, domain: &DomainState) -> Option<Finding> {
 
 fn undecided(domain: &DomainState) -> Option<Finding> {
     domain.is_undecided.then(|| Finding {
-        name: "undecided".into(),
+        name: StatusAlert::Undecided.to_string(),
         summary: format!(
             "{} has no confirmed writer since the restore.",
             subject(domain.id)
@@ -163,22 +163,22 @@ fn alert(
     let known = name.parse().ok();
     let (severity, harm, usual_action) = match known {
         Some(kind) => judge(kind)?,
-        None if name == "inactive" => (
+        None if name == StatusAlert::Inactive.as_str() => (
             Info,
             "has automatic failover turned off",
             "Turn it on, unless that is intended.",
         ),
-        None if name == "rebuild" => (
+        None if name == StatusAlert::Rebuild.as_str() => (
             Info,
             "has an order to rebuild a server",
             "SHOW FAILOVER STATUS {hostgroup} has the progress.",
         ),
-        None if name == "rebuild_stopped" => (
+        None if name == StatusAlert::RebuildStopped.as_str() => (
             Warning,
             "has a server whose rebuild has stopped",
             "Mend the named cause. The log of the service on that host has the details.",
         ),
-        None if name == "cutover_abandoned" => (
+        None if name == StatusAlert::CutoverAbandoned.as_str() => (
             Warning,
             "was restored in the middle of a cutover: its databases may be closed",
             "SHOW FAILOVER STATUS {hostgroup} has the steps.",
