@@ -1,4 +1,4 @@
-//! `quorumsql-chaos run` with every scenario in its short form, and the commands of chaos/README.md.
+//! `quorumsql-chaos run` with every scenario in its short form, and `partition-by-hand.sh`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -11,7 +11,7 @@ use quorumsql_harness::wait::wait_for;
 use quorumsql_harness::{admin, depth, own_file};
 use tempfile::TempDir;
 
-const README: &str = include_str!("../README.md");
+const BY_HAND: &str = include_str!("../partition-by-hand.sh");
 /// Longer than `soak`, which adds the filling of the Raft log to its hour. The run's own limits are shorter.
 const LIMIT: Duration = Duration::from_secs(105 * 60);
 
@@ -283,7 +283,8 @@ fn every_scenario_is_tested_and_documented() {
     let help = run(&[program().as_str(), "run", "--help"]);
     let scenarios: BTreeSet<&str> = help
         .lines()
-        .filter_map(|line| line.trim().strip_prefix("- ")?.split(':').next())
+        .filter_map(|line| line.trim().strip_prefix("- ")?.split_once(": "))
+        .map(|(scenario, _description)| scenario)
         .collect();
     assert_eq!(
         scenarios,
@@ -293,9 +294,6 @@ fn every_scenario_is_tested_and_documented() {
             .chain([ALONE])
             .collect()
     );
-    for scenario in scenarios {
-        assert!(README.contains(&format!("`{scenario}`")), "{scenario}");
-    }
 }
 
 #[test]
@@ -324,12 +322,7 @@ fn a_lost_write_ends_the_run_with_1() {
 }
 
 #[test]
-fn the_commands_of_the_readme_work() {
-    let script: String = README
-        .split("```sh\n")
-        .skip(1)
-        .filter_map(|block| block.split("```").next())
-        .collect();
+fn the_partition_by_hand_works() {
     let _turn = TURN.lock();
     let programs = TempDir::new().unwrap();
     let grpcurl = std::env::var("QUORUMSQL_GRPCURL")
@@ -353,7 +346,7 @@ fn the_commands_of_the_readme_work() {
             "-ec",
         ])
         .arg(format!(
-            "exec 2>&1; ip link set lo up; PATH={}:$PATH\n{script}",
+            "exec 2>&1; ip link set lo up; PATH={}:$PATH\n{BY_HAND}",
             programs.path().display()
         ))
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))

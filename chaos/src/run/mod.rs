@@ -1,6 +1,13 @@
-//! `quorumsql-chaos run` (chaos/README.md): `scenario` turns a seed into steps, and `driver` plays
+//! `quorumsql-chaos run`: `scenario` turns a seed into steps, and `driver` plays
 //! the steps against a `cluster` while `workloads` record a `history`. `invariants` check the
 //! history, and `report` shows the result.
+//!
+//! Elections and gaps between writes are reported, but not judged. So that leaks show, only
+//! `kill-all` restarts node 1, and that scenario runs first.
+//!
+//! Not tested here: loss of power, since the disks are in memory (see `raft/src/tests/crash`), and
+//! failing databases (see `promotion`). Timeouts towards the databases are raised to a minute, and
+//! clock jumps leave the monotonic clock alone.
 
 mod cluster;
 mod control;

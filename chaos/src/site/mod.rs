@@ -1,4 +1,4 @@
-//! A site like a user's: three nodes, three database hosts and a spare host (chaos/README.md).
+//! A site like a user's: three nodes, three database hosts and a spare host.
 //!
 //! What a DBA would type on a host is a shell function in `scripts`, which [`Host::run`] calls.
 //! Every product has the same functions. The site knows no scenario.

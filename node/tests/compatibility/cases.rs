@@ -35,7 +35,7 @@ pub(crate) struct Case {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, from = "Written")]
 pub(crate) struct Step {
-    /// The kind of step; `drivers/README.md` lists the kinds.
+    /// The kind of step; the header of `driver.rs` lists the kinds.
     #[serde(rename = "do")]
     pub(crate) kind: String,
     /// The statement.

@@ -1,4 +1,29 @@
 //! Runs one driver directly and through the node, and compares the outputs.
+//!
+//! A driver that is not in Rust is a program, called as `PROGRAM HOST PORT USER PASSWORD DATABASE
+//! CASES`. It opens two clients, A and B, and runs each case of the file CASES on A and then on B.
+//! After a case with `pins`, the client connects anew. The program prints one JSON object on each
+//! line:
+//!
+//! - After each connect, `{"login": "A", …}` with what the driver tells of the server.
+//! - After each case, `{"case": NAME, "client": "A", "steps": [[RESULT, …], …]}`. A result is
+//!   `{"error": …}`, or all that the driver tells: columns, rows, affected rows, insert id,
+//!   warnings and notices. Any notation will do, since a driver is compared only with itself. A
+//!   value of over 1,000 characters is printed as its length and its digest.
+//!
+//! | `do` | meaning |
+//! |---|---|
+//! | `query` | `sql` without parameters, by the text protocol (simple query) where the driver has it; all results |
+//! | `prepare` | `sql` prepared once, run with each of `sets`; a parameter is `[TYPE, VALUE]`, bytes are in hex |
+//! | `fetch` | `sql` through a server-side cursor, `size` rows at a time |
+//! | `copy_in`, `copy_out` | COPY with `data`, COPY to the client |
+//! | `pipeline` | `[[sql, parameters], …]` sent at once |
+//! | `ping`, `reset`, `change_user` | that command of the MySQL protocol |
+//! | `keep`, `run`, `forget` | `sql` prepared and kept as `name`; run with each of `sets`; closed |
+//! | `long_data` | as `prepare`, texts and bytes by `COM_STMT_SEND_LONG_DATA` in pieces of `size` |
+//! | `init_db`, `field_list`, `set_option` | that command of the MySQL protocol, with `sql` or `size` as its argument |
+//! | `flush` | as `pipeline`, with a Flush behind each statement and one Sync at the end |
+//! | `partial` | as `pipeline`, its first half sent byte by byte |
 
 use std::io::Write as _;
 use std::process::Command;
@@ -27,7 +52,7 @@ pub(crate) struct Driver {
 
 /// How a driver is run.
 pub(crate) enum Program {
-    /// A program that follows `drivers/README.md`, with the first arguments.
+    /// A program that follows this module's header, with the first arguments.
     Process(Vec<String>),
     /// Rust, in this process.
     Here(InProcess),

@@ -1,6 +1,10 @@
 //! Monitor and failover on real databases behind clusters of real nodes.
 //!
 //! Servers take long to start, so one test often runs several cases, each a function.
+//!
+//! Tests that move a writer under faults end with `history`, which checks that all nodes had the
+//! same writer at each log index. With a `ledger`, a client on each node writes all the time, and
+//! every acknowledged row must exist.
 
 mod addresses;
 #[path = "../cluster/support.rs"]

@@ -69,7 +69,8 @@ impl<'a> Cluster<'a> {
     pub(crate) fn try_run(&self, host: &str, commands: &str) -> Result<(), String> {
         // The variables stand for the passwords that the reader types at prompts.
         let script = format!(
-            "export QUORUMSQL_APP_PASSWORD={PASSWORD} PGPASSWORD={PASSWORD}; cd {HOME}\n{commands}"
+            "export QUORUMSQL_APP_PASSWORD={PASSWORD} QUORUMSQL_DBA_PASSWORD={PASSWORD} \
+             PGPASSWORD={PASSWORD}; cd {HOME}\n{commands}"
         );
         match self.nodes.get(host) {
             Some(systemd) => systemd.try_run(self.workspace, &script),
@@ -107,13 +108,7 @@ impl<'a> Cluster<'a> {
         self.run_block(install);
         once_installed();
         for block in rest {
-            if block.lines().next().expect("a line").ends_with("twice") {
-                for node in &NODES[1..] {
-                    self.run("node1", &format!("{{ {block} }} > {node}.token"));
-                }
-            } else {
-                self.run_block(&block.replace("TOKEN", "$(cat $HOSTNAME.token)"));
-            }
+            self.run_block(&hosts::with_token_files(block));
         }
     }
 }
@@ -128,7 +123,7 @@ pub(crate) fn blocks_after(page: &str, heading: &str) -> Vec<String> {
     bodies.map(String::from).collect()
 }
 
-/// The page's blocks, which must have ten commands, one on each line.
+/// The page's blocks up to its part for MySQL, which must have ten commands, one on each line.
 fn ten_commands() -> Vec<String> {
     let blocks = blocks_after("docs/start/three-nodes.md", "\n## Install\n");
     let commands: Vec<_> = blocks.iter().flat_map(|it| it.lines().skip(1)).collect();

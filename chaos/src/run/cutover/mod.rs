@@ -1,8 +1,17 @@
-//! `quorumsql-chaos cutover` (chaos/README.md): a [site](crate::site) goes from PostgreSQL 15 to 18
+//! `quorumsql-chaos cutover`: a [site](crate::site) goes from PostgreSQL 15 to 18
 //! and back, again and again, while clients keep a ledger of writes.
 //!
 //! A `trial` is a cutover with a fault, which strikes while a `brake` keeps the cutover in one step.
 //! The `checks` follow each trial.
+//!
+//! - The source is never open once the target has been.
+//! - Both sides get every acknowledged write, and no number of a sequence is drawn twice.
+//! - The command's answer is true, or says that the outcome is unknown.
+//! - Clients of untouched nodes get no error, unless the writer was killed.
+//! - One side ends protected and the other closed, and no unused slot is left.
+//!
+//! A trial has one fault. The timeouts of the executor and the drain are 15 s, and the monitor's 20
+//! s.
 
 mod brake;
 mod checks;

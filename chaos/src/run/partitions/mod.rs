@@ -1,5 +1,13 @@
-//! `quorumsql-chaos partitions` (chaos/README.md) cuts whole hosts apart, each with its node, its
+//! `quorumsql-chaos partitions` cuts whole hosts apart, each with its node, its
 //! server and its `clients`. A `round` plays one of the `faults`, and checks the invariants.
+//!
+//! - No `strong` read on any host lacks the last write that was acknowledged on any host.
+//! - A host that reaches a majority and the primary, or its successor, serves again within 45 s.
+//! - After the fault, the primary has every acknowledged write.
+//! - Within two minutes, all clients are served, a failover would work, and no alert is left.
+//!
+//! A round has one fault. The disks are in memory, so `power-off` loses no file's end, and all
+//! hosts still reach PostgreSQL's archive.
 
 mod clients;
 mod faults;

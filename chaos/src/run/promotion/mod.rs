@@ -1,8 +1,21 @@
-//! `quorumsql-chaos promotion` (chaos/README.md): a list of `actions` is played on a
+//! `quorumsql-chaos promotion`: a list of `actions` is played on a
 //! [site](crate::site) while clients keep a ledger of writes.
 //!
 //! An action is one of a DBA's `procedures`, or a round of `faults` beside `reports`. The `checks`
 //! follow each action, and the operator does only what the printed `remedies` say.
+//!
+//! After each action:
+//!
+//! - Writes resume through every node, and the writer has every acknowledged write.
+//! - The consumer of the logical slot has exactly the writer's rows.
+//! - Both replicas are synchronous again, a failover would work, and no alert is left.
+//! - For 6 s, the domain's history gets no entry and no statement changes a server.
+//!
+//! At the end, the first backup and the archive must restore to the whole ledger. To add an action,
+//! write its commands as a function in `site/scripts`, and name it in `actions`.
+//!
+//! Not tested: loss of power, since the disks are in memory; systemd, for which a script stands in;
+//! and TLS of clients and agents. The monitor's timeouts are 1.5 s.
 
 mod actions;
 mod checks;

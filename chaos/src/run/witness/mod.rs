@@ -1,6 +1,15 @@
-//! `quorumsql-chaos witness` (chaos/README.md) asks whether an application would have been better off
+//! `quorumsql-chaos witness` asks whether an application would have been better off
 //! without the nodes. Its `clients` do the same work through each node and directly on the primary,
 //! during the `faults` of an ordinary year. The `verdict` compares them.
+//!
+//! - No harm: a client of a running node gets no error, and waits less than 20 s, while its witness
+//!   works. The writer does not move.
+//! - Healing: within two minutes of a fault's end, writes, changes and a failover work.
+//! - Truth: the status names a problem within 10 s of a client's error, and none after healing.
+//! - The next primary has every acknowledged write.
+//!
+//! All variables keep their defaults, except that the guard against flapping is off. Each node has
+//! one worker, and two faults of the same node, replica or account are never combined.
 
 mod accounts;
 mod clients;

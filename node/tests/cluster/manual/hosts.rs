@@ -38,6 +38,17 @@ pub(super) fn named_in(line: &str) -> Vec<&'static str> {
     named
 }
 
+/// `commands`, changed to pass the join tokens that the reader copies by hand through files in the
+/// hosts' shared directory. On a node that has run before, `init` prints no token.
+pub(super) fn with_token_files(commands: &str) -> String {
+    let create_tokens = "quorumsql token create > node3.token
+        [ -s node2.token ] || quorumsql token create > node2.token";
+    commands
+        .replace("--advertise node1", "--advertise node1 > node2.token")
+        .replace("quorumsql token create", create_tokens)
+        .replace("TOKEN", "$(cat $HOSTNAME.token)")
+}
+
 pub(super) struct Hosts<'a> {
     workspace: &'a Workspace,
     /// For each of [`HOSTS`], a process that keeps the host's namespaces alive.

@@ -1,6 +1,6 @@
 //! Runs the commands of the manual exactly as printed.
 //!
-//! Blocks fenced `sh` and `sql` are run; `console` and `text` are not. [`STEP_BY_STEP`] runs on
+//! Blocks fenced `sh` and `sql` are run; `console` and `text` are not. [`THREE_NODES`] runs on
 //! separate hosts, and every page that is not for the package against a demo of its own.
 
 mod hosts;
@@ -24,7 +24,7 @@ use self::hosts::Hosts;
 use self::pages::{Page, RUNBOOKS, repository};
 use crate::sandbox::sandboxed;
 
-const STEP_BY_STEP: &str = "docs/start/step-by-step.md";
+const THREE_NODES: &str = "docs/start/three-nodes.md";
 
 const LIMIT: Duration = Duration::from_secs(200);
 
@@ -49,9 +49,40 @@ until grep -qx ready demo.log; do kill -0 $!; sleep 0.1; done; set -x";
 /// On a busy machine, a debug build needs more than the default of 5 s for a large change.
 const ALLOW_SLOW_CHANGES: &str =
     "quorumsql ctl sql -e 'SET admin-write_timeout_ms = 60000; LOAD ADMIN VARIABLES TO RUNTIME'";
-const CHECK_FIRST_CONFIGURATION: &str = r#"until curl -sf http://127.0.0.1:6070/readyz; do sleep 0.2; done
-[ "$(mariadb -h 127.0.0.1 -P 6033 -uapp -papp-password -Ne 'SELECT @@server_id FOR UPDATE')" = 1 ]
-[ "$(PGPASSWORD=app-password psql -h 127.0.0.1 -p 6133 -U app -d postgres -Atc 'SELECT 42')" = 42 ]"#;
+
+/// Stands in for the package and systemd, with which `node/tests/package` forms the same cluster.
+const WITHOUT_PACKAGE: &str = "apt-get() { :; }
+systemctl() {
+    setsid -f quorumsql run 2>/var/log/quorumsql/quorumsql.log
+    until curl -sf http://127.0.0.1:6070/readyz; do sleep 0.2; done
+}";
+/// The passwords that the reader types at prompts. The monitor gets that of the example files.
+const PASSWORDS: &str = "export QUORUMSQL_APP_PASSWORD=app-password PGPASSWORD=app-password \
+    QUORUMSQL_DBA_PASSWORD=dba-password QUORUMSQL_MONITOR_PASSWORD=monitor";
+/// Where the package has the files of `deploy/three-nodes`.
+const EXAMPLES: &str = "/usr/share/quorumsql/examples";
+/// Forms a cluster on one host from the example files.
+const USE_EXAMPLES: &str = r#"cd deploy/three-nodes
+start() {
+    setsid -f quorumsql run --config node$1.toml
+    until curl -sf http://127.0.0.$1:6070/readyz; do sleep 0.2; done
+}
+quorumsql init --config node1.toml
+start 1
+password=$(cat /var/lib/quorumsql/node1/admin-password)
+sed "s/'127.0.0.1', 13306/'db1', 3306/; s/'127.0.0.1', 13307/'db2', 3306/" first-config.sql |
+    mariadb -h 127.0.0.1 -P 6032 -uadmin -p"$password"
+sed "s/'127.0.0.1', 15432/'db1', 5432/; s/'127.0.0.1', 15433/'db2', 5432/" first-config-pgsql.sql |
+    PGPASSWORD=$password psql -h 127.0.0.1 -p 6132 -U admin -d admin -v ON_ERROR_STOP=1
+for n in 2 3; do
+    quorumsql join --config node$n.toml --peer 127.0.0.1 --token "$(quorumsql token create --config node1.toml)"
+    start $n
+done
+haproxy -D -f haproxy.cfg"#;
+/// Queries both primaries through the load balancer on the same host.
+const CHECK_LOAD_BALANCER: &str = r#"
+[ "$(mariadb -h 127.0.0.1 -P 3306 -uapp -papp-password -Ne 'SELECT @@server_id FOR UPDATE')" = 1 ]
+[ "$(PGPASSWORD=app-password psql -h 127.0.0.1 -p 5432 -U app -d postgres -Atc 'SELECT 42')" = 42 ]"#;
 
 /// A working directory like a checkout, with the programs that the manual uses on the PATH.
 struct Workspace(TempDir);
@@ -106,24 +137,40 @@ impl Workspace {
 /// on no variable or function. The hosts share the working directory, which stands in for copying
 /// files.
 #[test]
-fn step_by_step_works_as_printed_on_separate_hosts() {
+fn three_nodes_and_the_example_files_work_on_separate_hosts() {
     sandboxed(|| {
         let ([source, replica], primary) = (MariaDb::replicated(), Postgres::start(&[]));
-        let _created = source.root("CREATE USER app@'%' IDENTIFIED BY 'app-password'");
-        let _created = primary.root("postgres", "CREATE ROLE app LOGIN PASSWORD 'app-password'");
+        let _created = source.root(
+            "CREATE USER app@'%' IDENTIFIED BY 'app-password'; \
+             GRANT ALL ON *.* TO dba@'%' IDENTIFIED BY 'dba-password' WITH GRANT OPTION",
+        );
+        for server in [&source, &replica] {
+            let _dropped = server.root("SET sql_log_bin = 0; DROP USER monitor@'%'");
+        }
+        let _created = primary.root(
+            "postgres",
+            "DROP ROLE monitor; ALTER ROLE postgres PASSWORD 'dba-password'; \
+             CREATE ROLE app LOGIN PASSWORD 'app-password'",
+        );
         replica.catch_up(&source);
         let standby = primary.standby();
 
         let workspace = Workspace::new();
         let databases = [(source.port, primary.port), (replica.port, standby.port)];
         let hosts = Hosts::start(&workspace, databases);
-        for block in Page::read(STEP_BY_STEP).blocks() {
-            let script = block.script(r#""$(cat /etc/quorumsql/admin-password)""#);
+        for block in Page::read(THREE_NODES).blocks() {
+            let commands = block
+                .script("admin")
+                .replace(EXAMPLES, "deploy/three-nodes");
+            let commands = hosts::with_token_files(&commands);
+            let script = format!("{WITHOUT_PACKAGE}\n{PASSWORDS}\n{commands}");
             for host in hosts::named_in(block.first_line()) {
-                hosts.run(host, STEP_BY_STEP, &script);
+                hosts.run(host, THREE_NODES, &script);
             }
         }
-        hosts.run("node3", "the final check", CHECK_FIRST_CONFIGURATION);
+        hosts.run("lb", THREE_NODES, CHECK_LOAD_BALANCER);
+        let examples = format!("{USE_EXAMPLES}{CHECK_LOAD_BALANCER}");
+        hosts.run("laptop", "the example files", &examples);
     });
 }
 
@@ -152,12 +199,9 @@ fn run_against_demo(page: &Page) -> Result<(), String> {
 #[test]
 fn all_other_pages_work_as_printed_against_the_demo() {
     let mut pages = Page::all();
-    pages.retain(|page| page.name != STEP_BY_STEP);
-    // chaos/tests/scenarios.rs runs the commands of this page.
-    pages.retain(|page| page.name != "chaos/README.md");
+    pages.retain(|page| page.name != THREE_NODES);
     // node/tests/package/runbooks.rs runs the runbooks, under systemd.
     pages.retain(|page| RUNBOOKS.iter().all(|(name, _)| page.name != *name));
-    pages.retain(|page| page.name != "docs/start/three-nodes.md");
     // node/tests/failover/cutover/manual.rs runs these pages, on real servers.
     pages.retain(|page| !page.name.starts_with("docs/operate/database-upgrade"));
     pages.retain(|page| !page.blocks().is_empty());

@@ -1,4 +1,4 @@
-// Drivers of the corpus in Go; see ../README.md. The first argument names the driver: go-sql-driver or pgx.
+// Drivers of the corpus in Go; see ../../driver.rs. The first argument names the driver: go-sql-driver or pgx.
 package main
 
 import (

@@ -29,7 +29,7 @@ import java.util.Map;
 import org.postgresql.PGConnection;
 import org.postgresql.util.PSQLException;
 
-/** JDBC drivers of the corpus; see ../README.md. The first argument is the URL scheme: mysql or postgresql. */
+/** JDBC drivers of the corpus; see ../../driver.rs. The first argument is the URL scheme: mysql or postgresql. */
 public final class Corpus {
     private static final Gson GSON = new GsonBuilder().serializeNulls().disableHtmlEscaping().create();
     private static String[] arguments;

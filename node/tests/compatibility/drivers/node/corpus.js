@@ -1,4 +1,4 @@
-// Takes the two clients of a driver through the cases; see ../README.md.
+// Takes the two clients of a driver through the cases; see ../../driver.rs.
 const crypto = require('crypto');
 const fs = require('fs');
 

@@ -1,4 +1,4 @@
-"""Takes the two clients of a driver through the cases; see ../README.md."""
+"""Takes the two clients of a driver through the cases; see ../../driver.rs."""
 import hashlib
 import json
 import sys
