@@ -173,12 +173,29 @@ pub fn run(
     }
     let declared = declared_kinds(&statement);
     let names: Vec<String> = statement.column_names().map(str::to_owned).collect();
+    // SQLite holds all values of a row at once, before `read_rows` can count the first.
+    let share = i32::try_from(MAX_RESULT_BYTES / names.len()).unwrap_or(i32::MAX);
+    let usual = connection.limit(Limit::SQLITE_LIMIT_LENGTH)?;
+    connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, usual.min(share))?;
+    let rows = read_rows(&mut statement);
+    connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, usual)?;
+    let rows = rows?;
+    let columns = columns(names, &declared, rows.first(), types);
+    Ok(StatementResult::Rows(Rows {
+        columns,
+        rows,
+        notices: Vec::new(),
+    }))
+}
+
+fn read_rows(statement: &mut Statement<'_>) -> Result<Vec<Vec<Value>>, EngineError> {
+    let width = statement.column_count();
     let mut rows = Vec::new();
     let mut size = 0;
     let mut cursor = statement.raw_query();
     while let Some(row) = cursor.next()? {
-        let mut values = Vec::with_capacity(names.len());
-        for at in 0..names.len() {
+        let mut values = Vec::with_capacity(width);
+        for at in 0..width {
             let value: Value = row.get(at)?;
             size += value_size(&value);
             if size > MAX_RESULT_BYTES {
@@ -189,12 +206,7 @@ pub fn run(
         size += ROW_BYTES;
         rows.push(values);
     }
-    let columns = columns(names, &declared, rows.first(), types);
-    Ok(StatementResult::Rows(Rows {
-        columns,
-        rows,
-        notices: Vec::new(),
-    }))
+    Ok(rows)
 }
 
 /// Returns the parameters and columns of the first statement of `sql`, which is not run.
@@ -285,7 +297,7 @@ fn storage_kind(value: &Value) -> ColumnKind {
     }
 }
 
-fn value_size(value: &Value) -> usize {
+pub(crate) fn value_size(value: &Value) -> usize {
     match value {
         Value::Null | Value::Integer(_) | Value::Real(_) => 16,
         Value::Text(text) => 16 + text.len(),
@@ -394,6 +406,18 @@ mod tests {
             panic!()
         };
         assert_eq!(rows.columns, [Column::text("id")]);
+    }
+
+    #[test]
+    fn the_values_of_one_row_share_the_limit_of_a_result() {
+        let connection = connection();
+        let select = |columns: usize| {
+            let sql = format!("SELECT hex(zeroblob(500000)){}", ", 1".repeat(columns - 1));
+            query_rows(&connection, &sql, &[])
+        };
+        let refusal = select(300).unwrap_err().to_string();
+        assert!(refusal.contains("too big"), "{refusal}");
+        select(200).unwrap();
     }
 
     #[test]

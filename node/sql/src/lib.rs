@@ -11,6 +11,7 @@
 pub mod database;
 pub mod engine;
 pub mod functions;
+mod kept;
 pub mod listener;
 mod mysql;
 mod pgsql;

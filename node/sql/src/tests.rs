@@ -18,10 +18,10 @@ use super::{
 };
 
 /// An in-memory database. User `demo` has the password `demo`, and `hashed` has a native hash of
-/// `secret`.
+/// `secret`. User `small` has the password `demo`, and may send only short messages.
 struct Plain(Arc<Mutex<Connection>>);
 
-struct PlainSession(Arc<Mutex<Connection>>);
+struct PlainSession(Arc<Mutex<Connection>>, Login);
 
 impl Database for Plain {
     type Session = PlainSession;
@@ -41,14 +41,14 @@ impl Database for Plain {
 
     async fn account(&self, login: &Login) -> Result<Account, SqlError> {
         Ok(match login.user.as_str() {
-            "demo" => Account::of_user("demo"),
+            "demo" | "small" => Account::of_user("demo"),
             "hashed" => Account::of_user("*14E65567ABDB5135D0CFD9A70B3032C179A49EE7"),
             _ => Account::stand_in("demo", login),
         })
     }
 
-    async fn open(&self, _: Login) -> Result<PlainSession, SqlError> {
-        Ok(PlainSession(Arc::clone(&self.0)))
+    async fn open(&self, login: Login) -> Result<PlainSession, SqlError> {
+        Ok(PlainSession(Arc::clone(&self.0), login))
     }
 }
 
@@ -58,7 +58,7 @@ fn failed(error: EngineError) -> SqlError {
 
 impl Session for PlainSession {
     async fn execute(&mut self, sql: &str, params: &[Value]) -> Result<StatementResult, SqlError> {
-        if sql.starts_with("SET ") {
+        if sql.starts_with("SET ") || sql == "START TRANSACTION" {
             return Ok(StatementResult::Done(super::Done::default()));
         }
         run(&self.0.lock().unwrap(), sql, params, ColumnTypes::Declared).map_err(failed)
@@ -69,6 +69,13 @@ impl Session for PlainSession {
             super::database::Value::Null
         })
         .map_err(failed)
+    }
+
+    fn max_message_bytes(&self) -> usize {
+        match self.1.user.as_str() {
+            "small" => 4096,
+            _ => super::database::MAX_MESSAGE_BYTES,
+        }
     }
 
     fn use_database(&mut self, _: &str) -> Result<(), SqlError> {
@@ -433,4 +440,34 @@ async fn pgsql_over_tls_and_only_over_tls() {
     config.ssl_mode(tokio_postgres::config::SslMode::Disable);
     let error = config.connect(tokio_postgres::NoTls).await.err().unwrap();
     assert_eq!(error.as_db_error().unwrap().code().code(), "28000");
+}
+
+#[tokio::test]
+async fn prepared_statements_and_portals_share_a_cap_on_bytes() {
+    let text = |number: usize| format!("SELECT {number} AS n WHERE '{}' = ''", "x".repeat(4000));
+    let is_refusal = |error: String| assert!(error.contains("65536 bytes together"), "{error}");
+
+    let mut client = mysql("small", "demo").await.unwrap();
+    let first = client.prep(text(0)).await.unwrap();
+    for number in 1..16 {
+        client.prep(text(number)).await.unwrap();
+    }
+    is_refusal(client.prep(text(16)).await.unwrap_err().to_string());
+    client.close(first).await.unwrap();
+    client.prep(text(16)).await.unwrap();
+
+    let mut client = pgsql("small", "demo").await.unwrap();
+    let mut statements = Vec::new();
+    for number in 0..16 {
+        statements.push(client.prepare(&text(number)).await.unwrap());
+    }
+    is_refusal(format!(
+        "{:?}",
+        client.prepare(&text(16)).await.unwrap_err()
+    ));
+    // The unnamed portal takes no room, and a named one does.
+    client.query(&statements[0], &[]).await.unwrap();
+    let transaction = client.transaction().await.unwrap();
+    let portal = transaction.bind(&statements[0], &[]).await;
+    is_refusal(format!("{:?}", portal.err()));
 }

@@ -220,7 +220,10 @@ impl<S: Session> Connection<S> {
             .socket
             .while_connected(self.session.describe(sql))
             .await?;
-        let added = described.and_then(|description| self.prepared.add(sql, description));
+        let added = described.and_then(|description| {
+            crate::kept::check_room(&self.session, self.prepared.bytes() + sql.len())?;
+            self.prepared.add(sql, description)
+        });
         match added {
             Ok(prepared) => result::write_prepare_ok(
                 &prepared,

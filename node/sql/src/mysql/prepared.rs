@@ -71,6 +71,11 @@ impl PreparedStatements {
         })
     }
 
+    /// The size of the statements' texts.
+    pub(super) fn bytes(&self) -> usize {
+        self.statements.values().map(|kept| kept.sql.len()).sum()
+    }
+
     pub(super) fn close(&mut self, id: u32) {
         if let Some(statement) = self.statements.remove(&id) {
             self.long_bytes -= statement.long.values().map(Vec::len).sum::<usize>();

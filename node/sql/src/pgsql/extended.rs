@@ -11,6 +11,8 @@ use quorumsql_wire::pgsql::frontend::{Bind, Format, Formats, FrontendMessage, Pa
 use super::message::{write_columns, write_done, write_notices, write_row};
 use super::parameter::parameter;
 use crate::database::{Column, Description, Session, SqlError, StatementResult, Value};
+use crate::engine::value_size;
+use crate::kept::check_room;
 use crate::lexer::each_statement;
 
 /// The most prepared statements, and the most portals, of one connection.
@@ -80,7 +82,7 @@ impl Extended {
     ) -> Result<bool, SqlError> {
         match message {
             FrontendMessage::Parse(parse) => self.parse(parse, session, out).await?,
-            FrontendMessage::Bind(bind) => self.bind(bind, out)?,
+            FrontendMessage::Bind(bind) => self.bind(bind, session, out)?,
             FrontendMessage::Describe(Target::Statement, name) => {
                 self.describe_statement(name, out)?
             }
@@ -126,6 +128,9 @@ impl Extended {
             return Err(SqlError::new(1461, "42000", "42P05", text));
         }
         full(self.statements.len())?;
+        if !parse.name.is_empty() {
+            check_room(session, self.named_bytes() + parse.name.len() + sql.len())?;
+        }
         let sql = pieces.first().copied().unwrap_or("");
         let described = if sql.is_empty() {
             Description::default()
@@ -156,6 +161,19 @@ impl Extended {
         Ok(())
     }
 
+    /// The size of the named statements and portals. An unnamed one only replaces the last.
+    fn named_bytes(&self) -> usize {
+        let statements = self
+            .statements
+            .iter()
+            .map(|(name, it)| (name, it.sql.len()));
+        let portals = self.portals.iter().map(|(name, it)| (name, it.bytes()));
+        let named = statements
+            .chain(portals)
+            .filter(|(name, _)| !name.is_empty());
+        named.map(|(name, bytes)| name.len() + bytes).sum()
+    }
+
     fn statement(&mut self, name: &[u8]) -> Result<&mut NamedStatement, SqlError> {
         let unknown = || {
             let text = if name.is_empty() {
@@ -171,7 +189,12 @@ impl Extended {
         self.statements.get_mut(name).ok_or_else(unknown)
     }
 
-    fn bind(&mut self, bind: Bind<'_>, out: &mut Vec<u8>) -> Result<(), SqlError> {
+    fn bind(
+        &mut self,
+        bind: Bind<'_>,
+        session: &impl Session,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SqlError> {
         full(self.portals.len())?;
         let statement = self.statement(bind.statement)?.clone();
         let arguments = bind
@@ -201,6 +224,12 @@ impl Extended {
             answer: None,
             sent: 0,
         };
+        if !bind.portal.is_empty() {
+            check_room(
+                session,
+                self.named_bytes() + bind.portal.len() + portal.bytes(),
+            )?;
+        }
         self.portals.insert(bind.portal.to_vec(), portal);
         backend::bind_complete(out);
         Ok(())
@@ -284,6 +313,10 @@ impl Extended {
 }
 
 impl Portal {
+    fn bytes(&self) -> usize {
+        self.sql.len() + self.params.iter().map(value_size).sum::<usize>()
+    }
+
     async fn run<S: Session>(&mut self, session: &mut S) -> Result<(), SqlError> {
         if self.answer.is_none() {
             self.answer = Some(session.execute(&self.sql, &self.params).await?);
