@@ -144,6 +144,20 @@ pub(crate) async fn a_commit_that_waits_for_its_replica_is_not_cancelled(server:
         let client = proxy.client(&["SET statement_timeout = 1000"]).await;
         let commits = "DO 'BEGIN INSERT INTO t VALUES (226); COMMIT; END'";
         answered(client.will_get(commits, unknown(server))).await;
+
+        // A session that hides warnings gets none about that wait. The timeout is the role's.
+        let alter_role = |change: &str| {
+            server.root(&format!(
+                "SET synchronous_commit = local; ALTER ROLE demo {change}"
+            ))
+        };
+        alter_role("SET statement_timeout = '1s'");
+        let proxy = Proxy::start(server);
+        let mut client = proxy.client(&[hides_warnings]).await;
+        client.gets("DO 'BEGIN COMMIT; END'", "ok").await;
+        alter_role("RESET statement_timeout");
+        let commits = "DO 'BEGIN INSERT INTO t VALUES (219); COMMIT; END'";
+        answered(client.will_get(commits, unknown(server))).await;
     }
     server.require_acks(false);
 }

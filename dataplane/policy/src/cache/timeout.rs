@@ -19,7 +19,8 @@ pub enum TimeoutKind {
 /// A time limit; the shorter one sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Timeout {
-    pub(super) limit: Duration,
+    /// The time that a statement may take.
+    pub limit: Duration,
     pub(super) kind: TimeoutKind,
 }
 

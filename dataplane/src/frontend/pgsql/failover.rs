@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_io::driver;
+use quorumsql_io::ticker::micros;
+use quorumsql_policy::cache::{Timeout, TimeoutKind};
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::AckWait;
 use quorumsql_servers::backend::pgsql::{CancelKey, Credentials, ack_wait};
@@ -80,15 +82,33 @@ impl AttachedServer {
 
     /// Checks a success before it is relayed. An error says why the client must not read it.
     pub(super) fn check_success(&self) -> Result<(), &'static str> {
-        let doubt = self.may_commit().then(|| {
-            doubt(
-                &self.conn,
-                self.cancellation
-                    .as_ref()
-                    .map(|cancelled| &cancelled.commit),
-            )
-        });
-        doubt.flatten().map_or(Ok(()), Err)
+        if !self.may_commit() {
+            return Ok(());
+        }
+        if self.has_outlasted_silent_timeout() {
+            return Err(UNACKNOWLEDGED);
+        }
+        let cancelled = self.cancellation.as_ref();
+        doubt(&self.conn, cancelled.map(|it| &it.commit)).map_or(Ok(()), Err)
+    }
+
+    /// Whether a procedure or DO block has succeeded although its `statement_timeout` has passed.
+    ///
+    /// The timer runs on while such code commits. If it fires during the wait for a standby, the
+    /// server ends only that wait, and says so only in the warning of [`ends_ack_wait`]. Where the
+    /// session hides warnings, the late success is all the evidence that there is.
+    fn has_outlasted_silent_timeout(&self) -> bool {
+        let state = &self.conn.state;
+        let has_passed = |timeout: Timeout| {
+            Duration::from_micros(micros().saturating_sub(state.request_began)) >= timeout.limit
+        };
+        matches!(
+            self.request.class,
+            StatementClass::Call | StatementClass::Other
+        ) && state
+            .silent_timeout()
+            .and_then(|value| Timeout::parse(TimeoutKind::Pgsql, value))
+            .is_some_and(has_passed)
     }
 
     /// Notes that the request has ended or failed.

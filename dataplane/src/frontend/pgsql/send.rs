@@ -4,6 +4,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_config::Protocol;
+use quorumsql_io::ticker::micros;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use quorumsql_servers::backend::pgsql::prepared::{ServerName, next_id};
@@ -65,6 +66,9 @@ impl PgsqlSession {
         server.conn.traffic().queries.add(1);
         server.pins.follow_rule(request.multiplex);
         server.awaits_write = request.writes;
+        if request.writes && server.conn.state.is_synchronous() {
+            server.conn.state.request_began = micros();
+        }
         server.request = request;
         server.begin_exchange();
         // Code can run before its statement is executed, while the server plans it.

@@ -170,6 +170,23 @@ impl PgBackend {
         Ok(())
     }
 
+    /// Asks for the defaults of [`ConnectionState::silent_timeout`](super::ConnectionState::silent_timeout),
+    /// which a role, a database or `init_connect` may have changed.
+    pub(super) async fn note_interruption_defaults(&mut self) -> Result<(), BackendError> {
+        if !self.state.is_synchronous() {
+            return Ok(());
+        }
+        let values = super::INTERRUPTION_SETTINGS
+            .map(|name| format!("pg_catalog.current_setting('{name}')"));
+        let row = self
+            .select_row(&format!("SELECT {}", values.join(", ")))
+            .await?;
+        let values = backend::decode_data_row(&row).unwrap_or_default();
+        let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
+        self.state.interruption_defaults = values.into_iter().flatten().map(text).collect();
+        Ok(())
+    }
+
     /// Returns the body of a query's last row, which is empty if the server rejects the query.
     pub(crate) async fn select_row(&mut self, sql: &str) -> Result<Vec<u8>, BackendError> {
         // An account's default of SERIALIZABLE fails on a standby, and with DEFERRABLE it waits.

@@ -79,6 +79,10 @@ pub struct ConnectionState {
     pub(crate) setup: Option<Arc<ConnectionSetup>>,
     /// The connection's current settings.
     pub settings: Settings,
+    /// The values of [`INTERRUPTION_SETTINGS`] after the login. Empty unless commits wait for a standby.
+    interruption_defaults: Vec<String>,
+    /// When the last request was sent, by `micros`. Only kept if commits wait for a standby.
+    pub request_began: u64,
     /// The value of `Dialer::new_defaults` when the connection was opened.
     pub born: u64,
     /// The stamp of the last session that used sequences on the connection; 0 if none has.
@@ -110,6 +114,29 @@ pub struct ConnectionState {
     pub key: Option<CancelKey>,
     /// Tells listening sessions which session sent a notification from this connection.
     pub notifier: Option<Notifier>,
+}
+
+/// The settings that decide whether the server ends a wait for a standby, and whether it says so.
+const INTERRUPTION_SETTINGS: [&str; 2] = ["statement_timeout", "client_min_messages"];
+
+impl ConnectionState {
+    /// Whether the server's commits may wait for a standby.
+    #[inline]
+    pub fn is_synchronous(&self) -> bool {
+        self.key.as_ref().is_some_and(|key| key.is_synchronous)
+    }
+
+    /// The value of `statement_timeout`, if the server would not warn when that timeout ends a wait
+    /// for a standby.
+    pub fn silent_timeout(&self) -> Option<&str> {
+        let value = |at: usize| {
+            let default = self.interruption_defaults.get(at)?;
+            self.settings
+                .get(INTERRUPTION_SETTINGS[at])
+                .or(Some(default))
+        };
+        value(0).filter(|_| value(1).is_some_and(|level| level.eq_ignore_ascii_case("error")))
+    }
 }
 
 /// Whether the server closes the connection after an error of this severity.
