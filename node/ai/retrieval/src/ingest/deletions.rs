@@ -1,6 +1,9 @@
 //! Finds deleted rows, which no watermark shows, by looking up the index's keys in the table. This
 //! needs neither all keys in memory nor the server's sort order.
 //!
+//! Every pass looks up all keys of a small source. In a large one it does so on evidence: the table
+//! has fewer rows than the index, or a sample of the keys lacks a row, as after a reload.
+//!
 //! A document without a row is removed at once, however many there are. In case the deletion was a
 //! mistake, the store keeps the row's key and vectors for [`KEEP_DELETED`]. A restored row has its
 //! old watermark, so the kept keys are looked up too.
@@ -9,6 +12,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use quorumsql_ai_tool::now_ms;
+use tokio::time::Instant;
 
 use super::IngestError;
 use super::document::Change;
@@ -23,6 +27,9 @@ const SMALL_SOURCE_KEYS: usize = 10_000;
 /// The random keys that each refresh looks up in a larger source. They take one statement, and
 /// notice the loss of 1 % of the rows in 99 of 100 refreshes.
 const SAMPLE_KEYS: usize = 500;
+/// After a count of its rows, a table rests this many times as long, so that counting takes at most
+/// 1 % of one of the server's processes.
+const COUNT_REST_FACTOR: u32 = 100;
 /// The pause between comparisons of a table that can hide rows without moving a watermark.
 const PRIVACY_PAUSE_MS: u64 = 60_000;
 
@@ -66,9 +73,27 @@ impl Task {
         if keys.await?.len() <= SMALL_SOURCE_KEYS || self.manual_run.is_some() {
             return Ok(true);
         }
+        if self.has_fewer_rows(table).await? {
+            return Ok(true);
+        }
         let sample = self.index.read(|store| store.random_keys(SAMPLE_KEYS));
         let sample = sample.await?;
         Ok(!self.missing(table, sample).await?.is_empty())
+    }
+
+    /// Whether the table has fewer rows than the index has keys, after a pass has read all changes.
+    async fn has_fewer_rows(&mut self, table: &Table) -> Result<bool, IngestError> {
+        let began = Instant::now();
+        if self.reading.next_count.is_some_and(|next| began < next) {
+            return Ok(false);
+        }
+        let rows = table.count().await;
+        self.reading.next_count = Some(began + began.elapsed() * COUNT_REST_FACTOR);
+        // A table may be too large to count within the time limit, and must still be indexed.
+        let Ok(Some(rows)) = rows else {
+            return Ok(false);
+        };
+        Ok(self.key_count(rows).await?.is_some_and(|keys| keys > rows))
     }
 
     /// Deletes the documents that have no row. `scanned` is the number of rows that a scan has just

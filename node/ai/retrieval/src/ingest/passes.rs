@@ -43,6 +43,8 @@ pub(super) struct ReadState {
     page_rows: usize,
     scan_time: Duration,
     scanned_at: Option<Instant>,
+    /// The table's rows are not counted again before this time.
+    pub(super) next_count: Option<Instant>,
     /// Whether a pass has ended since the task began.
     has_synced: bool,
 }

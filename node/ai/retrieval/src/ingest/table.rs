@@ -226,6 +226,16 @@ impl Table {
         Ok(keys)
     }
 
+    /// The number of rows that have a key and meet `where_sql`, with or without a tombstone.
+    pub(super) async fn count(&self) -> Result<Option<u64>, IngestError> {
+        let sql = self.select("COUNT(*)", &self.key.not_null(), self.condition());
+        let mut cells = self.page(&sql, None).await?.rows.into_iter().flatten();
+        Ok(match cells.next() {
+            Some(Cell::Bytes(digits)) => String::from_utf8_lossy(&digits).parse().ok(),
+            _ => None,
+        })
+    }
+
     /// Whether rows that seem gone may have been made private, by row-level security or by the
     /// condition of a view.
     pub(super) async fn may_hide_rows(&self) -> Result<bool, IngestError> {

@@ -49,7 +49,12 @@ pub(in super::super) fn check(lab: &mut Lab) {
 
     let count = |content: &Content| content.documents.len();
     await_content(lab, (1, LARGE), &10_100, count);
-    lab.on_postgres("DELETE FROM stock WHERE id <= 5000");
+    // No sample would find this one row, and the new row makes up for it in number.
+    lab.on_postgres("DELETE FROM stock WHERE id = 7; INSERT INTO stock (body) VALUES ('')");
+    let has = |content: &Content| ["7", "10101"].map(|key| content.documents.contains_key(key));
+    await_content(lab, (1, LARGE), &[false, true], has);
+    // No count would find these, whose new keys are below the watermark.
+    lab.on_postgres("UPDATE stock SET id = -id WHERE id <= 5001");
     await_content(lab, (1, LARGE), &5100, count);
     lab.load_rag(CLEAR);
 }
