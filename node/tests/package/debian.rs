@@ -18,7 +18,7 @@ fn lintian_and_systemd_analyze_accept_the_package() {
         ));
         workspace.shell(&format!(
             "dpkg-deb --fsys-tarfile {PACKAGE} | tar -xO ./usr/share/doc/quorumsql/CHANGELOG.md |
-            grep -F '](manual/operate/upgrade.md)'"
+            grep -F '](manual/operate/nodes.md'"
         ));
     });
 }

@@ -9,15 +9,18 @@ use quorumsql_harness::own_file;
 /// that the one before has left.
 pub(super) const RUNBOOKS: [(&str, Part); 7] = [
     (BACKUP, Part::From("Lost admin password")),
-    (MEMBERS, Part::Before("Certificates")),
-    ("docs/operate/restart.md", Part::Whole),
-    ("docs/operate/upgrade.md", Part::Whole),
-    (MEMBERS, Part::From("Certificates")),
+    (NODES_PAGE, Part::Between("Replace a node", "Certificates")),
+    (NODES_PAGE, Part::Before("Upgrade quorumsql")),
+    (NODES_PAGE, UPGRADE),
+    (NODES_PAGE, Part::From("Certificates")),
     (BACKUP, Part::Before("Lost majority")),
     (BACKUP, LOST_MAJORITY),
 ];
 const BACKUP: &str = "docs/operate/backup.md";
-const MEMBERS: &str = "docs/operate/members.md";
+pub(super) const NODES_PAGE: &str = "docs/operate/nodes.md";
+
+/// The runbook of the rolling upgrade.
+pub(super) const UPGRADE: Part = Part::Between("Upgrade quorumsql", "Replace a node");
 
 /// The runbook that begins with two of three nodes lost.
 pub(super) const LOST_MAJORITY: Part = Part::Between("Lost majority", "Lost admin password");
@@ -61,10 +64,9 @@ pub(super) struct Page {
     pub(super) text: String,
 }
 
-/// A whole page, or a part between second-level headings.
+/// A part of a page, between second-level headings.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Part {
-    Whole,
     Before(&'static str),
     From(&'static str),
     Between(&'static str, &'static str),
@@ -96,7 +98,6 @@ impl Page {
     pub(super) fn part(self, part: Part) -> Self {
         let position = |heading| self.text.find(&format!("\n## {heading}\n")).expect(heading);
         let text = match part {
-            Part::Whole => &self.text,
             Part::Before(heading) => &self.text[..position(heading)],
             Part::From(heading) => &self.text[position(heading)..],
             Part::Between(first, next) => &self.text[position(first)..position(next)],

@@ -1,6 +1,6 @@
-//! Runs the guides to a database upgrade as printed: with the scripts on a managed domain under the
-//! load of [`Drivers`], with the scripts on Debian's layout, and by hand. Each database host is an
-//! address and a home directory in the test's sandbox.
+//! Runs the guide to a database upgrade as printed: on a managed domain under the load of
+//! [`Drivers`], and on Debian's layout. `by_hand.txt` shows that a cutover needs none of the scripts.
+//! Each database host is an address and a home directory in the test's sandbox.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -22,7 +22,7 @@ use crate::support::{Cluster, LIMIT, run};
 
 const PAGES: [&str; 2] = [
     "docs/operate/database-upgrade.md",
-    "docs/operate/database-upgrade-by-hand.md",
+    "node/tests/failover/cutover/by_hand.txt",
 ];
 const HOSTS: [&str; 4] = ["db1", "db2", "new1", "new2"];
 const SITE: &str = concat!(

@@ -15,7 +15,7 @@ use crate::cluster::{Cluster, HOME, NODES, PASSWORD};
 use crate::hosts::named_in;
 use crate::ledger::Ledger;
 use crate::machine::{PACKAGE, on_own_machine, quote, script};
-use crate::pages::{Part, repository};
+use crate::pages::{NODES_PAGE, UPGRADE, repository};
 use crate::sandbox::is_sandboxed;
 
 /// The level of the commit in `old-package.sh`.
@@ -54,7 +54,7 @@ fn a_rolling_upgrade_from_the_last_closed_level_loses_no_write() {
                 pgsql.start(scope, pgsql_client()),
                 config.start(scope, |id| change_config(&cluster, id)),
             ];
-            for block in blocks("docs/operate/upgrade.md", Part::Whole) {
+            for block in blocks(NODES_PAGE, UPGRADE) {
                 for host in named_in(block.lines().next().expect("a line")) {
                     ledgers.iter().for_each(Ledger::await_writes);
                     cluster.run(host, &block);
