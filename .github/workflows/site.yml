@@ -1,4 +1,4 @@
-# Publishes the manual on GitHub Pages. See docs/develop/releasing.md#the-manuals-site.
+# Publishes the manual on GitHub Pages. See CONTRIBUTING.md#release.
 # Checked with actionlint; no host has run this workflow yet.
 name: site
 

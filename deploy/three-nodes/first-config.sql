@@ -1,4 +1,4 @@
--- A first configuration for MySQL or MariaDB: one writer, one reader, one user, the classic read/write split. Change
+-- A first configuration for MySQL or MariaDB: one primary, one replica, one user, the classic read/write split. Change
 -- addresses and passwords, then: mariadb -h 127.0.0.1 -P 6032 -u admin -p < first-config.sql
 -- The replicas must have read_only = 1, and all servers need the accounts monitor and app: see
 -- /usr/share/doc/quorumsql/manual/configure/accounts.md

@@ -78,15 +78,15 @@ pub(crate) enum CliCommand {
     Token(TokenArgs),
     /// Makes a former PostgreSQL primary a standby.
     ///
-    /// The server must be stopped. See docs/operate/promotion-recovery.md.
+    /// The server must be stopped. See docs/operate/rebuild-a-server.md#rejoin-postgresql-by-hand.
     Rejoin(RejoinArgs),
-    /// Brings this host's server back after each promotion.
+    /// Runs the agent, which rejoins this host's server.
     ///
-    /// See docs/operate/promotion-recovery.md.
+    /// See docs/operate/rebuild-a-server.md#bring-the-old-primary-back.
     RejoinService(ServiceArgs),
-    /// Installs and starts rejoin-service.
+    /// Installs and starts the agent, rejoin-service.
     ///
-    /// See docs/operate/promotion-rebuild.md.
+    /// See docs/operate/rebuild-a-server.md#add-a-database-host.
     RejoinSetup(Box<SetupArgs>),
     /// Shows and changes a running cluster.
     Ctl(CtlArgs),
@@ -96,7 +96,7 @@ pub(crate) enum CliCommand {
     McpStdio(StdioArgs),
     /// Prints the settings that a node would start with.
     ///
-    /// They come from the bootstrap file and the environment.
+    /// They come from the node's configuration file and the environment.
     CheckConfig(ConfigArgs),
     /// Prints query event logs that are in the binary format.
     Eventslog {
@@ -135,7 +135,7 @@ pub(crate) enum CliCommand {
 pub(crate) enum NodeCommand {
     /// Runs a node, from one FILE or after `init` or `join`.
     ///
-    /// See docs/start/one-file.md.
+    /// See docs/start/pool-one-server.md.
     Run(RunArgs),
     /// Makes this node the first member of a new cluster.
     ///
@@ -245,10 +245,10 @@ pub(crate) struct ClientCertificateArgs {
     pub(crate) new_authority: bool,
 }
 
-/// Where the bootstrap file is.
+/// Where the configuration file is.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ConfigArgs {
-    /// Bootstrap file [default: /etc/quorumsql/quorumsql.toml].
+    /// The node's configuration file [default: /etc/quorumsql/quorumsql.toml].
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 }
@@ -258,10 +258,10 @@ pub(crate) struct ConfigArgs {
 pub(crate) struct NewMemberArgs {
     #[command(flatten)]
     pub(crate) config: ConfigArgs,
-    /// Name or address at which the other nodes reach this one. Adds it to the bootstrap file, and opens the peer and health ports.
+    /// Name or address at which the other nodes reach this one. Adds it to the configuration file, and opens the peer and health ports.
     #[arg(long, value_name = "HOST[:PORT]")]
     pub(crate) advertise: Option<String>,
-    /// Started by root's own `init` or `join`, which gives the password and writes the bootstrap file.
+    /// Started by root's own `init` or `join`, which gives the password and writes the configuration file.
     #[arg(long, hide = true)]
     pub(crate) for_root: bool,
 }
@@ -311,7 +311,7 @@ pub(crate) struct RunArgs {
     /// Takes the place of the node that has started it.
     #[arg(long, hide = true)]
     pub(crate) take_over: bool,
-    /// Takes the bootstrap settings from the node that has started it, and not from the file.
+    /// Takes the settings from the node that has started it, and not from the file.
     #[arg(long, hide = true)]
     pub(crate) inherit_config: bool,
 }

@@ -65,7 +65,7 @@ const FAILOVER_COMMANDS: Groups = &[
         ],
     ),
     (
-        "Change the writer",
+        "Change the primary",
         &["prepare", "switchover", "promote", "abort"],
     ),
     ("Hold automatic failover", &["freeze", "unfreeze", "ack"]),

@@ -109,7 +109,7 @@ pub(crate) fn run(
     if let Some(staged) = staged {
         let (file, address) = (staged.save()?, config.advertise());
         if config.cluster.advertise.is_empty() {
-            eprintln!("{} is the node's new bootstrap file", file.display());
+            eprintln!("{} is the node's new configuration file", file.display());
         } else {
             eprintln!("{} advertises {address}", file.display());
         }

@@ -121,7 +121,7 @@ impl Service<'_> {
                 Ok(successor) => return Some(successor),
                 Err(error) => tracing::error!(
                     "restart failed ({error:#}): this process serves clients on, without consensus and admin ports; \
-                     mend what the lines above name, then send SIGUSR2 to process {}",
+                     fix what the lines above name, then send SIGUSR2 to process {}",
                     std::process::id()
                 ),
             }

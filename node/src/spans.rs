@@ -1,4 +1,4 @@
-//! Turns the data plane's sampled statements into OpenTelemetry's spans (docs/operate/logs.md#tracing-with-opentelemetry).
+//! Turns the data plane's sampled statements into OpenTelemetry's spans (docs/operate/monitoring.md#tracing-with-opentelemetry).
 
 use quorumsql_config::Protocol;
 use quorumsql_dataplane::DataPlane;

@@ -1304,7 +1304,7 @@ pub mod cluster_admin_client {
                 .insert(GrpcMethod::new("quorumsql.admin.v1.ClusterAdmin", "Status"));
             self.inner.unary(req, path, codec).await
         }
-        /// What harms or threatens clients, on any node (docs/operate/alerts.md#problems). Needs no quorum.
+        /// What harms or threatens clients, on any node (docs/reference/alerts.md#alerts-of-the-cluster). Needs no quorum.
         pub async fn list_problems(
             &mut self,
             request: impl tonic::IntoRequest<super::ListProblemsRequest>,
@@ -1627,7 +1627,7 @@ pub mod cluster_admin_server {
             &self,
             request: tonic::Request<super::StatusRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::StatusResponse>, tonic::Status>> + std::marker::Send;
-        /// What harms or threatens clients, on any node (docs/operate/alerts.md#problems). Needs no quorum.
+        /// What harms or threatens clients, on any node (docs/reference/alerts.md#alerts-of-the-cluster). Needs no quorum.
         fn list_problems(
             &self,
             request: tonic::Request<super::ListProblemsRequest>,

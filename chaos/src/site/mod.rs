@@ -166,7 +166,7 @@ impl Site {
         }
         ensure!(
             status.text("rehearsal") == "ready",
-            "the rehearsal is not ready: {}",
+            "the readiness check has not passed: {}",
             status.text("rehearsal_problems")
         );
         ensure!(

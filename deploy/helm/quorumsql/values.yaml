@@ -121,10 +121,10 @@ serviceMonitor:
 prometheusRule:
   enabled: false
   labels: {}
-  # Where you have published docs/operate/alerts.md. Empty: the alerts link to the copy in the package.
+  # Where you have published docs/reference/alerts.md. Empty: the alerts link to the copy in the package.
   runbookUrl: ""
 
-# Further keys of the bootstrap file, such as {name: QUORUMSQL_LOG__LEVEL, value: debug}.
+# Further keys of the node's configuration file, such as {name: QUORUMSQL_LOG__LEVEL, value: debug}.
 extraEnv: []
 # For the programs of the scheduler, or for your own certificate. Name its two files in extraEnv, as
 # QUORUMSQL_TLS__SERVER_CERT and QUORUMSQL_TLS__SERVER_KEY. A renewed certificate needs no restart.

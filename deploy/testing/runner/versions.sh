@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Sourced by deploy/test: pooling, the split, setup and promotion on one version of a server.
-# docs/start/requirements.md shows the result.
+# docs/start/install.md#supported-database-servers shows the result.
 
 server_versions=(postgresql-{14,15,16,17,18,19} mysql-{5.7,8.0,8.4,9,9.7} mariadb-{10.11,11.8})
 

@@ -115,7 +115,7 @@ pub(crate) fn decided_by_the_bootstrap_file(name: &str) -> Option<String> {
         _ => return None,
     };
     Some(format!(
-        "{name} shows {key} of each node's bootstrap file: the value is stored and has no effect"
+        "{name} shows {key} of each node's configuration file: the value is stored and has no effect"
     ))
 }
 

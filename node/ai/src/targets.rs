@@ -213,7 +213,7 @@ pub(super) fn warning(
         (Some(SkipReason::Inactive), _) => return None,
         (Some(SkipReason::NotChecked), _) | (_, "") => {
             let readers = pairs.find(|pair| pair.writer.0 == hostgroup)?.reader.0;
-            format!("agents would read on the writer; its readers are hostgroup {readers}")
+            format!("agents would read on the primary; its readers are hostgroup {readers}")
         }
         _ => format!("it cannot be used: {reason}"),
     };

@@ -281,7 +281,7 @@ fn print(
     warnings: &[String],
 ) -> anyhow::Result<()> {
     format.print(answer, |_| match text {
-        "" => "no failover domain is loaded (docs/operate/failover.md, Set it up)
+        "" => "no failover domain is loaded (docs/operate/follow-another-tool.md#add-the-servers)
 "
         .into(),
         text => text.into(),
@@ -351,7 +351,10 @@ fn promotion(domain: &DomainStatus) -> Vec<String> {
     };
     let mut lines = vec![format!("  managed {protection}, ackers {ackers}")];
     if !domain.rehearsal.is_empty() {
-        lines.push(format!("  rehearsal of a failover: {}", domain.rehearsal));
+        lines.push(format!(
+            "  readiness check, by rehearsal of a failover: {}",
+            domain.rehearsal
+        ));
     }
     for problem in &domain.rehearsal_problems {
         lines.push(format!("    {}", problem.headline()));
@@ -359,7 +362,7 @@ fn promotion(domain: &DomainStatus) -> Vec<String> {
     }
     if !domain.zone_loss.is_empty() {
         lines.push(format!(
-            "    loss of the writer's zone: {}",
+            "    loss of the primary's zone: {}",
             domain.zone_loss
         ));
     }

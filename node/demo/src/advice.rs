@@ -15,7 +15,7 @@ The web console: http://{console}/ (admin, admin)
 In another terminal, ask node {last} which server answers a read:
   {mysql} -e 'SELECT @@server_id'
 
-Add a rule on node 1 that sends this query to the writer, and ask again:
+Add a rule on node 1 that sends this query to the primary, and ask again:
   {admin} -e \"
     INSERT INTO mysql_query_rules
       (rule_id, active, match_digest, destination_hostgroup, apply)
@@ -76,12 +76,12 @@ the hits of each rule, and the nodes:
     );
     // Never suggest shutting down a real server.
     text.push_str(&if args.mysql.is_empty() {
-        format!("a failover: the writer ends, and half a second later the next server clears read_only:\n  {mysql} -e SHUTDOWN; sleep 2\n")
+        format!("a failover: the primary ends, and half a second later the next server clears read_only:\n  {mysql} -e SHUTDOWN; sleep 2\n")
     } else {
-        "a failover: make the writer read-only or stop it, and promote a replica as you always do.\n".into()
+        "a failover: make the primary read-only or stop it, and promote a replica as you always do.\n".into()
     });
     text.push_str(&format!(
-        "the cluster has decided once, for all nodes; the new writer, the decision and its evidence:
+        "the cluster has decided once, for all nodes; the new primary, the decision and its evidence:
   {mysql} -e 'SELECT @@hostname, @@server_id FOR UPDATE'
   {} -e 'SHOW FAILOVER HISTORY HOSTGROUP 10'
   {ctl} failover decision --protocol mysql

@@ -17,10 +17,10 @@ pub struct DemoArgs {
     /// First three numbers of the nodes' addresses.
     #[arg(long, default_value = "127.0.0", value_name = "127.A.B", value_parser = parse_net)]
     pub net: [u8; 3],
-    /// Real MySQL or MariaDB servers, the first one is the writer at the start.
+    /// Real MySQL or MariaDB servers, the first one is the primary at the start.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_backend)]
     pub mysql: Vec<(String, u16)>,
-    /// Real PostgreSQL servers, the first one is the writer at the start.
+    /// Real PostgreSQL servers, the first one is the primary at the start.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_backend)]
     pub pgsql: Vec<(String, u16)>,
     /// Starts three real PostgreSQL servers, of which the cluster promotes one when the primary fails.

@@ -1,5 +1,5 @@
 //! A document is a desired configuration: rows by table, and values of variables
-//! (docs/configure/api.md).
+//! (docs/configure/admin.md#keep-the-configuration-in-a-file).
 //!
 //! ```text
 //! YAML, JSON ─► yaml ──────┐

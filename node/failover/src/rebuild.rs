@@ -45,8 +45,7 @@ pub(crate) fn order(
     discard: bool,
 ) -> Result<Change, CommandError> {
     if is_of_follower(view, server) {
-        let why =
-            "its cluster follows the writer for a cutover; drop that cluster's subscriptions first";
+        let why = "its cluster follows the primary for a cutover; drop that cluster's subscriptions first";
         return Err(refusal(server, why));
     }
     let now = SystemTime::now()
@@ -159,13 +158,13 @@ fn progress(view: &DomainView, server: &ServerAddress, order: &Order) -> (bool, 
     {
         None => (
             false,
-            "waiting for a report of the service on its host".into(),
+            "waiting for a report of the agent on its host".into(),
         ),
         // The service is silent for as long as the server's start takes.
         Some((report, at)) if at.elapsed() > SILENCE && order.stage != Stage::Start => (
             true,
             format!(
-                "the service on its host is silent; its last report was: {}",
+                "the agent on its host is silent; its last report was: {}",
                 report.progress
             ),
         ),

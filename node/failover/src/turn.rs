@@ -48,7 +48,7 @@ pub(crate) enum CommitError {
     #[error("frozen: an operator has frozen the domain; FAILOVER UNFREEZE ends that")]
     Frozen,
     #[error(
-        "blocked: the writer changed more often than failover-openings_max allows; FAILOVER ACK allows it again, as does the end of failover-openings_window_ms"
+        "blocked: the primary changed more often than failover-openings_max allows; FAILOVER ACK allows it again, as does the end of failover-openings_window_ms"
     )]
     Blocked,
     #[error("{0}")]

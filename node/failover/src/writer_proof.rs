@@ -110,7 +110,7 @@ impl LocalNode {
         let now = self.unproven_domains();
         let before = std::mem::replace(&mut self.refreshes.lock().unproven, now.clone());
         for domain in now.difference(&before) {
-            tracing::warn!(%domain, "strong reads are refused: neither a leader nor the servers confirm the writer");
+            tracing::warn!(%domain, "strong reads are refused: neither a leader nor the servers confirm the primary");
         }
         for domain in before.difference(&now) {
             tracing::info!(%domain, "strong reads are served again");

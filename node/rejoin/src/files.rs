@@ -89,14 +89,14 @@ pub(super) fn require_writable_mount(directory: &Path) -> anyhow::Result<()> {
 fn read_only_problem(directory: &Path) -> String {
     let shown = directory.display();
     if !PROTECTED.iter().any(|top| directory.starts_with(top)) {
-        return format!("{shown} is read-only for the service. To do: mount it for writing");
+        return format!("{shown} is read-only for the agent. To do: mount it for writing");
     }
     // With the parent, the old data can be set aside next to the directory.
     let parent = directory.parent().unwrap_or(directory).display();
     format!(
-        "{shown} is read-only for the service, whose units have ProtectSystem=full. To do: add \
+        "{shown} is read-only for the agent, whose units have ProtectSystem=full. To do: add \
          ReadWritePaths={parent} to the section [Service] with `systemctl edit quorumsql-rejoin@.service \
-         quorumsql-before-start@.service`, and restart the service"
+         quorumsql-before-start@.service`, and restart the agent"
     )
 }
 

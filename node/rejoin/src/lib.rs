@@ -59,7 +59,7 @@ pub struct RejoinArgs {
     #[arg(long, value_name = "HOST:PORT", value_parser = source::parse_address)]
     #[arg(required_unless_present = "archive_only")]
     source: Option<ServerAddress>,
-    /// The executor's account. Its password comes from PGPASSWORD or ~/.pgpass.
+    /// The failover user. Its password comes from PGPASSWORD or ~/.pgpass.
     #[arg(long, value_name = "NAME", required_unless_present = "archive_only")]
     user: Option<String>,
     /// Further connection settings, such as 'sslmode=verify-full sslrootcert=/etc/ssl/db-ca.pem'.
@@ -71,16 +71,16 @@ pub struct RejoinArgs {
     /// Only archives the WAL that an earlier rejoin had to keep. The server may run.
     #[arg(long, conflicts_with_all = ["source", "user"])]
     archive_only: bool,
-    /// Given by the service: the directory for copies of discarded WAL.
+    /// Given by the agent: the directory for copies of discarded WAL.
     #[arg(long, hide = true)]
     keep_in: Option<PathBuf>,
-    /// Given by the service: the cap of that directory.
+    /// Given by the agent: the cap of that directory.
     #[arg(long, hide = true, default_value_t = discarded::DEFAULT_MIB)]
     keep_mib: u32,
-    /// Given by the service: the timeline on which the cluster has opened the source.
+    /// Given by the agent: the timeline on which the cluster has opened the source.
     #[arg(long, hide = true)]
     source_timeline: Option<u32>,
-    /// Given by the service: only makes the checks, while the server may still run.
+    /// Given by the agent: only makes the checks, while the server may still run.
     #[arg(long, hide = true)]
     check_only: bool,
 }

@@ -37,7 +37,7 @@ impl Rewind<'_> {
         ensure!(
             primary.timeline > control.timeline,
             "{} is on timeline {} and this server on timeline {}, so it was not promoted after this \
-             server. Name the writer that SHOW FAILOVER STATUS shows; if this server has rejoined \
+             server. Name the primary that SHOW FAILOVER STATUS shows; if this server has rejoined \
              already, start it",
             primary.address,
             primary.timeline,

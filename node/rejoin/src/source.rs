@@ -110,7 +110,7 @@ impl<'a> Source<'a> {
         };
         ensure!(
             !timeline.is_empty(),
-            "{address} is in recovery. Name the writer that SHOW FAILOVER STATUS shows"
+            "{address} is in recovery. Name the primary that SHOW FAILOVER STATUS shows"
         );
         let timeline = u32::from_str_radix(timeline, 16)?;
         let read = |path| {

@@ -56,7 +56,7 @@ pub(crate) fn check(table: &TableRows, protocol: Protocol) -> Result<Vec<String>
         ] {
             let stored = in_force(table, &attributes, stored.unwrap_or_default());
             let text = if admits_nobody(protocol, &stored) {
-                "is a hash that the node cannot check, so it admits nobody; store the password \
+                "is a hash that the node cannot check, so it lets nobody in; store the password \
                  itself, or a hash in a supported format"
             } else if protocol == Protocol::Mysql && may_be_ed25519_key(&stored) {
                 "may be a key of MariaDB's ed25519, which no server takes for a password; if so, \

@@ -81,7 +81,7 @@ fn check_domain(
         .map_err(|why| format!("replication_options: {why}"))?;
     if policy.writers == Writers::Many {
         return Err(
-            "executor = 'managed' needs a single writer, but writers, or else \
+            "executor = 'managed' needs a single primary, but writers, or else \
                     failover-default_writers, is 'many'; set writers = 'single'"
                 .into(),
         );
@@ -108,7 +108,7 @@ fn check_domain(
         let mut addresses = domain.members.iter().map(|member| &member.address);
         if let Some(shared) = addresses.find(|address| other.member(address).is_some()) {
             return Err(format!(
-                "{shared} is also in {}, but a server of a managed domain can be in no other",
+                "{shared} is also in {}, but with automatic failover a server can be in only one domain",
                 row_name(other)
             ));
         }

@@ -90,7 +90,7 @@ fn unreachable(seen: &Observation) -> Option<Exclusion> {
 fn withheld(seat: Seat<'_, '_>, hostgroup: HostgroupId, seen: &Observation) -> Option<Exclusion> {
     let is_only_writer =
         hostgroup == seat.domain.id.writer && !seat.domain.has_independent_writers();
-    let why = "its name leads this node to another machine than the cluster's writer";
+    let why = "its name leads this node to another machine than the cluster's primary";
     (is_only_writer && seen.withheld && seen.vote != Vote::UpUnknown)
         .then(|| (ServerStatus::Unreachable, why.into()))
 }

@@ -160,7 +160,7 @@ fn refusing_rule(row: &Row<'_>, rule_id: i64) -> RuleRow {
         username: text("username"),
         schemaname: text("schemaname").or_else(|| text("database")),
         flag_in: row.number("flagIN").unwrap_or(0),
-        error_msg: Some("a query rule that may apply is invalid; see the proxy's problems".into()),
+        error_msg: Some("a query rule that may apply is invalid; see the proxy's alerts".into()),
         apply: true,
         ..RuleRow::default()
     }

@@ -92,7 +92,7 @@ pub(crate) fn plan(
     } else if is_a_default(before, reader) {
         let message = format!(
             "hostgroup {reader} becomes the readers' hostgroup, so its clients' writes go to the \
-             writer instead of failing on a replica"
+             primary instead of failing on a replica"
         );
         findings.add(
             Finding::warning(Check::Routing, message)

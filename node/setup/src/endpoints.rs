@@ -154,7 +154,7 @@ pub(crate) fn describe(
                 Check::Configuration,
                 format!("no node has a TCP port for {name} clients"),
             )
-            .action(format!("Set [listen] {name} in the bootstrap files.")),
+            .action(format!("Set [listen] {name} in the configuration files.")),
         ),
     }
 }
@@ -258,7 +258,7 @@ fn haproxy(members: &[&Member], protocols: &[Protocol], findings: &mut Findings)
         let message = "HAProxy on another host cannot reach /readyz, so it checks only TCP, and \
             notices late that a node drains";
         findings.add(Finding::warning(Check::Configuration, message).action(
-            "Set [listen] http = \"0.0.0.0:6070\" in each bootstrap file, restart the nodes, and \
+            "Set [listen] http = \"0.0.0.0:6070\" in each configuration file, restart the nodes, and \
             run ctl setup again.",
         ));
     }

@@ -43,7 +43,7 @@ impl Handover {
     /// Reminds the operator that standbys will log in as the executor, to every server.
     pub(crate) fn remind_of_pg_hba(&self, findings: &mut Findings) {
         if !self.pg_hba.is_empty() {
-            let message = "each server's pg_hba.conf must admit the executor from all servers; the handover tries only the primary's";
+            let message = "each server's pg_hba.conf must allow the failover user from all servers; the handover tries only the primary's";
             let action =
                 "See that it has lines like those below, for replication and for quorumsql rejoin.";
             findings.add(self.with_lines(Finding::warning(Check::Hba, message).action(action)));

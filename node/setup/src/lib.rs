@@ -1,4 +1,4 @@
-//! The node's part of `ctl setup` and `ctl doctor` (docs/configure/setup.md).
+//! The node's part of `ctl setup` and `ctl doctor` (docs/configure/servers.md#add-servers-with-ctl-setup).
 //!
 //! ```text
 //! request, tables ─► Group ─► survey ─► each member: visit ─► Answer
@@ -493,7 +493,9 @@ impl Checker {
         } else if account.password.is_empty() {
             let generated = self.generated_password("executor", wish.protocol, &account.name);
             account.password = generated.ok_or_else(|| {
-                SetupError::Invalid("give the executor's password: --executor-password-file".into())
+                SetupError::Invalid(
+                    "give the failover user's password: --executor-password-file".into(),
+                )
             })?;
             account.origin = Origin::Generated;
         }

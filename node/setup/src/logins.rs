@@ -250,13 +250,13 @@ impl Subject<'_> {
                 // The monitor reads the catalog of each database that clients use.
                 let database = if self.is_monitor { "" } else { database };
                 let mut finding =
-                    Finding::error(Check::Hba, format!("pg_hba.conf does not admit {who}"));
+                    Finding::error(Check::Hba, format!("pg_hba.conf does not allow {who}"));
                 finding.pg_hba.push(pg_hba_line(database, name, address));
                 if refusal.account_exists == Some(false) {
                     finding.sql = self.creation();
                 }
                 let hint = if database.is_empty() && !self.is_monitor {
-                    " If a line admits it to one database, name that with ctl setup --database."
+                    " If a line allows it for one database, name that with ctl setup --database."
                 } else {
                     ""
                 };
@@ -417,7 +417,7 @@ impl Subject<'_> {
                     return None;
                 }
                 let message = format!(
-                    "{who} can write despite read_only, with {}, so a former writer would take its \
+                    "{who} can write despite read_only, with {}, so a former primary would take its \
                      writes",
                     access.bypass.privileges.join(" and ")
                 );

@@ -106,7 +106,7 @@ fn time_limit(
         Protocol::Pgsql => format!("ALTER SYSTEM SET {name} = {writers}; SELECT pg_reload_conf()"),
     };
     (own > 0.0 && (writers <= 0.0 || own < writers)).then(|| Obstacle::new(
-        format!("{name} is {own}, and {writers} on the writer"),
+        format!("{name} is {own}, and {writers} on the primary"),
         format!("On the replica: {fix}. The price: a runaway read loads it for longer, and may make it lag."),
     ))
 }

@@ -21,7 +21,7 @@ struct Manager {
 }
 
 const STOP_IT: &str = "Stop that manager. If it promotes no server, hand the domain over in SQL \
-    (docs/operate/promotion.md#set-it-up).";
+    (docs/start/automatic-failover.md#set-it-up-in-sql).";
 
 /// Stands for another cluster's claim among the names of sessions.
 const CLAIM: &str = "quorumsql-claims";
@@ -32,7 +32,7 @@ const MANAGERS: &[Manager] = &[
         protocol: None,
         sessions: &[CLAIM],
         action: "Leave the promotions to that cluster, and run setup without --managed; or first set \
-        its executor to 'none' (docs/reference/promotion.md#one-cluster-manages-a-server).",
+        its executor to 'none' (docs/operate/failover.md#two-clusters-have-the-same-servers).",
     },
     Manager {
         name: "Patroni",

@@ -21,7 +21,7 @@ pub(crate) const DATABASE: &str = "postgres";
 const IN_DATABASE: &str = "-- Run the following while connected to the database postgres.";
 
 const FOR_SLOTS: &str =
-    "-- With the next grant, the executor keeps slots, up to max_slot_wal_keep_size.";
+    "-- With the next grant, the cluster keeps slots, up to max_slot_wal_keep_size.";
 
 /// Whether `row` of `failover_domains` belongs to `group`.
 pub(crate) fn is_row_of(group: &Group, row: &Row) -> bool {
@@ -43,7 +43,7 @@ pub(crate) fn obstacle(group: &Group, layout: &Layout) -> Option<Finding> {
             "Leave out --managed.",
         ),
         _ if layout.shares_storage => (
-            "the servers share their storage, so only their service can promote one",
+            "the servers share their storage, so only the cloud service can promote one",
             "Leave out --managed.",
         ),
         _ if group.has_many_writers => (
@@ -101,7 +101,8 @@ pub(crate) fn describe(tables: Tables<'_>, group: &Group, layout: &Layout) -> St
     };
     match managed_row(tables, group).map(|row| text(row, "min_copies")) {
         None if layout.shares_storage => {
-            "If the writer fails, its service promotes a reader, and the cluster follows.".into()
+            "If the primary fails, the cloud service promotes a replica, and the cluster follows."
+                .into()
         }
         None => "If the primary fails, you or your failover manager promote a replica, and the \
                  cluster follows. With --managed, it promotes one itself."
@@ -202,16 +203,15 @@ impl<'a> Executor<'a> {
         const GIVE: &str = "give ctl setup --managed its password with --executor-password-file \
             FILE or QUORUMSQL_EXECUTOR_PASSWORD";
         let name = &self.account.name;
-        let error =
-            |check, what| Finding::error(check, format!("the executor's account {name} {what}"));
+        let error = |check, what| Finding::error(check, format!("the failover user {name} {what}"));
         let create = self.product.describe_credential(self.account.origin);
         if let Some(host) = &refusal.passwordless_host {
             let statement = self.product.set_password(name, host, &self.credential);
-            return passwordless(&format!("the executor's account {name}"), create, statement);
+            return passwordless(&format!("the failover user {name}"), create, statement);
         }
         let mut finding = match (refusal.cause, refusal.account_exists) {
             (Cause::Hba(address), _) => {
-                let mut finding = error(Check::Hba, "is not admitted by pg_hba.conf");
+                let mut finding = error(Check::Hba, "is not allowed by pg_hba.conf");
                 finding.pg_hba.push(pg_hba_line(DATABASE, name, address));
                 finding.action(ADD_THE_LINE)
             }

@@ -101,7 +101,7 @@ impl Wish {
         }
         ensure(
             request.managed || request.executor_password.is_none(),
-            || "the executor's password needs --managed".into(),
+            || "the failover user's password needs --managed".into(),
         )?;
         ensure(request.dba_password.len() <= MAX_PASSWORD, || {
             format!("the password of --dba-user takes up to {MAX_PASSWORD} bytes")

@@ -205,7 +205,7 @@ impl Judge<'_> {
             return None;
         }
         let message = format!(
-            "writes bypass the writer of hostgroup {writer}: {} sends them to hostgroup {id}",
+            "writes bypass the primary of hostgroup {writer}: {} sends them to hostgroup {id}",
             self.redirection(write, writer).cause
         );
         let action = format!(

@@ -37,7 +37,7 @@ pub(crate) fn add_account(planned: &mut Document, password: &str) -> bool {
 /// The last lines of a server's script. `password` is that of [`ACCOUNT`], if setup has made it.
 pub(crate) fn steps(command: &str, password: Option<&str>) -> Vec<String> {
     let mut lines = vec![
-        "When ctl setup has passed, install the package on this host. Its service brings the \
+        "When ctl setup has passed, install the package on this host. Its agent brings the \
          server back after a failover:"
             .into(),
         format!("  {command}"),
@@ -74,9 +74,8 @@ pub(crate) fn command(
 /// The finding for a database host on another machine, if all nodes listen only on loopback.
 pub(crate) fn unreachable(survey: &Survey, is_remote: bool) -> Option<Finding> {
     (is_remote && endpoints::grpc(survey).is_only_local).then(|| {
-        let message = "no other host can reach the nodes' gRPC or health port, as the service on a \
-            database host must";
-        let action = "Set [listen] http or grpc in the nodes' bootstrap files, restart the nodes \
+        let message = "no other host can reach the nodes' gRPC or health port, as the agent on a database host must";
+        let action = "Set [listen] http or grpc in the nodes' configuration files, restart the nodes \
             one at a time, and run ctl setup again.";
         Finding::warning(Check::Node, message).action(action)
     })

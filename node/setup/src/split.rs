@@ -112,13 +112,13 @@ pub(crate) fn check_user(tables: Tables<'_>, layout: &Layout, user: &str, findin
 /// The finding for strong reads that no replica can serve.
 fn without_positions(protocol: Protocol, layout: &Layout, user: &str) -> Finding {
     let message = format!(
-        "the replicas have no replication position to compare with the writer's, so the split \
-         moves no read of {user}: with {CONSISTENCY} strong, all run on the writer"
+        "the replicas have no replication position to compare with the primary's, so the split \
+         moves no read of {user}: with {CONSISTENCY} strong, all run on the primary"
     );
     let alternative = match protocol {
         _ if layout.shares_storage => "",
         Protocol::Mysql => {
-            " To keep strong, set log_bin on the writer, and on MySQL gtid_mode = ON everywhere."
+            " To keep strong, set log_bin on the primary, and on MySQL gtid_mode = ON everywhere."
         }
         Protocol::Pgsql => " To keep strong, let the monitor call the functions for WAL positions.",
     };
@@ -149,24 +149,24 @@ pub(crate) fn describe(tables: Tables<'_>, user: &str, layout: &Layout) -> Strin
     if let Some(doubt) = layout.doubt.as_ref().filter(|_| !layout.lacks_positions)
         && level != "eventual"
     {
-        return format!("Reads of {user} that must see a write run on the writer: {doubt}.");
+        return format!("Reads of {user} that must see a write run on the primary: {doubt}.");
     }
     match level.as_str() {
         "strong" if layout.lacks_positions => format!(
-            "All reads of {user} run on the writer: {CONSISTENCY} strong needs replication \
+            "All reads of {user} run on the primary: {CONSISTENCY} strong needs replication \
              positions. With --read-consistency session, they go to the replicas."
         ),
         "session" if layout.lacks_positions => format!(
             "{place}, with {CONSISTENCY} session. There are no replication positions, so a session \
-             reads on the writer from its first write on. Another connection of a pool \
+             reads on the primary from its first write on. Another connection of a pool \
              may not see that write at once."
         ),
         "strong" => format!(
             "{place}, with {CONSISTENCY} strong: a read sees every acknowledged write, through any \
              connection of a pool and any node.\nCost: each read first waits for the node to compare \
-             the writer's position with a replica's. That adds about two round trips to the \
+             the primary's position with a replica's. That adds about two round trips to the \
              servers, and up to 0.2 s while the replica catches up. While all replicas lag by more \
-             than 50 ms, reads run on the writer. Without a writer, reads fail too."
+             than 50 ms, reads run on the primary. Without a primary, reads fail too."
         ),
         level => format!("{place}, with {CONSISTENCY} {level}, as you have set it."),
     }

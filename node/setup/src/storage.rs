@@ -24,11 +24,11 @@ pub(crate) fn check(tables: Tables<'_>, group: &Group, layout: &Layout, findings
         return;
     }
     let (severity, effect) = if check_type.contains(CHECK_TYPE) {
-        (Severity::Warning, "a former writer stays quarantined")
+        (Severity::Warning, "a former primary stays quarantined")
     } else if layout.has_replicas() {
-        (Severity::Error, "a reader may count as a writer")
+        (Severity::Error, "a replica may count as the primary")
     } else {
-        (Severity::Warning, "a reader may count as a writer")
+        (Severity::Warning, "a replica may count as the primary")
     };
     let message = format!(
         "the servers of hostgroup {hostgroup} share their storage, but its check_type is \

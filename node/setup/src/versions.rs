@@ -21,7 +21,7 @@ pub(crate) fn check(group: &Group, states: &[Option<&State>], findings: &mut Fin
 }
 
 fn note(protocol: Protocol, version: &str) -> Option<String> {
-    // The last of each product in docs/start/requirements.md.
+    // The last of each product in docs/start/install.md#supported-database-servers.
     let (product, tested) = match protocol {
         Protocol::Pgsql => ("PostgreSQL", "19"),
         Protocol::Mysql if is_mariadb(version) => ("MariaDB", "11.8"),

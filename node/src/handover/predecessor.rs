@@ -122,7 +122,7 @@ impl Predecessor {
             .filter(|pid| error.is::<Elapsed>() && getppid() == Some(*pid))
         {
             tracing::error!(
-                "the old process is killed, because it could miss a change of the writer: {error}"
+                "the old process is killed, because it could miss a change of the primary: {error}"
             );
             let _gone = kill_process(pid, Signal::KILL);
         }

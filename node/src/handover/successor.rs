@@ -171,7 +171,7 @@ impl Successor {
         }
         if let Err(error) = self.pass_on(node, sockets).await {
             tracing::error!(
-                "restart: the new process failed ({error:#}); the present build is started in its place, with the present bootstrap settings"
+                "restart: the new process failed ({error:#}); the present build is started in its place, with the present settings"
             );
             self = Self::start_program(RUNNING_BUILD.as_ref(), Some(config), node).await?;
             self.pass_on(node, sockets).await?;

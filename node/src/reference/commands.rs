@@ -49,7 +49,7 @@ fn add_section(page: &mut String, name: &str, command: &Command) {
     let arguments = command.get_arguments().filter(|arg| !arg.is_hide_set());
     let arguments: Vec<_> = arguments.map(synopsis).collect();
     if !arguments.is_empty() {
-        *page += &format!("\n`{}`\n", arguments.join(" "));
+        *page += &format!("\nArguments: `{}`\n", arguments.join(" "));
     }
     for subcommand in command.get_subcommands().filter(|sub| !sub.is_hide_set()) {
         add_section(

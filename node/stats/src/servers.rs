@@ -113,7 +113,7 @@ impl ServerState {
             _ if !is_former_primary || self.answers != Some(true) => recorded.explanation(),
             Some(false) => "it is a former primary, and still writable",
             Some(true) => {
-                "it is a former primary, and has not been seen to apply a writer's changes"
+                "it is a former primary, and has not been seen to apply its successor's changes"
             }
             None => recorded.explanation(),
         }

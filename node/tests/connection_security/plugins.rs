@@ -44,7 +44,7 @@ fn ed25519_and_parsec_are_spoken_with_mariadb() {
         ));
         let warning = lab.user("mapped", &key, r#"{"backend_user": "demo"}"#);
         assert!(
-            warning.contains("mapped") && warning.contains("admits nobody"),
+            warning.contains("mapped") && warning.contains("lets nobody in"),
             "{warning}"
         );
         let login = Login {

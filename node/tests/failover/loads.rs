@@ -58,7 +58,7 @@ async fn load_warns_of_rows_that_cannot_have_their_effect() {
         (
             "SET mysql-executor_username = 'monitor'",
             "MYSQL VARIABLES",
-            "the executor ends all other sessions of its account",
+            "automatic failover ends all other sessions of that account",
         ),
     ] {
         execute(

@@ -196,11 +196,10 @@ impl DomainKind {
                 "bring it back as a reader of the shared storage, or correct or delete its row"
             }
             Self::Pair(_) if was_primary => {
-                "keep this former primary down until it is rewound or rebuilt as a read-only \
-                 replica of the writer, or delete its row"
+                "keep this former primary down until it is rewound or rebuilt as a read-only replica of the new primary, or delete its row"
             }
             Self::Pair(_) => {
-                "bring it back as a read-only replica of the writer, or correct or delete its row"
+                "bring it back as a read-only replica of the primary, or correct or delete its row"
             }
             Self::Galera(_) | Self::GroupReplication(_) => {
                 "let it rejoin the running members without a bootstrap, or correct or delete its row"

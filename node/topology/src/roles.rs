@@ -237,21 +237,21 @@ impl Reason {
         match self {
             Self::Configured => "the configuration says so",
             Self::FollowDatabase => "its own state fits the role",
-            Self::WriterDown => "it went down as the writer",
+            Self::WriterDown => "it went down as the primary",
             Self::Down => "it is down",
-            Self::WriterReadOnly => "it became read-only as the writer",
+            Self::WriterReadOnly => "it became read-only as the primary",
             Self::NotPrimaryComponent => "it is not in the primary component",
             Self::NotViable => "it is not ONLINE in a group that has a majority",
             Self::StaleView => "it reports a membership that the other members have left behind",
-            Self::StaleTimeline => "it is a primary on an older timeline than the last writer's",
-            Self::StaleData => "it lacks transactions that the last writer had",
+            Self::StaleTimeline => "it is a primary on an older timeline than the last one in use",
+            Self::StaleData => "it lacks transactions that the last primary had",
             Self::WrongCluster => {
                 "it belongs to another cluster (its system identifier, state UUID or group name differs)"
             }
-            Self::TwoWritable => "it was found writable while another server had the writer role",
+            Self::TwoWritable => "it was found writable while another server was the primary",
             Self::TwoComponents => "the members do not agree on one primary component",
             Self::Diverged => {
-                "it has not been seen to apply the writer's changes, so its data may differ"
+                "it has not been seen to apply the primary's changes, so its data may differ"
             }
             Self::Inconsistent => "it is a secondary, but writable",
             Self::Desynced => "it is desynced",
@@ -260,17 +260,17 @@ impl Reason {
             Self::Maintenance => "it is in maintenance",
             Self::QueueTooLong => "its receive queue grew beyond max_transactions_behind",
             Self::SurplusWriter => {
-                "it could write, but comes after the writer (incumbent, promotion_rule, segment, weight, address)"
+                "it could write, but comes after the primary (incumbent, promotion_rule, segment, weight, address)"
             }
             Self::FailBack => "a better candidate is back",
             Self::LastResort => "it is desynced, a donor or behind, but no better member is left",
             Self::Operator => "an operator asked for it",
             Self::Switchover => "an operator asked for a switchover",
             Self::New => "its health has not been checked yet",
-            Self::Downtime => "it is in a downtime",
+            Self::Downtime => "it is in maintenance mode (downtime)",
             Self::Starting => "it is starting, joining or shutting down",
             Self::Promoted => "it was promoted",
-            Self::WentBack => "it was the writer, and its replacement was given up",
+            Self::WentBack => "it was the primary, and its replacement was given up",
             Self::Upkeep => "the replicas that confirm commits have changed",
             Self::Cutover => "an operator asked for a cutover",
         }

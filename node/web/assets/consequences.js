@@ -66,7 +66,7 @@ function ofHostgroup(lost, place, left, domains) {
     const writers = leftAs("writer");
     return harmful(
       writers.length > 0
-        ? `All reads of ${name} fall on the writer ${list(writers)}: ${last("reader")} in use.`
+        ? `All reads of ${name} fall on the primary ${list(writers)}: ${last("reader")} in use.`
         : `All reads of ${name} stop: ${last("server")} in use.`,
     );
   }
@@ -78,8 +78,8 @@ function ofHostgroup(lost, place, left, domains) {
   const backups = domain?.frozen || domain?.blocked ? [] : leftAs("backup");
   return harmful(
     backups.length > 0
-      ? `All writes of ${name} stop until a backup (${list(backups)}) takes over: ${last("writer")}.`
-      : `All writes of ${name} stop: ${last("writer")}. They wait and then fail, until you undo this or the database has another primary.`,
+      ? `All writes of ${name} stop until a backup (${list(backups)}) takes over: ${last("primary server")}.`
+      : `All writes of ${name} stop: ${last("primary server")}. They wait and then fail, until you undo this or the database has another primary.`,
   );
 }
 
@@ -183,7 +183,7 @@ export function ofFreezing(domain) {
         `If ${domain.writers.join(", ")} dies, all writes of ${name} stop until you unfreeze, even after a replica is promoted.`,
       )
     : harmful(
-        `${name} has no writer. All its writes stay stopped until you unfreeze, even after a replica is promoted.`,
+        `${name} has no primary. All its writes stay stopped until you unfreeze, even after a replica is promoted.`,
       );
 }
 
@@ -191,7 +191,7 @@ export function ofFreezing(domain) {
 export function ofResuming(domain) {
   if (domain.executor === "managed")
     return harmless(
-      `A replica is promoted at once if the writer of ${nameOfDomain(domain)} is down.`,
+      `A replica is promoted at once if the primary of ${nameOfDomain(domain)} is down.`,
     );
   return harmless(
     `The writes of ${nameOfDomain(domain)} move at once if the database has another primary than ${domain.writers.join(", ") || "before"}.`,
@@ -205,7 +205,7 @@ export function ofResuming(domain) {
 export function ofSwitchingOver(domain, server) {
   const old = domain.writers.join(", ");
   return [
-    `Writes of ${nameOfDomain(domain)} wait for a moment, and then go to ${server}. Transactions that outlast drain_ms fail, and so do sessions with state on ${old}.`,
+    `Writes of ${nameOfDomain(domain)} wait for a moment, and then go to ${server}. Transactions that run for longer than drain_ms fail, and so do sessions with state on ${old}.`,
     domain.protocol === "pgsql"
       ? `${old} stays out of use until you stop it, run quorumsql rejoin on its host, and start it.`
       : `${old} becomes a replica.`,
@@ -215,7 +215,7 @@ export function ofSwitchingOver(domain, server) {
 /** @param {Domain} domain */
 export function ofAborting(domain) {
   return harmless(
-    `The writes of ${nameOfDomain(domain)} go back to the old writer, provided that it answers and has all that its replicas have.`,
+    `The writes of ${nameOfDomain(domain)} go back to the old primary, provided that it answers and has all that its replicas have.`,
   );
 }
 
@@ -227,6 +227,6 @@ export function ofReleasing(server, reason) {
   return reason === "operator"
     ? harmless(`${server} gets traffic again, in the role that fits its state.`)
     : harmful(
-        `The data of ${server} may differ from the writer's. Any client may then read rows that the writer lacks, or miss its own.`,
+        `The data of ${server} may differ from the primary's. Any client may then read rows that the primary lacks, or miss its own.`,
       );
 }

@@ -6,16 +6,16 @@ import { words } from "./format.js";
 
 const MEANINGS = {
   phase: {
-    open: "its writer takes writes",
-    closed: "no writer takes writes",
-    moving: "writes wait until every node has left the old writer",
+    open: "its primary takes writes",
+    closed: "no primary takes writes",
+    moving: "writes wait until every node has left the old primary",
     "promotion refused": "no replica can be promoted safely, so writes wait",
     "promotion stalled": "writes wait, and no leader answers this node",
-    frozen: "a writer that dies is not replaced",
-    blocked: "writers failed too often; none is replaced for a while, unless you acknowledge",
+    frozen: "a primary that dies is not replaced",
+    blocked: "primaries failed too often; none is replaced for a while, unless you acknowledge",
     fenced: "this node has lost the leader and refuses writes",
     protected: "every acknowledged write is on a replica",
-    unprotected: "a replica may lack acknowledged writes, so a writer that fails is not replaced",
+    unprotected: "a replica may lack acknowledged writes, so a primary that fails is not replaced",
   },
   rehearsal: {
     ready: "a failover would succeed now",
@@ -24,10 +24,10 @@ const MEANINGS = {
     refused: "a failover could be refused, or leave writes failing",
   },
   step: {
-    drain: "transactions on the old writer finish",
-    revoke: "the ackers leave the old writer, and apply what they have",
+    drain: "transactions on the old primary finish",
+    revoke: "the synchronous replicas leave the old primary, and apply what they have",
     promote: "the target becomes the primary, and the others follow it",
-    open: "the new writer takes writes",
+    open: "the new primary takes writes",
     fence: "the old side shuts its clients out",
     catch_up: "the new side gets the last changes, and the sequences",
     turn: "the new side stops following, and prepares the way back",
@@ -42,7 +42,7 @@ const MEANINGS = {
     offline: "out of use until its fault is over",
     quarantined: "out of use, because its data may differ or an operator said so",
     excluded: "not in use until it has been checked",
-    latched: "never becomes the writer by itself, even if no other server is writable",
+    latched: "never becomes the primary by itself, even if no other server is writable",
   },
   status: {
     ONLINE: "gets traffic",
@@ -87,7 +87,7 @@ const MEANINGS = {
   },
   breaker: {
     closed: "sheds nothing",
-    half_open: "admits a part of what it shed, to try",
+    half_open: "lets a part of what it shed through, as a trial",
     open: "sheds other classes to protect OLTP",
   },
 };

@@ -1,5 +1,5 @@
-//! The web console and the REST API on port 6080 (docs/operate/console.md,
-//! docs/configure/api.md#rest).
+//! The web console and the REST API on port 6080 (docs/operate/monitoring.md#web-console,
+//! docs/configure/admin.md#rest-and-grpc).
 //!
 //! ```text
 //! request ─► access ─┬─► assets (the console's files)

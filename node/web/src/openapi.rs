@@ -51,7 +51,7 @@ fn operation(method: Method, path: &str, target: Target) -> Value {
         Target::LogOut => own("LogOut", "Ends the session.", "Empty"),
         Target::Overview => own(
             "GetOverview",
-            "Cluster, problems, failover and traffic.",
+            "Cluster, alerts, failover and traffic.",
             "Overview",
         ),
         Target::View => own(

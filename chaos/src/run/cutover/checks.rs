@@ -92,7 +92,7 @@ impl Scenario {
 
     async fn require_status(&self, primaries: Primaries) -> anyhow::Result<()> {
         let (writer, status) = (self.site.writer().await?, self.site.status().await?);
-        ensure!(writer == primaries.source, "the writer is {writer}");
+        ensure!(writer == primaries.source, "the primary is {writer}");
         let is_listed =
             |server: &Host| *server == writer || status.text("ackers").contains(server.0);
         let mut alerts = status.text("alerts").split_terminator("; ");

@@ -29,7 +29,7 @@ impl Scenario {
         let writer = self.check_ledger().await?;
         self.check_consumer(writer).await?;
         writer.call(&["collect_logs"]).await?;
-        println!("whole and quiet; the writer is {writer}");
+        println!("whole and quiet; the primary is {writer}");
         Ok(writer)
     }
 

@@ -176,7 +176,7 @@ impl Fault {
             }
         }
         let server = |role| match role {
-            WRITER => format!("the writer {writer}"),
+            WRITER => format!("the primary {writer}"),
             _ => format!("the replica {}", server_of(role)),
         };
         let node = |role| match role {

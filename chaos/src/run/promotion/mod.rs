@@ -174,7 +174,7 @@ impl Scenario {
         println!("clients gave up {} slow writes", given_up.count());
         println!("an operator had to rebuild {} servers", self.rebuilds);
         println!(
-            "the writer changed in {changes} actions; none of {acknowledged} acknowledged writes is lost"
+            "the primary changed in {changes} actions; none of {acknowledged} acknowledged writes is lost"
         );
     }
 }

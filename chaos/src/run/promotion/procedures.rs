@@ -56,7 +56,7 @@ impl Scenario {
         self.failover(&format!("SWITCHOVER HOSTGROUP 10 TO '{address}'"))
             .await?;
         let writer = self.site.wait_writer().await?;
-        ensure!(writer == target, "the writer is {writer}");
+        ensure!(writer == target, "the primary is {writer}");
         self.set_executor_timeout(3000).await
     }
 
@@ -86,7 +86,10 @@ impl Scenario {
         writer.call(&["restart"]).await?;
         self.wait_for_writes().await?;
         let next = self.site.wait_writer().await?;
-        ensure!(next == writer, "{next} has replaced a writer in a downtime");
+        ensure!(
+            next == writer,
+            "{next} has replaced a primary in maintenance mode (downtime)"
+        );
         self.end_downtime(writer).await
     }
 

@@ -81,7 +81,7 @@ impl Scenario {
         let sql = format!("FAILOVER REBUILD '{}' DISCARD", self.site.address(writer));
         try_eventually("a refusal", POLLING, async || {
             let answer = format!("{:?}", self.site.cluster.ask(&sql).await);
-            ensure!(answer.contains("it is the writer"), "{answer}");
+            ensure!(answer.contains("it is the primary"), "{answer}");
             Ok(())
         })
         .await?;
@@ -111,7 +111,7 @@ impl Scenario {
         self.configure_rebuilds(replica, "").await
     }
 
-    /// Takes the steps of "Add a database host" in docs/operate/promotion-rebuild.md.
+    /// Takes the steps of docs/operate/rebuild-a-server.md#add-a-database-host.
     pub(super) async fn add_new_host(&mut self, host: Host) -> anyhow::Result<()> {
         let module = self.site.product().module();
         self.site.kill_service(host);

@@ -29,14 +29,14 @@ impl Remedy {
         if let Some(sql) = sentence_after("run on the replica: ") {
             return Some(Self::Sql(sql.into()));
         }
-        if let Some(sql) = sentence_after("run for each on the writer: ") {
+        if let Some(sql) = sentence_after("run for each on the primary: ") {
             let gtid = problem.split(['(', ')']).nth(1)?;
             return Some(Self::SqlOnWriter(sql.replace("UUID:NUMBER", gtid)));
         }
         match remedy.split(' ').next()? {
-            _ if remedy.ends_with("/* on the writer */") => Some(Self::SqlOnWriter(remedy.into())),
+            _ if remedy.ends_with("/* on the primary */") => Some(Self::SqlOnWriter(remedy.into())),
             "ALTER" | "GRANT" | "SELECT" | "SET" | "STOP" => Some(Self::Sql(remedy.into())),
-            _ if remedy.contains("admit that login") || remedy.contains("unlock the account") => {
+            _ if remedy.contains("allow that login") || remedy.contains("unlock the account") => {
                 Some(Self::AdmitUser)
             }
             _ => None,

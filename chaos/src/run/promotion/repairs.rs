@@ -63,7 +63,7 @@ impl Scenario {
         let cause = if self.is_postgresql() {
             "pg_hba.conf"
         } else {
-            "the executor's account"
+            "the failover user"
         };
         ensure!(remedy.contains(cause), "the remedy is {remedy}");
         writer.call(&["admit_replica", replica.0]).await
@@ -149,7 +149,7 @@ impl Scenario {
                 self.follow_rebuild_that_keeps(replica, &remedy).await?;
                 return self.set_min_copies(2).await;
             }
-            ensure!(remedy.starts_with("the service on its host rewinds it"));
+            ensure!(remedy.starts_with("the agent on its host rewinds it"));
         }
         self.site.heal().await?;
         self.wait_until_whole(false).await?;
@@ -177,7 +177,7 @@ impl Scenario {
 
     pub(super) async fn break_identity(&self, replica: Host) -> anyhow::Result<()> {
         self.maintain(replica, &["join_other_cluster"]).await?;
-        let problem = "it belongs to another cluster than the writer (";
+        let problem = "it belongs to another cluster than the primary (";
         let remedy = self.wait_diagnosis(problem).await?;
         self.follow_rebuild_that_keeps(replica, &remedy).await
     }

@@ -50,7 +50,7 @@ groups:
           runbook_url: "file:///usr/share/doc/quorumsql/manual/reference/alerts.md#quorumsqlnodedown"
       - alert: QuorumsqlNoQuorum
         # See [no_quorum](#no_quorum). With the Helm chart, see [lost
-        # volumes](docs/start/containers.md#recover).
+        # volumes](docs/start/containers.md#recover-on-kubernetes).
         expr: quorumsql_raft_has_quorum == 0
         for: 30s
         labels: {severity: critical}
@@ -59,7 +59,7 @@ groups:
           runbook_url: "file:///usr/share/doc/quorumsql/manual/reference/alerts.md#quorumsqlnoquorum"
       - alert: QuorumsqlVoterUnreachable
         # A voter is unreachable, so the cluster tolerates fewer failures. Start or
-        # [replace](docs/operate/members.md#replace-a-node) the node.
+        # [replace](docs/operate/nodes.md#replace-a-node) the node.
         expr: max by (job) (quorumsql_raft_voters - quorumsql_raft_voters_reachable) > 0
         for: 2m
         labels: {severity: warning}
@@ -120,7 +120,7 @@ groups:
           summary: "{{ $labels.instance }} has had a local override for an hour."
           runbook_url: "file:///usr/share/doc/quorumsql/manual/reference/alerts.md#quorumsqllocaloverride"
       - alert: QuorumsqlVersionSkew
-        # The nodes run different versions. Finish the [upgrade](docs/operate/upgrade.md).
+        # The nodes run different versions. Finish the [upgrade](docs/operate/nodes.md#upgrade-quorumsql).
         expr: count by (job) (count by (job, version) (quorumsql_build_info)) > 1
         for: 1d
         labels: {severity: warning}
@@ -128,7 +128,7 @@ groups:
           summary: "The nodes have run different versions for a day."
           runbook_url: "file:///usr/share/doc/quorumsql/manual/reference/alerts.md#quorumsqlversionskew"
       - alert: QuorumsqlCertificateExpires
-        # A certificate has under 21 days left. [Renew it](docs/operate/members.md#certificates).
+        # A certificate has under 21 days left. [Renew it](docs/operate/nodes.md#certificates).
         expr: (quorumsql_tls_not_after_seconds - time()) / 86400 < 21
         labels: {severity: warning}
         annotations:
@@ -151,7 +151,7 @@ groups:
           (quorumsql_problem{kind=~"certificate_refused|disk_low|descriptors_low|clock_skew|dns_failing|node_cut_off",outage=""}) > 0
         for: 1m
         annotations:
-          summary: "{{ $labels.subject }} has the problem {{ $labels.kind }}."
+          summary: "{{ $labels.subject }} has the alert {{ $labels.kind }}."
           runbook_url: "file:///usr/share/doc/quorumsql/manual/reference/alerts.md#quorumsqlnodeatrisk"
       - alert: QuorumsqlSessionPanics
         # A panic has ended a session in the last 15 minutes. A panic in a worker thread ends only
@@ -186,7 +186,7 @@ groups:
         # See [writer_changed](#writer_changed).
         expr: max by (job, severity, kind, subject) (quorumsql_problem{kind="writer_changed"}) > 0
         annotations:
-          summary: "The writer of {{ $labels.subject }} has changed in the last 10 minutes."
+          summary: "The primary of {{ $labels.subject }} has changed in the last 10 minutes."
           runbook_url: "file:///usr/share/doc/quorumsql/manual/reference/alerts.md#quorumsqlwriterchanged"
       - alert: QuorumsqlHostgroupEmpty
         # See [no_server](#no_server).
@@ -314,7 +314,7 @@ groups:
           summary: "{{ $labels.instance }} drops records of its {{ $labels.protocol }} event or audit log."
           runbook_url: "file:///usr/share/doc/quorumsql/manual/reference/alerts.md#quorumsqllogrecordsdropped"
       - alert: QuorumsqlSpansDropped
-        # A node drops [spans](docs/operate/logs.md#missing-spans).
+        # A node drops [spans](docs/operate/monitoring.md#tracing-with-opentelemetry).
         expr: sum without (result) (rate(quorumsql_trace_spans_total{result!="exported"}[5m])) > 0
         for: 10m
         labels: {severity: warning}

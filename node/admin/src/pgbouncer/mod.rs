@@ -1,4 +1,4 @@
-//! The lists of PgBouncer's console, for the whole cluster (docs/start/from-pgbouncer.md#pgbouncers-console).
+//! The lists of PgBouncer's console, for the whole cluster (docs/start/pool-one-server.md#pgbouncers-console).
 //!
 //! ```text
 //! each member: local ─► members (JSON) ─► the node that was asked: lists, with its settings

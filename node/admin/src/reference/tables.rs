@@ -18,8 +18,9 @@ table's types and constraints. Key columns are in **bold**, and `*` in a name st
 - [Read-only tables](#read-only-tables) show the state of the cluster.
 - The schemas [stats](#schema-stats), [monitor](#schema-monitor) and \
 [stats_history](#schema-stats_history) are for [monitoring](../operate/monitoring.md). Reading the \
-`_reset` variant of a table also resets its counts. The variants `_hour` and `_day` have the \
-samples by the hour and by the day.
+`_reset` variant of a table also resets its counts, but neither the metrics nor the history.
+- The history keeps samples for a week, in a file of less than 512 MiB. The variants `_hour` and `_day` \
+keep the means of gauges and the maxima of counters for a year.
 
 ## Configuration tables
 

@@ -12,7 +12,7 @@ const INTRODUCTION: &str = "\
 The built-in tools of the [MCP server](docs/ai/mcp.md), under the scope that a user needs for them. \
 The descriptions are those that the model reads. Required arguments are in **bold**. A caller with only one \
 target may leave out `target_id`. The path `/mcp` lists a name with `_` in place of `.`; calls and rules \
-accept both forms.
+accept both forms. An argument that several tools of a scope share is explained at its first use.
 ";
 
 fn page() -> String {
@@ -20,7 +20,8 @@ fn page() -> String {
     for scope in Scope::OF_TOOLS {
         page += &format!("\n## {}\n", scope.name());
         let tools = registry::tools().filter(|tool| tool.scope == scope);
-        page.extend(tools.map(section));
+        let mut explained = Vec::new();
+        page.extend(tools.map(|tool| section(tool, &mut explained)));
     }
     page += "\n## Resources\n\n";
     for resource in registry::resources() {
@@ -36,26 +37,41 @@ fn page() -> String {
             prompt.name,
             prompt.scope.name(),
             prompt.description,
-            sentence(prompt.parameters)
+            sentence(prompt.parameters, &[])
         );
     }
     page
 }
 
-fn section(tool: &Tool) -> String {
+/// The section of a tool. `explained` collects the parameters that need no second explanation.
+fn section(tool: &Tool, explained: &mut Vec<Parameter>) -> String {
+    let parameters = tool.all_parameters();
+    let arguments = sentence(&parameters, explained);
+    explained.extend(parameters);
     format!(
-        "\n### {}\n\n{}{}\n",
+        "\n### {}\n\n{}{arguments}\n",
         tool.name,
-        escaped(tool.description),
-        sentence(&tool.all_parameters())
+        escaped(tool.description)
     )
 }
 
-fn sentence(parameters: &[Parameter]) -> String {
+fn sentence(parameters: &[Parameter], explained: &[Parameter]) -> String {
     if parameters.is_empty() {
         return String::new();
     }
-    format!(" Arguments: {}.", list(parameters))
+    let arguments = parameters.iter().map(|parameter| {
+        if explained.contains(parameter) {
+            name(parameter)
+        } else {
+            argument(parameter)
+        }
+    });
+    format!(" Arguments: {}.", Vec::from_iter(arguments).join(", "))
+}
+
+fn name(parameter: &Parameter) -> String {
+    let bold = if parameter.required { "**" } else { "" };
+    format!("{bold}`{}`{bold}", parameter.name)
 }
 
 fn list(parameters: &[Parameter]) -> String {
@@ -64,7 +80,6 @@ fn list(parameters: &[Parameter]) -> String {
 
 /// An argument's name, with its choices, members and description.
 fn argument(parameter: &Parameter) -> String {
-    let bold = if parameter.required { "**" } else { "" };
     let alias = parameter.alias.map(|alias| format!("or `{alias}`"));
     let values = match parameter.kind {
         Kind::Choice(words) => Some(format!("`{}`", words.join("|"))),
@@ -74,7 +89,7 @@ fn argument(parameter: &Parameter) -> String {
     let about = Some(escaped(parameter.about.trim_end_matches('.')));
     let notes = [alias, values, about].into_iter().flatten();
     let notes: Vec<_> = notes.filter(|note| !note.is_empty()).collect();
-    let name = format!("{bold}`{}`{bold}", parameter.name);
+    let name = name(parameter);
     if notes.is_empty() {
         return name;
     }

@@ -130,7 +130,7 @@ fn decisions(
     for (name, help, count, time) in [
         (
             "quorumsql_failover_detect_seconds",
-            "From the first report to a change of the writer",
+            "From the first report to a change of the primary",
             totals.writer_changes,
             totals.detect,
         ),
@@ -156,7 +156,7 @@ fn replacements(out: &mut Exposition, totals: &DecisionTotals) {
     let mut times = out.family(
         "quorumsql_failover_writer_changed_timestamp_seconds",
         MetricKind::Gauge,
-        "When a domain's writer was last replaced, if that was after this node's start",
+        "When a domain's primary was last replaced, if that was after this node's start",
     );
     for (domain, writers) in &totals.writers {
         if let Some(replacement) = &writers.replacement {
@@ -202,7 +202,7 @@ fn domains(out: &mut Exposition, facts: &HealthFacts) {
     let mut phases = out.family(
         "quorumsql_failover_phase",
         MetricKind::Gauge,
-        "1 for the phase that a domain is in; open = it has a writer that this node can use",
+        "1 for the phase that a domain is in; open = it has a primary that this node can use",
     );
     // A domain without servers has no writer to lose, and must raise no alert.
     let with_servers = domains.clone().filter(|domain| !domain.members.is_empty());
@@ -220,7 +220,7 @@ fn domains(out: &mut Exposition, facts: &HealthFacts) {
     let mut protection = out.family(
         "quorumsql_failover_protected",
         MetricKind::Gauge,
-        "1 while every acknowledged write is on a replica; managed domains only",
+        "1 while every acknowledged write is on a replica; with automatic failover only",
     );
     for domain in domains.clone().filter(|domain| domain.is_managed()) {
         let is_protected = effective.states.of(domain).promotion.protected;
@@ -245,7 +245,7 @@ fn domains(out: &mut Exposition, facts: &HealthFacts) {
     let mut rehearsals = out.family(
         "quorumsql_failover_rehearsal",
         MetricKind::Gauge,
-        "1 for the result of a managed domain's rehearsal of a failover, on the holder only",
+        "1 for the result of a domain's readiness check for automatic failover, on the holder only",
     );
     for view in &views {
         let Some(present) = rehearsal_result(view) else {

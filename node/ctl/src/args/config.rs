@@ -1,4 +1,4 @@
-//! `ctl config`, `ctl apply`, `ctl import` and `ctl sql` (docs/configure/api.md).
+//! `ctl config`, `ctl apply`, `ctl import` and `ctl sql` (docs/configure/admin.md#keep-the-configuration-in-a-file).
 
 use std::path::PathBuf;
 
@@ -9,7 +9,7 @@ use clap::{Args, Subcommand, ValueEnum};
 pub enum ConfigCommand {
     /// Makes the configuration equal to a file.
     ///
-    /// The change is one revision. See docs/configure/api.md.
+    /// The change is one revision. See docs/configure/admin.md#keep-the-configuration-in-a-file.
     Apply(ApplyArgs),
     /// Shows, compares or rolls back the configuration.
     #[command(subcommand)]

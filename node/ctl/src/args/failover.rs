@@ -21,9 +21,12 @@ pub struct FailoverArgs {
 /// One for each FAILOVER statement of the admin ports, and `scripts`.
 #[derive(Subcommand, Debug)]
 pub enum FailoverVerb {
-    /// Writers, protection, alerts and risks of each domain.
+    /// The primary, protection and alerts of each domain.
     Status,
     /// What the nodes see of each server.
+    ///
+    /// A server is healthy if a majority reaches it. If a majority fails, it is down, or contested while some
+    /// node reaches it. Without a majority either way, it is partial if some node reaches it, or else unknown.
     Verdicts,
     /// Which node may decide.
     Locks,
@@ -50,13 +53,13 @@ pub enum FailoverVerb {
     ///
     /// With --to, the obstacles to a cutover.
     Prepare {
-        /// Checks a cutover to this primary. Exits with 1 if a finding is more than a note.
+        /// Checks a cutover to this primary. Exits with 1 if a check's result is more than a note.
         #[arg(long, value_name = "HOST:PORT")]
         to: Option<String>,
         /// Also compares the rows of both sides. Blocks writes to one table at a time, briefly.
         #[arg(long, requires = "to")]
         compare: bool,
-        /// Passes the findings with these causes, as `cutover --accept` does.
+        /// Accepts the results with these causes, as `cutover --accept` does.
         #[arg(long, requires = "to", value_name = "CAUSES", value_delimiter = ',')]
         accept: Vec<String>,
     },
@@ -128,13 +131,13 @@ pub struct ScriptsArgs {
 /// The verbs that change something.
 #[derive(Subcommand, Debug)]
 pub enum ChangeVerb {
-    /// Moves the writer role to a server, as planned work.
+    /// Makes a server the primary, as planned work.
     ///
-    /// A managed domain promotes the server. In other domains, the server must be writable.
+    /// With automatic failover, the cluster promotes the server. Otherwise the server must be writable.
     Switchover(ServerArgs),
-    /// Names the writer, as after a failure.
+    /// Names the primary, as after a failure.
     ///
-    /// Only a managed domain promotes the server in the database.
+    /// Only automatic failover promotes the server in the database.
     Promote {
         #[command(flatten)]
         target: ServerArgs,
@@ -146,11 +149,11 @@ pub enum ChangeVerb {
     Cutover {
         #[command(flatten)]
         target: ServerArgs,
-        /// Accepts the consequences of the findings with these causes, such as sessions,unlogged.
+        /// Accepts the consequences of the checks' results with these causes, such as sessions,unlogged.
         #[arg(long, value_name = "CAUSES", value_delimiter = ',')]
         accept: Vec<String>,
     },
-    /// Gives up a promotion or cutover, for the old writer.
+    /// Gives up a promotion or cutover, for the old primary.
     Abort(ChangeArgs),
     /// Stops automatic role changes.
     ///
@@ -166,7 +169,7 @@ pub enum ChangeVerb {
     ///
     /// It applies to all domains unless --hostgroup is given.
     Unfreeze(ChangeArgs),
-    /// Ends the block of a domain whose writers have flapped.
+    /// Ends the block of a domain whose primaries have flapped.
     Ack {
         /// A decision of the domain.
         #[arg(long, value_name = "ID")]
@@ -178,9 +181,9 @@ pub enum ChangeVerb {
     Quarantine(ServerArgs),
     /// Ends a quarantine, or withdraws the order to rebuild.
     Release(ServerArgs),
-    /// Replaces a replica's data with a copy of the writer.
+    /// Replaces a replica's data with a copy of the primary.
     ///
-    /// The service on the replica's host does the work, and `status` shows the progress.
+    /// The agent on the replica's host does the work, and `status` shows the progress.
     Rebuild {
         #[command(flatten)]
         target: ServerArgs,
@@ -188,7 +191,7 @@ pub enum ChangeVerb {
         #[arg(long)]
         discard: bool,
     },
-    /// Announces work on a server; needs --reason.
+    /// Puts a server into maintenance mode; needs --reason.
     ///
     /// For a while the server is no candidate and no reason for action.
     Downtime {
@@ -198,7 +201,7 @@ pub enum ChangeVerb {
         #[arg(long = "for")]
         duration: Span,
     },
-    /// Ends a downtime early.
+    /// Ends a server's maintenance mode early.
     EndDowntime(ServerArgs),
     /// Accepts the servers' identity after a database is rebuilt.
     AcceptIdentity(ChangeArgs),

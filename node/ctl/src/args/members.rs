@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 
-/// Changes of members (docs/operate/members.md).
+/// Changes of members (docs/operate/nodes.md).
 #[derive(Subcommand, Debug)]
 pub enum MemberVerb {
     /// Removes a member, dead or alive, for ever.
@@ -45,7 +45,7 @@ pub enum MemberVerb {
     },
     /// Renews the node's key and certificate for its peers.
     ///
-    /// See docs/operate/members.md#certificates.
+    /// See docs/operate/nodes.md#certificates.
     RotatePeerKey,
 }
 

@@ -50,7 +50,7 @@ pub(crate) enum Role {
     Voter,
     /// Member without a vote.
     Learner,
-    /// Learner that only follows, and is removed if it stays away. One token admits any number.
+    /// Learner that only follows, and is removed if it stays away. One token serves for any number.
     Satellite,
 }
 
@@ -68,7 +68,7 @@ pub struct CtlArgs {
 /// What `ctl` can ask.
 #[derive(Subcommand, Debug)]
 pub enum CtlVerb {
-    /// Shows the servers, the problems and the members.
+    /// Shows the servers, the alerts and the members.
     Status {
         /// Also shows the revision and hash of each module while all nodes agree.
         #[arg(long)]
@@ -76,22 +76,22 @@ pub enum CtlVerb {
     },
     /// Checks database servers, and adds them with a user.
     ///
-    /// Every node runs the checks. See docs/configure/setup.md.
+    /// Every node runs the checks. See docs/configure/servers.md#add-servers-with-ctl-setup.
     Setup(Box<setup::SetupArgs>),
     /// Checks logins, grants, pg_hba.conf and replication.
     ///
-    /// Every node runs the checks. Exits with 8 if one fails, or if the cluster has a critical problem.
-    /// See docs/configure/setup.md#ctl-doctor.
+    /// Every node runs the checks. Exits with 8 if one fails, or if the cluster has a critical alert.
+    /// See docs/configure/servers.md#check-the-servers-with-ctl-doctor.
     Doctor,
     /// Shows the builds of this program and of the node.
     Version,
     /// Shows the statements that take the most time now.
     ///
-    /// It adds up all nodes. See docs/operate/console.md#ctl-top-and-ctl-tail.
+    /// It adds up all nodes. See docs/operate/monitoring.md#top-queries.
     Top(traffic::TopArgs),
     /// Prints the statements of all nodes as they end.
     ///
-    /// Their values are left out. See docs/operate/console.md#ctl-top-and-ctl-tail.
+    /// Their values are left out. See docs/operate/monitoring.md#top-queries.
     Tail(traffic::TailArgs),
     /// Changes of members.
     #[command(flatten)]
@@ -105,7 +105,8 @@ pub enum CtlVerb {
     Upgrade(UpgradeArgs),
     /// Shows or changes which database server writes.
     ///
-    /// See docs/operate/failover.md.
+    /// The admin ports have these commands as FAILOVER statements, where each change also takes DRY RUN,
+    /// REASON 'text' and IF VERSION n. See docs/operate/failover.md.
     Failover(Box<failover::FailoverArgs>),
     /// Indexes and searches rows for retrieval.
     ///
@@ -136,7 +137,7 @@ pub enum UpgradeVerb {
 /// How to reach a node's admin gRPC.
 #[derive(Args, Debug, Clone)]
 pub struct GrpcArgs {
-    /// Bootstrap file of the node to ask, instead of --endpoint.
+    /// Configuration file of the node to ask, instead of --endpoint.
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "endpoint")]
     pub config: Option<PathBuf>,
     /// Admin gRPC of a node [default: this host's node for root and the node's user, else 127.0.0.1:6034].

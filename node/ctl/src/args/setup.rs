@@ -10,7 +10,7 @@ Examples:
   QUORUMSQL_APP_PASSWORD=... quorumsql ctl setup --pgsql db1,db2 --user app --split
 
 Every node checks the logins, grants, pg_hba.conf and replication. If something is missing, setup
-prints the SQL or the line that mends it, changes nothing, and exits with 8: mend it, and run the
+prints the SQL or the line that fixes it, changes nothing, and exits with 8: fix it, and run the
 same command again. Otherwise it applies its plan as one revision; only on a terminal does it ask
 first. Run it again to add a server or a user. Setup changes a database server only with
 --dba-user; after --managed, the cluster changes the servers' replication settings.
@@ -73,7 +73,7 @@ pub struct SetupArgs {
     /// Does not ask before it applies the plan.
     #[arg(short, long)]
     pub(crate) yes: bool,
-    /// Applies the plan even if a check has failed, provided that the writer is known.
+    /// Applies the plan even if a check has failed, provided that the primary is known.
     #[arg(long)]
     pub(crate) force: bool,
     // These two have the ids of the global `--user` and `--password-file`. clap therefore leaves

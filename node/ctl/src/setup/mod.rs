@@ -46,7 +46,7 @@ pub(super) async fn doctor(connection: &GrpcArgs, format: Format) -> anyhow::Res
     format.print(&report, text::doctor)?;
     anyhow::ensure!(
         text::problems(&report.problems, "critical") == 0,
-        ExitError::differences("the cluster has a critical problem")
+        ExitError::differences("the cluster has a critical alert")
     );
     anyhow::ensure!(
         text::errors(&report.findings) == 0,
@@ -113,14 +113,14 @@ pub(super) async fn setup(
             " else"
         };
         let message = format!(
-            "nothing{besides} was changed: mend the errors above and run the same command again{force}"
+            "nothing{besides} was changed: fix the errors above and run the same command again{force}"
         );
         return Err(ExitError::differences(&message).into());
     }
     anyhow::ensure!(
         !text::has_failed_handover(&response),
         ExitError::differences(
-            "the plan is applied, but the handover of replication has failed: mend the errors above and run the same command again"
+            "the plan is applied, but the handover of replication has failed: fix the errors above and run the same command again"
         )
     );
     Ok(())

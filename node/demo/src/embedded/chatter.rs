@@ -86,7 +86,7 @@ pub(super) fn recognise(sql: &str, facts: &SessionFacts<'_>) -> Result<Option<Ch
 }
 
 fn catalog_denied() -> SqlError {
-    let message = "the embedded backend of the demo shows no grants and no stored code";
+    let message = "the embedded backend of the demo shows no grants, triggers, views or functions";
     SqlError::new(1227, "42000", "42501", message)
 }
 

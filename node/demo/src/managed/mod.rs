@@ -168,7 +168,7 @@ pub(super) fn tour(program: &Path, script: &Path, layout: &Layout) -> String {
     );
     let (first, second) = (PORTS[0], layout.address(1, PORTS[1]));
     format!(
-        "the writer, and whether the domain is protected:
+        "the primary, and whether the domain is protected:
   {failover} status
 a planned switchover to a standby, in which the client only waits:
   {failover} switchover {second}

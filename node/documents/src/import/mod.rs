@@ -1,6 +1,8 @@
 //! Turns the configuration of ProxySQL or PgBouncer into a [`Document`], and reports the settings
 //! that could not be imported unchanged (docs/start/from-proxysql.md,
-//! docs/start/from-pgbouncer.md). This module only reads its sources, and knows nothing of the
+//! docs/start/pool-one-server.md#replace-pgbouncer).
+//!
+//! This module only reads its sources, and knows nothing of the
 //! cluster.
 
 mod files;

@@ -222,7 +222,7 @@ fn check_variable(schema: &Schema, name: &str, value: &str) -> Result<(), String
     }
     if is_node_variable(name) {
         return Err(format!(
-            "{name} cannot be part of a document: each node has its own, see its bootstrap file"
+            "{name} cannot be part of a document: each node has its own, see its configuration file"
         ));
     }
     Ok(())

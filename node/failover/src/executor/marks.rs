@@ -215,7 +215,7 @@ impl MarkedSession {
                 );
                 if !connection.row(&sql).await?.is_on("is_marked") {
                     return Err(ExecutorError::precondition(
-                        "another session holds the executor's user lock",
+                        "another session holds the failover user's named lock",
                     ));
                 }
                 connection

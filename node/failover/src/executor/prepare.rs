@@ -198,12 +198,11 @@ async fn of_server(
                     "CREATE USER with the name and password of mysql-executor_*, for the nodes and the other servers"
                 }
                 Protocol::Pgsql => {
-                    "CREATE ROLE … LOGIN REPLICATION with the name and password of pgsql-executor_*; let pg_hba.conf admit \
-                                    the nodes to the database postgres, and the other servers to postgres and replication"
+                    "CREATE ROLE … LOGIN REPLICATION with the name and password of pgsql-executor_*; let pg_hba.conf allow the nodes for the database postgres, and the other servers for postgres and replication"
                 }
             };
             Ok(vec![(
-                format!("it refuses the executor's login: {error}"),
+                format!("it refuses the failover user's login: {error}"),
                 remedy.into(),
             )])
         }

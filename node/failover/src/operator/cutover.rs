@@ -219,7 +219,7 @@ impl Steps {
     }
 
     fn answer(&self, first: &Decision) -> Result<Plan, CommandError> {
-        const CLOSED: &str = "the writer may not admit clients yet; SHOW FAILOVER STATUS says what the cutover waits for";
+        const CLOSED: &str = "the primary may not accept clients yet; SHOW FAILOVER STATUS says what the cutover waits for";
         let is_open = self.find(Action::Admit).is_some();
         let unknown = |state: &str| Err(CommandError::Unknown(format!("{state}, but {CLOSED}")));
         match first.action.parse() {
@@ -279,7 +279,11 @@ mod tests {
                 true,
                 "lag: late (the cutover is undone",
             ),
-            ("drain undo end_hold", true, "lag: late (the writer may not"),
+            (
+                "drain undo end_hold",
+                true,
+                "lag: late (the primary may not",
+            ),
             ("undo admit", true, "ok undo"),
             ("undo end_hold", true, "unknown the cutover is aborted"),
             ("end_hold", true, "ok end_hold"),

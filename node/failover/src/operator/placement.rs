@@ -27,7 +27,7 @@ impl Operator {
         if placed.rows.is_empty() || state.writers().next().is_none() {
             return Err(CommandError::Refused {
                 reason: "no_writable_server".into(),
-                text: format!("{} has no writer to save", domain.id),
+                text: format!("{} has no primary to save", domain.id),
             });
         }
         let (table, module) = (

@@ -37,7 +37,7 @@ impl Operator {
                 return Err(CommandError::Refused {
                     reason: "configured".into(),
                     text: format!(
-                        "{} cannot be managed: that takes a replication domain with writers = 'single'",
+                        "{} cannot be managed: automatic failover takes a replication domain with writers = 'single'",
                         domain.id
                     ),
                 });
@@ -76,7 +76,7 @@ impl Operator {
                     .collect(),
                 Err(_) => vec![ServerProblem {
                     problem:
-                        "no leader answers this node, so the result of the rehearsal is unknown"
+                        "no leader answers this node, so the result of the readiness check is unknown"
                             .into(),
                     remedy: "see stats_cluster_nodes: a failover needs a majority of the nodes"
                         .into(),
@@ -119,7 +119,7 @@ impl Operator {
             .find(|step| step.action == Action::Open.as_str())
         else {
             return Err(CommandError::Unknown(format!(
-                "the promotion in {} has begun, and has not opened a writer yet; SHOW FAILOVER STATUS says what it waits for",
+                "the promotion in {} has begun, and has not opened a primary yet; SHOW FAILOVER STATUS says what it waits for",
                 domain.id
             )));
         };
@@ -130,7 +130,10 @@ impl Operator {
                     .unwrap_or_default();
                 Err(CommandError::Refused {
                     reason: open.reason.clone(),
-                    text: format!("{target} has not become the writer of {}: {why}", domain.id),
+                    text: format!(
+                        "{target} has not become the primary of {}: {why}",
+                        domain.id
+                    ),
                 })
             }
             _ => {

@@ -65,7 +65,7 @@ impl Operator {
         // Only `restore` and `force-new-cluster` leave a closed domain with a writer.
         if status.phase == Phase::Closed.as_str() && !status.writers.is_empty() {
             let message = format!(
-                "this cluster has not decided yet: {} was the writer of the cluster that it was \
+                "this cluster has not decided yet: {} was the primary of the cluster that it was \
                  made from, and has not been seen writable since",
                 status.writers.join(", ")
             );
@@ -103,7 +103,7 @@ impl Operator {
         }
         if self.failover.unproven_domains().contains(&domain.id) {
             let message = "this node refuses strong reads, because neither a leader nor the servers \
-                confirm the writer. To do: send the clients to another node, and repair this node's network";
+                confirm the primary. To do: send the clients to another node, and repair this node's network";
             status.alerts.insert(
                 0,
                 Alert {
@@ -205,7 +205,7 @@ fn risks(domain: &Domain, protected: bool) -> Vec<String> {
             if protected {
                 "an operator uses FORCE, or replication is changed by hand"
             } else {
-                "the writer is lost for good while the domain is unprotected"
+                "the primary is lost for good while the domain is unprotected"
             },
             false,
         ),
@@ -219,7 +219,7 @@ fn risks(domain: &Domain, protected: bool) -> Vec<String> {
             false,
         ),
     };
-    let split_brain = "a node that is cut off together with the old writer keeps writing to it (minority_policy=fence_writes prevents that)";
+    let split_brain = "a node that is cut off together with the old primary keeps writing to it (minority_policy=fence_writes prevents that)";
     [format!("acknowledged writes can be lost if {loss}")]
         .into_iter()
         .chain(cut_off.then(|| split_brain.into()))

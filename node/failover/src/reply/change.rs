@@ -170,7 +170,7 @@ fn prepare(
             None => Err(CommandError::Refused {
                 reason: "refused".into(),
                 text: format!(
-                    "{} is not managed: see failover_domains.executor",
+                    "{} is not managed, so it has no automatic failover: see failover_domains.executor",
                     view.domain.id
                 ),
             }),
@@ -193,7 +193,7 @@ fn prepare(
             other(
                 DomainChange::Freeze { reason, duration_s },
                 "freeze",
-                &format!("no role changes automatically {end}, even if the writer fails"),
+                &format!("no role changes automatically {end}, even if the primary fails"),
             )
         }
         Action::Unfreeze if view.state.frozen => other(
@@ -210,7 +210,7 @@ fn prepare(
         Action::Acknowledge if view.state.blocked || view.record.openings_in_window > 0 => other(
             DomainChange::Acknowledge,
             "acknowledge",
-            "changes of the writer are counted from 0 again",
+            "changes of the primary are counted from 0 again",
         ),
         Action::Acknowledge
             if view
@@ -220,13 +220,13 @@ fn prepare(
         {
             nothing("the domain is not blocked")
         }
-        Action::Acknowledge | Action::Retry => nothing("the executor tries again"),
+        Action::Acknowledge | Action::Retry => nothing("the cluster tries again"),
         &Action::Downtime {
             ref server,
             duration_s,
         } => {
             let summary = format!(
-                "for {duration_s} s {server} is not made the writer and raises no alert; it keeps its present role"
+                "for {duration_s} s {server} is not made the primary and raises no alert; it keeps its present role"
             );
             other(
                 DomainChange::Downtime {
@@ -243,7 +243,9 @@ fn prepare(
             "end_downtime",
             &format!("{server} is judged like the others again"),
         ),
-        Action::EndDowntime { server } => nothing(&format!("{server} is in no downtime")),
+        Action::EndDowntime { server } => {
+            nothing(&format!("{server} is not in maintenance mode (downtime)"))
+        }
     }
 }
 

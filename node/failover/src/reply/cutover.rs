@@ -138,7 +138,7 @@ async fn check(
 
 fn unchanged(view: &DomainView, order: &ChangeOrder, server: &str) -> Outcome {
     let mut plan = Plan {
-        summary: format!("{server} is the writer already"),
+        summary: format!("{server} is the primary already"),
         ..plan_header(view.domain.id, view.state.role_version)
     };
     if !order.options.dry_run {

@@ -214,6 +214,10 @@ pub struct LogSection {
 }
 
 /// `[otel]`
+///
+/// The standard variables work too: `OTEL_EXPORTER_OTLP_*` with their `_TRACES_` forms (gRPC only),
+/// `OTEL_TRACES_SAMPLER` and its `_ARG` (which replace `one_in`), `OTEL_BSP_*`,
+/// `OTEL_SERVICE_NAME`, `OTEL_RESOURCE_ATTRIBUTES` and `OTEL_SDK_DISABLED`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OtelSection {

@@ -66,7 +66,7 @@ pub(super) fn inspect(
     let (segment_size, oldest) = row
         .trim()
         .split_once('|')
-        .context("the writer lists no WAL")?;
+        .context("the primary lists no WAL")?;
     let segment_size: u64 = segment_size.parse()?;
     let oldest_segment = oldest.parse::<u64>()? / segment_size;
 

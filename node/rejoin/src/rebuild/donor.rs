@@ -61,7 +61,7 @@ impl<'a> Donor<'a> {
             // `scan_donor_list` in `clone_plugin.cc` takes the first colon for the port's.
             ensure!(
                 !address.host.contains(':'),
-                "MySQL's clone takes no IPv6 address. To do: list the writer by a host name, or give [rebuild] a `command`"
+                "MySQL's clone takes no IPv6 address. To do: list the primary by a host name, or give [rebuild] a `command`"
             );
             let mut connection = Conn::new(login(address, account)).await?;
             require_complete_clone(&mut connection, account).await?;
@@ -132,7 +132,7 @@ async fn require_fitting_options(connection: &mut Conn, options: &Options) -> an
     if let Some(zone) = options.value("default_time_zone") {
         ensure!(
             connection.exec_first(KNOWS_ZONE, (zone,)).await? == Some(true),
-            "the copy would not start, because the writer's time zone tables lack this server's default-time-zone {zone}. To do: load them there with mysql_tzinfo_to_sql"
+            "the copy would not start, because the primary's time zone tables lack this server's default-time-zone {zone}. To do: load them there with mysql_tzinfo_to_sql"
         );
     }
 
@@ -145,14 +145,14 @@ async fn require_fitting_options(connection: &mut Conn, options: &Options) -> an
     };
     ensure!(
         own_case == donors_case,
-        "the copy would not start with this server's lower_case_table_names = {own_case}. To do: set the writer's value, {donors_case}"
+        "the copy would not start with this server's lower_case_table_names = {own_case}. To do: set the primary's value, {donors_case}"
     );
 
     let donors_files = variable(connection, "innodb_data_file_path").await?;
     let own_files = options.value("innodb_data_file_path");
     ensure!(
         takes_system_files(own_files.unwrap_or(DEFAULT_SYSTEM_FILES), &donors_files),
-        "this server's innodb_data_file_path does not fit the writer's files. To do: set the writer's value, {donors_files}"
+        "this server's innodb_data_file_path does not fit the primary's files. To do: set the primary's value, {donors_files}"
     );
     Ok(())
 }

@@ -247,7 +247,7 @@ impl Job {
         let is_plain = |it: char| it.is_ascii_alphanumeric() || "._-:".contains(it);
         let is_name = self.source.chars().all(is_plain) && !self.source.starts_with('-');
         let address = source::parse_address(&self.source).ok().filter(|_| is_name);
-        address.with_context(|| format!("the writer {:?} is no HOST:PORT", self.source))
+        address.with_context(|| format!("the primary {:?} is no HOST:PORT", self.source))
     }
 
     /// The directory for the server's configuration files, keys and logs.
@@ -273,7 +273,7 @@ impl Job {
             .with_context(|| format!("cannot run {program}"))?;
         ensure!(
             status.success(),
-            "the host's command has failed with {status}; see the service's log"
+            "the host's command has failed with {status}; see the agent's log"
         );
         Ok(())
     }

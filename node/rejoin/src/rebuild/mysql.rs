@@ -68,7 +68,7 @@ impl<'a> Server<'a> {
         };
         ensure!(
             data_dir.canonicalize().ok() == self.job.data_dir.canonicalize().ok(),
-            "{} has another datadir than `data_dir`: give it this server's options in the service's file",
+            "{} has another datadir than `data_dir`: give it this server's options in the agent's file",
             self.program
         );
         Ok(())

@@ -104,7 +104,7 @@ impl<'a> Server<'a> {
             && data.history(self.primary.timeline).is_ok();
         ensure!(
             !is_alike || data.is_standby() || self.programs.require_stopped(data).is_ok(),
-            "the primary in {} may be the writer itself; if it is not, stop it",
+            "the server in {} may be the cluster's primary itself; if it is not, stop it",
             data.path().display()
         );
         Ok(())
@@ -113,7 +113,7 @@ impl<'a> Server<'a> {
     fn doubt(&self, data: &DataDirectory) -> anyhow::Result<Option<&'static str>> {
         let (control, primary) = (self.programs.control(data)?, &self.primary);
         if control.system_identifier != primary.system_identifier {
-            return Ok(Some("it has another system identifier than the writer"));
+            return Ok(Some("it has another system identifier than the primary"));
         }
         let is_rival = !data.is_standby() && control.timeline == primary.timeline;
         // The control file shows a promotion only after the next checkpoint.
@@ -127,7 +127,7 @@ impl<'a> Server<'a> {
             wal::fork(&data.history(control.timeline)?, &primary.history).filter(|_| !is_apart)
         else {
             return Ok(Some(
-                "it was restored or promoted apart from the writer's timeline",
+                "it was restored or promoted apart from the primary's timeline",
             ));
         };
         let settings = &Settings::read(&self.programs, data)?;
@@ -269,7 +269,7 @@ impl<'a> Server<'a> {
         }
         for (link, path) in self.tablespaces()? {
             let place = place_of(&link).context(
-                "the writer has a new tablespace: release the server, and order the rebuild again",
+                "the primary has a new tablespace: release the server, and order the rebuild again",
             )?;
             let [from, to] =
                 [path, place.staging()].map(|it| it.to_string_lossy().replace('=', "\\="));
@@ -317,7 +317,7 @@ fn add_tablespace(places: &mut Vec<Place>, new: Place) -> anyhow::Result<()> {
     }
     ensure!(
         !new.has_data(),
-        "the writer has a tablespace in {}, where this host has files that the data directory does not link to: move them away",
+        "the primary has a tablespace in {}, where this host has files that the data directory does not link to: move them away",
         new.path.display()
     );
     places.push(new);

@@ -34,7 +34,7 @@ impl<'a> Slot<'a> {
         ))?;
         ensure!(
             has_room.trim() == "t",
-            "the writer has no free replication slot for the copy. To do: drop an unused slot there, or raise max_replication_slots"
+            "the primary has no free replication slot for the copy. To do: drop an unused slot there, or raise max_replication_slots"
         );
         Ok(())
     }

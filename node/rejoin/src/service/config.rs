@@ -159,7 +159,7 @@ impl Config {
             let (metadata, user) = (file.metadata()?, rustix::process::geteuid().as_raw());
             ensure!(
                 [0, user].contains(&metadata.uid()) && metadata.mode() & WRITABLE_BY_OTHERS == 0,
-                "the file names commands, so only root or the service's user may be able to write it"
+                "the file names commands, so only root or the agent's user may be able to write it"
             );
             let text = user_file::read_from(file, toml_file::MAX_BYTES)?;
             Self::parse(&text, path, unit)

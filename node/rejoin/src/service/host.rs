@@ -69,7 +69,7 @@ impl<'a> Host<'a> {
                     && process.exists() =>
             {
                 bail!(
-                    "cannot tell whether process {pid} is the server: the service needs root with \
+                    "cannot tell whether process {pid} is the server: the agent needs root with \
                      CAP_SYS_PTRACE"
                 )
             }

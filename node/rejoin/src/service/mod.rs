@@ -57,7 +57,7 @@ const POLL: Duration = Duration::from_secs(1);
 /// `rejoin-service`
 #[derive(Args, Debug)]
 pub struct ServiceArgs {
-    /// The service's configuration file.
+    /// The agent's configuration file.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// The server's systemd unit, which gives the commands `stop` and `start` their defaults.
@@ -110,9 +110,9 @@ struct Service<'a> {
     last_report: String,
 }
 
-/// The result of one turn of the service's loop.
+/// The result of one turn of the agent's loop.
 enum Turn {
-    /// The service has taken an action, and the next action may be due at once.
+    /// The agent has taken an action, and the next action may be due at once.
     Acted,
     /// Nothing is due now.
     Idle,
@@ -266,7 +266,7 @@ impl Service<'_> {
     }
 
     /// Builds a view that is safe to act on. The cluster is asked after the server is observed, so
-    /// a server that was down cannot have become the writer since the answer.
+    /// a server that was down cannot have become the primary since the answer.
     async fn confirm(&mut self, host: &Host<'_>) -> anyhow::Result<HostView> {
         let observed = self.observe(host).await?;
         self.cluster.ask().await;
@@ -287,7 +287,7 @@ impl Service<'_> {
             (Some(Fork::Unproven), _) => {
                 "; it is past a fork that FORCE may have made, so it is not rewound".into()
             }
-            (_, Some(fault)) => format!("; its fault is {fault}, see SHOW FAILOVER STATUS"),
+            (_, Some(fault)) => format!("; {}, see SHOW FAILOVER STATUS", fault.explanation()),
             (_, None) => String::new(),
         };
         let explanation = self.cluster.explanation();

@@ -55,7 +55,7 @@ fn monitor_is_off(tables: Tables<'_>) -> Option<Conflict> {
         return None;
     }
     let message =
-        "the monitor is off: no failover is followed, and strong reads stay on the writer";
+        "the monitor is off: no failover is followed, and strong reads stay on the primary";
     let statement = format!("SET {}-monitor_enabled = true", prefix(tables.protocol));
     Some(Conflict::new(
         message.into(),
@@ -82,8 +82,7 @@ fn unfit_executor(tables: Tables<'_>, domain: &Managed) -> Option<Conflict> {
         || !tables.rows(USERS, "users", is_same).is_empty();
     is_shared.then(|| {
         let message = format!(
-            "{name}-executor_username is also the monitor's or a client's account, but the \
-             executor ends all other sessions of its account"
+            "{name}-executor_username is also the monitor's or a client's account, but automatic failover ends all other sessions of that account"
         );
         let statement = format!("SET {name}-executor_username = 'NAME'");
         Conflict::new(message, tables.advise(VARIABLES, &statement)).into_error()

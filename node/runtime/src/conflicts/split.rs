@@ -91,7 +91,7 @@ fn of_variables(tables: Tables<'_>, splits: &[&Rule]) -> Vec<Conflict> {
     let guard = variables.text("routing_guard").unwrap_or("redirect");
     if guard != "redirect" {
         let message = format!(
-            "{name}-routing_guard is {guard}, so the split would not keep locking reads on the writer"
+            "{name}-routing_guard is {guard}, so the split would not keep locking reads on the primary"
         );
         let statement = format!("SET {name}-routing_guard = 'redirect'");
         found.push(Conflict::new(message, tables.advise(VARIABLES, &statement)).into_error());
@@ -103,7 +103,7 @@ fn of_variables(tables: Tables<'_>, splits: &[&Rule]) -> Vec<Conflict> {
     let variable = "monitor_writer_is_also_reader";
     let pairs = tables.pairs(&["replication_hostgroups"]);
     if variables.flag(variable, true) && pairs.iter().any(has_split) {
-        let message = format!("{name}-{variable} is true, so many reads stay on the writer");
+        let message = format!("{name}-{variable} is true, so many reads stay on the primary");
         let statement = format!("SET {name}-{variable} = false");
         found.push(Conflict::new(message, tables.advise(VARIABLES, &statement)));
     }

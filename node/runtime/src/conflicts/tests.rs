@@ -137,7 +137,7 @@ pgsql_replication_hostgroups: [{writer_hostgroup: 10, reader_hostgroup: 20}]";
     let only_readers = with("monitor_writer_is_also_reader: false");
     let earlier = "rule_id: 1, active: 1, match_digest: orders, destination_hostgroup: 10";
     assert_found(PLAIN, &[&split], &only_readers, "");
-    assert_found(PLAIN, &[&split], domain, "many reads stay on the writer");
+    assert_found(PLAIN, &[&split], domain, "many reads stay on the primary");
     assert_found(PLAIN, &[earlier, &split], &only_readers, "9 overrides");
     let inactive = split.replace("active: 1", "active: 0");
     assert_found(PLAIN, &[&inactive], domain, "is not active");

@@ -115,7 +115,7 @@ fn writer_not_moved(domain: &Domain, state: &DomainState) -> Option<String> {
         "make that server the primary in the database".into()
     };
     Some(format!(
-        "{id}: the writer is {}, although the rows name {named}; LOAD does not move a writer. To move it: {how}. \
+        "{id}: the primary is {}, although the rows name {named}; LOAD does not move a primary. To move it: {how}. \
          To make the rows agree: FAILOVER SAVE PLACEMENT {hostgroup}",
         writer.address,
         named = named.address
@@ -155,7 +155,7 @@ fn outage_too_long(domain: &Domain, variables: &Prefixed<'_>) -> Option<String> 
     );
     (domain.members.len() > 1 && outage > patience).then(|| {
         format!(
-            "{}: replacing a silent writer can take {} ms, but statements wait only {} ms for it; raise {}-connect_timeout_server_max",
+            "{}: replacing a silent primary can take {} ms, but statements wait only {} ms for it; raise {}-connect_timeout_server_max",
             domain.id,
             outage.as_millis(),
             patience.as_millis(),

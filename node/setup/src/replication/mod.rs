@@ -274,7 +274,7 @@ impl<'a> Judge<'a> {
                         configuration file.";
                     self.error(
                         replica,
-                        "the replica is writable, and would count as a second writer",
+                        "the replica is writable, and would count as a second primary",
                         action,
                     );
                     self.replica(replica, Some(primary));
@@ -295,7 +295,7 @@ impl<'a> Judge<'a> {
             }
             _ => {
                 let message = format!(
-                    "two writers: {} are writable, and only one may be",
+                    "two writers (primaries): {} are writable, and only one may be",
                     list(&writable)
                 );
                 let action = format!(
@@ -328,7 +328,7 @@ impl<'a> Judge<'a> {
             && ours != theirs
         {
             let message = format!(
-                "the standby follows another source: its system identifier is {theirs}, the writer's is {ours}"
+                "the standby follows another source: its system identifier is {theirs}, the primary's is {ours}"
             );
             return self.error(replica, message, NAME_ONE_TOPOLOGY);
         }
@@ -343,7 +343,7 @@ impl<'a> Judge<'a> {
             return;
         }
         let start = if is_pgsql {
-            "After a restart of the primary, it needs 5 s to reconnect. Otherwise see its log and primary_conninfo. If replay is paused: SELECT pg_wal_replay_resume(). In a managed domain, ctl failover status names the cause."
+            "After a restart of the primary, it needs 5 s to reconnect. Otherwise see its log and primary_conninfo. If replay is paused: SELECT pg_wal_replay_resume(). With automatic failover, ctl failover status names the cause."
         } else {
             "See Last_IO_Error and Last_SQL_Error in SHOW REPLICA STATUS, then START REPLICA. If the primary is lost, see ctl failover status first: a start can discard the relay log."
         };
@@ -358,7 +358,7 @@ impl<'a> Judge<'a> {
             return self.error(
                 replica,
                 message,
-                "Make it a replica of the writer, or leave it out.",
+                "Make it a replica of the primary, or leave it out.",
             );
         }
         if let Some(stopped) = sources
@@ -398,13 +398,13 @@ impl<'a> Judge<'a> {
             Some(Likeness::Same) => {}
             Some(Likeness::Possible) => self.warn(
                 replica,
-                format!("the replica follows {source}, which may be another source than the writer {writer}"),
-                "Ignore this if that address leads to the writer or one of its replicas.",
+                format!("the replica follows {source}, which may be another source than the primary {writer}"),
+                "Ignore this if that address leads to the primary or one of its replicas.",
             ),
             Some(Likeness::Other) | None => self.error(
                 replica,
-                format!("the replica follows another source, {source}, and not the writer {writer}"),
-                "Point it at the writer or leave it out. If that source is a replica of the writer, name it too.",
+                format!("the replica follows another source, {source}, and not the primary {writer}"),
+                "Point it at the primary or leave it out. If that source is a replica of the primary, name it too.",
             ),
         }
     }
@@ -445,7 +445,7 @@ impl<'a> Judge<'a> {
                     let message = format!(
                         "the cluster has {size} members, but only {known} are in service here"
                     );
-                    let action = "Name them all in ctl setup: any of them may become the writer.";
+                    let action = "Name them all in ctl setup: any of them may become the primary.";
                     self.found
                         .push(Finding::warning(Check::Replication, message).action(action));
                 }

@@ -9,7 +9,7 @@ use crate::group::Group;
 use crate::weak_commits::{SQL_LOG_BIN, may_stop_binlog};
 
 const ACTION: &str = "If these writes must survive a failover, remove the setting from the application \
-    (docs/operate/promotion.md).";
+    (docs/start/automatic-failover.md).";
 
 impl Counters<'_> {
     pub(super) fn weak_commits(&self, group: &Group) -> Vec<Symptom> {

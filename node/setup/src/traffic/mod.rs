@@ -163,6 +163,9 @@ fn pinned(pin: &PinRow) -> Obstacle {
     let cause = format!("sessions are pinned by {}, {source}", pin.reason);
     Obstacle::new(
         cause,
-        format!("{} (docs/configure/connection-sharing.md).", pin.cure),
+        format!(
+            "{} (docs/configure/servers.md#pinned-connections).",
+            pin.cure
+        ),
     )
 }

@@ -179,7 +179,7 @@ impl Counters<'_> {
             client: client.name(),
             message: finding.message,
             detail: format!(
-                "{} reads ran on the writer, such as {}",
+                "{} reads ran on the primary, such as {}",
                 stuck.on_writer,
                 stuck.example()
             ),
@@ -225,7 +225,7 @@ impl Counters<'_> {
         let step = pin.or_else(|| route.step("guard", "redirected").filter(|_| is_guarding))?;
         Some(Obstacle::new(
             format!(
-                "they stay on the writer for {}: {}",
+                "they stay on the primary for {}: {}",
                 step.detail, step.effect
             ),
             "A rule with multiplex = 2 declares that a statement only reads and leaves no state (docs/configure/read-write-split.md).",
@@ -237,11 +237,11 @@ impl Counters<'_> {
         match self.main_pin(client.user) {
             Some(pin) if pin.count > stuck.transactions => pinned(pin),
             _ if stuck.transactions > 0 || autocommits > 0 => Obstacle::new(
-                "they run in transactions, which stay on the writer",
+                "they run in transactions, which stay on the primary",
                 "Route READ ONLY transactions (docs/configure/read-write-split.md). Or turn the driver's autocommit on for reads, unless they rely on SET LOCAL, as for row-level security.",
             ),
             _ => Obstacle::new(
-                "their sessions keep them on the writer",
+                "their sessions keep them on the primary",
                 "Look for a serializable default isolation, and for batches that also write (docs/configure/read-write-split.md).",
             ),
         }

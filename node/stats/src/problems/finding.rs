@@ -58,7 +58,7 @@ words! {
         /// a limit above its delay.
         ReplicaLagging = "replica_lagging",
         /// Warning, or info if the servers have no positions. In the last minute, reads have needed
-        /// a replica whose [position proves nothing](docs/configure/read-write-split.md#positions).
+        /// a replica whose [position proves nothing](docs/configure/read-write-split.md#what-the-servers-need).
         ReplicaUnproven = "replica_unproven",
         /// Warning. Clients queue at a server's `max_connections` or at a limit of `pgsql_pools`.
         /// Critical if the queue stands still or clients time out. Find the sessions in

@@ -44,10 +44,7 @@ pub(super) fn fold(problems: Vec<Reported>) -> Vec<Reported> {
 
 fn standing_for(count: usize, mut first: Reported) -> Reported {
     let problem = &mut first.problem;
-    problem.summary = format!(
-        "{count} problems of this kind, such as: {}",
-        problem.summary
-    );
+    problem.summary = format!("{count} alerts of this kind, such as: {}", problem.summary);
     problem.cause += " The node's log names the others.";
     (problem.subject, problem.hostgroup, problem.server) = (MANY.into(), None, String::new());
     first

@@ -1,4 +1,4 @@
-//! The single list of the problems that harm or threaten clients (docs/operate/alerts.md#problems).
+//! The single list of the problems that harm or threaten clients (docs/reference/alerts.md#alerts-of-the-cluster).
 //!
 //! ```text
 //! resources, dns, peers ─┐

@@ -109,7 +109,7 @@ impl Statistics {
             }
             answers.problems.push(report.problems);
         }
-        let warning = |member| format!("{member}: its problems are missing");
+        let warning = |member| format!("{member}: its alerts are missing");
         answers.warnings = missing.iter().map(warning).collect();
         answers
     }

@@ -1,8 +1,10 @@
 //! Checks of the manual's text that need no cluster.
 
 use std::path::Path;
+use std::sync::LazyLock;
 
 use quorumsql_harness::own_file;
+use regex::Regex;
 
 use super::pages::{Page, files, repository};
 
@@ -81,14 +83,31 @@ fn the_index_lists_every_page() {
 
 /// The pages that `text` names by a path in the repository or in the package, each with the anchor.
 fn named_pages(text: &str) -> impl Iterator<Item = (String, &str)> {
-    let is_in_link = |c: char| c.is_ascii_alphanumeric() || "/-_.#".contains(c);
-    let folders = ["docs/", "/usr/share/doc/quorumsql/manual/"].into_iter();
-    let rests = folders.flat_map(|folder| text.split(folder).skip(1));
-    rests.filter_map(move |rest| {
-        let link = rest.split(|c| !is_in_link(c)).next()?;
-        let (file, fragment) = split_fragment(link.trim_end_matches('.'));
-        (file.ends_with(".md")).then(|| (format!("docs/{file}"), fragment))
+    static PATH: LazyLock<Regex> = LazyLock::new(|| {
+        let in_manual = r"(?:docs|/usr/share/doc/quorumsql/manual)/(?<page>[a-zA-Z/-]+\.md)";
+        let at_top = r"(?<top>(?:ARCHITECTURE|CHANGELOG|CONTRIBUTING|SECURITY)\.md)";
+        let pattern = format!("(?:{in_manual}|{at_top})(?:#(?<anchor>[a-z0-9_-]+))?");
+        Regex::new(&pattern).expect("a valid pattern")
+    });
+    PATH.captures_iter(text).map(|found| {
+        let page = match found.name("page") {
+            Some(page) => format!("docs/{}", page.as_str()),
+            None => found["top"].to_owned(),
+        };
+        (
+            page,
+            found.name("anchor").map_or("", |anchor| anchor.as_str()),
+        )
     })
+}
+
+/// Headings are the only anchors, so that a link names what it leads to.
+#[test]
+fn no_page_has_anchors_of_its_own() {
+    let pages = Page::all().into_iter();
+    let with_anchors = pages.filter(|page| page.text.contains("<a id="));
+    let names: Vec<_> = with_anchors.map(|page| page.name).collect();
+    assert!(names.is_empty(), "{names:#?}");
 }
 
 #[test]

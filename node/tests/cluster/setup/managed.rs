@@ -43,7 +43,7 @@ pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
     let failed = lab
         .ctl(&setup)
         .exits(8)
-        .says("does not admit executor to replication")
+        .says("does not allow executor for replication")
         .says("\nhost replication,postgres executor 127.0.0.1/32 scram-sha-256\n");
     assert_eq!(conninfo(), before);
     for server in servers {
@@ -181,7 +181,7 @@ pub(super) fn mariadb_is_told_what_it_lacks(lab: &Lab, [primary, replica]: &[Mar
     let refused = lab
         .ctl(&setup)
         .exits(8)
-        .says("the executor's account executor does not exist")
+        .says("the failover user executor does not exist")
         .says("-- By hand: put read_only = 1 into the option file");
     let _done = primary.root(&refused.statements().concat());
     let _unsafe = replica.root("SET GLOBAL sync_binlog = 0");

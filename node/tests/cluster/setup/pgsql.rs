@@ -59,7 +59,7 @@ pub(super) fn set_up(lab: &Lab) -> [Postgres; 2] {
     let refused = lab
         .ctl_with(&setup, PASSWORD)
         .exits(8)
-        .says("from n1, n2, n3: pg_hba.conf does not admit");
+        .says("from n1, n2, n3: pg_hba.conf does not allow");
     let refused = refused.says("\nhost all app 127.0.0.1/32 scram-sha-256\n");
     let hba = format!("{HBA}{}\n", refused.lines(&["host "]).join("\n"));
     servers.iter().for_each(|server| set_hba(server, &hba));

@@ -127,7 +127,7 @@ fn shared_storage_is_recognised(lab: &Lab, writer: &MariaDb, reader: &MariaDb) {
     let setup = format!("setup --mysql {servers} --user demo --database demo --split");
     lab.ctl_with(&format!("{setup} --managed"), "demo")
         .exits(8)
-        .says("only their service can promote one");
+        .says("only the cloud service can promote one");
     lab.ctl_with(&setup, "demo")
         .exits(0)
         .says("hostgroup 10: shared storage")
@@ -153,7 +153,7 @@ fn shared_storage_is_recognised(lab: &Lab, writer: &MariaDb, reader: &MariaDb) {
         "UPDATE mysql_replication_hostgroups SET check_type = 'read_only|innodb_read_only'; \
          LOAD MYSQL SERVERS TO RUNTIME",
     );
-    let warning = "a former writer stays quarantined";
+    let warning = "a former primary stays quarantined";
     let report = lab.ctl("doctor").says(warning).stdout;
     follow_advice(lab, &report[report.find(warning).unwrap()..]);
     lab.ctl("doctor").does_not_say("share their storage");

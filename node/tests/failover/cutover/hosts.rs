@@ -23,7 +23,7 @@ async fn the_former_primary_is_left_running_and_starts_unchanged_after_a_crash()
     for server in lab.new.servers() {
         let rebuild = format!("FAILOVER REBUILD '{}'", server.address());
         let answer = lab.cluster.ask(&rebuild).await;
-        assert!(answer.contains("follows the writer"), "{answer}");
+        assert!(answer.contains("follows the primary"), "{answer}");
     }
     lab.cutover(&lab.new, "").await;
 

@@ -75,7 +75,7 @@ pub(super) async fn access_rules_are_checked(lab: &Lab) {
         ("host demo demo all reject", "refuses the login of demo"),
         (
             "host postgres executor all reject",
-            "refuses the login of the executor's account",
+            "refuses the login of the failover user",
         ),
     ] {
         set_first_rule(lab, target, rule);
@@ -87,7 +87,7 @@ pub(super) async fn access_rules_are_checked(lab: &Lab) {
     lab.cluster
         .wait(&format!("FAILOVER PREPARE {}", lab.domain()), "")
         .await;
-    assert_only_unverified(lab, "whether it is admitted").await;
+    assert_only_unverified(lab, "whether it is allowed").await;
     set_first_rule(lab, target, "#");
     set_user(lab, Some(&format!("md5{}", "0".repeat(32)))).await;
     assert_only_unverified(lab, "the login of shop").await;
@@ -148,7 +148,7 @@ pub(super) async fn a_refused_user_is_named_and_not_locked(lab: &Lab) {
     wait_verified(lab).await;
 
     set_user(lab, Some("wrong")).await;
-    assert_only_unverified(lab, "the login of shop (it fails on the writer").await;
+    assert_only_unverified(lab, "the login of shop (it fails on the primary").await;
     set_user(lab, None).await;
     wait_verified(lab).await;
 }

@@ -97,7 +97,7 @@ async fn a_writer_reopens_after_a_cold_backup_in_a_downtime(lab: &mut Lab) -> Pa
     backup
 }
 
-/// Takes the steps of `docs/operate/promotion-restore.md` after all rows were deleted.
+/// Takes the steps of `docs/operate/failover.md#restore-the-primary-from-a-backup` after all rows were deleted.
 async fn a_restore_outlasts_the_next_failover(lab: &mut Lab, backup: PathBuf) {
     let is_postgres = lab.product == Product::Postgres;
     lab[0].query("DELETE FROM ledger");

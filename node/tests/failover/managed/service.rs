@@ -263,7 +263,7 @@ impl Hosts {
             .wait_node(1, &downtime, done, |answer| answer.contains(done))
             .await;
         self.services[old].restart();
-        self.wait_logged(old, from, "is down; it is in a downtime")
+        self.wait_logged(old, from, "is down; it is in maintenance mode (downtime)")
             .await;
         assert!(!self.services[old].process.output()[from..].contains("discarding"));
 

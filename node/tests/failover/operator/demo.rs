@@ -127,7 +127,7 @@ async fn shutdown_of_the_writer_is_decided_with_evidence(cluster: &Cluster) {
     for part in [
         &format!("open {}", opening.writers_after[0]),
         "acknowledged writes can be lost",
-        "cut off together with the old writer",
+        "cut off together with the old primary",
     ] {
         assert_has(&status, part);
     }

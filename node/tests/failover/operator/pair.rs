@@ -96,7 +96,7 @@ async fn a_lagging_or_latched_server_needs_force(
     assert_has(&cluster.ask(&promote).await, "Error: stale_data: ");
     let position = writer.root("SELECT @@gtid_binlog_pos");
     cluster
-        .wait_alert(&format!("the last writer had {}", position.trim()))
+        .wait_alert(&format!("the last primary had {}", position.trim()))
         .await;
     cluster.wait_held(2, "stale_data").await;
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The steps of docs/operate/promotion-recovery.md, with Debian's own units for the first server of each domain.
+# The steps of docs/operate/rebuild-a-server.md#bring-the-old-primary-back, with Debian's own units for the first server of each domain.
 PATH=/usr/sbin:/usr/bin
 admin() { quorumsql ctl sql -e "$1"; }
 state_is() { admin "SELECT 'yes' || 'yes' FROM failover_state WHERE protocol = '$1' AND step IS NULL AND protected AND instr(ackers, ':$2')" | grep -q yesyes; }
@@ -45,7 +45,7 @@ await mariadb -S /run/mysqld/second -e "CHANGE MASTER TO MASTER_HOST = '127.0.0.
     MASTER_USE_GTID = slave_pos; START SLAVE"
 manage mysql 3306 3307
 configure mariadb
-await has_logged quorumsql-rejoin@mariadb 'runs; it is the writer'
+await has_logged quorumsql-rejoin@mariadb 'runs; it is the primary'
 
 waits() { mariadb -Ne "SHOW STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'" | grep -q 1; }
 crash_with_a_waiting_commit() {
@@ -95,7 +95,7 @@ await admin "FAILOVER SWITCHOVER PGSQL HOSTGROUP 10 TO '127.0.0.1:5501'"
 await state_is pgsql 5502
 await systemctl is-active postgresql@15-second
 ls /var/lib/quorumsql-rejoin/postgresql@15-first/discarded/*/0*
-: A new host, as in docs/operate/promotion-rebuild.md. Its package has made a cluster, which does not run.
+: A new host, as in docs/operate/rebuild-a-server.md#add-a-database-host. Its package has made a cluster, which does not run.
 create third 5503
 runuser -u postgres -- psql -p 5501 -c "CREATE ROLE app LOGIN PASSWORD 'secret'"
 quorumsql ctl setup --pgsql 127.0.0.1:5501,127.0.0.1:5502,127.0.0.1:5503 --user app --password-file /run/secret | tee /run/setup

@@ -1,5 +1,5 @@
 //! Features in random combinations. Seeded clients run the same steps through nodes and directly,
-//! on a small pool, while an operator switches features on and off. See docs/develop/testing.md.
+//! on a small pool, while an operator switches features on and off. See CONTRIBUTING.md#tests.
 
 mod connection;
 mod features;

@@ -73,7 +73,7 @@ async function abortsASwitchoverAndRepeatsIt() {
   await sees(`to ${address(SECOND)}: done`);
   await run(`${directory}/postgres.sh`, "rejoin", String(FIRST));
   await sees(address(FIRST), promotion.locator(".ackers"));
-  await sees("rehearsal: ready", domain);
+  await sees("readiness: ready", domain);
 }
 
 async function seesARefusedPromotion() {

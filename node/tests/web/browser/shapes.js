@@ -174,9 +174,9 @@ export async function knowsWhatHarmsAllClients(page) {
   const drain = (host) => [server("~", host, { status: "OFFLINE_SOFT" })];
   const [a, b, backup] = [pool("a", "reader"), pool("b", "reader"), pool("c", "backup")];
   const alone = pool("it's", "writer", { domain: null, hostgroup_role: "", role: "" });
-  const lastReader = /^!All reads .* fall on the writer w:1/;
+  const lastReader = /^!All reads .* fall on the primary w:1/;
   for (const [expected, ...input] of [
-    [/^!All writes .* w:1 is its only writer/, drain("w"), [writer, a, b]],
+    [/^!All writes .* w:1 is its only primary/, drain("w"), [writer, a, b]],
     [/^!All writes/, drain("w"), [{ ...writer, status: "SHUNNED", answers: false }, a]],
     [/^!All writes .* backup \(c:1\)/, drain("w"), [writer, backup]],
     [/^!All writes .* wait and then fail/, drain("w"), [writer, backup], { frozen: true }],

@@ -222,7 +222,7 @@ async function asksAgainIfAReaderBecomesTheLast() {
   await drained.waitFor();
   await press(dialog, "Drain");
   await sees("Nothing was done", dialog);
-  await isGuarded("Drain", /All reads of MySQL hostgroup 20 fall on the writer/);
+  await isGuarded("Drain", /All reads of MySQL hostgroup 20 fall on the primary/);
   await press(dialog, "Cancel");
   await set("ONLINE");
 }
@@ -239,7 +239,7 @@ async function showsADeadPrimaryOnEveryPage(primary) {
   const age = await alert.locator("time").innerText();
   await alert.locator("time", { hasNotText: age }).waitFor();
   assert.ok(await effect.isVisible(), "the effects stay open across a refresh");
-  await sees("no writer takes writes", row("Writers", "PostgreSQL hostgroup 10"));
+  await sees("no primary takes writes", row("Primaries", "PostgreSQL hostgroup 10"));
   await page.locator(".tiles > div", { hasText: "Servers online4 of 6" }).waitFor();
   await sees(/^Failover of MySQL hostgroup 10 at \d\d:.* Writes waited (about|at least) \d/);
   await sees("Failover", page.locator(".chart .marks .mysql").first());
@@ -285,7 +285,7 @@ async function followsAFailover() {
   await press(row("Domains", "PostgreSQL hostgroup 10"), "Freeze");
   await sees(`If ${oldOfPgsql} dies`, dialog);
   await confirm("Freeze", /FAILOVER FREEZE PGSQL HOSTGROUP 10 IF VERSION \d+/);
-  await sees("a writer that dies is not replaced", row("Domains", "frozen"));
+  await sees("a primary that dies is not replaced", row("Domains", "frozen"));
   // The demo's database has both protocols, so both writers end.
   await client("SHUTDOWN").catch(() => {});
   const writer = await writerOf("MySQL hostgroup 10", { hasNotText: old });
@@ -293,7 +293,7 @@ async function followsAFailover() {
   await press(row("Domains", "PostgreSQL hostgroup 10"), "Unfreeze");
   await confirm("Unfreeze", "FAILOVER UNFREEZE PGSQL");
   await writerOf("PostgreSQL hostgroup 10", { hasNotText: oldOfPgsql });
-  await sees("latched: never becomes the writer", picture);
+  await sees("diverged: never becomes the primary", picture);
   const decision = page.locator(".timeline > li", { hasText: `${writer} becomes writer` }).first();
   await decision.locator("summary").first().click();
   await sees(/node\d: down/, decision.locator("tr", { hasText: old }));
@@ -339,7 +339,7 @@ async function saysThatThereIsNoQuorum() {
   for (const node of [1, 2]) process.kill(pidOf(node), "SIGKILL");
   await sees("This node has no quorum");
   await row("Nodes", "no answer").waitFor();
-  await row("Writers", "MySQL hostgroup 10").waitFor();
+  await row("Primaries", "MySQL hostgroup 10").waitFor();
   await inspect(page, "no-quorum");
 }
 

@@ -31,7 +31,7 @@ pub(super) fn end_hold(state: &DomainState, record: &Cutover) -> Entry {
         ..record.clone()
     };
     let summary =
-        "statements are no longer held; the writer gets its connection limits as soon as it can";
+        "statements are no longer held; the primary gets its connection limits as soon as it can";
     Entry::new(state, Action::EndHold, Some(record), summary.into())
 }
 
@@ -96,7 +96,7 @@ fn admit(
         state,
         Action::Admit,
         rest,
-        format!("{writer} is the writer, and admits clients"),
+        format!("{writer} is the primary, and accepts clients"),
     );
     let promotion = base.domain.is_managed().then_some(&state.promotion);
     let work = Work::default().then([writer], Operation::Open);
@@ -119,7 +119,7 @@ fn tidy(situation: &Situation<'_>, record: &Cutover) -> Option<Work> {
         Err(_) if base.domain.member(server).is_some() => None,
         _ => {
             let summary = format!(
-                "{server} has no row or was replaced, and does not follow; drop the writer's slots for it"
+                "{server} has no row or was replaced, and does not follow; drop the primary's slots for it"
             );
             Some(end(summary).into())
         }
@@ -133,7 +133,9 @@ pub(super) fn alert(situation: &Situation<'_>, memory: &Memory, record: &Cutover
         return None;
     }
     let obstacle = |server: &ServerAddress| match situation.inspection(server) {
-        Err(error) => Some(format!("{server} does not answer the executor: {error}")),
+        Err(error) => Some(format!(
+            "{server} does not answer the failover user: {error}"
+        )),
         Ok(_) => memory.failure.as_ref().map(|failure| failure.text.clone()),
     };
     let writer = open_writer(base.state, base.sightings);
@@ -145,7 +147,7 @@ pub(super) fn alert(situation: &Situation<'_>, memory: &Memory, record: &Cutover
         );
         (AlertKind::FollowerBroken, text)
     } else {
-        let why = writer.map_or(Some("the domain has no working writer".into()), obstacle)?;
+        let why = writer.map_or(Some("the domain has no working primary".into()), obstacle)?;
         let text = format!(
             "the cutover has yet to set the connection limits ({}): {why}. To do: repair that, and the cluster sets them",
             record.describe_limits()

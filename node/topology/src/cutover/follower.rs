@@ -58,8 +58,8 @@ impl Follower {
             kind: AlertKind::FollowerBroken,
             server: Some(server.clone()),
             text: format!(
-                "{server} does not follow the writer: {fault}. To do: repair it, or drop its subscriptions \
-                 and slots and delete the rows of its side. Until then, its slots keep the writer's WAL"
+                "{server} does not follow the primary: {fault}. To do: repair it, or drop its subscriptions \
+                 and slots and delete the rows of its side. Until then, its slots keep the primary's WAL"
             ),
         }));
     }

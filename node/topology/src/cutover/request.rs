@@ -108,7 +108,7 @@ fn source(situation: &Situation<'_>) -> Result<Primary, Obstacle> {
         ));
     }
     if domain.has_independent_writers() || domain.is_discovered {
-        let problem = "the domain has several writers, or discovers its servers";
+        let problem = "the domain has several primaries, or discovers its servers";
         return Err(setup(
             problem,
             "set writers = 'single', and list the servers by hand",
@@ -134,7 +134,7 @@ fn source(situation: &Situation<'_>) -> Result<Primary, Obstacle> {
         .filter(|writer| situation.is(writer, Sighting::serves));
     let writer = writer.ok_or_else(|| {
         setup(
-            "the domain has no working writer",
+            "the domain has no working primary",
             "see SHOW FAILOVER STATUS",
         )
     })?;
@@ -158,7 +158,7 @@ fn check_target(situation: &Situation<'_>, target: &ServerAddress) -> Result<(),
     let Some(seen) = situation.sightings.get(target) else {
         return refuse(
             "is not listed in pgsql_servers yet, so only the serving side is examined",
-            "deal with the other findings, make the copy, and add its servers to the writer hostgroup",
+            "deal with the other checks' results, make the copy, and add its servers to the writer hostgroup",
         );
     };
     if state.roles.get(target).is_some_and(|role| role.latched) {
@@ -169,8 +169,8 @@ fn check_target(situation: &Situation<'_>, target: &ServerAddress) -> Result<(),
     }
     if is_exempt(domain, state, target) {
         return refuse(
-            "is offline, is in a downtime or has promotion_rule must_not",
-            "change its row, or end the downtime",
+            "is offline, is in maintenance mode (downtime) or has promotion_rule must_not",
+            "change its row, or end the maintenance mode",
         );
     }
     if !seen.serves() {

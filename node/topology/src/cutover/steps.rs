@@ -43,7 +43,7 @@ pub(super) fn advance(
         let late = || {
             Failure::new(
                 Cause::Lag,
-                format!("{stage} has outlasted failover-executor_timeout_ms"),
+                format!("{stage} has taken longer than failover-executor_timeout_ms"),
             )
         };
         return Err(memory.failure.clone().unwrap_or_else(late));
@@ -84,7 +84,7 @@ pub(super) fn begin_drain(state: &DomainState, record: &Cutover) -> Entry {
 /// The inspection of a primary for which the proofs so far still hold.
 fn unchanged<'a>(situation: &Situation<'a>, primary: &Primary) -> Result<&'a Inspection, Failure> {
     let what = match situation.inspection(&primary.server) {
-        Err(error) => format!("does not answer the executor: {error}"),
+        Err(error) => format!("does not answer the failover user: {error}"),
         Ok(own) if !own.is_primary || own.identity != primary.identity => {
             "is no longer the primary of its side".into()
         }
@@ -129,11 +129,11 @@ impl<'a> Round<'a> {
         if open_writer(state, base.sightings) != Some(from) {
             return Err(Failure::new(
                 Cause::Down,
-                format!("{from} is down, or is no longer the writer"),
+                format!("{from} is down, or is no longer the primary"),
             ));
         }
         if is_exempt(base.domain, state, to) || base.domain.has_independent_writers() {
-            let text = format!("the configuration no longer lets {to} become the only writer");
+            let text = format!("the configuration no longer lets {to} become the only primary");
             return Err(Failure::new(Cause::Setup, text));
         }
         let source = unchanged(situation, &record.source)?;
@@ -202,7 +202,7 @@ impl<'a> Round<'a> {
                 Ok(_) => standbys.push(server),
                 Err(error) => {
                     let text =
-                        format!("the standby {server} does not answer the executor: {error}");
+                        format!("the standby {server} does not answer the failover user: {error}");
                     return Err(Failure::new(Cause::Setup, text));
                 }
             }
@@ -252,7 +252,7 @@ impl<'a> Round<'a> {
             );
         let work = protection::replicate(work, target, &standbys, promotion.as_ref());
         let summary = format!(
-            "{target} is the writer, and the side of {} stays closed",
+            "{target} is the primary, and the side of {} stays closed",
             record.source.server
         );
         let mut entry = Entry::new(

@@ -50,7 +50,7 @@ fn of_role(draft: &mut Draft<'_>, at: usize) {
         server.after.reason,
         draft.domain.id.in_sql(),
     );
-    let rejoin = "make it a read-only replica of the writer";
+    let rejoin = "make it a read-only replica of the primary";
     // An alert advises a command only if the command would be accepted.
     let is_rebuilt = reason == Reason::WrongCluster
         && request::common_identity(draft).is_ok_and(|common| Some(common) != draft.identity);
@@ -81,12 +81,12 @@ fn of_role(draft: &mut Draft<'_>, at: usize) {
         Reason::TwoWritable => (
             AlertKind::TwoWritable,
             format!(
-                "{rejoin}; if it should be the writer: FAILOVER PROMOTE '{name}' IN {hostgroup} FORCE"
+                "{rejoin}; if it should be the primary: FAILOVER PROMOTE '{name}' IN {hostgroup} FORCE"
             ),
         ),
         Reason::StaleTimeline => (
             AlertKind::StaleTimeline,
-            "stop it, and rewind or rebuild it as a standby of the writer".into(),
+            "stop it, and rewind or rebuild it as a standby of the primary".into(),
         ),
         Reason::Diverged => (
             AlertKind::Diverged,
@@ -127,7 +127,7 @@ fn of_votes(draft: &mut Draft<'_>, at: usize) {
         || ballot.count(Vote::is_down) > 0 && ballot.count(Vote::is_reachable) > 0;
     if server.is_writer() && split && draft.note(at, Topic::PartlyVisible).persists() {
         let text =
-            format!("only some nodes reach the writer {name}; SHOW FAILOVER VERDICTS says which");
+            format!("only some nodes reach the primary {name}; SHOW FAILOVER VERDICTS says which");
         draft.alert(AlertKind::WriterPartiallyVisible, Some(at), text);
     }
     if server.is_starting() && draft.note(at, Topic::Starting).duration >= SLOW_START {
@@ -261,7 +261,7 @@ fn of_domain(draft: &mut Draft<'_>) {
                 "bring another member back"
             };
             let text = format!(
-                "no server is left for hostgroup {}, so the writer reads. To do: {advice}",
+                "no server is left for hostgroup {}, so the primary reads. To do: {advice}",
                 domain.reader.0
             );
             draft.alert(AlertKind::ReadersEmpty, None, text);
@@ -276,7 +276,7 @@ fn of_domain(draft: &mut Draft<'_>) {
     }
     if draft.state.blocked {
         let text = format!(
-            "writers failed too often; none that fails is replaced until failover-openings_window_ms has passed, or until FAILOVER ACK {hostgroup}"
+            "primaries failed too often; none that fails is replaced until failover-openings_window_ms has passed, or until FAILOVER ACK {hostgroup}"
         );
         draft.alert(AlertKind::Blocked, None, text);
     }

@@ -252,7 +252,7 @@ impl<'a> Draft<'a> {
         let why = match self.obstacle(at) {
             Some((_, text)) => text,
             None if server.after.latched && !self.may_write_again(at) => {
-                "its data may differ from the writer's"
+                "its data may differ from the primary's"
             }
             None if policy.segment_policy == SegmentPolicy::Require
                 && !server.in_main_segment(policy) =>

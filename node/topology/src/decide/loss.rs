@@ -102,7 +102,7 @@ pub(super) fn break_in_history(draft: &Draft<'_>, at: usize) -> Option<(AlertKin
         ServerFacts::Pgsql(facts) if facts.timeline != Some(draft.highest_timeline) => None,
         ServerFacts::Pgsql(_) if is_successor => is_clone(draft, server).then_some((
             AlertKind::AmbiguousWriter,
-            "it has the last writer's timeline and was not seen as a standby since that one was opened",
+            "it has the last primary's timeline and was not seen as a standby since that one was opened",
         )),
         // The writer's name leads to a copy of its disk, or to the same disk on another host.
         ServerFacts::Pgsql(PgsqlFacts { position, .. }) => {
@@ -168,5 +168,5 @@ pub(super) fn positions(draft: &Draft<'_>, at: usize) -> String {
         (None, facts) => format!("has {}", text(facts.and_then(ServerFacts::position))),
     };
     let written = text(draft.memory.written.as_ref());
-    format!("the last writer had {written}, {} {own}", server.address())
+    format!("the last primary had {written}, {} {own}", server.address())
 }

@@ -28,13 +28,13 @@ pub(super) fn automatic(mut draft: Draft<'_>) -> Plan {
         Some("the domain is frozen")
     } else if draft.first && draft.writer().is_none() {
         draft.revert();
-        Some("servers stay where their rows are until a first writer is found")
+        Some("servers stay where their rows are until a first primary is found")
     } else {
         None
     };
     let veto = veto.or_else(|| {
         awaits_proof(&mut draft)
-            .then_some("waiting for proof that the old writer still refuses writes")
+            .then_some("waiting for proof that the old primary still refuses writes")
     });
     let Some(veto) = veto else {
         let decision = decision(&mut draft);
@@ -135,7 +135,7 @@ fn decision(draft: &mut Draft<'_>) -> Option<Decision> {
 /// The first half of a move: only the old writers change.
 fn close_first(draft: &mut Draft<'_>) -> Option<Decision> {
     draft.hold = Some(format!(
-        "{} is opened when no node can write to the old writer any more",
+        "{} is opened when no node can write to the old primary any more",
         draft.names(&opened(draft))
     ));
     for server in &mut draft.servers {
@@ -284,15 +284,15 @@ fn plan(mut draft: Draft<'_>, decision: Option<Decision>) -> Plan {
     let summary = match draft.writer() {
         _ if !parts.is_empty() => parts.join("; "),
         Some(at) if draft.servers[at].is_writable() => {
-            format!("the writer stays {}", draft.names(&writers))
+            format!("the primary stays {}", draft.names(&writers))
         }
         Some(_) => {
             format!(
-                "the writer stays {}: it does not answer as writable, but nothing can take its place yet",
+                "the primary stays {}: it does not answer as writable, but nothing can take its place yet",
                 draft.names(&writers)
             )
         }
-        None => "no server can be the writer".into(),
+        None => "no server can be the primary".into(),
     };
     let candidates = (0..draft.servers.len())
         .map(|at| candidate(&mut draft, at))
@@ -311,7 +311,7 @@ fn plan(mut draft: Draft<'_>, decision: Option<Decision>) -> Plan {
 fn describe_changes(draft: &Draft<'_>) -> String {
     let describe = |server: &DraftServer<'_>| {
         let latch = if server.after.latched {
-            ", latched"
+            ", diverged (latched)"
         } else {
             ""
         };
@@ -342,15 +342,15 @@ fn candidate(draft: &mut Draft<'_>, at: usize) -> WriterCandidate {
         .or_else(|| draft.obstacle(at).map(|(_, text)| text));
     let reason = server.after.reason.explanation();
     let why = match (server.after.role, obstacle) {
-        (Role::Writer, Some(text)) => format!("it is the writer, although {text}"),
-        (Role::Writer, None) if server.was_writer() => "it is the writer and can go on".into(),
+        (Role::Writer, Some(text)) => format!("it is the primary, although {text}"),
+        (Role::Writer, None) if server.was_writer() => "it is the primary and can go on".into(),
         (Role::Writer, None) => format!("it is chosen: {reason}"),
         (Role::Reader, Some(text)) if replicas::is_most_advanced(draft, at) => {
             format!("{text}; it is the most advanced replica")
         }
         (Role::Backup | Role::Reader, Some(text)) => text.into(),
         (Role::Backup | Role::Reader, None) if draft.writer().is_none() => {
-            "it could write, but no writer is opened now".into()
+            "it could write, but no primary is opened now".into()
         }
         (Role::Backup | Role::Reader, None) => Reason::SurplusWriter.explanation().into(),
         (_, Some(text)) if text != reason => format!("{reason}; {text}"),

@@ -87,7 +87,10 @@ fn review(draft: &mut Draft<'_>, at: usize, candidates: &[usize]) {
         .filter(|at| promoted(&draft.servers[*at]))
         .collect();
     if writer.in_downtime {
-        draft.hold = Some(format!("the writer {} is in a downtime", writer.address()));
+        draft.hold = Some(format!(
+            "the primary {} is in maintenance mode (downtime)",
+            writer.address()
+        ));
     } else if draft.confirmed(at, read_only) {
         // Each node has already stopped writing to this server. Waiting lets a switchover be a
         // single decision.
@@ -144,7 +147,7 @@ fn replace(draft: &mut Draft<'_>, candidates: &[usize]) {
     let unknown = draft.select(|server| configured_writer(server) && !server.is_judged());
     if draft.first && !unknown.is_empty() && !configured_writer(&draft.servers[at]) {
         draft.hold = Some(format!(
-            "the state of the configured writer {} is unknown",
+            "the state of the configured primary {} is unknown",
             draft.names(&unknown)
         ));
         return;

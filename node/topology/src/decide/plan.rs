@@ -44,7 +44,8 @@ impl Plan {
                 candidate.why = Reason::Switchover.explanation().into();
             } else if is_draining && server == promotion.old_writer.as_ref() {
                 candidate.assignment = SWITCHED_OVER;
-                candidate.why = "it gets no traffic until it replicates from the new writer".into();
+                candidate.why =
+                    "it gets no traffic until it replicates from the new primary".into();
             }
         }
         self

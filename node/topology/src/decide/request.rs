@@ -62,12 +62,12 @@ pub fn request(
     draft.reason = Some(reason);
     match request {
         RoleRequest::Promote { server, force } => {
-            on(&mut draft, server, "become the writer", |draft, at| {
+            on(&mut draft, server, "become the primary", |draft, at| {
                 promote(draft, at, reason, *force)
             })?
         }
         RoleRequest::Switchover { server } => {
-            on(&mut draft, server, "become the writer", |draft, at| {
+            on(&mut draft, server, "become the primary", |draft, at| {
                 promote(draft, at, reason, false)
             })?
         }
@@ -93,7 +93,7 @@ pub fn request(
         RoleRequest::AcceptIdentity => accept_identity(&mut draft)?,
         RoleRequest::Abort => {
             let text = format!(
-                "{} has no promotion to abort: that takes executor = 'managed' and a writer",
+                "{} has no promotion to abort: that takes executor = 'managed' and a primary",
                 domain.id
             );
             return Err(Refusal {
@@ -159,7 +159,7 @@ fn promote(draft: &mut Draft<'_>, at: usize, reason: Reason, force: bool) -> Res
     if !force && server.before.latched && force_helps {
         return Err((
             server.before.reason,
-            "its data may differ from the writer's; PROMOTE … FORCE accepts that",
+            "its data may differ from the primary's; PROMOTE … FORCE accepts that",
         ));
     }
     match (draft.obstacle(at), draft.domain.kind.group()) {
@@ -206,7 +206,7 @@ fn promote_in_pair(
         if !force {
             return Err((
                 Reason::StaleData,
-                "it may lack transactions that the last writer had; PROMOTE … FORCE accepts their loss",
+                "it may lack transactions that the last primary had; PROMOTE … FORCE accepts their loss",
             ));
         }
         let positions = loss::positions(draft, at);
@@ -289,7 +289,7 @@ fn release(draft: &mut Draft<'_>, at: usize) -> Result<(), Obstacle> {
     if pair && rival && !draft.domain.has_independent_writers() {
         return Err((
             Reason::TwoWritable,
-            "it is still writable beside the writer; make it read-only first",
+            "it is still writable beside the primary; make it read-only first",
         ));
     }
     super::identities::release_other_addresses(draft, at);

@@ -37,8 +37,7 @@ impl Watch {
             )
         } else if let Some(place) = self.place_of(Mark::Unnamed) {
             format!(
-                "another cluster of an earlier build, or another program, uses the executor's \
-                 account on {place}. To do: stop it, because it cannot be made to let go"
+                "another cluster of an earlier build, or another program, uses the failover user on {place}. To do: stop it, because it cannot be made to let go"
             )
         } else {
             let place = self.place_of(Mark::Watches)?;
@@ -67,17 +66,16 @@ impl Watch {
         } else if let Some(place) = self.place_of(Mark::Unnamed) {
             format!(
                 "another cluster of an earlier build manages {place}, so this cluster only \
-                 watches. To do: stop one of the clusters; if it is no cluster that uses the \
-                 executor's account there, run {command}"
+                 watches. To do: stop one of the clusters; if it is no cluster that uses the failover user there, run {command}"
             )
         } else if !self.servers.is_empty() && !self.do_enough_answer(Duration::ZERO, now) {
             format!(
-                "too few servers answer the executor's account to rule out a second executor. To \
+                "too few servers answer the failover user to rule out a second cluster. To \
                  do: bring the servers back; if the former cluster is gone for good, run {command}"
             )
         } else {
             let text = format!(
-                "this cluster manages the servers once no executor has worked on them for {} s. \
+                "this cluster manages the servers once no other cluster has worked on them for {} s. \
                  To do: wait; if the former cluster is gone for good, {command} ends the wait",
                 WATCH_TIME.as_secs()
             );

@@ -70,7 +70,7 @@ fn unprepared(
             if situation.is(server, |one| one.is_healthy)
                 && memory.note(server, Topic::Uninspected, situation.now) >= situation.timeout =>
         {
-            format!("the executor cannot inspect it: {error}")
+            format!("the failover user cannot inspect it: {error}")
         }
         Err(_) => return None,
     };
@@ -200,7 +200,7 @@ pub(super) fn at_risk<'a>(
     });
     new.map(|problem| {
         if problem.cause == Cause::Zone {
-            let text = format!("the loss of the writer's zone would stop writes: {problem}");
+            let text = format!("the loss of the primary's zone would stop writes: {problem}");
             return alert(AlertKind::ZoneAtRisk, None, text);
         }
 

@@ -67,7 +67,7 @@ pub(super) fn end(situation: &Situation<'_>, memory: &Memory, waited: Duration) 
         }
     }
     let summary = format!(
-        "writes wait for replication that a session blocks; the executor ends {}",
+        "writes wait for replication that a session blocks; the cluster ends {}",
         sentences.join(", and ")
     );
     let promotion = situation.promotion().clone();
@@ -126,9 +126,9 @@ pub(super) fn obstacle(
     let ids: Vec<_> = staying.iter().map(|session| session.id).collect();
     let problem = match (&staying[..], grant) {
         ([], None) => return None,
-        ([], Some(_)) => "a session that the executor may not see blocks replication".into(),
+        ([], Some(_)) => "a session that the failover user may not see blocks replication".into(),
         _ => format!(
-            "replication is blocked, probably by {}, which the executor may not end{}",
+            "replication is blocked, probably by {}, which the failover user may not end{}",
             names(&staying),
             statements::of_sessions(replica, &ids)
         ),

@@ -35,7 +35,7 @@ pub(super) fn witnesses<'a>(
 ) -> Result<Vec<(&'a ServerAddress, &'a Inspection)>, Hindrance> {
     let promotion = situation.promotion();
     if !promotion.protected {
-        let why = "the domain is not protected, so the old writer may be the only server with the last acknowledged writes";
+        let why = "the domain is not protected, so the old primary may be the only server with the last acknowledged writes";
         return Err(Hindrance::Refused(None, why.into()));
     }
     ackers(situation)
@@ -107,7 +107,7 @@ pub(super) fn flaw(replica: &Inspection) -> Option<String> {
     }
     if let Some(defect) = replica.defect() {
         return Some(format!(
-            "could lose data as the writer ({})",
+            "could lose data as the primary ({})",
             defect.problem
         ));
     }

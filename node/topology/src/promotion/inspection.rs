@@ -222,7 +222,7 @@ impl Remedy {
     /// become an errant transaction.
     pub fn with_place(&self) -> String {
         match self {
-            Self::AccountSql(sql) => format!("{sql} /* on the writer */"),
+            Self::AccountSql(sql) => format!("{sql} /* on the primary */"),
             other => other.to_string(),
         }
     }

@@ -22,7 +22,7 @@ use super::{Backlog, Inspection, ReplicaFault, Situation, Upstream, diagnose};
 use crate::rejoin::Timelines;
 use crate::{Domain, DomainState, words};
 
-const ERRANT: &str = "it may have errant transactions, which the writer lacks";
+const ERRANT: &str = "it may have errant transactions, which the primary lacks";
 
 const FORCED: &str = "it may have writes that FORCE has given up";
 
@@ -144,9 +144,9 @@ pub fn order(
         },
     };
     let summary = if discard {
-        "is to be rebuilt by the service on its host, which deletes the old data"
+        "is to be rebuilt by the agent on its host, which deletes the old data"
     } else {
-        "is to be rebuilt by the service on its host, which sets the old data aside"
+        "is to be rebuilt by the agent on its host, which sets the old data aside"
     };
     Ok((Some(order), summary))
 }
@@ -194,14 +194,11 @@ pub fn report(
                     stage: Stage::Copy,
                     ..open
                 }),
-                "is copied again, because its copy cannot follow the writer",
+                "is copied again, because its copy cannot follow the primary",
             )
         }
         (Stage::Streams, Event::Ended) => (None, "is rebuilt"),
-        (_, Event::Ended) => (
-            None,
-            "is not rebuilt; see the log of the service on its host",
-        ),
+        (_, Event::Ended) => (None, "is not rebuilt; see the log of the agent on its host"),
         _ => return Err(UNFIT),
     })
 }
@@ -213,7 +210,7 @@ pub fn next<'a>(situation: &Situation<'a>) -> Option<(&'a ServerAddress, Change)
         if !domain.is_managed() || domain.member(server).is_none() {
             return Some((
                 server,
-                (None, "has left the managed domain, which ends its rebuild"),
+                (None, "has left the domain, which ends its rebuild"),
             ));
         }
         let writer = state
@@ -225,7 +222,7 @@ pub fn next<'a>(situation: &Situation<'a>) -> Option<(&'a ServerAddress, Change)
             serves(state, server) && link.is_some_and(|it| it.is_running && it.is_receiving);
         let change = match open.stage {
             Stage::Ordered | Stage::Copy if writer == server => {
-                (None, "has become the writer, and is not rebuilt")
+                (None, "has become the primary, and is not rebuilt")
             }
             Stage::Start if streams && is_supplied(situation, server) || writer == server => (
                 Some(Order {
@@ -258,9 +255,9 @@ pub fn obstacle(
     let has_source = state.is_managed(domain) && state.promotion.step.is_none();
     Some(
         if !has_source || state.writers().any(|writer| writer == server) {
-            "another server to be the open writer"
+            "another server to be the open primary"
         } else if is_exempt && state.rebuilds.get(server).is_some_and(|it| it.is_automatic) {
-            "the end of the freeze, downtime or quarantine"
+            "the end of the freeze, maintenance mode or quarantine"
         } else if state.promotion.ackers.contains(server) {
             if state.frozen {
                 "the end of the freeze"
@@ -339,7 +336,7 @@ fn require_dispensable(
 ) -> Result<(), &'static str> {
     let (state, promotion) = (situation.state, situation.promotion());
     if !situation.domain.is_managed() {
-        return Err("its domain is not managed");
+        return Err("its domain has no automatic failover");
     }
     if promotion.step.is_some() {
         return Err("a promotion is under way");
@@ -350,17 +347,17 @@ fn require_dispensable(
         return Err("a cutover is under way");
     }
     if state.writers().any(|writer| writer == server) {
-        return Err("it is the writer; switch over first");
+        return Err("it is the primary; switch over first");
     }
     let (writer, primary) =
-        working_writer(situation).ok_or("no writer answers, so its data may be needed")?;
+        working_writer(situation).ok_or("no primary answers, so its data may be needed")?;
     let is_alias = |own: &Inspection| {
         own.is_writable
             && (&own.uuid, own.origin, own.timeline())
                 == (&primary.uuid, primary.origin, primary.timeline())
     };
     if situation.answer(server).is_some_and(is_alias) {
-        return Err("it may be the writer under another name; if it is not, stop it first");
+        return Err("it may be the primary under another name; if it is not, stop it first");
     }
     let confirms = |acker: &ServerAddress| {
         let inspection = situation.answer(acker);
@@ -518,14 +515,14 @@ fn judge(
     orderer: Orderer,
     past: Past,
 ) -> Result<u64, &'static str> {
-    let (writer, primary) = working_writer(situation).ok_or("no writer answers")?;
+    let (writer, primary) = working_writer(situation).ok_or("no primary answers")?;
     if situation.is(server, |one| one.is_foreign) {
         return Err("it belongs to another cluster");
     }
     let (own, now) = (situation.answer(server), situation.state.role_version);
     if situation.is_pgsql() {
         return if needs_adoption(situation, writer) {
-            Err("the writer was restored, and may lack its writes")
+            Err("the primary was restored, and may lack its writes")
         } else if past.is_replaced
             || own.is_some_and(|own| own.receives_from(writer) && own.can_follow(primary))
         {
@@ -537,7 +534,7 @@ fn judge(
                 .and_then(|history| covered_by_history(situation, server, orderer, history));
             Ok(covered_at.unwrap_or(0))
         } else {
-            Err("it may have acknowledged writes that the writer lacks")
+            Err("it may have acknowledged writes that the primary lacks")
         };
     }
     let only_waited = past.is_replaced && !past.has_written;

@@ -37,13 +37,13 @@ pub(super) fn repair(server: &ServerAddress, replica: &Inspection) -> Option<Str
         return None;
     }
     let start = format!(
-        "mend the cause on {server} with sql_log_bin = 0, and run START REPLICA SQL_THREAD there"
+        "fix the cause on {server} with sql_log_bin = 0, and run START REPLICA SQL_THREAD there"
     );
     Some(if !replica.is_mariadb() {
         start
     } else if replica.is_revoked {
         format!(
-            "apply the relay log of {server} as \"A stopped SQL thread\" in the manual says, and start no replication thread before, because MariaDB would discard that log"
+            "apply the relay log of {server} as docs/operate/failover.md#a-replicas-sql-thread-has-stopped says, and start no replication thread before, because MariaDB would discard that log"
         )
     } else {
         start + ", but leave its IO thread running, or MariaDB discards the relay log"

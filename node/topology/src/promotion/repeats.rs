@@ -133,10 +133,10 @@ impl Series {
         let cause = error.map_or(String::new(), |error| format!(": {error}"));
         let remedy = match (connects, is_pgsql) {
             (true, true) => {
-                "mend what the standby's log names, such as the primary's pg_hba.conf or replication_options"
+                "fix what the standby's log names, such as the primary's pg_hba.conf or replication_options"
             }
             (true, false) => {
-                "mend that error: the executor's account must be able to replicate from this host, with replication_options"
+                "fix that error: the failover user must be able to replicate from this host, with replication_options"
             }
             (false, _) => {
                 "see the server's log, and stop any other tool that changes its replication"

@@ -62,7 +62,7 @@ pub fn request(situation: &Situation<'_>, request: &RoleRequest) -> Result<Optio
     let mut entry = outcome.map_err(|(reason, why)| Refusal {
         reason,
         text: match goal {
-            Some(server) => format!("{server} cannot become the writer in {id}: {why}"),
+            Some(server) => format!("{server} cannot become the primary in {id}: {why}"),
             None => format!("the promotion in {id} cannot be aborted: {why}"),
         },
     })?;
@@ -86,7 +86,7 @@ fn check_target(situation: &Situation<'_>, server: &ServerAddress) -> Result<(),
         Ok(_) => Err((Reason::Down, "no majority of the nodes reaches it".into())),
         Err(error) => Err((
             Reason::Down,
-            format!("it does not answer the executor: {error}"),
+            format!("it does not answer the failover user: {error}"),
         )),
     }
 }
@@ -156,7 +156,7 @@ fn switch_over(situation: &Situation<'_>, server: &ServerAddress, handover: Hand
     else {
         return Err((
             Reason::WriterDown,
-            "a switchover needs a writer that takes writes; use FAILOVER PROMOTE".into(),
+            "a switchover needs a primary that takes writes; use FAILOVER PROMOTE".into(),
         ));
     };
     check_proof(situation, server)?;
@@ -242,7 +242,7 @@ fn promote(situation: &Situation<'_>, server: &ServerAddress) -> Outcome {
     let Some(old) = before.old_writer.as_ref().or(writer) else {
         return Err((
             Reason::WriterDown,
-            "the domain has no writer; use FORCE".into(),
+            "the domain has no primary; use FORCE".into(),
         ));
     };
     fail_over_to(situation, old, server).map(Some)
@@ -342,7 +342,8 @@ fn abort(situation: &Situation<'_>) -> Outcome {
             Some(target) if situation.is(target, |seen| seen.is_down) => format!(
                 "the target {target} is down, and may be a primary already; bring it back, or see SHOW FAILOVER STATUS for its replacement"
             ),
-            _ => "another server may be a primary already; PROMOTE … FORCE names the writer".into(),
+            _ => "another server may be a primary already; PROMOTE … FORCE names the one to use"
+                .into(),
         };
         return Err((Reason::Promoted, why));
     };
@@ -355,7 +356,7 @@ fn abort(situation: &Situation<'_>) -> Outcome {
             "does not serve a majority of the nodes"
         };
         let why = format!(
-            "that would go back to {old}, which {state}, and which was the last writer or the last target; bring it back, or see SHOW FAILOVER STATUS for what the promotion waits for"
+            "that would go back to {old}, which {state}, and which was the last primary or the last target; bring it back, or see SHOW FAILOVER STATUS for what the promotion waits for"
         );
         return Err((Reason::Down, why));
     }

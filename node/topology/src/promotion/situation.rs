@@ -186,7 +186,7 @@ impl<'a> Situation<'a> {
         Some(if self.is_given_up(server) {
             "is quarantined or has no row"
         } else if self.state.downtimes.contains(server) {
-            "is in a downtime"
+            "is in maintenance mode (downtime)"
         } else if super::rebuild::is_withdrawn(self, server) {
             "is being rebuilt"
         } else if self.answer(server).is_some_and(|own| !own.is_prepared()) {

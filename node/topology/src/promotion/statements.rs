@@ -73,7 +73,7 @@ pub(super) fn obstacle_to_drain(situation: &Situation<'_>, memory: &Memory) -> O
     let obstacle = match running_on(situation, old) {
         Some(running) => format!("{running} (to do: wait for the statement, or end its session)"),
         None if own.missing_grant(Purpose::EndSessions).is_some() => {
-            "the executor sees no long statement, for which it needs PROCESS (to do: see SHOW PROCESSLIST there)".into()
+            "the failover user sees no long statement, for which it needs PROCESS (to do: see SHOW PROCESSLIST there)".into()
         }
         None => "no long statement runs (to do: end a session that holds LOCK TABLES or a backup's lock)".into(),
     };

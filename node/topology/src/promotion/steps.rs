@@ -95,11 +95,11 @@ fn reopen(situation: &Situation<'_>, writer: &ServerAddress) -> Option<Progress>
         .find(|server| *server != writer && !is_covered(server));
     if unproven.is_some() || !is_whole(situation, own) {
         let why = format!(
-            "{writer} has restarted in a downtime, and may lack acknowledged writes; FAILOVER END DOWNTIME '{writer}' allows a failover"
+            "{writer} has restarted in maintenance mode (downtime), and may lack acknowledged writes; FAILOVER END DOWNTIME '{writer}' allows a failover"
         );
         return Some((None, Some(Hindrance::Refused(unproven.cloned(), why))));
     }
-    let why = "it has restarted in a downtime, and has all that its synchronous replicas have";
+    let why = "it has restarted in maintenance mode (downtime), and has all that its synchronous replicas have";
     let mut entry = go_back(situation, writer, why, true);
     entry.promotion.old_writer = Some(writer.clone());
     entry.roles = vec![(writer.clone(), LOST)];
@@ -251,7 +251,7 @@ fn end_switchover(
 /// A clause about the old writer of a switchover, if that writer shows that it cannot help.
 fn hang(situation: &Situation<'_>, memory: &Memory, old: &ServerAddress) -> Option<&'static str> {
     if situation.answer(old).is_none() && memory.earlier.get(old).is_some_and(Result::is_err) {
-        Some("has stopped answering the executor in a switchover")
+        Some("has stopped answering the failover user in a switchover")
     } else {
         (memory.flushes.holds_up_switchover()).then(|| Loss::Hung.clause())
     }
@@ -571,11 +571,11 @@ fn open(situation: &Situation<'_>, target: &ServerAddress, protected: bool) -> E
     };
     let summary = if protected {
         format!(
-            "{target} is the writer, protected by {}",
+            "{target} is the primary, protected by {}",
             names(&before.ackers)
         )
     } else {
-        format!("{target} is the writer, unprotected")
+        format!("{target} is the primary, unprotected")
     };
     let promotion = Promotion {
         protected,

@@ -96,11 +96,11 @@ impl FlushWatch {
             && situation.answer(writer).is_some();
         let text = match successor(situation).map(|target| switchover(situation, target)) {
             Some(command) if is_automatic => format!(
-                "{fault}. It is replaced after {} s without a flush. To do: check its storage; to move the writer now, without a loss: {command}",
+                "{fault}. It is replaced after {} s without a flush. To do: check its storage; to move the primary now, without a loss: {command}",
                 TIME_TO_REPLACE.as_secs()
             ),
             Some(command) => format!(
-                "{fault}. It is not replaced automatically now. To do: check its storage; to move the writer without a loss: {command}"
+                "{fault}. It is not replaced automatically now. To do: check its storage; to move the primary without a loss: {command}"
             ),
             None => format!(
                 "{fault}, and no replica can take over. To do: repair its storage; FAILOVER PREPARE {} says what a switchover lacks",
@@ -131,7 +131,7 @@ pub fn advice_for_stall(situation: &Situation<'_>) -> Option<String> {
     }
     let target = successor(situation)?;
     Some(format!(
-        "end a session that holds a lock; if the storage hangs, move the writer without a loss: {}",
+        "end a session that holds a lock; if the storage hangs, move the primary without a loss: {}",
         switchover(situation, target)
     ))
 }

@@ -39,7 +39,7 @@ impl fmt::Display for Wait {
             Self::Answer => "does not answer",
             Self::Release => "is quarantined or has no row",
             Self::StopWrites => "has not stopped writes",
-            Self::Revocation => "is not yet proven to receive nothing from the old writer",
+            Self::Revocation => "is not yet proven to receive nothing from the old primary",
             Self::Backlog => "is applying what it has received",
             Self::Follower => "is needed as the target's synchronous replica, because min_copies is 2, and cannot follow yet",
             Self::Collations => "has collations that are still being compared",
@@ -76,7 +76,7 @@ impl Wait {
                 "other nodes reach it, so apply what FAILOVER PREPARE {domain} says, or run quorumsql ctl transfer-leadership"
             ),
             Self::Answer => "bring it back".into(),
-            Self::Collations => "wait while the executor reads its databases".into(),
+            Self::Collations => "wait while the cluster reads its databases".into(),
             Self::Release => format!("FAILOVER RELEASE '{server}', or restore its row"),
             Self::StopWrites => format!("end its long statements, or run FAILOVER ABORT {domain}"),
             Self::Confirmation => {
@@ -97,7 +97,7 @@ fn replay_remedy(situation: &Situation<'_>, server: &ServerAddress) -> String {
         Some((Some(Hold::Blocked(_)), _)) => format!("end the sessions that block {server}"),
         Some((_, Some(ReplayWait::Command(setting)))) => {
             format!(
-                "mend the {setting} of {server}; if it hangs, clear that setting and restart the server"
+                "fix the {setting} of {server}; if it hangs, clear that setting and restart the server"
             )
         }
         Some((_, Some(ReplayWait::Delay))) => {

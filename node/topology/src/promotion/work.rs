@@ -93,7 +93,7 @@ impl fmt::Display for Operation {
             Self::Require(None) => f.write_str("stop requiring confirmations"),
             Self::Promote(_) => f.write_str("promote"),
             Self::Attach { source, .. } => write!(f, "attach to {source}"),
-            Self::TakeOver(source) => write!(f, "replicate from {source} as the executor"),
+            Self::TakeOver(source) => write!(f, "replicate from {source} as the failover user"),
             Self::Dismiss => f.write_str("stop confirming"),
             Self::Disconnect | Self::DisconnectOthers(_) => f.write_str("disconnect replicas"),
             Self::EndSessions(ids) => write!(f, "end the sessions {ids:?}"),

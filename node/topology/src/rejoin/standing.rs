@@ -62,9 +62,12 @@ pub fn standing(
     }
     if state.writers().any(|writer| writer == server) {
         return if promotion.protected && !state.blocked {
-            (Standing::Replaceable, "it is the writer")
+            (Standing::Replaceable, "it is the primary (writer)")
         } else {
-            (Standing::Needed, "it is the writer, and cannot be replaced")
+            (
+                Standing::Needed,
+                "it is the primary (writer), and cannot be replaced",
+            )
         };
     }
     let can_go_back = is_refused && promotion.step != Some(Step::Promote);
@@ -79,7 +82,7 @@ pub fn standing(
         return (Standing::Replica, "it is a replica that is out of use");
     }
     if !state.is_managed(domain) {
-        return (Standing::Unproven, "the domain has no open writer");
+        return (Standing::Unproven, "the domain has no open primary");
     }
     if promotion.step.is_some() {
         return (Standing::Replaceable, "a promotion is under way");
@@ -109,15 +112,15 @@ pub fn source_for_repair<'a>(
 
 fn exemption(domain: &Domain, state: &DomainState, server: &ServerAddress) -> Option<&'static str> {
     Some(if !domain.is_managed() {
-        "its domain is not managed"
+        "its domain has no automatic failover"
     } else if state.frozen || !domain.policy.active {
         "its domain is frozen or not active"
     } else if state.downtimes.contains(server) {
-        "it is in a downtime"
+        "it is in maintenance mode (downtime)"
     } else if state.roles.get(server) == Some(&Assignment::latched(Reason::Operator)) {
         "an operator has quarantined it"
     } else if (state.roles.get(server)).is_some_and(|it| it.reason == Reason::WrongCluster) {
-        "it belongs to another cluster than the writer"
+        "it belongs to another cluster than the primary"
     } else {
         return None;
     })
@@ -148,11 +151,11 @@ pub(super) fn check_opening(past: PastDecision) -> Result<(), &'static str> {
             Ok(())
         }
         (Some(Action::Open), Some(Reason::Operator)) => {
-            Err("FORCE was used since its last use, so it may have writes that the writer lacks")
+            Err("FORCE was used since its last use, so it may have writes that the primary lacks")
         }
         // A restored cluster opens its existing writer without adding a writer.
         (action, _) if past.adds_writer || action == Some(Action::Open) => {
-            Err("a writer was opened without a promotion since its last use")
+            Err("a primary was opened without a promotion since its last use")
         }
         _ => Ok(()),
     }

@@ -83,7 +83,7 @@ const alertsOf = ({ alerts }) => alerts.filter(({ name }) => ALERTS.includes(nam
  */
 export function cutovers(context, summaryOf) {
   const box = element("div");
-  const hint = quiet("The following side gets the writer's changes by logical replication.");
+  const hint = quiet("The following side gets the primary's changes by logical replication.");
   const root = panel("Cutover", hint, box);
   root.hidden = true;
 

@@ -21,10 +21,10 @@ const DECISION_LIMIT = 50;
 const MAX_PICTURES = 20;
 
 const EXPLANATIONS = {
-  Freeze: "Stops automatic role changes, even if the writer dies.",
+  Freeze: "Stops automatic role changes, even if the primary dies.",
   Unfreeze: "Lets roles follow the database again.",
-  Acknowledge: "Lets a domain that was blocked for flapping open writers again.",
-  Quarantine: "Takes the server out of use at once, even the writer, and closes its connections.",
+  Acknowledge: "Lets a domain that was blocked for flapping open primaries again.",
+  Quarantine: "Takes the server out of use at once, even the primary, and closes its connections.",
   Release: "Ends the quarantine, unless its cause persists.",
 };
 
@@ -32,19 +32,19 @@ const EXPLANATIONS = {
 const ACTIONS = new Map([
   ["open", "writes opened"],
   ["close", "writes closed"],
-  ["move", "writer moved"],
+  ["move", "primary moved"],
   ["quarantine", "server quarantined"],
   ["place", "roles changed"],
   ["drain", "draining begun"],
-  ["revoke", "old writer deposed"],
-  ["promote", "next writer chosen"],
+  ["revoke", "old primary deposed"],
+  ["promote", "next primary chosen"],
   ["protect", "protection begun"],
   ["unprotect", "protection ended"],
-  ["add_acker", "acker added"],
+  ["add_acker", "synchronous replica added"],
   ["manage", "management begun"],
   ["yield", "left to another cluster"],
   ["take_over", "taken over"],
-  ["remove_acker", "acker removed"],
+  ["remove_acker", "synchronous replica removed"],
   ["end_sessions", "blocking sessions ended"],
   ["note_position", "position noted"],
   ["attach", "new side's standbys attached"],
@@ -53,7 +53,7 @@ const ACTIONS = new Map([
   ["turn", "replication turned"],
   ["undo", "cutover given up"],
   ["end_hold", "clients no longer held"],
-  ["admit", "clients admitted"],
+  ["admit", "clients accepted"],
   ["tidy", "cutover ended"],
 ]);
 
@@ -87,7 +87,7 @@ function changeState(domain) {
   if (halted === "refused") return line("promotion refused", "bad");
   if (!step) return undefined;
   if (halted === "stalled") return line("promotion stalled", "bad");
-  return line("promoting", "bad", `step ${step}: writes wait for the next writer`);
+  return line("promoting", "bad", `step ${step}: writes wait for the next primary`);
 }
 
 /**
@@ -112,13 +112,13 @@ function domainState(domain, problems) {
   );
   const isFailing = phase === "open" && (fenced || worstTone(own) === "bad");
   const ofPhase = isFailing
-    ? line(phase, "bad", "has a writer, but clients are not served")
+    ? line(phase, "bad", "has a primary, but clients are not served")
     : line(phase, phase === "open" ? "good" : "bad");
   const protection = domain.protected ? line("protected", "good") : line("unprotected", "warn");
   const { rehearsal } = domain;
   const rehearsed = () =>
     line(
-      `rehearsal: ${rehearsal}`,
+      `readiness: ${rehearsal}`,
       rehearsal === "ready" ? "good" : "warn",
       meaning("rehearsal", rehearsal),
     );
@@ -157,7 +157,7 @@ export function domainColumns(context) {
   return [
     { title: "Hostgroup", cell: (domain) => element("b", {}, nameOf(domain)) },
     { title: "State", kind: "text", cell: (domain) => domainState(domain, problems()) },
-    { title: "Writer", cell: writersOf },
+    { title: "Primary", cell: writersOf },
   ];
 }
 
@@ -250,7 +250,7 @@ function evidenceTable(servers, members) {
     key: (row) => [row.server],
     columns: [
       { title: "Server", cell: (row) => code(row.server) },
-      { title: "Verdict", cell: (row) => term("verdict", row.verdict, toneOf(row.verdict, false)) },
+      { title: "Result", cell: (row) => term("verdict", row.verdict, toneOf(row.verdict, false)) },
       { title: "Role", kind: "text", cell: (row) => lines([row.role, quiet(row.why)]) },
       { title: "Votes", kind: "text", cell: votes },
     ],
@@ -273,11 +273,11 @@ function timelineEntry(decision, members) {
     element("b", {}, hostgroup(decision.protocol, decision.writer_hostgroup)),
     element("span", {}, evidence.summary ?? `${decision.action} (${words(decision.reason)})`),
     result !== "committed" && badge("bad", words(result)),
-    evidence.summary?.includes("latched") && quiet(`latched: ${meaning("role", "latched")}`),
+    evidence.summary?.includes("latched") && quiet(`diverged: ${meaning("role", "latched")}`),
   );
   const facts = [
     `${ACTIONS.get(decision.action) ?? decision.action} by ${decision.actor}`,
-    moved && `writer ${before.join(", ") || "none"} → ${after.join(", ") || "none"}`,
+    moved && `primary ${before.join(", ") || "none"} → ${after.join(", ") || "none"}`,
     `detected in ${duration(decision.detect_ms)}, decided in ${duration(decision.decide_ms)}`,
     decision.fence_wait_ms > 0 && `fenced in ${duration(decision.fence_wait_ms)}`,
     `role version ${decision.role_version_after}`,
@@ -421,14 +421,14 @@ export function failoverPage(context) {
   /** @type {Table<Verdict>} */
   const verdicts = new Table({
     title: "What the nodes see",
-    empty: "There are no verdicts: they need a domain and a leader.",
+    empty: "There are no results: they need a domain and a leader.",
     key: (row) => [row.protocol, row.writer_hostgroup, row.server],
     search: (row) => `${nameOf(row)} ${row.server} ${row.verdict} ${row.role}`,
     columns: [
       { title: "Hostgroup", cell: (row) => hostgroup(row.protocol, row.writer_hostgroup) },
       { title: "Server", cell: (row) => code(row.server) },
       {
-        title: "Verdict",
+        title: "Result",
         cell: (row) => term("verdict", row.verdict, toneOf(row.verdict, isWell(row))),
       },
       {

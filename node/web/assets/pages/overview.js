@@ -146,7 +146,7 @@ export function overviewPage(context) {
     empty: "",
   });
   const writers = new Table({
-    title: "Writers",
+    title: "Primaries",
     columns: domainColumns(context),
     key: (domain) => [domain.protocol, domain.writer_hostgroup],
     empty: "No replication, Galera or Group Replication hostgroups are configured.",

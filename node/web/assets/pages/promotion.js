@@ -148,7 +148,7 @@ function abort(domain) {
     title: `Abort the promotion of ${nameOf(domain)}`,
     target: nameOf(domain),
     consequences: async () => [ofAborting(domain)],
-    explanation: "Goes back to the old writer. In step promote it is too late for that.",
+    explanation: "Goes back to the old primary. In step promote it is too late for that.",
     verb: "Abort",
     hasSteps: true,
     isDangerous: true,
@@ -168,7 +168,7 @@ function rebuild({ name, message }) {
 /** @param {ServerProblem} row */
 function rehearsed({ server, problem, remedy }) {
   const place = server && [code(server), ": "];
-  return notice("warn", element("b", {}, "Rehearsal"), " ", place, `${problem}. To do: ${remedy}`);
+  return notice("warn", element("b", {}, "Readiness check"), " ", place, `${problem}. To do: ${remedy}`);
 }
 
 /**
@@ -178,12 +178,12 @@ function rehearsed({ server, problem, remedy }) {
 export function showLacks(domain) {
   /** @type {Table<ServerProblem>} */
   const table = new Table({
-    title: "Problems for a promotion",
+    title: "Obstacles to a promotion",
     empty: "No server lacks anything for promotion.",
     key: (row) => [row.server, row.problem],
     columns: [
       { title: "Server", cell: (row) => row.server && code(row.server) },
-      { title: "Problem", kind: "text", cell: (row) => row.problem },
+      { title: "Obstacle", kind: "text", cell: (row) => row.problem },
       { title: "Remedy", kind: "text", cell: (row) => element("pre", {}, row.remedy) },
     ],
   });
@@ -204,7 +204,7 @@ export function showLacks(domain) {
  */
 export function promotions(context, summaryOf) {
   const box = element("div");
-  const hint = quiet("An acker is a replica that confirms commits before clients hear of them.");
+  const hint = quiet("A synchronous replica confirms commits before clients hear of them.");
   const root = panel("Promotion", hint, box);
   root.hidden = true;
   const managed = () =>
@@ -237,14 +237,14 @@ export function promotions(context, summaryOf) {
         "div",
         { class: "ackers" },
         element("b", {}, nameOf(domain)),
-        quiet(ackers.length > 0 ? "Ackers:" : "No ackers"),
+        quiet(ackers.length > 0 ? "Synchronous replicas:" : "No synchronous replicas"),
         ackers.length > 0 && element("ul", {}, ackers.map(acker)),
       ),
       obstacles.map(({ name, message }) => notice("bad", element("b", {}, name), ` ${message}`)),
       alerts.filter(({ name }) => REBUILDS.includes(name)).map(rebuild),
       domain.rehearsal_problems.map(rehearsed),
       Boolean(domain.zone_loss) &&
-        element("p", {}, quiet(`Loss of the writer's zone: ${domain.zone_loss}`)),
+        element("p", {}, quiet(`Loss of the primary's zone: ${domain.zone_loss}`)),
       domain.unverified.map((item) => element("p", {}, quiet(`Unverified: ${item}`))),
       !domain.in_cutover && [
         stepList(domain, stages(domain, decisions), summaryOf, "Promotion"),

@@ -144,7 +144,7 @@ export function rulesPage(context) {
       },
       figure("Hits", (rule) => rule.hits?.sum("hits")),
       figure("Hits/s", (rule) => rule.hits?.rate),
-      figure("Sent to the writer instead", (rule) => rule.hits?.sum("guarded")),
+      figure("Sent to the primary instead", (rule) => rule.hits?.sum("guarded")),
     ],
   });
   const grouping = new Grouping(

@@ -48,6 +48,6 @@ fn the_schema_of_a_closed_level_never_changes() {
     assert_eq!(
         found,
         CLOSED.map(|(level, hash)| (level, hash.to_owned())),
-        "give each new table, column and variable `since` = {LEVEL}: see docs/develop/adding-a-table.md"
+        "give each new table, column and variable `since` = {LEVEL}: see CONTRIBUTING.md#add-a-table-column-or-variable"
     );
 }

@@ -3,7 +3,7 @@
 //! DML, LOAD and SAVE, hashes, history, snapshots and upgrades are generic over a cluster's
 //! [`Schema`], so a new module needs only a description here.
 //!
-//! To add a table, a column, a value or a variable, see `docs/develop/adding-a-table.md`. The descriptions
+//! To add a table, a column, a value or a variable, see `CONTRIBUTING.md#add-a-table-column-or-variable`. The descriptions
 //! of closed levels never change: clusters have stored them.
 
 mod cluster_hostgroups;

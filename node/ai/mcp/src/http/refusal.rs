@@ -35,7 +35,7 @@ pub(super) enum Refusal {
     TooLarge(usize),
     #[error("the Content-Type must be application/json")]
     ContentType,
-    #[error("the Accept header must admit application/json")]
+    #[error("the Accept header must allow application/json")]
     Accept,
     #[error("this user may send {0} requests a second (max_rps)")]
     Rate(u32),

@@ -305,7 +305,7 @@ impl Task {
         Ok((accepted < refused && accepted < embedded).then(|| {
             format!(
                 "the new model {name} has refused {refused} of {chunks} chunks, so searches keep \
-                 the old one: mend it and run `quorumsql ctl rag ingest --full`, or point back"
+                 the old one: fix it and run `quorumsql ctl rag ingest --full`, or point back"
             )
         }))
     }

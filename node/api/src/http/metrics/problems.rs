@@ -19,13 +19,13 @@ pub(super) fn render(out: &mut Exposition, facts: &HealthFacts) {
 }
 
 fn problems(out: &mut Exposition, problems: &[Problem]) {
-    let help = "Problems of the whole cluster, as in stats_problems";
+    let help = "Alerts of the whole cluster, as in stats_problems";
     let mut family = out.family("quorumsql_problems", Gauge, help);
     for severity in [Severity::Critical, Severity::Warning, Severity::Info].map(Severity::as_str) {
         let count = problems.iter().filter(|it| it.severity == severity).count();
         family.sample(&[("severity", severity)], count);
     }
-    let help = "1 for each problem of the whole cluster, and for each consequence of one";
+    let help = "1 for each alert of the whole cluster, and for each consequence of one";
     let mut family = out.family("quorumsql_problem", Gauge, help);
     let own = problems
         .iter()

@@ -191,7 +191,7 @@ upgrade_copy() {
     say "Upgrading the copy from PostgreSQL $OLD_VERSION to $NEW_VERSION"
     PGHOST=$SOCKETS logged pg_upgrade --link --username="$SUPERUSER" --socketdir="$SOCKETS" \
         --old-bindir="$OLD_BIN" --old-datadir=copy --new-datadir=data ||
-        stop "pg_upgrade has failed; its files are in $WORK. If you mend the cause on the old side, delete that directory"
+        stop "pg_upgrade has failed; its files are in $WORK. If you fix the cause on the old side, delete that directory"
     touch upgraded
 }
 

@@ -47,7 +47,7 @@ require_following() {
     else
         stop "wrong cluster: no side of this upgrade serves hostgroup $WRITER_HOSTGROUP"
     fi
-    [ "$serving" != "$1" ] || stop "the $1 side serves, with the writer $writer"
+    [ "$serving" != "$1" ] || stop "the $1 side serves, with the primary $writer"
     [ "$(value "SELECT cutover IS NULL $DOMAIN")" = 1 ] || stop 'a cutover is under way'
 }
 

@@ -47,7 +47,7 @@ const NOT_NEEDED: [(&[&str], &str); 5] = [
             "pidfile",
             "user",
         ],
-        "see each node's bootstrap file",
+        "see each node's configuration file",
     ),
     (
         &[

@@ -59,7 +59,7 @@ impl ConfigFile {
         let table = Schema::newest().table(name);
         let is_section = table.is_some() || section.ends_with("_variables");
         if !is_section && !matches!(tree, Tree::List(_) | Tree::Group(_)) {
-            let why = "settings of the process are in each node's bootstrap file";
+            let why = "settings of the process are in each node's configuration file";
             return self.import.report(Ignored, section, why);
         }
         if let Err(error) = self.import.document.add_section(section, tree) {

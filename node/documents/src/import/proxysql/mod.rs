@@ -153,7 +153,7 @@ fn adapt_variable(import: &mut Import, name: &str, value: String) {
         import.report(
             Ignored,
             name,
-            format!("each node has its own, see its bootstrap file; the source has '{value}'"),
+            format!("each node has its own, see its configuration file; the source has '{value}'"),
         );
     } else if !is_loadable_variable(name) {
         unknown::report(import, name, &value);

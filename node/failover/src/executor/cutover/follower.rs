@@ -115,7 +115,7 @@ impl Watch<'_> {
         last.map(|server| Follower {
             server: server.clone(),
             lag_bytes: None,
-            fault: Some("the executor cannot read its subscriptions".into()),
+            fault: Some("the failover user cannot read its subscriptions".into()),
         })
     }
 

@@ -65,7 +65,7 @@ impl Subscription {
                 return Err(self.stopped());
             }
             _ if !self.is_enabled => "is disabled".into(),
-            None => format!("reads the slot {name}, which the writer lacks"),
+            None => format!("reads the slot {name}, which the primary lacks"),
             Some(slot) if slot.is_lost => format!("reads the slot {name}, which has lost its WAL"),
             Some(slot) if slot.confirmed > slot.wal_end => {
                 "skips changes, because it has the position of an earlier publisher".into()

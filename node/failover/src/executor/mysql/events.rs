@@ -16,10 +16,10 @@ pub(super) fn running_scheduler(variables: &Variables, dialect: Dialect) -> Opti
     }
     let (problem, remedy) = match dialect {
         _ if variables.is_writable() => (
-            "the event scheduler runs, and its events do not move to a new writer",
+            "the event scheduler runs, and its events do not move to a new primary",
             "before a switchover, run here: SET GLOBAL event_scheduler = OFF; SELECT definer, \
              event_schema, event_name FROM information_schema.events WHERE status = 'ENABLED'. \
-             After a switchover or failover, run on the new writer: ALTER DEFINER = definer EVENT \
+             After a switchover or failover, run on the new primary: ALTER DEFINER = definer EVENT \
              event_schema.event_name ENABLE for each, and SET GLOBAL event_scheduler = ON. \
              If you have no events, put event_scheduler = OFF into the option file",
         ),

@@ -138,7 +138,7 @@ fn judge_settings(pair: &mut Pair<'_, Facts>) {
 harm: Harm::Endangers(follower.address.clone()),
 server: follower.address.clone(),
 problem: format!("its lower_case_table_names is {own}, but {wanted} on {}, so a change can miss its table", candidate.address),
-remedy: "rebuild the replica with the writer's value".into(),
+remedy: "rebuild the replica with the primary's value".into(),
 });
     }
     // MySQL stops at a row event with ER_BINLOG_ROW_INJECTION_AND_STMT_MODE.
@@ -230,7 +230,7 @@ fn judge_version(pair: &mut Pair<'_, Facts>) {
                 candidate.facts.version(),
                 candidate.address
             ),
-            remedy: "upgrade it: replicas first, and the writer after a switchover".into(),
+            remedy: "upgrade it: replicas first, and the primary after a switchover".into(),
         });
     }
 }
@@ -248,7 +248,7 @@ fn judge_account(pair: &mut Pair<'_, Facts>) {
         );
         pair.unverified(
             &login,
-            &format!("the executor sees only the account {account}"),
+            &format!("the failover user sees only the account {account}"),
         );
     }
 }

@@ -278,14 +278,14 @@ fn wrong_start_options(variables: &Variables, dialect: Dialect) -> Vec<Lack> {
     if variables.is_writable() && !variables.is_set_by_sql("read_only") {
         lacks.push(blocking(
             "it starts writable, so after a crash it would take writes that no replica confirms",
-            "put read_only = 1 into the option file; on the writer, then run SET GLOBAL read_only = 0",
+            "put read_only = 1 into the option file; on the primary, then run SET GLOBAL read_only = 0",
         ));
     }
     for flag in [SOURCE_FLAG, REPLICA_FLAG] {
         if variables.values.is_on(flag) && !variables.is_set_by_sql(flag) {
             let name = dialect.variable(flag);
             lacks.push(Lack {
-                problem: format!("it starts with {name} on, which only the executor may set"),
+                problem: format!("it starts with {name} on, which only the failover user may set"),
                 remedy: Remedy::Restart(format!("remove {name} from the option file, and restart")),
                 // Such a replica confirms commits although the Raft log does not list it.
                 kind: if flag == REPLICA_FLAG {
@@ -328,7 +328,7 @@ fn wrong_replication(
             let change = dialect.change_source_title();
             lacks.push(blocking(
                 format!("it applies changes with a delay of {delay} s, but its promotion_rule is not must_not"),
-                format!("while the writer runs, because this discards the relay log: STOP REPLICA; {change} {option} = 0; START REPLICA"),
+                format!("while the primary runs, because this discards the relay log: STOP REPLICA; {change} {option} = 0; START REPLICA"),
             ));
         }
     }

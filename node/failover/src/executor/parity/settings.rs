@@ -152,7 +152,7 @@ impl Settings {
         if let Some((mut zone, effects)) = zone.zip(effects) {
             if zone.effect == "SYSTEM" {
                 zone.shown = format!("'SYSTEM' ({})", effects.text("host_zone"));
-                zone.advice = Some("set time_zone to the writer's zone by name on every server");
+                zone.advice = Some("set time_zone to the primary's zone by name on every server");
             }
             zone.effect = effects.text("offsets").into();
             let of_host = |column, advice| Setting {

@@ -66,7 +66,7 @@ pub(super) fn unlisted(conninfo: &str, options: &str) -> Option<Lack> {
     let is_uri = ["postgres://", "postgresql://"].map(|scheme| conninfo.starts_with(scheme));
     if is_uri.contains(&true) && conninfo.contains('?') {
         return Some(blocking(
-            "its primary_conninfo is a URI with parameters, which the executor would drop",
+            "its primary_conninfo is a URI with parameters, which automatic failover would drop",
             "write primary_conninfo as keyword=value pairs, and reload",
         ));
     }
@@ -76,7 +76,7 @@ pub(super) fn unlisted(conninfo: &str, options: &str) -> Option<Lack> {
     };
     if let Some(ReplicationOption { name, .. }) = own.iter().find(is_foreign) {
         return Some(blocking(
-            format!("its primary_conninfo has {name}, which the executor would drop"),
+            format!("its primary_conninfo has {name}, which automatic failover would drop"),
             format!("remove {name} from primary_conninfo, and reload"),
         ));
     }

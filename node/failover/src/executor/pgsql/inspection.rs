@@ -79,7 +79,7 @@ impl Pgsql {
         };
         if !state.is_on("sees_all") {
             return Err(ExecutorError::precondition(
-                "the executor's account is no member of pg_monitor",
+                "the failover user is no member of pg_monitor",
             ));
         }
         let (in_recovery, on_disk) = (progress.in_recovery, progress.received);

@@ -315,13 +315,13 @@ fn judge_rules(pair: &mut Pair<'_, Facts>, transports: &[Transport]) {
             let line = pg_hba_line(role, address);
             pair.cannot_follow(
                 candidate.address,
-                &format!("its pg_hba.conf does not admit {role} from {address}"),
+                &format!("its pg_hba.conf does not allow {role} from {address}"),
                 format!("add to its pg_hba.conf, before other lines, and reload: {line}"),
             );
         }
         _ => {
             let why = format!(
-                "only a login of {} can tell whether it is admitted",
+                "only a login of {} can tell whether it is allowed",
                 follower.address
             );
             pair.unverified(&file, &why);

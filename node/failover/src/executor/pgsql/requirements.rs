@@ -234,7 +234,7 @@ impl Settings {
             (
                 "allow_alter_system",
                 &["on"],
-                "the executor cannot change its settings",
+                "the failover user cannot change its settings",
             ),
             (
                 "recovery_min_apply_delay",
@@ -268,7 +268,7 @@ impl Settings {
         }
         if self.is_of_session("synchronous_commit") {
             lacks.push(blocking(
-                "the executor's role or database has its own synchronous_commit, which hides the server's",
+                "the failover user's role or database has its own synchronous_commit, which hides the server's",
                 "RESET synchronous_commit by ALTER ROLE or ALTER DATABASE; psql's \\drds shows where it is set",
             ));
         }

@@ -114,7 +114,7 @@ impl Pgsql {
             .parse()
             .map(|address| format!(" ({})", pg_hba_line(user, address)));
         Err(ExecutorError::PutBack(format!(
-            "most often, the pg_hba.conf of {source} does not admit {user} to replication{}",
+            "most often, the pg_hba.conf of {source} does not allow {user} for replication{}",
             line.unwrap_or_default()
         )))
     }

@@ -25,8 +25,7 @@ pub(super) async fn lack(connection: &mut Connection) -> Result<Option<Lack>, Ex
                 "the archive lacks WAL that is kept in {directory} on its host, so a restore of an \
                  earlier backup would end too soon"
             ),
-            "repair its archive_command, or archive the files yourself and delete them. Without the \
-             rejoin service, then run quorumsql rejoin --archive-only --pgdata DIR --bindir DIR",
+            "repair its archive_command, or archive the files yourself and delete them. Without the agent, then run quorumsql rejoin --archive-only --pgdata DIR --bindir DIR",
         )
     }))
 }

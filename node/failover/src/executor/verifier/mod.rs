@@ -245,7 +245,7 @@ impl<S: Profiled> Verifier<S> {
         if let Some(contact) = self.contacts.get(server)
             && let Some(failure) = contact.failure()
         {
-            let who = format!("the executor's account {}", contact.login.account.user);
+            let who = format!("the failover user {}", contact.login.account.user);
             add_failure(&mut fitness, id, server, &who, failure);
         }
         for account in &self.users.accounts {
@@ -260,7 +260,7 @@ impl<S: Profiled> Verifier<S> {
                     add_failure(&mut fitness, id, server, user, failure);
                     continue;
                 }
-                (Some(failure), _) => format!("it fails on the writer: {}", failure.text),
+                (Some(failure), _) => format!("it fails on the primary: {}", failure.text),
                 (None, None) => "not tried yet".into(),
                 (None, Some(_)) => continue,
             };
@@ -353,11 +353,11 @@ fn add_failure(
              and a plugin that this server has; on a replica, first SET sql_log_bin = 0"
         }
         Protocol::Pgsql if text.contains("pg_hba.conf") => {
-            "let its pg_hba.conf admit that login from every node, and reload"
+            "let its pg_hba.conf allow that login from every node, and reload"
         }
         Protocol::Pgsql => {
             "let the role log in with the configured password, and compare the server's \
-             pg_hba.conf and TLS settings with the writer's"
+             pg_hba.conf and TLS settings with the primary's"
         }
     };
     fitness.obstacles.push(Obstacle {

@@ -204,7 +204,7 @@ impl Service<'_> {
     ) -> anyhow::Result<()> {
         ensure!(
             self.attempts.failed_copies < MAX_FAILED_COPIES,
-            "{MAX_FAILED_COPIES} copies have failed; repeat the order when the cause is mended. The last: {}",
+            "{MAX_FAILED_COPIES} copies have failed; repeat the order when the cause is fixed. The last: {}",
             self.attempts.last_failure
         );
         journal.plan.require_not_moved_back()?;
@@ -307,7 +307,7 @@ impl Service<'_> {
             && let Err(error) = self.work(host, Step::DropSlot, journal).await
         {
             tracing::warn!(
-                "rebuild: the slot {} on {} is left to the executor: {error:#}",
+                "rebuild: the slot {} on {} is left to the cluster: {error:#}",
                 slot_name(journal.id),
                 journal.source
             );

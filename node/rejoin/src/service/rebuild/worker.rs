@@ -110,7 +110,7 @@ impl Service<'_> {
     async fn watch_copy(&mut self, journal: &Journal) -> anyhow::Result<()> {
         ensure!(
             !self.is_terminated_within(Duration::ZERO).await,
-            "the service is stopping"
+            "the agent is stopping"
         );
         if self.cluster.is_outdated(Urgency::Routine) {
             self.cluster.ask().await;
@@ -123,7 +123,7 @@ impl Service<'_> {
             );
             ensure!(
                 order.source.is_empty() || order.source == journal.source,
-                "{} is no longer the writer",
+                "{} is no longer the primary",
                 journal.source
             );
         }
@@ -159,11 +159,11 @@ fn engine(config: &Config) -> anyhow::Result<Engine> {
         },
         (Product::MariaDb(settings), Some(_)) => of_family(settings, &settings.mariadbd, None),
         (Product::MariaDb(_), None) => bail!(
-            "MariaDB needs a `command` in the section [rebuild] of the service's file, such as the example rebuild-mariadb"
+            "MariaDB needs a `command` in the section [rebuild] of the agent's file, such as the example rebuild-mariadb"
         ),
         (Product::Mysql(settings), Some(_)) => of_family(settings, &settings.mysqld, None),
         (Product::Mysql(settings), None) => {
-            let (user, file) = rebuild.user.clone().zip(rebuild.password_file.as_ref()).context("a clone needs `user` and `password_file` in the section [rebuild] of the service's file")?;
+            let (user, file) = rebuild.user.clone().zip(rebuild.password_file.as_ref()).context("a clone needs `user` and `password_file` in the section [rebuild] of the agent's file")?;
             of_family(
                 settings,
                 &settings.mysqld,

@@ -26,7 +26,7 @@ pub struct SetupArgs {
     /// That authority's certificate itself, as `ctl setup` prints it.
     #[arg(long, value_name = "TEXT", conflicts_with = "ca")]
     pub(super) ca_base64: Option<String>,
-    /// The stats account with which the service asks the nodes.
+    /// The stats account with which the agent asks the nodes.
     #[arg(long, value_name = "NAME", default_value = "rejoin")]
     pub(super) user: String,
     /// File with its password [default: ask].
@@ -35,7 +35,7 @@ pub struct SetupArgs {
     /// Makes the copies of a rebuild, instead of the usual method; split at blanks.
     #[arg(long, value_name = "COMMAND")]
     pub(super) rebuild_command: Option<String>,
-    /// Replaces files of the service that have another content.
+    /// Replaces files of the agent that have another content.
     #[arg(long)]
     pub(super) overwrite: bool,
     /// Checks and answers, changes nothing.
@@ -59,7 +59,7 @@ pub struct SetupArgs {
     #[arg(long, value_name = "DIR", help_heading = SERVER)]
     pub(super) data_dir: Option<PathBuf>,
 
-    /// The executor's account.
+    /// The failover user.
     #[arg(long, value_name = "NAME", help_heading = POSTGRESQL, default_value = "executor")]
     pub(super) executor_user: String,
     /// File with its password [default: ask].
@@ -70,13 +70,13 @@ pub struct SetupArgs {
     #[arg(value_parser = source::parse_options)]
     pub(super) replication_options: Option<String>,
 
-    /// MySQL: the account on the writer for a clone.
+    /// MySQL: the account on the primary for a clone.
     #[arg(long, value_name = "NAME", help_heading = MYSQL, default_value = "cloner")]
     pub(super) clone_user: String,
     /// File with its password [default: ask].
     #[arg(long, value_name = "FILE", help_heading = MYSQL)]
     pub(super) clone_password_file: Option<PathBuf>,
-    /// Authority of the writer's certificate, which is otherwise not verified. The file stays in use.
+    /// Authority of the primary's certificate, which is otherwise not verified. The file stays in use.
     #[arg(long, value_name = "FILE", help_heading = MYSQL)]
     pub(super) clone_ca: Option<PathBuf>,
     /// An account that logs in by the server's socket; it needs no privilege.
@@ -86,7 +86,7 @@ pub struct SetupArgs {
     #[arg(long, value_name = "FILE", help_heading = MYSQL)]
     pub(super) local_password_file: Option<PathBuf>,
 
-    /// The service's file. Passwords and the authority are written beside it.
+    /// The agent's file. Passwords and the authority are written beside it.
     #[arg(long, value_name = "FILE", help_heading = WITHOUT_SYSTEMD)]
     #[arg(requires_all = ["start", "stop"])]
     pub(super) config: Option<PathBuf>,
@@ -96,7 +96,7 @@ pub struct SetupArgs {
     /// Stops the server, on MySQL and MariaDB by kill -9; runs as root, and is split at blanks.
     #[arg(long, value_name = "COMMAND", help_heading = WITHOUT_SYSTEMD)]
     pub(super) stop: Option<String>,
-    /// The service's own directory [default: below /var/lib/quorumsql-rejoin].
+    /// The agent's own directory [default: below /var/lib/quorumsql-rejoin].
     #[arg(long, value_name = "DIR", help_heading = WITHOUT_SYSTEMD)]
     pub(super) state_dir: Option<PathBuf>,
 }

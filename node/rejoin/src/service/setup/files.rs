@@ -12,8 +12,8 @@ use tempfile::NamedTempFile;
 
 use crate::service::state::create_passable;
 
-const HEADER: &str = "# Written by quorumsql rejoin-setup. After an edit, restart the service.\n\
-    # All keys: /usr/share/doc/quorumsql/manual/reference/rejoin.md\n";
+const HEADER: &str = "# Written by quorumsql rejoin-setup. After an edit, restart the agent.\n\
+    # All keys: /usr/share/doc/quorumsql/manual/reference/node-file.md#the-agents-file\n";
 /// The permission bits of the group and of others.
 const OPEN_TO_OTHERS: u32 = 0o077;
 

@@ -127,7 +127,7 @@ impl Server {
             user: user.clone(),
             password: ask_password(
                 args.clone_password_file.as_deref(),
-                &format!("the account {user} on the writer"),
+                &format!("the account {user} on the primary"),
                 "--clone-password-file",
             )?,
             ca: absolute(args.clone_ca.as_ref())?,
@@ -208,7 +208,7 @@ fn try_example(
 ) {
     let writer = &membership.writer;
     if *writer == membership.server {
-        report.warnings.push("a rebuild was not tried, because this server is the writer. A rebuild needs mariadb-backup on both hosts, and ssh from the server's user to the next writer's host".into());
+        report.warnings.push("a rebuild was not tried, because this server is the primary. A rebuild needs mariadb-backup on both hosts, and ssh from the server's user to the next primary's host".into());
         return;
     }
     match example::try_out(command, writer, |program| local.as_owner(program)) {

@@ -50,7 +50,7 @@ pub(super) async fn ask(
             None => "TLS needs --ca",
         };
         bail!(
-            "no node with a quorum admits {}: {}. The nodes' health or gRPC port must be open to this host, {tls}, and admin-stats_credentials must have the account",
+            "no node with a quorum accepts {}: {}. The nodes' health or gRPC port must be open to this host, {tls}, and admin-stats_credentials must have the account",
             args.user,
             errors.join("; ")
         );
@@ -70,13 +70,13 @@ pub(super) async fn ask(
         .context("the domain has just been changed; try again")?;
     ensure!(
         domain.executor == "managed",
-        "hostgroup {hostgroup} is no managed domain. To do: run ctl setup with --managed"
+        "hostgroup {hostgroup} is no managed domain: it has no automatic failover. To do: run ctl setup with --managed"
     );
     let [writer] = &domain.writers[..] else {
-        bail!("hostgroup {hostgroup} has no writer at present; try again when it has one");
+        bail!("hostgroup {hostgroup} has no primary at present; try again when it has one");
     };
     report.checked.push(format!(
-        "{server} is this host, and is listed in the managed domain of hostgroup {hostgroup}"
+        "{server} is this host, and is listed in hostgroup {hostgroup}, which has automatic failover"
     ));
     let name = server.to_string();
     Ok(Membership {

@@ -91,7 +91,7 @@ impl Server {
         let user = &args.executor_user;
         let password = ask_password(
             args.executor_password_file.as_deref(),
-            &format!("the executor's account {user}"),
+            &format!("the failover user {user}"),
             "--executor-password-file",
         )?;
         let options = args.replication_options.as_deref().unwrap_or_default();
@@ -120,7 +120,7 @@ impl Server {
             .push(format!("{user} can replicate from {writer} to this host"));
         if self.config.is_none() {
             report.warnings.push(format!(
-                "{} has no postgresql.conf, so the copy gets the writer's, with its listen_addresses, port and paths. If those do not fit this host, put its own .conf files there before the rebuild",
+                "{} has no postgresql.conf, so the copy gets the primary's, with its listen_addresses, port and paths. If those do not fit this host, put its own .conf files there before the rebuild",
                 local.data_dir.display()
             ));
         }
@@ -164,7 +164,7 @@ fn compare(name: &str, own: &str, writers: &str) -> Option<String> {
         _ => return None,
     };
     Some(format!(
-        "this server has {name} = {own}, so {effect}. The writer has {writers}; change that before the rebuild"
+        "this server has {name} = {own}, so {effect}. The primary has {writers}; change that before the rebuild"
     ))
 }
 

@@ -43,14 +43,14 @@ pub(super) fn start(
     done.push(format!("enabled {service}"));
     let was_running = run("is-active").is_ok();
     if was_running && !has_changed {
-        done.push("the service runs already".into());
+        done.push("the agent runs already".into());
         return Ok(());
     }
     // The service reads its file only at its start.
     run("restart")?;
     run("is-active")?;
     let verb = if was_running { "restarted" } else { "started" };
-    done.push(format!("{verb} the service"));
+    done.push(format!("{verb} the agent"));
     Ok(())
 }
 

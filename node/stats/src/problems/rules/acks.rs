@@ -42,7 +42,7 @@ pub(super) fn remedy(seen: &Observations, domain: &DomainState, general: &str) -
     }
     format!(
         "{repair} If that takes too long, let commits go on without a replica, at the risk of losing \
-         them with the writer: UPDATE failover_domains SET min_copies = 1 WHERE protocol = '{}' AND \
+         them with the primary: UPDATE failover_domains SET min_copies = 1 WHERE protocol = '{}' AND \
          writer_hostgroup = {}; LOAD FAILOVER TO RUNTIME.",
         prefix(domain.id.protocol),
         domain.id.writer.0

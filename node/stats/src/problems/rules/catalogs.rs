@@ -26,10 +26,9 @@ fn finding(UnreadCatalog { key, cause }: &UnreadCatalog, others: usize) -> Findi
     let subject = Subject::Hostgroup(key.protocol, key.hostgroup);
     Finding {
         summary: format!("Clients of {subject} may wait for the catalog check."),
-        cause: format!("The stored code cannot be checked for {clients}: {cause}."),
+        cause: format!("Triggers, views and functions cannot be checked for {clients}: {cause}."),
         action: format!(
-            "Remove the cause, which stats_{}_sharing shows for each catalog. If no stored code \
-             leaves session state, you can set the users' attribute sharing to always.",
+            "Remove the cause, which stats_{}_sharing shows for each catalog. If no trigger, view or function leaves session state, you can set the users' attribute sharing to always.",
             prefix(key.protocol)
         ),
         ..Finding::new(Kind::CatalogUnread, Severity::Warning, subject)

@@ -356,7 +356,7 @@ fn unserved(
             clients.statements.max(failed)
         ),
         action: format!(
-            "Mend the server that the error comes from: stats_{}_errors on that node names it.",
+            "Fix the server that the error comes from: stats_{}_errors on that node names it.",
             prefix(protocol)
         ),
         total_errors: Some(clients.total_unserved),

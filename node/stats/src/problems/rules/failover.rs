@@ -70,7 +70,7 @@ fn fence(seen: &Observations, domain: &DomainState) -> Option<Finding> {
             subject(domain.id)
         ),
         cause: format!(
-            "No leader has confirmed the writer to {} in time.",
+            "No leader has confirmed the primary to {} in time.",
             seen.node.name
         ),
         action: "Repair the network between that node and the leader.".into(),
@@ -83,11 +83,11 @@ fn unproven(seen: &Observations, domain: &DomainState) -> Option<Finding> {
     domain.is_unproven.then(|| Finding {
         name: StatusAlert::WriterUnproven.to_string(),
         summary: format!(
-            "{} has an unproven writer on some nodes: they refuse its strong reads.",
+            "{} has an unproven primary on some nodes: they refuse its strong reads.",
             subject(domain.id)
         ),
         cause: format!(
-            "Neither a leader nor the servers have confirmed the writer to {} in time.",
+            "Neither a leader nor the servers have confirmed the primary to {} in time.",
             seen.node.name
         ),
         action: "Send the clients to another node, and repair that node's network.".into(),
@@ -112,7 +112,7 @@ fn writer_change(seen: &Observations, domain: &DomainState) -> Option<Finding> {
         _ if domain.is_managed => "is a replica again",
         _ if shares_storage => "returns as a reader",
         DomainKind::Pair(_) => {
-            "runs again only as a read-only replica of the writer: rewind or rebuild it first if \
+            "runs again only as a read-only replica of the primary: rewind or rebuild it first if \
              it has failed"
         }
         _ => "rejoins the running members without a bootstrap",
@@ -125,7 +125,7 @@ fn writer_change(seen: &Observations, domain: &DomainState) -> Option<Finding> {
         Finding {
             since_ms: Some(change.time_ms),
             summary: format!(
-                "The writer of {} has changed from {former} to {present}.",
+                "The primary of {} has changed from {former} to {present}.",
                 subject(domain.id)
             ),
             cause: format!("{former} lost the role: {why} (decided by {author})."),
@@ -140,10 +140,10 @@ fn undecided(domain: &DomainState) -> Option<Finding> {
     domain.is_undecided.then(|| Finding {
         name: StatusAlert::Undecided.to_string(),
         summary: format!(
-            "{} has no confirmed writer since the restore.",
+            "{} has no confirmed primary since the restore.",
             subject(domain.id)
         ),
-        cause: "The writer of the former cluster has not been seen writable.".into(),
+        cause: "The primary of the former cluster has not been seen writable.".into(),
         action: format!(
             "FAILOVER EVALUATE {} says what is missing.",
             domain.id.in_sql()
@@ -176,7 +176,7 @@ fn alert(
         None if name == StatusAlert::RebuildStopped.as_str() => (
             Warning,
             "has a server whose rebuild has stopped",
-            "Mend the named cause. The log of the service on that host has the details.",
+            "Fix the named cause. The log of the agent on that host has the details.",
         ),
         None if name == StatusAlert::CutoverAbandoned.as_str() => (
             Warning,
@@ -374,35 +374,35 @@ fn judge(kind: AlertKind) -> Option<(Severity, &'static str, &'static str)> {
         Alert::TwoComponents => (Critical, "is split into two parts that both claim to be primary",
             "Stop the wrong part."),
         Alert::SplitBrainDatabase => (Critical, "has two primaries on different timelines",
-            "Stop the quarantined primary, and look there for rows that the writer lacks."),
-        Alert::Stalled => (Critical, "has a writer that answers health checks, but no writes",
-            "Look for locks, long statements and a slow disk on the writer."),
-        Alert::AcksMissing => (Critical, "has a writer whose commits wait for a synchronous replica",
+            "Stop the quarantined primary, and look there for rows that the current primary lacks."),
+        Alert::Stalled => (Critical, "has a primary that answers health checks, but no writes",
+            "Look for locks, long statements and a slow disk on the primary."),
+        Alert::AcksMissing => (Critical, "has a primary whose commits wait for a synchronous replica",
             "Bring a synchronous replica back."),
-        Alert::StorageHung => (Critical, "has a writer whose storage hangs",
-            "Check the writer's storage. FAILOVER SWITCHOVER {hostgroup} TO 'HOST:PORT' moves the writer without a loss."),
-        Alert::StorageFull => (Critical, "has a writer whose storage is full",
-            "Free some space on the writer."),
+        Alert::StorageHung => (Critical, "has a primary whose storage hangs",
+            "Check the primary's storage. FAILOVER SWITCHOVER {hostgroup} TO 'HOST:PORT' moves the primary without a loss."),
+        Alert::StorageFull => (Critical, "has a primary whose storage is full",
+            "Free some space on the primary."),
         Alert::PromotionRefused => (Critical, "holds its writes: a promotion could lose acknowledged writes",
-            "Bring back the named server or the old writer. Only if both are gone for good, accept the loss with FAILOVER PROMOTE 'HOST:PORT' IN {hostgroup} FORCE."),
+            "Bring back the named server or the old primary. Only if both are gone for good, accept the loss with FAILOVER PROMOTE 'HOST:PORT' IN {hostgroup} FORCE."),
         Alert::PromotionWaits => (Critical, "holds its writes: a step of its promotion takes long",
-            "Look at the named server. FAILOVER ABORT {hostgroup} goes back to the old writer, unless a replica is being promoted already."),
-        Alert::Unprotected => (Warning, "is unprotected: a writer that fails is not replaced",
+            "Look at the named server. FAILOVER ABORT {hostgroup} goes back to the old primary, unless a replica is being promoted already."),
+        Alert::Unprotected => (Warning, "is unprotected: a primary that fails is not replaced",
             "Bring a replica back. FAILOVER PREPARE {hostgroup} tells whether one lacks a grant or a setting."),
-        Alert::FailoverAtRisk => (Warning, "has failed the rehearsal of a failover",
-            "Apply the remedies that FAILOVER PREPARE {hostgroup} lists, while the writer lives."),
-        Alert::ZoneAtRisk => (Warning, "would take no writes after the loss of its writer's zone",
+        Alert::FailoverAtRisk => (Warning, "has failed the readiness check, a rehearsal of a failover",
+            "Apply the remedies that FAILOVER PREPARE {hostgroup} lists, while the primary lives."),
+        Alert::ZoneAtRisk => (Warning, "would take no writes after the loss of its primary's zone",
             "Bring back or add replicas in other segments."),
         Alert::Unprepared => (Warning, "has a server that lacks a grant or a setting for promotion",
             "Apply the remedies that FAILOVER PREPARE {hostgroup} lists."),
         Alert::Ineffective => (Warning, "has a server on which a change of replication has no effect",
-            "Mend the named cause, then run FAILOVER ACK {hostgroup}."),
+            "Fix the named cause, then run FAILOVER ACK {hostgroup}."),
         Alert::NeedsRejoin => (Warning, "has a former primary that is no replica yet, and gets no traffic",
             "Bring it back as a replica, never as a primary. SHOW FAILOVER STATUS {hostgroup} has the steps."),
         Alert::TwoWritable | Alert::StaleTimeline => (Warning, "has a second primary, which gets no traffic",
-            "Stop that server, and rewind or rebuild it as a read-only replica of the writer."),
-        Alert::Diverged => (Warning, "has a server whose data may differ from the writer's",
-            "Make that server a read-only replica of the writer; rewind or rebuild it if needed."),
+            "Stop that server, and rewind or rebuild it as a read-only replica of the primary."),
+        Alert::Diverged => (Warning, "has a server whose data may differ from the primary's",
+            "Make that server a read-only replica of the primary; rewind or rebuild it if needed."),
         Alert::WrongCluster => (Warning, "has a server of another database cluster",
             "Correct or delete that server's row."),
         Alert::FollowerBroken => (Warning, "has a side that no longer follows: a cutover to that side would be refused",
@@ -411,25 +411,25 @@ fn judge(kind: AlertKind) -> Option<(Severity, &'static str, &'static str)> {
             "Set super_read_only on that server."),
         Alert::LastResort => (Warning, "writes to a member that is desynced or behind",
             "Bring another member back."),
-        Alert::ReadersEmpty => (Warning, "has no reader, so the writer serves the reads",
+        Alert::ReadersEmpty => (Warning, "has no reader, so the primary serves the reads",
             "Bring another member back."),
         Alert::UnknownMember => (Warning, "lacks a row for a member that could be elected",
             "Add the member to mysql_servers."),
-        Alert::WriterPartiallyVisible => (Warning, "has a writer that only some nodes reach",
+        Alert::WriterPartiallyVisible => (Warning, "has a primary that only some nodes reach",
             "Repair the network. SHOW FAILOVER VERDICTS names the nodes."),
         Alert::UpUnknown => (Warning, "has a server whose state the monitor cannot read",
             "Correct the password and the grants of the monitor's account."),
         Alert::Starting => (Warning, "has a server that has been starting for over a minute",
             "Read that server's log."),
-        Alert::Blocked => (Warning, "is blocked: a writer that fails is not replaced",
-            "Find out why the writers have failed so often. To end the block early, run FAILOVER ACK {hostgroup}."),
+        Alert::Blocked => (Warning, "is blocked: a primary that fails is not replaced",
+            "Find out why the primaries have failed so often. To end the block early, run FAILOVER ACK {hostgroup}."),
         Alert::Watching => (Info, "is not managed yet: the cluster first watches its servers",
             "Wait, or run FAILOVER TAKE OVER {hostgroup}."),
-        Alert::NotManaging => (Warning, "is only watched: this cluster replaces no writer that fails",
+        Alert::NotManaging => (Warning, "is only watched: this cluster replaces no primary that fails",
             "Stop one of the clusters, or run FAILOVER TAKE OVER {hostgroup}."),
         Alert::OtherCluster => (Warning, "shares its servers with another quorumsql cluster",
             "Stop one of the clusters."),
-        Alert::Frozen => (Info, "is frozen: a writer that fails is not replaced",
+        Alert::Frozen => (Info, "is frozen: a primary that fails is not replaced",
             "Run FAILOVER UNFREEZE {hostgroup} when the maintenance is over."),
     })
 }

@@ -1,7 +1,7 @@
 //! Hostgroups that clients need and that have no server.
 
 use quorumsql_config::{Protocol, ServerAddress};
-use quorumsql_topology::{DomainId, DomainKind};
+use quorumsql_topology::{DomainId, DomainKind, Role};
 
 use super::servers::own_fault;
 use crate::problems::finding::Severity::Critical;
@@ -37,11 +37,11 @@ fn finding(seen: &Observations, hostgroup: &EmptyHostgroup) -> Option<Finding> {
     let (kind, harm) = match hostgroup.purpose {
         Purpose::Writer => (
             Kind::NoWriter,
-            "no writer that answers: writes wait and fail",
+            "no writer (primary) that answers: writes wait and fail",
         ),
         Purpose::Default => (
             Kind::NoWriter,
-            "no writer that answers: its users' statements wait and fail",
+            "no writer (primary) that answers: its users' statements wait and fail",
         ),
         Purpose::Destination => (
             Kind::NoServer,
@@ -82,10 +82,17 @@ fn state(server: &ServerState) -> String {
         _ if server.answers == Some(false) => format!("does not answer ({})", server.error),
         Some(Exclusion::Status(status)) => format!("was set {} by an operator", status.as_str()),
         Some(Exclusion::Quarantine) => "was quarantined by an operator".into(),
-        Some(Exclusion::Downtime) => "is in a downtime".into(),
+        Some(Exclusion::Downtime) => "is in maintenance mode (downtime)".into(),
         Some(Exclusion::Lag(why) | Exclusion::Shunned(why)) => format!("is out of use ({why})"),
         None if server.read_only == Some(true) => "is read-only".into(),
-        None if server.domain.is_some() => "has weight 0 or lacks the role".into(),
+        None if server.role == Some(Role::Writer) => {
+            "is the primary, but gets no statements here: a failover is under way, or its weight \
+             is 0"
+                .into()
+        }
+        None if server.domain.is_some() => {
+            "answers, but the cluster has not made it the primary".into()
+        }
         None => "has weight 0, or a local override takes it out".into(),
     };
     format!("{} {why}", server.address)

@@ -22,7 +22,7 @@ pub(super) fn findings(seen: &Observations) -> impl Iterator<Item = Finding> {
         Finding {
             summary: format!("The server {server} sends a warning at login."),
             cause: causes.join(" "),
-            action: "Remove the cause on the server. The problem ends with the account's next login, or after an hour.".into(),
+            action: "Remove the cause on the server. The alert ends with the account's next login, or after an hour.".into(),
             ..Finding::new(Kind::ServerWarning, Severity::Warning, Subject::Server(Protocol::Pgsql, server.clone()))
         }
     })

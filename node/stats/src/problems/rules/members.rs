@@ -135,14 +135,14 @@ fn ignored(member: &MemberStatus, key: &str, configured: &str, recorded: &str) -
     Finding {
         name: key.into(),
         summary: format!(
-            "The value of {key} in the bootstrap file of node {name} is not in force."
+            "The value of {key} in the configuration file of node {name} is not in force."
         ),
         cause: format!("The file gives {configured}, but the cluster has recorded {recorded}."),
         action: format!(
             "Set {key} to {recorded}, and restart the node. To keep {configured}, stop the node. If \
              the others have a quorum, move its data directory aside and run quorumsql join \
              --replace {node_id} with a new token; otherwise see \
-             \"Force a new cluster\" in the manual."
+             docs/operate/backup.md#force-a-new-cluster."
         ),
         ..Finding::new(Kind::BootstrapIgnored, Warning, Subject::Node(name.clone()))
     }

@@ -108,7 +108,7 @@ fn lack_of_quorum(seen: &Observations) -> Option<Finding> {
                 action: if reachable < needed {
                     "Bring a majority of the nodes back, or repair the network between them. If a \
                      majority will not return, run quorumsql force-new-cluster on one survivor: see \
-                     \"Lost majority\" in the manual."
+                     docs/operate/backup.md#lost-majority."
                 } else {
                     "Relieve the nodes' processors, disks and links, which are too slow for an \
                      election."
@@ -148,7 +148,7 @@ fn lost_node(seen: &Observations, member: &MemberStatus) -> Finding {
         ),
         action: format!(
             "Bring the service on {name} and its network back. If the machine is gone for good, \
-             see \"Replace a node\" in the manual."
+             see docs/operate/nodes.md#replace-a-node."
         ),
         causes: Vec::from_iter(isolation(seen)),
         ..Finding::new(Kind::NodeLost, Warning, Subject::Node(name.clone()))
@@ -165,13 +165,13 @@ fn troubles(node: &NodeState) -> impl Iterator<Item = Finding> {
                 .clone()
                 .filter(|_| node.abstention.is_none()),
             "Repair its disk or make room on it, then restart the node. If its files are gone, see \
-             \"Replace a node\" in the manual.",
+             docs/operate/nodes.md#replace-a-node.",
         ),
         (
             "config_diverged",
             "has other configuration tables than the cluster",
             node.config_diverged.then_some(diverged),
-            "Compare the nodes in stats_cluster_config, and see \"Diverged tables\" in the manual.",
+            "Compare the nodes in stats_cluster_config, and see docs/reference/errors.md#diverged-tables.",
         ),
         (
             "config_not_in_force",

@@ -30,7 +30,7 @@ fn finding(seen: &Observations, replica: &UnprovenReplica) -> Option<Finding> {
             product(server.protocol),
             server.address
         ),
-        cause: format!("Nothing proves that it has the writer's commits: {doubt}."),
+        cause: format!("Nothing proves that it has the primary's commits: {doubt}."),
         action: doubt.remedy().into(),
         ..Finding::new(Kind::ReplicaUnproven, severity, subject(server))
     })

@@ -125,7 +125,7 @@ fn offline(server: &ServerState) -> Option<Finding> {
     let cause = match server.exclusion.as_ref()? {
         Exclusion::Status(status) => format!("An operator has set it {}.", status.as_str()),
         Exclusion::Quarantine => "An operator has quarantined it.".into(),
-        Exclusion::Downtime => "An operator has announced a downtime.".into(),
+        Exclusion::Downtime => "An operator has put it into maintenance mode (downtime).".into(),
         Exclusion::Lag(_) | Exclusion::Shunned(_) => return None,
     };
     Some(Finding {
@@ -166,7 +166,7 @@ fn stopped(server: &ServerState) -> Option<Finding> {
         summary: format!("{} does not replicate: {}.", name(server), harm(server)),
         cause: format!("Its replication has stopped: {why}."),
         action:
-            "Mend the error that its replication status or its log gives, and resume replication."
+            "Fix the error that its replication status or its log gives, and resume replication."
                 .into(),
         ..Finding::new(Kind::ReplicaStopped, Warning, subject(server))
     })

@@ -521,9 +521,9 @@ fn a_lost_zone_is_one_problem_with_its_count() {
     let [only] = &problems(&seen)[..] else {
         panic!("{:?}", problems(&seen));
     };
-    let summary = "500 problems of this kind, such as: PostgreSQL hostgroup 1000 has no writer";
+    let summary = "500 alerts of this kind, such as: PostgreSQL hostgroup 1000 has no writer";
     assert!(only.summary.starts_with(summary), "{only:?}");
     let effects = Vec::from_iter(only.consequences.iter().map(|it| &it.summary));
-    let down = "500 problems of this kind, such as: PostgreSQL server db1000:5432 does not answer.";
+    let down = "500 alerts of this kind, such as: PostgreSQL server db1000:5432 does not answer.";
     assert_eq!(effects, [down]);
 }

@@ -215,7 +215,7 @@ fn every_candidate_has_its_reason() {
         why,
         [
             "it rejects queries",
-            "it is in a downtime",
+            "it is in maintenance mode (downtime)",
             "it is chosen: its own state fits the role"
         ]
     );

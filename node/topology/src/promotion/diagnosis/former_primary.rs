@@ -64,7 +64,7 @@ fn pgsql_remedy(
             rebuild_command(server)
         ),
         _ => format!(
-            "unless the service on its host is at work, stop the server with -m immediate, run quorumsql rejoin --pgdata DIR --bindir DIR --source {writer} --user EXECUTOR as its owner, and start it"
+            "unless the agent on its host is rejoining it, stop the server with -m immediate, run quorumsql rejoin --pgdata DIR --bindir DIR --source {writer} --user EXECUTOR as its owner, and start it"
         ),
     })
 }
@@ -75,7 +75,7 @@ fn mysql_remedy(
     writer: &ServerAddress,
 ) -> Option<String> {
     let Some(own) = situation.answer(server) else {
-        return Some("start it, MariaDB with --init-rpl-role=SLAVE after a crash. It is attached if it has no commit that the writer lacks".into());
+        return Some("start it, MariaDB with --init-rpl-role=SLAVE after a crash. It is attached if it has no commit that the primary lacks".into());
     };
     let primary = situation.answer(writer);
     let has_dropped_commits = primary.is_some_and(|primary| own.gap(primary).is_some());

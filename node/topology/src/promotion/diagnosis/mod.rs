@@ -49,6 +49,21 @@ words! {
     }
 }
 
+impl ReplicaFault {
+    /// A clause for people about the server that has this fault.
+    #[must_use]
+    pub fn explanation(self) -> &'static str {
+        match self {
+            Self::CannotConnect => "it receives nothing from the primary",
+            Self::CannotApply => "it does not apply the primary's changes",
+            Self::LacksLog => "it needs a log that the primary has removed",
+            Self::PastFork => "it has a former primary's changes that the new primary lacks",
+            Self::WasWritable => "it was a primary or took writes, and is not a replica again yet",
+            Self::OtherCluster => "it belongs to another cluster than the primary",
+        }
+    }
+}
+
 /// A replica's fault, in words that stay the same while the fault lasts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Diagnosis {
@@ -135,7 +150,7 @@ fn lasting_fault(situation: &Situation<'_>, server: &ServerAddress) -> Option<Di
     if situation.state.roles.get(server) == Some(&DIVERGED) {
         return Some(Diagnosis {
             fault: ReplicaFault::CannotConnect,
-            problem: "could not follow the last writer".into(),
+            problem: "could not follow the last primary".into(),
             remedy: "do what its alert `diverged` says".into(),
         });
     }
@@ -180,7 +195,7 @@ fn rebuild_command(server: &ServerAddress) -> String {
 fn other_cluster(server: &ServerAddress, evidence: &str) -> Diagnosis {
     Diagnosis {
         fault: ReplicaFault::OtherCluster,
-        problem: format!("belongs to another cluster than the writer ({evidence})"),
+        problem: format!("belongs to another cluster than the primary ({evidence})"),
         remedy: format!(
             "correct or delete its row. If the row is right, run {}, which keeps the old data",
             rebuild_command(server)

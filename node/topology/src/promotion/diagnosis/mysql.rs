@@ -13,11 +13,11 @@ const SOURCE_CANNOT_READ: &str = "error 1236";
 const LOGS_ARE_MISSING: [&str; 2] = ["purged", "Could not find first log file"];
 
 const MYSQL_ERRANT_REMEDY: &str = "read them in its binary log. If they changed no data, as FLUSH does, \
-    run for each on the writer: SET gtid_next = 'UUID:NUMBER'; BEGIN; COMMIT; \
+    run for each on the primary: SET gtid_next = 'UUID:NUMBER'; BEGIN; COMMIT; \
     SET gtid_next = 'AUTOMATIC'";
 
 const MARIADB_ERRANT_REMEDY: &str = "read them in its binary log. If they changed no data, as FLUSH does, \
-    and while the writer is up, run on the replica: RESET MASTER; START SLAVE SQL_THREAD";
+    and while the primary is up, run on the replica: RESET MASTER; START SLAVE SQL_THREAD";
 
 pub(super) fn diagnose(pair: Pair<'_>) -> Option<Diagnosis> {
     // Extra transactions come first, because they make either thread fail.
@@ -45,7 +45,7 @@ fn extra_transactions(pair: Pair<'_>, extra: &Position) -> Diagnosis {
         return Diagnosis {
             fault: ReplicaFault::PastFork,
             problem: format!(
-                "is past the fork: it has applied another server's transactions, which the writer lacks ({gtids})"
+                "is past the fork: it has applied another server's transactions, which the primary lacks ({gtids})"
             ),
             remedy: format!("run {rebuild}, which keeps the old data"),
         };
@@ -56,7 +56,7 @@ fn extra_transactions(pair: Pair<'_>, extra: &Position) -> Diagnosis {
     };
     Diagnosis {
         fault: ReplicaFault::WasWritable,
-        problem: format!("has errant transactions, which the writer lacks ({gtids})"),
+        problem: format!("has errant transactions, which the primary lacks ({gtids})"),
         remedy: format!("{remedy}. Otherwise run {rebuild}"),
     }
 }
@@ -93,7 +93,7 @@ pub(super) fn stopped_applier(server: &ServerAddress, replica: &Inspection) -> O
         Backlog::Stuck(error) if link.is_receiving => (
             shortened(error),
             format!(
-                "mend the cause on the replica, with sql_log_bin = 0, and {start}. Otherwise run {rebuild}"
+                "fix the cause on the replica, with sql_log_bin = 0, and {start}. Otherwise run {rebuild}"
             ),
         ),
         // A start by hand would drop MariaDB's relay log, which may hold confirmed commits.
@@ -127,9 +127,9 @@ fn missing_connection(pair: Pair<'_>, link: &Source) -> Option<Diagnosis> {
         .find_map(|label| error.split_once(label))
         .map_or(error.as_str(), |(_, cause)| cause);
     let remedy = if error.contains(SOURCE_CANNOT_READ) {
-        format!("mend that error, or run {}", rebuild_command(pair.server))
+        format!("fix that error, or run {}", rebuild_command(pair.server))
     } else {
-        "mend that error: the executor's account must be able to replicate from the replica's host, with replication_options".into()
+        "fix that error: the failover user must be able to replicate from the replica's host, with replication_options".into()
     };
     Some(Diagnosis {
         fault: ReplicaFault::CannotConnect,

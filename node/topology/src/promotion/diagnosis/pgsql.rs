@@ -64,7 +64,7 @@ fn divergence(pair: Pair<'_>) -> Option<Diagnosis> {
             Position::Lsn(fork)
         ),
         remedy: format!(
-            "the service on its host rewinds it, unless FORCE has made the fork. By hand, stop the server with -m fast, \
+            "the agent on its host rewinds it, unless FORCE has made the fork. By hand, stop the server with -m fast, \
              run quorumsql rejoin --pgdata DIR --bindir DIR --source {writer} --user EXECUTOR as its owner, and start it. \
              After FORCE, or if the rewind fails, run {rebuild}"
         ),
@@ -95,7 +95,7 @@ fn missing_connection(pair: Pair<'_>) -> Diagnosis {
         fault: ReplicaFault::CannotConnect,
         problem: format!("cannot connect to {}, or gets no WAL from it", pair.writer),
         remedy: format!(
-            "mend what the standby's log names, such as the network, the writer's pg_hba.conf or replication_options. \
+            "fix what the standby's log names, such as the network, the primary's pg_hba.conf or replication_options. \
              If the log names invalid or removed WAL, run {}",
             rebuild_command(pair.server)
         ),

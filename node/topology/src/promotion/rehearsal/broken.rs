@@ -7,7 +7,7 @@ use super::{Cause, Effect, Problem, candidates};
 use crate::promotion::diagnosis::Tracker;
 use crate::promotion::{ReplicaFault, Situation, zones};
 
-const IS_NEEDED: &str = "a failover needs it to confirm the next writer's commits";
+const IS_NEEDED: &str = "a failover needs it to confirm the next primary's commits";
 
 /// Adds a problem for each broken replica, or raises the effect of the problem that the replica has
 /// in `problems` for the same reason.

@@ -138,10 +138,10 @@ fn suspension(situation: &Situation<'_>, writer: &ServerAddress) -> Option<Probl
         ("the domain is frozen", remedy)
     } else if state.blocked {
         let remedy = format!("FAILOVER ACK {hostgroup}");
-        ("the domain is blocked: writers failed too often", remedy)
+        ("the domain is blocked: primaries failed too often", remedy)
     } else if state.downtimes.contains(writer) {
         let remedy = format!("FAILOVER END DOWNTIME '{writer}'");
-        ("the writer is in a downtime", remedy)
+        ("the primary is in maintenance mode (downtime)", remedy)
     } else {
         return None;
     };

@@ -82,13 +82,13 @@ fn why_uncopied(standby: &Inspection, original: &Slot) -> Option<(&'static str, 
         ),
         Some(copy) if copy.is_temporary => (
             "its copy is not ready yet",
-            "let the consumer read; SELECT pg_log_standby_snapshot() on the writer speeds that up".into(),
+            "let the consumer read; SELECT pg_log_standby_snapshot() on the primary speeds that up".into(),
         ),
         Some(_) => return None,
         None if slots.free == 0 => ("it has no free slot for a copy", NO_FREE_SLOT.into()),
         None => (
             "it has no copy yet",
-            "if that lasts a minute, see its log: it needs wal_level = logical, and a login to the writer's database postgres".into(),
+            "if that lasts a minute, see its log: it needs wal_level = logical, and a login to the primary's database postgres".into(),
         ),
     })
 }

@@ -36,7 +36,7 @@ pub(super) fn rehearse(
     let inside = names(situation.promotion().ackers.iter().filter(is_inside));
     let (problem, remedy) = if !inside.is_empty() {
         (
-            format!("commits may be confirmed within the writer's segment {zone}, by {inside}"),
+            format!("commits may be confirmed within the primary's segment {zone}, by {inside}"),
             "provide a working replica in another segment",
         )
     } else if refuses(problems) {
@@ -44,7 +44,7 @@ pub(super) fn rehearse(
     } else if refuses(&without_zone(situation, faults, writer, own)) {
         (
             format!(
-                "outside the writer's segment {zone}, no replica could confirm the next writer's commits"
+                "outside the primary's segment {zone}, no replica could confirm the next primary's commits"
             ),
             "provide two working replicas outside that segment, or set min_copies = 1",
         )

@@ -97,7 +97,7 @@ fn each_fault_is_named_with_its_remedy_and_refuses_the_rehearsal() {
     let outrun: Incident = Cluster::outrun;
     for (protocol, incident, fault, remedy) in [
         (Pgsql, refuse, CannotConnect, "pg_hba.conf"),
-        (Mysql, refuse, CannotConnect, "the executor's account"),
+        (Mysql, refuse, CannotConnect, "the failover user"),
         (Pgsql, pause, CannotApply, "pg_wal_replay_resume()"),
         (Mysql, stop_applier, CannotApply, "START REPLICA SQL_THREAD"),
         (Pgsql, outrun, LacksLog, "failover rebuild db:2"),

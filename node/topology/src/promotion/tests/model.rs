@@ -154,13 +154,13 @@ fn rejoin(cluster: &mut Cluster, at: usize) {
 fn no_acknowledged_write_is_lost_and_every_domain_recovers() {
     let (mut promotions, mut forced) = (0, 0);
     let mut unseen = vec![
-        "the executor ends session",
+        "the cluster ends session",
         "note_position: a synchronous replica has had",
         "is reached by no synchronous replica",
         "has a full disk",
         "revoke: the target",
         "because no other segment does",
-        "is in the writer's segment",
+        "is in the primary's segment",
     ];
     let all = seeds().chain(FIRST_WITH_ZONES..FIRST_WITH_ZONES + seeds().end / 2);
     for seed in all.clone() {

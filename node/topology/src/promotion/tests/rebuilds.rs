@@ -48,7 +48,7 @@ impl Cluster {
 fn the_writer_the_last_acker_and_a_promotion_refuse_a_rebuild() {
     for protocol in [Mysql, Pgsql] {
         let mut cluster = protected(protocol, 3, 2);
-        assert!(cluster.order(0).unwrap_err().contains("is the writer"));
+        assert!(cluster.order(0).unwrap_err().contains("is the primary"));
         assert!(cluster.report(1, Event::Ready, REPLICA).is_err());
         assert!(cluster.report(1, Event::CannotRejoin, REPLICA).is_err());
         cluster.order(1).unwrap();

@@ -74,7 +74,7 @@ impl Upkeep<'_> {
         let servers: Vec<_> = servers.collect();
         let mut summary = format!("{} may confirm commits", names(servers.iter().copied()));
         if self.needs_own_zone && servers.iter().any(|one| self.is_in_own_zone(one)) {
-            summary += " within the writer's segment, because no other segment does";
+            summary += " within the primary's segment, because no other segment does";
         }
         let mut promotion = self.promotion.clone();
         promotion.ackers.extend(servers.into_iter().cloned());
@@ -123,7 +123,7 @@ impl Upkeep<'_> {
         let why = situation.objection(acker).or(match gap {
             Some(Gap::Skipped) => Some("has skipped commits of its own"),
             None if self.overdue.contains(acker) => Some("does not keep receiving and applying"),
-            None if self.is_relieved(acker) => Some("is in the writer's segment"),
+            None if self.is_relieved(acker) => Some("is in the primary's segment"),
             None if self.is_defective_spare(acker) => Some("could not be promoted"),
             Some(Gap::Ahead) | None => None,
         })?;

@@ -147,7 +147,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     Tool::reader(
         Scope::Stats,
         "show_failovers",
-        "The writer and the alerts of each failover domain, and the newest decisions with their reasons.",
+        "The primary and the alerts of each failover domain, and the newest decisions with their reasons.",
         &[LIMIT.about("of decisions; default 20")],
         |call| Box::pin(failovers(call)),
     ),
@@ -207,7 +207,7 @@ fn incident_review(arguments: &Arguments) -> String {
     format!(
         "Review what has happened to the databases behind this proxy since {since}.\n\
          1. show_cluster: do the proxy's nodes have a quorum and a leader?\n\
-         2. show_failovers: has a writer changed, when and why? Which alerts are open?\n\
+         2. show_failovers: has a primary changed, when and why? Which alerts are open?\n\
          3. For db_type mysql and pgsql: show_connections for servers that are not ONLINE, \
          show_errors with sort_by last_seen, show_queries with sort_by sum_time, show_processlist \
          for what runs long now, and show_users for users at their limit.\n\

@@ -27,7 +27,7 @@ const CENSUSES: usize = 3;
 const CENSUS_PAUSE: Duration = Duration::from_millis(200);
 
 const ADMIT: &str = "give the role the same password and LOGIN as on the source, and let the \
-    target's pg_hba.conf and TLS settings admit every node";
+    target's pg_hba.conf and TLS settings allow every node";
 
 /// The findings about the accounts of the monitor and of the listed users.
 pub(super) async fn accounts(
@@ -194,7 +194,7 @@ pub(super) async fn sessions(
             .map(|problem| place.loss(Cause::Sessions, problem, "close the session")),
     );
     found.extend(census.long_statements.iter().map(|clause| {
-        let problem = format!("a statement has already outlasted drain_ms: {clause}");
+        let problem = format!("a statement has already run for longer than drain_ms: {clause}");
         let remedy = "wait for the statement, cancel it, or raise drain_ms";
         place.advise(Cause::Drain, problem, remedy)
     }));
@@ -264,7 +264,8 @@ fn direct_client(context: &Context, server: &ServerAddress, row: &Row) -> Findin
             remedy,
         )
     } else if row.is_on("rolsuper") {
-        let remedy = "close the session, because only an executor that is a superuser can end it";
+        let remedy =
+            "close the session, because only a failover user that is a superuser can end it";
         // The refusal of a cutover shows no remedy, and offers ACCEPT.
         let problem = format!("{client} is a superuser, and can undo a cutover despite ACCEPT");
         place.advise(Cause::Sessions, problem, remedy)

@@ -134,7 +134,7 @@ impl Collations {
     /// A standby has its primary's files, so it needs its primary's libraries.
     pub(super) fn of_standby(&self, place: Place<'_>) -> Vec<Finding> {
         let remedy = "give this standby the same libc and ICU as its primary, or delete its row; \
-            if the primary has this finding too, mend only the primary";
+            if the primary has this result too, fix only the primary";
         (self.used.iter().filter_map(Collation::mismatch))
             .map(|problem| place.advise(Cause::Setup, problem, remedy))
             .collect()

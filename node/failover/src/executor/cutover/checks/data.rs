@@ -90,7 +90,7 @@ impl Comparison<'_> {
             let name = format!("{}.{}", table.text("nspname"), table.text("relname"));
             if found.len() == MAX_FINDINGS {
                 let problem = format!(
-                    "the comparison has stopped before table {name}, after {MAX_FINDINGS} findings"
+                    "the comparison has stopped before table {name}, after {MAX_FINDINGS} results"
                 );
                 found.insert(
                     0,
@@ -108,7 +108,7 @@ impl Comparison<'_> {
                 Err(error) => found.push(place.advise(
                     Cause::Settings,
                     format!("table {name} was not compared: {error}"),
-                    "compare again while no long transaction writes to it; the executor needs SELECT and UPDATE, and BYPASSRLS if row security applies",
+                    "compare again while no long transaction writes to it; the failover user needs SELECT and UPDATE, and BYPASSRLS if row security applies",
                 )),
             }
         }

@@ -57,7 +57,7 @@ impl Contents {
     pub(super) fn misplaced(&self, place: Place<'_>) -> Option<Finding> {
         let relation = self.own_relation.as_ref()?;
         let problem =
-            format!("it holds {relation}, but must stay open for the monitor or the executor");
+            format!("it holds {relation}, but must stay open for the monitor or the failover user");
         let remedy =
             "keep tables and sequences out of postgres and of the database in pgsql-monitor_dbname";
         Some(place.advise(Cause::Setup, problem, remedy))

@@ -102,8 +102,7 @@ impl<'a> Place<'a> {
 
     /// A check that could not run, which refuses the cutover.
     pub(super) fn unchecked(self, error: impl fmt::Display) -> Finding {
-        let remedy = "see that the server runs, has free max_wal_senders, and admits the executor's \
-            account from every node to every database (pg_hba.conf, CONNECT, ALLOW_CONNECTIONS)";
+        let remedy = "see that the server runs, has free max_wal_senders, and allows the failover user from every node to every database (pg_hba.conf, CONNECT, ALLOW_CONNECTIONS)";
         self.advise(
             Cause::Setup,
             format!("it could not be checked: {error}"),
@@ -125,10 +124,10 @@ pub(super) fn capped_at(mut findings: Vec<Finding>, limit: usize) -> Vec<Finding
         listed.extend(group.iter().take(limit).cloned());
         listed.extend(group.get(limit).map(|next| Finding {
             problem: format!(
-                "at least {} more findings have this cause",
+                "at least {} more results have this cause",
                 group.len() - limit
             ),
-            remedy: "deal with the listed findings, and check again".into(),
+            remedy: "deal with the listed results, and check again".into(),
             ..next.clone()
         }));
     }

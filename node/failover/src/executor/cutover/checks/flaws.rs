@@ -217,7 +217,7 @@ impl Flaw {
                 detail,
             ),
             FlawKind::RowSecurity => place.mend(Setup, format!("row security keeps the subscription from changing table {relation}"), detail),
-            FlawKind::SequenceRights => place.mend(Setup, format!("the executor may not read and set the sequences {relation}"), detail),
+            FlawKind::SequenceRights => place.mend(Setup, format!("the failover user may not read and set the sequences {relation}"), detail),
             FlawKind::Unlogged | FlawKind::Matview if origin == Origin::Target => return None,
             FlawKind::Unlogged if origin == Origin::Uncopied => place.loss(
                 Cause::Unlogged,

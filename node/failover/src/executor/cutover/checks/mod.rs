@@ -126,7 +126,7 @@ pub(crate) async fn examine(holder: &Holder, view: &DomainView) -> Result<Examin
     if view.domain.id.protocol != Protocol::Pgsql {
         return Err("a cutover moves only PostgreSQL domains".into());
     }
-    let writer = (view.state.writers().next()).ok_or("the domain has no writer")?;
+    let writer = (view.state.writers().next()).ok_or("the domain has no primary")?;
     let (context, _) = context(holder, view, writer, Access::Examine);
     let thread = (holder.node.dataplane.start_executor()).map_err(|error| error.to_string())?;
     let (answer, answered) = oneshot::channel();

@@ -45,7 +45,7 @@ pub(super) async fn compare(
 pub(super) fn unseen(place: Place<'_>, executor: &str) -> Finding {
     place.within("postgres").mend(
         Cause::Settings,
-        "the executor cannot see passwords, so a cutover would undo a change on one side",
+        "the failover user cannot see passwords, so a cutover would undo a change on one side",
         as_remedy(PASSWORDS_SQL, executor),
     )
 }

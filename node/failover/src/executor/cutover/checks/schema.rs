@@ -273,8 +273,8 @@ impl Basis {
                 Ok(_) => {}
                 Err(ExecutorError::Connection(error @ ConnectError::Server { .. })) => {
                     let remedy = format!(
-                        "{SAME_CHANGE}. If the definitions are equal, let the executor parse them \
-                         on {address}, which answers: {error}. The executor needs USAGE on their \
+                        "{SAME_CHANGE}. If the definitions are equal, let the failover user parse them \
+                         on {address}, which answers: {error}. The failover user needs USAGE on their \
                          schemas, TEMPORARY on the database, and to pass event triggers SET ON \
                          PARAMETER session_replication_role"
                     );

@@ -53,7 +53,7 @@ pub(super) fn settings(primary: &Primary) -> Vec<Finding> {
         found.push(with_restart(place, problem, "wal_level = logical"));
     }
     if catalog.is_read_only {
-        let problem = "default_transaction_read_only is on, so it cannot be the writer";
+        let problem = "default_transaction_read_only is on, so it cannot be the primary";
         let sql = "ALTER SYSTEM SET default_transaction_read_only = off; SELECT pg_reload_conf()";
         found.push(place.mend(Setup, problem, sql));
     }

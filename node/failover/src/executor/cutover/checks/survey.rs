@@ -144,7 +144,7 @@ fn no_follower(place: Place<'_>, found: &[Finding]) -> Result<(), Finding> {
     if found.iter().any(|one| one.cause.level() == Level::Refuse) {
         return Ok(());
     }
-    let problem = "it is not a primary with another system identifier than the writer's";
+    let problem = "it is not a primary with another system identifier than the current primary's";
     Err(place.advise(
         Cause::Setup,
         problem,
@@ -398,7 +398,7 @@ impl Survey<'_> {
             AND has_function_privilege('pg_show_replication_origin_status()', 'EXECUTE') AS may_read";
         let rights = self.source.side.main().row(rights).await?;
         if !rights.is_on("may_read") {
-            let problem = "the executor may not read the subscriptions' positions; \
+            let problem = "the failover user may not read the subscriptions' positions; \
                 one that has followed an earlier copy would skip changes on the way back";
             let sql = format!(
                 "GRANT SELECT ON pg_replication_origin_status TO {0}; \

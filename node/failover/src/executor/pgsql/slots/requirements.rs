@@ -38,7 +38,7 @@ fn judge(slots: &Slots, settings: &Settings, is_standby: bool, role: &str) -> Ve
     let mut lacks = Vec::new();
     if slots.used != UsedSlot::None && !slots.may_keep {
         let problem = format!(
-            "primary_slot_name is {} and the executor cannot change it, so it cannot follow a primary that lacks the slot",
+            "primary_slot_name is {} and the failover user cannot change it, so it cannot follow a primary that lacks the slot",
             settings.value(SLOT_NAME)
         );
         let remedies = remedies(settings, &[SLOT_NAME], role).into_iter();
@@ -51,7 +51,7 @@ fn judge(slots: &Slots, settings: &Settings, is_standby: bool, role: &str) -> Ve
     if !failover.is_empty() {
         let (list, remedies) = (failover.join(", "), remedies(settings, &PARAMETERS, role));
         let problem = format!(
-            "the executor cannot change all parameters for failover slots, so a promotion would lose {list}"
+            "the failover user cannot change all parameters for failover slots, so a promotion would lose {list}"
         );
         lacks.extend(
             remedies
@@ -96,7 +96,7 @@ fn lost_on_primary(slot: &Slot, has_failover_slots: bool) -> Option<Lack> {
         SlotKind::Failover { .. } => return None,
         SlotKind::Physical if slot.is_active => (
             "physical",
-            "if a member streams through it, drop it once the executor has given that member a slot; otherwise create it again after a promotion".into(),
+            "if a member streams through it, drop it once the cluster has given that member a slot; otherwise create it again after a promotion".into(),
         ),
         SlotKind::Physical => (
             "unused physical",

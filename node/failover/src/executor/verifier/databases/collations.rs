@@ -31,7 +31,7 @@ pub(super) fn judge(server: &Server, references: &[&Server]) -> Collations {
         })
     };
     if let Some(used) = mismatches.iter().find(is_own) {
-        let remedy = "give its host the writer's versions of ICU and libc, and restart it; after a promotion by FORCE, run REINDEX at once";
+        let remedy = "give its host the primary's versions of ICU and libc, and restart it; after a promotion by FORCE, run REINDEX at once";
         return Collations {
             order: SortOrder::Differs,
             mismatch: Some(advisory(used.problem(), remedy)),
@@ -57,10 +57,10 @@ pub(super) fn judge(server: &Server, references: &[&Server]) -> Collations {
         found.order = SortOrder::Unverified;
         found.mismatch = Some(advisory(
             format!(
-                "its collation libraries ({}) are not the writer's, and the database {database} cannot be checked ({failure})",
+                "its collation libraries ({}) are not the primary's, and the database {database} cannot be checked ({failure})",
                 server.overview.libraries
             ),
-            "let the executor's account connect to that database, or give the host the writer's versions of ICU and libc",
+            "let the failover user connect to that database, or give the host the primary's versions of ICU and libc",
         ));
     }
     found
@@ -101,7 +101,7 @@ impl Use<'_> {
             format!("collation {name}")
         });
         format!(
-            "its {collation} has the version '{actual}', but the database {} records '{recorded}', so indexes can miss rows and admit duplicates",
+            "its {collation} has the version '{actual}', but the database {} records '{recorded}', so indexes can miss rows and accept duplicates",
             self.database
         )
     }
@@ -134,7 +134,7 @@ impl Use<'_> {
         advisory(
             self.problem(),
             format!(
-                "on the writer, in that database: {}; then {refresh}",
+                "on the primary, in that database: {}; then {refresh}",
                 self.reindex(references)
             ),
         )

@@ -46,7 +46,7 @@ pub(super) fn judge_standby(
                     if !trials.any(|trial| *trial == Trial::NotAllowed) {
                         continue;
                     }
-                    "the executor may call no function of some library"
+                    "the failover user may call no function of some library"
                 }
                 (None, visit) => visit
                     .and_then(|visit| visit.failure.as_deref())

@@ -78,7 +78,7 @@ fn a_domain_moves_and_comes_back_without_another_entry() {
                 "{:#?}",
                 leader.history
             );
-            leader.ends_on(target, "admits clients");
+            leader.ends_on(target, "accepts clients");
             assert_eq!(leader.alerts, []);
         }
     }

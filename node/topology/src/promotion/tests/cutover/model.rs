@@ -174,7 +174,7 @@ fn leader_of(seed: u64) -> Leader {
 #[test]
 fn one_side_admits_writes_and_has_them_all_and_clients_are_served_in_the_end() {
     let mut unseen = vec![
-        "move: db:0 is the writer",
+        "move: db:0 is the primary",
         "undone: aborted",
         "undone: drain",
         "undone: lag",
