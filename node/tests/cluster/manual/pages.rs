@@ -31,7 +31,7 @@ pub(super) fn repository() -> PathBuf {
 
 /// Whether git, a build or another tool has written the entry with this name.
 fn is_generated(name: &str) -> bool {
-    let is_hidden = name.starts_with('.') && ![".ci", ".config"].contains(&name);
+    let is_hidden = name.starts_with('.') && ![".ci", ".config", ".github"].contains(&name);
     is_hidden || ["target", "node_modules"].contains(&name)
 }
 
