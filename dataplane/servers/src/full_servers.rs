@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use quorumsql_config::{Protocol, ServerAddress};
+use quorumsql_errors::ServerErrorKind;
 
 use crate::pool::{ConnectError, Fault, KeyParts, ServerError};
 
@@ -46,11 +47,11 @@ impl Limit {
     fn of(error: &ServerError, user: &str, database: &str) -> Option<Self> {
         // PostgreSQL has one SQLSTATE for all limits. A translated message counts as the server's.
         let names = |limit: &str| error.message.contains(limit);
-        match error.code {
-            1226 if names("_per_hour") => None,
-            1203 | 1226 => Some(Self::User(user.into())),
-            0 if names("connections for role") => Some(Self::User(user.into())),
-            0 if names("connections for database") => Some(Self::Database(database.into())),
+        match error.kind() {
+            ServerErrorKind::UserLimit if names("_per_hour") => None,
+            ServerErrorKind::UserLimit => Some(Self::User(user.into())),
+            _ if names("connections for role") => Some(Self::User(user.into())),
+            _ if names("connections for database") => Some(Self::Database(database.into())),
             _ => Some(Self::Server),
         }
     }

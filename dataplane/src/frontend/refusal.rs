@@ -6,11 +6,11 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use quorumsql_config::Protocol;
+use quorumsql_errors::NodeError;
 use quorumsql_io::Link;
 use quorumsql_observe::stats::client_errors::RefusalCause;
-use quorumsql_wire::mysql::{PacketWriter, error_code};
+use quorumsql_wire::mysql::PacketWriter;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::sqlstate;
 use rustix::net::getpeername;
 use tokio::sync::oneshot;
 
@@ -25,21 +25,19 @@ pub(crate) fn note(ctx: &WorkerContext, protocol: Protocol, client: &str) -> Vec
     ctx.stats(protocol).denied_limit.add(1);
     ctx.logins.refusals.log(client, REASON);
     ctx.note_refused_login(protocol, "", client, REASON, RefusalCause::Denied);
+    let error = NodeError::TooManyConnections;
     match protocol {
         Protocol::Mysql => {
             let mut bytes = Vec::new();
             // An error in place of the greeting has no SQLSTATE.
             PacketWriter::new(&mut bytes, 0).packet(|out| {
                 out.push(0xff);
-                out.extend(error_code::CON_COUNT.code.to_le_bytes());
-                out.extend(b"Too many connections");
+                out.extend(error.mysql().number.to_le_bytes());
+                out.extend(error.text(protocol).as_bytes());
             });
             bytes
         }
-        Protocol::Pgsql => {
-            let text = "sorry, too many clients already";
-            ErrorFields::fatal(sqlstate::TOO_MANY_CONNECTIONS, text).to_bytes()
-        }
+        Protocol::Pgsql => ErrorFields::fatal(error).to_bytes(),
     }
 }
 

@@ -50,8 +50,7 @@ pub(crate) use worker::WorkerLogins;
 pub(crate) const REFUSAL_TICKS: u64 = 2;
 
 /// The node cannot check a login. The log says why; a client that has not logged in is not told.
-#[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the account cannot be checked now; try again, or see the proxy's log for the reason")]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Unavailable;
 
 /// The most cleartext passwords that [`KnownPasswords`] holds.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use quorumsql_harness::wait::{equal, eventually};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::frontend::FrontendMessage;
 use quorumsql_wire::pgsql::{frame, startup};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -168,7 +168,8 @@ impl Session {
             1 => std::future::pending().await,
             2 => return Ok(()),
             _ => {
-                ErrorFields::fatal("53300", "sorry, too many clients already").encode(&mut out);
+                ErrorFields::with_code(Severity::Fatal, "53300", "sorry, too many clients already")
+                    .encode(&mut out);
                 return self.write(&out).await;
             }
         }
@@ -239,7 +240,8 @@ impl Session {
                 copy_data(&mut out, b"1\n");
             }
             "alien" => backend::bind_complete(&mut out),
-            "select bye" => ErrorFields::fatal(
+            "select bye" => ErrorFields::with_code(
+                Severity::Fatal,
                 "57P01",
                 "terminating connection due to administrator command",
             )
@@ -273,7 +275,7 @@ impl Session {
                 }
                 _ = cancelled.changed() => {
                     let mut out = Vec::new();
-                    ErrorFields::error("57014", "canceling statement due to user request").encode(&mut out);
+                    ErrorFields::with_code(Severity::Error, "57014", "canceling statement due to user request").encode(&mut out);
                     return self.write(&out).await;
                 }
             }

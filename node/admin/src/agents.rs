@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use quorumsql_errors::NodeError;
 use quorumsql_sql::lexer::{Kind, Token, statements, tokens};
 use quorumsql_sql::{Rows, Session as _, SqlError, StatementResult, Value};
 use quorumsql_store::command::Value as RaftValue;
@@ -70,11 +71,8 @@ impl AdminServer {
             if !only_reads(&parse(sql))
                 || tokens(sql).iter().any(|one| is_table(one) && resets(one))
             {
-                return Err(SqlError::new(
-                    1227,
-                    "42000",
-                    "42501",
-                    "an agent can only read",
+                return Err(SqlError::of(
+                    NodeError::AdminRequired.with("an agent can only read"),
                 ));
             }
             let mut session = self.database.open_for_agent(user)?;

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorumsql_config::{FALLBACK_VERSION, Protocol};
+use quorumsql_errors::NodeError;
 use quorumsql_runtime::validate_variables::credentials;
 use quorumsql_sql::{Account, Database, Face, Login, Parameters, SqlError};
 use quorumsql_stats::audit::AuditEvent;
@@ -88,11 +89,9 @@ impl Database for AdminDatabase {
         let is_local = login.peer.is_loopback();
         // These names are well known, so the refusal does not reveal whether the accounts exist.
         if matches!(login.user.as_str(), "admin" | "stats") && !is_local {
-            return Err(SqlError::new(
-                1040,
-                "42000",
-                "08004",
-                format!("User '{}' can only connect locally", login.user),
+            return Err(SqlError::of(
+                NodeError::LocalOnly
+                    .with(format!("User '{}' can only connect locally", login.user)),
             ));
         }
         let is_monitor = login.user == value_or_default(&values, "mysql-monitor_username");

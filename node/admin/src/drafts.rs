@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_errors::NodeError;
 use quorumsql_raft::{Consensus, Draft};
 use quorumsql_sql::SqlError;
 use quorumsql_store::command::Rejection;
@@ -50,12 +51,9 @@ impl Drafts {
                 slot.upgrade()
                     .is_none_or(|slot| roll_back_if_idle(&slot, now))
             }) else {
-                return Err(SqlError::new(
-                    1205,
-                    "HY000",
-                    "53000",
-                    format!("{MAX_DRAFTS} transactions are open on this node, try again"),
-                ));
+                return Err(SqlError::of(NodeError::AdminBusy.with(format!(
+                    "{MAX_DRAFTS} transactions are open on this node, try again"
+                ))));
             };
             slots.remove(idle);
         }
@@ -115,7 +113,7 @@ fn rolled_back() -> SqlError {
     let text = format!(
         "the transaction was idle for {seconds} s and was discarded to make room for another; ROLLBACK and start again"
     );
-    SqlError::new(1205, "HY000", "25P03", text)
+    SqlError::of(NodeError::AdminTransactionDiscarded.with(text))
 }
 
 #[cfg(test)]

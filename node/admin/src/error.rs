@@ -1,5 +1,6 @@
 //! The errors of the admin interface, with codes for both protocols.
 
+use quorumsql_errors::NodeError;
 use quorumsql_sql::SqlError;
 use quorumsql_sql::engine::EngineError;
 use quorumsql_store::command::{Rejection, RejectionKind};
@@ -9,12 +10,12 @@ const PREFIX: &str = Rejection::ADMIN_PREFIX;
 
 /// An error of an admin command, as opposed to SQL.
 pub(crate) fn handler_error(text: impl AsRef<str>) -> SqlError {
-    SqlError::new(1045, "28000", "P0001", format!("{PREFIX}{}", text.as_ref()))
+    SqlError::of(NodeError::AdminCommand.with(format!("{PREFIX}{}", text.as_ref())))
 }
 
 /// An error of SQL, usually with SQLite's message.
 pub(crate) fn sql_error(text: impl AsRef<str>) -> SqlError {
-    SqlError::new(1045, "28000", "28000", format!("{PREFIX}{}", text.as_ref()))
+    SqlError::of(NodeError::AdminSql.with(format!("{PREFIX}{}", text.as_ref())))
 }
 
 /// A syntax error in SQLite's wording, for a statement that is neither SQL nor a command.
@@ -25,13 +26,10 @@ pub(crate) fn syntax_error(near: &str) -> SqlError {
 /// Converts the error of a statement that ran on this node.
 pub(crate) fn engine_error(error: &EngineError) -> SqlError {
     match error {
-        EngineError::Locked => SqlError::new(1205, "HY000", "55P03", error.to_string()),
-        EngineError::Interrupted => SqlError::new(
-            3024,
-            "HY000",
-            "57014",
-            format!("{PREFIX}interrupted: the statement ran too long, or was killed"),
-        ),
+        EngineError::Locked => SqlError::of(NodeError::AdminLocked.with(error.to_string())),
+        EngineError::Interrupted => SqlError::of(NodeError::AdminInterrupted.with(format!(
+            "{PREFIX}interrupted: the statement ran too long, or was killed"
+        ))),
         EngineError::Sql(_)
         | EngineError::Constraint { .. }
         | EngineError::OutOfMemory

@@ -1,6 +1,7 @@
 //! Carries out `FAILOVER …` and `SHOW FAILOVER …` through [`quorumsql_failover::operator`].
 
 use quorumsql_config::Protocol;
+use quorumsql_errors::NodeError;
 use quorumsql_failover::command::CommandError;
 use quorumsql_failover::operator::Operator;
 use quorumsql_proto::admin::{
@@ -106,8 +107,8 @@ fn sql_error(error: CommandError) -> SqlError {
         CommandError::Invalid(_) | CommandError::NotFound(_) | CommandError::Refused { .. } => {
             handler_error(error.to_string())
         }
-        CommandError::Conflict(text) => SqlError::new(1213, "40001", "40001", text),
-        CommandError::Unavailable(text) => SqlError::new(1290, "HY000", "25006", text),
-        CommandError::Unknown(text) => SqlError::new(1105, "HY000", "08007", text),
+        CommandError::Conflict(text) => SqlError::of(NodeError::RevisionConflict.with(text)),
+        CommandError::Unavailable(text) => SqlError::of(NodeError::ConfigReadOnly.with(text)),
+        CommandError::Unknown(text) => SqlError::of(NodeError::ChangeUnknown.with(text)),
     }
 }

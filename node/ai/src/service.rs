@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use quorumsql_admin::AdminServer;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::private::PrivateListener;
+use quorumsql_errors::NodeError;
 use quorumsql_host::own_file;
 use quorumsql_proto::ai::{self, node_server};
 use quorumsql_sql::{Rows, SqlError, Value};
@@ -253,10 +254,9 @@ impl node_server::Node for Service {
 }
 
 fn status(error: SqlError) -> Status {
-    match error.mysql_code {
-        1227 => Status::permission_denied(error.message),
-        // No room for a transaction, or no quorum.
-        1205 | 1290 => Status::unavailable(error.message),
+    match error.error() {
+        Some(NodeError::AdminRequired) => Status::permission_denied(error.message),
+        Some(row) if row.is_transient() => Status::unavailable(error.message),
         _ => Status::invalid_argument(error.message),
     }
 }

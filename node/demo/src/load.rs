@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use mysql_async::prelude::Queryable as _;
+use quorumsql_errors::NodeError;
 use quorumsql_wire::sql::quote;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::tls::NoTlsStream;
@@ -12,7 +13,11 @@ use super::layout::{self, Backends, Layout};
 use super::nodes::POLL;
 
 /// The admin port's errors for no leader, no answer in time, and a statement that ran too long.
-const TRANSIENT: [u16; 3] = [1290, 1105, 3024];
+const TRANSIENT: [NodeError; 3] = [
+    NodeError::ConfigReadOnly,
+    NodeError::ChangeUnknown,
+    NodeError::AdminInterrupted,
+];
 
 /// Hostgroups that scripts rely on.
 const WRITER: u32 = 10;
@@ -59,7 +64,8 @@ pub(super) async fn execute(
     loop {
         match admin.query_first(sql).await {
             Err(mysql_async::Error::Server(error))
-                if TRANSIENT.contains(&error.code) && Instant::now() < deadline =>
+                if TRANSIENT.iter().any(|row| row.mysql().number == error.code)
+                    && Instant::now() < deadline =>
             {
                 admin.query_drop("ROLLBACK").await?;
                 sleep(POLL).await;

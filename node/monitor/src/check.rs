@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_runtime::{RoleCheck, Schedule, Target};
 use quorumsql_servers::pool::{ConnectError, ServerError};
 use quorumsql_topology::ServerFacts;
@@ -167,13 +168,9 @@ impl Failure {
 
     /// Converts `error`, and advises `grant` if the server has denied a privilege.
     pub(super) fn needing(grant: &str, error: ConnectError) -> Self {
-        let is_denied = matches!(
-            server_error(&error),
-            Some(ServerError {
-                code: 1044 | 1142 | 1227,
-                ..
-            })
-        );
+        let is_denied = error
+            .server_kind()
+            .is_some_and(ServerErrorKind::is_privilege_missing);
         let failure = Self::from(error);
         if is_denied {
             Self {
@@ -235,26 +232,27 @@ pub(super) fn server_error(error: &ConnectError) -> Option<&ServerError> {
 }
 
 fn announces_shutdown(error: &ServerError) -> bool {
-    match (error.code, &error.sqlstate) {
-        (1053 | 3032, _) => true,
+    use ServerErrorKind::*;
+    match error.kind() {
+        ShuttingDown | OfflineMode => true,
         // A crash has the same code: "terminating connection due to unexpected postmaster exit".
-        (0, b"57P01") => !error.message.to_lowercase().contains("postmaster"),
+        Terminated => !error.message.to_lowercase().contains("postmaster"),
         // PostgreSQL refuses logins with the same code while it starts.
-        (0, b"57P03") => error.message.contains("shutting down"),
+        CannotConnectNow => error.message.contains("shutting down"),
         _ => false,
     }
 }
 
 fn sign_of_answer(error: &ServerError) -> Sign {
-    match (error.code, &error.sqlstate) {
-        // The codes mean: Galera is not ready, shutdown in progress, server not available, and
-        // `offline_mode`.
-        (1047 | 1053 | 3168 | 3032, _) | (0, b"57P01" | b"57P02" | b"57P03") => Sign::Starting,
-        // The host is blocked, or not allowed.
-        (1129 | 1130, _) => Sign::Barred,
+    use ServerErrorKind::*;
+    match error.kind() {
+        NotReady | ShuttingDown | OfflineMode | Terminated | Crashed | CannotConnectNow => {
+            Sign::Starting
+        }
+        kind if kind.is_host_refused() => Sign::Barred,
         // A file is missing, unreadable or damaged. Only the directory `global` concerns all
         // accounts and databases; the same codes for another file may be the monitor's own trouble.
-        (0, b"58P01" | b"58030" | b"XX001") if error.message.contains("global/") => Sign::Refused,
+        MissingFile | StorageFailure if error.message.contains("global/") => Sign::Refused,
         _ => Sign::Answered,
     }
 }

@@ -1,10 +1,11 @@
 //! The role check of Group Replication members. Columns are found by name, so the server's version
 //! does not matter.
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::probe::QueryRows;
 use quorumsql_topology::{GroupFacts, GroupMember, MemberState, ServerFacts};
 
-use super::check::{CheckAnswer, Failure, server_error};
+use super::check::{CheckAnswer, Failure};
 use super::querier::Querier;
 use super::row::ProbeRow;
 
@@ -15,7 +16,6 @@ const STATEMENT: &str = "SELECT @@global.server_uuid server_uuid, @@global.read_
     @@global.group_replication_single_primary_mode single_primary, m.*, s.* \
     FROM (SELECT 1) one LEFT JOIN performance_schema.replication_group_members m ON TRUE \
     LEFT JOIN performance_schema.replication_group_member_stats s ON s.MEMBER_ID = m.MEMBER_ID ORDER BY m.MEMBER_ID";
-const UNKNOWN_VARIABLE: u16 = 1193;
 /// MySQL's limit for the size of a group.
 const MAX_MEMBERS: usize = 9;
 
@@ -27,7 +27,7 @@ pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failur
             Ok(CheckAnswer::Role(ServerFacts::Group(facts), None))
         }
         // A server without the plugin is certainly no member, and must lose its role.
-        Err(error) if server_error(&error).is_some_and(|error| error.code == UNKNOWN_VARIABLE) => {
+        Err(error) if error.server_kind() == Some(ServerErrorKind::UnknownVariable) => {
             Ok(CheckAnswer::Role(
                 ServerFacts::Group(GroupFacts::default()),
                 Some(format!(

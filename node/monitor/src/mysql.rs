@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_runtime::MonitorSettings;
 use quorumsql_servers::probe::QueryRows;
 use quorumsql_topology::proof::{FILTERS, Filter};
 use quorumsql_topology::{CheckType, MysqlFacts, Position, ReplicationSource, ServerFacts};
 use tokio::time::{Instant, timeout};
 
-use super::check::{CheckAnswer, Failure, server_error};
+use super::check::{CheckAnswer, Failure};
 use super::parts::{Part, Parts, is_refusal};
 use super::querier::Querier;
 use super::row::{ProbeRow, pivot};
@@ -276,9 +277,7 @@ impl Replication {
         let mut answer = server.query(statement(self.old_syntax)).await;
         if answer
             .as_ref()
-            .err()
-            .and_then(server_error)
-            .is_some_and(|error| error.code == 1064)
+            .is_err_and(|error| error.server_kind() == Some(ServerErrorKind::SyntaxError))
         {
             self.old_syntax = !self.old_syntax;
             answer = server.query(statement(self.old_syntax)).await;

@@ -1,6 +1,7 @@
 //! A statement with optional parts. A server may refuse a part, such as a function that a hosted
 //! service forbids or a variable that the product lacks. The other parts are still read.
 
+use quorumsql_errors::{ServerErrorKind, SqlstateClass};
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::QueryRows;
 
@@ -101,19 +102,17 @@ impl Parts {
 
 /// Whether the server lacks or forbids something that a statement names.
 pub(super) fn is_refusal(error: &ConnectError) -> bool {
-    server_error(error).is_some_and(|error| match error.code {
-        // PostgreSQL: feature not supported; no privilege; no such function, view or column.
+    use ServerErrorKind::*;
+    server_error(error).is_some_and(|error| match error.kind() {
+        NotSupported | UnknownVariable => true,
         // Aurora also refuses WAL functions for its `wal_level`, or by its own name.
-        0 => {
-            matches!(&error.sqlstate[..2], b"0A" | b"42")
+        _ if error.code == 0 => {
+            error.sqlstate_class() == SqlstateClass::SyntaxOrAccess
                 || ["wal_level", "Aurora"]
                     .iter()
-                    .any(|it| error.message.contains(it))
+                    .any(|word| error.message.contains(word))
         }
-        // No privilege; no such schema, column, table or variable; not supported.
-        code => matches!(
-            code,
-            1044 | 1142 | 1143 | 1227 | 1049 | 1054 | 1146 | 1193 | 1235
-        ),
+        UnknownDatabase | UnknownTable | UnknownColumn => true,
+        kind => kind.is_privilege_missing(),
     })
 }

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use quorumsql_config::{Password, PasswordRef, ProbeAccount, Protocol};
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_failover::setting_lacks;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
@@ -400,7 +401,7 @@ fn refusal(protocol: Protocol, error: &ConnectError, database: &str) -> Refusal 
         ConnectError::Io(_) | ConnectError::Timeout | ConnectError::Protocol(_) => {
             Cause::Unreachable
         }
-        ConnectError::Server { error, .. } => cause(error.code, &error.sqlstate, &error.message),
+        ConnectError::Server { error, .. } => cause(error.kind(), &error.message),
         ConnectError::Tls(_) => Cause::Tls,
         // For an account that does not exist, MySQL 9 requests a randomly chosen plugin.
         ConnectError::Unusable(_) | ConnectError::UnfitPassword(_)
@@ -421,11 +422,11 @@ fn refusal(protocol: Protocol, error: &ConnectError, database: &str) -> Refusal 
     }
 }
 
-/// Classifies a server's login error. `code` is 0 for PostgreSQL, which has one SQLSTATE for
-/// several causes.
-fn cause(code: u16, sqlstate: &[u8; 5], message: &str) -> Cause {
-    match (code, sqlstate) {
-        (0, b"28000") if message.contains("pg_hba.conf") => {
+/// Classifies a server's login error. PostgreSQL has one SQLSTATE for several causes.
+fn cause(kind: ServerErrorKind, message: &str) -> Cause {
+    use ServerErrorKind::*;
+    match kind {
+        LoginRejected if message.contains("pg_hba.conf") => {
             // The message holds the node's address as the server sees it, even behind NAT. The
             // surrounding words depend on the server's language.
             let is_separator = |it: char| !(it.is_ascii_alphanumeric() || it == '.' || it == ':');
@@ -435,14 +436,14 @@ fn cause(code: u16, sqlstate: &[u8; 5], message: &str) -> Cause {
                     .find_map(|word| word.parse().ok()),
             )
         }
-        (0, b"28000") if message.ends_with("is not permitted to log in") => Cause::NoLogin,
-        (0, b"28000") if message.ends_with("does not exist") => Cause::Password,
-        (0, b"28P01") | (1045 | 1130 | 1698, _) => Cause::Password,
+        LoginRejected if message.ends_with("is not permitted to log in") => Cause::NoLogin,
+        LoginRejected if message.ends_with("does not exist") => Cause::Password,
+        WrongPassword | HostNotAllowed => Cause::Password,
         // MySQL hides an unknown account behind a random plugin, which 8.4 may not have loaded.
-        (1524, _) => Cause::Password,
-        (0, b"3D000") | (1049, _) => Cause::NoDatabase,
-        (0, b"42501") | (1044, _) => Cause::DatabaseDenied,
-        (3159, _) => Cause::NeedsTls,
+        PluginNotLoaded => Cause::Password,
+        UnknownDatabase => Cause::NoDatabase,
+        InsufficientPrivilege | DatabaseDenied => Cause::DatabaseDenied,
+        TlsRequired => Cause::NeedsTls,
         _ => Cause::Other,
     }
 }
@@ -454,7 +455,7 @@ mod tests {
     #[test]
     fn a_missing_plugin_may_mean_a_missing_account() {
         let message = "Plugin 'mysql_native_password' is not loaded";
-        assert!(cause(1524, b"HY000", message) == Cause::Password);
+        assert!(cause(ServerErrorKind::of_mysql(1524), message) == Cause::Password);
     }
 
     #[test]
@@ -474,7 +475,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                cause(0, b"28000", message),
+                cause(ServerErrorKind::of_pgsql(b"28000"), message),
                 Cause::Hba(address.parse().ok())
             );
         }

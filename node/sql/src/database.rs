@@ -5,6 +5,8 @@ use std::future::Future;
 use std::net::IpAddr;
 use std::sync::LazyLock;
 
+use quorumsql_config::Protocol;
+use quorumsql_errors::{ErrorMessage, NodeError};
 use quorumsql_wire::{mysql, pgsql};
 pub use rusqlite::types::Value;
 
@@ -227,7 +229,26 @@ pub struct SqlError {
 }
 
 impl SqlError {
-    /// Creates an error from MySQL's number and SQLSTATE, PostgreSQL's SQLSTATE and the message.
+    /// One of the node's own errors.
+    pub fn of(error: impl Into<ErrorMessage>) -> Self {
+        let message = error.into();
+        let error = message.error;
+        let mysql = error.mysql();
+        Self::new(
+            mysql.number,
+            mysql.sqlstate,
+            error.pgsql(),
+            message.into_text(Protocol::Mysql),
+        )
+    }
+
+    /// The row that the codes stand for, if a change was refused for a reason that callers act on.
+    pub fn error(&self) -> Option<NodeError> {
+        NodeError::of_refused_change(self.mysql_code, &self.pgsql_state)
+    }
+
+    /// An error with the codes that a database server would send: MySQL's number and SQLSTATE, and
+    /// PostgreSQL's SQLSTATE.
     pub fn new(
         mysql_code: u16,
         mysql_state: &str,
@@ -244,12 +265,7 @@ impl SqlError {
 
     /// The error that ends a connection whose message is malformed or longer than [`Session::max_message_bytes`].
     pub(crate) fn unreadable(why: &impl fmt::Display) -> Self {
-        Self::new(
-            1153,
-            "08S01",
-            "08P01",
-            format!("the message cannot be read: {why}"),
-        )
+        Self::of(NodeError::AdminUnreadable.with(format!("the message cannot be read: {why}")))
     }
 }
 

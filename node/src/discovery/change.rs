@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use quorumsql_config::{Protocol, ServerAddress};
+use quorumsql_errors::NodeError;
 use quorumsql_proto::log as pb;
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::Effective;
@@ -21,8 +22,6 @@ use quorumsql_topology::discovery::Source;
 /// The time limit of a commit. After a timeout, the source's next answer finds the same difference
 /// again.
 const COMMIT_TIME: Duration = Duration::from_secs(5);
-/// MySQL's code for a conflict with another editor.
-const CONFLICT: u16 = 1213;
 
 /// The servers that a source adds and removes.
 pub(super) struct Difference {
@@ -60,7 +59,9 @@ impl Difference {
             Outcome::Committed(done) => {
                 tracing::info!(revision = done.revision, "{}", commit.statement);
             }
-            Outcome::Rejected(why) if !why.is_transient() && why.mysql_code != CONFLICT => {
+            Outcome::Rejected(why)
+                if !why.is_transient() && why.error() != Some(NodeError::RevisionConflict) =>
+            {
                 return Err(why.message);
             }
             Outcome::Rejected(_) | Outcome::Unknown(_) => {}

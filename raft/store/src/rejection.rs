@@ -1,5 +1,6 @@
-//! The refusals that clients see, with their error codes in both protocols.
+//! The refusals that clients see.
 
+use quorumsql_errors::NodeError;
 use quorumsql_proto::log as pb;
 
 use crate::command::{Rejection, RejectionKind};
@@ -8,61 +9,57 @@ impl Rejection {
     /// The prefix that ProxySQL puts before every admin error message.
     pub const ADMIN_PREFIX: &str = "ProxySQL Admin Error: ";
 
-    pub(crate) fn new(mysql: (u16, &str), pgsql_state: &str, message: impl Into<String>) -> Self {
+    pub(crate) fn new(error: NodeError, message: impl Into<String>) -> Self {
         Self {
-            mysql_code: mysql.0,
-            mysql_state: mysql.1.into(),
-            pgsql_state: pgsql_state.into(),
+            mysql_code: error.mysql().number,
+            mysql_state: error.mysql().sqlstate.into(),
+            pgsql_state: error.pgsql().into(),
             message: message.into(),
             kind: RejectionKind::Other,
         }
     }
 
-    /// An SQL or command error: 1045 / 28000, with ProxySQL's prefix.
+    /// An SQL or command error, with ProxySQL's prefix.
     pub fn admin(message: impl AsRef<str>) -> Self {
         Self::new(
-            (1045, "28000"),
-            "28000",
+            NodeError::AdminSql,
             format!("{}{}", Self::ADMIN_PREFIX, message.as_ref()),
         )
     }
 
-    /// A conflict with another editor: 1213 / 40001.
+    /// A conflict with another editor.
     pub fn conflict(message: impl Into<String>) -> Self {
-        Self::new((1213, "40001"), "40001", message)
+        Self::new(NodeError::RevisionConflict, message)
     }
 
-    /// The change is too large: 1153 / 54000.
+    /// The change is too large.
     pub fn too_large(bytes: usize, limit: usize) -> Self {
         Self::new(
-            (1153, "08S01"),
-            "54000",
+            NodeError::ChangeTooLarge,
             format!("change of {bytes} bytes exceeds {limit}"),
         )
     }
 
-    /// The statement is too long to be parsed: 1153 / 54000.
+    /// The statement is too long to be parsed.
     pub fn long_statement(bytes: usize, limit: usize) -> Self {
         Self::new(
-            (1153, "08S01"),
-            "54000",
+            NodeError::ChangeTooLarge,
             format!("statement of {bytes} bytes exceeds {limit}"),
         )
     }
 
-    /// Too many writes are waiting: 1205 / 53000.
+    /// Too many writes are waiting.
     pub fn queue_full() -> Self {
         Self::new(
-            (1205, "HY000"),
-            "53000",
+            NodeError::AdminBusy,
             "too many configuration changes in progress, try again",
         )
     }
 
-    /// The statement ran past its deadline: 3024 / 57014.
+    /// The statement ran past its deadline.
     pub fn interrupted() -> Self {
         let message = "statement interrupted: it did not end within its deadline; it has no effect";
-        Self::new((3024, "HY000"), "57014", message)
+        Self::new(NodeError::AdminInterrupted, message)
     }
 
     /// No answer came in time, so the outcome is unknown.
@@ -81,20 +78,25 @@ impl Rejection {
         }
     }
 
-    /// The configuration cannot be changed through this node now: 1290 / 25006.
+    /// The configuration cannot be changed through this node now.
     pub fn read_only(message: impl Into<String>) -> Self {
-        Self::new((1290, "HY000"), "25006", message)
+        Self::new(NodeError::ConfigReadOnly, message)
     }
 
     /// Whether the refusal only means "not now". Such a refusal says nothing about an earlier
     /// attempt at the same request.
     pub fn is_transient(&self) -> bool {
-        matches!(self.mysql_code, 1205 | 1290)
+        self.error().is_some_and(NodeError::is_transient)
     }
 
-    /// The change may or may not have been applied: 1105 / 08007.
+    /// The row that the codes stand for, if callers act on it.
+    pub fn error(&self) -> Option<NodeError> {
+        NodeError::of_refused_change(self.mysql_code, &self.pgsql_state)
+    }
+
+    /// The change may or may not have been applied.
     pub fn unknown(message: impl Into<String>) -> Self {
-        Self::new((1105, "HY000"), "08007", message)
+        Self::new(NodeError::ChangeUnknown, message)
     }
 }
 

@@ -3,40 +3,11 @@
 
 use std::time::Instant;
 
+use quorumsql_errors::{ErrorClass, Sender, ServerErrorKind, SqlstateClass};
 use quorumsql_types::Protocol;
 
 /// Texts are truncated to this many characters.
 const MAX_TEXT: usize = 512;
-
-/// The origin of an error. One code may mean a fault of the service from one origin, and a client's
-/// own mistake from another.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Sender {
-    /// This node.
-    Node,
-    /// A database server that answers a statement.
-    Server,
-    /// A database server that refuses this node's login.
-    ServerLogin,
-    /// The server of a writer hostgroup, which refuses a write because the server is read-only.
-    ReadOnlyWriter,
-    /// The application itself: its stored code has chosen the error, or it has written in its own
-    /// read-only transaction.
-    Application,
-}
-
-/// The meaning of an error for the health of the service.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum ErrorClass {
-    /// A sound statement could not be served: no connection, a full disk.
-    Outage,
-    /// The statement or its transaction has lost its server connection.
-    Lost,
-    /// The statement is wrong, forbidden, over a limit or too slow.
-    Rejected,
-    /// Healthy applications provoke and handle it: a duplicate key, a deadlock.
-    Ordinary,
-}
 
 /// A count of errors or refused logins, and the newest of them.
 #[derive(Clone, Debug, Default)]
@@ -121,7 +92,9 @@ impl ClientErrors {
                 self.lost += 1;
                 (&mut self.outages, message)
             }
-            (ErrorClass::Rejected, Sender::Node) => (&mut self.rejections, message),
+            (ErrorClass::Rejected, Sender::Node(_) | Sender::ServerLogin) => {
+                (&mut self.rejections, message)
+            }
             (ErrorClass::Rejected, _) => (&mut self.rejections, ""),
         };
         let message = cut(message);
@@ -164,51 +137,53 @@ pub fn is_outage(protocol: Protocol, sender: Sender, code: &str) -> bool {
     classify(protocol, sender, code) == ErrorClass::Outage
 }
 
-/// A server's answer is an outage only if no statement can provoke it on a healthy server.
 fn classify(protocol: Protocol, sender: Sender, code: &str) -> ErrorClass {
-    match (sender, protocol) {
-        (Sender::Application, _) => ErrorClass::Ordinary,
-        (Sender::ReadOnlyWriter, _) => ErrorClass::Outage,
-        (_, Protocol::Mysql) => classify_mysql(sender, code.parse().unwrap_or(0)),
-        (_, Protocol::Pgsql) => classify_pgsql(sender, code),
+    // The statistics have only the number of a MySQL error, which says more than its SQLSTATE.
+    let (kind, class) = match protocol {
+        Protocol::Mysql => (
+            ServerErrorKind::of_mysql(code.parse().unwrap_or(0)),
+            SqlstateClass::Other,
+        ),
+        Protocol::Pgsql => (
+            ServerErrorKind::of_pgsql(code.as_bytes()),
+            SqlstateClass::of(code.as_bytes()),
+        ),
+    };
+    match sender {
+        Sender::Node(error) => error.class(),
+        Sender::Application => ErrorClass::Ordinary,
+        Sender::ReadOnlyWriter => ErrorClass::Outage,
+        Sender::ServerLogin if is_login_outage(kind, class) => ErrorClass::Outage,
+        Sender::Server | Sender::ServerLogin => classify_answer(kind, class),
     }
 }
 
-fn classify_mysql(sender: Sender, code: u16) -> ErrorClass {
-    match (sender, code) {
-        (Sender::Node, 2013 | 1213) | (Sender::Server, 1927) => ErrorClass::Lost,
-        // No connection, or the node is fenced.
-        (Sender::Node, 9001 | 9002 | 1290)
-        // Storage, memory and commits fail, or the server is not ready or shuts down. 1114 is
-        // missing because a MEMORY table that a client has filled gives it too.
-        | (Sender::Server, 3 | 1021 | 1037 | 1041 | 1047 | 1053 | 1180 | 1181 | 1030 | 3100)
-        | (Sender::ServerLogin, 1040 | 1045 | 1047 | 1053 | 1129 | 1130 | 1203 | 1226 | 1927) => {
-            ErrorClass::Outage
+/// Whether a server has refused the node's login for a reason that the client has not chosen, as
+/// it has chosen its database.
+fn is_login_outage(kind: ServerErrorKind, class: SqlstateClass) -> bool {
+    kind.is_login_denied()
+        || kind.is_host_refused()
+        || kind.is_connection_limit()
+        || kind.is_unavailable()
+        || kind == ServerErrorKind::ConnectionFailure
+        || class == SqlstateClass::Resources
+}
+
+/// A server's answer is an outage only if no statement can provoke it on a healthy server. So a
+/// full table, a missing file or an error about a foreign server is none.
+fn classify_answer(kind: ServerErrorKind, class: SqlstateClass) -> ErrorClass {
+    use ServerErrorKind::*;
+    match (kind, class) {
+        (ConnectionKilled, _) => ErrorClass::Lost,
+        (DiskFull | WriteFailed | StorageFailure | OutOfMemory | ReplicationHookFailed, _)
+        | (NotReady | ShuttingDown | Crashed | CannotConnectNow, _) => ErrorClass::Outage,
+        (
+            ConstraintViolation | TransactionConflict | Signal | Interrupted | FailedTransaction,
+            _,
+        )
+        | (_, SqlstateClass::Constraint | SqlstateClass::Rollback | SqlstateClass::Raised) => {
+            ErrorClass::Ordinary
         }
-        // A draining node asks its clients to reconnect; KILL QUERY.
-        (Sender::Node, 1053) | (_, 1317)
-        // Constraints.
-        | (_, 1022 | 1048 | 1062 | 1169 | 1216 | 1217 | 1451 | 1452 | 1586 | 3819 | 4025)
-        // Conflicts between transactions, SIGNAL, and a write in a read-only transaction.
-        | (_, 1020 | 1213 | 3101 | 1644 | 1792) => ErrorClass::Ordinary,
-        _ => ErrorClass::Rejected,
-    }
-}
-
-fn classify_pgsql(sender: Sender, code: &str) -> ErrorClass {
-    match (sender, code.get(..2).unwrap_or_default(), code) {
-        // The client has broken the protocol.
-        (_, _, "08P01") => ErrorClass::Rejected,
-        (Sender::Node, _, "08006" | "08007" | "40001" | "57P01") => ErrorClass::Lost,
-        // No connection, a refused server login, or a fenced node. From a server, classes 08 and
-        // 28 are about a foreign server that the statement has named.
-        (Sender::Node, "08" | "28" | "53", _)
-        | (Sender::Node, _, "25006")
-        // A full or failing disk, corrupt data, or a server that restarts. Other codes of these
-        // classes also stand for a missing file, `temp_file_limit` or an extension's bad input.
-        | (_, _, "53100" | "58030" | "XX001" | "XX002" | "57P02" | "57P03") => ErrorClass::Outage,
-        // Constraints, conflicts between transactions, RAISE, and what follows an earlier error.
-        (_, "23" | "40" | "P0", _) | (_, _, "25P02") => ErrorClass::Ordinary,
         _ => ErrorClass::Rejected,
     }
 }
@@ -221,11 +196,12 @@ mod tests {
     fn an_error_is_classed_by_its_code_and_its_sender() {
         use ErrorClass::{Lost, Ordinary, Outage, Rejected};
         use Sender::{Application, Node, ReadOnlyWriter, Server, ServerLogin};
+        use quorumsql_errors::NodeError;
         for (sender, mysql, pgsql, expected) in [
-            (Node, "9001", "08001", Outage),
-            (Node, "1213", "40001", Lost),
-            (Node, "2013", "57P01", Lost),
-            (Node, "1290", "25006", Outage),
+            (Node(NodeError::ConnectTimeout), "9001", "08001", Outage),
+            (Node(NodeError::RolledBack), "1213", "40001", Lost),
+            (Node(NodeError::PinnedConnectionLost), "2013", "57P01", Lost),
+            (Node(NodeError::Fenced), "1290", "25006", Outage),
             (Server, "1213", "40001", Ordinary),
             (Server, "1062", "23505", Ordinary),
             (ReadOnlyWriter, "1290", "25006", Outage),
@@ -240,8 +216,10 @@ mod tests {
             (Server, "1030", "XX001", Outage),
             (ServerLogin, "1045", "57P03", Outage),
             (ServerLogin, "1049", "3D000", Rejected),
-            (Node, "9002", "28P01", Outage),
-            (Node, "9030", "57014", Rejected),
+            (ServerLogin, "3118", "28P01", Outage),
+            (Node(NodeError::TriggersUnchecked), "9001", "55P03", Outage),
+            (Node(NodeError::Canceled), "1317", "57014", Ordinary),
+            (Node(NodeError::WorkloadLimited), "9030", "57014", Rejected),
             (Server, "", "é", Rejected),
         ] {
             assert_eq!(

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use quorumsql_config::rules::RuleOutcome;
 use quorumsql_config::workload::Class;
 use quorumsql_config::{GuardMode, HostgroupId, Pairs, ProtocolConfig, ReplicationPair};
+use quorumsql_errors::{ErrorMessage, NodeError};
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 /// Everything that the route step reads.
@@ -120,6 +121,22 @@ pub enum RouteError {
     },
     /// A `strong` read, while the server of this writer hostgroup may have been replaced.
     UnprovenWriter(HostgroupId),
+}
+
+impl RouteError {
+    /// The error for the client.
+    pub fn error(&self) -> ErrorMessage {
+        let error = match self {
+            Self::Rule(_) | Self::Firewall(_) => NodeError::Forbidden,
+            Self::Guard { .. } => NodeError::RoutingGuard,
+            Self::ReadOnlyTransaction => NodeError::ReadOnlyTransaction,
+            Self::Locked { .. } => NodeError::HostgroupLocked,
+            Self::NoServer { .. } | Self::LocalIndex { .. } | Self::UnprovenWriter(_) => {
+                NodeError::NoRoute
+            }
+        };
+        error.with(self.to_string())
+    }
 }
 
 impl fmt::Display for RouteError {

@@ -14,8 +14,8 @@ pub mod statements;
 use std::future::Future;
 use std::pin::Pin;
 
+use quorumsql_errors::{ErrorMessage, NodeError};
 use quorumsql_wire::mysql::ErrPacket;
-use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{
     DistanceFrom, Effects, StatementClass, StatementFacts, Unsupported, WorkloadClass,
 };
@@ -155,11 +155,11 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The MySQL error code for the client.
-    pub fn code(&self) -> ErrorCode {
-        match self {
-            Self::Index(IndexError::Unavailable(_)) => error_code::UNKNOWN,
-            Self::Index(IndexError::Arguments(_)) | Self::Vector => error_code::WRONG_ARGUMENTS,
+    /// The error for the client.
+    pub fn error(&self) -> ErrorMessage {
+        let error = match self {
+            Self::Index(IndexError::Unavailable(_)) => NodeError::NoVectorIndex,
+            Self::Index(IndexError::Arguments(_)) | Self::Vector => NodeError::WrongArguments,
             Self::Form(_)
             | Self::Rows
             | Self::Filter
@@ -167,8 +167,9 @@ impl Refusal {
             | Self::Written
             | Self::Hidden
             | Self::KeyType
-            | Self::Names => error_code::NOT_SUPPORTED,
-        }
+            | Self::Names => NodeError::NotSupported,
+        };
+        error.with(self.to_string())
     }
 }
 
@@ -180,12 +181,10 @@ pub fn form_error(
     unsupported: Option<Unsupported>,
     error: &ErrPacket,
 ) -> Option<Refusal> {
-    /// A function is missing, or the account may not know whether it is.
-    const NO_FUNCTION: [u16; 3] = [1305, 1370, 1630];
     const DISTANCES: [&str; 2] = ["distance", "vector_distance"];
     const CONVERSIONS: [&str; 2] = ["string_to_vector", "to_vector"];
     let is_distance = |name: &str| DISTANCES.contains(&name);
-    if !NO_FUNCTION.contains(&error.code) || !facts.calls.iter().any(|name| is_distance(name)) {
+    if !error.kind().is_function_hidden() || !facts.calls.iter().any(|name| is_distance(name)) {
         return None;
     }
     let message = error.message.to_ascii_lowercase();

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use quorumsql_config::workload::Class;
+use quorumsql_errors::{ErrorMessage, NodeError};
 use quorumsql_types::HostgroupId;
 
 /// The kind of refusal.
@@ -35,6 +36,17 @@ pub struct Refusal {
 }
 
 impl Refusal {
+    /// The error for the client. On PostgreSQL it avoids SQLSTATE class 53, which client pools treat
+    /// as a broken connection.
+    pub fn error(&self) -> ErrorMessage {
+        let error = if self.is_final() {
+            NodeError::Forbidden
+        } else {
+            NodeError::WorkloadLimited
+        };
+        error.with(self.to_string())
+    }
+
     /// Whether a retry would be refused as well.
     pub fn is_final(&self) -> bool {
         self.cause.verdict == Verdict::Forbidden

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_config::ProbeAccount;
+use quorumsql_errors::{ServerErrorKind, SqlstateClass};
 use quorumsql_io::ticker::micros;
 use quorumsql_positions::proof::Report;
 
@@ -202,17 +203,20 @@ pub(super) async fn idle_until<T>(
 /// Whether retrying is useless: the account cannot log in, or the server does not support or permit
 /// the query.
 fn is_permanent(error: &ConnectError) -> bool {
-    const UNKNOWN_VARIABLE: u16 = 1193;
     match error {
         ConnectError::Server { error, fault } if error.code == 0 => {
             // A writer that has just become a standby answers with SQLSTATE class 55. So does
             // Aurora's writer, for good, unless its `wal_level` is `logical`.
-            let may_pass =
-                error.sqlstate.starts_with(b"55") && !error.message.contains("wal_level");
+            let may_pass = error.sqlstate_class() == SqlstateClass::ObjectState
+                && !error.message.contains("wal_level");
             *fault == Fault::Client && !may_pass
         }
         ConnectError::Server { error, .. } => {
-            error.code == UNKNOWN_VARIABLE || matches!(&error.sqlstate[..2], b"28" | b"42")
+            error.kind() == ServerErrorKind::UnknownVariable
+                || matches!(
+                    error.sqlstate_class(),
+                    SqlstateClass::Authorization | SqlstateClass::SyntaxOrAccess
+                )
         }
         ConnectError::Unusable(_)
         | ConnectError::UnfitPassword(_)

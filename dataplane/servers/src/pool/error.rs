@@ -6,6 +6,7 @@ use std::{fmt, io};
 
 use quorumsql_config::tls::TlsError;
 use quorumsql_config::{HostgroupId, Server};
+use quorumsql_errors::{NodeError, ServerErrorKind, SqlstateClass};
 use quorumsql_observe::stats::LoginFailureKind;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 
@@ -28,28 +29,43 @@ pub struct ServerError {
 }
 
 impl ServerError {
-    /// PostgreSQL reports a failure of LDAP or PAM, as for the tokens of RDS, with the SQLSTATE of
-    /// a missing line in `pg_hba.conf`.
-    fn is_wrong_password(&self) -> bool {
+    /// The meaning of the error's code.
+    #[must_use]
+    pub const fn kind(&self) -> ServerErrorKind {
+        ServerErrorKind::of(self.code, &self.sqlstate)
+    }
+
+    /// The class of the SQLSTATE.
+    #[must_use]
+    pub fn sqlstate_class(&self) -> SqlstateClass {
+        SqlstateClass::of(&self.sqlstate)
+    }
+
+    /// MySQL's error number, or PostgreSQL's SQLSTATE.
+    pub(crate) fn code_text(&self) -> String {
         match self.code {
-            0 => {
-                &self.sqlstate == b"28P01"
-                    || ErrorFields::decode(&self.raw)
-                        .is_ok_and(|it| it.routine == Routine::Password)
-            }
-            code => matches!(code, 1045 | 1698),
+            0 => String::from_utf8_lossy(&self.sqlstate).into(),
+            number => number.to_string(),
+        }
+    }
+
+    fn is_wrong_password(&self) -> bool {
+        match self.kind() {
+            ServerErrorKind::WrongPassword => true,
+            // PostgreSQL reports a failure of LDAP or PAM, as for the tokens of RDS, with the SQLSTATE
+            // of a missing line in `pg_hba.conf`.
+            ServerErrorKind::LoginRejected => ErrorFields::decode(&self.raw)
+                .is_ok_and(|fields| fields.routine == Routine::Password),
+            _ => false,
         }
     }
 
     /// Whether the server has denied the user access: a wrong or expired password, a locked
-    /// account, or a failure of the server's own `init_connect`. PostgreSQL reports SQLSTATE class
-    /// 28, also for an expired role.
+    /// account, or a failure of the server's own `init_connect`.
     #[must_use]
     pub fn is_refusal(&self) -> bool {
-        match self.code {
-            0 => self.sqlstate.starts_with(b"28"),
-            code => matches!(code, 1045 | 1184 | 1698 | 1862 | 3118 | 3955 | 4150 | 4151),
-        }
+        let kind = self.kind();
+        kind.is_login_denied() || kind == ServerErrorKind::ConnectionAborted
     }
 }
 
@@ -124,6 +140,15 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
+    /// The kind of the error, if the server has answered with one.
+    #[must_use]
+    pub const fn server_kind(&self) -> Option<ServerErrorKind> {
+        match self {
+            Self::Server { error, .. } => Some(error.kind()),
+            _ => None,
+        }
+    }
+
     /// The error for a failed `init_connect`, which is the operator's mistake and not the server's.
     pub(crate) fn of_init_connect(reason: &str) -> Self {
         Self::Unusable(format!("init_connect fails: {reason}"))
@@ -162,8 +187,7 @@ impl ConnectError {
     /// database does not count.
     pub(super) fn is_login_refused(&self) -> bool {
         match self {
-            // MySQL's server has blocked this node's host, or has no account for it.
-            Self::Server { error, .. } if matches!(error.code, 1129 | 1130) => true,
+            Self::Server { error, .. } if error.kind().is_host_refused() => true,
             Self::Server { fault, .. } => *fault == Fault::Full || self.is_refusal(),
             Self::Tls(_) | Self::UnknownServer(_) | Self::Unusable(_) => true,
             Self::UnfitPassword(_) | Self::UnreadablePassword(_) | Self::Withheld(_) => true,
@@ -210,7 +234,7 @@ impl ConnectError {
 /// A statement could not get a server connection.
 #[derive(Debug, thiserror::Error)]
 pub enum AcquireError {
-    /// `connect_timeout_server_max` expired (9001/HY000, 08001). The message is ProxySQL's.
+    /// `connect_timeout_server_max` expired. The message is ProxySQL's.
     #[error("Max connect timeout reached while reaching hostgroup {} after {}ms", hostgroup.0, waited.as_millis())]
     Timeout {
         /// The requested hostgroup.
@@ -222,7 +246,7 @@ pub enum AcquireError {
         /// The limit of `pgsql_pools` at which the statement was waiting, if any.
         limit: Option<Box<Scope>>,
     },
-    /// The pool gave up connecting, and has no error from a server to pass on (9002/HY000, 08001).
+    /// The pool gave up connecting, and has no error from a server to pass on.
     #[error("Max connect failure while reaching hostgroup {}", hostgroup.0)]
     Failed {
         /// The requested hostgroup.
@@ -238,6 +262,15 @@ pub enum AcquireError {
 }
 
 impl AcquireError {
+    /// The node's error for a client that does not get a server's refusal passed on.
+    #[must_use]
+    pub const fn node_error(&self) -> NodeError {
+        match self {
+            Self::Timeout { .. } => NodeError::ConnectTimeout,
+            Self::Failed { .. } | Self::Refused(_) => NodeError::ConnectFailed,
+        }
+    }
+
     /// Whether the session's credential does not work, and no other is awaited. The session must
     /// end, so that the application's pool replaces it.
     #[must_use]

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use arc_swap::{ArcSwap, Cache};
 use quorumsql_config::origin::Origin;
 use quorumsql_config::{HostgroupId, Protocol, RuntimeState};
+use quorumsql_errors::{NodeError, Sender};
 use quorumsql_io::random::Random;
 use quorumsql_io::{ChunkPool, Ticker};
-use quorumsql_observe::stats::client_errors::{RefusalCause, Sender};
+use quorumsql_observe::stats::client_errors::RefusalCause;
 use quorumsql_observe::stats::{ErrorSource, ProtocolCells, RowCells, WorkerCells, errors};
 use tokio::sync::Notify;
 
@@ -246,13 +247,12 @@ impl WorkerResources {
     }
 
     /// Counts a connection to the server of `row` that failed without an error from the server.
-    /// `code` is the one that a driver would report.
     #[cold]
-    pub fn note_failure(&self, row: &ServerRow, code: &dyn fmt::Display) {
+    pub fn note_failure(&self, row: &ServerRow, error: NodeError) {
         let source = ErrorSource {
             hostgroup: row.hostgroup(),
             server: row.address().clone(),
-            code: code.to_string(),
+            code: error.code(row.protocol),
         };
         errors::count(
             &mut self.cells.errors[row.protocol.index()].lock().failures,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::{Password, ProbeAccount, Protocol};
+use quorumsql_errors::{ServerErrorKind, SqlstateClass};
 
 use super::database::Database;
 use super::{Catalogs, MAX_ANSWER, errand};
@@ -23,8 +24,6 @@ const RETRY_FULL_AFTER: Duration = Duration::from_secs(2);
 const PICKUP_LIMIT: Duration = Duration::from_secs(1);
 /// How long such a query may take a client's connection.
 const ERRAND_LIMIT: Duration = Duration::from_secs(10);
-/// MySQL's `ER_CON_COUNT_ERROR`.
-const TOO_MANY_CONNECTIONS: u16 = 1040;
 /// How long the monitor stays out of a database that a client is about to drop, rename or copy.
 const VACATED_FOR: Duration = Duration::from_secs(3);
 
@@ -101,14 +100,13 @@ impl Failure {
         !matches!(self, Self::Unreachable(_) | Self::Full(_))
     }
 
-    /// Classifies the error of a query. The numbers are from MySQL's "Server Error Message
-    /// Reference"; PostgreSQL's errors have the number 0.
+    /// Classifies the error of a query.
     pub(super) fn of_query(error: &ServerError) -> Self {
         let text = error.message.clone();
-        match (error.code, &error.sqlstate) {
-            (0, b"42501") | (1044 | 1142 | 1143 | 1227 | 1370, _) => Self::NotGranted(text),
+        match error.kind() {
+            kind if kind.is_privilege_missing() => Self::NotGranted(text),
             // The account has used up its queries of this hour, or its password has expired.
-            (1226 | 1820, _) => Self::Denied(text),
+            ServerErrorKind::UserLimit | ServerErrorKind::MustChangePassword => Self::Denied(text),
             _ => Self::Failed(text),
         }
     }
@@ -416,7 +414,9 @@ impl<'a> Accounts<'a> {
             known.no_room = Some(NoRoom {
                 at: Instant::now(),
                 failure: failure.clone(),
-                is_of_server: error.code == TOO_MANY_CONNECTIONS,
+                // PostgreSQL has the same error for the limit of a role or a database.
+                is_of_server: error.code != 0
+                    && error.kind() == ServerErrorKind::TooManyConnections,
             });
         }
         failure
@@ -438,9 +438,13 @@ fn may_concern_account(error: &ConnectError) -> bool {
 
 /// Whether an error says that the connection is lost or killed, or that the server shuts down.
 fn ends_connection(error: &ServerError) -> bool {
-    /// MariaDB's `ER_CONNECTION_KILLED`.
-    const KILLED: u16 = 1927;
-    error.code == KILLED || error.sqlstate.starts_with(b"08") || error.sqlstate.starts_with(b"57P")
+    let kind = error.kind();
+    kind.is_unavailable()
+        || matches!(
+            kind,
+            ServerErrorKind::DatabaseDropped | ServerErrorKind::IdleSessionTimeout
+        )
+        || error.sqlstate_class() == SqlstateClass::Connection
 }
 
 /// Overrides the account's own settings, so that they do not affect the catalog queries. Errors are

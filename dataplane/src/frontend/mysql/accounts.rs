@@ -2,9 +2,9 @@
 
 use quorumsql_config::mapping::Mapping;
 use quorumsql_config::{Password, ProtocolConfig, User};
+use quorumsql_errors::NodeError;
 use quorumsql_servers::backend::mysql::ServerLogin;
 use quorumsql_wire::mysql::auth::{StoredPassword, native_stage1};
-use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, Proof, ServerAuth};
 
 use super::MysqlCore;
@@ -68,7 +68,7 @@ impl LoginWire<'_> {
             (user.password_ref.as_ref()).filter(|_| password == user.password.as_bytes());
         let mapping = match side.mapping(&user.name, "") {
             Ok(mapping) => mapping.proved(&stage1, reference, self.ctx.logins.secret.bytes()),
-            Err(error) => return self.refuse(error_code::ACCESS_DENIED, &error.to_string()),
+            Err(error) => return self.refuse(NodeError::LoginRefused.with(error.to_string())),
         };
         if let Err(error) = self.ctx.logins.check_backend(self.link, &mapping) {
             return self.refuse_unchecked(error);
@@ -95,7 +95,7 @@ impl LoginWire<'_> {
                 let text = format!(
                     "the password of backend_user \"{name}\" is stored as a hash, with which no server can be logged in to"
                 );
-                self.refuse(error_code::ACCESS_DENIED, &text)
+                self.refuse(NodeError::LoginRefused.with(text))
             }
         }
     }

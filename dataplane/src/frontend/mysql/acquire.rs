@@ -8,6 +8,7 @@ use std::pin::pin;
 
 use quorumsql_config::Protocol;
 use quorumsql_config::rules::Multiplex;
+use quorumsql_errors::NodeError;
 use quorumsql_observe::logs;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_policy::workload::Entry;
@@ -17,12 +18,11 @@ use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql};
 use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::pins::mysql::InsertId;
 use quorumsql_servers::pool::{self, Dialect as _, PooledConnection};
-use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, ScanOptions, reads_earlier_insert_id};
 
 use super::connection::{number, reset};
 use super::execute::prepare_again;
-use super::lost::{LOST, LossCause};
+use super::lost::LossCause;
 use super::request::{Request, ServerCommand};
 use super::{MysqlCore, MysqlSession};
 use crate::frontend::drive::Next;
@@ -195,7 +195,7 @@ impl MysqlSession {
         if !request.on_held && self.held.is_some() {
             // Only a soft reason kept the held connection, and this request goes elsewhere.
             if Box::pin(self.give_back_held()).await == Next::End {
-                let _ = self.fail(request, error_code::SERVER_LOST, LOST);
+                let _ = self.fail(request, NodeError::PinnedConnectionLost);
                 return Next::End;
             }
             at_hand = self.core.take_from_hold(&self.entry, &request);

@@ -3,7 +3,6 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_policy::workload::{Entry, Refusal, SessionHolds};
-use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::sql::{Effects, ISOLATION};
 
 use super::request::Request;
@@ -53,13 +52,8 @@ impl MysqlSession {
 
     #[cold]
     pub(super) fn refuse_limited(&mut self, mut request: Request, refusal: &Refusal) -> Next {
-        let code = if refusal.is_final() {
-            error_code::NOT_ALLOWED
-        } else {
-            error_code::WORKLOAD_LIMITED
-        };
         request.count_unsent(self.log());
-        self.fail(request, code, refusal.to_string())
+        self.fail(request, refusal.error())
     }
 }
 

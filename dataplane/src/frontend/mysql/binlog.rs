@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use quorumsql_config::HostgroupId;
+use quorumsql_errors::NodeError;
 use quorumsql_servers::backend::mysql::align::AlignError;
 use quorumsql_servers::backend::mysql::{Mysql, ServerLogin};
 use quorumsql_servers::pins::Pin;
@@ -12,11 +13,10 @@ use quorumsql_servers::pool::{AcquireError, ConnectionRequest, DEDICATED, Pooled
 use quorumsql_wire::mysql::binlog::{Dump, REGISTER_REPLICA};
 use quorumsql_wire::mysql::packet::HEADER_LEN;
 use quorumsql_wire::mysql::scanner::ResponseKind;
-use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter, error_code};
+use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter};
 
 use super::MysqlSession;
-use super::fast_forward::code_of;
-use super::lost::LOST;
+use super::fast_forward::error_of;
 use super::packet::CommandPacket;
 use crate::frontend::drive::Next;
 use crate::frontend::tunnel::ending::{self, Activity, Ending};
@@ -40,7 +40,7 @@ impl MysqlSession {
         {
             let (host, text) = (self.link.peer_addr().host(), refusal.to_string());
             self.core.ctx.logins.refusals.log(&host, &text);
-            return self.reply().error(sequence, code_of(&refusal), text);
+            return self.reply().error(sequence, error_of(&refusal));
         }
         let mut server = match self.held.take() {
             Some(held) => held,
@@ -85,18 +85,14 @@ impl MysqlSession {
             Ok(Ok(server)) => return Ok(server),
             Ok(Err(AlignError::Refused(error))) => self.reply().payload(sequence, &error),
             Ok(Err(AlignError::Broken(_))) => {
-                self.reply().error(sequence, error_code::SERVER_LOST, LOST)
+                self.reply().error(sequence, NodeError::ConnectionLost)
             }
             Err(NoConnection::Unavailable(AcquireError::Refused(error))) => {
                 self.reply().payload(sequence, &error.raw)
             }
             Err(NoConnection::Unavailable(error)) => {
-                let code = match error {
-                    AcquireError::Timeout { .. } => error_code::CONNECT_TIMEOUT,
-                    _ => error_code::CONNECT_FAILURE,
-                };
-                self.reply()
-                    .error(sequence, code, format!("{error} ({})", error.cause()))
+                let text = format!("{error} ({})", error.cause());
+                self.reply().error(sequence, error.node_error().with(text))
             }
             Err(NoConnection::Interrupted(_)) => Next::End,
         })
@@ -115,7 +111,7 @@ impl MysqlSession {
         let Ok(Ok(answer)) = answer else {
             let _told = self
                 .reply()
-                .error(request.sequence, error_code::SERVER_LOST, LOST);
+                .error(request.sequence, NodeError::ConnectionLost);
             return Next::End;
         };
         self.state.affinity.note_hidden_state(Pin::Replica);
@@ -207,10 +203,7 @@ impl Stream for BinlogStream {
     }
 
     fn farewell(&self, ending: &Ending) -> Vec<u8> {
-        let (error, mut bytes) = (
-            ErrPacket::new(code_of(ending), ending.to_string()),
-            Vec::new(),
-        );
+        let (error, mut bytes) = (ErrPacket::new(error_of(ending)), Vec::new());
         PacketWriter::new(&mut bytes, self.dump.next_sequence()).packet(|out| error.encode(out));
         bytes
     }

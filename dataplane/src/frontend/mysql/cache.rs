@@ -1,7 +1,7 @@
 //! The cache step: builds the key of a MySQL statement and decides which responses may be cached.
 
+use quorumsql_errors::{NodeError, ServerErrorKind};
 use quorumsql_policy::cache::{CacheKey, CachePolicy, Timeout, TimeoutKind};
-use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::{Capabilities, Status};
@@ -11,20 +11,14 @@ use super::MysqlCore;
 use super::execute::put_execute;
 use super::request::{Request, ServerCommand};
 use crate::session::mysql::state::SessionState;
-use crate::session::parts::{Cache, QUERY_TIMEOUT};
+use crate::session::parts::Cache;
 
 /// The error for a request that has exceeded a time limit.
-pub(super) fn timeout_error(kind: TimeoutKind) -> (ErrorCode, &'static str) {
+pub(super) const fn timeout_error(kind: TimeoutKind) -> NodeError {
     match kind {
-        TimeoutKind::Mysql => (
-            error_code::MAX_EXECUTION_TIME,
-            "Query execution was interrupted, maximum statement execution time exceeded",
-        ),
-        TimeoutKind::Mariadb => (
-            error_code::MAX_STATEMENT_TIME,
-            "Query execution was interrupted (max_statement_time exceeded)",
-        ),
-        TimeoutKind::Node | TimeoutKind::Pgsql => (error_code::QUERY_TIMEOUT, QUERY_TIMEOUT),
+        TimeoutKind::Mysql => NodeError::StatementTimeout,
+        TimeoutKind::Mariadb => NodeError::MariadbStatementTimeout,
+        TimeoutKind::Node | TimeoutKind::Pgsql => NodeError::QueryTimeout,
     }
 }
 
@@ -124,18 +118,15 @@ impl SessionState {
         cache: &mut Cache,
         answer: &ServerResponse,
     ) {
-        let is = |known: ErrorCode| {
-            answer
-                .error
-                .as_ref()
-                .is_some_and(|error| error.code == known.code)
-        };
-        if is(error_code::INTERRUPTED) {
-            return cache.abandon();
-        } else if is(error_code::MAX_EXECUTION_TIME) {
-            return cache.on_server_timeout(TimeoutKind::Mysql);
-        } else if is(error_code::MAX_STATEMENT_TIME) {
-            return cache.on_server_timeout(TimeoutKind::Mariadb);
+        match answer.error.as_ref().map(|error| error.kind()) {
+            Some(ServerErrorKind::Interrupted) => return cache.abandon(),
+            Some(ServerErrorKind::MaxExecutionTime) => {
+                return cache.on_server_timeout(TimeoutKind::Mysql);
+            }
+            Some(ServerErrorKind::MaxStatementTime) => {
+                return cache.on_server_timeout(TimeoutKind::Mariadb);
+            }
+            _ => {}
         }
         cache.store(core.scope(), |bytes, policy| {
             let has_changed = |status: Status| status.contains(Status::SESSION_STATE_CHANGED);

@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use quorumsql_config::{MAX_PACKET, Protocol};
+use quorumsql_errors::NodeError;
 use quorumsql_observe::logs::AuditEvent;
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::STATE_LOST;
 use quorumsql_wire::mysql::command::has_no_response;
-use quorumsql_wire::mysql::{Command, WireError, binlog, error_code};
+use quorumsql_wire::mysql::{Command, WireError, binlog};
 use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, StatementFacts};
 
 use super::mapping::runs_in_ending_session;
@@ -53,11 +53,7 @@ impl MysqlSession {
 
     /// Refuses a packet that is too large and, like a server, ends the session.
     fn refuse_packet(&mut self) -> Next {
-        let _ = self.reply().error(
-            1,
-            error_code::PACKET_TOO_LARGE,
-            "Got a packet bigger than 'max_allowed_packet' bytes",
-        );
+        let _ = self.reply().error(1, NodeError::PacketTooLarge);
         self.end()
     }
 
@@ -65,8 +61,9 @@ impl MysqlSession {
         self.entry.forget_kill_query();
         if self.core.hold.is_active() {
             if !runs_in_ending_session(&packet) && self.core.hold.has_lost_state() {
-                let code = error_code::SERVER_SHUTDOWN;
-                let _told = self.reply().error(packet.sequence, code, STATE_LOST);
+                let _told = self
+                    .reply()
+                    .error(packet.sequence, NodeError::TriggerStateLost);
                 return self.end();
             }
             self.follow_verdict();
@@ -86,11 +83,7 @@ impl MysqlSession {
             {
                 return Next::Wait;
             }
-            return self.reply().error(
-                sequence,
-                error_code::MALFORMED_PACKET,
-                "Malformed communication packet",
-            );
+            return self.reply().error(sequence, NodeError::Malformed);
         };
         match command {
             Command::Query(_) => self.on_statement(packet, ServerCommand::Query, None, config),
@@ -120,11 +113,9 @@ impl MysqlSession {
                     .core
                     .pass_firewall(&config, &[b"COM_FIELD_LIST ", table].concat())
                 {
-                    return self.reply().error(
-                        sequence,
-                        error_code::NOT_ALLOWED,
-                        refusal.to_string(),
-                    );
+                    return self
+                        .reply()
+                        .error(sequence, NodeError::Forbidden.with(refusal.to_string()));
                 }
                 let facts = StatementFacts {
                     class: StatementClass::Neutral,
@@ -175,10 +166,9 @@ impl MysqlSession {
                     sequence,
                     rest: None,
                 }),
-                Err(refusal) => {
-                    self.reply()
-                        .error(sequence, error_code::NOT_ALLOWED, refusal.to_string())
-                }
+                Err(refusal) => self
+                    .reply()
+                    .error(sequence, NodeError::Forbidden.with(refusal.to_string())),
             },
             Command::Other(binlog::DUMP | binlog::DUMP_GTID | binlog::REGISTER_REPLICA)
                 if !self.entry.is_private.get() =>
@@ -188,8 +178,7 @@ impl MysqlSession {
             // A server gives the same error for an unknown option.
             Command::SetOption(_) => self.reply().error(
                 packet.sequence,
-                error_code::UNKNOWN_COMMAND,
-                "Unknown command",
+                NodeError::UnknownCommand.with("Unknown command"),
             ),
             Command::Other(_) => self.reply().refuse_command(&packet),
         }
@@ -205,18 +194,18 @@ impl MysqlSession {
             let text = "quorumsql does not support COM_REFRESH with REFRESH_MASTER or REFRESH_SLAVE: use the RESET statement";
             return self
                 .reply()
-                .error(sequence, error_code::NOT_SUPPORTED, text);
+                .error(sequence, NodeError::NotSupported.with(text));
         }
         if let Err(refusal) = self.core.pass_firewall(config, b"COM_REFRESH") {
             return self
                 .reply()
-                .error(sequence, error_code::NOT_ALLOWED, refusal.to_string());
+                .error(sequence, NodeError::Forbidden.with(refusal.to_string()));
         }
         // An OK would tell the client that the lost transaction is committed.
         if let Some(text) = self.state.lost_transaction.take() {
             return self
                 .reply()
-                .error(sequence, error_code::DEADLOCK, String::from(text));
+                .error(sequence, NodeError::RolledBack.with(text));
         }
         self.run_without_rules(packet, ServerCommand::Query, StatementFacts::new())
     }
@@ -228,9 +217,9 @@ impl MysqlSession {
         // Report a lost transaction here. A server's response would say that no transaction is
         // open, and MariaDB's drivers would then skip their COMMIT.
         if let Some(text) = self.state.lost_transaction.take() {
-            let _told =
-                self.reply()
-                    .error(packet.sequence, error_code::DEADLOCK, String::from(text));
+            let _told = self
+                .reply()
+                .error(packet.sequence, NodeError::RolledBack.with(text));
             return Next::End;
         }
         if self.identity.is_locked_out(&self.core.origin, &schema) {

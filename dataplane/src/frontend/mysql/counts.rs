@@ -3,6 +3,7 @@
 //! The value is computed where the statement and its response decide it. Otherwise the connection
 //! is asked before it leaves the session, provided that its value cannot be another client's.
 
+use quorumsql_errors::SqlstateClass;
 use quorumsql_servers::backend::mysql::Product;
 use quorumsql_servers::pins::mysql::SelectCount;
 use quorumsql_wire::mysql::scanner::ServerResponse;
@@ -102,8 +103,9 @@ fn effect(product: Product, request: &Request, answer: &ServerResponse) -> Found
         return effect;
     };
     // A syntax error, an unknown name or a missing privilege stops a statement before it runs.
-    let has_not_run =
-        error.sqlstate.starts_with(b"42") && statements == 1 && of_text != FoundRows::Indirect;
+    let has_not_run = error.sqlstate_class() == SqlstateClass::SyntaxOrAccess
+        && statements == 1
+        && of_text != FoundRows::Indirect;
     if has_not_run || effect == FoundRows::Unchanged {
         FoundRows::Unchanged
     } else {

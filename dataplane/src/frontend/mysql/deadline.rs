@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use quorumsql_errors::NodeError;
 use quorumsql_io::TICK;
 use quorumsql_servers::pins::Pin;
-use quorumsql_wire::mysql::error_code;
 
-use super::fast_forward::{code_of, reason_to_end};
+use super::fast_forward::{error_of, reason_to_end};
 use super::kill::KillTarget;
 use super::lost::LossCause;
 use super::relay::KILLS;
@@ -164,8 +164,7 @@ impl MysqlSession {
     /// leaves the application unsure whether its write has committed.
     #[cold]
     pub(super) fn end_for_shutdown(&mut self) -> Next {
-        let message = "Server shutdown in progress";
-        let _ = self.reply().error(1, error_code::SERVER_SHUTDOWN, message);
+        let _ = self.reply().error(1, NodeError::Shutdown);
         self.end()
     }
 
@@ -186,9 +185,7 @@ impl MysqlSession {
             client = %self.link.peer_addr(),
             "Fast forward connection ends: {ending}"
         );
-        let _told = self
-            .reply()
-            .error(sequence, code_of(ending), ending.to_string());
+        let _told = self.reply().error(sequence, error_of(ending));
         self.end()
     }
 }

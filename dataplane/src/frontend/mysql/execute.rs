@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_errors::{NodeError, ServerErrorKind};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::rewrite;
 use quorumsql_servers::backend::mysql::Backend;
@@ -15,7 +16,6 @@ use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::bulk::{self, BulkBody};
 use quorumsql_wire::mysql::column::kind;
 use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::mysql::params::{ExecuteBody, Value};
 use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter, WireError};
@@ -29,12 +29,6 @@ use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
 use crate::session::mysql::statements::{ClientStatement, LongData};
 use crate::worker::session::SessionEntry;
-
-/// `ER_STMT_HAS_NO_OPEN_CURSOR`.
-const NO_OPEN_CURSOR: ErrorCode = ErrorCode {
-    code: 1421,
-    sqlstate: *b"HY000",
-};
 
 /// The most bytes of long data in one packet to a server. A packet above the server's
 /// `max_allowed_packet` would end the connection.
@@ -54,10 +48,9 @@ impl MysqlSession {
             sql.len() + facts.original_len(),
             max_packet(&self.core.ctx, &config),
         ) else {
-            let text = "Can't create more than max_prepared_stmt_count statements in this session";
             return self
                 .reply()
-                .error(packet.sequence, error_code::MAX_PREPARED, text);
+                .error(packet.sequence, NodeError::TooManyStatements);
         };
         let settings = &self.state.settings;
         let text = self.worker.texts.borrow_mut().intern(StatementText::new(
@@ -94,13 +87,15 @@ impl MysqlSession {
         }
         let facts = Rc::clone(&statement.scanned);
         let next = match checked {
-            Ok(types_follow) => self.on_statement(
+            Some(types_follow) => self.on_statement(
                 packet,
                 ServerCommand::Execute { id, types_follow },
                 Some(facts),
                 config,
             ),
-            Err((code, text)) => self.reply().error(packet.sequence, code, text),
+            None => self
+                .reply()
+                .error(packet.sequence, NodeError::WrongArguments),
         };
         if next == Next::Wait && self.is_idle() {
             self.state.long_data.forget(id);
@@ -120,8 +115,7 @@ impl MysqlSession {
         else {
             return self.reply().error(
                 packet.sequence,
-                NO_OPEN_CURSOR,
-                format!("The statement ({id}) has no open cursor."),
+                NodeError::NoOpenCursor.with(format!("The statement ({id}) has no open cursor.")),
             );
         };
         packet.set_statement(cursor);
@@ -254,7 +248,8 @@ async fn prepare_here(server: &mut Backend, text: &StatementText) -> Result<u32,
     let payload = [&[byte::STMT_PREPARE], &*text.sql].concat();
     let mut answered = server.call(ResponseKind::Prepare, &payload).await?;
     if let Err(error) = &answered
-        && ErrPacket::decode(error).is_ok_and(|error| error.code == error_code::MAX_PREPARED.code)
+        && ErrPacket::decode(error)
+            .is_ok_and(|error| error.kind() == ServerErrorKind::TooManyStatements)
     {
         let spare = server.state.prepared.take_all();
         server.close_statements(spare);
@@ -269,22 +264,16 @@ async fn prepare_here(server: &mut Backend, text: &StatementText) -> Result<u32,
 }
 
 /// Validates an execution before anything is sent, and remembers its parameter types. Returns
-/// whether the packet can be forwarded without adding types.
+/// whether the packet can be forwarded without adding types, or `None` if it is malformed.
 fn check_execute(
     packet: &CommandPacket,
     statement: &mut ClientStatement,
     long_data: &LongData,
-) -> Result<bool, (ErrorCode, String)> {
-    let wrong = || {
-        (
-            error_code::WRONG_ARGUMENTS,
-            "Incorrect arguments to mysqld_stmt_execute".to_owned(),
-        )
-    };
+) -> Option<bool> {
     let Ok(Command::Execute { body, .. }) = Command::decode(packet.payload()) else {
-        return check_bulk(packet, statement, long_data).ok_or_else(wrong);
+        return check_bulk(packet, statement, long_data);
     };
-    let body = ExecuteBody::decode(body, statement.parameters).map_err(|_| wrong())?;
+    let body = ExecuteBody::decode(body, statement.parameters).ok()?;
     if let Some(types) = body.types {
         statement.types.clear();
         statement.types.extend_from_slice(types);
@@ -292,7 +281,7 @@ fn check_execute(
     if statement.types.len() != 2 * usize::from(statement.parameters) {
         // The types may be missing if all parameters are NULL, as Connector/J sends them.
         if !(0..usize::from(statement.parameters)).all(|index| body.is_null(index)) {
-            return Err(wrong());
+            return None;
         }
         statement.types = [kind::NULL, 0].repeat(usize::from(statement.parameters));
     }
@@ -302,8 +291,8 @@ fn check_execute(
         |index| long_data.get(id, index),
         &mut statement.bound.kinds,
     )
-    .map_err(|_| wrong())?;
-    Ok(statement.parameters == 0 || body.types.is_some())
+    .ok()?;
+    Some(statement.parameters == 0 || body.types.is_some())
 }
 
 /// Like [`check_execute`], for a bulk execution, which allows no long data.

@@ -5,20 +5,21 @@
 //! and must not reach the server, and only by following the answers can the proxy tell a command
 //! from the bytes of a file.
 
-use quorumsql_wire::mysql::error_code::{self, ErrorCode};
+use quorumsql_errors::{ErrorMessage, NodeError};
 
 use super::MysqlSession;
 use crate::frontend::tunnel::ending::{self, Activity, Ending};
 
-/// The error code for an ending. Drivers and replicas reconnect after 1053.
-pub(super) const fn code_of(ending: &Ending) -> ErrorCode {
-    match ending {
-        Ending::Protected => error_code::NOT_ALLOWED,
-        Ending::ServerLost(_) => error_code::SERVER_LOST,
-        Ending::Killed => error_code::INTERRUPTED,
-        Ending::Protocol(_) => error_code::UNKNOWN_COMMAND,
-        _ => error_code::SERVER_SHUTDOWN,
-    }
+/// The error for an ending. Drivers and replicas reconnect after 1053.
+pub(super) fn error_of(ending: &Ending) -> ErrorMessage {
+    let error = match ending {
+        Ending::Protected => NodeError::Forbidden,
+        Ending::ServerLost(_) => NodeError::ConnectionLost,
+        Ending::Killed => NodeError::DedicatedKilled,
+        Ending::Protocol(_) => NodeError::UnknownCommand,
+        _ => NodeError::MustReconnect,
+    };
+    error.with(ending.to_string())
 }
 
 /// Why a `fast_forward` session must end, if it must. Returns `None` while a statement is running,

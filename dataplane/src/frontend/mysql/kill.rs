@@ -15,9 +15,6 @@ use crate::session::parts::{CommitWatch, ServerAccount};
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 
-/// MariaDB's `ER_CONNECTION_KILLED`, which it also sends when it shuts down.
-pub(super) const CONNECTION_KILLED: u16 = 1927;
-
 /// The target of a KILL on a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum KillTarget {

@@ -3,13 +3,12 @@
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
+use quorumsql_errors::NodeError;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_policy::cache::CachedResult;
 use quorumsql_policy::pipeline::Action;
-use quorumsql_policy::pipeline::route::RouteError;
 use quorumsql_wire::mysql::column::Column;
-use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{
     Effects, FoundRows, MysqlCommand, MysqlSet, SessionValue, StatementFacts,
 };
@@ -20,7 +19,7 @@ use super::reply::{RowFormat, number};
 use super::request::{Request, ServerCommand};
 use super::sender::LocalAnswer;
 use super::show::{internal_session, tls_status};
-use super::{MysqlSession, Task, upload};
+use super::{MysqlSession, Task};
 use crate::frontend::drive::Next;
 use crate::session::parts::{CacheLookup, Wait};
 use crate::worker::inspect::Inspect as _;
@@ -38,10 +37,12 @@ impl MysqlSession {
     ) -> Next {
         let sequence = packet.sequence;
         let lost = self.state.lost_transaction.take_if(|_| command.runs());
-        let (code, text) = match action {
+        let error = match action {
             Action::Local(LocalAnswer::TransactionLost) => {
                 let text = String::from(lost.unwrap_or_default());
-                let next = self.reply().error(sequence, error_code::DEADLOCK, text);
+                let next = self
+                    .reply()
+                    .error(sequence, NodeError::RolledBack.with(text));
                 // Statements sent after a BEGIN or USE must not run without it.
                 return if facts.sets_context() {
                     Next::End
@@ -52,18 +53,15 @@ impl MysqlSession {
             Action::Local(LocalAnswer::Result) => return self.answer_here(facts, command, packet),
             Action::Local(LocalAnswer::Ended(why)) => return self.end_fast_forward(&why, sequence),
             Action::Answer(text) => return self.reply().ok(sequence, &text),
-            Action::Refuse(refusal) => (error_of(&refusal), refusal.to_string()),
-            Action::Run(_) if !facts.effects.contains(Effects::KILLS) => (
-                error_code::UNSUPPORTED_LOCAL_INFILE,
-                upload::DISABLED.into(),
-            ),
+            Action::Refuse(refusal) => refusal.error(),
+            Action::Run(_) if !facts.effects.contains(Effects::KILLS) => {
+                NodeError::LocalInfileDisabled.into()
+            }
             // Clients know the proxy's session ids, which mean other connections on a server.
-            Action::Run(_) => (
-                error_code::NOT_SUPPORTED,
-                "KILL needs a plain number, and must be first in its text".into(),
-            ),
+            Action::Run(_) => NodeError::NotSupported
+                .with("KILL needs a plain number, and must be first in its text"),
         };
-        self.reply().error(sequence, code, text)
+        self.reply().error(sequence, error)
     }
 
     /// Answers a statement for which `Sender::can_answer` holds.
@@ -168,10 +166,7 @@ impl MysqlSession {
                 CacheLookup::Miss => return Continue(request),
                 CacheLookup::Hit(result) => self.send_cached(&request, &result),
                 CacheLookup::Wait => self.start_dialogue(Task::Wait(request, Wait::CachedResult)),
-                CacheLookup::TimedOut(kind) => {
-                    let (code, text) = timeout_error(kind);
-                    self.fail(request, code, text)
-                }
+                CacheLookup::TimedOut(kind) => self.fail(request, timeout_error(kind)),
             },
         )
     }
@@ -213,19 +208,16 @@ impl MysqlSession {
             Err(ambiguous) => {
                 return self.reply().error(
                     sequence,
-                    error_code::NOT_SUPPORTED,
-                    ambiguous.to_string(),
+                    NodeError::NotSupported.with(ambiguous.to_string()),
                 );
             }
         };
         match outcome {
             KillOutcome::Killed => match rest {
                 None => self.reply().ok(sequence, ""),
-                Some(_) if session == self.entry.id() => self.reply().error(
-                    sequence,
-                    error_code::INTERRUPTED,
-                    "Query execution was interrupted",
-                ),
+                Some(_) if session == self.entry.id() => {
+                    self.reply().error(sequence, NodeError::Canceled)
+                }
                 Some(rest) => {
                     self.reply().ok_before_more(sequence);
                     self.begin_command(rest, self.core.ctx.config())
@@ -233,27 +225,12 @@ impl MysqlSession {
             },
             KillOutcome::Denied => self.reply().error(
                 sequence,
-                error_code::KILL_DENIED,
-                format!("You are not owner of thread {id}"),
+                NodeError::KillDenied.with(format!("You are not owner of thread {id}")),
             ),
             KillOutcome::NoSession => self.reply().error(
                 sequence,
-                error_code::NO_SUCH_THREAD,
-                format!("Unknown thread id: {id}"),
+                NodeError::UnknownSession.with(format!("Unknown thread id: {id}")),
             ),
         }
-    }
-}
-
-fn error_of(refusal: &RouteError) -> ErrorCode {
-    match refusal {
-        RouteError::Rule(_) | RouteError::Firewall(_) | RouteError::Guard { .. } => {
-            error_code::NOT_ALLOWED
-        }
-        RouteError::ReadOnlyTransaction => error_code::READ_ONLY_TRANSACTION,
-        RouteError::Locked { .. } => error_code::LOCKED,
-        RouteError::NoServer { .. }
-        | RouteError::LocalIndex { .. }
-        | RouteError::UnprovenWriter(_) => error_code::CONNECT_TIMEOUT,
     }
 }

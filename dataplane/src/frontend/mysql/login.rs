@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorumsql_config::mapping::Mapping;
 use quorumsql_config::{Protocol, User, Variables};
+use quorumsql_errors::NodeError;
 use quorumsql_observe::logs::AuditEvent;
 use quorumsql_servers::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
 use quorumsql_servers::compression;
@@ -16,7 +17,7 @@ use quorumsql_wire::mysql::handshake::{
     CACHING_SHA2, Greeting, HandshakeResponse, NATIVE, Scramble, SslRequest, new_scramble,
 };
 use quorumsql_wire::mysql::server_auth::{FirstReply, Proof};
-use quorumsql_wire::mysql::{Capabilities, OkPacket, Status, error_code};
+use quorumsql_wire::mysql::{Capabilities, OkPacket, Status};
 
 use super::greeting::{ServerProfile, profile};
 use super::proof::{Attempt, LoginWire};
@@ -72,11 +73,11 @@ impl PendingLogin<MysqlWorker> {
             payload = wire.read().await?;
         }
         let Ok(mut response) = HandshakeResponse::decode(&payload) else {
-            return wire.refuse(error_code::HANDSHAKE, "Bad handshake");
+            return wire.refuse(NodeError::BadHandshake);
         };
         wire.attempt.asks_for(response.user, response.schema);
         if let Some(text) = compression_refusal(response.capabilities, profile.capabilities) {
-            return wire.refuse(error_code::NOT_SUPPORTED, text);
+            return wire.refuse(NodeError::NotSupported.with(text));
         }
         response.capabilities = response.capabilities & profile.capabilities;
         if response.charset == 0 {
@@ -103,7 +104,7 @@ impl PendingLogin<MysqlWorker> {
             .client(Protocol::Mysql, variables.max_connections)
         else {
             self.ctx.stats(Protocol::Mysql).denied_limit.add(1);
-            return wire.refuse(error_code::CON_COUNT, "Too many connections");
+            return wire.refuse(NodeError::TooManyConnections);
         };
         let identity = MysqlIdentity {
             _permit: place,
@@ -112,7 +113,7 @@ impl PendingLogin<MysqlWorker> {
             scramble,
         };
         if let Some(text) = super::users::schema_refusal(&identity.user, response.schema) {
-            return wire.refuse(error_code::SCHEMA_DENIED, &text);
+            return wire.refuse(NodeError::SchemaLocked.with(text));
         }
 
         let (mapping, login) = wire.map(&config.mysql, &identity.user, proof)?;
@@ -151,7 +152,7 @@ impl PendingLogin<MysqlWorker> {
         let shared = self.ctx.shared();
         let target = match shared.targets.get(Protocol::Mysql, id) {
             Ok(target) => target,
-            Err(text) => return wire.refuse(error_code::ACCESS_DENIED, &text),
+            Err(text) => return wire.refuse(NodeError::LoginRefused.with(text)),
         };
         let max = config.variables(Protocol::Mysql).max_connections;
         let places = shared
@@ -163,7 +164,7 @@ impl PendingLogin<MysqlWorker> {
                     .user(Protocol::Mysql, &target.limit_name(), u32::MAX),
             );
         let Some((_permit, user_permit)) = places else {
-            return wire.refuse(error_code::CON_COUNT, "Too many connections");
+            return wire.refuse(NodeError::TooManyConnections);
         };
         let identity = MysqlIdentity {
             _permit,

@@ -1,19 +1,18 @@
 //! Error handling for requests that get no server connection or lose theirs.
 
 use quorumsql_config::Server;
-use quorumsql_observe::stats::client_errors::Sender;
+use quorumsql_errors::{ErrorMessage, NodeError, Sender, ServerErrorKind};
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_servers::pool::{AcquireError, Dialect as _, PooledConnection, ROLLED_BACK};
-use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::mysql::{ResponseScanner, WireError};
 use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, Transaction};
 
 use super::cache::timeout_error;
-use super::kill::{CONNECTION_KILLED, KillTarget};
+use super::kill::KillTarget;
 use super::relay::RunningRequest;
 use super::request::{Request, ServerCommand};
 use super::retry::Remedy;
@@ -21,9 +20,6 @@ use super::{MysqlSession, Phase, RESET_LIMIT, Task};
 use crate::frontend::drive::Next;
 use crate::session::parts::{EndCause, Loss, LossOutcome, LostRequest, Stake, note_loss};
 use crate::worker::session::{Interruption, NoConnection, Signal};
-
-pub(super) const LOST: &str = "Lost connection to MySQL server during query";
-pub(super) const INTERRUPTED: &str = "Query execution was interrupted";
 
 /// The reason why a request cannot finish on its connection. The connection is discarded.
 #[derive(Debug)]
@@ -130,14 +126,9 @@ impl MysqlSession {
     /// Fails a request that no server has seen. The session goes on, unless the request had to
     /// succeed.
     #[cold]
-    pub(super) fn fail(
-        &mut self,
-        request: Request,
-        code: ErrorCode,
-        text: impl Into<String>,
-    ) -> Next {
+    pub(super) fn fail(&mut self, request: Request, error: impl Into<ErrorMessage>) -> Next {
         self.fail_by(request, |session, sequence| {
-            session.reply().error(sequence, code, text)
+            session.reply().error(sequence, error)
         })
     }
 
@@ -175,7 +166,7 @@ impl MysqlSession {
         let error = match reason {
             NoConnection::Unavailable(error) => error,
             NoConnection::Interrupted(Interruption::Signal(Signal::KillQuery)) => {
-                return self.fail(request, error_code::INTERRUPTED, INTERRUPTED);
+                return self.fail(request, NodeError::Canceled);
             }
             NoConnection::Interrupted(_) => return Next::End,
         };
@@ -187,22 +178,22 @@ impl MysqlSession {
         // outcome.
         let is_lost_read = !request.attempts.is_first() && request.traits.only_reads();
         let next = self.fail_by(request, |client, sequence| match error {
-            _ if is_lost_read => client
-                .reply()
-                .error(sequence, error_code::SERVER_LOST, LOST),
+            _ if is_lost_read => client.reply().error(sequence, NodeError::ConnectionLost),
             AcquireError::Refused(refused) => {
                 (client.reply()).payload_of(Sender::ServerLogin, sequence, &refused.raw)
             }
-            AcquireError::Timeout { ref cause, .. } => client.reply().error(
-                sequence,
-                error_code::CONNECT_TIMEOUT,
-                format!("{error} ({cause}){cure}"),
-            ),
-            AcquireError::Failed { ref cause, .. } => client.reply().error(
-                sequence,
-                error_code::CONNECT_FAILURE,
-                format!("{error} ({cause})"),
-            ),
+            AcquireError::Timeout { ref cause, .. } => {
+                let text = format!("{error} ({cause}){cure}");
+                client
+                    .reply()
+                    .error(sequence, error.node_error().with(text))
+            }
+            AcquireError::Failed { ref cause, .. } => {
+                let text = format!("{error} ({cause})");
+                client
+                    .reply()
+                    .error(sequence, error.node_error().with(text))
+            }
         });
         if is_denied { Next::End } else { next }
     }
@@ -302,17 +293,12 @@ impl MysqlSession {
                 kill();
                 Some(timeout_error(request.cache.timeout_kind()))
             }
-            LossCause::Stopped => Some((error_code::INTERRUPTED, INTERRUPTED)),
+            LossCause::Stopped => Some(NodeError::Canceled),
             LossCause::Server(error) => {
                 if self.core.variables().log_unhealthy_connections {
                     tracing::warn!(error, server = %server.address(), "server connection lost during a statement");
                 }
-                note_loss(
-                    self.core.scope(),
-                    &server,
-                    &error_code::SERVER_LOST.code,
-                    ran,
-                );
+                note_loss(self.core.scope(), &server, ran);
                 None
             }
             LossCause::Protocol(error) => {
@@ -337,11 +323,15 @@ impl MysqlSession {
         self.end_request(&request, RowCounts::default());
         let told = answer.and_then(ResponseScanner::last_sequence);
         let sequence = told.map_or(request.packet.sequence, |last| last.wrapping_add(1));
-        let (code, text) = interruption.unwrap_or((error_code::SERVER_LOST, LOST));
+        let error = interruption.unwrap_or(match outcome {
+            LossOutcome::Unknown => NodeError::OutcomeUnknown,
+            LossOutcome::End(_) => NodeError::PinnedConnectionLost,
+            _ => NodeError::ConnectionLost,
+        });
         match outcome {
             LossOutcome::RolledBack if interruption.is_some() => {
                 self.state.lost_transaction = Some(rolled_back.into());
-                self.reply().error(sequence, code, text)
+                self.reply().error(sequence, error)
             }
             LossOutcome::RolledBack if request.only_rolls_back() => self.reply().ok(sequence, ""),
             LossOutcome::RolledBack => {
@@ -349,12 +339,12 @@ impl MysqlSession {
                 self.state.lost_transaction =
                     (!request.command.runs()).then(|| rolled_back.as_str().into());
                 self.reply()
-                    .error(sequence, error_code::DEADLOCK, rolled_back)
+                    .error(sequence, NodeError::RolledBack.with(rolled_back))
             }
-            LossOutcome::RunAgain | LossOutcome::Fail => self.reply().error(sequence, code, text),
+            LossOutcome::RunAgain | LossOutcome::Fail => self.reply().error(sequence, error),
             LossOutcome::End(EndCause::WithinMessage) => Next::End,
             LossOutcome::Unknown | LossOutcome::End(_) => {
-                let _told = self.reply().error(sequence, code, text);
+                let _told = self.reply().error(sequence, error);
                 Next::End
             }
         }
@@ -387,8 +377,8 @@ impl MysqlSession {
                 // The connection is queried for its `LAST_INSERT_ID()` if necessary, and then
                 // closed.
                 server.state.is_dedicated = true;
-                let code = scanner.answer().error.as_ref().map(|error| error.code);
-                let task = if code == Some(CONNECTION_KILLED) && !server.is_cut() {
+                let kind = scanner.answer().error.as_ref().map(|error| error.kind());
+                let task = if kind == Some(ServerErrorKind::ConnectionKilled) && !server.is_cut() {
                     Task::RunUnlessKilled(request, server.server())
                 } else {
                     Task::Acquire(request, None)
@@ -420,7 +410,7 @@ impl MysqlSession {
             Remedy::Unknown { cause, is_start } => {
                 tracing::warn!(server = %server.address(), "outcome of a statement is unknown: {cause}");
                 if is_start {
-                    let _ = self.fail(request, error_code::SERVER_LOST, LOST);
+                    let _ = self.fail(request, NodeError::OutcomeUnknown);
                 }
                 Next::End
             }
@@ -466,7 +456,7 @@ impl MysqlSession {
         }
         self.held = None;
         self.forget_connection();
-        self.fail(request, error_code::SERVER_LOST, LOST)
+        self.fail(request, NodeError::ConnectionLost)
     }
 }
 

@@ -3,11 +3,11 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
+use quorumsql_errors::NodeError;
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::command::{byte, has_no_response};
-use quorumsql_wire::mysql::error_code;
 
 use super::MysqlSession;
 use super::packet::CommandPacket;
@@ -48,8 +48,8 @@ impl MysqlSession {
         if runs_in_ending_session(&packet) {
             return self.begin_command(packet, config);
         }
-        let code = error_code::SERVER_SHUTDOWN;
-        let _told = self.reply().error(packet.sequence, code, why.to_string());
+        let error = NodeError::MustReconnect.with(why.to_string());
+        let _told = self.reply().error(packet.sequence, error);
         self.end()
     }
 }

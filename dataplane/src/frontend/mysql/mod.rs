@@ -64,6 +64,7 @@ use std::time::Duration;
 
 use quorumsql_config::intern::Interner;
 use quorumsql_config::{Server, User};
+use quorumsql_errors::NodeError;
 use quorumsql_io::{Link, driver};
 use quorumsql_observe::logs::EventError;
 use quorumsql_observe::statement::KnownStatement;
@@ -72,7 +73,7 @@ use quorumsql_servers::backend::mysql::{Mysql, SessionChanges};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::handshake::Scramble;
 use quorumsql_wire::mysql::upload::UploadScanner;
-use quorumsql_wire::mysql::{Capabilities, ErrPacket, error_code};
+use quorumsql_wire::mysql::{Capabilities, ErrPacket};
 
 use super::PendingLogin;
 use super::pace::Pace;
@@ -318,7 +319,11 @@ impl Session for MysqlSession {
     }
 
     fn on_end(&self) {
-        let error = || EventError::from(&ErrPacket::new(error_code::SERVER_LOST, SESSION_ENDED));
+        let error = || {
+            EventError::from(&ErrPacket::new(
+                NodeError::ConnectionLost.with(SESSION_ENDED),
+            ))
+        };
         self.log().close(&self.link, error, "");
         self.core
             .account

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use quorumsql_config::workload::Class;
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_io::Link;
 use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
 use quorumsql_policy::vector::keys::KeyType;
@@ -46,8 +47,6 @@ use crate::worker::session::{SessionEntry, SessionGuard};
 
 /// Extra rows, which replace any that are deleted before the statement runs.
 const SPARE_ROWS: usize = 32;
-/// The errors with which `SHOW CREATE TABLE` is denied. It is never denied for a temporary table.
-const SHOW_DENIED: [u16; 3] = [1142, 1143, 1345];
 
 type Server = PooledConnection<Mysql>;
 
@@ -213,8 +212,10 @@ impl NearestSearch<'_> {
         }
         // A client has all rights to a temporary table, and may give it the indexed table's name.
         if request.on_held {
+            // `SHOW CREATE TABLE` is never denied for a temporary table.
             let is_denied = |payload: &[u8]| {
-                ErrPacket::decode(payload).is_ok_and(|error| SHOW_DENIED.contains(&error.code))
+                ErrPacket::decode(payload)
+                    .is_ok_and(|error| error.kind() == ServerErrorKind::TableDenied)
             };
             match self
                 .select(server, indexed.definition().as_bytes(), 1)

@@ -3,14 +3,14 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::pin;
 
+use quorumsql_errors::NodeError;
 use quorumsql_io::ticker::micros;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::{Dialect as _, PooledConnection};
-use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::sql::Effects;
 
-use super::lost::{INTERRUPTED, LossCause};
+use super::lost::LossCause;
 use super::request::Request;
 use super::{MysqlSession, Task};
 use crate::frontend::drive::Next;
@@ -61,7 +61,7 @@ impl MysqlSession {
             }
             Err(cause) => Break(self.lose(server, request, cause, None)),
             Ok(()) if is_killed => Break(self.fail_on(server, request, |client, sequence| {
-                (client.reply()).error(sequence, error_code::INTERRUPTED, INTERRUPTED)
+                (client.reply()).error(sequence, NodeError::Canceled)
             })),
             Ok(()) if self.core.must_move_after_ping(&server) => {
                 // The dialogue gives the held connection back.

@@ -4,13 +4,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorumsql_config::{MAX_PASSWORD_BYTES, Protocol, User};
+use quorumsql_errors::{ErrorMessage, NodeError};
 use quorumsql_io::{Chunk, Link};
 use quorumsql_observe::logs::AuditEvent;
 use quorumsql_observe::stats::client_errors::RefusalCause;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::mysql::auth::StoredPassword;
-use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::mysql::handshake::MAX_LOGIN_PACKET;
 use quorumsql_wire::mysql::packet::decode_packet;
 use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, FirstReply, Proof, ServerAuth};
@@ -95,17 +95,18 @@ impl LoginWire<'_> {
         self.read().await
     }
 
-    pub(super) fn refuse<T>(&mut self, code: ErrorCode, text: &str) -> Option<T> {
-        self.refuse_for(RefusalCause::Denied, code, text)
+    pub(super) fn refuse<T>(&mut self, error: impl Into<ErrorMessage>) -> Option<T> {
+        self.refuse_for(RefusalCause::Denied, &ErrPacket::new(error))
     }
 
     /// Refuses a login that the node cannot check.
-    pub(super) fn refuse_unchecked<T>(&mut self, error: Unavailable) -> Option<T> {
-        let code = error_code::CONNECT_FAILURE;
-        self.refuse_for(RefusalCause::Unchecked, code, &error.to_string())
+    pub(super) fn refuse_unchecked<T>(&mut self, _: Unavailable) -> Option<T> {
+        let error = ErrPacket::new(NodeError::AccountUnchecked);
+        self.refuse_for(RefusalCause::Unchecked, &error)
     }
 
-    fn refuse_for<T>(&mut self, cause: RefusalCause, code: ErrorCode, text: &str) -> Option<T> {
+    fn refuse_for<T>(&mut self, cause: RefusalCause, error: &ErrPacket) -> Option<T> {
+        let text = &error.message;
         self.ctx
             .shared()
             .logins
@@ -120,7 +121,7 @@ impl LoginWire<'_> {
         (self.ctx).note_refused_login(Protocol::Mysql, user, &client, text, cause);
         self.ctx
             .audit_as(session, self.link, *refused, [user, schema], text);
-        self.write(|out| ErrPacket::new(code, text).encode(out));
+        self.write(|out| error.encode(out));
         None
     }
 
@@ -132,7 +133,7 @@ impl LoginWire<'_> {
         mut first: FirstReply<'_>,
     ) -> Option<(Arc<User>, Proof)> {
         if let Some(text) = access::blocked(&self.ctx.logins, Protocol::Mysql, self.link) {
-            return self.refuse(error_code::HOST_IS_BLOCKED, &text);
+            return self.refuse(NodeError::HostBlocked.with(text));
         }
         let ctx = self.ctx;
         let mut account = match pass_through::account(&ctx.logins, config, self.link, name).await {
@@ -188,10 +189,12 @@ impl LoginWire<'_> {
                         access::note_failure(&ctx.logins, Protocol::Mysql, self.link, name);
                     }
                     ctx.ticker().reaches(heard + REFUSAL_TICKS).await;
-                    return self.refuse(
-                        error_code::ACCESS_DENIED,
-                        &denied(&user.name, self.link, with_password, denial),
-                    );
+                    return self.refuse(NodeError::WrongPassword.with(denied(
+                        &user.name,
+                        self.link,
+                        with_password,
+                        denial,
+                    )));
                 }
             }
         }
@@ -205,7 +208,7 @@ impl LoginWire<'_> {
         self.ctx.shared().limits.user(Protocol::Mysql, name, max).or_else(|| {
             self.ctx.stats(Protocol::Mysql).denied_user_limit.add(1);
             let text = format!("User '{name}' has exceeded the 'max_user_connections' resource (current value: {max})");
-            self.refuse(error_code::USER_LIMIT, &text)
+            self.refuse(NodeError::UserLimit.with(text))
         })
     }
 }

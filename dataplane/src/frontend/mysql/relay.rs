@@ -4,6 +4,7 @@
 use std::future::poll_fn;
 use std::ops::ControlFlow::{self, Break, Continue};
 
+use quorumsql_errors::{NodeError, ServerErrorKind};
 use quorumsql_io::Chunk;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_servers::backend::mysql::Mysql;
@@ -12,7 +13,7 @@ use quorumsql_servers::pins::mysql::Writes;
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::upload::UploadScanner;
-use quorumsql_wire::mysql::{ErrPacket, PacketWriter, ResponseScanner, error_code};
+use quorumsql_wire::mysql::{ErrPacket, PacketWriter, ResponseScanner};
 
 use super::lost::LossCause;
 use super::request::{Request, ServerCommand};
@@ -20,7 +21,7 @@ use super::retry::full_table;
 use super::upload::NOT_NAMED;
 use super::{MysqlSession, Phase, Task};
 use crate::frontend::drive::{Input, Needs, Next, Session as _, SessionEvent, poll_event};
-use crate::session::parts::{CommitWatch, Log, QUERY_TIMEOUT};
+use crate::session::parts::{CommitWatch, Log};
 
 /// The most KILL QUERY commands sent for one statement. One may fail, but each needs a connection
 /// of its own.
@@ -167,7 +168,7 @@ impl MysqlSession {
             self.end_request(&running.request, RowCounts::default());
             let _told = self
                 .reply()
-                .error(header.sequence, error_code::NOT_ALLOWED, NOT_NAMED);
+                .error(header.sequence, NodeError::Forbidden.with(NOT_NAMED));
             return Next::End;
         }
         let stats = self.core.stats();
@@ -230,11 +231,11 @@ impl RunningRequest {
         else {
             return;
         };
-        let is_timeout = self.is_overdue && error.code == error_code::INTERRUPTED.code;
-        let timeout = is_timeout.then(|| ErrPacket::new(error_code::QUERY_TIMEOUT, QUERY_TIMEOUT));
+        let is_timeout = self.is_overdue && error.kind() == ServerErrorKind::Interrupted;
+        let timeout = is_timeout.then(|| ErrPacket::new(NodeError::QueryTimeout));
         let refused = || {
             let refusal = self.request.form_error(error)?;
-            Some(ErrPacket::new(refusal.code(), refusal.to_string()))
+            Some(ErrPacket::new(refusal.error()))
         };
         let Some(better) = timeout.or_else(refused) else {
             return;
@@ -255,7 +256,7 @@ impl RunningRequest {
     fn spare_statements(&mut self) -> Vec<u32> {
         let error = self.scanner.answer().error.as_ref();
         let is_full = matches!(self.request.command, ServerCommand::Prepare { .. })
-            && error.is_some_and(|error| error.code == error_code::MAX_PREPARED.code);
+            && error.is_some_and(|error| error.kind() == ServerErrorKind::TooManyStatements);
         if is_full && self.request.attempts.is_first() {
             self.server.state.prepared.take_all()
         } else {

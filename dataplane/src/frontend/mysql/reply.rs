@@ -1,14 +1,13 @@
 //! Writes the proxy's own answers to a client. Writes never wait; the event loop takes no further
 //! command while unsent answers pile up.
 
+use quorumsql_errors::{ErrorMessage, NodeError, Sender};
 use quorumsql_io::Link;
-use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_wire::mysql::column::{
     Column, End, flag, write_binary_row, write_columns, write_text_row,
 };
 use quorumsql_wire::mysql::command::refusal;
-use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::mysql::params::Value;
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, PacketWriter, Status};
 
@@ -112,18 +111,15 @@ impl Reply<'_> {
 
     /// Sends, counts and logs an error.
     #[cold]
-    pub(super) fn error(
-        &mut self,
-        sequence: u8,
-        code: ErrorCode,
-        message: impl Into<String>,
-    ) -> Next {
+    pub(super) fn error(&mut self, sequence: u8, error: impl Into<ErrorMessage>) -> Next {
         self.state.row_count = -1;
         self.core.stats().own_errors.add(1);
-        let err = ErrPacket::new(code, message);
+        let message = error.into();
+        let sender = Sender::Node(message.error);
+        let err = ErrPacket::new(message);
         self.core
             .log(self.entry)
-            .note_client_error(Sender::Node, &err.code, &err.message);
+            .note_client_error(sender, &err.code, &err.message);
         log_error(&self.entry.log, || Some(err.clone()));
         self.send(sequence, |packets| packets.packet(|out| err.encode(out)))
     }
@@ -208,20 +204,20 @@ impl Reply<'_> {
     #[cold]
     pub(super) fn refuse_schema(&mut self, sequence: u8, schema: &str) -> Next {
         let text = locked(&self.core.origin.user, schema);
-        self.error(sequence, error_code::SCHEMA_DENIED, text)
+        self.error(sequence, NodeError::SchemaLocked.with(text))
     }
 
     pub(super) fn unknown_statement(&mut self, id: u32, sequence: u8) -> Next {
         let text =
             format!("Unknown prepared statement handler ({id}) given to mysql_stmt_precheck");
-        self.error(sequence, error_code::UNKNOWN_STATEMENT, text)
+        self.error(sequence, NodeError::UnknownStatement.with(text))
     }
 
     #[cold]
     pub(super) fn refuse_command(&mut self, packet: &CommandPacket) -> Next {
         self.core.stats().unexpected_packets.add(1);
         let text = refusal(packet.payload()[0]);
-        self.error(packet.sequence, error_code::UNKNOWN_COMMAND, text)
+        self.error(packet.sequence, NodeError::UnknownCommand.with(text))
     }
 
     /// Ends a session whose text has left the locked schema in a way that the scan could not see.

@@ -1,11 +1,11 @@
 //! Decides whether a server's error is relayed, or the request runs again on another connection.
 
 use quorumsql_config::HostgroupId;
-use quorumsql_observe::stats::client_errors::Sender;
+use quorumsql_errors::{Sender, ServerErrorKind, SqlstateClass};
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::pins::mysql::Writes;
 use quorumsql_servers::pool::AvoidedServer;
-use quorumsql_wire::mysql::{ErrPacket, error_code};
+use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::sql::{StatementClass, Transaction};
 
 use super::relay::RunningRequest;
@@ -25,12 +25,15 @@ enum Symptom {
 
 impl Symptom {
     fn of(error: &ErrPacket) -> Option<Self> {
-        match error.code {
+        use ServerErrorKind::*;
+        match error.kind() {
             // Other options, such as `--secure-file-priv`, cause the same error code.
-            1290 if error.message.contains("read-only") => Some(Self::ReadOnly),
-            1836 => Some(Self::ReadOnly),
-            1047 | 1053 | 1927 | 3100 => Some(Self::Leaving),
-            1021 => Some(Self::StorageFull),
+            OptionPreventsStatement if error.message.contains("read-only") => Some(Self::ReadOnly),
+            ReadOnlyMode => Some(Self::ReadOnly),
+            NotReady | ShuttingDown | ConnectionKilled | ReplicationHookFailed => {
+                Some(Self::Leaving)
+            }
+            DiskFull => Some(Self::StorageFull),
             _ => None,
         }
     }
@@ -38,7 +41,8 @@ impl Symptom {
 
 /// The table of `ER_RECORD_FILE_FULL`, whose message quotes the name in every language.
 pub(super) fn full_table(error: &ErrPacket) -> Option<&str> {
-    let (_, rest) = (error.code == 1114).then(|| error.message.split_once('\''))??;
+    let is_full = error.kind() == ServerErrorKind::TableFull;
+    let (_, rest) = is_full.then(|| error.message.split_once('\''))??;
     Some(rest.rsplit_once('\'')?.0)
 }
 
@@ -81,7 +85,8 @@ impl RunningRequest {
     pub(super) fn sender_of(&self, error: &ErrPacket) -> Sender {
         let is_writer = self.request.config.mysql.is_writer(self.server.hostgroup());
         // SIGNAL can give any error number, but servers use class 45 for nothing else.
-        if error.sqlstate.starts_with(b"45") {
+        let is_signal = error.sqlstate_class() == SqlstateClass::Raised;
+        if is_signal || error.kind() == ServerErrorKind::ReadOnlyTransaction {
             Sender::Application
         } else if is_writer && Symptom::of(error) == Some(Symptom::ReadOnly) {
             Sender::ReadOnlyWriter
@@ -114,11 +119,11 @@ impl RunningRequest {
         }
         let error = answer.error.as_ref()?;
         let is_only_result = is_start && (sent.is_single_plain() || answer.status.is_none());
-        if self.is_overdue && error.code == error_code::INTERRUPTED.code {
+        if self.is_overdue && error.kind() == ServerErrorKind::Interrupted {
             return is_only_result.then_some(Remedy::TimedOut);
         }
         let is_read_only = Symptom::of(error) == Some(Symptom::ReadOnly)
-            || error.code == error_code::READ_ONLY_TRANSACTION.code;
+            || error.kind() == ServerErrorKind::ReadOnlyTransaction;
         if let Some(writer) = request
             .route
             .read()

@@ -5,11 +5,9 @@ use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break};
 use std::pin::pin;
 
-use quorumsql_servers::sharing::NO_VERDICT;
-use quorumsql_wire::mysql::error_code;
+use quorumsql_errors::NodeError;
 
 use super::acquire::Acquired;
-use super::lost::{INTERRUPTED, LOST};
 use super::plan::NewStatement;
 use super::request::Request;
 use super::{MysqlSession, Task};
@@ -51,7 +49,7 @@ impl MysqlSession {
                     Source::Planned(request) => request,
                 };
                 if request.packet.is_killed {
-                    return Break(self.fail(request, error_code::INTERRUPTED, INTERRUPTED));
+                    return Break(self.fail(request, NodeError::Canceled));
                 }
                 if request.attempts.is_delayed() && request.command.runs() {
                     let delay = Wait::Delay(request.attempts.take_delay());
@@ -112,7 +110,7 @@ impl MysqlSession {
         if is_queued && self.held.is_some() && !self.state.affinity.pins.is_hard() {
             request.on_held = false;
             if Box::pin(self.give_back_held()).await == Next::End {
-                let _told = self.fail(request, error_code::SERVER_LOST, LOST);
+                let _told = self.fail(request, NodeError::PinnedConnectionLost);
                 return Next::End;
             }
         }
@@ -128,7 +126,7 @@ impl MysqlSession {
         }
         match waited {
             Ok(Ok(())) if matches!(wait, Wait::Verdict(_)) && self.core.hold.must_wait() => {
-                return self.fail(request, error_code::CONNECT_TIMEOUT, NO_VERDICT);
+                return self.fail(request, NodeError::TriggersUnchecked);
             }
             Ok(Ok(())) => {
                 if let Wait::Catalog(wait) = &wait {

@@ -1,34 +1,28 @@
 //! The send step: makes the last checks on a request and writes it to the server.
 
 use quorumsql_config::Protocol;
+use quorumsql_errors::NodeError;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::fence;
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::{SelectCount, Writes};
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_servers::sharing::STATE_LOST;
-use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::scanner::ResponseScanner;
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, Transaction};
 
 use super::execute::send_execute;
-use super::lost::{INTERRUPTED, LossCause};
+use super::lost::LossCause;
 use super::nearest::{NearestSearch, SearchFailure, StandIn};
 use super::relay::RunningRequest;
 use super::request::{Request, ServerCommand};
 use super::{MysqlCore, MysqlSession, Phase};
 use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
-use crate::session::parts::QUERY_TIMEOUT;
 
 /// The error for a statement that asks about an earlier statement whose connection the session no
 /// longer holds.
 const COUNTS_LOST: &str = "FOUND_ROWS(), ROW_COUNT() and @@last_gtid need the server connection of the statement that they ask about; \
      put both into one transaction or one text";
-
-/// The error for the first statement that reads an id which was lost with its connection.
-const INSERT_ID_LOST: &str = "the statement has not run: it may read LAST_INSERT_ID(), whose value was lost with a server connection \
-     and is now 0";
 
 impl MysqlSession {
     /// Sends a request on a connection that is ready for it.
@@ -48,7 +42,7 @@ impl MysqlSession {
         }
         // The held connection may have been closed while the request waited.
         if self.core.hold.has_lost_state() {
-            let _told = self.fail(request, error_code::SERVER_SHUTDOWN, STATE_LOST);
+            let _told = self.fail(request, NodeError::TriggerStateLost);
             return Next::End;
         }
         // A read that runs again after the loss of its connection comes here directly.
@@ -64,13 +58,13 @@ impl MysqlSession {
             && let Err(text) = self.pass_quoting(&server.state, &mut request)
         {
             return self.fail_on(server, request, |client, sequence| {
-                (client.reply()).error(sequence, error_code::UNKNOWN, text)
+                (client.reply()).error(sequence, NodeError::QuotingChanged.with(text))
             });
         }
         if self.state.may_lack_insert_id(&server, &request) {
             self.state.has_lost_insert_id = false;
             return self.fail_on(server, request, |client, sequence| {
-                (client.reply()).error(sequence, error_code::UNKNOWN, INSERT_ID_LOST)
+                (client.reply()).error(sequence, NodeError::InsertIdLost)
             });
         }
         if !request.on_held {
@@ -87,7 +81,7 @@ impl MysqlSession {
             return self.fail_on(server, request, |client, sequence| {
                 client
                     .reply()
-                    .error(sequence, error_code::NOT_SUPPORTED, COUNTS_LOST)
+                    .error(sequence, NodeError::NotSupported.with(COUNTS_LOST))
             });
         }
         (request.cache).on_sent(self.core.scope(), &request.config.mysql, &server);
@@ -175,7 +169,7 @@ impl MysqlSession {
             request.traits.class,
             StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
         );
-        let next = self.fail(request, error_code::READ_ONLY, &text);
+        let next = self.fail(request, NodeError::Fenced.with(&text));
         if !self.state.affinity.pins.in_transaction() {
             return server
                 .filter(|_| next != Next::End)
@@ -212,7 +206,7 @@ impl MysqlSession {
             Ok(()) => return self.send(server, request),
             Err(failure) => failure,
         };
-        let (code, text) = match failure {
+        let error = match failure {
             SearchFailure::Lost(cause) => return self.lose(server, request, cause, None),
             SearchFailure::Server(payload) => {
                 self.state
@@ -226,14 +220,14 @@ impl MysqlSession {
                     client.reply().payload(sequence, &payload)
                 });
             }
-            SearchFailure::Refused(refusal) => (refusal.code(), refusal.to_string()),
-            SearchFailure::Stopped => (error_code::INTERRUPTED, INTERRUPTED.into()),
-            SearchFailure::TimedOut => (error_code::QUERY_TIMEOUT, QUERY_TIMEOUT.into()),
+            SearchFailure::Refused(refusal) => refusal.error(),
+            SearchFailure::Stopped => NodeError::Canceled.into(),
+            SearchFailure::TimedOut => NodeError::QueryTimeout.into(),
         };
         self.state
             .follow_transaction(&self.core, &self.entry, &server);
         self.fail_on(server, request, |client, sequence| {
-            client.reply().error(sequence, code, text)
+            client.reply().error(sequence, error)
         })
     }
 }

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorumsql_config::{ConnectionSetup, Protocol};
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::logs::AuditEvent;
 use quorumsql_observe::stats::digests::RowCounts;
@@ -14,9 +15,9 @@ use quorumsql_servers::backend::mysql::{BackendState, Leftovers, Mysql, Product,
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::{Failed, InsertId, StatementTraits, Writes};
 use quorumsql_servers::pool::PooledConnection;
+use quorumsql_wire::mysql::Status;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ServerResponse};
-use quorumsql_wire::mysql::{Status, error_code};
 use quorumsql_wire::sql::{ACCESS_MODE, Effects, ISOLATION, StatementClass, Transaction};
 
 use super::log::log_answer;
@@ -29,9 +30,12 @@ use crate::session::mysql::statements::ClientStatement;
 use crate::session::parts::note_answer;
 use crate::worker::session::Signal;
 
-/// Errors at which a server may roll back the whole transaction: record changed, lock wait timeout,
-/// lock table full, and deadlock.
-const ROLLBACKS: [u16; 4] = [1020, 1205, 1206, 1213];
+/// Errors at which a server may roll back the whole transaction.
+const ROLLBACKS: [ServerErrorKind; 3] = [
+    ServerErrorKind::TransactionConflict,
+    ServerErrorKind::LockWaitTimeout,
+    ServerErrorKind::LockTableFull,
+];
 
 /// Whether the response may omit a change of the session's state. An error has no status flags, and
 /// MySQL reports no changes in the EOF packet that ends a result set for old clients.
@@ -45,7 +49,7 @@ fn needs_status_query(
         // DDL commits before it fails. If the transaction still counted as open, the client could
         // later be told that it was rolled back, although its writes have committed.
         let may_have_ended = state.in_transaction()
-            && (sent.class == StatementClass::Ddl || ROLLBACKS.contains(&error.code));
+            && (sent.class == StatementClass::Ddl || ROLLBACKS.contains(&error.kind()));
         return may_have_ended
             || !sent.is_single_plain()
             || sent.effects.contains(Effects::CALLS_UNKNOWN);
@@ -273,12 +277,12 @@ impl SessionState {
         request: &Request,
         answer: &ServerResponse,
     ) {
-        let code = answer.error.as_ref().map(|error| error.code);
+        let error = answer.error.as_ref();
         let status = answer.status.unwrap_or_default();
         let prepared = &mut server.state.prepared;
         match &request.command {
             ServerCommand::Prepare { id, text } => {
-                let has_diagnostics = answer.warnings > 0 || code.is_some();
+                let has_diagnostics = answer.warnings > 0 || error.is_some();
                 let keeps_warnings = has_diagnostics && request.handles_warnings();
                 self.affinity.pins.add_if(Pin::Warnings, keeps_warnings);
                 let Some(answer) = answer.prepared else {
@@ -305,9 +309,11 @@ impl SessionState {
             ServerCommand::Execute { id, .. } => {
                 prepared.executed(*id, answer.has_cursor);
                 // After an error, the server may keep the long data for the next execution.
-                let is_unclean = code.is_some() && self.long_data.of(*id).next().is_some();
+                let is_unclean = error.is_some() && self.long_data.of(*id).next().is_some();
                 let is_spent = request.stand_in.is_some() && !answer.has_cursor;
-                if is_unclean || is_spent || code == Some(error_code::UNKNOWN_STATEMENT.code) {
+                let is_unknown =
+                    error.is_some_and(|error| error.kind() == ServerErrorKind::UnknownStatement);
+                if is_unclean || is_spent || is_unknown {
                     let closed = prepared.forget_last();
                     server.close_statements(closed);
                 }
@@ -315,7 +321,7 @@ impl SessionState {
             }
             ServerCommand::Fetch { id } | ServerCommand::CloseCursor { id } => {
                 let is_over = matches!(request.command, ServerCommand::CloseCursor { .. });
-                if is_over || status.contains(Status::LAST_ROW_SENT) || code.is_some() {
+                if is_over || status.contains(Status::LAST_ROW_SENT) || error.is_some() {
                     prepared.close_cursor(*id);
                     self.affinity.note_cursor(*id, false);
                 }

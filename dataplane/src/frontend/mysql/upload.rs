@@ -16,8 +16,6 @@ use super::relay::RunningRequest;
 use super::request::Request;
 use crate::session::mysql::state::SessionState;
 
-pub(super) const DISABLED: &str =
-    "Unsupported 'LOAD DATA LOCAL INFILE' command: mysql-enable_load_data_local_infile is false";
 pub(super) const REWRITTEN: &str =
     "A query rule has rewritten the statement to read a file that the client has not named";
 pub(super) const NOT_NAMED: &str = "The server asks for a file that the statement does not name";

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorumsql_config::mapping::Mapping;
 use quorumsql_config::origin::Origin;
 use quorumsql_config::{Protocol, User, UserSharing};
+use quorumsql_errors::NodeError;
 use quorumsql_observe::logs::AuditEvent;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::rules::destination_for;
@@ -13,11 +14,11 @@ use quorumsql_servers::backend::mysql::ServerLogin;
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{AcquireError, DEDICATED};
+use quorumsql_wire::mysql::Command;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::ChangeUser;
 use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::mysql::server_auth::FirstReply;
-use quorumsql_wire::mysql::{Command, error_code};
 use quorumsql_wire::sql::{ISOLATION, SettingChanges};
 
 use super::commands::use_facts;
@@ -73,7 +74,7 @@ impl MysqlSession {
             attempt: Attempt::new(&self.entry, AuditEvent::ChangeUserRefused),
         };
         let Ok(change) = ChangeUser::decode(body, self.capabilities) else {
-            return wire.refuse(error_code::HANDSHAKE, "Bad handshake");
+            return wire.refuse(NodeError::BadHandshake);
         };
         wire.attempt.asks_for(change.user, change.schema);
         let config = self.core.ctx.config();
@@ -91,7 +92,7 @@ impl MysqlSession {
             self.identity.user_permit = wire.user_permit(&user)?;
         }
         if let Some(text) = schema_refusal(&user, change.schema) {
-            return wire.refuse(error_code::SCHEMA_DENIED, &text);
+            return wire.refuse(NodeError::SchemaLocked.with(text));
         }
         let (mapping, login) = wire.map(&config.mysql, &user, proof)?;
         let sequence = wire.sequence;

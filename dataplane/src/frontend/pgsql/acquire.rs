@@ -4,6 +4,7 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::pin;
 
+use quorumsql_errors::{NodeError, Sender};
 use quorumsql_observe::logs;
 use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
@@ -13,11 +14,9 @@ use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{AcquireError, Dialect as _, PooledConnection};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::check::Check;
-use super::deadline::CANCELLED;
 use super::messages::MessageStep;
 use super::names::prefer_named;
 use super::request::Request;
@@ -233,13 +232,16 @@ impl AttachedServer {
 fn acquire_error(reason: &NoConnection) -> ErrorFields {
     match reason {
         NoConnection::Unavailable(AcquireError::Refused(refusal)) => {
-            let code =
-                std::str::from_utf8(&refusal.sqlstate).unwrap_or(sqlstate::CONNECTION_FAILURE);
-            ErrorFields::error(code, format!("server login failed: {}", refusal.message))
+            let code = String::from_utf8_lossy(&refusal.sqlstate);
+            let text = format!("server login failed: {}", refusal.message);
+            ErrorFields {
+                sender: Sender::ServerLogin,
+                ..ErrorFields::with_code(Severity::Error, &code, text)
+            }
         }
         NoConnection::Unavailable(error) => {
-            ErrorFields::error(sqlstate::UNABLE_TO_CONNECT, error.to_string()).detail(error.cause())
+            ErrorFields::error(error.node_error().with(error.to_string())).detail(error.cause())
         }
-        NoConnection::Interrupted(_) => ErrorFields::error(sqlstate::QUERY_CANCELED, CANCELLED),
+        NoConnection::Interrupted(_) => ErrorFields::error(NodeError::Canceled),
     }
 }

@@ -7,10 +7,9 @@ use quorumsql_config::workload::Class;
 use quorumsql_policy::workload::{Entry, Refusal, SessionHolds, Ticket};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::FrontendMessage;
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::StatementClass;
 
 use super::lost::{LostTransaction, failed_context};
@@ -169,15 +168,13 @@ impl PgsqlSession {
     }
 }
 
-/// The client's error for a workload refusal. SQLSTATE class 53 is avoided, because client pools
-/// treat it as a broken connection.
+/// The client's error for a workload refusal.
 #[cold]
 pub(super) fn workload_error(refusal: &Refusal) -> ErrorFields {
+    let fields = ErrorFields::error(refusal.error());
     if refusal.is_final() {
-        ErrorFields::error(sqlstate::INSUFFICIENT_PRIVILEGE, refusal.to_string())
+        fields
     } else {
-        ErrorFields::error(sqlstate::QUERY_CANCELED, refusal.to_string())
-            .hint("retry later")
-            .routine(Routine::Workload)
+        fields.hint("retry later")
     }
 }

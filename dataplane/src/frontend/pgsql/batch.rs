@@ -5,15 +5,16 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_config::Protocol;
+use quorumsql_errors::NodeError;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_policy::pipeline::{Action, rewrite};
 use quorumsql_policy::workload::Ticket;
 use quorumsql_servers::backend::pgsql::prepared::{PreparedStatement, StatementText, next_id};
 use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
-use quorumsql_wire::pgsql::{backend, sqlstate};
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
 use super::batch_route::opens_read_only;
@@ -156,10 +157,7 @@ impl PgsqlSession {
         let action = self.plan_prepared(config, &first, sent_as, runs);
         if let (Action::Answer(text), true) = (&action, self.server.is_none() && others.is_empty())
         {
-            let notice = Some(ErrorFields::notice(
-                sqlstate::SUCCESSFUL_COMPLETION,
-                &**text,
-            ));
+            let notice = Some(ErrorFields::notice(&**text));
             let tag = empty_tag(&first.scanned.verb());
             self.phase = Phase::Local(Box::new(LocalBatch {
                 text: first,
@@ -298,7 +296,7 @@ pub(super) fn unknown_statement(name: &[u8]) -> ErrorFields {
             String::from_utf8_lossy(name)
         )
     };
-    ErrorFields::error(sqlstate::INVALID_SQL_STATEMENT_NAME, text)
+    ErrorFields::error(NodeError::UnknownStatement.with(text))
 }
 
 impl Planner<'_> {

@@ -6,6 +6,8 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::Protocol;
+use quorumsql_errors::NodeError;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::cache::{CacheKey, CachePolicy, Timeout, TimeoutKind};
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
@@ -15,13 +17,10 @@ use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 
 use super::AttachedServer;
-use super::deadline::CANCELLED;
 use super::messages::{LONGEST, decode};
 use super::plan::Planner;
 use crate::frontend::drive::BACKLOG;
-use crate::session::parts::{Cache, QUERY_TIMEOUT, Scope};
-
-const STATEMENT_TIMEOUT: &str = "canceling statement due to statement timeout";
+use crate::session::parts::{Cache, Scope};
 
 /// The data needed to answer a request from the cache.
 #[derive(Debug)]
@@ -36,10 +35,11 @@ impl Cache<CachedRequest> {
     /// Notes the server's error. A cancel and a timeout differ only in their text, so a translated
     /// text counts as any other error.
     pub(super) fn on_error(&mut self, fields: &ErrorFields) {
-        match &*fields.message {
-            CANCELLED => self.abandon(),
-            STATEMENT_TIMEOUT => self.on_server_timeout(TimeoutKind::Pgsql),
-            _ => {}
+        let reads_like = |error: NodeError| fields.message == error.text(Protocol::Pgsql);
+        if reads_like(NodeError::Canceled) {
+            self.abandon();
+        } else if reads_like(NodeError::StatementTimeout) {
+            self.on_server_timeout(TimeoutKind::Pgsql);
         }
     }
 }
@@ -105,11 +105,11 @@ impl<'a> Execution<'a> {
     }
 }
 
-pub(super) fn timeout_text(kind: TimeoutKind) -> &'static str {
+pub(super) fn timeout_error(kind: TimeoutKind) -> NodeError {
     if kind == TimeoutKind::Node {
-        QUERY_TIMEOUT
+        NodeError::QueryTimeout
     } else {
-        STATEMENT_TIMEOUT
+        NodeError::StatementTimeout
     }
 }
 

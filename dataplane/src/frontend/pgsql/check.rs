@@ -5,13 +5,13 @@
 
 use std::rc::Rc;
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::check::{Findings, Question};
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::backend::pgsql::settings::affects_literals;
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Suspect, Suspects};
 
 use super::{AttachedServer, PgsqlCore, PgsqlSession};
@@ -205,7 +205,7 @@ impl PgsqlSession {
             return;
         };
         // A cancel request may have been meant for the statement before the check.
-        let is_cancelled = fields.code == sqlstate::QUERY_CANCELED;
+        let is_cancelled = fields.kind() == ServerErrorKind::QueryCanceled;
         if is_cancelled && !std::mem::replace(&mut server.check.was_cancelled, true) {
             server.check.may_have_ended = true;
             return;
@@ -226,7 +226,7 @@ impl PgsqlSession {
             "server connection is closed: its state after dynamic SQL cannot be checked"
         );
         let text = "server connection closed: any session state that dynamic SQL left is lost";
-        let warning = ErrorFields::warning("01000", text).detail(&*fields.message);
+        let warning = ErrorFields::warning(text).detail(&*fields.message);
         self.encode_to_client(|out| warning.encode(out));
     }
 }

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_io::driver;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::pins::Release;
@@ -10,7 +11,6 @@ use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, exclusive_database};
 
 use super::deadline::Deadline;
@@ -36,7 +36,7 @@ impl PgsqlSession {
         }
         if let Some(request) = request
             .as_ref()
-            .filter(|_| fields.code == sqlstate::QUERY_CANCELED)
+            .filter(|_| fields.kind() == ServerErrorKind::QueryCanceled)
         {
             self.fail_transaction(request, fields);
         }

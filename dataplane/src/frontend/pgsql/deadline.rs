@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorumsql_config::Protocol;
+use quorumsql_errors::NodeError;
 use quorumsql_io::TICK;
 use quorumsql_policy::cache::TimeoutKind;
 use quorumsql_servers::backend::pgsql::send_cancel;
@@ -10,10 +11,10 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::{frontend, sqlstate};
+use quorumsql_wire::pgsql::frontend;
 
 use super::{AttachedServer, End, PgsqlSession, shutdown};
-use crate::session::parts::{CANCEL_LIMIT, Cache, Idle, QUERY_TIMEOUT, UNACKNOWLEDGED};
+use crate::session::parts::{CANCEL_LIMIT, Cache, Idle, UNACKNOWLEDGED};
 use crate::worker::session::Signal;
 
 /// How long a sequence's state pins an idle session's connection. This is the default of ProxySQL's
@@ -21,9 +22,6 @@ use crate::worker::session::Signal;
 const SEQUENCE_LIMIT: Duration = Duration::from_secs(10);
 /// The default time limit. A limit this long is not worth a Flush after each statement of a batch.
 const WHOLE_BATCH_LIMIT: Duration = Duration::from_secs(24 * 3600);
-
-/// The error text for a statement that the client has cancelled.
-pub(super) const CANCELLED: &str = "canceling statement due to user request";
 
 /// The wait that the session's timer limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -125,10 +123,10 @@ impl PgsqlSession {
     pub(super) fn on_deadline(&mut self) -> Result<(), End> {
         let cache = self.server.as_ref().map(|server| &server.request.cache);
         let timed_out = Some(cache.map_or(TimeoutKind::Node, Cache::timeout_kind));
-        let (code, text) = match self.deadline {
+        let error = match self.deadline {
             Deadline::Query if self.awaits_ping() => {
                 self.deadline = Deadline::New;
-                self.fail(&ErrorFields::error(sqlstate::QUERY_CANCELED, QUERY_TIMEOUT));
+                self.fail(&ErrorFields::error(NodeError::QueryTimeout));
                 return Ok(());
             }
             Deadline::Query => {
@@ -164,26 +162,18 @@ impl PgsqlSession {
                 self.deadline = Deadline::New;
                 return Ok(());
             }
-            Deadline::Idle(Idle::InTransaction) => (
-                sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
-                "terminating connection due to idle-in-transaction timeout",
-            ),
-            Deadline::Idle(Idle::Plain) | Deadline::New => (
-                sqlstate::IDLE_SESSION_TIMEOUT,
-                "terminating connection due to idle-session timeout",
-            ),
+            Deadline::Idle(Idle::InTransaction) => NodeError::IdleTransactionTimeout,
+            Deadline::Idle(Idle::Plain) | Deadline::New => NodeError::IdleTimeout,
         };
-        Err(End::Fatal(ErrorFields::fatal(code, text)))
+        Err(End::Fatal(ErrorFields::fatal(error)))
     }
 
     #[cold]
     pub(super) fn on_signal(&mut self, signal: Signal) -> Result<(), End> {
         match signal {
             Signal::Kill if self.entry.is_overdue.get() => {
-                let text = "terminating connection due to transaction timeout";
                 return Err(End::Fatal(ErrorFields::fatal(
-                    sqlstate::TRANSACTION_TIMEOUT,
-                    text,
+                    NodeError::TransactionTimeout,
                 )));
             }
             Signal::Kill | Signal::Drain => return Err(End::Fatal(shutdown())),
@@ -196,9 +186,7 @@ impl PgsqlSession {
             Signal::KillQuery if self.phase.waiting().is_none() => self.cancel_statement(None)?,
             // The statement is not sent yet, so fail it here. Only internal commands can be
             // running.
-            Signal::KillQuery => {
-                self.fail(&ErrorFields::error(sqlstate::QUERY_CANCELED, CANCELLED))
-            }
+            Signal::KillQuery => self.fail(&ErrorFields::error(NodeError::Canceled)),
             Signal::Stalled => {
                 if let Some(server) = &self.server {
                     server.explain_stall(&self.core);

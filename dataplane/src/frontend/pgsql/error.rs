@@ -2,6 +2,7 @@
 
 use std::error::Error;
 
+use quorumsql_errors::{ServerErrorKind, SqlstateClass};
 use quorumsql_servers::backend::pgsql::ends_connection;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::backend::pgsql::pending::{
@@ -11,10 +12,9 @@ use quorumsql_servers::backend::pgsql::prepared::renamed;
 use quorumsql_servers::pins::Pin;
 use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::SessionChange;
 
-use super::cache::timeout_text;
+use super::cache::timeout_error;
 use super::error_outcome::{ErrorOutcome, ServerError};
 use super::log::{count, log_failure};
 use super::names::made_before_error;
@@ -94,7 +94,7 @@ impl PgsqlSession {
             Some(value) => value != "off",
             None => server.conn.state.is_read_only_account,
         };
-        let is_rejected = fields.code == sqlstate::READ_ONLY_SQL_TRANSACTION
+        let is_rejected = fields.kind() == ServerErrorKind::ReadOnlyTransaction
             && self.config().pgsql.is_writer(server.conn.hostgroup())
             && !wants_read_only;
         let head = server.conn.due.head();
@@ -150,7 +150,7 @@ impl PgsqlSession {
         server.check.may_have_ended = true;
         // After an internal error, the connection's cached plans may refer to objects that no
         // longer exist.
-        server.conn.tainted |= fields.code.starts_with("XX");
+        server.conn.tainted |= fields.sqlstate_class() == SqlstateClass::Internal;
         server.keep_partial_effects(&mut self.core, &mut self.state, failed.on_success);
         self.fail_exchange();
         if let Some(timer) = &failed.timer {
@@ -173,7 +173,7 @@ impl PgsqlSession {
         fields: ErrorFields,
     ) -> Result<(), Box<dyn Error>> {
         let is_meant_to_fail = self.begin.as_deref().is_some_and(DeferredBegin::has_failed)
-            && fields.code == sqlstate::INVALID_SQL_STATEMENT_NAME;
+            && fields.kind() == ServerErrorKind::UnknownStatement;
         let Some(server) = &mut self.server else {
             return Ok(());
         };
@@ -224,12 +224,12 @@ impl AttachedServer {
         }
         // Servers before PostgreSQL 14 do not report `in_hot_standby`.
         let is_standby = self.conn.state.reported("in_hot_standby") != Some("off");
-        Refusal::of(&fields.code, body, is_standby)
+        Refusal::of(fields.kind(), body, is_standby)
     }
 
     /// Ends the response that the error answers, and returns that response.
     fn take_failed(&mut self, fields: &ErrorFields) -> Result<PendingResponse, Unexpected> {
-        self.end_write(fields.code == sqlstate::DISK_FULL);
+        self.end_write(fields.kind() == ServerErrorKind::DiskFull);
         self.conn.due.fail().ok_or(Unexpected(tag::ERROR))
     }
 
@@ -244,8 +244,8 @@ impl AttachedServer {
         let timeout = self.cancellation.take().and_then(|it| it.timeout);
         let replacement = match (&failed.audience, timeout) {
             (Audience::ClientRefused(refusal), _) => Some(refusal.to_bytes()),
-            (_, Some(timeout)) if fields.code == sqlstate::QUERY_CANCELED => {
-                Some(ErrorFields::error(sqlstate::QUERY_CANCELED, timeout_text(timeout)).to_bytes())
+            (_, Some(timeout)) if fields.kind() == ServerErrorKind::QueryCanceled => {
+                Some(ErrorFields::error(timeout_error(timeout)).to_bytes())
             }
             _ => self.with_client_names(state, fields, raw),
         };
@@ -264,7 +264,7 @@ impl AttachedServer {
         let prepared = &mut self.conn.state.prepared;
         renamed(raw, |number| {
             let key = prepared.key_of(number)?;
-            if fields.code == sqlstate::INVALID_SQL_STATEMENT_NAME {
+            if fields.kind() == ServerErrorKind::UnknownStatement {
                 prepared.retire(key);
             }
             let mut statements = state.statements.iter();

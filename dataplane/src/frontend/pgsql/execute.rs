@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
+use quorumsql_errors::NodeError;
 use quorumsql_observe::logs::EventKind;
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use quorumsql_servers::backend::pgsql::prepared::{
@@ -17,7 +18,6 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage, Parse, Target};
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange, StatementClass};
 
 use super::batch::unknown_statement;
@@ -148,19 +148,14 @@ impl PgsqlSession {
             if let Some(server) = &mut self.server {
                 server.parse(0, &text.sql, parse.parameter_types);
             }
-            let (code, text) = if is_taken {
+            let error = if is_taken {
                 let name = String::from_utf8_lossy(parse.name);
-                (
-                    sqlstate::DUPLICATE_PREPARED_STATEMENT,
-                    format!("prepared statement \"{name}\" already exists"),
-                )
+                NodeError::DuplicateStatement
+                    .with(format!("prepared statement \"{name}\" already exists"))
             } else {
-                (
-                    sqlstate::PROGRAM_LIMIT_EXCEEDED,
-                    "the session has too many prepared statements".into(),
-                )
+                NodeError::TooManyStatements.into()
             };
-            return Break(self.refuse(&ErrorFields::error(code, text), header));
+            return Break(self.refuse(&ErrorFields::error(error), header));
         }
         if let Some(server) = self.server.as_mut().filter(|_| text.has_escaped_quote) {
             server.check_quoting(Quoting::of(text.mode()), &text.sql);
@@ -480,7 +475,7 @@ impl PgsqlSession {
             // Switching to the settings of the first Parse would undo a SET LOCAL.
             let text = "cannot use a statement that was prepared with another value of a parameter which SET LOCAL has set";
             return Break(self.refuse(
-                &ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text),
+                &ErrorFields::error(NodeError::NotSupported.with(text)),
                 header,
             ));
         }

@@ -5,6 +5,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_config::workload::Class;
+use quorumsql_errors::NodeError;
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_observe::stats::digests::RowCounts;
@@ -12,13 +13,13 @@ use quorumsql_policy::cache::CachedResult;
 use quorumsql_servers::backend::pgsql::pending::StatementTimer;
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
 use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
-use quorumsql_wire::pgsql::{backend, sqlstate};
 use quorumsql_wire::sql::{Effects, SessionChange};
 
-use super::cache::{Unnamed, timeout_text};
+use super::cache::{Unnamed, timeout_error};
 use super::log::count;
 use super::messages::{Handled, MessageStep, Passing, decode, drop_message};
 use super::request::Request;
@@ -234,7 +235,7 @@ impl PgsqlSession {
             CacheLookup::Hit(result) => Break(self.send_cached(config, &request, &result)),
             CacheLookup::Wait => Break(self.phase.wait_for(request, Wait::CachedResult)),
             CacheLookup::TimedOut(kind) => {
-                let fields = ErrorFields::error(sqlstate::QUERY_CANCELED, timeout_text(kind));
+                let fields = ErrorFields::error(timeout_error(kind));
                 Break(self.refuse(&fields, header))
             }
         }
@@ -315,7 +316,7 @@ pub(super) fn has_reserved_name(facts: &KnownStatement) -> bool {
 #[cold]
 pub(super) fn reserved_name_error() -> ErrorFields {
     let text = "names of prepared statements that begin with \"__qsql_\" are reserved";
-    ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text)
+    ErrorFields::error(NodeError::NotSupported.with(text))
 }
 
 /// The command tag of a statement that begins with `verb` and has touched no rows.

@@ -5,11 +5,11 @@
 use std::rc::Rc;
 
 use quorumsql_config::Variables;
+use quorumsql_errors::{NodeError, Sender};
 use quorumsql_io::Link;
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::logs::{AuditEvent, EventKind, Parameters, SessionLog, Statement, Trace};
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_servers::backend::pgsql::pending::{
     Audience, Expects, PendingResponse, StatementTimer,
@@ -20,7 +20,6 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{Bind, Format, FrontendMessage};
-use quorumsql_wire::pgsql::sqlstate;
 
 use super::messages::{LONGEST, decode};
 use super::plan::{Planner, SentAs};
@@ -169,13 +168,22 @@ pub(super) fn log_close(log: Log<'_>, client: &Link, end: &End, has_quit: bool) 
     if has_quit {
         log.audit(client, AuditEvent::Quit);
     }
-    // Timeouts of idle sessions and the end of a drain fail no statement.
+    // These errors also end idle sessions, where they fail no statement.
     if let End::Fatal(fields) = end
-        && !matches!(&*fields.code, "25P03" | "57P01" | "57P05")
+        && !matches!(
+            fields.sender,
+            Sender::Node(
+                NodeError::IdleTimeout
+                    | NodeError::IdleTransactionTimeout
+                    | NodeError::Shutdown
+                    | NodeError::MustReconnect
+                    | NodeError::PinnedConnectionLost
+            )
+        )
     {
-        log.note_client_error(Sender::Node, &fields.code, &fields.message);
+        log.note_client_error(fields.sender, &fields.code, &fields.message);
     }
-    let unknown = ErrorFields::fatal(sqlstate::CONNECTION_FAILURE, SESSION_ENDED);
+    let unknown = ErrorFields::fatal(NodeError::ConnectionLost.with(SESSION_ENDED));
     let (fields, reason) = match end {
         End::Fatal(fields) => (fields, &*fields.message),
         End::Quiet => (&unknown, ""),

@@ -10,6 +10,7 @@ use quorumsql_config::access::HbaLogin;
 use quorumsql_config::mapping::{Mapping, MappingError};
 use quorumsql_config::tls::{ALPN_POSTGRESQL, ClientTls};
 use quorumsql_config::{Protocol, UnsetSettings, User, UserSharing};
+use quorumsql_errors::{ErrorMessage, NodeError, ServerErrorKind};
 use quorumsql_io::{Chunk, Link};
 use quorumsql_observe::logs::AuditEvent;
 use quorumsql_observe::stats::client_errors::RefusalCause;
@@ -17,10 +18,10 @@ use quorumsql_servers::backend::pgsql::Login;
 use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, Settings};
 use quorumsql_servers::pool::KeyParts;
 use quorumsql_types::Counter;
+use quorumsql_wire::pgsql::WireError;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::startup::{self, FirstPacket, StartupPacket, StartupParameters};
-use quorumsql_wire::pgsql::{WireError, sqlstate};
 
 use super::proof::authenticate;
 use super::quoting::{ENCODING, told};
@@ -64,11 +65,11 @@ impl From<ErrorFields> for Refused {
 
 impl From<MappingError> for Refused {
     fn from(error: MappingError) -> Self {
-        let code = match error {
-            MappingError::Database(_) => sqlstate::INVALID_CATALOG_NAME,
-            MappingError::Backend(_) => sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
+        let row = match error {
+            MappingError::Database(_) => NodeError::InactiveDatabase,
+            MappingError::Backend(_) => NodeError::LoginRefused,
         };
-        ErrorFields::fatal(code, error.to_string()).into()
+        ErrorFields::fatal(row.with(error.to_string())).into()
     }
 }
 
@@ -101,7 +102,7 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
             Err(Refused::Quiet) => return None,
             Err(Refused::Told(fields)) => (fields, RefusalCause::Denied),
             Err(Refused::Unchecked) => (
-                ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, Unavailable.to_string()),
+                ErrorFields::fatal(NodeError::AccountUnchecked),
                 RefusalCause::Unchecked,
             ),
         };
@@ -110,7 +111,7 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
         ctx.note_refused_login(Protocol::Pgsql, &names[0], &client, &fields.message, cause);
         ctx.stats(Protocol::Pgsql)
             .denied_password
-            .add(u64::from(fields.code == sqlstate::INVALID_PASSWORD));
+            .add(u64::from(fields.kind() == ServerErrorKind::WrongPassword));
         let (event, names) = (
             AuditEvent::ConnectRefused,
             names.each_ref().map(String::as_str),
@@ -220,7 +221,7 @@ async fn dialogue(
     } = parameters;
     let start = Settings::from_startup(settings).shared(&mut worker.parameters.borrow_mut());
     if let Some(text) = start.unsuitable().filter(|_| tunnel.is_none()) {
-        return Err(ErrorFields::fatal(sqlstate::FEATURE_NOT_SUPPORTED, text).into());
+        return Err(ErrorFields::fatal(NodeError::NotSupported.with(text)).into());
     }
     if start.get(SYNCHRONOUS_COMMIT).is_some_and(is_weak) {
         let committers = &ctx.shared().weak_committers;
@@ -316,10 +317,7 @@ fn check_hba(user: &User, parameters: &StartupParameters, link: &Link) -> Result
         login.database,
         if login.has_tls { "TLS" } else { "no TLS" },
     );
-    Err(ErrorFields::fatal(
-        sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
-        text,
-    ))
+    Err(ErrorFields::fatal(NodeError::LoginRefused.with(text)))
 }
 
 /// The target that a client of the private listener names. The target's account replaces the user
@@ -333,8 +331,7 @@ fn private_target(
         return Ok(None);
     }
     let target = ctx.shared().targets.get(Protocol::Pgsql, &parameters.user);
-    let target = target
-        .map_err(|text| ErrorFields::fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, text))?;
+    let target = target.map_err(|text| ErrorFields::fatal(NodeError::LoginRefused.with(text)))?;
     // A client that names no database gets its user name as the database.
     if parameters.database == parameters.user {
         let default = [&target.default_schema, &target.username];
@@ -356,12 +353,7 @@ fn take_permits(
         .shared()
         .limits
         .client(Protocol::Pgsql, max)
-        .ok_or_else(|| {
-            too_many(
-                &stats.denied_limit,
-                "sorry, too many clients already".into(),
-            )
-        })?;
+        .ok_or_else(|| too_many(&stats.denied_limit, NodeError::TooManyConnections.into()))?;
     let ledger = ctx.shared().rows.ledger(Protocol::Pgsql);
     ledger.turnovers.add_client(name);
     let user_place = ctx
@@ -369,17 +361,15 @@ fn take_permits(
         .limits
         .user(Protocol::Pgsql, name, user.max_connections);
     let user_place = user_place.ok_or_else(|| {
-        too_many(
-            &stats.denied_user_limit,
-            format!("too many connections for role \"{}\"", user.name),
-        )
+        let text = format!("too many connections for role \"{}\"", user.name);
+        too_many(&stats.denied_user_limit, NodeError::UserLimit.with(text))
     })?;
     Ok((place, user_place))
 }
 
-fn too_many(refusals: &Counter, text: String) -> ErrorFields {
+fn too_many(refusals: &Counter, error: ErrorMessage) -> ErrorFields {
     refusals.add(1);
-    ErrorFields::fatal(sqlstate::TOO_MANY_CONNECTIONS, text)
+    ErrorFields::fatal(error)
 }
 
 pub(super) fn new_key(session: &SessionGuard) -> io::Result<[u8; 4]> {
@@ -443,7 +433,7 @@ async fn first_packets(
                 // (CVE-2021-23214).
                 if !buffer.is_empty() {
                     let text = "received unencrypted data after SSL request";
-                    return Err(ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, text).into());
+                    return Err(ErrorFields::fatal(NodeError::Malformed.with(text)).into());
                 }
                 link.send_bytes(&[startup::ACCEPT_TLS]).await?;
                 accept_tls(link, tls, ctx, Protocol::Pgsql)

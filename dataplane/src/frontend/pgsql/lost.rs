@@ -7,8 +7,8 @@
 use std::ops::ControlFlow::Break;
 
 use quorumsql_config::Variables;
+use quorumsql_errors::NodeError;
 use quorumsql_io::Chunk;
-use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::pending::Unfinished;
@@ -19,11 +19,9 @@ use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::FrontendMessage;
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
-use super::cache::timeout_text;
-use super::deadline::CANCELLED;
+use super::cache::timeout_error;
 use super::local::LocalBatch;
 use super::messages::{Handled, MessageStep, Passing, decode, drop_message};
 use super::request::Request;
@@ -130,16 +128,12 @@ impl AttachedServer {
     fn loss_error(&self, stake: Stake) -> ErrorFields {
         match &self.cancellation {
             _ if stake != Stake::Nothing || self.request.begins => {
-                ErrorFields::error(sqlstate::SERIALIZATION_FAILURE, self.conn.rollback_text())
+                ErrorFields::error(NodeError::RolledBack.with(self.conn.rollback_text()))
             }
             Some(cancelled) => {
-                let text = cancelled.timeout.map_or(CANCELLED, timeout_text);
-                ErrorFields::error(sqlstate::QUERY_CANCELED, text)
+                ErrorFields::error(cancelled.timeout.map_or(NodeError::Canceled, timeout_error))
             }
-            None => ErrorFields::error(
-                sqlstate::CONNECTION_FAILURE,
-                "Lost connection to PostgreSQL server during query",
-            ),
+            None => ErrorFields::error(NodeError::ConnectionLost),
         }
     }
 }
@@ -152,12 +146,7 @@ impl PgsqlSession {
             return Ok(());
         };
         let was_running = !server.conn.due.is_empty() && !server.is_pinging();
-        note_loss(
-            self.core.scope(),
-            &server.conn,
-            &sqlstate::CONNECTION_FAILURE,
-            was_running,
-        );
+        note_loss(self.core.scope(), &server.conn, was_running);
         server.lose_unread();
         let unfinished = server.conn.due.unfinished();
         // A request that was held back from a server out of service uses up no retry.
@@ -188,7 +177,7 @@ impl PgsqlSession {
         match outcome {
             LossOutcome::End(EndCause::WithinMessage) => {
                 let text = "Lost connection to PostgreSQL server within a row";
-                (self.log()).note_client_error(Sender::Node, &sqlstate::CONNECTION_FAILURE, text);
+                self.count_error(&ErrorFields::fatal(NodeError::ConnectionLost.with(text)));
                 return Err(End::Quiet);
             }
             LossOutcome::Unknown => return Err(outcome_unknown(cause)),
@@ -197,13 +186,12 @@ impl PgsqlSession {
                     "connection to server lost together with connection state ({})",
                     server.pins.reasons()
                 );
-                // `log_close` does not count this code, which also ends idle sessions.
+                let fields = ErrorFields::fatal(NodeError::PinnedConnectionLost.with(text));
+                // `log_close` does not count this error, which also ends idle sessions.
                 if unfinished.is_some() {
-                    (self.log()).note_client_error(Sender::Node, &sqlstate::ADMIN_SHUTDOWN, &text);
+                    self.count_error(&fields);
                 }
-                return Err(End::Fatal(
-                    ErrorFields::fatal(sqlstate::ADMIN_SHUTDOWN, text).detail(cause),
-                ));
+                return Err(End::Fatal(fields.detail(cause)));
             }
             _ => {}
         }
@@ -224,7 +212,7 @@ impl PgsqlSession {
             Some(_) if server.only_rolls_back() => self.answer_rollback(),
             Some(unfinished) => {
                 let is_open = unfinished == Unfinished::OpenBatch;
-                (self.log()).note_client_error(Sender::Node, &fields.code, &fields.message);
+                self.count_error(&fields);
                 self.write_error(&fields, !is_open);
                 self.phase = if is_open {
                     Phase::SkipToSync
@@ -351,7 +339,7 @@ impl PgsqlSession {
                     lost.stage = LostStage::Told;
                     lost.error.clone()
                 } else {
-                    ErrorFields::failed_transaction()
+                    ErrorFields::error(NodeError::FailedTransaction)
                 };
                 Break(self.refuse(&fields, header))
             }
@@ -474,6 +462,5 @@ pub(super) fn failed_context(fields: &ErrorFields) -> End {
 /// write twice.
 #[cold]
 pub(super) fn outcome_unknown(cause: String) -> End {
-    let text = "outcome of this transaction is unknown: the writer was lost before it answered";
-    End::Fatal(ErrorFields::fatal(sqlstate::TRANSACTION_RESOLUTION_UNKNOWN, text).detail(cause))
+    End::Fatal(ErrorFields::fatal(NodeError::OutcomeUnknown).detail(cause))
 }

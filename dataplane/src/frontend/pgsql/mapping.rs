@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
+use quorumsql_errors::NodeError;
 use quorumsql_policy::pipeline::Action;
 use quorumsql_servers::backend::pgsql::prepared::{PreparedStatement, StatementText};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::FIRST_USER_OID;
 
 use super::{AttachedServer, End, PgsqlSession, Phase};
@@ -15,10 +15,7 @@ use crate::session::parts::{CannotFollow, Followed};
 
 impl From<CannotFollow> for ErrorFields {
     fn from(why: CannotFollow) -> Self {
-        Self::fatal(
-            sqlstate::ADMIN_SHUTDOWN,
-            format!("terminating connection: {why}"),
-        )
+        Self::fatal(NodeError::MustReconnect.with(format!("terminating connection: {why}")))
     }
 }
 

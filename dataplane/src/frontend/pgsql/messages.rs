@@ -4,18 +4,17 @@ use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_config::Protocol;
+use quorumsql_errors::NodeError;
 use quorumsql_io::Chunk;
 use quorumsql_observe::logs::EventKind;
-use quorumsql_observe::stats::client_errors::Sender;
 use quorumsql_policy::pipeline::long::{LONG_TEXT, LongScan};
 use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, OnSuccess, PendingResponse};
 use quorumsql_servers::pool::Dialect as _;
-use quorumsql_servers::sharing::STATE_LOST;
+use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frame::{Frame, HEADER_LENGTH, Header, run_of};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
-use quorumsql_wire::pgsql::{backend, sqlstate};
 
 use super::lost::{LostTransaction, failed_context};
 use super::{AttachedServer, End, Exchange, PgsqlSession, Phase, SMALL_MESSAGE};
@@ -222,8 +221,7 @@ impl PgsqlSession {
             // Ending the session within a request would leave the request's outcome unknown.
             let is_idle = (self.server.as_ref()).is_none_or(|server| server.conn.due.is_idle());
             if is_idle && self.core.hold.has_lost_state() {
-                (self.log()).note_client_error(Sender::Node, &sqlstate::ADMIN_SHUTDOWN, STATE_LOST);
-                let fields = ErrorFields::fatal(sqlstate::ADMIN_SHUTDOWN, STATE_LOST);
+                let fields = ErrorFields::fatal(NodeError::TriggerStateLost);
                 return Break(MessageStep::End(End::Fatal(fields)));
             }
             self.follow_verdict();
@@ -236,8 +234,8 @@ impl PgsqlSession {
         let limit = config.variables(Protocol::Pgsql).max_allowed_packet as usize;
         if header.body > limit && matches!(header.tag, b'Q' | b'P' | b'F') {
             self.core.stats().queries.add(1);
-            let text = "Got a packet bigger than 'max_allowed_packet' bytes";
-            let fields = ErrorFields::error(sqlstate::PROGRAM_LIMIT_EXCEEDED, text);
+
+            let fields = ErrorFields::error(NodeError::PacketTooLarge);
             return Break(self.refuse(&fields, header));
         }
         if header.body > LONG_TEXT {
@@ -330,6 +328,11 @@ impl PgsqlSession {
         }
     }
 
+    /// Counts an error that the client gets for a statement.
+    pub(super) fn count_error(&self, fields: &ErrorFields) {
+        (self.log()).note_client_error(fields.sender, &fields.code, &fields.message);
+    }
+
     /// Answers the client's next message with an error instead of sending it. If the server is in a
     /// transaction or batch, it gets a failing message instead, so that the transaction fails too.
     #[cold]
@@ -337,14 +340,9 @@ impl PgsqlSession {
         // A server reports a failed transaction before it checks whether the statement writes.
         let has_failed = self.status() == backend::TransactionStatus::Failed && !self.is_in_batch();
         if has_failed && fields.routine == Routine::ReadOnly {
-            return self.refuse(&ErrorFields::failed_transaction(), header);
+            return self.refuse(&ErrorFields::error(NodeError::FailedTransaction), header);
         }
-        // The code of a write that was meant for a reader is also that of a fenced node.
-        let sender = match fields.routine {
-            Routine::ReadOnly => Sender::Application,
-            _ => Sender::Node,
-        };
-        (self.log()).note_client_error(sender, &fields.code, &fields.message);
+        self.count_error(fields);
         let kind = (header.tag == b'P').then_some(EventKind::Prepare);
         self.entry
             .log
@@ -478,8 +476,7 @@ pub(super) fn drop_message(header: Header) -> MessageStep {
 #[cold]
 pub(super) fn violation(text: impl Into<String>) -> MessageStep {
     MessageStep::End(End::Fatal(ErrorFields::fatal(
-        sqlstate::PROTOCOL_VIOLATION,
-        text,
+        NodeError::Malformed.with(text),
     )))
 }
 

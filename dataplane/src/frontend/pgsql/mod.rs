@@ -62,6 +62,7 @@ use std::rc::Rc;
 
 use quorumsql_config::rules::Multiplex;
 use quorumsql_config::workload::Class;
+use quorumsql_errors::NodeError;
 use quorumsql_io::{Chunk, ChunkPool, Link, driver};
 use quorumsql_observe::logs::Statement;
 use quorumsql_observe::mirror::Capture;
@@ -78,7 +79,6 @@ use quorumsql_servers::pins::{PinSet, PinTickets};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::Definition;
 use quorumsql_wire::sql::{Encoding, SessionChange};
 
@@ -352,10 +352,7 @@ enum End {
 
 /// The error for a client whose session is told to stop.
 fn shutdown() -> ErrorFields {
-    ErrorFields::fatal(
-        sqlstate::ADMIN_SHUTDOWN,
-        "terminating connection due to administrator command",
-    )
+    ErrorFields::fatal(NodeError::Shutdown)
 }
 
 impl Session for PgsqlSession {

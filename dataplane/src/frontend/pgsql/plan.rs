@@ -9,6 +9,7 @@ use quorumsql_config::origin::Origin;
 use quorumsql_config::rules::RuleOutcome;
 use quorumsql_config::workload::Class;
 use quorumsql_config::{HostgroupId, Protocol, RuntimeConfig};
+use quorumsql_errors::NodeError;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::long::LongScan;
 use quorumsql_policy::pipeline::masking::{QuotingDoubt, masked};
@@ -20,9 +21,8 @@ use quorumsql_policy::workload::Ticket;
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{
     Effects, Encoding, ScanOptions, SessionChange, StatementClass, StatementFacts,
 };
@@ -278,35 +278,25 @@ pub(super) fn run_or_error(
         Action::Local(LocalAnswer::ReservedName) => Err(reserved_name_error()),
         Action::Answer(_) | Action::Local(LocalAnswer::Result(_)) => {
             let text = "a rule answers this statement itself, which is not possible inside a transaction or batch of the extended protocol";
-            Err(ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text))
+            Err(ErrorFields::error(NodeError::NotSupported.with(text)))
         }
     }
 }
 
 #[cold]
 fn error_of(refusal: &RouteError, facts: &KnownStatement) -> ErrorFields {
-    let code = match refusal {
-        RouteError::Rule(_) | RouteError::Firewall(_) => sqlstate::INSUFFICIENT_PRIVILEGE,
-        RouteError::Guard { .. } => {
-            let fields =
-                ErrorFields::error(sqlstate::READ_ONLY_SQL_TRANSACTION, refusal.to_string());
-            return fields.routine(Routine::ReadOnly);
-        }
-        RouteError::NoServer { .. }
-        | RouteError::LocalIndex { .. }
-        | RouteError::UnprovenWriter(_) => sqlstate::UNABLE_TO_CONNECT,
-        RouteError::Locked { .. } => sqlstate::INVALID_TRANSACTION_STATE,
-        RouteError::ReadOnlyTransaction => {
-            let verb = if facts.statements > 1 {
-                "a statement that writes".into()
-            } else {
-                facts.verb()
-            };
-            let fields = ErrorFields::read_only_transaction(&verb);
-            return fields.detail("the transaction has begun on a server that is for reading");
-        }
+    if !matches!(refusal, RouteError::ReadOnlyTransaction) {
+        return ErrorFields::error(refusal.error());
+    }
+    // PostgreSQL's own text names the statement.
+    let verb = if facts.statements > 1 {
+        "a statement that writes".into()
+    } else {
+        facts.verb()
     };
-    ErrorFields::error(code, refusal.to_string())
+    let text = format!("cannot execute {verb} in a read-only transaction");
+    ErrorFields::error(NodeError::ReadOnlyTransaction.with(text))
+        .detail("the transaction has begun on a server that is for reading")
 }
 
 /// The flag at which rule evaluation starts, as set by `next_query_flagIN`. All statements of a

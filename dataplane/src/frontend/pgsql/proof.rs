@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use quorumsql_config::tls::ClientTls;
 use quorumsql_config::{AuthMethod, MAX_PASSWORD_BYTES, Password, Protocol, User};
+use quorumsql_errors::NodeError;
 use quorumsql_io::Link;
 use quorumsql_servers::backend::pgsql::messages::MessageReader;
 use quorumsql_servers::backend::pgsql::nonce;
@@ -15,7 +16,7 @@ use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::auth::{MESSAGE_CAP, ServerAuth, ServerStep, password_failed};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::startup::StartupParameters;
-use quorumsql_wire::pgsql::{backend, frontend, sqlstate};
+use quorumsql_wire::pgsql::{backend, frontend};
 use zeroize::Zeroizing;
 
 use super::login::Refused;
@@ -40,7 +41,7 @@ pub(super) async fn authenticate(
     out: &mut Vec<u8>,
 ) -> Result<(Arc<User>, Password), Refused> {
     if let Some(text) = access::blocked(&ctx.logins, Protocol::Pgsql, link) {
-        return Err(ErrorFields::fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, text).into());
+        return Err(ErrorFields::fatal(NodeError::HostBlocked.with(text)).into());
     }
     let logins = &ctx.shared().logins;
     let (name, database, began) = (&parameters.user, &parameters.database, Instant::now());
@@ -170,7 +171,7 @@ async fn ask(messages: &mut MessageReader<'_>, request: &[u8]) -> Result<Vec<u8>
     let (tag, answer) = messages.next().await.map_err(|_| Refused::Quiet)?;
     if tag != b'p' {
         let text = format!("expected password response, got message type {tag}");
-        return Err(ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, text).into());
+        return Err(ErrorFields::fatal(NodeError::Malformed.with(text)).into());
     }
     Ok(answer)
 }

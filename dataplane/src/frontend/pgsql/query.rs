@@ -4,6 +4,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_config::Protocol;
+use quorumsql_errors::NodeError;
 use quorumsql_observe::logs::EventKind;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::{Action, Plan, Text};
@@ -16,7 +17,6 @@ use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, FrontendMessage};
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{FIRST_USER_OID, SessionChange, StatementClass, StatementFacts};
 
 use super::begin::{plain_end, tag_of};
@@ -76,7 +76,7 @@ impl PgsqlSession {
             let text =
                 "a Query with a backslash before a quote cannot end a batch; send a Sync first";
             return Break(self.refuse(
-                &ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text),
+                &ErrorFields::error(NodeError::NotSupported.with(text)),
                 header,
             ));
         }
@@ -146,7 +146,7 @@ impl PgsqlSession {
                 return Break(self.answer_here(config, &facts, None, tag, header));
             }
             Action::Answer(text) if !self.is_in_batch() => {
-                let notice = ErrorFields::notice(sqlstate::SUCCESSFUL_COMPLETION, &*text);
+                let notice = ErrorFields::notice(&*text);
                 let tag = empty_tag(&facts.verb());
                 return Break(self.answer_here(config, &facts, Some(&notice), &tag, header));
             }
@@ -255,7 +255,7 @@ impl PgsqlSession {
         let allowed = self
             .core
             .pass_firewall(config, name.as_bytes())
-            .map_err(|why| ErrorFields::error(sqlstate::INSUFFICIENT_PRIVILEGE, why.to_string()));
+            .map_err(|why| ErrorFields::error(NodeError::Forbidden.with(why.to_string())));
         self.or_refuse(allowed, header)?;
         let mut request = self.core.unknown_request(config);
         // A user's function may use any table.

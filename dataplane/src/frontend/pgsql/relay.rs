@@ -4,13 +4,13 @@
 use std::error::Error;
 
 use quorumsql_config::Protocol;
+use quorumsql_errors::{NodeError, ServerErrorKind};
 use quorumsql_io::Chunk;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess};
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::scanner::MessagePart;
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{StatementClass, Transaction};
 
 use super::error::ReadOnly;
@@ -231,7 +231,7 @@ impl PgsqlSession {
                 if let Some(server) = &mut self.server
                     && !server.on_description(&mut self.state, &self.identity, message, body)
                 {
-                    self.fail(&ErrorFields::stale_plan());
+                    self.fail(&ErrorFields::error(NodeError::StalePlan));
                 }
             }
             tag::COPY_IN => {
@@ -331,8 +331,10 @@ impl PgsqlSession {
 fn on_warning(body: &[u8]) -> Replacement {
     match ErrorFields::decode(body) {
         Ok(fields)
-            if fields.code == sqlstate::ADMIN_SHUTDOWN
-                || fields.code == sqlstate::CRASH_SHUTDOWN =>
+            if matches!(
+                fields.kind(),
+                ServerErrorKind::Terminated | ServerErrorKind::Crashed
+            ) =>
         {
             Err(fields.message.into())
         }

@@ -11,7 +11,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use quorumsql_config::{MAX_PACKET, Server};
-use quorumsql_observe::stats::client_errors::Sender;
+use quorumsql_errors::{NodeError, Sender, ServerErrorKind, SqlstateClass};
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::LoginTarget;
 use quorumsql_servers::backend::pgsql::Pgsql;
@@ -19,7 +19,6 @@ use quorumsql_servers::backend::pgsql::login::log_in;
 use quorumsql_servers::pool::{ConnectError, Dialect as _, Fault};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::sqlstate;
 
 use super::{AttachedServer, Exchange, PgsqlCore};
 
@@ -76,7 +75,7 @@ impl AttachedServer {
             Sender::Application
         } else if is_refused_by_writer && (is_standby || is_on("default_transaction_read_only")) {
             Sender::ReadOnlyWriter
-        } else if fields.code == sqlstate::READ_ONLY_SQL_TRANSACTION && !is_standby {
+        } else if fields.kind() == ServerErrorKind::ReadOnlyTransaction && !is_standby {
             Sender::Application
         } else {
             Sender::Server
@@ -130,18 +129,18 @@ impl AttachedServer {
         if !self.may_retry(Failure::Lost) || self.request.begins {
             return;
         }
-        match &*fields.code {
-            sqlstate::ADMIN_SHUTDOWN => {
+        match fields.kind() {
+            ServerErrorKind::Terminated => {
                 let (server, message) = (self.conn.server(), fields.message.clone());
                 self.request.terminated = Some(Box::new(Terminated { server, message }));
             }
             // Retry after a crash, a timeout before the statement, or a standby's recovery
             // conflict.
-            sqlstate::CRASH_SHUTDOWN
-            | sqlstate::CANNOT_CONNECT_NOW
-            | sqlstate::IDLE_SESSION_TIMEOUT
-            | sqlstate::SERIALIZATION_FAILURE => {}
-            code if code.starts_with("08") => {}
+            ServerErrorKind::Crashed
+            | ServerErrorKind::CannotConnectNow
+            | ServerErrorKind::IdleSessionTimeout
+            | ServerErrorKind::TransactionConflict => {}
+            _ if fields.sqlstate_class() == SqlstateClass::Connection => {}
             _ => self.end_replay(),
         }
     }
@@ -169,29 +168,28 @@ impl Terminated {
             ),
             Err(_) => false,
         };
-        let text = "Lost connection to PostgreSQL server during query";
-        lives.then(|| ErrorFields::error(sqlstate::CONNECTION_FAILURE, text).detail(self.message))
+
+        lives.then(|| ErrorFields::error(NodeError::ConnectionLost).detail(self.message))
     }
 }
 
 impl Refusal {
     /// Classifies an error by its SQLSTATE and the routine named in `body`. The message text is not
     /// used, because servers may translate it.
-    pub(super) fn of(code: &str, body: &[u8], is_standby: bool) -> Option<Self> {
-        match (code, routine(body)) {
-            (sqlstate::READ_ONLY_SQL_TRANSACTION, _) => Some(Self::Statement),
+    pub(super) fn of(kind: ServerErrorKind, body: &[u8], is_standby: bool) -> Option<Self> {
+        use ServerErrorKind::*;
+        match (kind, routine(body)) {
+            (ReadOnlyTransaction, _) => Some(Self::Statement),
             _ if !is_standby => None,
-            (sqlstate::SERIALIZATION_FAILURE, _) => Some(Self::Conflict),
-            (sqlstate::FEATURE_NOT_SUPPORTED, b"GetSerializableTransactionSnapshot") => {
-                Some(Self::Isolation)
-            }
+            (TransactionConflict, _) => Some(Self::Conflict),
+            (NotSupported, b"GetSerializableTransactionSnapshot") => Some(Self::Isolation),
             // A materialized view that is not populated, which the writer refuses as well.
-            ("55000", b"ExecOpenScanRelation") => None,
+            (WrongObjectState, b"ExecOpenScanRelation") => None,
             // "recovery is in progress", an unlogged table, or a statement that needs a new
             // transaction id or OID, or writes WAL.
-            ("55000", _)
-            | (sqlstate::FEATURE_NOT_SUPPORTED, b"get_relation_info")
-            | ("XX000", b"GetNewTransactionId" | b"GetNewObjectId" | b"XLogBeginInsert") => {
+            (WrongObjectState, _)
+            | (NotSupported, b"get_relation_info")
+            | (InternalError, b"GetNewTransactionId" | b"GetNewObjectId" | b"XLogBeginInsert") => {
                 Some(Self::Statement)
             }
             _ => None,

@@ -5,11 +5,10 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::pin;
 use std::rc::Rc;
 
+use quorumsql_errors::NodeError;
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::NO_VERDICT;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
-use quorumsql_wire::pgsql::sqlstate;
 
 use super::admission::workload_error;
 use super::messages::MessageStep;
@@ -126,10 +125,7 @@ impl PgsqlSession {
                     Ok(Ok(()))
                         if matches!(wait, Wait::Verdict(_)) && self.core.hold.must_wait() =>
                     {
-                        self.fail(&ErrorFields::error(
-                            sqlstate::LOCK_NOT_AVAILABLE,
-                            NO_VERDICT,
-                        ));
+                        self.fail(&ErrorFields::error(NodeError::TriggersUnchecked));
                     }
                     Ok(Ok(())) => {}
                     Ok(Err(refusal)) => self.fail(&workload_error(&refusal)),

@@ -4,6 +4,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_config::Protocol;
+use quorumsql_errors::NodeError;
 use quorumsql_io::ticker::micros;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
@@ -14,7 +15,6 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{self, Target};
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{StatementClass, Transaction};
 
 use super::deadline::Deadline;
@@ -107,7 +107,7 @@ impl PgsqlSession {
         let Some(text) = self.core.ctx.fenced(Protocol::Pgsql, hostgroup, may_write) else {
             return Continue(());
         };
-        let fields = ErrorFields::error(sqlstate::READ_ONLY_SQL_TRANSACTION, text.as_str());
+        let fields = ErrorFields::error(NodeError::Fenced.with(text.as_str()));
         if open.is_none() {
             return Break(if request.sets_context {
                 MessageStep::End(failed_context(&fields))

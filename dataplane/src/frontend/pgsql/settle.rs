@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use quorumsql_config::Protocol;
 use quorumsql_config::rules::Multiplex;
+use quorumsql_errors::NodeError;
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_observe::stats::digests::RowCounts;
@@ -23,7 +24,6 @@ use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::{CodeEffects, may_add_code};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass};
 
 use super::log::count;
@@ -96,7 +96,7 @@ impl PgsqlSession {
             OnSuccess::Check(Some(findings)) => server.on_checked(&self.core, findings),
             OnSuccess::Check(None) => {
                 let text = "the server's answer is malformed";
-                self.on_failed_check(&ErrorFields::error(sqlstate::PROTOCOL_VIOLATION, text));
+                self.on_failed_check(&ErrorFields::error(NodeError::Malformed.with(text)));
             }
             OnSuccess::ReadSettings => {
                 server.end_reading();

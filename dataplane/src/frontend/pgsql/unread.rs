@@ -7,6 +7,7 @@
 
 use std::sync::atomic::Ordering;
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, Settings};
 use quorumsql_servers::pins::Pin;
@@ -225,14 +226,10 @@ impl SessionState {
         }
         // The setting may protect something, as one that only a superuser may set does. No
         // statement runs without it.
-        if !matches!(&*fields.code, "22023" | "42602" | "42704") {
+        if fields.kind() != ServerErrorKind::InvalidSetting {
             return false;
         }
-        let warning = ErrorFields {
-            severity: Severity::Warning,
-            ..ErrorFields::notice(&fields.code, &*fields.message)
-        };
-        warning.encode(out);
+        ErrorFields::with_code(Severity::Warning, &fields.code, &*fields.message).encode(out);
         self.settings
             .apply(&SessionChange::Reset(name), &identity.start)
             .is_ok()

@@ -5,12 +5,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use quorumsql_config::{HostgroupId, Protocol};
+use quorumsql_errors::NodeError;
 use quorumsql_io::Link;
 use quorumsql_servers::backend::pgsql::settings::APPLICATION_NAME;
 use quorumsql_servers::backend::pgsql::{BackendError, ClientEncoding, ConnectionState};
 use quorumsql_servers::pool::{AcquireError, KeyParts};
+use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
-use quorumsql_wire::pgsql::{backend, sqlstate};
 
 use super::login::Refused;
 use super::messages::MessageStep;
@@ -38,7 +39,7 @@ pub(super) async fn welcome(
     let (config, worker, start) = (ctx.config(), &identity.worker, &identity.start);
     let ServerAccount { pool, key, login } = &core.account;
     if let Some(text) = ctx.fenced(Protocol::Pgsql, hostgroup, false) {
-        return Err(ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, text).into());
+        return Err(ErrorFields::fatal(NodeError::LoginFenced.with(text)).into());
     }
     let version = (config.index, login.born);
     let known_by = (
@@ -190,7 +191,7 @@ impl PgsqlSession {
         }
         let text = "the statement has a backslash, and the server's standard_conforming_strings or \
                     client_encoding is not the one that this session was told; connect again";
-        let fields = ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, text);
+        let fields = ErrorFields::fatal(NodeError::QuotingChanged.with(text));
         Break(MessageStep::End(End::Fatal(fields)))
     }
 }

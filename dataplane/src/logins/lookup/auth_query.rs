@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::{Password, ProbeAccount, Protocol, ProtocolConfig, User};
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_io::{Link, Ticker, driver};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{ConnectError, DatabaseUse, Gate};
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
-use quorumsql_wire::pgsql::sqlstate;
 
 use super::{Answer, Failure, Key, Lookup, NOBODY, pass_through};
 use crate::logins::accounts::unknown_password;
@@ -27,10 +27,10 @@ const KEPT: u64 = 20;
 const RECHECK_LIMIT: Duration = Duration::from_secs(1);
 /// Errors of the query that say nothing about the user: its time limit, a standby's conflict with
 /// recovery, and a function that writes on a server that is no writer.
-const OF_THIS_SERVER: [&str; 3] = [
-    sqlstate::QUERY_CANCELED,
-    sqlstate::SERIALIZATION_FAILURE,
-    sqlstate::READ_ONLY_SQL_TRANSACTION,
+const OF_THIS_SERVER: [ServerErrorKind; 3] = [
+    ServerErrorKind::QueryCanceled,
+    ServerErrorKind::TransactionConflict,
+    ServerErrorKind::ReadOnlyTransaction,
 ];
 
 /// The account for a name: from the tables, from a server, to be confirmed by a server, or a
@@ -257,9 +257,7 @@ impl Question {
                 // The server may have closed the kept connection meanwhile.
                 Err(_) if !is_new => {}
                 Err(ConnectError::Server { error, .. })
-                    if OF_THIS_SERVER
-                        .iter()
-                        .any(|code| error.sqlstate == code.as_bytes()) =>
+                    if OF_THIS_SERVER.contains(&error.kind()) =>
                 {
                     return Err(Failure::Unreachable(error.message));
                 }
@@ -273,7 +271,7 @@ impl Question {
     fn login_failure(&self, error: ConnectError) -> Failure {
         match error {
             ConnectError::Server { error, .. }
-                if error.sqlstate == sqlstate::INVALID_CATALOG_NAME.as_bytes()
+                if error.kind() == ServerErrorKind::UnknownDatabase
                     && self.key.question[1] == self.client_database =>
             {
                 Failure::Refused(error.message)

@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorumsql_config::{MAX_PASSWORD_BYTES, ProbeAccount, Protocol, User};
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_io::Link;
 use quorumsql_servers::backend::mysql::ServerLogin;
 use quorumsql_servers::backend::pgsql::PasswordCheck;
@@ -19,14 +20,6 @@ use crate::logins::{Account, Unavailable, WorkerLogins, access};
 
 /// The most bytes of a MySQL name: MariaDB's 128 characters.
 const MAX_NAME: usize = 384;
-/// The errors of an account's limits. A server sends them only when it has taken the password.
-const AT_LIMIT: [u16; 2] = [1203, 1226];
-/// The errors that blame the client: a wrong name or password, an expired password, a locked
-/// account.
-const DENIED: [u16; 8] = [1045, 1698, 1820, 1862, 3118, 3955, 4150, 4151];
-/// PostgreSQL's errors, beside those of class 28, that blame the client: its database does not
-/// exist, is not granted, or takes no connections.
-const DATABASE_DENIED: [&[u8; 5]; 3] = [b"3D000", b"42501", b"55000"];
 /// A hash of `caching_sha2_password` without rounds. No password fits it, so a client is asked for
 /// the password itself unless it proves the one that was confirmed last.
 const NO_HASH: &str = "$A$000$...............................................................";
@@ -153,8 +146,9 @@ impl Question {
         let proof = Proof::Clear(self.password.clone());
         let login = ServerLogin::new(proof, charset::UTF8MB4_GENERAL_CI);
         let mut connection = match connector.connect_with(server, &account, Some(&login)).await {
+            // A server checks an account's limits only after it has accepted the password.
             Err(ConnectError::Server { error, .. })
-                if self.was_confirmed && AT_LIMIT.contains(&error.code) =>
+                if self.was_confirmed && error.kind() == ServerErrorKind::UserLimit =>
             {
                 return Ok(());
             }
@@ -200,14 +194,16 @@ impl Question {
 }
 
 fn failure(error: ConnectError) -> Failure {
-    let ConnectError::Server { error: sent, .. } = &error else {
-        return error.into();
+    use ServerErrorKind::{
+        InsufficientPrivilege, MustChangePassword, UnknownDatabase, WrongObjectState,
     };
-    let is_denied = match sent.code {
-        0 => sent.is_refusal() || DATABASE_DENIED.contains(&&sent.sqlstate),
-        code => DENIED.contains(&code),
+    let blames_client = match error.server_kind() {
+        // The client's database does not exist, is not granted, or takes no connections.
+        Some(UnknownDatabase | InsufficientPrivilege | WrongObjectState) => true,
+        Some(kind) => kind.is_login_denied() || kind == MustChangePassword,
+        None => false,
     };
-    if is_denied {
+    if blames_client {
         Failure::Refused(error.to_string())
     } else {
         error.into()

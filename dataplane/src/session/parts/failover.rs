@@ -14,10 +14,10 @@
 //! commit's success is passed on.
 
 use std::cell::Cell;
-use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorumsql_errors::NodeError;
 use quorumsql_servers::backend::AckWait;
 use quorumsql_servers::pool::{Dialect, PooledConnection};
 
@@ -26,9 +26,6 @@ use crate::worker::session::{SessionEntry, Signal};
 
 /// How long a statement may take to end after it was cancelled at its time limit.
 pub(crate) const CANCEL_LIMIT: Duration = Duration::from_secs(2);
-
-/// The error text for a statement that has timed out.
-pub(crate) const QUERY_TIMEOUT: &str = "Query execution was interrupted, query_timeout exceeded";
 
 /// Why the outcome of a cancelled commit is unknown.
 pub(crate) const UNACKNOWLEDGED: &str =
@@ -103,16 +100,17 @@ pub(crate) fn doubt<D: Dialect>(
         .then_some("its answer came when another server may already have been the writer")
 }
 
-/// Asks the monitor to probe the server of a lost connection, and counts the loss under the error
-/// `code`.
+/// Asks the monitor to probe the server of a lost connection, and counts the loss.
 pub(crate) fn note_loss<D: Dialect>(
     scope: Scope<'_>,
     server: &PooledConnection<D>,
-    code: &dyn Display,
+
     was_running: bool,
 ) {
     server.suspect();
-    scope.ctx.note_failure(server.row(), code);
+    scope
+        .ctx
+        .note_failure(server.row(), NodeError::ConnectionLost);
     let is_cut_off = was_running && server.is_cut();
     scope.stats().cut_off.add(is_cut_off.into());
 }

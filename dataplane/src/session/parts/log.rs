@@ -8,10 +8,11 @@ use std::rc::Rc;
 
 use quorumsql_config::workload::Class;
 use quorumsql_config::{HostgroupId, Variables};
+use quorumsql_errors::Sender;
 use quorumsql_io::Link;
 use quorumsql_observe::logs::{AuditEvent, EventError, EventKind, Statement};
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_observe::stats::client_errors::{Sender, is_outage};
+use quorumsql_observe::stats::client_errors::is_outage;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_servers::pool::ServerRow;
 use quorumsql_servers::pool::snapshot::Snapshot;

@@ -86,7 +86,7 @@ pub(crate) use affinity::{Activity, Held};
 pub(crate) use begin::DeferredBegin;
 pub(crate) use cache::{Cache, CacheLookup};
 pub(crate) use failover::{
-    CANCEL_LIMIT, CommitWatch, Commits, QUERY_TIMEOUT, UNACKNOWLEDGED, doubt, must_leave, note_loss,
+    CANCEL_LIMIT, CommitWatch, Commits, UNACKNOWLEDGED, doubt, must_leave, note_loss,
 };
 pub(crate) use inspect::HeldServer;
 pub(crate) use log::{Log, SESSION_ENDED};

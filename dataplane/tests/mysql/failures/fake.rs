@@ -12,7 +12,6 @@ use quorumsql_wire::mysql::column::{
     Column, End, write_binary_row, write_columns, write_definitions, write_text_row,
 };
 use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::mysql::error_code::ErrorCode;
 use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse, NATIVE, new_scramble};
 use quorumsql_wire::mysql::params::Value;
 use quorumsql_wire::mysql::response::PrepareOk;
@@ -47,7 +46,7 @@ pub(crate) enum Act {
     /// Sends one whole result and announces another.
     FirstOfTwo(Then),
     /// Sends an error.
-    Error(ErrorCode, &'static str),
+    Error(u16, &'static str, &'static str),
     /// Sends these payloads unchecked.
     Payloads(&'static [&'static [u8]]),
     /// Sends these bytes.
@@ -187,9 +186,9 @@ impl Connection {
         let then = match act {
             Act::Close => Then::Close,
             Act::Stall => Then::Stall,
-            Act::Error(code, text) => {
+            Act::Error(code, state, text) => {
                 self.send(|packets, _, _| {
-                    packets.packet(|out| ErrPacket::new(code, text).encode(out))
+                    packets.packet(|out| ErrPacket::with_code(code, state, text).encode(out))
                 })?;
                 return Ok(true);
             }

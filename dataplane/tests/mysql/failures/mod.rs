@@ -16,8 +16,8 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
 use quorumsql_config::{Protocol, Server, ServerStatus};
 use quorumsql_harness::servers::MariaDb;
+use quorumsql_wire::mysql::PacketWriter;
 use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::mysql::{PacketWriter, error_code};
 
 use crate::fixtures::{block_on, change_servers};
 use crate::raw::{PLAIN, Raw};
@@ -182,11 +182,7 @@ fn a_user_whom_its_server_refuses_stays_outside() {
     block_on(async {
         let (mut first, mut second) = (client_of(&proxy).await, client_of(&proxy).await);
         run(&mut first, &["BEGIN"]).await;
-        fake.script(
-            At::Login,
-            Act::Error(error_code::ACCESS_DENIED, "Access denied"),
-            99,
-        );
+        fake.script(At::Login, Act::Error(1045, "28000", "Access denied"), 99);
         assert_eq!(
             error(&mut second, "SELECT 1").await,
             1045,

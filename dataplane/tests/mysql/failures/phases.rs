@@ -54,8 +54,8 @@ const AT_SET: At = At::Command("Q:SET SESSION unique_checks");
 const AT_PREPARE: At = At::Command("P:");
 const AT_EXECUTE: At = At::Command("E:");
 const AFTER_BEGIN: At = At::After("Q:BEGIN");
-const SHUTDOWN: Act = Act::Error(error_code::SERVER_SHUTDOWN, "Server shutdown in progress");
-const NO_TABLE: Act = Act::Error(error_code::NO_SUCH_TABLE, "gone");
+const SHUTDOWN: Act = Act::Error(1053, "08S01", "Server shutdown in progress");
+const NO_TABLE: Act = Act::Error(1146, "42S02", "gone");
 
 /// Phase, what the server does, what the client gets, and how often the server was asked to run the statement.
 const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
@@ -67,7 +67,7 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     (
         Select,
         At::Login,
-        Act::Error(error_code::CON_COUNT, "Too many connections"),
+        Act::Error(1040, "08004", "Too many connections"),
         1,
         Rows,
         1,
@@ -185,7 +185,7 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     (
         Select,
         At::Login,
-        Act::Error(error_code::ACCESS_DENIED, "Access denied"),
+        Act::Error(1045, "28000", "Access denied"),
         1,
         LastError(1045),
         0,

@@ -25,7 +25,6 @@ pub mod client_auth;
 pub mod column;
 pub mod command;
 pub mod compression;
-pub mod error_code;
 pub mod handshake;
 pub mod packet;
 pub mod params;

@@ -1,7 +1,9 @@
 //! OK, ERR and EOF packets.
 
+use quorumsql_errors::{ErrorMessage, ServerErrorKind, SqlstateClass};
+use quorumsql_types::Protocol;
+
 use super::capabilities::{Capabilities, Status};
-use super::error_code::ErrorCode;
 use super::reader::{Reader, WireError};
 use super::writer::Put;
 
@@ -109,12 +111,32 @@ pub struct ErrPacket {
 impl ErrPacket {
     /// An error that the node originates.
     #[must_use]
-    pub fn new(error: ErrorCode, message: impl Into<String>) -> Self {
+    pub fn new(error: impl Into<ErrorMessage>) -> Self {
+        let error = error.into();
+        let code = error.error.mysql();
+        Self::with_code(code.number, code.sqlstate, error.into_text(Protocol::Mysql))
+    }
+
+    /// An error whose code another program has chosen. A malformed `sqlstate` becomes `HY000`.
+    #[must_use]
+    pub fn with_code(code: u16, sqlstate: &str, message: impl Into<String>) -> Self {
         Self {
-            code: error.code,
-            sqlstate: error.sqlstate,
+            code,
+            sqlstate: sqlstate.as_bytes().try_into().unwrap_or(*b"HY000"),
             message: message.into(),
         }
+    }
+
+    /// The meaning of the error number.
+    #[must_use]
+    pub const fn kind(&self) -> ServerErrorKind {
+        ServerErrorKind::of_mysql(self.code)
+    }
+
+    /// The class of the SQLSTATE.
+    #[must_use]
+    pub fn sqlstate_class(&self) -> SqlstateClass {
+        SqlstateClass::of(&self.sqlstate)
     }
 
     /// Reads a payload that starts with 0xFF.
@@ -233,7 +255,6 @@ impl PrepareOk {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mysql::error_code;
 
     const TRACK: Capabilities = Capabilities::SESSION_TRACK;
 
@@ -292,7 +313,7 @@ mod tests {
             (early.code, &*early.message),
             (1040, "Too many connections")
         );
-        let long = ErrPacket::new(error_code::UNKNOWN, "ä".repeat(400));
+        let long = ErrPacket::with_code(1105, "HY000", "ä".repeat(400));
         let mut out = Vec::new();
         long.encode(&mut out);
         assert_eq!(out.len(), 9 + MAX_ERROR_MESSAGE);

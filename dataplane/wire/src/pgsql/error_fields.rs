@@ -1,8 +1,10 @@
 //! ErrorResponse and NoticeResponse (PostgreSQL manual, "Error and Notice Message Fields").
 
+use quorumsql_errors::{ErrorMessage, NodeError, Sender, ServerErrorKind, SqlstateClass};
+use quorumsql_types::Protocol;
+
 use super::frame::{encode, put_text};
 use super::reader::{Reader, WireError};
-use super::sqlstate;
 
 /// The severity, in the fields `S` and `V`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -101,17 +103,16 @@ impl Routine {
 
     /// The routine in which PostgreSQL usually raises `code`, if the code has only one meaning.
     fn of_code(code: &str) -> Self {
-        match code {
-            sqlstate::INVALID_SQL_STATEMENT_NAME => Self::UnknownStatement,
-            sqlstate::DUPLICATE_PREPARED_STATEMENT => Self::DuplicateStatement,
-            sqlstate::IN_FAILED_SQL_TRANSACTION => Self::FailedTransaction,
-            sqlstate::QUERY_CANCELED
-            | sqlstate::ADMIN_SHUTDOWN
-            | sqlstate::IDLE_SESSION_TIMEOUT
-            | sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT
-            | sqlstate::TRANSACTION_TIMEOUT => Self::Interrupt,
-            sqlstate::INVALID_PASSWORD => Self::Password,
-            sqlstate::INVALID_CATALOG_NAME => Self::UnknownDatabase,
+        match ServerErrorKind::of_pgsql(code.as_bytes()) {
+            ServerErrorKind::UnknownStatement => Self::UnknownStatement,
+            ServerErrorKind::DuplicateStatement => Self::DuplicateStatement,
+            ServerErrorKind::FailedTransaction => Self::FailedTransaction,
+            ServerErrorKind::QueryCanceled
+            | ServerErrorKind::Terminated
+            | ServerErrorKind::IdleSessionTimeout
+            | ServerErrorKind::TransactionTimeout => Self::Interrupt,
+            ServerErrorKind::WrongPassword => Self::Password,
+            ServerErrorKind::UnknownDatabase => Self::UnknownDatabase,
             _ => Self::General,
         }
     }
@@ -142,10 +143,14 @@ pub struct ErrorFields {
     pub position: Option<u32>,
     /// `R`.
     pub routine: Routine,
+    /// Who has made the error. It is not sent.
+    pub sender: Sender,
 }
 
 impl ErrorFields {
-    fn new(severity: Severity, code: &str, message: impl Into<String>) -> Self {
+    /// An error or notice whose code another program has chosen.
+    #[must_use]
+    pub fn with_code(severity: Severity, code: &str, message: impl Into<String>) -> Self {
         Self {
             severity,
             code: code.into(),
@@ -154,53 +159,62 @@ impl ErrorFields {
             hint: None,
             position: None,
             routine: Routine::of_code(code),
+            sender: Sender::Server,
         }
     }
 
-    /// An error after which the connection goes on.
+    /// An error of the node, after which the connection goes on.
     #[must_use]
-    pub fn error(code: &str, message: impl Into<String>) -> Self {
-        Self::new(Severity::Error, code, message)
+    pub fn error(error: impl Into<ErrorMessage>) -> Self {
+        let message = error.into();
+        let error = message.error;
+        let text = message.into_text(Protocol::Pgsql);
+        let fields = Self {
+            sender: Sender::Node(error),
+            ..Self::with_code(Severity::Error, error.pgsql(), text)
+        };
+        // Other errors have the SQLSTATEs of these, so programs tell them by the routine.
+        match error {
+            NodeError::WorkloadLimited => fields.routine(Routine::Workload),
+            NodeError::StalePlan => fields.routine(Routine::StalePlan),
+            NodeError::ReadOnlyTransaction | NodeError::RoutingGuard => {
+                fields.routine(Routine::ReadOnly)
+            }
+            _ => fields,
+        }
     }
 
-    /// An error after which the connection is closed.
+    /// An error of the node, after which the connection is closed.
     #[must_use]
-    pub fn fatal(code: &str, message: impl Into<String>) -> Self {
-        Self::new(Severity::Fatal, code, message)
+    pub fn fatal(error: impl Into<ErrorMessage>) -> Self {
+        Self {
+            severity: Severity::Fatal,
+            ..Self::error(error)
+        }
     }
 
-    /// A warning.
+    /// A warning of the node.
     #[must_use]
-    pub fn warning(code: &str, message: impl Into<String>) -> Self {
-        Self::new(Severity::Warning, code, message)
+    pub fn warning(message: impl Into<String>) -> Self {
+        Self::with_code(Severity::Warning, "01000", message)
     }
 
-    /// A notice.
+    /// A notice of the node.
     #[must_use]
-    pub fn notice(code: &str, message: impl Into<String>) -> Self {
-        Self::new(Severity::Notice, code, message)
+    pub fn notice(message: impl Into<String>) -> Self {
+        Self::with_code(Severity::Notice, "00000", message)
     }
 
-    /// PostgreSQL's error for a prepared statement whose columns have changed.
+    /// The meaning of the SQLSTATE.
     #[must_use]
-    pub fn stale_plan() -> Self {
-        let text = "cached plan must not change result type";
-        Self::error(sqlstate::FEATURE_NOT_SUPPORTED, text).routine(Routine::StalePlan)
+    pub fn kind(&self) -> ServerErrorKind {
+        ServerErrorKind::of_pgsql(self.code.as_bytes())
     }
 
-    /// PostgreSQL's error for a statement in a failed transaction.
+    /// The class of the SQLSTATE.
     #[must_use]
-    pub fn failed_transaction() -> Self {
-        let text =
-            "current transaction is aborted, commands ignored until end of transaction block";
-        Self::error(sqlstate::IN_FAILED_SQL_TRANSACTION, text)
-    }
-
-    /// PostgreSQL's error for a write in a read-only transaction.
-    #[must_use]
-    pub fn read_only_transaction(verb: &str) -> Self {
-        let text = format!("cannot execute {verb} in a read-only transaction");
-        Self::error(sqlstate::READ_ONLY_SQL_TRANSACTION, text).routine(Routine::ReadOnly)
+    pub fn sqlstate_class(&self) -> SqlstateClass {
+        SqlstateClass::of(self.code.as_bytes())
     }
 
     /// Sets the field `D`.
@@ -225,8 +239,7 @@ impl ErrorFields {
     }
 
     /// Sets the field `R`.
-    #[must_use]
-    pub const fn routine(mut self, routine: Routine) -> Self {
+    const fn routine(mut self, routine: Routine) -> Self {
         self.routine = routine;
         self
     }
@@ -240,7 +253,7 @@ impl ErrorFields {
     /// The body is empty.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(body);
-        let mut fields = Self::error("", "");
+        let mut fields = Self::with_code(Severity::Error, "", "");
         let mut localized = None;
         let mut severity = None;
         loop {
@@ -321,7 +334,7 @@ mod tests {
     #[test]
     fn bytes_of_an_error() {
         let mut out = Vec::new();
-        ErrorFields::fatal("28000", "no")
+        ErrorFields::with_code(Severity::Fatal, "28000", "no")
             .hint("try")
             .encode(&mut out);
         assert_eq!(
@@ -333,11 +346,18 @@ mod tests {
     #[test]
     fn errors_come_back_as_they_went() {
         for fields in [
-            ErrorFields::error("42P01", "relation \"x\" does not exist").position(15),
-            ErrorFields::fatal("57P01", "bye").detail("d").hint("h"),
-            ErrorFields::warning("25P01", "there is no transaction in progress"),
-            ErrorFields::notice("00000", ""),
-            ErrorFields::error("57014", "limited").routine(Routine::Workload),
+            ErrorFields::with_code(Severity::Error, "42P01", "relation \"x\" does not exist")
+                .position(15),
+            ErrorFields::with_code(Severity::Fatal, "57P01", "bye")
+                .detail("d")
+                .hint("h"),
+            ErrorFields::with_code(
+                Severity::Warning,
+                "25P01",
+                "there is no transaction in progress",
+            ),
+            ErrorFields::with_code(Severity::Notice, "00000", ""),
+            ErrorFields::with_code(Severity::Error, "57014", "limited").routine(Routine::Workload),
         ] {
             let mut out = Vec::new();
             fields.encode(&mut out);

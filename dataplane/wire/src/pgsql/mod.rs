@@ -2,8 +2,8 @@
 //! "Frontend/Backend Protocol").
 //!
 //! Reading order: [`frame`] (message boundaries), [`startup`] (the untyped first packets),
-//! [`frontend`] (what clients send), [`backend`] (what servers send), [`error_fields`] and
-//! [`sqlstate`] (errors and notices), [`password`], [`scram`], [`channel_binding`] and [`auth`]
+//! [`frontend`] (what clients send), [`backend`] (what servers send), [`error_fields`]
+//! (errors and notices), [`password`], [`scram`], [`channel_binding`] and [`auth`]
 //! (logging in, both sides), [`scanner`] (walking a stream of server messages without copying it).
 //!
 //! To act as a server, a caller needs, in this order: [`startup::decode_first_packet`]; one byte
@@ -28,7 +28,6 @@ pub mod password;
 pub mod proven_key;
 pub mod scanner;
 pub mod scram;
-pub mod sqlstate;
 pub mod startup;
 
 #[cfg(test)]

@@ -196,8 +196,12 @@ mod tests {
     #[test]
     fn a_very_long_error_is_looked_at_in_part() {
         let mut stream = Vec::new();
-        super::super::error_fields::ErrorFields::error("P0001", "x".repeat(100_000))
-            .encode(&mut stream);
+        super::super::error_fields::ErrorFields::with_code(
+            super::super::error_fields::Severity::Error,
+            "P0001",
+            "x".repeat(100_000),
+        )
+        .encode(&mut stream);
         let mut scanner = Scanner::default();
         assert_eq!(scanner.next(&stream[..1000]).unwrap(), MessagePart::Need);
         let MessagePart::Start {

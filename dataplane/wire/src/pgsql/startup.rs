@@ -1,11 +1,11 @@
 //! The untyped packets that open a connection: start-up, encryption requests, cancel requests.
 
+use quorumsql_errors::NodeError;
 use thiserror::Error;
 
 use super::error_fields::ErrorFields;
 use super::frame::{encode_untyped, put_text};
 use super::reader::{Reader, WireError};
-use super::sqlstate;
 
 /// The sizes of a first packet that PostgreSQL accepts. For any other size it closes without an
 /// error.
@@ -103,16 +103,16 @@ impl StartupError {
     /// The error that the client reads.
     #[must_use]
     pub fn error_fields(&self) -> ErrorFields {
-        let code = match self {
+        let error = match self {
             Self::Version(..) | Self::Options | Self::ReplicationUnsupported => {
-                sqlstate::FEATURE_NOT_SUPPORTED
+                NodeError::NotSupported
             }
-            Self::Layout => sqlstate::PROTOCOL_VIOLATION,
-            Self::NoUser => sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
-            Self::Encoding(_) => sqlstate::CHARACTER_NOT_IN_REPERTOIRE,
-            Self::Replication(_) => sqlstate::INVALID_PARAMETER_VALUE,
+            Self::Layout => NodeError::Malformed,
+            Self::NoUser => NodeError::LoginRefused,
+            Self::Encoding(_) => NodeError::InvalidEncoding,
+            Self::Replication(_) => NodeError::InvalidStartupValue,
         };
-        let fields = ErrorFields::fatal(code, self.to_string());
+        let fields = ErrorFields::fatal(error.with(self.to_string()));
         match self {
             Self::Replication(_) => {
                 fields.hint("Valid values are: \"false\", 0, \"true\", 1, \"database\".")

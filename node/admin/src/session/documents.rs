@@ -2,6 +2,7 @@
 
 use quorumsql_documents::plan::{DocumentPlan, Goal};
 use quorumsql_documents::{Document, DocumentError, stored};
+use quorumsql_errors::NodeError;
 use quorumsql_runtime::RowValidator;
 use quorumsql_sql::SqlError;
 use quorumsql_store::command::{ReadLevel, Validator as _};
@@ -67,8 +68,12 @@ impl ConfigError {
     /// the outcome is unknown.
     #[must_use]
     pub fn is_transient(&self) -> bool {
-        matches!(self, Self::Refused(error)
-            if matches!(error.mysql_code, 1205 | 1290) || error.pgsql_state == "08007")
+        let Self::Refused(refusal) = self else {
+            return false;
+        };
+        refusal
+            .error()
+            .is_some_and(|error| error.is_transient() || error == NodeError::ChangeUnknown)
     }
 }
 
@@ -311,5 +316,5 @@ fn check_revision(expected: Option<u64>, revision: u64) -> Result<(), ConfigErro
 }
 
 fn conflict(message: String) -> ConfigError {
-    SqlError::new(1213, "40001", "40001", message).into()
+    SqlError::of(NodeError::RevisionConflict.with(message)).into()
 }

@@ -24,6 +24,7 @@ mod writes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorumsql_errors::NodeError;
 use quorumsql_raft::TableRead;
 use quorumsql_sql::database::MAX_MESSAGE_BYTES;
 use quorumsql_sql::lexer::tokens;
@@ -217,14 +218,9 @@ impl AdminSession {
         Ok(
             if value_or_default(&values, "mysql-server_version").starts_with("8.1") {
                 let text = "You have an error in your SQL syntax; check the manual that corresponds to your MySQL server version for the right syntax to use near '$$' at line 1";
-                SqlError::new(1064, "28000", "42601", text)
+                SqlError::of(NodeError::DollarQuoteSyntax.with(text))
             } else {
-                SqlError::new(
-                    1054,
-                    "28000",
-                    "42703",
-                    "Unknown column '$$' in 'field list'",
-                )
+                SqlError::of(NodeError::DollarQuoteColumn)
             },
         )
     }
@@ -333,7 +329,7 @@ impl Session for AdminSession {
     fn reset(&mut self) -> Result<(), SqlError> {
         let text =
             "Received unsupported 'COM_RESET_CONNECTION' for session type 'PROXYSQL_SESSION_ADMIN'";
-        Err(SqlError::new(1047, "28000", "0A000", text))
+        Err(SqlError::of(NodeError::AdminUnsupportedReset.with(text)))
     }
 
     fn status(&self) -> Status {

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use quorumsql_errors::NodeError;
 use quorumsql_sql::{Done, Face, SqlError, StatementResult};
 use quorumsql_stats::excerpt::Excerpt;
 use quorumsql_store::pauses;
@@ -130,7 +131,7 @@ impl AdminSession {
                 let text = format!(
                     "canceled while {in_use} server connections were in use; the pause stays in force until RESUME"
                 );
-                return Err(SqlError::new(1317, "70100", "57014", text));
+                return Err(SqlError::of(NodeError::Canceled.with(text)));
             }
             tokio::time::sleep(POLL).await;
         }
@@ -168,7 +169,7 @@ impl AdminSession {
                 let text = format!(
                     "canceled while {open} server connections had close_needed; see SHOW SERVERS"
                 );
-                return Err(SqlError::new(1317, "70100", "57014", text));
+                return Err(SqlError::of(NodeError::Canceled.with(text)));
             }
             tokio::time::sleep(CLOSE_POLL).await;
         }
@@ -276,5 +277,5 @@ impl AdminSession {
 
 /// An error with the SQLSTATE that PgBouncer uses.
 fn console_error(text: String) -> SqlError {
-    SqlError::new(1105, "HY000", "08P01", text)
+    SqlError::of(NodeError::PgbouncerCommand.with(text))
 }

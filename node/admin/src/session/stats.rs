@@ -3,6 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use quorumsql_config::Protocol;
+use quorumsql_errors::NodeError;
 use quorumsql_sql::{Done, SqlError};
 use quorumsql_stats::members::KillScope;
 use quorumsql_stats::sampler::save_digests;
@@ -107,11 +108,8 @@ impl AdminSession {
                 "{silent}: it is unknown whether the KILL has reached session {id}"
             ))
         })? {
-            return Err(SqlError::new(
-                1094,
-                "HY000",
-                "22023",
-                format!("Unknown thread id: {id}"),
+            return Err(SqlError::of(
+                NodeError::UnknownSession.with(format!("Unknown thread id: {id}")),
             ));
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! The commands that an account of `admin-stats_credentials` may use.
 
+use quorumsql_errors::NodeError;
 use quorumsql_sql::SqlError;
 use quorumsql_sql::lexer::tokens;
 
@@ -19,15 +20,14 @@ pub(super) fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlE
             Err(sql_error("attempt to write a readonly database"))
         }
         Command::Failover(command) if !matches!(command, FailoverCommand::Show(..)) => {
-            Err(SqlError::new(
-                1227,
-                "42000",
-                "42501",
+            Err(SqlError::of(NodeError::AdminRequired.with(
                 "Access denied: FAILOVER needs an admin account; this one may use SHOW FAILOVER",
-            ))
+            )))
         }
         Command::Pgbouncer(ConsoleCommand::Show(_) | ConsoleCommand::Help) => Ok(()),
-        Command::Pgbouncer(_) => Err(SqlError::new(1227, "42000", "42501", "admin access needed")),
+        Command::Pgbouncer(_) => Err(SqlError::of(
+            NodeError::AdminRequired.with("admin access needed"),
+        )),
         Command::Show(ShowCommand::Rows { table, .. }) => {
             Err(sql_error(format!("no such table: {table}")))
         }

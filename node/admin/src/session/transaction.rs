@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorumsql_errors::NodeError;
 use quorumsql_raft::{Draft, DraftReader, TableRead};
 use quorumsql_sql::{Done, Face, SqlError, StatementResult};
 use quorumsql_stats::audit::AuditEvent;
@@ -51,9 +52,7 @@ impl Transaction {
             Command::Transaction(TransactionCommand::Commit | TransactionCommand::Rollback)
         );
         if matches!(self, Self::Failed) && !ends {
-            let text =
-                "current transaction is aborted, commands ignored until end of transaction block";
-            return Err(SqlError::new(1105, "HY000", "25P02", text));
+            return Err(SqlError::of(NodeError::FailedTransaction));
         }
         Ok(())
     }

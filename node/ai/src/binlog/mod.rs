@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use quorumsql_config::{ProbeAccount, Protocol, ServerStatus};
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::private::Target;
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_proto::binlog::binlog_server::{Binlog, BinlogServer};
 use quorumsql_proto::binlog::{DumpRequest, Events, LocateRequest, Server};
 use quorumsql_servers::pool::ConnectError;
@@ -37,8 +38,6 @@ const TICKS_PER_CHECK: u32 = 20;
 /// How often each address is tried in search of the preferred server, since an address may be a
 /// load balancer.
 const ROUNDS: usize = 4;
-/// `ER_MASTER_FATAL_ERROR_READING_BINLOG`.
-const CANNOT_READ_LOG: u16 = 1236;
 
 /// The session settings for a dump, under both the old and the new names. The heartbeat period is
 /// in nanoseconds. Capability 4 asks MariaDB for its GTID events.
@@ -248,11 +247,19 @@ impl Reader {
     fn dump_failure(&self, server: &ProbedServer, error: &ConnectError) -> Status {
         let (address, user) = (&server.address, &self.target.username);
         match error {
-            ConnectError::Server { error, .. } if settings::is_denied(error.code) => {
+            // A server may deny a dump with the error of a wrong password.
+            ConnectError::Server { error, .. }
+                if matches!(
+                    error.kind(),
+                    ServerErrorKind::WrongPassword | ServerErrorKind::GlobalPrivilegeDenied
+                ) =>
+            {
                 let text = format!("{address}: account '{user}' lacks REPLICATION SLAVE");
                 Status::failed_precondition(text)
             }
-            ConnectError::Server { error, .. } if error.code == CANNOT_READ_LOG => {
+            ConnectError::Server { error, .. }
+                if error.kind() == ServerErrorKind::BinlogUnreadable =>
+            {
                 Status::out_of_range(format!("{address}: {error}"))
             }
             ConnectError::Timeout => Status::unavailable(format!("{address} sends no heartbeat")),

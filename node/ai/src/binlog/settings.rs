@@ -25,11 +25,6 @@ pub(super) struct Settings {
     values: HashMap<String, String>,
 }
 
-/// Whether an error says that the account lacks a privilege.
-pub(super) const fn is_denied(code: u16) -> bool {
-    matches!(code, 1045 | 1227)
-}
-
 impl Settings {
     pub(super) async fn read(connection: &mut ProbeConnection) -> Result<Self, ConnectError> {
         let mut settings = Self {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_errors::NodeError;
 use quorumsql_proto::feed::{Batch, RowChanges};
 use quorumsql_raft::Consensus;
 use quorumsql_store::command::{
@@ -121,13 +122,13 @@ impl Log {
 }
 
 fn refusal(rejection: &Rejection) -> Status {
-    const CONFLICT: u16 = 1213;
-    /// The state machine refuses these entries only when a cap is reached.
-    const REFUSED: u16 = 1045;
     let message = &rejection.message;
-    match rejection.mysql_code {
-        CONFLICT => Status::aborted(message),
-        REFUSED => Status::resource_exhausted(message.trim_start_matches(Rejection::ADMIN_PREFIX)),
+    match rejection.error() {
+        Some(NodeError::RevisionConflict) => Status::aborted(message),
+        // The state machine refuses these entries only when a cap is reached.
+        Some(NodeError::AdminSql) => {
+            Status::resource_exhausted(message.trim_start_matches(Rejection::ADMIN_PREFIX))
+        }
         // Drop the advice after the semicolon, which is meant for admins.
         _ => {
             let cause = message

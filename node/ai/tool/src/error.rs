@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use quorumsql_errors::ServerErrorKind;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -196,6 +197,12 @@ impl ToolError {
     /// The error number, if a MySQL server has reported this error.
     pub fn errno(&self) -> Option<u64> {
         self.details.get("errno")?.as_u64()
+    }
+
+    /// The kind of the error, if a database server has reported it.
+    pub fn server_kind(&self) -> Option<ServerErrorKind> {
+        let number = self.errno().unwrap_or(0).try_into().ok()?;
+        Some(ServerErrorKind::of(number, self.sqlstate()?.as_bytes()))
     }
 
     /// The SQLSTATE, if a database server has reported this error.

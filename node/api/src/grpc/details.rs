@@ -1,6 +1,7 @@
 //! `google.rpc.ErrorInfo`: the reason word of a refusal, for programs.
 
 use prost::Message;
+use quorumsql_errors::NodeError;
 use quorumsql_store::command::Rejection;
 use tonic::{Code, Status};
 
@@ -35,12 +36,12 @@ struct ErrorInfo {
 
 /// Converts a refusal into a gRPC status with a reason word.
 pub(super) fn refused(rejection: &Rejection) -> Status {
-    let (code, reason) = match (rejection.mysql_code, rejection.pgsql_state.as_str()) {
-        (1290, _) => (Code::Unavailable, "READ_ONLY"),
-        (1213, _) => (Code::Aborted, "CONFLICT"),
-        (1153, _) => (Code::ResourceExhausted, "TOO_LARGE"),
-        (1205, _) => (Code::ResourceExhausted, "QUEUE_FULL"),
-        (_, "08007") => (Code::DeadlineExceeded, "OUTCOME_UNKNOWN"),
+    let (code, reason) = match rejection.error() {
+        Some(NodeError::ConfigReadOnly) => (Code::Unavailable, "READ_ONLY"),
+        Some(NodeError::RevisionConflict) => (Code::Aborted, "CONFLICT"),
+        Some(NodeError::ChangeTooLarge) => (Code::ResourceExhausted, "TOO_LARGE"),
+        Some(error) if error.is_transient() => (Code::ResourceExhausted, "QUEUE_FULL"),
+        Some(NodeError::ChangeUnknown) => (Code::DeadlineExceeded, "OUTCOME_UNKNOWN"),
         _ => (Code::FailedPrecondition, "REFUSED"),
     };
     with_reason(code, reason, &rejection.message)

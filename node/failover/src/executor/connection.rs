@@ -9,7 +9,7 @@ use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{MAX_ANSWER, ProbeConnection, QueryRows};
 use quorumsql_topology::promotion::{Lack, LackKind, Purpose, Remedy};
 
-use super::error::{ExecutorError, error_code};
+use super::error::ExecutorError;
 
 /// The pause between two polls while the executor waits for a server.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -104,7 +104,7 @@ impl Connection {
         rows.map(drop).map_err(|error| ExecutorError::Statement {
             statement: sql.into(),
             message: error.to_string(),
-            code: error_code(&error),
+            kind: error.server_kind(),
         })
     }
 
@@ -119,7 +119,7 @@ impl Connection {
         rows.map(drop).map_err(|error| ExecutorError::Statement {
             statement: title.into(),
             message: redact(&error.to_string(), password),
-            code: error_code(&error),
+            kind: error.server_kind(),
         })
     }
 }

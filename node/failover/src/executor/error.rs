@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_topology::cutover::Failure;
-
-pub(super) const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
-/// MySQL stops no applier during `LOCK INSTANCE FOR BACKUP`.
-const ER_LOCKED_FOR_BACKUP: u16 = 3857;
 
 /// A failed inspection or operation. The text is a clause about the server for the operator, and
 /// never shows the password.
@@ -20,7 +17,8 @@ pub(crate) enum ExecutorError {
     Statement {
         statement: String,
         message: String,
-        code: Option<u16>,
+        /// `None` if the server has not answered.
+        kind: Option<ServerErrorKind>,
     },
     #[error("no answer within {} ms", .0.as_millis())]
     Timeout(Duration),
@@ -72,7 +70,7 @@ impl ExecutorError {
             Self::Connection(error) => {
                 matches!(error, ConnectError::Io(_) | ConnectError::Protocol(_))
             }
-            Self::Statement { code, .. } => code.is_none(),
+            Self::Statement { kind, .. } => kind.is_none(),
             Self::InDatabase { error, .. } => error.is_disconnection(),
             _ => false,
         }
@@ -81,21 +79,14 @@ impl ExecutorError {
     /// Whether another session's lock has caused the failure (MySQL and MariaDB only). The
     /// executor then keeps its session, and the next inspection lists the possible blockers.
     pub(super) fn is_lock_conflict(&self) -> bool {
-        let is_lock = |code| matches!(code, Some(ER_LOCK_WAIT_TIMEOUT | ER_LOCKED_FOR_BACKUP));
+        use ServerErrorKind::{LockWaitTimeout, LockedForBackup};
+        let is_lock = |kind| matches!(kind, Some(LockWaitTimeout | LockedForBackup));
         match self {
-            Self::Connection(error) => is_lock(error_code(error)),
-            Self::Statement { code, .. } => is_lock(*code),
+            Self::Connection(error) => is_lock(error.server_kind()),
+            Self::Statement { kind, .. } => is_lock(*kind),
             Self::CommitWaits { met_lock } => *met_lock,
             Self::GlobalReadLock | Self::ApplierBlocked | Self::PendingStop => true,
             _ => false,
         }
-    }
-}
-
-/// MySQL's error number, if the server has answered with an error; 0 on PostgreSQL.
-pub(super) fn error_code(error: &ConnectError) -> Option<u16> {
-    match error {
-        ConnectError::Server { error, .. } => Some(error.code),
-        _ => None,
     }
 }

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_dataplane::DataPlane;
+use quorumsql_errors::NodeError;
 use quorumsql_proto::admin::{Plan, ServerVerdict};
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::{Effective, Runtime};
@@ -33,7 +34,6 @@ use quorumsql_tasks::BoxFuture;
 use quorumsql_topology::decide::AlertKind;
 use quorumsql_topology::management::WATCH_TIME;
 use quorumsql_topology::{Domain, Reason};
-use quorumsql_wire::pgsql::sqlstate;
 use rusqlite::Connection;
 use tokio::time::Instant;
 
@@ -304,9 +304,9 @@ fn random_key() -> Result<String, CommandError> {
 }
 
 fn rejected(rejection: Rejection) -> CommandError {
-    match rejection.pgsql_state.as_str() {
-        sqlstate::TRANSACTION_RESOLUTION_UNKNOWN => CommandError::Unknown(rejection.message),
-        sqlstate::READ_ONLY_SQL_TRANSACTION => CommandError::Unavailable(rejection.message),
+    match rejection.error() {
+        Some(NodeError::ChangeUnknown) => CommandError::Unknown(rejection.message),
+        Some(NodeError::ConfigReadOnly) => CommandError::Unavailable(rejection.message),
         _ => CommandError::Refused {
             reason: "refused".into(),
             text: rejection.message,

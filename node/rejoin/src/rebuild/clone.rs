@@ -14,6 +14,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, OptsBuilder};
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_host::process::control_runtime;
 use quorumsql_wire::sql::quote;
 
@@ -32,14 +33,6 @@ const TRIAL_ROOM: u64 = 512 << 20;
 /// and page size with its own. It then demands a `max_allowed_packet` of 2 MiB, and only then asks
 /// for data (`Client::set_locators` in `plugin/clone/src/clone_client.cc`).
 const TOO_SMALL_PACKETS: &str = "--max-allowed-packet=1M";
-
-/// The recipient's `max_allowed_packet` is too small.
-const ER_CLONE_NETWORK_PACKET: u16 = 3957;
-const ER_CLONE_DONOR_VERSION: u16 = 3864;
-const ER_CLONE_PLUGIN_MATCH: u16 = 3870;
-/// The clone is complete, and the recipient shuts down for lack of a supervisor. The server's next
-/// start puts the files in place.
-const ER_RESTART_SERVER_FAILED: u16 = 3707;
 
 /// Checks that this host can clone `donor`. Touches none of the server's files.
 pub(super) fn try_out(server: &Server<'_>, donor: &Donor<'_>) -> anyhow::Result<()> {
@@ -62,7 +55,12 @@ fn try_out_in(private: &Path, server: &Server<'_>, donor: &Donor<'_>) -> anyhow:
     scratch.initialize()?;
     let arguments = [&donor.character_sets[..], &[TOO_SMALL_PACKETS.into()]].concat();
     let _process = scratch.start(&arguments)?;
-    let trial = clone_until(ER_CLONE_NETWORK_PACKET, &scratch, private, donor);
+    let trial = clone_until(
+        ServerErrorKind::ClonePacketTooSmall,
+        &scratch,
+        private,
+        donor,
+    );
     control_runtime()?.block_on(async { tokio::time::timeout(TRIAL_TIME, trial).await? })
 }
 
@@ -76,7 +74,8 @@ pub(super) fn run(server: &Server<'_>, donor: &Donor<'_>) -> anyhow::Result<()> 
         // Only an empty directory can be initialised, but the clone needs the server's keyring.
         server.restore_own_files()?;
         let mut process = scratch.start(&donor.character_sets)?;
-        let clone = clone_until(ER_RESTART_SERVER_FAILED, &scratch, &private, donor);
+        // A complete clone shuts the recipient down. The server's next start puts the files in place.
+        let clone = clone_until(ServerErrorKind::RestartFailed, &scratch, &private, donor);
         control_runtime()?.block_on(clone)?;
         ensure!(
             process.await_end(),
@@ -99,7 +98,7 @@ fn with_directory(path: &Path, work: impl FnOnce() -> anyhow::Result<()>) -> any
 /// Runs `CLONE INSTANCE` on the scratch instance. A trial and a complete clone both end with an
 /// error, whose code is `expected`.
 async fn clone_until(
-    expected: u16,
+    expected: ServerErrorKind,
     scratch: &Scratch<'_>,
     private: &Path,
     donor: &Donor<'_>,
@@ -125,16 +124,18 @@ async fn clone_until(
 }
 
 /// Accepts the error `expected`, and adds the remedy to any other error of the plugin.
-fn judge_error(expected: u16, code: u16, message: &str) -> anyhow::Result<()> {
+fn judge_error(expected: ServerErrorKind, code: u16, message: &str) -> anyhow::Result<()> {
     let message = message.trim_end_matches('.');
-    match code {
-        code if code == expected => Ok(()),
+    match ServerErrorKind::of_mysql(code) {
+        kind if kind == expected => Ok(()),
         // `are_versions_clone_compatible` in MySQL's source has the rule.
-        ER_CLONE_DONOR_VERSION => bail!(
+        ServerErrorKind::CloneVersionMismatch => bail!(
             "{message}. A clone needs the same release series, and before 8.0.37 the same point release. To do: install the writer's release on this host, or give [rebuild] a `command`"
         ),
-        ER_CLONE_PLUGIN_MATCH => bail!("{message}. To do: install that plugin's file on this host"),
-        code => bail!("{message} (error {code})"),
+        ServerErrorKind::ClonePluginMismatch => {
+            bail!("{message}. To do: install that plugin's file on this host")
+        }
+        _ => bail!("{message} (error {code})"),
     }
 }
 
@@ -173,7 +174,8 @@ mod tests {
 
     #[test]
     fn another_point_release_fails_the_trial_with_its_remedy() {
-        let trial = |code, message| judge_error(ER_CLONE_NETWORK_PACKET, code, message);
+        let trial =
+            |code, message| judge_error(ServerErrorKind::ClonePacketTooSmall, code, message);
         let message =
             "Clone Donor MySQL version: 8.0.33 is different from Recipient MySQL version 8.0.32.";
         let refusal = trial(3864, message).unwrap_err().to_string();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, OptsBuilder};
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_topology::rejoin::LocalServer;
 
 use super::binlog;
@@ -18,8 +19,6 @@ use crate::programs;
 
 /// A server that takes longer to answer counts as busy.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
-/// ER_ACCESS_DENIED_ERROR and ER_ACCESS_DENIED_NO_PASSWORD_ERROR.
-const ACCESS_DENIED: [u16; 2] = [1045, 1698];
 
 /// With these options, crash recovery drops the commits that waited for a replica, and no client or
 /// source can reach the server. Older releases of MariaDB 10.11 use the semi-sync flag instead of
@@ -55,7 +54,9 @@ pub(super) async fn observe(
     let options = login(settings)?;
     let (port, commits_wait) = match tokio::time::timeout(ANSWER_TIME, ask(options)).await {
         Ok(Ok(answer)) => answer,
-        Ok(Err(mysql_async::Error::Server(error))) if ACCESS_DENIED.contains(&error.code) => {
+        Ok(Err(mysql_async::Error::Server(error)))
+            if ServerErrorKind::of_mysql(error.code) == ServerErrorKind::WrongPassword =>
+        {
             return Err(error).with_context(|| format!("cannot log in at {}", settings.socket));
         }
         Ok(Err(_)) | Err(_) => return Ok(LocalServer::Busy),

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use quorumsql_errors::NodeError;
 use quorumsql_wire::mysql::auth::StoredPassword;
 use quorumsql_wire::mysql::handshake::{
     Greeting, HandshakeResponse, MAX_LOGIN_PACKET, NATIVE, Scramble, SslRequest, new_scramble,
@@ -112,16 +113,11 @@ impl Dialogue {
         options: &ServeOptions,
     ) -> io::Result<Result<(D::Session, Capabilities), SqlError>> {
         if self.client.is_surplus {
-            return Ok(Err(SqlError::new(
-                1040,
-                "08004",
-                "53300",
-                "Too many connections",
-            )));
+            return Ok(Err(SqlError::of(NodeError::TooManyConnections)));
         }
         if options.require_tls && !self.socket.secure {
             let text = "Connections using insecure transport are prohibited here: use TLS";
-            return Ok(Err(SqlError::new(3159, "HY000", "28000", text)));
+            return Ok(Err(SqlError::of(NodeError::TlsRequired.with(text))));
         }
         let login = Login {
             face: Face::Mysql,
@@ -230,13 +226,13 @@ impl Dialogue {
                     "{}Access denied for user '{user}'@'{peer}' (using password: {using})",
                     self.parameters.access_denied_prefix
                 );
-                SqlError::new(1045, "28000", "28P01", text)
+                SqlError::of(NodeError::WrongPassword.with(text))
             }
             Denial::NeedsSecureChannel => {
                 let text = format!(
                     "the password of '{user}' is stored as a hash that can only be checked over TLS: connect with TLS, or use mysql_native_password"
                 );
-                SqlError::new(2061, "HY000", "28000", text)
+                SqlError::of(NodeError::PasswordNeedsTls.with(text))
             }
         };
         self.client

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
+use quorumsql_errors::NodeError;
 use quorumsql_raft::PendingLogin;
 use quorumsql_wire::mysql::command::{byte, refusal};
 use quorumsql_wire::mysql::compression::{Algorithm, DEFAULT_LEVEL, Frames, Role};
@@ -122,30 +123,15 @@ impl<S: Session> Connection<S> {
                 let text = format!("Uptime: {}", self.serving_since.elapsed().as_secs());
                 PacketWriter::new(&mut self.out, sequence).payload(text.as_bytes());
             }
-            Command::ProcessKill(_) => self.finish(
-                Err(SqlError::new(
-                    9003,
-                    "28000",
-                    "0A000",
-                    "Command not supported",
-                )),
-                sequence,
-            ),
-            Command::FieldList { .. } | Command::Fetch { .. } => self.finish(
-                Err(SqlError::new(
-                    1045,
-                    "28000",
-                    "0A000",
-                    "Command not supported",
-                )),
-                sequence,
-            ),
+            Command::ProcessKill(_) => {
+                self.finish(Err(SqlError::of(NodeError::AdminUnsupportedKill)), sequence)
+            }
+            Command::FieldList { .. } | Command::Fetch { .. } => {
+                self.finish(Err(SqlError::of(NodeError::AdminUnsupported)), sequence)
+            }
             Command::ChangeUser(_) => self.finish(
-                Err(SqlError::new(
-                    1047,
-                    "08S01",
-                    "0A000",
-                    "Received unsupported 'COM_CHANGE_USER'",
+                Err(SqlError::of(
+                    NodeError::UnknownCommand.with("Received unsupported 'COM_CHANGE_USER'"),
                 )),
                 sequence,
             ),
@@ -157,7 +143,7 @@ impl<S: Session> Connection<S> {
     }
 
     fn refuse(&mut self, command: u8, sequence: u8) {
-        let error = SqlError::new(1047, "08S01", "0A000", refusal(command));
+        let error = SqlError::of(NodeError::UnknownCommand.with(refusal(command)));
         self.finish(Err(error), sequence);
     }
 
@@ -206,11 +192,8 @@ impl<S: Session> Connection<S> {
         let sql = sql.trim().trim_end_matches(';');
         if each_statement(sql).nth(1).is_some() {
             self.finish(
-                Err(SqlError::new(
-                    1064,
-                    "42000",
-                    "42601",
-                    "a prepared statement is one statement",
+                Err(SqlError::of(
+                    NodeError::AdminSeveralStatements.with("a prepared statement is one statement"),
                 )),
                 sequence,
             );
@@ -338,19 +321,11 @@ fn flags(status: Status) -> Flags {
 }
 
 fn not_utf8() -> SqlError {
-    SqlError::new(1300, "HY000", "22021", "the statement is not valid UTF-8")
+    SqlError::of(NodeError::InvalidEncoding.with("the statement is not valid UTF-8"))
 }
 
 fn err_packet(error: &SqlError) -> ErrPacket {
-    let mut sqlstate = *b"HY000";
-    if error.mysql_state.len() == sqlstate.len() {
-        sqlstate.copy_from_slice(error.mysql_state.as_bytes());
-    }
-    ErrPacket {
-        code: error.mysql_code,
-        sqlstate,
-        message: error.message.clone(),
-    }
+    ErrPacket::with_code(error.mysql_code, &error.mysql_state, &error.message)
 }
 
 /// Reads the next whole packet. Also returns the sequence id of the packet's last fragment.

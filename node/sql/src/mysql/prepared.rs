@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use quorumsql_errors::NodeError;
 use quorumsql_wire::mysql::params::{ExecuteBody, Value as WireValue};
 
 use crate::database::{Column, Description, SqlError, Value};
@@ -46,15 +47,12 @@ impl PreparedStatements {
         description: Description,
     ) -> Result<PreparedStatement, SqlError> {
         if self.statements.len() >= MAX_STATEMENTS {
-            return Err(SqlError::new(
-                1461,
-                "42000",
-                "53000",
+            return Err(SqlError::of(NodeError::AdminTooManyStatements.with(
                 format!("Can't create more than {MAX_STATEMENTS} prepared statements"),
-            ));
+            )));
         }
         let parameters = u16::try_from(description.parameters)
-            .map_err(|_| SqlError::new(1390, "HY000", "54000", "too many parameters"))?;
+            .map_err(|_| SqlError::of(NodeError::AdminTooManyParameters))?;
         self.last_id = self.last_id.wrapping_add(1);
         let statement = StoredStatement {
             sql: sql.into(),
@@ -118,7 +116,7 @@ impl PreparedStatements {
     /// Decodes COM_STMT_EXECUTE into the statement's text and parameter values.
     pub(super) fn bind(&mut self, id: u32, body: &[u8]) -> Result<(String, Vec<Value>), SqlError> {
         let statement = self.statements.get_mut(&id).ok_or_else(|| unknown(id))?;
-        let malformed = || SqlError::new(1835, "HY000", "08P01", "Malformed communication packet");
+        let malformed = || SqlError::of(NodeError::Malformed);
         let body = ExecuteBody::decode(body, statement.parameters).map_err(|_| malformed())?;
         if let Some(types) = body.types {
             statement.types = types.to_vec();
@@ -136,24 +134,18 @@ impl PreparedStatements {
         let too_long = statement.too_long;
         self.reset(id)?;
         if too_long {
-            return Err(SqlError::new(
-                1153,
-                "08S01",
-                "54000",
-                format!("parameters of more than {MAX_LONG_DATA} bytes are not taken"),
-            ));
+            return Err(SqlError::of(NodeError::ChangeTooLarge.with(format!(
+                "parameters of more than {MAX_LONG_DATA} bytes are not taken"
+            ))));
         }
         Ok(bound)
     }
 }
 
 fn unknown(id: u32) -> SqlError {
-    SqlError::new(
-        1243,
-        "HY000",
-        "26000",
-        format!("Unknown prepared statement handler ({id}) given to mysqld_stmt_execute"),
-    )
+    SqlError::of(NodeError::UnknownStatement.with(format!(
+        "Unknown prepared statement handler ({id}) given to mysqld_stmt_execute"
+    )))
 }
 
 fn value(value: &WireValue<'_>) -> Value {

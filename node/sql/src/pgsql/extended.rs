@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use quorumsql_errors::NodeError;
 use quorumsql_wire::pgsql::backend::{self, oid};
 use quorumsql_wire::pgsql::frontend::{Bind, Format, Formats, FrontendMessage, Parse, Target};
 
@@ -99,7 +100,11 @@ impl Extended {
                 }
                 backend::close_complete(out);
             }
-            _ => return Err(SqlError::new(1835, "HY000", "08P01", "unexpected message")),
+            _ => {
+                return Err(SqlError::of(
+                    NodeError::Malformed.with("unexpected message"),
+                ));
+            }
         }
         Ok(true)
     }
@@ -113,11 +118,9 @@ impl Extended {
         let sql = std::str::from_utf8(parse.sql).map_err(|_| super::message::not_utf8())?;
         let pieces: Vec<_> = each_statement(sql).take(2).collect();
         if pieces.len() > 1 {
-            return Err(SqlError::new(
-                1064,
-                "42000",
-                "42601",
-                "cannot insert multiple commands into a prepared statement",
+            return Err(SqlError::of(
+                NodeError::AdminSeveralStatements
+                    .with("cannot insert multiple commands into a prepared statement"),
             ));
         }
         if !parse.name.is_empty() && self.statements.contains_key(parse.name) {
@@ -125,7 +128,7 @@ impl Extended {
                 "prepared statement \"{}\" already exists",
                 String::from_utf8_lossy(parse.name)
             );
-            return Err(SqlError::new(1461, "42000", "42P05", text));
+            return Err(SqlError::of(NodeError::DuplicateStatement.with(text)));
         }
         full(self.statements.len())?;
         if !parse.name.is_empty() {
@@ -184,7 +187,7 @@ impl Extended {
                     String::from_utf8_lossy(name)
                 )
             };
-            SqlError::new(1243, "HY000", "26000", text)
+            SqlError::of(NodeError::UnknownStatement.with(text))
         };
         self.statements.get_mut(name).ok_or_else(unknown)
     }
@@ -199,14 +202,14 @@ impl Extended {
         let statement = self.statement(bind.statement)?.clone();
         let arguments = bind
             .arguments()
-            .map_err(|_| SqlError::new(1835, "HY000", "08P01", "invalid Bind message"))?;
+            .map_err(|_| SqlError::of(NodeError::Malformed.with("invalid Bind message")))?;
         if arguments.values.len() != statement.types.len() {
             let text = format!(
                 "bind message supplies {} parameters, but the prepared statement requires {}",
                 arguments.values.len(),
                 statement.types.len()
             );
-            return Err(SqlError::new(1210, "HY000", "08P01", text));
+            return Err(SqlError::of(NodeError::Malformed.with(text)));
         }
         let mut params = Vec::with_capacity(arguments.values.len());
         for (at, (value, type_oid)) in arguments.values.iter().zip(&statement.types).enumerate() {
@@ -254,23 +257,15 @@ impl Extended {
             .count()
             >= MAX_OPEN_RESULTS
         {
-            return Err(SqlError::new(
-                1461,
-                "42000",
-                "53400",
+            return Err(SqlError::of(NodeError::AdminTooManyStatements.with(
                 format!("{MAX_OPEN_RESULTS} portals are not read to their end; close one"),
-            ));
+            )));
         }
         let unknown = || {
-            SqlError::new(
-                1243,
-                "HY000",
-                "34000",
-                format!(
-                    "portal \"{}\" does not exist",
-                    String::from_utf8_lossy(name)
-                ),
-            )
+            SqlError::of(NodeError::AdminUnknownPortal.with(format!(
+                "portal \"{}\" does not exist",
+                String::from_utf8_lossy(name)
+            )))
         };
         self.portals.get_mut(name).ok_or_else(unknown)
     }
@@ -385,18 +380,15 @@ impl Portal {
 
 fn full(count: usize) -> Result<(), SqlError> {
     if count >= MAX_NAMED {
-        return Err(SqlError::new(
-            1461,
-            "42000",
-            "53400",
+        return Err(SqlError::of(NodeError::AdminTooManyStatements.with(
             format!("more than {MAX_NAMED} prepared statements or portals on one connection"),
-        ));
+        )));
     }
     Ok(())
 }
 
 fn formats(given: &Formats<'_>) -> Result<Vec<Format>, SqlError> {
-    let unknown = || SqlError::new(1835, "HY000", "08P01", "unsupported format code");
+    let unknown = || SqlError::of(NodeError::Malformed.with("unsupported format code"));
     (0..given.count())
         .map(|at| given.of(at).ok_or_else(unknown))
         .collect()

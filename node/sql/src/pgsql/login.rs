@@ -6,6 +6,7 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 
 use quorumsql_config::tls::ClientTls;
+use quorumsql_errors::NodeError;
 use quorumsql_wire::pgsql::auth::{
     MESSAGE_CAP, Method, Secrets, ServerAuth, ServerStep, password_failed,
 };
@@ -161,17 +162,14 @@ async fn start<D: Database>(
         Err(error) => return Ok(Err(error.error_fields())),
     };
     if client.is_surplus {
-        return Ok(Err(ErrorFields::fatal(
-            "53300",
-            "sorry, too many clients already",
-        )));
+        return Ok(Err(ErrorFields::fatal(NodeError::TooManyConnections)));
     }
     if options.require_tls && !socket.secure {
         let text = format!(
             "no encryption for host \"{}\": use TLS (sslmode=require)",
             client.peer
         );
-        return Ok(Err(ErrorFields::fatal("28000", text)));
+        return Ok(Err(ErrorFields::fatal(NodeError::LoginRefused.with(text))));
     }
     let mut out = Vec::new();
     if let (minor, true) = packet.negotiate(&parameters) {

@@ -1,7 +1,8 @@
 //! Encodes results, errors and notices as PostgreSQL messages.
 
+use quorumsql_errors::NodeError;
 use quorumsql_wire::pgsql::backend::{self, Column as WireColumn, oid};
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::frontend::Format;
 
 use crate::database::{Column, ColumnKind, Done, SqlError, Value};
@@ -9,20 +10,16 @@ use crate::lexer::{Kind, tokens};
 use crate::value::{as_kind, text};
 
 pub(super) fn not_utf8() -> SqlError {
-    SqlError::new(
-        1300,
-        "HY000",
-        "22021",
-        "invalid byte sequence for encoding \"UTF8\"",
-    )
+    SqlError::of(NodeError::InvalidEncoding.with("invalid byte sequence for encoding \"UTF8\""))
 }
 
 pub(super) fn error_fields(error: &SqlError, fatal: bool) -> ErrorFields {
-    if fatal {
-        ErrorFields::fatal(&error.pgsql_state, &*error.message)
+    let severity = if fatal {
+        Severity::Fatal
     } else {
-        ErrorFields::error(&error.pgsql_state, &*error.message)
-    }
+        Severity::Error
+    };
+    ErrorFields::with_code(severity, &error.pgsql_state, &*error.message)
 }
 
 pub(super) fn write_error(out: &mut Vec<u8>, error: &SqlError) {
@@ -31,7 +28,7 @@ pub(super) fn write_error(out: &mut Vec<u8>, error: &SqlError) {
 
 pub(super) fn write_notices(out: &mut Vec<u8>, notices: &[String]) {
     for notice in notices {
-        ErrorFields::warning("01000", &**notice).encode(out);
+        ErrorFields::warning(&**notice).encode(out);
     }
 }
 
@@ -39,7 +36,7 @@ pub(super) fn write_notices(out: &mut Vec<u8>, notices: &[String]) {
 pub(super) fn write_done(out: &mut Vec<u8>, done: &Done, sql: &str) {
     write_notices(out, &done.notices);
     if let Some((message, detail)) = done.notice {
-        let mut notice = ErrorFields::notice("00000", message);
+        let mut notice = ErrorFields::notice(message);
         notice.detail = Some(detail.into());
         notice.encode(out);
     }

@@ -9,6 +9,7 @@ mod parameter;
 use std::io;
 use std::sync::Arc;
 
+use quorumsql_errors::NodeError;
 use quorumsql_raft::PendingLogin;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::frame;
@@ -74,7 +75,7 @@ impl<S: Session> Connection<S> {
                 Ok(FrontendMessage::Terminate) => return Ok(()),
                 Ok(decoded) => self.on_message(decoded).await?,
                 Err(_) => {
-                    let error = SqlError::new(1835, "HY000", "08P01", "invalid frontend message");
+                    let error = SqlError::of(NodeError::Malformed.with("invalid frontend message"));
                     error_fields(&error, true).encode(&mut self.out);
                     false
                 }
@@ -141,7 +142,7 @@ impl<S: Session> Connection<S> {
             FrontendMessage::Password(_) | FrontendMessage::FunctionCall(_) => {
                 write_error(
                     &mut self.out,
-                    &SqlError::new(1045, "28000", "0A000", "Feature not supported"),
+                    &SqlError::of(NodeError::AdminUnsupported.with("Feature not supported")),
                 );
                 self.ready();
             }

@@ -1,5 +1,6 @@
 //! Decodes the parameters of Bind, in text or binary format.
 
+use quorumsql_errors::NodeError;
 use quorumsql_wire::pgsql::backend::oid;
 use quorumsql_wire::pgsql::frontend::Format;
 
@@ -19,11 +20,9 @@ pub(super) fn parameter(
     format: Option<Format>,
 ) -> Result<Value, SqlError> {
     let invalid = || {
-        SqlError::new(
-            1210,
-            "HY000",
-            "22P02",
-            format!("invalid value for a parameter of type {type_oid}"),
+        SqlError::of(
+            NodeError::AdminInvalidParameter
+                .with(format!("invalid value for a parameter of type {type_oid}")),
         )
     };
     match format {
@@ -33,11 +32,8 @@ pub(super) fn parameter(
         }
         Some(Format::Binary) if TEXT_TYPES.contains(&type_oid) => Ok(from_bytes(bytes)),
         Some(Format::Binary) => binary_parameter(bytes, type_oid).ok_or_else(invalid),
-        None => Err(SqlError::new(
-            1835,
-            "HY000",
-            "08P01",
-            "unsupported format code",
+        None => Err(SqlError::of(
+            NodeError::Malformed.with("unsupported format code"),
         )),
     }
 }

@@ -18,7 +18,6 @@ use quorumsql_monitor::Monitor;
 use quorumsql_runtime::{MonitorSettings, Target};
 use quorumsql_servers::known_servers::Fingerprint;
 use quorumsql_topology::Published;
-use quorumsql_wire::mysql::error_code::ACCESS_DENIED;
 use quorumsql_wire::mysql::handshake::{AuthSwitch, CACHING_SHA2, Greeting, new_scramble};
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, Status};
 use quorumsql_wire::pgsql::backend::authentication_cleartext;
@@ -129,7 +128,7 @@ fn listen(socket: &mut dyn Socket, heard: &Mutex<Vec<u8>>) -> std::io::Result<()
     let count = socket.read(&mut bytes)?;
     heard.lock().extend_from_slice(&bytes[..count]);
     send(socket, 9, |out| {
-        ErrPacket::new(ACCESS_DENIED, "as if it were wrong").encode(out)
+        ErrPacket::with_code(1045, "28000", "as if it were wrong").encode(out)
     })
 }
 

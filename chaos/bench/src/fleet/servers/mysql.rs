@@ -1,10 +1,11 @@
 //! A MySQL 8.4 that takes any password, and answers the statements of `node/monitor/src/mysql.rs`.
 
+use quorumsql_errors::NodeError;
 use quorumsql_wire::mysql::column::{Column, End, write_columns, write_text_row};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::{Greeting, NATIVE, SCRAMBLE_LEN};
 use quorumsql_wire::mysql::{
-    Capabilities, ErrPacket, OkPacket, PacketWriter, Status, charset, decode_packet, error_code,
+    Capabilities, ErrPacket, OkPacket, PacketWriter, Status, charset, decode_packet,
 };
 
 use super::pairs::{Server, host};
@@ -123,6 +124,6 @@ fn write_ok(packets: &mut PacketWriter<'_>) {
 }
 
 fn refuse(server: &Server, request: &[u8], packets: &mut PacketWriter<'_>) {
-    let error = ErrPacket::new(error_code::NOT_SUPPORTED, server.refuse(request));
+    let error = ErrPacket::new(NodeError::NotSupported.with(server.refuse(request)));
     packets.packet(|out| error.encode(out));
 }

@@ -1,9 +1,10 @@
 //! A PostgreSQL that asks for no password, and answers the statements of `node/monitor/src/pgsql.rs`.
 
+use quorumsql_errors::NodeError;
 use quorumsql_wire::pgsql::backend::{self, Column, TransactionStatus, oid};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::startup::{FirstPacket, REFUSE_ENCRYPTION, decode_first_packet};
-use quorumsql_wire::pgsql::{frame, sqlstate};
 
 use super::pairs::{Server, host};
 use super::{MAX_MESSAGE, Row, Step};
@@ -64,7 +65,7 @@ fn answer(server: &Server, sql: &[u8], output: &mut Vec<u8>) {
         let unread = vec![("set_config", None)];
         write_result(&unread, output);
     } else {
-        ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, server.refuse(sql)).encode(output);
+        ErrorFields::error(NodeError::NotSupported.with(server.refuse(sql))).encode(output);
     }
 }
 

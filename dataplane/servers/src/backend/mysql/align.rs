@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::mysql::command::byte;
 
@@ -137,9 +138,9 @@ impl Backend {
     }
 }
 
-/// Whether the error means that the server lacks a variable or value: 1064 (syntax), 1193 (unknown
-/// variable), 1651 (query cache disabled), 1210 (for `sql_generate_invisible_primary_key`) or 1273
-/// (unknown collation).
+/// Whether the error means that the server lacks a variable or value.
 fn is_unknown_variable(payload: &[u8]) -> bool {
-    ErrPacket::decode(payload).is_ok_and(|err| matches!(err.code, 1064 | 1193 | 1210 | 1273 | 1651))
+    use ServerErrorKind::{InvalidSetting, SyntaxError, UnknownVariable};
+    ErrPacket::decode(payload)
+        .is_ok_and(|error| matches!(error.kind(), SyntaxError | UnknownVariable | InvalidSetting))
 }

@@ -5,6 +5,7 @@ use std::io;
 use std::rc::Rc;
 
 use quorumsql_config::Protocol;
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_io::{Chunk, IdleCheck};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::packet::{HEADER_LEN, decode_packet};
@@ -16,9 +17,6 @@ use thiserror::Error;
 
 use super::Backend;
 use crate::backend::AckWait;
-
-/// `ER_NEW_ABORTING_CONNECTION`.
-const ABORTED: u16 = 1184;
 
 /// Overrides the settings that would affect the queries of the catalog.
 pub(crate) const CATALOG_SETTINGS: &str = "SET NAMES utf8mb4, sql_mode = '', \
@@ -146,7 +144,11 @@ impl Backend {
         self.state.due -= 1;
         let answer = scanner.into_answer();
         self.state.on_answer(&answer);
-        if let Some(error) = answer.error.as_ref().filter(|error| error.code == ABORTED) {
+        if let Some(error) = answer
+            .error
+            .as_ref()
+            .filter(|error| error.kind() == ServerErrorKind::ConnectionAborted)
+        {
             return Err(BrokenBackend::Aborted(error.clone()));
         }
         let outcome = if answer.error.is_some() {
@@ -348,7 +350,10 @@ impl Backend {
         Ok(match self.run(sql).await? {
             Ok(answer) => answer.rows > 0,
             // MySQL needs space for a temporary table to answer.
-            Err(payload) => matches!(ErrPacket::decode(&payload)?.code, 1021 | 1114),
+            Err(payload) => matches!(
+                ErrPacket::decode(&payload)?.kind(),
+                ServerErrorKind::DiskFull | ServerErrorKind::TableFull
+            ),
         })
     }
 

@@ -1,15 +1,12 @@
 //! Asks a server which of the suspected state a connection has. MySQL lists no session state to an
 //! ordinary account, so each question needs a name.
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_wire::sql::quote::mysql_identifier;
 use quorumsql_wire::sql::{SettingChanges, Suspect, setting_literal};
 
 use super::call::BrokenBackend;
 use super::{Backend, Product};
-
-/// The errors of SHOW CREATE TABLE without a temporary table: no such schema or table, or no privilege.
-/// A temporary table needs none, even if a definer's routine has made it.
-const NO_TABLE: [u16; 4] = [1044, 1049, 1142, 1146];
 
 /// The server's answer to a check.
 #[derive(Debug, Default)]
@@ -60,7 +57,10 @@ impl Backend {
                         .drain(..)
                         .nth(1)
                         .map(|definition| ascii(definition).starts_with("CREATE TEMPORARY")),
-                    Some(Err(code)) if NO_TABLE.contains(&code) => Some(false),
+                    // A temporary table needs no privilege, even if a definer's routine has made it.
+                    Some(Err(code)) if ServerErrorKind::of_mysql(code).is_table_hidden() => {
+                        Some(false)
+                    }
                     _ => None,
                 },
                 Suspect::Setting(name) => (values.next().zip(values.next()))

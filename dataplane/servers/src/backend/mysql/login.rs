@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use quorumsql_config::tls::TlsError;
 use quorumsql_config::{Protocol, Server};
 use quorumsql_descriptors::Share;
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_io::Link;
 use quorumsql_wire::mysql::auth::RsaError;
 use quorumsql_wire::mysql::client_auth::{ClientAuth, ClientAuthError, ClientStep};
@@ -14,7 +15,7 @@ use quorumsql_wire::mysql::handshake::{
     Greeting, HandshakeResponse, MAX_LOGIN_PACKET, SslRequest, put_attribute,
 };
 use quorumsql_wire::mysql::server_auth::Proof;
-use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, Status, WireError, error_code};
+use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, Status, WireError};
 
 use super::call::BrokenBackend;
 use super::compression;
@@ -280,9 +281,9 @@ async fn authenticate(
         let payload = packets.read().await?;
         if payload.first() == Some(&0xff) {
             let error = ErrPacket::decode(&payload).map_err(protocol)?;
-            let fault = fault_of_login(error.code);
+            let fault = fault_of_login(error.kind());
             return Err(match auth.unserved() {
-                Some(cause) if error.code == error_code::ACCESS_DENIED.code => unusable(cause),
+                Some(cause) if error.kind() == ServerErrorKind::WrongPassword => unusable(cause),
                 _ => refusal(error, fault),
             });
         }
@@ -321,7 +322,7 @@ pub(crate) fn refuse(payload: &[u8]) -> Result<(), ConnectError> {
         return Ok(());
     }
     let error = ErrPacket::decode(payload).map_err(protocol)?;
-    let fault = match fault_of_login(error.code) {
+    let fault = match fault_of_login(error.kind()) {
         Fault::Full => Fault::Full,
         _ => Fault::Server,
     };
@@ -344,17 +345,16 @@ fn refusal(error: ErrPacket, fault: Fault) -> ConnectError {
 
 /// Classifies the error of a refused login. Each server version adds reasons to refuse an account,
 /// so only the server's own problems are listed; no other error shuns the server.
-const fn fault_of_login(code: u16) -> Fault {
-    match code {
-        1040 | 1203 | 1226 => Fault::Full,
-        // A bad or oversized handshake, which holds names that the client has chosen.
-        1043 | 1153 => Fault::Unproven,
-        // Out of memory, name resolution, Galera not ready, shutdown, no thread.
-        1037 | 1038 | 1041 | 1042 | 1047 | 1053 | 1135 | 1927
-        // This host is blocked, network errors, `offline_mode`, TLS required of all accounts.
-        | 1129 | 1130 | 1152 | 1154..=1161 | 3032 | 3159
-        // Errors of a client library or of another proxy on the way to the server.
-        | 2000..=2999 | 9000..=9999 => Fault::Server,
+const fn fault_of_login(kind: ServerErrorKind) -> Fault {
+    use ServerErrorKind::*;
+    match kind {
+        _ if kind.is_connection_limit() => Fault::Full,
+        _ if kind.is_unavailable() || kind.is_host_refused() => Fault::Server,
+        // A bad or oversized handshake holds names that the client has chosen.
+        ProtocolViolation => Fault::Unproven,
+        OutOfMemory | OutOfSortMemory | OfflineMode | TlsRequired => Fault::Server,
+        // The network, or another proxy on the way to the server.
+        ConnectionFailure | ProxyError | WorkloadLimited => Fault::Server,
         _ => Fault::Client,
     }
 }

@@ -4,12 +4,12 @@ use std::io;
 use std::sync::Arc;
 
 use quorumsql_config::{Password, PasswordRef, Protocol, Server};
+use quorumsql_errors::{ServerErrorKind, SqlstateClass};
 use quorumsql_io::{Chunk, Link};
 use quorumsql_wire::pgsql::auth::ClientAuthError;
 use quorumsql_wire::pgsql::backend::{TransactionStatus, decode_data_row};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::scram::ScramError;
-use quorumsql_wire::pgsql::sqlstate;
 
 use super::check::{Findings, Question};
 use super::login::connect;
@@ -247,7 +247,11 @@ impl From<BackendError> for ConnectError {
 }
 
 fn server_error(fields: &ErrorFields) -> ServerError {
-    let sqlstate = fields.code.as_bytes().try_into().unwrap_or(*b"08006");
+    let sqlstate = fields
+        .code
+        .as_bytes()
+        .try_into()
+        .unwrap_or(ServerErrorKind::UNSTATED);
     let raw = fields
         .to_bytes()
         .split_off(quorumsql_wire::pgsql::frame::HEADER_LENGTH);
@@ -262,15 +266,19 @@ fn server_error(fields: &ErrorFields) -> ServerError {
 /// Classifies a refused login by SQLSTATE. A login trigger can raise any code, so only the server's
 /// own problems are listed; all other errors go to the client at once.
 fn fault(code: &str) -> Fault {
-    match (code, code.get(..2)) {
-        // The server is starting, recovering or shutting down.
-        (sqlstate::CANNOT_CONNECT_NOW, _) => Fault::Starting,
-        (sqlstate::TOO_MANY_CONNECTIONS, _) => Fault::Full,
+    use ServerErrorKind::{
+        CannotConnectNow, DatabaseDropped, MissingFile, QueryCanceled, TooManyConnections,
+    };
+    use SqlstateClass::{Connection, Internal, Intervention, Missing, Resources, System};
+    let code = code.as_bytes();
+    match (ServerErrorKind::of_pgsql(code), SqlstateClass::of(code)) {
+        (CannotConnectNow, _) => Fault::Starting,
+        (TooManyConnections, _) => Fault::Full,
         // The role's own timeout, a dropped database, a missing library that the role preloads.
-        ("57014" | "57P04" | "58P01", _) => Fault::Client,
-        (_, Some("08" | "53" | "57" | "58" | "F0" | "XX")) => Fault::Unproven,
+        (QueryCanceled | DatabaseDropped | MissingFile, _) => Fault::Client,
+        (_, Connection | Resources | Intervention | System | Internal) => Fault::Unproven,
         // The postmaster could not start a process.
-        (_, None) => Fault::Server,
+        (_, Missing) => Fault::Server,
         _ => Fault::Client,
     }
 }

@@ -11,7 +11,6 @@ use quorumsql_wire::pgsql::backend::{self, tag};
 use quorumsql_wire::pgsql::channel_binding::server_end_point;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::scram::NONCE_BYTES;
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::pgsql::startup::{self, ACCEPT_TLS, REFUSE_ENCRYPTION};
 
 use super::messages::MessageReader;
@@ -149,7 +148,7 @@ async fn try_password(
     }
     match ready {
         _ if !was_asked => Ok(PasswordCheck::NotAsked),
-        Err(BackendError::Server(fields)) if fields.code == sqlstate::TOO_MANY_CONNECTIONS => {
+        Err(BackendError::Server(fields)) if fields.kind().is_connection_limit() => {
             Ok(PasswordCheck::AtLimit(BackendError::Server(fields).into()))
         }
         ready => ready.map(|_| PasswordCheck::Accepted),

@@ -11,7 +11,8 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quorumsql_config::origin::Origin;
-use quorumsql_config::{Protocol, Server, Variables};
+use quorumsql_config::{Server, Variables};
+use quorumsql_errors::NodeError;
 use quorumsql_observe::stats::LoginFailure;
 use quorumsql_observe::stats::inventory::{ConnectionEnds, tls_version};
 
@@ -153,21 +154,10 @@ impl<D: Dialect> Pool<D> {
                 client_addr: "unknown".into(),
                 ..Origin::default()
             };
-            let code = if error.code == 0 {
-                String::from_utf8_lossy(&error.sqlstate).into()
-            } else {
-                error.code.to_string()
-            };
-            self.worker.note_error(slot, &origin, &code, &error.message);
+            self.worker
+                .note_error(slot, &origin, &error.code_text(), &error.message);
         } else {
-            self.worker.note_failure(
-                slot,
-                &if D::PROTOCOL == Protocol::Mysql {
-                    "2002"
-                } else {
-                    "08001"
-                },
-            );
+            self.worker.note_failure(slot, NodeError::ServerUnreachable);
         }
         slot.health.note(failure(error, key));
         tracing::debug!(server = %server.address, %error, "cannot open a server connection");

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use quorumsql_config::origin::Origin;
 use quorumsql_config::{Protocol, User};
+use quorumsql_errors::NodeError;
 use quorumsql_io::Link;
 use quorumsql_observe::logs::EventError;
 use quorumsql_servers::backend::pgsql::settings::APPLICATION_NAME;
@@ -18,7 +19,6 @@ use quorumsql_servers::backend::pgsql::{Login, Pgsql, REPLICATION};
 use quorumsql_servers::pool::{AcquireError, ConnectionRequest, DEDICATED, PooledConnection};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::pgsql::startup::{Replication, StartupParameters};
 
 use super::login::new_key;
@@ -60,8 +60,7 @@ pub(super) fn choose(
         .map_err(|error| error.error_fields())?
     {
         Some(_) if session.is_private.get() => Err(ErrorFields::fatal(
-            sqlstate::INSUFFICIENT_PRIVILEGE,
-            "an MCP target takes no replication connection",
+            NodeError::Forbidden.with("an MCP target takes no replication connection"),
         )),
         Some(Replication::Physical) => Ok(Some(TunnelKind::Physical)),
         Some(Replication::Logical) => Ok(Some(TunnelKind::Logical)),
@@ -134,7 +133,7 @@ pub(super) async fn serve(
     }
     let error = || EventError {
         number: 0,
-        sqlstate: sqlstate::CONNECTION_FAILURE.into(),
+        sqlstate: NodeError::ConnectionLost.pgsql().into(),
         message: reason.clone(),
     };
     ctx.log_close(&session, &link, error, &reason);
@@ -154,11 +153,11 @@ async fn open(
     let (ctx, origin) = (&core.ctx, &core.origin);
     let hostgroup = core.default_hostgroup.get();
     if let Some(refusal) = ending::refusal::<Pgsql>(ctx, origin, hostgroup) {
-        let code = match refusal {
-            Ending::Protected => sqlstate::INSUFFICIENT_PRIVILEGE,
-            _ => sqlstate::CANNOT_CONNECT_NOW,
+        let error = match refusal {
+            Ending::Protected => NodeError::Forbidden,
+            _ => NodeError::LoginFenced,
         };
-        return Err(ErrorFields::fatal(code, refusal.to_string()));
+        return Err(ErrorFields::fatal(error.with(refusal.to_string())));
     }
     let mut parts = core.account.key.parts().clone();
     // `synchronous_standby_names` identifies a standby by its `application_name`.
@@ -192,7 +191,7 @@ async fn open(
         return Ok(None);
     };
     let key = new_key(session)
-        .map_err(|error| ErrorFields::fatal(sqlstate::UNABLE_TO_CONNECT, error.to_string()))?;
+        .map_err(|error| ErrorFields::fatal(NodeError::ConnectFailed.with(error.to_string())))?;
     let mut out = Vec::with_capacity(512);
     server.state.welcome(&mut out);
     backend::backend_key_data(&mut out, session.id(), &key);
@@ -214,5 +213,5 @@ fn no_connection(reason: NoConnection) -> ErrorFields {
             ..fields
         };
     }
-    ErrorFields::fatal(sqlstate::UNABLE_TO_CONNECT, error.to_string()).detail(error.cause())
+    ErrorFields::fatal(error.node_error().with(error.to_string())).detail(error.cause())
 }

@@ -5,11 +5,11 @@ use std::pin::Pin;
 use std::task::Context;
 
 use quorumsql_config::Protocol;
+use quorumsql_errors::NodeError;
 use quorumsql_servers::backend::pgsql::{CancelRequest, Pgsql, send_cancel};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::sqlstate;
 
 use super::TunnelKind;
 use super::dialogue::Dialogue;
@@ -165,17 +165,18 @@ impl Stream for PgsqlStream<'_> {
 
 /// The error for a client whose tunnel ends during `activity`.
 fn error_of(ending: &Ending, activity: Activity) -> ErrorFields {
-    let code = match ending {
-        Ending::Protocol(_) => sqlstate::PROTOCOL_VIOLATION,
-        Ending::Unknown(_) => sqlstate::TRANSACTION_RESOLUTION_UNKNOWN,
+    let error = match ending {
+        Ending::Protocol(_) => NodeError::Malformed,
+        Ending::Unknown(_) => NodeError::OutcomeUnknown,
         // The proxy has not read the statement, so it may have committed.
-        _ if activity == Activity::Running => sqlstate::TRANSACTION_RESOLUTION_UNKNOWN,
-        Ending::Protected => sqlstate::INSUFFICIENT_PRIVILEGE,
-        Ending::ServerLost(_) => sqlstate::CONNECTION_FAILURE,
-        Ending::IdleTimeout => sqlstate::IDLE_SESSION_TIMEOUT,
-        Ending::IdleTransaction => sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
-        Ending::LongTransaction => sqlstate::TRANSACTION_TIMEOUT,
-        _ => sqlstate::ADMIN_SHUTDOWN,
+        _ if activity == Activity::Running => NodeError::OutcomeUnknown,
+        Ending::Protected => NodeError::Forbidden,
+        Ending::ServerLost(_) => NodeError::ConnectionLost,
+        Ending::IdleTimeout => NodeError::IdleTimeout,
+        Ending::IdleTransaction => NodeError::IdleTransactionTimeout,
+        Ending::LongTransaction => NodeError::TransactionTimeout,
+        Ending::Killed => NodeError::DedicatedKilled,
+        _ => NodeError::MustReconnect,
     };
-    ErrorFields::fatal(code, format!("terminating connection: {ending}"))
+    ErrorFields::fatal(error.with(format!("terminating connection: {ending}")))
 }

@@ -11,11 +11,11 @@ mod numbering;
 
 pub use algorithm::Algorithm;
 
-use super::error_code;
 use super::packet::{HEADER_LEN, Header, MAX_PART, PacketWriter};
 use super::reader::WireError;
 use super::response::ErrPacket;
 use numbering::{Numbering, PacketHead};
+use quorumsql_errors::NodeError;
 
 const FRAME_HEADER_LEN: usize = 7;
 /// The plain bytes after which a node ends a frame. The protocol allows 16 MiB.
@@ -251,7 +251,7 @@ impl Frames {
             let text = format!("Couldn't uncompress communication packet: {error}");
             let mut packet = Vec::new();
             PacketWriter::new(&mut packet, self.numbering.framed_sequence(true))
-                .packet(|out| ErrPacket::new(error_code::UNCOMPRESS, text).encode(out));
+                .packet(|out| ErrPacket::new(NodeError::BadCompression.with(text)).encode(out));
             self.put_frame(&packet, out);
         }
     }

@@ -1,6 +1,5 @@
 use super::*;
 use crate::mysql::column::{Column, End, write_columns, write_definitions, write_text_row};
-use crate::mysql::error_code;
 use crate::mysql::packet::{MAX_PART, PacketWriter};
 use crate::mysql::response::ErrPacket;
 
@@ -219,13 +218,13 @@ fn errors_end_an_answer_anywhere_but_among_definitions() {
     let mut packets = PacketWriter::new(&mut bytes, 1);
     write_columns(&[Column::text("a")], EOF, Status::default(), &mut packets);
     write_text_row([None], &mut packets);
-    packets.packet(|out| ErrPacket::new(error_code::INTERRUPTED, "stop").encode(out));
+    packets.packet(|out| ErrPacket::with_code(1317, "70100", "stop").encode(out));
     let mut scanner = ResponseScanner::new(ResponseKind::Results, EOF, EOF);
     assert_eq!(relay(&mut scanner, &bytes, 4).unwrap(), bytes);
     assert!(scanner.is_done());
     assert_eq!(
         scanner.answer().error,
-        Some(ErrPacket::new(error_code::INTERRUPTED, "stop"))
+        Some(ErrPacket::with_code(1317, "70100", "stop"))
     );
 }
 

@@ -2,12 +2,14 @@
 
 use std::sync::{Arc, OnceLock};
 
+use quorumsql_errors::NodeError;
+
 use crate::pgsql::error_fields::ErrorFields;
 use crate::pgsql::password::StoredPassword;
 use crate::pgsql::scram::{
     self, Binding, Challenge, NONCE_BYTES, ScramError, ServerExchange, Verifier,
 };
-use crate::pgsql::{backend, frontend, sqlstate};
+use crate::pgsql::{backend, frontend};
 
 /// Most bytes of a client's answer to an authentication request (PostgreSQL's
 /// `PG_MAX_SASL_MESSAGE_LENGTH`).
@@ -232,8 +234,7 @@ impl ServerAuth {
                 }
             }
             ServerState::Finished => ServerStep::Failed(ErrorFields::fatal(
-                sqlstate::PROTOCOL_VIOLATION,
-                "unexpected password message",
+                NodeError::Malformed.with("unexpected password message"),
             )),
         }
     }
@@ -245,14 +246,12 @@ impl ServerAuth {
     ) -> ServerStep {
         let Ok(text) = frontend::decode_password(body) else {
             return ServerStep::Failed(ErrorFields::fatal(
-                sqlstate::PROTOCOL_VIOLATION,
-                "invalid password packet size",
+                NodeError::Malformed.with("invalid password packet size"),
             ));
         };
         if text.is_empty() {
             return ServerStep::Failed(ErrorFields::fatal(
-                sqlstate::INVALID_PASSWORD,
-                "empty password returned by client",
+                NodeError::WrongPassword.with("empty password returned by client"),
             ));
         }
         if self
@@ -285,7 +284,7 @@ impl ServerAuth {
         };
         let Some(binding) = binding else {
             let text = "client selected an invalid SASL authentication mechanism";
-            return ServerStep::Failed(ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, text));
+            return ServerStep::Failed(ErrorFields::fatal(NodeError::Malformed.with(text)));
         };
         // In SCRAM the client speaks first, so the initial response is required.
         let Some(data) = data else {
@@ -304,7 +303,7 @@ impl ServerAuth {
     fn scram_failed(&self, error: ScramError) -> ServerStep {
         match error {
             ScramError::Malformed | ScramError::ChannelBinding => ServerStep::Failed(
-                ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, error.to_string()),
+                ErrorFields::fatal(NodeError::Malformed.with(error.to_string())),
             ),
             ScramError::WrongPassword
             | ScramError::ServerSignature
@@ -321,8 +320,7 @@ impl ServerAuth {
 /// The error for a wrong password, and for every failure that must look like one.
 #[must_use]
 pub fn password_failed(user: &str) -> ErrorFields {
-    ErrorFields::fatal(
-        sqlstate::INVALID_PASSWORD,
-        format!("password authentication failed for user \"{user}\""),
-    )
+    ErrorFields::fatal(NodeError::WrongPassword.with(format!(
+        "password authentication failed for user \"{user}\""
+    )))
 }

@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use quorumsql_ai_tool::ToolError;
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_wire::pgsql::backend::oid;
 use quorumsql_wire::sql::Dialect;
 use serde_json::Value;
@@ -22,9 +23,6 @@ const TEXT: Oids = (oid::TEXT, 1009);
 /// would silently change comparisons with `citext` and `char(n)`.
 const INFERRED: Oids = (0, 0);
 
-/// The SQLSTATEs for no such function or operator, an ambiguous one, a mismatch of types, an
-/// impossible cast, and an ambiguous or undetermined parameter.
-const TYPE_ERRORS: [&str; 6] = ["42883", "42725", "42804", "42846", "42P08", "42P18"];
 /// A `DOUBLE` holds every integer below this.
 const EXACT: f64 = (1_u64 << 53) as f64;
 
@@ -83,7 +81,12 @@ impl ParameterTypes {
                 Err(error) => error,
             };
             at = (at + 1) % self.signatures.len();
-            if at == first || !TYPE_ERRORS.contains(&error.sqlstate().unwrap_or_default()) {
+            // Other types may also find a function or an operator.
+            let is_type_error = matches!(
+                error.server_kind(),
+                Some(ServerErrorKind::TypeMismatch | ServerErrorKind::UnknownFunction)
+            );
+            if at == first || !is_type_error {
                 return Err(error);
             }
         }

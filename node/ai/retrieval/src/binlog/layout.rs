@@ -4,6 +4,7 @@
 use quorumsql_ai_sql::connection::{Connection, Texts};
 use quorumsql_ai_sql::dialect::Syntax;
 use quorumsql_ai_tool::ToolError;
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_wire::sql::{Dialect, lexemes};
 use serde_json::Value;
 
@@ -183,7 +184,9 @@ fn unquote(word: &str) -> String {
 
 /// Whether the error says that the account may not see a table, or that the table does not exist.
 fn is_hidden(error: &ToolError) -> bool {
-    matches!(error.errno(), Some(1044 | 1049 | 1142 | 1146))
+    error
+        .server_kind()
+        .is_some_and(ServerErrorKind::is_table_hidden)
 }
 
 /// A column's position and its row of `COLUMNS`.

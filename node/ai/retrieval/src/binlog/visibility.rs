@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorumsql_ai_sql::connection::Connection;
 use quorumsql_ai_sql::dialect::Syntax;
 use quorumsql_ai_tool::ToolError;
+use quorumsql_errors::ServerErrorKind;
 use tokio::time::{Instant, sleep};
 
 use super::gtids::Gtids;
@@ -58,7 +59,7 @@ async fn wait_for_commits(
 ) -> Result<(), BinlogError> {
     let end = match connection.texts("SHOW MASTER STATUS", &[]).await {
         Ok(rows) => rows.first().map(|row| place(&row.text(0), &row.text(1))),
-        Err(error) if error.errno() == Some(1227) => None,
+        Err(error) if error.server_kind() == Some(ServerErrorKind::GlobalPrivilegeDenied) => None,
         Err(error) => return Err(error.into()),
     };
     loop {

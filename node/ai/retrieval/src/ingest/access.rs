@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use quorumsql_ai_sql::connection::Connection;
 use quorumsql_ai_tool::first_chars;
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_proto::ai::access_client::AccessClient;
 use quorumsql_proto::ai::{AccessAnswer, AccessRequest, Target};
 use tokio::sync::Mutex;
@@ -47,18 +48,15 @@ impl Verdict {
     fn of_answer(answer: &AccessAnswer) -> Self {
         let reason = format!("{}: {}", answer.address, answer.message);
         let reason = first_chars(&reason, MAX_REASON_CHARS);
-        match (answer.errno, answer.sqlstate.as_str()) {
-            (_, "") => Self::Granted,
-            // The account is gone, locked or expired, or has another password.
-            (1045 | 1130 | 1698 | 1820 | 1862 | 3118 | 3955 | 4150 | 4151, _)
-            // A database, table, column, routine or role is revoked.
-            | (1044 | 1142 | 1143 | 1227 | 1370 | 1959 | 3530, _)
-            // The definer of a view has lost the rights, or is gone.
-            | (1356 | 1449, _)
-            | (_, "28000" | "28P01" | "42501") => Self::Denied(reason),
-            (1049 | 1054 | 1146 | 1305, _) | (_, "3D000" | "42P01" | "42703" | "42883") => {
-                Self::Missing(reason)
+        use ServerErrorKind::*;
+        match kind_of(answer) {
+            _ if answer.sqlstate.is_empty() => Self::Granted,
+            kind if kind.is_account_unusable() || kind.is_privilege_missing() => {
+                Self::Denied(reason)
             }
+            InvalidDefiner => Self::Denied(reason),
+            UnknownDatabase | NoDatabaseSelected | UnknownTable | UnknownColumn
+            | UnknownFunction => Self::Missing(reason),
             _ => Self::Unknown,
         }
     }
@@ -300,7 +298,12 @@ impl Access {
 
 /// Whether the server or the account has no room for another connection.
 fn is_full(answer: &AccessAnswer) -> bool {
-    matches!(answer.errno, 1040 | 1203 | 1226) || answer.sqlstate == "53300"
+    kind_of(answer).is_connection_limit()
+}
+
+fn kind_of(answer: &AccessAnswer) -> ServerErrorKind {
+    let number = answer.errno.try_into().unwrap_or(u16::MAX);
+    ServerErrorKind::of(number, answer.sqlstate.as_bytes())
 }
 
 async fn ask_pool(target: &Target, sql: &str) -> Verdict {

@@ -14,6 +14,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorumsql_ai_sql::connection::Writer;
 use quorumsql_ai_tool::ToolError;
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_proto::ai::Target;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -42,7 +43,7 @@ enum Error {
 
 impl Error {
     fn is_missing_table(&self) -> bool {
-        matches!(self, Self::Sql(error) if matches!(error.sqlstate(), Some("42S02" | "42P01")))
+        matches!(self, Self::Sql(error) if error.server_kind() == Some(ServerErrorKind::UnknownTable))
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorumsql_ai_tool::{ErrorCode, Marker, ToolError};
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_proto::ai::{Login, Target, TargetCheck};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -249,15 +250,9 @@ impl Verdict {
 /// Whether a server has refused the account: its password, its host, or because it is locked or
 /// expired.
 fn is_refusal(error: &ToolError) -> bool {
-    match error.errno() {
-        Some(errno) => matches!(
-            errno,
-            1045 | 1130 | 1698 | 1820 | 1862 | 3118 | 3955 | 4150 | 4151
-        ),
-        None => error
-            .sqlstate()
-            .is_some_and(|state| state.starts_with("28")),
-    }
+    error
+        .server_kind()
+        .is_some_and(ServerErrorKind::is_account_unusable)
 }
 
 async fn watch_account(

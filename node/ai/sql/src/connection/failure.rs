@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use quorumsql_ai_tool::{ErrorCode, Marker, ToolError};
+use quorumsql_errors::{ServerErrorKind, SqlstateClass};
 
 /// The most characters that are kept of a server's message, which may quote a whole value.
 const MAX_MESSAGE_CHARS: usize = 400;
@@ -77,14 +78,23 @@ impl ServerError {
         rest.split_once("ms")?.0.parse().ok()
     }
 
+    fn kind(&self) -> ServerErrorKind {
+        ServerErrorKind::of(self.errno.unwrap_or(0), self.sqlstate.as_bytes())
+    }
+
     fn code(&self) -> ErrorCode {
-        match (self.errno, self.sqlstate.as_str()) {
-            (Some(1907 | 1969 | 3024), _) => ErrorCode::Timeout,
-            (Some(1317), _) | (None, "57014") => ErrorCode::Cancelled,
-            (Some(1792), _) | (None, "25006") => ErrorCode::NotReadOnly,
-            (Some(1040 | 1045 | 1053 | 1226 | 2013 | 9001 | 9002), _)
-            | (None, "08001" | "08006" | "08007" | "28000" | "28P01" | "53300")
-            | (None, "57P01" | "57P02" | "57P03") => ErrorCode::BackendUnavailable,
+        use ServerErrorKind::*;
+        match self.kind() {
+            QueryTimeout | MaxExecutionTime | MaxStatementTime => ErrorCode::Timeout,
+            Interrupted | QueryCanceled => ErrorCode::Cancelled,
+            ReadOnlyTransaction => ErrorCode::NotReadOnly,
+            ConnectionFailure => ErrorCode::BackendUnavailable,
+            kind if kind.is_unavailable()
+                || kind.is_connection_limit()
+                || kind.is_login_denied() =>
+            {
+                ErrorCode::BackendUnavailable
+            }
             _ => ErrorCode::BackendError,
         }
     }
@@ -104,9 +114,9 @@ impl ServerError {
         }
         let mut error = ToolError::new(code, shortened(&self.message));
         // A deadlock, a conflict with recovery, or a transaction that a failover has ended.
-        error.retryable |= self.sqlstate.starts_with("40");
+        error.retryable |= SqlstateClass::of(self.sqlstate.as_bytes()) == SqlstateClass::Rollback;
         // The server says that a table does not exist when it is merely in another schema.
-        if matches!(self.sqlstate.as_str(), "42P01" | "42S02" | "3D000") {
+        if let ServerErrorKind::UnknownTable | ServerErrorKind::NoDatabaseSelected = self.kind() {
             error = error.hint(
                 "a table in another schema is written schema.table; describe_table finds it by name",
             );

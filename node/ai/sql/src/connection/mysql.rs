@@ -3,13 +3,14 @@
 //! An ordinary driver would hold each row whole in memory, and a row can have a gigabyte.
 
 use quorumsql_ai_tool::ToolError;
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse, NATIVE};
 use quorumsql_wire::mysql::packet::{Header, MAX_PART};
 use quorumsql_wire::mysql::response::PrepareOk;
 use quorumsql_wire::mysql::writer::Put;
 use quorumsql_wire::mysql::{
-    Capabilities, EofPacket, ErrPacket, OkPacket, PacketWriter, Reader, Status, error_code,
+    Capabilities, EofPacket, ErrPacket, OkPacket, PacketWriter, Reader, Status,
 };
 use serde_json::Value;
 
@@ -304,10 +305,10 @@ impl Client {
         self.is_busy = false;
         let error = ErrPacket::decode(&payload)?;
         Err(Failure::Server(ServerError {
+            is_limited: error.kind() == ServerErrorKind::WorkloadLimited,
             errno: Some(error.code),
             sqlstate: String::from_utf8_lossy(&error.sqlstate).into_owned(),
             message: error.message,
-            is_limited: error.code == error_code::WORKLOAD_LIMITED.code,
         }))
     }
 

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use quorumsql_errors::NodeError;
 use quorumsql_wire::pgsql::backend::{decode_backend_key_data, tag};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frontend::{self, Target};
@@ -274,7 +275,7 @@ fn server_error(mut body: Vec<u8>) -> ServerError {
         body.extend([0, 0]);
     }
     let fields = ErrorFields::decode(&body)
-        .unwrap_or_else(|error| ErrorFields::error("08P01", error.to_string()));
+        .unwrap_or_else(|error| ErrorFields::error(NodeError::Malformed.with(error.to_string())));
     let parts = [Some(fields.message), fields.detail, fields.hint];
     ServerError {
         errno: None,

@@ -10,6 +10,7 @@ mod types;
 use std::collections::BTreeMap;
 
 use quorumsql_ai_tool::ToolError;
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_wire::sql::Dialect;
 use serde_json::Value;
 
@@ -25,9 +26,6 @@ pub use self::types::{
 };
 use crate::connection::{Connection, Family, Texts};
 use crate::dialect::{is_dictionary, is_schema_allowed};
-
-/// MySQL's error for a table of `information_schema` that an older server lacks.
-const UNKNOWN_TABLE: u64 = 1109;
 
 /// All parts of a table's description.
 pub const TABLE_PARTS: &[Part] = &[
@@ -186,7 +184,9 @@ async fn run(
     }
     let sql = query.text.replace("{filter}", &filter);
     match connection.texts(&sql, &parameters).await {
-        Err(error) if error.errno() == Some(UNKNOWN_TABLE) => Ok(Vec::new()),
+        Err(error) if error.server_kind() == Some(ServerErrorKind::UnknownSystemTable) => {
+            Ok(Vec::new())
+        }
         rows => rows,
     }
 }

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::Protocol;
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_topology::Position;
 use quorumsql_topology::promotion::{Backlog, Blocker, Hold, Inspection, LongStatement};
@@ -17,10 +18,8 @@ use super::Mysql;
 use super::dialect::Dialect;
 use super::inspection::Channel;
 use crate::executor::connection::{Connection, Row, pause};
-use crate::executor::error::{ER_LOCK_WAIT_TIMEOUT, ExecutorError};
+use crate::executor::error::ExecutorError;
 use crate::executor::statements::{MAX_READ, MAX_STATEMENTS, long_statements};
-
-const ER_XAER_RMERR: u16 = 1401;
 
 /// The shortest time between two searches for blockers. InnoDB refreshes its list of transactions
 /// only after 100 ms without a reader.
@@ -121,15 +120,15 @@ impl Mysql {
         if self.dialect == Dialect::Mariadb {
             return Ok(());
         }
-        let mut last_code = None;
+        let mut last_error = None;
         for verb in ["START", "END", "ROLLBACK"] {
             match spare.try_rows(&format!("XA {verb} 'quorumsql'")).await {
                 Ok(_) => {}
-                Err(ConnectError::Server { error, .. }) => last_code = Some(error.code),
+                Err(ConnectError::Server { error, .. }) => last_error = Some(error.kind()),
                 Err(error) => return Err(error.into()),
             }
         }
-        if let Some(ER_LOCK_WAIT_TIMEOUT | ER_XAER_RMERR) = last_code {
+        if let Some(ServerErrorKind::LockWaitTimeout | ServerErrorKind::XaFailure) = last_error {
             return Err(ExecutorError::GlobalReadLock);
         }
         Ok(())

@@ -4,20 +4,19 @@
 //! leader kills a barrier's idle connection, and the server closes such a connection after one idle
 //! second. A barrier that has begun keeps waiting for a replica, killed or not.
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_topology::management::Mark;
 use quorumsql_wire::sql::MysqlCommand;
 
 use super::Mysql;
 use crate::executor::connection::{Connection, pause};
-use crate::executor::error::{ExecutorError, error_code};
+use crate::executor::error::ExecutorError;
 use crate::executor::marks::{MYSQL_NAMED, mysql_holds};
 
 /// The most barriers that may wait on a server. An abandoned barrier stays until a replica
 /// confirms.
 const MAX_BARRIERS: usize = 8;
-
-const ER_NO_SUCH_THREAD: u16 = 1094;
 
 pub(super) const STOP: &str = "STOP REPLICA";
 
@@ -37,11 +36,11 @@ impl Mysql {
     async fn kill(&mut self, id: u64) -> Result<(), ExecutorError> {
         let sql = MysqlCommand::kill_connection_sql(id);
         match self.connection.try_rows(&sql).await {
-            Err(error) if error_code(&error) != Some(ER_NO_SUCH_THREAD) => {
+            Err(error) if error.server_kind() != Some(ServerErrorKind::UnknownSession) => {
                 Err(ExecutorError::Statement {
                     statement: format!("KILL {id}"),
                     message: error.to_string(),
-                    code: error_code(&error),
+                    kind: error.server_kind(),
                 })
             }
             _ => Ok(()),

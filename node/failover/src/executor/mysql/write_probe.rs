@@ -5,16 +5,14 @@
 
 use std::time::Duration;
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::probe::ProbeConnector;
 
 use super::Mysql;
-use crate::executor::error::{ExecutorError, error_code};
+use crate::executor::error::ExecutorError;
 
 /// How long an inspection waits for the probe.
 const PATIENCE: Duration = Duration::from_millis(100);
-
-/// `EE_WRITE`, `ER_DISK_FULL` and `ER_ERROR_ON_WRITE`.
-const WRITE_ERRORS: [u16; 3] = [3, 1021, 1026];
 
 impl Mysql {
     pub(super) async fn cannot_log(
@@ -46,9 +44,10 @@ impl Mysql {
         }
         match tokio::time::timeout(PATIENCE, own.try_rows(self.dialect.barrier())).await {
             Ok(Ok(_)) => Ok(false),
-            Ok(Err(error)) => {
-                Ok(error_code(&error).is_some_and(|code| WRITE_ERRORS.contains(&code)))
-            }
+            Ok(Err(error)) => Ok(matches!(
+                error.server_kind(),
+                Some(ServerErrorKind::DiskFull | ServerErrorKind::WriteFailed)
+            )),
             Err(_) => {
                 self.pending_probe = Some(id);
                 Ok(false)

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use quorumsql_servers::pool::ConnectError;
+use quorumsql_errors::{ServerErrorKind, SqlstateClass};
+use quorumsql_servers::pool::{ConnectError, ServerError};
 
 use crate::executor::connection::Connection;
 use crate::executor::error::ExecutorError;
@@ -67,9 +68,7 @@ impl Needs {
                 None => Trial::NotAllowed,
                 Some(sql) => match connection.try_rows(sql).await {
                     Ok(_) => Trial::Passed,
-                    Err(ConnectError::Server { error, .. })
-                        if !is_interruption(&error.sqlstate) =>
-                    {
+                    Err(ConnectError::Server { error, .. }) if !is_interruption(&error) => {
                         Trial::Failed(error.to_string())
                     }
                     Err(error) => return Err(error.into()),
@@ -94,10 +93,13 @@ impl Needs {
     }
 }
 
-/// Whether a SQLSTATE tells of a recovery conflict, a lock, a timeout or a shutdown, and so nothing
+/// Whether an error tells of a recovery conflict, a lock, a timeout or a shutdown, and so nothing
 /// about the need.
-fn is_interruption(state: &[u8]) -> bool {
-    state.starts_with(b"40") || state.starts_with(b"57") || state == b"55P03"
+fn is_interruption(error: &ServerError) -> bool {
+    matches!(
+        error.sqlstate_class(),
+        SqlstateClass::Rollback | SqlstateClass::Intervention
+    ) || error.kind() == ServerErrorKind::LockNotAvailable
 }
 
 #[cfg(test)]

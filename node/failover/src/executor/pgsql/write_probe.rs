@@ -1,7 +1,7 @@
 //! Checks by a write of the executor's own whether a primary's data volume is full.
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::pool::ConnectError;
-use quorumsql_wire::pgsql::sqlstate::DISK_FULL;
 use quorumsql_wire::sql::quote;
 
 use super::Pgsql;
@@ -15,22 +15,22 @@ const FILL_TABLE: &str = "BEGIN; SET LOCAL temp_tablespaces = ''; SET LOCAL lock
 
 impl Pgsql {
     pub(super) async fn lacks_room(&mut self) -> Result<bool, ExecutorError> {
-        let mut failure = self.sqlstate_of(FILL_TABLE).await?;
+        let mut failure = self.error_of(FILL_TABLE).await?;
         self.connection.execute("ROLLBACK").await?;
-        if failure.is_some_and(|code| code != DISK_FULL.as_bytes()) {
+        if failure.is_some_and(|kind| kind != ServerErrorKind::DiskFull) {
             // The account may lack the privilege TEMPORARY. ALTER SYSTEM writes a new file too.
             let names = quote::pgsql_string(&self.setting(STANDBY_NAMES).await?);
             let rewrite = format!("ALTER SYSTEM SET {STANDBY_NAMES} = {names}");
-            failure = self.sqlstate_of(&rewrite).await?;
+            failure = self.error_of(&rewrite).await?;
         }
-        Ok(failure.is_some_and(|code| code == DISK_FULL.as_bytes()))
+        Ok(failure == Some(ServerErrorKind::DiskFull))
     }
 
-    /// Runs `sql`, and returns the SQLSTATE if the server answers with an error.
-    async fn sqlstate_of(&mut self, sql: &str) -> Result<Option<[u8; 5]>, ExecutorError> {
+    /// Runs `sql`, and returns the kind of the error with which the server answers, if any.
+    async fn error_of(&mut self, sql: &str) -> Result<Option<ServerErrorKind>, ExecutorError> {
         match self.connection.try_rows(sql).await {
             Ok(_) => Ok(None),
-            Err(ConnectError::Server { error, .. }) => Ok(Some(error.sqlstate)),
+            Err(ConnectError::Server { error, .. }) => Ok(Some(error.kind())),
             Err(error) => Err(error.into()),
         }
     }

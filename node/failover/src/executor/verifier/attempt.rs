@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::pool::{ConnectError, Fault};
 
 use super::profile::Epoch;
@@ -52,17 +53,17 @@ impl Failure {
 
 impl From<ConnectError> for Failure {
     fn from(failure: ConnectError) -> Self {
+        use ServerErrorKind::*;
         let kind = match &failure {
-            ConnectError::Server { error, fault } => match (error.code, &error.sqlstate) {
-                (0, b"28P01") | (1045 | 1698, _) => FailureKind::Password,
+            ConnectError::Server { error, fault } => match error.kind() {
+                WrongPassword => FailureKind::Password,
                 // LDAP, PAM and RADIUS share this state with a missing rule.
-                (0, b"28000") if !error.message.contains("pg_hba.conf") => FailureKind::Password,
-                // The server has blocked this node's host, or has no account for it.
-                (1129 | 1130, _) => FailureKind::Access,
+                LoginRejected if !error.message.contains("pg_hba.conf") => FailureKind::Password,
+                kind if kind.is_host_refused() => FailureKind::Access,
                 // `offline_mode` and `require_secure_transport` spare some accounts or open sessions.
-                (3032 | 3159, _) => FailureKind::Access,
+                OfflineMode | TlsRequired => FailureKind::Access,
                 // The session was killed, as the executor does with its account's sessions.
-                (1317 | 1927, _) => FailureKind::Inconclusive,
+                Interrupted | ConnectionKilled => FailureKind::Inconclusive,
                 _ if *fault == Fault::Client => FailureKind::Access,
                 _ => FailureKind::Inconclusive,
             },

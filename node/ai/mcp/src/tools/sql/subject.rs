@@ -5,15 +5,13 @@ use quorumsql_ai_sql::connection::Connection;
 use quorumsql_ai_sql::dialect::is_schema_allowed;
 use quorumsql_ai_sql::schema::{Column, Part, Schema, Table, read_tables};
 use quorumsql_ai_tool::{ErrorCode, ToolError};
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_wire::sql::quote;
 
 use super::lookup::{check_schema, locate, not_found, parse_name};
 use super::named_schema;
 use crate::call::Call;
 use crate::output::Output;
-
-/// MySQL's errors for a database that does not exist, or that the account may not use.
-const UNKNOWN_DATABASE: [u64; 2] = [1044, 1049];
 
 /// A table that a call has named, with a connection in its schema.
 pub(super) struct NamedTable {
@@ -142,8 +140,11 @@ fn own_schema(connection: &Connection, named: Option<&str>) -> Option<String> {
 
 async fn connect_to(call: &Call, schema: Option<&str>) -> Result<Connection, ToolError> {
     let opened = Connection::open(call.target()?, schema, call.limits.time).await;
-    opened.map_err(|error| match (schema, error.errno()) {
-        (Some(name), Some(errno)) if UNKNOWN_DATABASE.contains(&errno) => {
+    opened.map_err(|error| match (schema, error.server_kind()) {
+        // On PostgreSQL, the missing database would be the target's, not the schema.
+        (Some(name), Some(ServerErrorKind::UnknownDatabase | ServerErrorKind::DatabaseDenied))
+            if error.errno().is_some() =>
+        {
             not_found("schema", name, [])
         }
         _ => error,

@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use quorumsql_errors::SqlstateClass;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_topology::cutover::Cause;
 use quorumsql_wire::sql::quote::pgsql_identifier;
@@ -196,12 +197,14 @@ async fn validate(
         let sql = format!("SELECT pg_temp.validate({})", function.oid);
         match connection.try_rows(&sql).await {
             Ok(_) => Verdict::Valid,
-            // Class 42 has the errors about names and types, and also the missing privilege.
-            Err(ConnectError::Server { error, .. }) => match &error.sqlstate {
-                b"42501" => Verdict::Unknown,
-                [b'4', b'2', ..] => Verdict::Invalid(error.message),
-                _ => Verdict::Unknown,
-            },
+            // A missing privilege has the class of the errors about names and types.
+            Err(ConnectError::Server { error, .. })
+                if error.sqlstate_class() == SqlstateClass::SyntaxOrAccess
+                    && !error.kind().is_privilege_missing() =>
+            {
+                Verdict::Invalid(error.message)
+            }
+            Err(ConnectError::Server { .. }) => Verdict::Unknown,
             Err(error) => return Err(error.into()),
         }
     };
