@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::sql::ScanOptions;
 use crate::sql::mysql::files::unescape;
 use crate::sql::mysql::lexer::{Lexer, is_value};
 use crate::sql::token::Token;
+use crate::sql::{ScanOptions, quote};
 
 /// The longest name that MySQL accepts.
 const MAX_NAME: usize = 64;
@@ -180,8 +180,7 @@ fn binary(parts: &[Part]) -> Option<String> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    let digits: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("x'{}'", digits.concat())
+    format!("x'{}'", quote::hex(bytes))
 }
 
 /// An expression for the string `value` that means the same with and without NO_BACKSLASH_ESCAPES.
