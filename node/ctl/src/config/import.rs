@@ -104,6 +104,7 @@ pub(super) async fn run(
             file.and_then(|mut file| file.write_all(yaml::write(&import.document).as_bytes()));
         written.with_context(|| format!("cannot write {}", path.display()))?;
         warn(unbuilt::warning(&import.document).as_slice());
+        warn(unchecked_code(&import).as_slice());
         return report(&import, None, format);
     }
     // A database and a running ProxySQL hold real passwords, which no environment may replace.
@@ -168,8 +169,24 @@ async fn submit(
         warn(
             &warnings.unwrap_or_else(|error| vec![format!("stored code was not checked: {error}")]),
         );
+    } else {
+        warn(unchecked_code(import).as_slice());
     }
     Ok(())
+}
+
+/// Tells how to learn of the stored code that pins, if the import has servers. An import that is not
+/// applied logs in to none of them.
+fn unchecked_code(import: &Import) -> Option<String> {
+    let protocol = ["pgsql", "mysql"].into_iter().find(|protocol| {
+        let servers = import.document.tables.get(&format!("{protocol}_servers"));
+        servers.is_some_and(|rows| !rows.is_empty())
+    })?;
+    Some(format!(
+        "stored code was not checked. --apply names the triggers, views and routines that will pin \
+         their sessions. To see them without a change, run: quorumsql ctl setup --dry-run \
+         --{protocol} HOST:PORT --user NAME"
+    ))
 }
 
 /// Removes the line number from an error. The number refers to the converted document, which the

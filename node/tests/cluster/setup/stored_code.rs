@@ -41,8 +41,12 @@ fn is_named(lab: &Lab, server: &Server) {
         "trigger marks on public.orders in database demo (",
     );
     let url = protocol.pick("--mysql mysql", "postgresql");
+    let import = import_command(lab, protocol, port);
+    let flag = protocol.pick("mysql", "pgsql");
+    lab.ctl(&import)
+        .says(&format!("ctl setup --dry-run --{flag} HOST:PORT"));
     for command in [
-        import_command(lab, protocol, port),
+        format!("{import} --apply --accept-findings"),
         format!("setup --dry-run {url}://app@127.0.0.1:{port}/demo"),
         "doctor".into(),
     ] {
@@ -73,7 +77,7 @@ fn import_command(lab: &Lab, protocol: Protocol, port: u16) -> String {
     fs::write(file.with_file_name("users.txt"), r#""app" "p""#).unwrap();
     let source = protocol.pick("proxysql-config", "pgbouncer");
     let file = file.display();
-    format!("import {source} {file} --apply --accept-findings")
+    format!("import {source} {file}")
 }
 
 fn the_gauge_counts_pinned_sessions(lab: &Lab, protocol: Protocol) {
