@@ -53,8 +53,8 @@ pub(super) fn explain(
         .flatten()
         .unwrap_or_else(|| (CodeEffects::of_suspects(&facts.suspects), None));
     let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
-    let of_user = (sharing == UserSharing::Never).then_some(pins::USER);
-    reasons.extend(of_user.or(code.pin()));
+    let of_user = (sharing == UserSharing::Never).then_some(Pin::User);
+    reasons.extend(PinSet::of(of_user.or(code.pin()).as_slice()).names());
     let may_pin = of_user.is_some() || code.may_leave_state();
     if may_pin && side.variables.routing_guard != GuardMode::Off {
         hostgroup = run.read.writer.unwrap_or(side.writer_of(hostgroup));
@@ -129,12 +129,7 @@ fn of_stored_code(
     if catalog.is_read() && !catalog.covers(&schema.to_lowercase()) {
         return None;
     }
-    let calls = if facts.effects.contains(Effects::CALLS_UNKNOWN) {
-        catalog.judge_calls(protocol, schema, facts, |_| MissingName::Absent)
-    } else {
-        CodeEffects::default()
-    };
-    let code = catalog.judge(schema, facts, calls);
+    let code = catalog.judge_whole(protocol, schema, facts, MissingName::Absent);
     let cause = code
         .may_leave_state()
         .then(|| catalog.cause(protocol, schema, facts));

@@ -142,15 +142,6 @@ pub enum Release {
 pub struct PinSet(u64);
 
 impl Pin {
-    /// The pin for the reason of [`CodeEffects::pin`](crate::sharing::CodeEffects::pin).
-    pub fn of_stored_code(reason: &str) -> Self {
-        if reason == ROUTINE {
-            Self::Routine
-        } else {
-            Self::StoredCode
-        }
-    }
-
     /// The pin's number in a server's answer.
     pub(crate) const fn number(self) -> u16 {
         self as u16

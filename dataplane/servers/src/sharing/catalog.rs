@@ -347,7 +347,7 @@ impl Catalog {
     }
 
     /// Judges the routines that a statement calls.
-    pub fn judge_calls(
+    pub(super) fn judge_calls(
         &self,
         protocol: Protocol,
         schema: &str,
@@ -409,7 +409,7 @@ impl Catalog {
     }
 
     /// Adds the statement's own blocks, and the code that it runs implicitly in `schema`, such as
-    /// triggers and views, to `calls`, the result of [`Self::judge_calls`].
+    /// triggers and views, to `calls`, the effects of the routines that it calls.
     #[inline]
     pub fn judge(
         &self,
@@ -422,6 +422,19 @@ impl Catalog {
             calls.suspects.join(&facts.suspects);
         }
         self.with_implicit(calls, || self.reached(schema, facts))
+    }
+
+    /// Judges a statement with its calls, where the same is known of all `missing` routines.
+    pub fn judge_whole(
+        &self,
+        protocol: Protocol,
+        schema: &str,
+        facts: &StatementFacts,
+        missing: MissingName,
+    ) -> CodeEffects {
+        let calls = (facts.effects.contains(Effects::CALLS_UNKNOWN))
+            .then(|| self.judge_calls(protocol, schema, facts, |_| missing));
+        self.judge(schema, facts, calls.unwrap_or_default())
     }
 
     /// Like [`Self::judge`], for the code that PostgreSQL may run while it only plans a statement

@@ -1,19 +1,21 @@
-//! A session's connections that have run statements without a verdict on their stored code.
+//! The connections that a session keeps from other clients until a late verdict names their suspects.
+//! The header of [`super`] explains why. A hold pins nobody: it passes the suspects to the session's check.
 //!
-//! 1. Between statements such a connection is *set aside*, and its session gets it back unchanged.
-//! 2. When another client needs its place, it is reset or replaced, so nothing leaks. It stays if it
-//!    has called a routine, or if the server shows state on it.
-//!    On a full server it also runs the reader's queries (`errand`).
-//! 3. A session that has written on a connection which is gone runs nothing until the verdict.
-//! 4. The verdict frees the connection, or gives it back to its session, which goes on as if it had had
-//!    the verdict in time. If the connection is gone and may have had state, the session ends.
+//! ```text
+//! in use ◄─► aside ─── verdict has suspects ──► suspected ─► the session's check
+//!    │         ├────── verdict has none ──────► pool
+//!    │         └─ wanted ─► cleaning ─────────► pool; aside again if the server shows state
+//!    └─ lost ─► gone ◄─────────┘
+//!                └──── verdict has suspects ──► the session ends
+//! ```
+//! A session that has written on a connection which is gone runs nothing until the verdict. On a full
+//! server, a connection that is aside also runs the reader's queries (`errand`).
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorumsql_config::origin::Origin;
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::driver;
 use quorumsql_observe::statement::KnownStatement;
@@ -23,7 +25,6 @@ use super::errand::Errand;
 use super::object::Risk;
 use super::record::{Finding, Outcome, Record};
 use super::{Catalogs, View, reader};
-use crate::pins::{PinCauses, PinnedSession, STORED_CODE};
 use crate::pool::{ConnectionRequest, Dialect, Holder, PooledConnection};
 
 /// The error's text for a session that [`Hold::has_lost_state`].
@@ -38,8 +39,6 @@ pub struct Hold<D: Dialect>(Option<Rc<RefCell<Held<D>>>>);
 
 struct Held<D: Dialect> {
     catalogs: Rc<Catalogs>,
-    causes: Arc<PinCauses>,
-    origin: Arc<Origin>,
     /// The record of the connection that the session is using.
     in_use: Option<Record>,
     aside: Vec<(Record, Aside<D>)>,
@@ -47,11 +46,12 @@ struct Held<D: Dialect> {
     cleaning: Option<Record>,
     /// The records of connections that are gone, one for each catalog.
     gone: Vec<Record>,
-    pinned: Vec<(Record, PooledConnection<D>, Finding)>,
+    /// The connections whose verdict has found suspects, until the session takes them.
+    suspected: Vec<(Record, PooledConnection<D>, Finding)>,
     has_lost_state: bool,
     /// Wakes the task that [`attend`]s to `aside`, while there is one.
     task: Option<Rc<Notify>>,
-    /// Makes the session take a connection that needs a check.
+    /// Makes the session take a connection from `suspected`.
     wake: Option<Box<dyn Fn()>>,
 }
 
@@ -110,7 +110,7 @@ impl<D: Dialect> Hold<D> {
     #[cold]
     pub fn record<'s>(
         &mut self,
-        (catalogs, causes, origin): (&Rc<Catalogs>, &Arc<PinCauses>, &Arc<Origin>),
+        catalogs: &Rc<Catalogs>,
         view: &View,
         connection: &mut PooledConnection<D>,
         schema: &str,
@@ -125,13 +125,11 @@ impl<D: Dialect> Hold<D> {
         let held = self.0.get_or_insert_with(|| {
             Rc::new(RefCell::new(Held {
                 catalogs: Rc::clone(catalogs),
-                causes: Arc::clone(causes),
-                origin: Arc::clone(origin),
                 in_use: None,
                 aside: Vec::new(),
                 cleaning: None,
                 gone: Vec::new(),
-                pinned: Vec::new(),
+                suspected: Vec::new(),
                 has_lost_state: false,
                 task: None,
                 wake: None,
@@ -190,51 +188,51 @@ impl<D: Dialect> Hold<D> {
     pub fn wake_for_check(&mut self, wake: impl FnOnce() -> Box<dyn Fn()>) {
         self.with(|held| {
             held.wake.get_or_insert_with(wake);
-            held.wake_if_unchecked();
+            held.wake_if_suspected();
         });
     }
 
-    /// The reason for which a verdict has pinned the session, or may, to one of these hostgroups.
+    /// Whether a verdict has found suspects on a connection to one of these hostgroups.
     #[inline]
-    pub fn pin_in(&self, is_meant: impl Fn(HostgroupId) -> bool) -> Option<&'static str> {
+    pub fn has_suspects_in(&self, is_meant: impl Fn(HostgroupId) -> bool) -> bool {
         self.with(|held| {
-            let mut pinned = held.pinned.iter();
-            pinned.find_map(|(_, connection, finding)| {
-                let reason = finding.code.pin().unwrap_or(STORED_CODE);
-                is_meant(connection.hostgroup()).then_some(reason)
-            })
+            let mut suspected = held.suspected.iter();
+            suspected.any(|(_, connection, _)| is_meant(connection.hostgroup()))
         })
     }
 
-    /// Takes out a connection that pins the session of `holder`. Call this between statements,
-    /// while the session has no connection.
+    /// Gives the session of `holder` a connection whose verdict has found suspects. Call this between
+    /// statements, while the session has no connection.
     #[cold]
-    pub fn take_pinned(&mut self, holder: &Rc<Holder>) -> Option<(PooledConnection<D>, Finding)> {
-        let pinned = self.with(|held| {
+    pub fn take_suspected(
+        &mut self,
+        holder: &Rc<Holder>,
+    ) -> Option<(PooledConnection<D>, Finding)> {
+        let suspected = self.with(|held| {
             held.in_use = None;
-            held.pinned.pop()
+            held.suspected.pop()
         });
         let is_idle = |held: &mut Held<D>| {
             held.aside.is_empty() && held.cleaning.is_none() && held.gone.is_empty()
         };
-        if self.with(|held| is_idle(held) && held.pinned.is_empty() && !held.has_lost_state) {
+        if self.with(|held| is_idle(held) && held.suspected.is_empty() && !held.has_lost_state) {
             self.0 = None;
         }
-        pinned.map(|(_, connection, finding)| (connection.attach(holder), finding))
+        suspected.map(|(_, connection, finding)| (connection.attach(holder), finding))
     }
 
     /// Takes out a connection that was set aside and can serve `request`.
     #[inline]
     pub fn take(&mut self, request: &ConnectionRequest<'_, D>) -> Option<PooledConnection<D>> {
         let held = &mut *self.0.as_ref()?.borrow_mut();
-        // A verdict may have come while the request waited. It pins again after the request.
-        let pinned = held
-            .pinned
+        // A verdict may have come while the request waited. It counts again after the request.
+        let suspected = held
+            .suspected
             .extract_if(.., |(_, connection, _)| connection.serves(request));
         let aside = held
             .aside
             .extract_if(.., |(_, aside)| aside.connection.serves(request));
-        let (record, connection) = (pinned.map(|(record, connection, _)| (record, connection)))
+        let (record, connection) = (suspected.map(|(record, connection, _)| (record, connection)))
             .chain(aside.map(|(record, aside)| (record, aside.connection)))
             .next()?;
         held.in_use = Some(record);
@@ -328,7 +326,7 @@ async fn attend<D: Dialect>(shared: Rc<RefCell<Held<D>>>, woken: Rc<Notify>) {
     }
     hold.with(|held| {
         held.task = None;
-        held.wake_if_unchecked();
+        held.wake_if_suspected();
     });
 }
 
@@ -420,18 +418,8 @@ impl<D: Dialect> Held<D> {
             }
             match record.verdict(aside.born) {
                 None => self.aside.push((record, aside)),
-                Some(Outcome::Found(mut finding)) if aside.may_pin => {
-                    let session = PinnedSession {
-                        protocol: D::PROTOCOL,
-                        hostgroup: connection.hostgroup(),
-                        origin: &self.origin,
-                        key: Some(connection.pool_key()),
-                    };
-                    let causes = (&*self.causes, self.catalogs.worker.stats(D::PROTOCOL));
-                    let pin = finding.code.pin().into_iter();
-                    let object = |_| finding.object.clone();
-                    (finding.tickets).update(causes, session, pin, &finding.statement, object);
-                    self.pinned.push((record, aside.connection, finding));
+                Some(Outcome::Found(finding)) if aside.may_pin => {
+                    self.suspected.push((record, aside.connection, finding));
                 }
                 Some(Outcome::Clean) if !aside.shows_state => {
                     connection.set_withheld(false);
@@ -461,12 +449,8 @@ impl<D: Dialect> Held<D> {
         }
     }
 
-    fn wake_if_unchecked(&self) {
-        if self
-            .pinned
-            .iter()
-            .any(|(.., finding)| finding.code.pin().is_none())
-        {
+    fn wake_if_suspected(&self) {
+        if !self.suspected.is_empty() {
             self.wake.iter().for_each(|wake| wake());
         }
     }

@@ -18,9 +18,14 @@
 //! Step 1 can be late. A statement has no verdict if the catalog is unread or too old
 //! (`state::Verdict`), lacks a routine that it calls, or is in doubt after DDL (`pgsql::ddl`,
 //! `mysql::demand`). The statement then waits briefly for the read, unless that concerns mostly other
-//! tenants. If it runs without a verdict, the session's [`Hold`] keeps the connection from other
-//! clients until the verdict supplies the suspects. Only a missing grant lets sessions share connections
-//! without a catalog.
+//! tenants. If it runs without a verdict, step 2 must wait too, because the question needs names:
+//! PostgreSQL lists no custom setting, and MySQL lists no session state to an ordinary account. Asking
+//! for all kinds at once would miss a tenant's id, and the reset would take that id from its client.
+//!
+//! Until the verdict, the session's [`Hold`] therefore keeps the connection from other clients. If one
+//! of them needs it, the server is asked for all that needs no name, and the connection is reset. The
+//! session then ends if the verdict shows that it may have lost state. Only a missing grant lets
+//! sessions share connections without a catalog.
 //!
 //! ```text
 //! session ─► Lookup ─► View (per worker) ─► Database (per node) ◄─ reader ─► mysql, pgsql

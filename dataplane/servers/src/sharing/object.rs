@@ -3,7 +3,7 @@
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{Code, Lifelong, NameKey, Suspects};
 
-use crate::pins;
+use crate::pins::Pin;
 
 /// The statements that run an object implicitly, as a write runs a trigger. Each variant includes
 /// the statements of those before it.
@@ -160,16 +160,13 @@ impl CodeEffects {
         self.keeps.or(self.keeps_implicitly).or_else(too_many)
     }
 
-    /// The reason of that pin, as the statistics name it.
+    /// The pin that the code causes without a question.
     #[inline]
-    pub fn pin(&self) -> Option<&'static str> {
-        let is_called = self.keeps.is_some() && self.keeps_implicitly.is_none();
-        let reason = if is_called {
-            pins::ROUTINE
-        } else {
-            pins::STORED_CODE
-        };
-        self.lifelong().map(|_| reason)
+    pub fn pin(&self) -> Option<Pin> {
+        match (self.keeps, self.keeps_implicitly) {
+            (Some(_), None) => Some(Pin::Routine),
+            _ => self.lifelong().map(|_| Pin::StoredCode),
+        }
     }
 
     pub(super) fn risk(&self) -> Risk {

@@ -12,7 +12,6 @@ use super::catalog::{Catalog, MissingName};
 use super::database::Database;
 use super::mysql::ddl::only_defines;
 use super::{Catalogs, CodeEffects, View};
-use crate::pins::PinTickets;
 
 /// The most different statements of a record. A connection with more is closed.
 const MAX_STATEMENTS: usize = 256;
@@ -47,10 +46,6 @@ pub struct Finding {
     pub code: CodeEffects,
     /// The statement to which a pin is attributed.
     pub statement: Rc<KnownStatement>,
-    /// The cause of the pin in `code`, which counts from the verdict on.
-    pub tickets: PinTickets,
-    /// The object behind that pin.
-    pub(super) object: Option<String>,
 }
 
 impl Record {
@@ -162,9 +157,11 @@ impl Record {
             self.statements.len() < MAX_STATEMENTS && (!is_first || catalog.is_harmless());
         let mut found = CodeEffects::default();
         let mut cause = None;
-        for recorded @ (schema, statement) in &self.statements {
-            let now = self.judge_one(catalog, recorded, MissingName::Absent);
-            let followed = self.judge_one(&self.catalog, recorded, MissingName::Asked);
+        let protocol = self.database.key.protocol;
+        for (schema, statement) in &self.statements {
+            let now = catalog.judge_whole(protocol, schema, statement, MissingName::Absent);
+            let followed =
+                (self.catalog).judge_whole(protocol, schema, statement, MissingName::Asked);
             let is_new = now.pin().is_some() || !now.suspects.are_within(&followed.suspects);
             // A server's report of a change was ignored in the hope that the schema is verified.
             let is_unverified = !self.catalog.covers(&schema.to_lowercase())
@@ -173,32 +170,19 @@ impl Record {
             // DDL must not pin its author by the code that it defines.
             if is_new && (is_first || !self.is_ddl(statement)) {
                 if now.risk() > found.risk() {
-                    cause = Some(recorded);
+                    cause = Some(statement);
                 }
                 found = found.with(&now);
             }
         }
         Some(match cause {
-            Some((schema, statement)) => Outcome::Found(Finding {
+            Some(statement) => Outcome::Found(Finding {
                 code: found,
                 statement: Rc::clone(statement),
-                tickets: PinTickets::default(),
-                object: catalog.cause(self.database.key.protocol, schema, statement),
             }),
             None if is_clean && !is_too_old => Outcome::Clean,
             None => Outcome::Unclean,
         })
-    }
-
-    fn judge_one(
-        &self,
-        catalog: &Catalog,
-        (schema, facts): &Recorded,
-        missing: MissingName,
-    ) -> CodeEffects {
-        let calls = (facts.effects.contains(Effects::CALLS_UNKNOWN))
-            .then(|| catalog.judge_calls(self.database.key.protocol, schema, facts, |_| missing));
-        catalog.judge(schema, facts, calls.unwrap_or_default())
     }
 
     fn is_ddl(&self, facts: &StatementFacts) -> bool {

@@ -8,7 +8,7 @@ use quorumsql_wire::sql::{
 use super::CodeEffects;
 use super::catalog::{Catalog, MissingName, Schema};
 use super::object::{Object, Runs, routine_key};
-use crate::pins;
+use crate::pins::Pin;
 
 fn object(schema: &str, name: &str, runs: Option<Runs>, body: &str) -> Object {
     let mut code = read_mysql_code(body.as_bytes(), "", &[]);
@@ -57,7 +57,7 @@ fn judge(catalog: &Catalog, schema: &str, sql: &str) -> CodeEffects {
     catalog.judge(schema, &facts, calls)
 }
 
-fn pin(catalog: &Catalog, schema: &str, sql: &str) -> Option<&'static str> {
+fn pin(catalog: &Catalog, schema: &str, sql: &str) -> Option<Pin> {
     judge(catalog, schema, sql).pin()
 }
 
@@ -120,7 +120,7 @@ fn a_routine_pins_only_its_callers_and_theirs() {
         "SELECT other.builtin()",
         "BEGIN NOT ATOMIC SELECT clean(); END",
     ] {
-        assert_eq!(pin(&catalog, "shop", sql), Some(pins::ROUTINE), "{sql}");
+        assert_eq!(pin(&catalog, "shop", sql), Some(Pin::Routine), "{sql}");
     }
     for sql in [
         "SELECT clean(), builtin()",
@@ -168,11 +168,11 @@ fn code_that_no_name_reveals_pins_whatever_writes_to_its_schema_from_anywhere() 
         ("other", "DELETE FROM `Audit`.log"),
         ("other", "USE shop; DELETE FROM t"),
     ] {
-        assert_eq!(pin(&catalog, schema, sql), Some(pins::STORED_CODE), "{sql}");
+        assert_eq!(pin(&catalog, schema, sql), Some(Pin::StoredCode), "{sql}");
     }
     assert_eq!(
         pin(&catalog, "other", "SELECT note()"),
-        Some(pins::STORED_CODE)
+        Some(Pin::StoredCode)
     );
     assert_eq!(pin(&catalog, "shop", "BEGIN; SELECT * FROM t"), None);
     assert_eq!(pin(&catalog, "other", "DELETE FROM t"), None);
@@ -189,7 +189,7 @@ fn a_view_pins_reads_and_a_replaced_routine_is_stricter() {
     );
     assert_eq!(
         pin(&after, "shop", "SELECT * FROM t"),
-        Some(pins::STORED_CODE)
+        Some(Pin::StoredCode)
     );
     assert!(
         after.is_stricter_than(&before, &Names::default())
@@ -213,7 +213,7 @@ fn a_call_pins_for_lack_of_a_grant_but_not_before_the_first_verdict() {
     assert_eq!(never_read.verdict("shop"), "never read");
     assert_eq!(not_granted.verdict("shop"), "not verified");
     assert_eq!(pin(&never_read, "shop", "CALL p()"), None);
-    assert_eq!(pin(&not_granted, "shop", "CALL p()"), Some(pins::ROUTINE));
+    assert_eq!(pin(&not_granted, "shop", "CALL p()"), Some(Pin::Routine));
     assert!(catalog(&[]).is_harmless() && !never_read.is_harmless() && !not_granted.is_harmless());
 }
 
@@ -241,7 +241,7 @@ fn only_the_names_that_lead_to_state_pin() {
         ("shop", "EXECUTE s"),
         ("other", "DELETE FROM shop.carts"),
     ] {
-        assert_eq!(pin(&catalog, schema, sql), Some(pins::STORED_CODE), "{sql}");
+        assert_eq!(pin(&catalog, schema, sql), Some(Pin::StoredCode), "{sql}");
     }
     for (schema, sql) in [
         ("shop", "SELECT * FROM orders, open_orders, carts"),

@@ -209,7 +209,7 @@ impl MysqlSession {
         };
         request.calls_write = calls.writes && !request.facts.calls_only_vectors;
         request.code = view.catalog().judge(schema, &request.facts, calls);
-        request.pin = request.code.pin().map(Pin::of_stored_code);
+        request.pin = request.code.pin();
         if view.catalog().reads_may_pin(schema) && self.state.opens_transaction(request) {
             self.move_to_writer(request);
         }
@@ -304,13 +304,17 @@ impl MysqlSession {
             && self.state.begin.is_none()
             && self.state.lost_transaction.is_none();
         if is_between_statements
-            && let Some((mut connection, finding)) = self.core.hold.take_pinned(self.entry.holder())
+            && let Some((mut connection, finding)) =
+                self.core.hold.take_suspected(self.entry.holder())
         {
             self.state.suspect(&mut connection, &finding.code.suspects);
-            if let Some(reason) = finding.code.pin() {
-                (self.state.affinity).note_hidden_state(Pin::of_stored_code(reason));
+            let affinity = &mut self.state.affinity;
+            if let Some(pin) = finding.code.pin() {
+                affinity.note_hidden_state(pin);
             }
-            self.state.affinity.tickets = finding.tickets;
+            let pins = (affinity.pins, &mut affinity.tickets);
+            let schema = &self.state.settings.schema;
+            (self.core).note_pins(pins, connection.hostgroup(), schema, &finding.statement);
             self.suspected_by = Some(finding.statement);
             self.kept_until = 0;
             self.held = Some(connection);

@@ -9,7 +9,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use quorumsql_config::{CutoverHold, HostgroupId, Protocol, ReplicationPair};
 use quorumsql_observe::logs;
 use quorumsql_servers::fence::UNSEEN_WRITES;
-use quorumsql_servers::pins::{Pin, PinSet};
+use quorumsql_servers::pins::{Pin, PinSet, STORED_CODE};
 use quorumsql_servers::pool::Cutovers;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
@@ -153,7 +153,7 @@ impl PgsqlSession {
             .map(|server| server.pins.without(PASSING))
             .find(|pins| pins.has_state());
         pins.map(PinSet::reasons)
-            .or_else(|| self.core.hold.pin_in(is_meant).map(str::to_owned))
+            .or_else(|| (self.core.hold.has_suspects_in(is_meant)).then(|| STORED_CODE.into()))
     }
 
     pub(super) fn work_and_state_in(&self, domain: ReplicationPair) -> DomainUse {

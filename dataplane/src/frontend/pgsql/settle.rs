@@ -553,11 +553,7 @@ impl AttachedServer {
         if !is_declared_stateless && changes.contains(&SessionChange::Unfollowed) {
             pins.add(Pin::Set);
         }
-        if let Some(pin) = judgement
-            .pin()
-            .map(Pin::of_stored_code)
-            .filter(|pin| !self.pins.has(*pin))
-        {
+        if let Some(pin) = judgement.pin().filter(|pin| !self.pins.has(*pin)) {
             pins.add(pin);
         }
         if pins.is_empty()

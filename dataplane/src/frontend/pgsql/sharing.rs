@@ -8,7 +8,7 @@ use quorumsql_config::rules::Multiplex;
 use quorumsql_config::{Protocol, ProtocolConfig, RuntimeConfig, UserSharing};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
-use quorumsql_servers::pins::Pin;
+use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::sharing::{Basis, CodeEffects, Key, SequenceUse, View};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Definition, Effects, FIRST_USER_OID, Names, StatementFacts, Suspects};
@@ -347,14 +347,12 @@ impl PgsqlSession {
             return;
         }
         self.core.note_no_connection();
-        if let Some((connection, finding)) = self.core.hold.take_pinned(self.entry.holder()) {
+        if let Some((connection, finding)) = self.core.hold.take_suspected(self.entry.holder()) {
             self.attach(connection, Effects::NONE);
             if let Some(server) = &mut self.server {
                 server.suspect(&finding.code.suspects, Some(&finding.statement));
-                if let Some(reason) = finding.code.pin() {
-                    server.pins.add(Pin::of_stored_code(reason));
-                }
-                server.tickets = finding.tickets;
+                server.pins.join(PinSet::of(finding.code.pin().as_slice()));
+                server.note_found_pins(&self.core);
             }
         }
     }
@@ -444,7 +442,7 @@ impl Request {
                 }),
             None => catalog.judge_plan(&Names::default(), calls),
         };
-        self.verdict.pin = all.pin().map(Pin::of_stored_code);
+        self.verdict.pin = all.pin();
         self.verdict.suspects = all.suspects;
         if catalog.has_cached_sequence() && !self.verdict.basis.is_provisional() {
             let uses = self.verdict.texts().map(|text| {

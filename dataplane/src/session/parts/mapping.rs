@@ -97,7 +97,7 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         }
         let is_pinned = held.is_some_and(|held| has_other_database || is_in_old_domain(held))
             || self.sharing.has_parked()
-            || self.hold.pin_in(|_| true).is_some()
+            || self.hold.has_suspects_in(|_| true)
             || pool.has_reserved(entry.holder());
         if is_pinned {
             return Err(CannotFollow::Pinned);

@@ -178,7 +178,7 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
     /// Whether a verdict that has not taken effect yet may pin the session.
     #[inline]
     pub(crate) fn awaits_verdict(&self, view: &View, ticket: u64) -> bool {
-        view.needs_writer(ticket) || self.hold.pin_in(|_| true).is_some()
+        view.needs_writer(ticket) || self.hold.has_suspects_in(|_| true)
     }
 
     /// The pin of a session whose user's attributes overrule the catalog.
@@ -231,9 +231,14 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         texts: impl IntoIterator<Item = &'a Rc<KnownStatement>>,
         has_ddl: bool,
     ) {
-        let shared = (&self.ctx.catalogs, &self.ctx.shared().pins, &self.origin);
-        self.hold
-            .record(shared, &view, connection, schema, texts, has_ddl);
+        self.hold.record(
+            &self.ctx.catalogs,
+            &view,
+            connection,
+            schema,
+            texts,
+            has_ddl,
+        );
     }
 
     /// Attributes the new `pins` on a connection to `hostgroup` to the statement `facts`.
@@ -277,8 +282,11 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         };
         let causes = (&*self.ctx.shared().pins, self.stats());
         tickets.update(causes, session, pins.names(), facts, |reason| {
-            let view = self.view(self.ctx.config().side(protocol), hostgroup)?;
-            is_of_code(reason).then(|| view.catalog().cause(protocol, schema, facts))?
+            let view = self.view(self.ctx.config().side(protocol), hostgroup);
+            let view = view.filter(|_| is_of_code(reason))?;
+            // After a late verdict, no statement has brought the view up to date.
+            self.refresh(&view);
+            view.catalog().cause(protocol, schema, facts)
         });
     }
 }
