@@ -18,6 +18,7 @@ use quorumsql_harness::depth;
 use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres, Server};
 use quorumsql_harness::wait::{PATIENCE, Polling, eventually};
+use tokio::time::timeout;
 
 use self::dialects::{Dialect, MYSQL, PGSQL};
 use crate::fixtures::change_servers;
@@ -102,7 +103,9 @@ impl Run<'_> {
     async fn send(&mut self, pair: &mut Pair, sql: &str) -> bool {
         let sql = sql.replace("{me}", &pair.marker);
         let wanted = answer(&mut pair.direct, &sql, "twin").await;
-        let seen = answer(&mut pair.pooled, &sql, "demo").await;
+        // A statement that hangs must fail with the history too.
+        let seen = timeout(PATIENCE, answer(&mut pair.pooled, &sql, "demo")).await;
+        let seen = seen.unwrap_or_else(|_| Err("no answer".into()));
         let step = format!("{}: {sql} => {wanted:?}", pair.marker);
         self.history.push(step);
         let history = || self.history.join("\n");
