@@ -29,6 +29,23 @@ async fn a_cached_sequence_loses_no_numbers_and_leaks_none() {
     ids_have_no_gaps(&plane, &other).await;
     last_values_are_own_or_missing(&plane, &other).await;
     failed_transactions_and_open_batches_leak_nothing(&plane, &other).await;
+    a_repeated_begin_commits_nothing(&plane, &other).await;
+}
+
+/// The first statement that needs the discard follows a BEGIN, but is not the transaction's first.
+async fn a_repeated_begin_commits_nothing(plane: &Plane, other: &Client) {
+    let client = plane.client().await;
+    run(other, INSERT).await;
+    for sql in [
+        "BEGIN",
+        "INSERT INTO t (v) VALUES (77) RETURNING id",
+        "BEGIN",
+        "GRANT SELECT ON plain TO demo",
+        "ROLLBACK",
+    ] {
+        run(&client, sql).await;
+    }
+    assert_eq!(one(other, "SELECT count(*) FROM t WHERE v = 77").await, "0");
 }
 
 async fn ids_have_no_gaps(plane: &Plane, other: &Client) {

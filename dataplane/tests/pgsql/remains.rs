@@ -78,6 +78,14 @@ async fn no_text_takes_a_number_that_the_next_client_can_read() {
         assert_eq!(last, Err("55000".into()), "{texts:?}");
     }
     transactions_do_not_notice_the_numbers_of_others(&plane).await;
+
+    // An empty transaction causes no discard, even with dbt's two BEGINs.
+    let (client, other) = (plane.client().await, plane.client().await);
+    run(&other, "INSERT INTO t DEFAULT VALUES").await;
+    for sql in ["BEGIN", "BEGIN", "COMMIT"] {
+        run(&client, sql).await;
+    }
+    assert_eq!(one(&other, "SELECT max(id) - lastval() FROM t").await, "0");
 }
 
 async fn transactions_do_not_notice_the_numbers_of_others(plane: &Plane) {
@@ -107,6 +115,8 @@ async fn transactions_do_not_notice_the_numbers_of_others(plane: &Plane) {
     let isolation = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE";
     for (steps, last, expected) in [
         (["BEGIN", "SAVEPOINT a", "RELEASE a"], isolation, Ok(())),
+        (["BEGIN"; 3], isolation, Ok(())),
+        (["BEGIN"; 3], "SELECT lastval()", Err("55000")),
         (
             ["BEGIN READ ONLY", "SAVEPOINT a", "RELEASE a"],
             "DELETE FROM t",

@@ -92,6 +92,8 @@ pub(super) struct Request {
     pub(super) evaluated: Option<Rc<StatementText>>,
     /// The time limit of the last Execute, until the next statement is sent.
     pub(super) last_limit: Option<Duration>,
+    /// The request was sent as a BEGIN, in a transaction that had had nothing else.
+    pub(super) opens_empty_transaction: bool,
     /// `DISCARD SEQUENCES` has been sent within the batch.
     pub(super) has_discarded_sequences: bool,
     /// A Bind of the batch has been sent.

@@ -164,6 +164,21 @@ impl AttachedServer {
         discards
     }
 
+    /// Whether the open transaction has had only BEGINs. A BEGIN within a transaction just gets a
+    /// warning, so the last request alone does not tell.
+    fn has_empty_transaction(&self) -> bool {
+        self.conn.status == TransactionStatus::InTransaction && self.request.opens_empty_transaction
+            // Further statements may have joined the BEGIN's batch.
+ && self.request.only_begins()
+    }
+
+    /// Whether `request` is a BEGIN after which the discard can still run. dbt sends each BEGIN twice.
+    fn can_discard_after(&self, request: &Request) -> bool {
+        request.only_begins()
+            && !request.text.as_deref().is_some_and(raises_isolation)
+            && self.conn.state.reported(SINCE_VERSION_14).is_some()
+    }
+
     /// Prepares a transaction that has had only its BEGIN for a `first` statement that expects it
     /// to have no snapshot, such as SET TRANSACTION. The DISCARD takes one, so the transaction
     /// begins anew. `true` = the statement waits for that.
@@ -173,10 +188,9 @@ impl AttachedServer {
         own: Sequences,
         first: &Request,
     ) -> bool {
-        let is_empty =
-            self.conn.status == TransactionStatus::InTransaction && self.request.only_begins();
-        let begins_anew = is_empty
+        let begins_anew = self.has_empty_transaction()
             && !first.takes_snapshot()
+            && !self.can_discard_after(first)
             && !first.only_ends()
             && !own.spares_cache(first)
             && self.discard_foreign_numbers(own, first.text.is_some());
@@ -202,22 +216,21 @@ impl AttachedServer {
             }
         }
         let uses_sequences = request.uses_sequences();
+        let is_empty = self.has_empty_transaction();
+        request.opens_empty_transaction =
+            request.only_begins() && (is_empty || self.conn.status == TransactionStatus::Idle);
+        let is_first_work = is_empty && !request.only_ends() && !self.can_discard_after(request);
         match self.conn.status {
             _ if own.spares_cache(request) => {}
             TransactionStatus::Idle if uses_sequences || request.begins => {
                 // The client before may still ask for its number, so an empty transaction leaves
                 // it.
-                let can_wait = request.only_begins()
-                    && !has_deferred_begin
-                    && !request.text.as_deref().is_some_and(raises_isolation)
-                    && self.conn.state.reported(SINCE_VERSION_14).is_some();
+                let can_wait = !has_deferred_begin && self.can_discard_after(request);
                 if !can_wait {
                     self.discard_foreign_numbers(*own, request.text.is_some());
                 }
             }
-            TransactionStatus::InTransaction
-                if uses_sequences || self.request.only_begins() && !request.only_ends() =>
-            {
+            TransactionStatus::InTransaction if uses_sequences || is_first_work => {
                 self.discard_foreign_numbers(*own, request.text.is_some());
             }
             TransactionStatus::Failed
