@@ -525,10 +525,13 @@ impl Checker {
     /// stored.
     fn generated_password(&self, purpose: &str, protocol: Protocol, name: &str) -> Option<String> {
         let secret = self.surveyor.consensus.login_secret()?;
+        // Replicas log in as the executor, and MySQL's take a password of at most 32 bytes.
+        let is_for_mysql_replicas = purpose == "executor" && protocol == Protocol::Mysql;
+        let bytes = if is_for_mysql_replicas { 14 } else { 16 };
         let protocol = tables::prefix(protocol);
         let hash = Sha256::digest(format!("{purpose} password\0{protocol}\0{name}\0{secret}"));
         // The prefix satisfies policies that demand both cases and a special character.
-        Some(format!("Qs-{}", statements::hex(&hash[..16])))
+        Some(format!("Qs-{}", statements::hex(&hash[..bytes])))
     }
 }
 

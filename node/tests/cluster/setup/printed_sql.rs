@@ -107,6 +107,8 @@ fn assert_accounts_work(port: u16, script: &str) {
     for user in ["monitor", "executor"] {
         assert!(admits(port, user, generated(script, user)), "{script}");
     }
+    // `CHANGE REPLICATION SOURCE` takes no longer password.
+    assert!(generated(script, "executor").len() <= 32, "{script}");
 }
 
 #[test]
