@@ -1,6 +1,16 @@
 //! Decides what the loss of a server connection means for a session, in both protocols.
 //!
-//! A request that may have written is never run again, and is never reported as failed.
+//! A request that may have written is never run again, and is never reported as failed. Nor is
+//! an open transaction replayed on the next primary, for these reasons:
+//!
+//! - The node cannot learn the fate of a lost commit. `pg_xact_status` can call a lost transaction
+//!   committed, because a server that recovers from a crash may reuse the id. A marker row in each
+//!   commit would be safe, but would slow down every write.
+//! - In a replay, a sequence or `AUTO_INCREMENT` can give another id than the client has seen.
+//! - Equal answers prove no equal transaction. A row count does not show which rows have changed, or
+//!   what `now()` has stored, and the transaction's locks were free in between.
+//! - The application needs a unique key for each request anyway, because a node or the network can
+//!   fail during a commit too.
 
 /// The facts about a session at the moment when its server connection is lost.
 #[derive(Clone, Copy, Debug)]

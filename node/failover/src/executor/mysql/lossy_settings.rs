@@ -2,6 +2,9 @@
 //!
 //! The sources are "Replication and Binary Logging Options and Variables" in MySQL's manual, and
 //! "Replication and Binary Log System Variables" in MariaDB's. No default value is reported.
+//!
+//! `sync_relay_log` and `relay_log_recovery` may have any value, because a promotion never relies on
+//! the relay log of a replica that has restarted.
 
 use quorumsql_topology::promotion::Lack;
 
