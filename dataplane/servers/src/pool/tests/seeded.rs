@@ -1,5 +1,8 @@
 //! Drives searches on two workers through random limits, pauses, failed logins and cancelled
-//! requests. A seed fixes every step, and the clocks move only when the test says so.
+//! requests, and against a full server with a rival program. A seed fixes every step, and the
+//! clocks move only when the test says so.
+
+use std::collections::BTreeSet;
 
 use quorumsql_io::driver::yield_now;
 
@@ -27,6 +30,10 @@ struct World {
     state: RuntimeState,
     max_connections: u32,
     is_paused: bool,
+    /// The server's own limit of connections, less those of the rival.
+    places: usize,
+    /// Another program takes every place that is free on the server.
+    has_rival: bool,
 }
 
 /// A state with these limits, in which only a refusal ends a search. Back-off, which goes by the
@@ -49,15 +56,38 @@ impl World {
         let limits = [[0; 4], [2, 0, 0, 0], [0, 0, 3, 2], [1, 0, 2, 2]][seed as usize % 4];
         let max_connections = [1, 2, 3, 5, 8][seed as usize % 5];
         let state = patient(limits, max_connections);
-        let workers = Workers::new(2, state.clone());
-        *workers.script.running.lock() = Some(Vec::new());
-        let session = |number: usize| {
+        Self::with_clients(seed, state, max_connections, |workers, number| {
             let user = if number < 6 { "u" } else { "v" };
             let database = if number == 5 { "e" } else { "d" };
-            let mut user = client(&workers, usize::from(number % 3 == 2), user, database);
+            let mut user = client(workers, usize::from(number % 3 == 2), user, database);
             user.login.flavour = u8::from(number == 4);
-            (Rc::new(user), Activity::Idle)
-        };
+            user
+        })
+    }
+
+    /// Five users before a server that has fewer places than the pool would use. Connections reach
+    /// their maximum age after 3 s.
+    fn with_small_server(seed: u64) -> Self {
+        let mut state = patient([0; 4], 100);
+        let side = Arc::make_mut(&mut Arc::make_mut(&mut state.config).mysql);
+        Arc::make_mut(&mut side.variables).connection_max_age = Duration::from_secs(3);
+        let mut world = Self::with_clients(seed, state, 100, |workers, number| {
+            let user = ["u", "u", "u", "v", "v", "w", "x", "y"][number];
+            client(workers, number % 2, user, "d")
+        });
+        world.places = 2 + seed as usize % 5;
+        world
+    }
+
+    fn with_clients(
+        seed: u64,
+        state: RuntimeState,
+        max_connections: u32,
+        user: impl Fn(&Workers, usize) -> User,
+    ) -> Self {
+        let workers = Workers::new(2, state.clone());
+        *workers.script.running.lock() = Some(Vec::new());
+        let session = |number| (Rc::new(user(&workers, number)), Activity::Idle);
         Self {
             seed,
             random: seed,
@@ -66,6 +96,8 @@ impl World {
             state,
             max_connections,
             is_paused: false,
+            places: usize::MAX,
+            has_rival: false,
         }
     }
 
@@ -97,8 +129,18 @@ impl World {
         running.len()
     }
 
-    /// Ends a random login with `answer`, which is `None` for success.
+    /// The user of each open connection.
+    fn connected(&self) -> Vec<String> {
+        let rows = &self.workers.rows;
+        let all = (rows.ledger(Protocol::Mysql)).connections(rows.gate(Protocol::Mysql));
+        let open = all.into_iter().filter(|listed| listed.ends.is_some());
+        open.map(|open| open.user).collect()
+    }
+
+    /// Ends a random login with `answer`. With `None`, the server admits it if it has a place.
     fn end_login(&mut self, answer: Option<Answer>) {
+        let is_full = self.has_rival || self.connected().len() >= self.places;
+        let answer = answer.or(is_full.then_some(Answer::Refuse(Fault::Full)));
         let count = self.running_logins();
         if count > 0 {
             let at = self.below(count);
@@ -124,7 +166,25 @@ impl World {
             33 => self.end_login(Some(Answer::Refuse(Fault::Starting))),
             34 => self.end_login(Some(Answer::Refuse(Fault::Client))),
             35 => self.pause(!self.is_paused && client < 3),
-            _ => self.workers.advance(1),
+            _ => self.tick(),
+        }
+    }
+
+    /// Moves the clocks by one tick. On a small server, every user has open sessions.
+    fn tick(&self) {
+        // The pause after a refusal goes by the real clock.
+        let earlier = Instant::now() - Duration::from_secs(1);
+        self.workers.first_row().health.on_full(earlier);
+        self.workers.advance_with(1, &|_| self.places < usize::MAX);
+    }
+
+    /// Like [`Self::random_step`], but only the `active` clients work, and nothing fails.
+    fn steady_step(&mut self, active: &[usize]) {
+        let client = active[self.below(active.len())];
+        match self.below(4) {
+            0 | 1 => self.proceed(client),
+            2 => self.end_login(None),
+            _ => self.tick(),
         }
     }
 
@@ -174,13 +234,66 @@ impl World {
                 self.proceed(client);
             }
             self.end_login(None);
-            self.workers.advance(1);
+            self.tick();
             self.settle().await;
             if unserved.is_empty() {
                 return;
             }
         }
         panic!("seed {}: clients {unserved:?} starve", self.seed);
+    }
+
+    /// Lets each client ask once, and pause after its answer.
+    async fn serve_in_turn(&mut self) {
+        for client in 0..CLIENTS {
+            self.clients[client].1 = Activity::Idle;
+            self.proceed(client);
+            for round in 0.. {
+                self.settle().await;
+                if matches!(self.clients[client].1, Activity::Holding(_)) {
+                    break;
+                }
+                // Far less than the ten seconds after which a connection counts as unused.
+                assert!(round < 40, "seed {}: client {client} starves", self.seed);
+                self.end_login(None);
+                self.settle().await;
+                self.tick();
+            }
+            self.proceed(client);
+        }
+    }
+
+    /// Ends all requests, and releases all connections.
+    async fn rest(&mut self) {
+        for (_, activity) in &mut self.clients {
+            if let Activity::Holding(connection) = std::mem::replace(activity, Activity::Idle) {
+                connection.release();
+            }
+        }
+        self.settle().await;
+    }
+
+    /// Runs the users that have a connection, and one newcomer, beside the rival for about 15 s.
+    async fn assert_rival_costs_one_user_at_most(&mut self) {
+        let residents: BTreeSet<String> = self.connected().into_iter().collect();
+        let is_resident = |client: &usize| {
+            let (user, _) = &self.clients[*client];
+            residents.contains(&user.key.parts().user)
+        };
+        let (mut active, newcomers): (Vec<usize>, Vec<usize>) = (0..CLIENTS).partition(is_resident);
+        active.extend(newcomers.first());
+        self.has_rival = true;
+        for _ in 0..3 * STEPS {
+            self.steady_step(&active);
+            self.settle().await;
+        }
+        self.has_rival = false;
+        let left: BTreeSet<String> = self.connected().into_iter().collect();
+        assert!(
+            !left.is_empty() && left.len() + 1 >= residents.len(),
+            "seed {}: of {residents:?}, only {left:?} have a connection",
+            self.seed
+        );
     }
 
     /// Ends all requests and logins, and closes all connections.
@@ -210,6 +323,26 @@ fn no_slot_is_lost_or_held_twice_and_nobody_starves() {
             }
             world.pause(false);
             world.serve_everybody().await;
+            world.assert_nothing_is_left().await;
+        });
+    }
+}
+
+#[test]
+fn users_share_a_full_server_and_keep_their_connections_from_a_rival() {
+    for seed in 0..SEEDS / 2 {
+        block_on(async {
+            let mut world = World::with_small_server(seed);
+            let everybody = Vec::from_iter(0..CLIENTS);
+            for _ in 0..STEPS / 2 {
+                world.steady_step(&everybody);
+                world.settle().await;
+            }
+            world.rest().await;
+            world.serve_in_turn().await;
+            world.assert_rival_costs_one_user_at_most().await;
+            world.rest().await;
+            world.serve_in_turn().await;
             world.assert_nothing_is_left().await;
         });
     }
