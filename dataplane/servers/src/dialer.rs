@@ -8,7 +8,6 @@ use quorumsql_config::ServerAddress;
 use quorumsql_wire::pgsql::client_keys::KnownKeys;
 
 use crate::dns::NameCache;
-use crate::full_servers::FullServers;
 use crate::hashing::Hashing;
 use crate::known_servers::KnownServers;
 use crate::login_warnings::LoginWarnings;
@@ -28,7 +27,6 @@ pub struct Dialer {
     pub names: [NameCache; 2],
     /// The servers that may be sent a readable password.
     pub known_servers: KnownServers,
-    pub(crate) full_servers: FullServers,
     /// The servers that have refused the monitor's default account. Nobody else tries it there.
     pub(crate) without_monitor: parking_lot::Mutex<HashSet<ServerAddress>>,
     /// The warnings that came with recent logins.

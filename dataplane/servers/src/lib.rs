@@ -20,7 +20,6 @@ pub mod consistency;
 pub mod dialer;
 pub mod dns;
 pub mod fence;
-mod full_servers;
 pub mod gauge;
 pub mod hashing;
 pub mod known_servers;

@@ -295,7 +295,7 @@ impl DataPlane {
     ///
     /// The system is out of threads or descriptors, or the caller is not in a tokio runtime.
     pub fn start_prober(&self) -> io::Result<Prober> {
-        Prober::start("prober", Arc::clone(&self.plane.shared.dialer))
+        self.start_probe_thread("prober")
     }
 
     /// Starts a thread for the connections with which servers are promoted.
@@ -303,7 +303,7 @@ impl DataPlane {
     /// # Errors
     /// As for [`Self::start_prober`].
     pub fn start_executor(&self) -> io::Result<Prober> {
-        Prober::start("executor", Arc::clone(&self.plane.shared.dialer))
+        self.start_probe_thread("executor")
     }
 
     /// Starts a thread for connections that read binary logs, which must not delay health checks.
@@ -311,7 +311,12 @@ impl DataPlane {
     /// # Errors
     /// As for [`Self::start_prober`].
     pub fn start_binlog_reader(&self) -> io::Result<Prober> {
-        Prober::start("binlog", Arc::clone(&self.plane.shared.dialer))
+        self.start_probe_thread("binlog")
+    }
+
+    fn start_probe_thread(&self, name: &str) -> io::Result<Prober> {
+        let shared = &self.plane.shared;
+        Prober::start(name, Arc::clone(&shared.dialer), Arc::clone(&shared.rows))
     }
 
     /// Lets the first worker ask servers for their positions, as [`ProtocolConfig::monitor`].

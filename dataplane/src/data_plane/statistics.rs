@@ -18,8 +18,8 @@ use quorumsql_observe::stats::inventory::{
 };
 use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_observe::stats::{
-    CommandRow, ConnectionWaits, DigestRow, ErrorKey, ErrorRow, ErrorSource, LimitRow, Stats,
-    commands,
+    CloseKey, CommandRow, ConnectionWaits, DigestRow, ErrorKey, ErrorRow, ErrorSource, LimitRow,
+    Stats, commands,
 };
 use quorumsql_policy::firewall::{self, UnlistedRow};
 
@@ -171,6 +171,12 @@ impl DataPlane {
             *sum.entry(source).or_default() += count;
         }
         sum
+    }
+
+    /// The number of closed server connections since the start.
+    #[must_use]
+    pub fn connection_closes(&self, protocol: Protocol) -> BTreeMap<CloseKey, u64> {
+        self.plane.shared.rows.ledger(protocol).closes()
     }
 
     /// The waits for server connections since the start.

@@ -9,6 +9,7 @@ use quorumsql_config::tls::{Connector, ServerTls, Trust};
 use quorumsql_config::{Password, PasswordRef, ProbeAccount, Protocol, ServerAddress, TlsMode};
 use quorumsql_dataplane::DataPlane;
 use quorumsql_servers::pool::ConnectError;
+use quorumsql_servers::pool::ServerRows;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, Prober};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -94,7 +95,9 @@ impl Trial {
 
     fn on_own_thread(self, dataplane: DataPlane) -> Result<String, String> {
         // Use a separate dialer: the pools' dialer would record this node as a database server.
-        let prober = Prober::start("prober", Arc::default()).map_err(|it| it.to_string())?;
+        let no_pools = Arc::new(ServerRows::new(0));
+        let prober =
+            Prober::start("prober", Arc::default(), no_pools).map_err(|it| it.to_string())?;
         let (sender, receiver) = oneshot::channel();
         prober.spawn(move |connector| async move {
             let mut obstacle = "the node did not answer in time".to_owned();

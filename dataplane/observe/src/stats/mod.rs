@@ -7,6 +7,7 @@ pub mod budget;
 mod cells;
 pub mod classes;
 pub mod client_errors;
+mod closes;
 pub mod commands;
 pub mod digests;
 pub mod errors;
@@ -19,6 +20,7 @@ use quorumsql_config::rules::RuleHits;
 use quorumsql_types::{HostgroupId, Protocol, ServerAddress, ServerStatus};
 
 pub use cells::{ProtocolCells, RowCells, SessionStats, WorkerCells};
+pub use closes::{CloseKey, CloseReason};
 pub use commands::CommandRow;
 pub use digests::{DigestKey, DigestRow};
 pub use errors::{ErrorKey, ErrorRow, ErrorSource};

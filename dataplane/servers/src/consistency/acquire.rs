@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorumsql_config::{HostgroupId, Protocol, ReplicationPair};
 use quorumsql_io::TICK;
 use quorumsql_io::ticker::micros;
+use quorumsql_observe::stats::CloseReason;
 
 use super::local_index::lacks_writes;
 use super::{IfBehind, ReaderChoice, Readers, is_writer};
@@ -133,7 +134,7 @@ impl Readers {
                 .fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim)
                 .is_ok()
         {
-            behind.close();
+            behind.close(CloseReason::Replaced);
         } else {
             behind.release();
         }

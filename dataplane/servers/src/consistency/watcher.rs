@@ -133,7 +133,7 @@ async fn watch_writers(
 /// the pools had reached at the last call.
 fn follow_pools(domain: &Domain, writers: &mut [PositionSource], reached: &mut [u64]) {
     for ((writer, row), before) in writers.iter_mut().zip(&domain.writer_rows).zip(reached) {
-        let now = row.last_reached.load(Ordering::SeqCst);
+        let now = row.server.last_reached.load(Ordering::SeqCst);
         if std::mem::replace(before, now) != now && writer.machine.map(Machine::server) != Some(now)
         {
             writer.close();

@@ -12,7 +12,9 @@ use quorumsql_config::PasswordRef;
 
 use super::refusal::{Credential, Denial, LoginRecord};
 use super::source::Source;
-use super::{Health, NOT_IN_FORCE, PasswordKey, Passwords, ServerUser, Standing, State};
+use super::{
+    NOT_IN_FORCE, PasswordKey, PasswordState, PasswordStatus, Passwords, ServerUser, State,
+};
 use crate::pool::{ConnectError, Fault};
 
 /// The longest wait of a probe for the first run of a program.
@@ -57,7 +59,7 @@ impl Caller {
 struct Account<'a> {
     source: &'a mut Source,
     record: &'a mut LoginRecord,
-    standing: &'a Arc<Standing>,
+    shared: &'a Arc<PasswordState>,
     /// The user still has the reference.
     is_followed: bool,
     /// The reference is a program of the configuration in force.
@@ -73,14 +75,14 @@ impl State {
         let is_followed = users.any(|names| names.binary_search(&to.user).is_ok());
         let may_run = key.login.is_some() && self.is_in_force(&key.reference);
         let source = self.sources.get_mut(key)?;
-        let (record, standing) = self
+        let (record, shared) = self
             .logins
             .entry((key.reference.clone(), to.clone()))
             .or_default();
         Some(Account {
             source,
             record,
-            standing,
+            shared,
             is_followed,
             may_run,
         })
@@ -93,7 +95,7 @@ impl Account<'_> {
             return Credential::Fixed;
         }
         Credential::Followed {
-            has_connections: self.standing.has_connections(),
+            has_connections: self.shared.has_connections(),
             awaits_read: self.source.error.is_none()
                 && self.source.read < self.record.first_denial(),
         }
@@ -106,7 +108,7 @@ impl Account<'_> {
             self.record.on_denial(now);
         }
         // Any other failure leaves a rotation open, but only for its time.
-        let is_rotating = self.standing.health() == Health::Rotating;
+        let is_rotating = self.shared.status() == PasswordStatus::Rotating;
         let Some(judged) = denial.or(is_rotating.then_some(Denial::Password)) else {
             return error;
         };
@@ -114,9 +116,9 @@ impl Account<'_> {
         match judged {
             // The pool closes the connections, because `pg_hba.conf` may bar just one database.
             Denial::Account => return error,
-            _ if is_awaited => self.standing.set_health(Health::Rotating),
-            Denial::Password => self.standing.set_health(Health::Refused),
-            Denial::Unreadable => self.standing.set_health(Health::Working),
+            _ if is_awaited => self.shared.set_status(PasswordStatus::Rotating),
+            Denial::Password => self.shared.set_status(PasswordStatus::Refused),
+            Denial::Unreadable => self.shared.set_status(PasswordStatus::Working),
         }
         if self.may_run && self.record.is_refused() {
             self.source.request_run(now);
@@ -173,16 +175,16 @@ impl Passwords {
     }
 
     /// The state that the pools share about a reference; `None` if the node has forgotten it.
-    pub(crate) fn standing(
+    pub(crate) fn state_of(
         &self,
         reference: &PasswordRef,
         to: &ServerUser,
-    ) -> Option<Arc<Standing>> {
+    ) -> Option<Arc<PasswordState>> {
         let key = PasswordKey::new(reference, Some(to));
         self.state
             .lock()
             .account(&key, to)
-            .map(|it| Arc::clone(it.standing))
+            .map(|it| Arc::clone(it.shared))
     }
 
     /// Logs in by `attempt`, which gets a password of `reference`.
@@ -315,7 +317,7 @@ impl Passwords {
                 account.record.on_success(&password, began);
                 account.source.on_acceptance();
                 if !account.record.is_refused() {
-                    account.standing.set_health(Health::Working);
+                    account.shared.set_status(PasswordStatus::Working);
                 }
                 outcome
             }

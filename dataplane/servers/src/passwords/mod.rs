@@ -12,7 +12,7 @@
 mod login;
 mod refusal;
 mod source;
-mod standing;
+mod state;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::RandomState;
@@ -32,7 +32,7 @@ use source::Source;
 pub(crate) use login::Caller;
 pub(crate) use refusal::Denial;
 pub use source::{POLL_INTERVAL, Secret};
-pub(crate) use standing::{Health, Standing};
+pub(crate) use state::{PasswordState, PasswordStatus, PasswordUse};
 
 /// The time for which a password that has left the configuration is kept after its last use, for
 /// the sessions that are still open.
@@ -98,7 +98,7 @@ struct State {
     /// The accounts of each reference in force, by protocol.
     accounts: [BTreeMap<PasswordRef, Vec<String>>; 2],
     sources: HashMap<PasswordKey, Source>,
-    logins: HashMap<(PasswordRef, ServerUser), (LoginRecord, Arc<Standing>)>,
+    logins: HashMap<(PasswordRef, ServerUser), (LoginRecord, Arc<PasswordState>)>,
     /// The refused passwords that are no references, by a hash of the login.
     refused: HashMap<u64, LoginRecord>,
 }

@@ -3,6 +3,7 @@
 //!
 //! # Terms
 //! - A *row* ([`ServerRow`]) is one server in one hostgroup, with its limit, health and counters.
+//! - A *server* (`ServerState`) is one address, with the facts that hold in all its rows.
 //! - A *permit* is the right to have one connection under one limit: a row's `max_connections`, or
 //!   a limit of `pgsql_pools` (see `limits`).
 //! - A *slot* is all the permits that a connection to a row needs.
@@ -32,8 +33,9 @@
 //! | `logins` | Opens connections, paced and in order of arrival |
 //! | `limits` | Permits, slots, and the queues in which the sessions of all workers wait |
 //! | `connection` | A connection while a session holds it, and its release |
+//! | `closing` | Decides whether a connection stays, is renewed or closes, and why |
 //! | `idle` | One worker's idle connections, and their upkeep |
-//! | `rotation` | Keeps and shares the connections of a referenced password that no longer logs in |
+//! | `renewal` | Opens the successor of a connection that must not close without one |
 //! | `rows` | The state of servers and databases that all workers share |
 //!
 //! Hostgroups share the idle connections to a server only if they have the same `init_connect`.
@@ -42,14 +44,15 @@
 //! connection changes its hostgroup.
 
 mod acquire;
+mod closing;
 mod connection;
 mod error;
 mod idle;
 mod key;
 mod limits;
 mod logins;
+mod renewal;
 mod resources;
-mod rotation;
 mod rows;
 pub mod snapshot;
 #[cfg(test)]
@@ -71,18 +74,18 @@ use idle::IdleLists;
 use key::HashedParts;
 
 pub use acquire::{ConnectionRequest, pick};
+pub use closing::rules::{Evidence, ReportedTransaction};
 pub use connection::PooledConnection;
-pub(crate) use connection::closing::await_close;
-pub use connection::closing::close_and_wait;
 pub use connection::failover::{AvoidedServer, ROLLED_BACK};
 pub use connection::holder::{CutServers, Holder};
+pub(crate) use connection::linger::await_close;
+pub use connection::linger::close_and_wait;
 pub use connection::moving::PoolShare;
 pub use error::{AcquireError, ConnectError, Fault, ServerError};
 pub(crate) use idle::claims::CLAIMED_DATABASES;
 pub(crate) use idle::loans::Lender;
 pub use idle::upkeep::Upkeep;
 pub use key::{KeyParts, PoolKey};
-pub(crate) use limits::permits::Limit;
 pub use limits::scopes::Scope;
 pub use resources::WorkerResources;
 pub use rows::ServerRows;
@@ -216,73 +219,6 @@ pub trait Dialect: Sized + 'static {
     fn quit_message() -> &'static [u8];
 }
 
-/// The facts that decide whether a released connection is clean enough for another session. There
-/// is no default on purpose: a dialect must state every field.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Evidence {
-    /// A response from the server is outstanding or only partly read.
-    pub responses_due: bool,
-    /// The transaction status that the server last reported.
-    pub transaction: ReportedTransaction,
-    /// A cancel request may still reach the connection.
-    pub cancelled: bool,
-    /// A statement since the last reset may have left state that the server does not report, such
-    /// as a lock or a role.
-    pub leftovers: bool,
-    /// The connection holds or has revealed something private to its session, such as its id.
-    pub is_dedicated: bool,
-}
-
-/// The transaction status that a server last reported.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ReportedTransaction {
-    /// No transaction is open.
-    Idle,
-    /// A transaction is open.
-    InTransaction,
-    /// A statement has run since the last report.
-    Unknown,
-}
-
-impl Evidence {
-    /// Checks that another client may get the connection.
-    ///
-    /// Session state (variables, temporary tables) is not checked here. The session tracks it, and
-    /// keeps or resets the connection.
-    ///
-    /// # Errors
-    /// The most serious reason against reuse, as a text for the log.
-    pub const fn judge(self) -> Result<(), &'static str> {
-        match self {
-            Self {
-                responses_due: true,
-                ..
-            } => Err("the server still owes an answer"),
-            Self {
-                cancelled: true, ..
-            } => Err("a cancel request is on its way to it"),
-            Self {
-                transaction: ReportedTransaction::InTransaction,
-                ..
-            } => Err("a transaction is open"),
-            Self {
-                transaction: ReportedTransaction::Unknown,
-                ..
-            } => Err("a transaction may be open"),
-            Self {
-                leftovers: true, ..
-            } => Err("what a routine left may be on it"),
-            Self {
-                is_dedicated: true, ..
-            } => Err("it is its session's own"),
-            Self {
-                transaction: ReportedTransaction::Idle,
-                ..
-            } => Ok(()),
-        }
-    }
-}
-
 /// The server connections of one worker and one protocol.
 pub struct Pool<D: Dialect> {
     worker: Rc<WorkerResources>,
@@ -293,7 +229,7 @@ pub struct Pool<D: Dialect> {
     pacing: logins::pacing::Pacing,
     keys: RefCell<Interner<HashedParts>>,
     demands: RefCell<idle::minimum::Demands<D>>,
-    renewals: RefCell<rotation::Renewals<D>>,
+    renewals: RefCell<renewal::Renewals<D>>,
     borrowers: RefCell<Vec<idle::loans::Borrower<D>>>,
     /// `connection_max_age` in ticks, as of the last sweep; `u64::MAX` for no limit.
     max_age: Cell<u64>,

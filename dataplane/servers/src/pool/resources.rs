@@ -15,7 +15,7 @@ use quorumsql_observe::stats::client_errors::RefusalCause;
 use quorumsql_observe::stats::{ErrorSource, ProtocolCells, RowCells, WorkerCells, errors};
 use tokio::sync::Notify;
 
-use super::snapshot::{Candidates, Snapshot};
+use super::snapshot::{Candidate, Candidates, Snapshot};
 use super::{ServerRow, ServerRows};
 use crate::consistency::{WriterProof, WriterProofs};
 use crate::dialer::Dialer;
@@ -265,11 +265,12 @@ impl WorkerResources {
         self.random.draw()
     }
 
-    /// Whether a hostgroup has a server that accepts new work. Ends any shunning that has expired.
+    /// Whether a hostgroup has a server that accepts new work.
     pub fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
-        let (config, candidates) = (self.config(), self.candidates());
-        let mut servers = candidates.of(protocol, hostgroup).iter();
-        servers.any(|server| server.is_open() && server.is_healthy(config.variables(protocol)))
+        // Asking for the configuration brings the candidates up to date.
+        drop(self.config());
+        let candidates = self.candidates();
+        (candidates.of(protocol, hostgroup).iter()).any(Candidate::takes_work)
     }
 }
 

@@ -54,9 +54,9 @@ impl Candidate {
         self.is_open() && !self.row.health.is_shunned()
     }
 
-    /// Whether the server is not shunned. Ends the shunning first if it has expired.
+    /// Ends the server's shunning if that has expired. Returns `false` if the server stays shunned.
     #[inline]
-    pub(super) fn is_healthy(&self, variables: &Variables) -> bool {
+    pub(super) fn try_recover(&self, variables: &Variables) -> bool {
         !self.row.health.is_shunned() || self.row.health.try_recover(Instant::now(), variables)
     }
 }

@@ -36,10 +36,10 @@ use crate::backend::mysql::{Mysql, Product, ServerLogin};
 use crate::backend::pgsql::{PasswordCheck, Pgsql};
 use crate::dialer::Dialer;
 use crate::dns::AddressWatch;
-use crate::full_servers::Refused;
 use crate::passwords::Caller;
 use crate::pool::{
-    ConnectError, DatabaseUse, Dialect as _, WorkerResources, await_close, close_and_wait,
+    ConnectError, DatabaseUse, Dialect as _, ServerRows, WorkerResources, await_close,
+    close_and_wait,
 };
 
 pub use dump::{Dump, DumpStart};
@@ -93,6 +93,7 @@ type TaskStart = Box<dyn FnOnce(ProbeConnector) + Send>;
 pub struct ProbeConnector {
     share: Share,
     dialer: Arc<Dialer>,
+    rows: Arc<ServerRows>,
     chunks: ChunkPool,
     /// A lookup of [`Self::refresh_name`] is under way.
     is_looking_up: Rc<Cell<bool>>,
@@ -113,8 +114,9 @@ pub struct ProbeConnection {
 }
 
 impl Prober {
-    /// Starts a thread called `name`. Fails outside a tokio runtime.
-    pub fn start(name: &str, dialer: Arc<Dialer>) -> io::Result<Self> {
+    /// Starts a thread called `name`. `rows` learns which servers are full. Fails outside a tokio
+    /// runtime.
+    pub fn start(name: &str, dialer: Arc<Dialer>, rows: Arc<ServerRows>) -> io::Result<Self> {
         let timers = Handle::try_current().map_err(io::Error::other)?;
         #[expect(
             clippy::disallowed_methods,
@@ -129,6 +131,7 @@ impl Prober {
                     start(ProbeConnector {
                         share: Share::Node,
                         dialer: Arc::clone(&dialer),
+                        rows: Arc::clone(&rows),
                         chunks: chunks.clone(),
                         is_looking_up: Rc::default(),
                         caller: Caller::Probe,
@@ -169,6 +172,7 @@ impl ProbeConnector {
         Self {
             share: Share::Server,
             dialer: Arc::clone(&worker.dialer),
+            rows: Arc::clone(&worker.rows),
             chunks: worker.chunks().clone(),
             is_looking_up: Rc::default(),
             caller: Caller::Probe,
@@ -307,9 +311,8 @@ impl ProbeConnector {
                 .map(|login| (login.link, login.key.map_or(0, |key| key.pid), false)),
         };
         let (link, id, is_mariadb) = login.inspect_err(|error| {
-            let place = (server.protocol, &server.address);
             let account = (&*account.user, &*account.database);
-            (self.dialer.full_servers).note(place, account, Refused::Node, error);
+            (self.rows).note_failed_login(server.protocol, &server.address, account, error);
         })?;
         let watch = self.dialer.names[server.protocol.index()].watch(&server.address, &link);
         Ok(ProbeConnection {

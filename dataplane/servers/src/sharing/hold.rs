@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::driver;
 use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::CloseReason;
 use tokio::sync::Notify;
 
 use super::errand::Errand;
@@ -407,12 +408,13 @@ impl<D: Dialect> Held<D> {
         for (record, mut aside) in std::mem::take(&mut self.aside) {
             let is_in_the_way = !(aside.can_run_errands(&record) && aside.connection.is_last());
             let connection = &mut aside.connection;
-            let is_given_up = !connection.is_current() || connection.is_retired();
+            connection.follow_writer();
+            let is_given_up = connection.is_retired();
             if !connection.is_alive()
                 || connection.is_cut()
                 || record.must_give_way(is_given_up, is_in_the_way)
             {
-                aside.connection.close();
+                aside.connection.close(CloseReason::StoredCode);
                 self.note_gone(record);
                 continue;
             }

@@ -68,8 +68,7 @@ impl SessionState {
             return;
         };
         request.on_held = held.is_some_and(|held| {
-            self.affinity.pins.is_hard()
-                || begin.is_on_held() && held.is_current() && !held.is_retired()
+            self.affinity.pins.is_hard() || begin.is_on_held() && held.may_be_kept()
         });
         let (runs, only_ends) = (request.command.runs(), request.traits.ends_transaction());
         let Request {

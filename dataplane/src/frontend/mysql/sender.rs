@@ -324,9 +324,7 @@ impl SessionFacts for Sender<'_> {
                     .intersects(Effects::SHOW_WARNINGS | Effects::FOUND_ROWS)
         };
         let held = session.held.as_ref().filter(|held| {
-            held.is_current()
-                && !held.is_retired()
-                && held.state.setup == side.hostgroups.of(held.hostgroup()).setup
+            held.may_be_kept() && held.state.setup == side.hostgroups.of(held.hostgroup()).setup
                 || must_stay()
         });
         let held = held.map(|connection| {

@@ -19,6 +19,7 @@ stats_memory_metrics
 stats_mysql_client_host_cache
 stats_mysql_client_host_cache_reset
 stats_mysql_commands_counters
+stats_mysql_connection_closes
 stats_mysql_connection_holders
 stats_mysql_connection_pool
 stats_mysql_connection_pool_reset
@@ -44,6 +45,7 @@ stats_mysql_users
 stats_pgsql_client_host_cache
 stats_pgsql_client_host_cache_reset
 stats_pgsql_commands_counters
+stats_pgsql_connection_closes
 stats_pgsql_connection_holders
 stats_pgsql_connection_pool
 stats_pgsql_connection_pool_reset

@@ -1,4 +1,4 @@
-//! Servers as this node's traffic sees them: pools, idle connections, errors, GTIDs.
+//! Servers as this node's traffic sees them: pools, idle and closed connections, errors, GTIDs.
 
 use std::collections::BTreeSet;
 
@@ -26,6 +26,12 @@ pub(super) static TABLES: &[TableTemplate] = &[
         "hostgroup INT NOT NULL , waits INT NOT NULL , failed INT NOT NULL , sum_time_us INT NOT NULL , \
         p50_us INT NOT NULL , p95_us INT NOT NULL , p99_us INT NOT NULL , cnt_1ms INT NOT NULL , cnt_10ms INT NOT NULL , \
         cnt_100ms INT NOT NULL , cnt_1s INT NOT NULL , cnt_10s INT NOT NULL , cnt_INFs INT NOT NULL",
+    ),
+    TableTemplate::new(
+        "stats_{mysql|pgsql}_connection_closes",
+        closes,
+        "hostgroup INT NOT NULL , srv_host VARCHAR NOT NULL , srv_port INT NOT NULL , reason VARCHAR NOT NULL , closed INT \
+        NOT NULL , PRIMARY KEY (hostgroup, srv_host, srv_port, reason)",
     ),
     TableTemplate::new(
         "stats_{mysql|pgsql}_free_connections",
@@ -107,6 +113,20 @@ fn pool_row(row: &PoolRow, at_reset: Option<&PoolRow>) -> Vec<Value> {
         );
     }
     values
+}
+
+fn closes(read: &mut TableReading<'_>) -> RowsResult {
+    let all = read.of.dataplane.connection_closes(read.protocol);
+    let rows = all.into_iter().map(|(key, count)| {
+        row![
+            key.hostgroup.0,
+            &*key.address.host,
+            key.address.port,
+            key.reason.name(),
+            count
+        ]
+    });
+    Ok(rows.collect())
 }
 
 /// Each `cnt_` column counts only the waits above the previous column's bound, as in

@@ -15,6 +15,7 @@ use std::time::Instant;
 
 use quorumsql_config::HostgroupId;
 use quorumsql_observe::logs::{Phase, SessionLog};
+use quorumsql_observe::stats::CloseReason;
 
 use super::error::{AcquireError, Cause};
 use super::snapshot::{Candidate, Snapshot};
@@ -136,7 +137,11 @@ impl<D: Dialect> Pool<D> {
             .find(|candidate| candidate.row.id == unfit.row().id)
             .map(|candidate| Arc::clone(&candidate.server));
         self.worker.stats(D::PROTOCOL).discarded.add(1);
-        match unfit.take().map(|unfit| unfit.close()).zip(server) {
+        match unfit
+            .take()
+            .map(|unfit| unfit.close(CloseReason::Replaced))
+            .zip(server)
+        {
             Some((slot, server)) => {
                 let first = Event::Offered(Offer::Slot(slot, server));
                 self.acquire_later(config, request, first, Need::NewConnection)

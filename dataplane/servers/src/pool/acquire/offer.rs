@@ -7,6 +7,7 @@ use quorumsql_io::ticker::micros;
 
 use super::choice::{self, Contender};
 use super::pick::pick;
+use crate::pool::closing::rules::{Decision, Facts, decide};
 use crate::pool::connection::ServerConnection;
 use crate::pool::limits::slots::Slot;
 use crate::pool::snapshot::{Candidate, Snapshot};
@@ -62,8 +63,9 @@ impl<D: Dialect> Pool<D> {
         loop {
             let weight = |index: usize| {
                 let candidate = &candidates[index];
-                let usable =
-                    is_open(candidate) && !full.contains(&index) && candidate.is_healthy(variables);
+                let usable = is_open(candidate)
+                    && !full.contains(&index)
+                    && candidate.try_recover(variables);
                 if usable { candidate.server.weight } else { 0 }
             };
             let others = |index: usize| {
@@ -130,10 +132,7 @@ impl<D: Dialect> Pool<D> {
     ) -> Option<Offer<D>> {
         let is_cold =
             self.has_idle(row) && u64::from(row.slots.held()) < Self::idle_limit(row, config);
-        let mut slot = is_cold.then(|| Slot::take(row))??;
-        self.limits()
-            .take(key, server.hostgroup, &mut slot.permits)
-            .ok()?;
+        let slot = is_cold.then(|| self.take_slot(row, key))??;
         Some(Offer::Slot(slot, Arc::clone(server)))
     }
 
@@ -154,8 +153,15 @@ impl<D: Dialect> Pool<D> {
             return full();
         }
         while let Some(mut idle) = self.pop_idle::<MAY_LAG>(row, server, request) {
-            if !idle.is_alive() || row.refuses(request.key) || self.is_retired_at_gate(&idle) {
-                idle.close();
+            // These facts cannot wait for the next sweep, which may be a second away.
+            let facts = Facts {
+                is_lost: !idle.is_alive(),
+                is_retired: self.is_retired_at_gate(&idle),
+                is_login_refused: row.refuses(request.key),
+                ..Facts::default()
+            };
+            if let Decision::Close(reason) = decide(&facts) {
+                idle.close(reason);
                 continue;
             }
             if idle.slot.id != row.id && !self.move_to(row, &mut idle) {
@@ -175,7 +181,7 @@ impl<D: Dialect> Pool<D> {
         request: &ConnectionRequest<'_, D>,
     ) -> Option<Box<ServerConnection<D>>> {
         let pop = |since| {
-            (self.idle.borrow_mut()).pop(row.peer, &server.tls, request.key, |idle| {
+            (self.idle.borrow_mut()).pop(row.server_id(), &server.tls, request.key, |idle| {
                 idle.is_made_for(server)
                     && D::fits(&idle.backend, request.login)
                     && row.progress.has_on(D::machine(&idle.backend), since)

@@ -18,7 +18,7 @@ use quorumsql_config::{HostgroupId, ProtocolConfig, Server};
 use quorumsql_io::TICK;
 
 use super::offer::Offer;
-use crate::passwords::Standing;
+use crate::passwords::PasswordState;
 use crate::pool::error::Cause;
 use crate::pool::limits::permits::{Limit, Permit};
 use crate::pool::limits::scopes::Limits;
@@ -100,7 +100,7 @@ pub(crate) enum Event<D: Dialect> {
     Deferred(Arc<ServerRow>, Arc<Server>, Option<Cause>),
     LoginFailed(Arc<ServerRow>, Arc<Server>, ConnectError),
     /// The login's password is being rotated, and connections from before are still open.
-    Rotating(Arc<ServerRow>, Arc<Server>, Arc<Standing>, Cause),
+    Rotating(Arc<ServerRow>, Arc<Server>, Arc<PasswordState>, Cause),
     /// A new connection was closed, because the monitor has not checked the server's new address.
     Unchecked(Arc<Server>),
     /// A new connection was closed, because its database has been paused.
@@ -114,7 +114,7 @@ pub(super) enum Step<D: Dialect> {
     QueueAtLimit(Arc<Limit>, Keep),
     QueueAtServer(Arc<ServerRow>, Arc<Server>, Keep),
     /// Queues for the connections that are left in a rotation.
-    AwaitWorking(Arc<ServerRow>, Arc<Server>, Arc<Standing>),
+    AwaitWorking(Arc<ServerRow>, Arc<Server>, Arc<PasswordState>),
     /// Waits for a login that has outlasted another request, or for a released connection.
     AwaitLogin(Arc<ServerRow>, Arc<Server>),
     LogIn(Slot, Arc<Server>, Need),
@@ -153,10 +153,10 @@ impl Search {
                 Step::StandBy(row, server, Duration::ZERO)
             }
             Event::LoginFailed(row, server, error) => self.on_failure(row, server, error, now),
-            Event::Rotating(row, server, standing, cause) => {
+            Event::Rotating(row, server, password, cause) => {
                 self.cause = cause;
                 self.avoid(&row, &server, now.tick, 0);
-                Step::AwaitWorking(row, server, standing)
+                Step::AwaitWorking(row, server, password)
             }
             Event::Unchecked(server) => {
                 self.cause = Cause::Unchecked(server);

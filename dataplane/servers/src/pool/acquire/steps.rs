@@ -8,6 +8,7 @@ use std::time::Instant;
 use quorumsql_config::Server;
 use quorumsql_io::driver;
 use quorumsql_observe::logs::Phase;
+use quorumsql_observe::stats::CloseReason;
 
 use super::offer::{Offer, describe_servers};
 use super::search::{Event, Keep, Need, Search, Situation, Step};
@@ -49,9 +50,9 @@ impl<D: Dialect> Pool<D> {
                     let wait = pin!(self.wait_for(&row, server, request));
                     self.queue(wait, &mut search.permits, keep).await
                 }
-                Step::AwaitWorking(row, server, standing) => {
+                Step::AwaitWorking(row, server, password) => {
                     place = None;
-                    Box::pin(self.await_working(&standing, &row, &server, request)).await
+                    Box::pin(self.await_working(&password, &row, &server, request)).await
                 }
                 Step::AwaitLogin(row, server) => {
                     request.enter(Phase::Connect);
@@ -137,10 +138,10 @@ impl<D: Dialect> Pool<D> {
         request: &ConnectionRequest<'_, D>,
     ) -> Event<D> {
         let row = Arc::clone(&slot);
-        if !row.health.may_dial(Instant::now()) {
+        if !row.health.claim_dial(Instant::now()) {
             return Event::Deferred(row, server, None);
         }
-        if !self.throttle_admits(&server) {
+        if !self.claim_throttle(&server) {
             self.worker.stats(D::PROTOCOL).throttled.add(1);
             let cause = Cause::Throttled(server.attributes.connections_per_second);
             return Event::Deferred(row, server, Some(cause));
@@ -162,19 +163,20 @@ impl<D: Dialect> Pool<D> {
         match opened {
             Opened::Without(released) => released.into(),
             Opened::New(Err(error)) => match self.rotation(&server, request) {
-                Some(standing) if error.fault() == Fault::Rotating => {
+                Some(password) if error.fault() == Fault::Rotating => {
                     let cause = Cause::Text(format!("{}: {error}", server.address));
-                    Event::Rotating(row, server, standing, cause)
+                    Event::Rotating(row, server, password, cause)
                 }
                 _ => Event::LoginFailed(row, server, error),
             },
             // A `PAUSE` that begins after this check finds the connection in the ledger.
             Opened::New(Ok(opened)) if self.is_paused(request.key, request.hostgroup) => {
-                opened.close();
+                opened.close(CloseReason::Retired);
                 Event::Paused
             }
-            Opened::New(Ok(opened)) if self.awaits_probe(&server, &row) => {
-                opened.close();
+            Opened::New(Ok(opened)) if self.has_unchecked_address(&server) => {
+                self.worker.rows.suspect(&row);
+                opened.close(CloseReason::Reconfigured);
                 Event::Unchecked(server)
             }
             Opened::New(Ok(opened)) => {
@@ -210,8 +212,7 @@ impl<D: Dialect> Pool<D> {
         }
         let of_any_worker = async {
             let (row, server) = full.as_ref()?;
-            let servers = vec![(row.id, Arc::clone(server))];
-            Some(Box::pin(self.wait_for_open(&row.overflow, servers, request)).await)
+            Some(Box::pin(self.wait_for_open(row, server, request)).await)
         };
         let released = async { place.as_ref()?.released().await };
         tokio::select! {

@@ -8,7 +8,6 @@ use quorumsql_wire::sql::{StatementClass, Transaction};
 use super::PooledConnection;
 use crate::pool::acquire::offer::describe_servers;
 use crate::pool::rows::handover::Handover;
-use crate::pool::rows::row::ServerRow;
 use crate::pool::snapshot::Candidate;
 use crate::pool::{Dialect, Pool};
 
@@ -31,17 +30,10 @@ pub struct AvoidedServer {
 }
 
 impl<D: Dialect> Pool<D> {
-    /// Whether a writer's host name has changed its address since the monitor checked it. If so,
-    /// requests a new check.
-    pub(crate) fn awaits_probe(&self, server: &Server, row: &ServerRow) -> bool {
+    /// Whether a writer's host name has changed its address since the monitor checked it.
+    pub(crate) fn has_unchecked_address(&self, server: &Server) -> bool {
         let names = &self.worker.dialer.names[D::PROTOCOL.index()];
-        let has_moved = server
-            .probed_at
-            .is_some_and(|address| names.has_stale_address(&server.address, address));
-        if has_moved {
-            self.worker.rows.suspect(row);
-        }
-        has_moved
+        (server.probed_at).is_some_and(|address| names.has_stale_address(&server.address, address))
     }
 
     /// The cause to report for a timeout. If a failover alert leaves the hostgroup without a

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use quorumsql_observe::stats::RowCells;
+use quorumsql_types::Counter;
+
 use super::ServerConnection;
-use crate::pool::limits::slots::Slot;
-use crate::pool::limits::wait::Connection;
-use crate::pool::{Dialect, Pool, ServerRow};
+use crate::pool::{Dialect, Pool, PooledConnection, ServerRow};
 
 impl<D: Dialect> Pool<D> {
     /// Moves a connection to another row of its server. Returns `false` if that row, or a limit of
@@ -15,52 +16,64 @@ impl<D: Dialect> Pool<D> {
         row: &Arc<ServerRow>,
         connection: &mut ServerConnection<D>,
     ) -> bool {
-        let Some(mut slot) = Slot::take(row) else {
+        debug_assert_eq!(row.server_id(), connection.slot.server_id());
+        let Some(mut slot) = self.take_slot(row, &connection.key) else {
             return false;
         };
-        let key = &connection.key;
-        if (self.limits().take(key, row.hostgroup(), &mut slot.permits)).is_err() {
-            return false;
-        }
-        slot.assign(Some(key.hash()));
+        slot.assign(Some(connection.key.hash()));
         connection.slot = slot;
         true
     }
 
-    /// Closes a clean connection that its row does not keep, unless the writer's row needs it.
+    /// Moves a connection whose server has left the readers to that server's row as the writer, if it
+    /// has one.
     ///
-    /// A writer is among the readers while no replica is, as after a failover, and a read may take a
-    /// user's only connection there. A full server would not replace that connection.
-    #[cold]
-    pub(crate) fn close_or_return_to_writer(&self, mut connection: Connection<D>) {
-        let now = self.worker.ticker().now();
-        let has_left = !connection.slot.is_online() && !connection.slot.is_cut();
-        if has_left
-            && connection.is_in_use(now)
-            && !self.is_retired_at_gate(&connection)
-            && let Some(row) = self.writer_that_lacks(&connection)
-            && connection.is_alive()
-            && self.move_to(&row, &mut connection)
-            && !self.is_unwanted(&connection, now)
+    /// A writer is among the readers while no replica is, as after a failover, and reads then take its
+    /// connections along. Closing those would cost logins, which a full server refuses.
+    pub(crate) fn follow_writer(&self, connection: &mut ServerConnection<D>) {
+        if connection.slot.is_online() || connection.slot.is_cut() {
+            return;
+        }
+        let config = self.worker.config();
+        let pairs = &config.side(D::PROTOCOL).pairs;
+        let Some(pair) = pairs.of_reader(connection.slot.hostgroup()) else {
+            return;
+        };
+        let candidates = self.worker.candidates();
+        let writer = candidates
+            .of(D::PROTOCOL, pair.writer)
+            .iter()
+            .find(|writer| {
+                writer.row.server_id() == connection.slot.server_id()
+                    && writer.takes_work()
+                    && connection.is_made_for(&writer.server)
+            });
+        if let Some(writer) = writer
+            && !self.is_paused(&connection.key, pair.writer)
         {
-            self.give_back(connection);
-        } else {
-            connection.close();
+            self.move_to(&writer.row, connection);
         }
     }
 
-    /// The writer's row of a reader's server, if it has no open connection like this one.
-    fn writer_that_lacks(&self, connection: &ServerConnection<D>) -> Option<Arc<ServerRow>> {
-        let (config, candidates) = (self.worker.config(), self.worker.candidates());
-        let pairs = &config.side(D::PROTOCOL).pairs;
-        let hostgroup = pairs.of_reader(connection.slot.hostgroup())?.writer;
-        let mut writers = candidates.of(D::PROTOCOL, hostgroup).iter();
-        let writer = writers.find(|it| it.row.peer == connection.slot.peer)?;
-        let (row, key) = (&writer.row, &connection.key);
-        let is_lacking = row.slots.connections(key.hash()) <= u64::from(row.logins());
-        let may_serve = writer.takes_work()
-            && connection.is_made_for(&writer.server)
-            && !self.is_paused(key, hostgroup);
-        (is_lacking && may_serve).then(|| Arc::clone(row))
+    /// Like [`Self::follow_writer`], for a connection that its row counts in `counter`.
+    pub(crate) fn follow_writer_counted(
+        &self,
+        connection: &mut ServerConnection<D>,
+        counter: fn(&RowCells) -> &Counter,
+    ) {
+        if !connection.slot.is_online() {
+            counter(self.worker.row_cells(&connection.slot)).sub(1);
+            self.follow_writer(connection);
+            counter(self.worker.row_cells(&connection.slot)).add(1);
+        }
+    }
+}
+
+impl<D: Dialect> PooledConnection<D> {
+    /// Like [`Pool::follow_writer`], for a connection that counts as used while no statement runs.
+    pub(crate) fn follow_writer(&mut self) {
+        if let Some(connection) = &mut self.connection {
+            (self.pool).follow_writer_counted(connection, |cells| &cells.used);
+        }
     }
 }

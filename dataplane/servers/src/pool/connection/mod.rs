@@ -1,9 +1,9 @@
 //! A pooled server connection, the guard through which a session holds it, and its release.
 
-pub(super) mod closing;
 pub(super) mod failover;
 pub(super) mod holder;
 mod hostgroups;
+pub(super) mod linger;
 pub(super) mod moving;
 pub(super) mod reserved;
 pub(super) mod withheld;
@@ -20,21 +20,25 @@ use std::time::Duration;
 use quorumsql_config::tls::ServerTls;
 use quorumsql_config::{ConnectionSetup, HostgroupId, Protocol, Server, ServerAddress};
 use quorumsql_io::{IdleCheck, Link};
-use quorumsql_observe::stats::RowCells;
+use quorumsql_observe::stats::{CloseReason, RowCells};
 
+use super::closing::rules::{Decision, decide};
 use super::key::PoolKey;
+use super::limits::permits::Limit;
 use super::limits::slots::Slot;
-use super::rotation::Referenced;
 use super::rows::ledger::{Registration, TrafficCells};
 use super::rows::row::ServerRow;
+use super::rows::server::OpenPlace;
 use super::{Dialect, Holder, Pool, close_and_wait};
 use crate::dns::AddressWatch;
 use crate::machine::Machine;
+use crate::passwords::PasswordUse;
 
 /// A server connection with the pool's bookkeeping. Times are ticks of the worker's clock.
 pub(crate) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     pub(crate) backend: B,
     pub(crate) record: Registration,
+    pub(crate) place: OpenPlace,
     /// Derefs to the server's row. Declared after `backend`, so that the socket is closed before
     /// the slot is freed.
     pub(crate) slot: Slot,
@@ -42,7 +46,8 @@ pub(crate) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     pub(crate) key: PoolKey,
     /// The credentials for a renewal.
     pub(crate) login: D::Login,
-    pub(crate) referenced: Option<Box<Referenced>>,
+    /// `None` unless the password comes from a `password_ref`.
+    pub(crate) password: Option<PasswordUse>,
     pub(crate) setup: Option<Arc<ConnectionSetup>>,
     /// The connection was opened for session mode: each session keeps it until that session ends.
     pub(crate) is_reserved: bool,
@@ -51,7 +56,7 @@ pub(crate) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     pub(crate) has_minimum: bool,
     /// The latest epoch of the gate at which the connection was known not to be retired.
     pub(crate) epoch: Cell<u64>,
-    /// The number of logins that full servers had refused when the connection was dialled.
+    /// The number of logins that the full server had refused when the connection was dialled.
     pub(crate) refusals_before: u64,
     /// Shortens `connection_max_age` by this many 1024ths, so that connections opened together do
     /// not expire together.
@@ -77,25 +82,27 @@ impl<D: Dialect, B> ServerConnection<D, B> {
     /// Converts the backend, to detach it from one worker or attach it to another. If that fails,
     /// the connection is lost and only its slot is returned.
     pub(crate) fn convert<T>(
-        self,
+        mut self,
         convert: impl FnOnce(B) -> io::Result<T>,
     ) -> Result<ServerConnection<D, T>, Slot> {
         let backend = match convert(self.backend) {
             Ok(backend) => backend,
             Err(error) => {
                 tracing::debug!(%error, "server connection cannot move to another worker");
+                self.record.close_reason = CloseReason::Lost;
                 return Err(self.slot);
             }
         };
         Ok(ServerConnection {
             backend,
             record: self.record,
+            place: self.place,
             has_minimum: self.has_minimum,
             slot: self.slot,
             tls: self.tls,
             key: self.key,
             login: self.login,
-            referenced: self.referenced,
+            password: self.password,
             setup: self.setup,
             is_reserved: self.is_reserved,
             born: self.born,
@@ -151,22 +158,44 @@ impl<D: Dialect> ServerConnection<D> {
         }
     }
 
+    /// Checks that the protocol's state allows another statement.
+    #[inline]
+    pub(crate) fn judge(&mut self) -> Result<(), CloseReason> {
+        if D::link(&mut self.backend).unsent() > 0 {
+            return Err(CloseReason::Interrupted);
+        }
+        D::evidence(&mut self.backend).judge()
+    }
+
+    /// The queue of the requests whose logins the server refuses, if any are waiting.
+    #[inline]
+    pub(crate) fn refused_queue(&self) -> Option<&Arc<Limit>> {
+        Some(&self.slot.server.refused_waiters).filter(|queue| queue.has_waiters())
+    }
+
+    /// Whether a session waits for the connection or its slot.
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.slot.is_wanted() || self.refused_queue().is_some()
+    }
+
     /// Sends the protocol's quit message, closes the connection and returns its slot.
     #[cold]
-    pub(crate) fn close(mut self) -> Slot {
+    pub(crate) fn close(mut self, reason: CloseReason) -> Slot {
         D::link(&mut self.backend).send_bytes(D::quit_message());
-        self.end(|| false)
+        self.end(reason, || false)
     }
 
     /// Closes a connection on which a statement may still run.
     #[cold]
-    fn abandon(self) {
-        let (row, address) = (Arc::clone(&self.slot), self.address.clone());
-        drop(self.end(move || !row.is_cut() && !is_down(address.as_ref())));
+    fn abandon(self, reason: CloseReason) {
+        let row = Arc::clone(&self.slot);
+        let address = self.address.clone();
+        drop(self.end(reason, move || !row.is_cut() && !is_down(address.as_ref())));
     }
 
     /// Closes the socket. A PostgreSQL connection stays in the ledger until its server closes too.
-    fn end(self, may_run: impl Fn() -> bool + 'static) -> Slot {
+    fn end(mut self, reason: CloseReason, may_run: impl Fn() -> bool + 'static) -> Slot {
+        self.record.close_reason = reason;
         if D::PROTOCOL == Protocol::Pgsql {
             let (link, _) = D::into_parts(self.backend);
             close_and_wait((link, self.record), |(link, _)| link, may_run);
@@ -262,13 +291,24 @@ impl<D: Dialect> PooledConnection<D> {
         self.row().keeps_connections() && !self.inner().has_stale_address()
     }
 
-    /// Whether the connection will be closed on release: it is too old, an operator has retired it,
-    /// or the server has since refused its user. A session must not keep such a connection merely
-    /// for convenience, because the privileges and defaults of its login may be outdated.
+    /// Whether the rules will close the connection on its release.
     #[must_use]
     pub fn is_retired(&self) -> bool {
-        let now = self.pool.worker.ticker().now();
-        !self.inner().is_reserved && self.pool.is_retired(self.inner(), now)
+        matches!(self.decision(), Decision::Close(_))
+    }
+
+    /// Whether a session may keep the connection merely for convenience. If not, the privileges and
+    /// defaults of its login may be outdated, and the pool must get the chance to replace it.
+    #[must_use]
+    pub fn may_be_kept(&self) -> bool {
+        self.decision() == Decision::Keep
+    }
+
+    fn decision(&self) -> Decision {
+        if self.is_reserved() && self.is_current() {
+            return Decision::Keep;
+        }
+        decide(&self.pool.facts(self.inner()))
     }
 
     /// Whether even running work must leave this server. A session checks this before each
@@ -330,7 +370,7 @@ impl<D: Dialect> PooledConnection<D> {
             return false;
         };
         let mut idle = pool.idle.borrow_mut();
-        let others = idle.youngest(mine.slot.peer, &mine.tls, &mine.key);
+        let others = idle.youngest(mine.slot.server_id(), &mine.tls, &mine.key);
         // Swap only within one row, so that the row's counters stay right, and on one machine, so
         // that a read stays where its commits are.
         let found = others.iter().rposition(|other| {
@@ -351,10 +391,8 @@ impl<D: Dialect> PooledConnection<D> {
         true
     }
 
-    /// Returns a clean connection to the pool, or passes it to a waiting session.
-    ///
-    /// Closes the connection instead if it is not clean or is retired, or if its server is no
-    /// longer ONLINE or has too many connections.
+    /// Returns the connection to the pool or passes it to a waiting session, unless the rules of
+    /// `closing` close it.
     #[inline]
     pub fn release(self) {
         self.release_as(true, None);
@@ -366,44 +404,42 @@ impl<D: Dialect> PooledConnection<D> {
         self.release_as(false, None);
     }
 
-    /// Releases a connection from [`Pool::on_loan`].
-    pub(crate) fn end_loan(self) {
+    /// Releases a connection that has run only the node's own commands, which do not count as a use.
+    pub fn end_loan(self) {
         let last_used = self.inner().last_used;
         self.release_as(false, Some(last_used));
     }
 
     fn release_as(mut self, may_reserve: bool, last_used: Option<u64>) {
-        let verdict = if self.link().unsent() > 0 {
-            Err("bytes wait to be sent")
-        } else if self.inner().is_withheld && !(may_reserve && self.is_reserved()) {
-            Err("stored code may have left state on it")
-        } else {
-            D::evidence(&mut self).judge()
-        };
         let Some(mut connection) = self.take() else {
             return;
         };
-        let (pool, now) = (&self.pool, self.pool.worker.ticker().now());
-        connection.last_used = last_used.unwrap_or(now);
-        let stats = pool.worker.stats(D::PROTOCOL);
-        let counter = if verdict.is_ok() {
-            &stats.released
+        let stays_with_session = may_reserve && connection.is_reserved;
+        let verdict = if connection.is_withheld && !stays_with_session {
+            Err(CloseReason::StoredCode)
         } else {
-            &stats.discarded
+            connection.judge()
         };
-        counter.add(1);
-        match verdict {
-            Err(reason) => {
-                tracing::debug!(server = %connection.slot.address(), "server connection is closed: {reason}");
-                connection.abandon();
-            }
-            Ok(()) if connection.is_reserved && may_reserve => {
-                pool.reserve(&self.holder, connection)
-            }
-            Ok(()) if pool.is_unwanted(&connection, now) => {
-                pool.close_or_return_to_writer(connection);
-            }
-            Ok(()) => pool.give_back(connection),
+        let pool = &self.pool;
+        let stats = pool.worker.stats(D::PROTOCOL);
+        if let Err(reason) = verdict {
+            stats.discarded.add(1);
+            return connection.abandon(reason);
+        }
+        stats.released.add(1);
+        connection.last_used = last_used.unwrap_or(pool.worker.ticker().now());
+        if stays_with_session {
+            pool.reserve(&self.holder, connection);
+        } else {
+            pool.keep_or_close(connection);
+        }
+    }
+
+    /// Closes a connection on which no statement runs, with the protocol's quit message.
+    pub(crate) fn close(mut self, reason: CloseReason) {
+        if let Some(connection) = self.take() {
+            self.pool.worker.stats(D::PROTOCOL).discarded.add(1);
+            connection.close(reason);
         }
     }
 
@@ -447,8 +483,9 @@ impl<D: Dialect> DerefMut for PooledConnection<D> {
 
 impl<D: Dialect> Drop for PooledConnection<D> {
     fn drop(&mut self) {
-        if let Some(connection) = self.take() {
-            connection.abandon();
+        if let Some(mut connection) = self.take() {
+            let reason = connection.reason_for_drop();
+            connection.abandon(reason);
             self.pool.worker.stats(D::PROTOCOL).discarded.add(1);
         }
     }
@@ -459,36 +496,5 @@ impl<D: Dialect> fmt::Debug for PooledConnection<D> {
         f.debug_struct("PooledConnection")
             .field("server", self.address())
             .finish_non_exhaustive()
-    }
-}
-
-impl<D: Dialect> Pool<D> {
-    /// Whether a connection should be closed instead of being kept idle.
-    pub(crate) fn is_unwanted(&self, connection: &ServerConnection<D>, now: u64) -> bool {
-        let row = &connection.slot;
-        !row.keeps_connections()
-            || connection.has_stale_address()
-            || row.slots.held() > row.slots.ceiling()
-            || self.is_retired(connection, now)
-    }
-
-    /// Whether a new login must replace the connection; see [`PooledConnection::is_retired`].
-    fn is_retired(&self, connection: &ServerConnection<D>, now: u64) -> bool {
-        self.is_retired_at_gate(connection)
-            || connection.slot.refuses(&connection.key)
-            || self.has_expired(connection, now)
-    }
-
-    /// Whether the pools were emptied after the connection's login. Checked whenever an idle
-    /// connection is taken, since the next sweep may be a second away.
-    #[inline]
-    pub(crate) fn is_retired_at_gate(&self, connection: &ServerConnection<D>) -> bool {
-        let gate = self.worker.rows.gate(D::PROTOCOL);
-        connection.epoch.get() != gate.epoch()
-            && gate.has_retired(
-                &connection.epoch,
-                connection.key.client().1,
-                connection.slot.hostgroup(),
-            )
     }
 }

@@ -1,6 +1,7 @@
 //! Moves a server connection to another worker: to a waiter there, or along with a session.
 
 use quorumsql_io::DetachedLink;
+use quorumsql_observe::stats::CloseReason;
 
 use super::ServerConnection;
 use crate::pool::idle::minimum::Demand;
@@ -38,7 +39,7 @@ impl<D: Dialect> Pool<D> {
         let idle = idle.and_then(|mut idle| {
             self.worker.row_cells(&idle.slot).free.sub(1);
             if !idle.is_alive() {
-                idle.close();
+                idle.close(CloseReason::Lost);
                 return None;
             }
             MovingConnection::detach(*idle).ok()
@@ -55,11 +56,11 @@ impl<D: Dialect> Pool<D> {
         let Some(mut connection) = share.idle.and_then(|moving| self.attach(moving)) else {
             return;
         };
-        if connection.key != *key || self.is_unwanted(&connection, self.worker.ticker().now()) {
-            return drop(connection.close());
+        if connection.key == *key {
+            // Later comparisons with this worker's copy are by pointer.
+            connection.key = key.clone();
         }
-        connection.key = key.clone();
-        self.give_back(connection);
+        self.keep_or_close(connection);
     }
 
     /// Attaches a connection to this worker, counted as neither used nor idle.

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use quorumsql_config::HostgroupId;
 use quorumsql_io::driver;
+use quorumsql_observe::stats::CloseReason;
 
 use super::{PooledConnection, ServerConnection};
+use crate::pool::closing::rules::{Decision, Facts, decide};
 use crate::pool::snapshot::Candidate;
 use crate::pool::{ConnectionRequest, Dialect, Holder, Pool};
 
@@ -31,7 +33,7 @@ impl<D: Dialect> Pool<D> {
             .borrow_mut()
             .insert(key, (Rc::downgrade(holder), connection))
         {
-            self.worker.row_cells(&older.close()).used.sub(1);
+            self.close_parked(*older, CloseReason::Replaced);
         }
     }
 
@@ -48,13 +50,15 @@ impl<D: Dialect> Pool<D> {
             .borrow_mut()
             .remove(&(Rc::as_ptr(request.holder), request.hostgroup))?;
         self.worker.row_cells(&own.slot).used.sub(1);
-        let suits = open
-            .any(|candidate| candidate.row.id == own.slot.id && own.is_made_for(&candidate.server));
-        if suits && own.key == *request.key && own.is_alive() {
-            return Some(own);
-        }
-        own.close();
-        None
+        let candidate = open.find(|candidate| candidate.row.id == own.slot.id);
+        let facts = Facts {
+            is_lost: !own.is_alive(),
+            is_server_offline: candidate.is_none(),
+            is_reconfigured: own.key != *request.key
+                || candidate.is_some_and(|candidate| !own.is_made_for(&candidate.server)),
+            ..Facts::default()
+        };
+        self.apply_rules(own, &facts)
     }
 
     /// Whether the session of `holder` has a parked connection.
@@ -83,7 +87,7 @@ impl<D: Dialect> Pool<D> {
             .borrow_mut()
             .extract_if(|(session, _), _| *session == Rc::as_ptr(holder))
         {
-            self.worker.row_cells(&own.close()).used.sub(1);
+            self.close_parked(*own, CloseReason::SessionState);
         }
     }
 
@@ -94,11 +98,14 @@ impl<D: Dialect> Pool<D> {
         let parked: Vec<_> = self.reserved.borrow_mut().extract_if(is_own).collect();
         for (_, (_, mut own)) in parked {
             self.worker.row_cells(&own.slot).used.sub(1);
-            let now = self.worker.ticker().now();
-            if own.is_withheld || self.is_unwanted(&own, now) || !own.is_alive() {
-                own.close();
+            let facts = Facts {
+                unclean: own.is_withheld.then_some(CloseReason::StoredCode),
+                is_lost: !own.is_alive(),
+                ..self.facts(&own)
+            };
+            let Some(own) = self.apply_rules(own, &facts) else {
                 continue;
-            }
+            };
             let ticker = self.worker.ticker().clone();
             let mut connection = PooledConnection::new(Rc::clone(self), Rc::default(), own);
             self.worker.stats(D::PROTOCOL).resets.add(1);
@@ -107,21 +114,34 @@ impl<D: Dialect> Pool<D> {
                 if matches!(ticker.guard(RESET_LIMIT, reset).await, Ok(true)) {
                     connection.release_to_others();
                 } else if let Some(unclean) = connection.take() {
-                    tracing::debug!(server = %unclean.slot.address(), "connection is closed: it cannot be reset");
-                    unclean.close();
+                    unclean.close(CloseReason::SessionState);
                 }
             });
         }
     }
 
-    /// Closes the parked connections that are `unwanted` or whose session has ended.
-    pub(crate) fn close_reserved(&self, unwanted: impl Fn(&ServerConnection<D>) -> bool) {
-        for (_, (_, own)) in self
-            .reserved
-            .borrow_mut()
-            .extract_if(|_, (session, own)| session.strong_count() == 0 || unwanted(own))
-        {
-            self.worker.row_cells(&own.close()).used.sub(1);
+    /// Applies the rules to the parked connections. A connection whose session has gone without a
+    /// reset is unclean; `facts_of` gives the other facts.
+    pub(crate) fn review_reserved(&self, facts_of: impl Fn(&ServerConnection<D>) -> Facts) {
+        let mut reserved = self.reserved.borrow_mut();
+        let closing = reserved.iter().filter_map(|(id, (session, own))| {
+            let facts = Facts {
+                unclean: (session.strong_count() == 0).then_some(CloseReason::SessionState),
+                ..facts_of(own)
+            };
+            match decide(&facts) {
+                Decision::Close(reason) => Some((*id, reason)),
+                Decision::Keep | Decision::Renew => None,
+            }
+        });
+        for (id, reason) in closing.collect::<Vec<_>>() {
+            if let Some((_, own)) = reserved.remove(&id) {
+                self.close_parked(*own, reason);
+            }
         }
+    }
+
+    fn close_parked(&self, parked: ServerConnection<D>, reason: CloseReason) {
+        self.worker.row_cells(&parked.close(reason)).used.sub(1);
     }
 }

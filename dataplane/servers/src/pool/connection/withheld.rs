@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorumsql_io::driver;
+use quorumsql_observe::stats::CloseReason;
 
 use crate::pool::{ConnectionRequest, Dialect, Holder, PoolKey, PooledConnection};
 
@@ -79,7 +80,7 @@ impl<D: Dialect> PooledConnection<D> {
             self.set_withheld(false);
             self.release();
         } else {
-            self.close();
+            self.close(CloseReason::StoredCode);
         }
         None
     }
@@ -89,26 +90,18 @@ impl<D: Dialect> PooledConnection<D> {
         if D::is_reset_as_new(&self) {
             driver::spawn(async move { drop(self.clean(false, true).await) });
         } else {
-            self.close();
+            self.close(CloseReason::StoredCode);
         }
     }
 
     /// Whether this is its user's last connection to the server.
     pub(crate) fn is_last(&self) -> bool {
-        self.inner().is_last()
+        self.row().server.usage(self.pool_key().hash()).connections <= 1
     }
 
     /// Whether closing the connection would help a waiter. One whose logins the server refuses may
     /// not get the place, so the last connection stays.
     pub(crate) fn is_place_wanted(&self) -> bool {
         self.inner().slot.is_wanted() || self.is_wanted() && !self.is_last()
-    }
-
-    /// Closes an idle connection with the protocol's quit message.
-    pub(crate) fn close(mut self) {
-        if let Some(connection) = self.take() {
-            self.pool.worker.stats(D::PROTOCOL).discarded.add(1);
-            drop(connection.close());
-        }
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use quorumsql_config::Protocol;
 use quorumsql_io::driver;
+use quorumsql_observe::stats::CloseReason;
 
 use super::ticks;
 use crate::pool::{Dialect, Pool, PoolKey};
@@ -50,7 +51,7 @@ impl<D: Dialect> Pool<D> {
             let is_deserted = |kind: &u64| claims.deserted.contains(kind) || !has_client(&idle.key);
             now - idle.last_used >= ticks(MIN_IDLE)
                 && *kinds.entry(idle.key.hash()).or_insert_with_key(is_deserted)
-                && servers.insert(idle.slot.peer)
+                && servers.insert(idle.slot.server_id())
         });
         kinds.retain(|_, is_deserted| *is_deserted);
         *claims = Claims {
@@ -64,24 +65,19 @@ impl<D: Dialect> Pool<D> {
             driver::spawn(async move {
                 let question = Box::pin(D::claimed_databases(&mut asker));
                 let Ok(Some(claimed)) = pool.worker.ticker().guard(INTERVAL, question).await else {
-                    return;
+                    return asker.close(CloseReason::Lost);
                 };
                 let Some(asker) = asker.take() else {
                     return;
                 };
-                let server = asker.slot.peer;
-                if pool.is_unwanted(&asker, now) {
-                    drop(asker.close());
-                } else {
-                    pool.give_back(asker);
-                }
+                let server = asker.slot.server_id();
+                pool.keep_or_close(asker);
                 if !claimed.is_empty() {
-                    let in_the_way = pool.take_all_idle(|idle| {
-                        idle.slot.peer == server
+                    pool.close_idle_if(CloseReason::DatabaseNeeded, |idle| {
+                        idle.slot.server_id() == server
                             && pool.claims.borrow().deserted.contains(&idle.key.hash())
                             && claimed.contains(&idle.key.parts().database)
                     });
-                    in_the_way.into_iter().for_each(|idle| drop(idle.close()));
                 }
             });
         }

@@ -1,8 +1,10 @@
 //! Lends a client's connection for a query of the node's own.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use quorumsql_config::{Protocol, ServerAddress};
+use quorumsql_observe::stats::CloseReason;
 use tokio::sync::oneshot;
 
 use crate::pool::connection::ServerConnection;
@@ -38,6 +40,40 @@ impl Lender {
 impl<D: Dialect> PooledConnection<D> {
     pub(crate) fn is_of(&self, lender: &Lender) -> bool {
         lender.has(self.inner())
+    }
+
+    /// Borrows a second connection with this one's server and key, for a command such as `KILL`: an
+    /// idle one of this worker, or else a new one that then stays in the pool. Never queues, and
+    /// yields `None` at a limit. [`Self::end_loan`] gives the connection back.
+    pub fn borrow_second(&self) -> impl Future<Output = Option<Self>> + use<D> {
+        let pool = Rc::clone(&self.pool);
+        let row = Arc::clone(self.row());
+        let key = self.inner().key.clone();
+        let login = self.inner().login.clone();
+        async move {
+            let server = pool.server_for_login(&row, &key)?;
+            let idle = pool.take_idle_by(|lists| {
+                lists.pop(row.server_id(), &server.tls, &key, |idle| {
+                    idle.is_made_for(&server)
+                })
+            });
+            let mut second = match idle {
+                Some(idle) => idle,
+                None => {
+                    let slot = pool.take_slot(&row, &key)?;
+                    let config = pool.worker.config();
+                    let variables = config.variables(D::PROTOCOL);
+                    pool.open(slot, &server, &key, &login, variables)
+                        .await
+                        .ok()?
+                }
+            };
+            if !second.is_alive() {
+                second.close(CloseReason::Lost);
+                return None;
+            }
+            Some(pool.on_loan(second))
+        }
     }
 }
 

@@ -11,7 +11,8 @@ use quorumsql_config::intern::HashedMap;
 use quorumsql_config::{HostgroupId, Server};
 use quorumsql_io::driver;
 
-use super::{MAX_IDLE_TIME, ticks};
+use super::ticks;
+use crate::pool::closing::rules::MAX_IDLE_TIME;
 use crate::pool::connection::ServerConnection;
 use crate::pool::error::Fault;
 use crate::pool::key::PoolKey;
@@ -124,14 +125,11 @@ impl<D: Dialect> Pool<D> {
             let is_short = candidate.takes_work()
                 && row.slots.connections(kind) < server.attributes.min_pool_size.into()
                 && !self.is_paused(&demand.key, server.hostgroup)
-                && row.health.may_dial(std::time::Instant::now());
-            let (mut slot, limits) = (is_short.then(|| Slot::take(row))??, self.limits());
-            limits
-                .take(&demand.key, server.hostgroup, &mut slot.permits)
-                .ok()?;
+                && row.health.claim_dial(std::time::Instant::now());
+            let mut slot = is_short.then(|| self.take_slot(row, &demand.key))??;
             // Assign the slot at once, so that other workers count it towards the minimum.
             slot.assign(Some(kind));
-            self.throttle_admits(server)
+            self.claim_throttle(server)
                 .then(|| (slot, Arc::clone(server)))
         };
         let hostgroups = demand.hostgroups.iter();
@@ -151,8 +149,10 @@ impl<D: Dialect> Pool<D> {
             let config = self.worker.config();
             let variables = config.variables(D::PROTOCOL);
             match Box::pin(self.open(slot, &server, &key, &login, variables)).await {
-                Ok(opened) if !self.keeps_opened(&opened, &server) => drop(opened.close()),
                 Ok(opened) => {
+                    let Some(opened) = self.review_opened(opened, &server) else {
+                        break;
+                    };
                     self.give_back(opened);
                     let demands = self.demands.borrow();
                     next = demands

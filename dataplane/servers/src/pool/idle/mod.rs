@@ -2,13 +2,12 @@
 //! them. The sweep runs once a second, and at once after a configuration change.
 
 pub(super) mod claims;
-mod full_server;
 pub(super) mod loans;
 pub(super) mod minimum;
 pub(super) mod upkeep;
 
-use std::collections::HashMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -16,8 +15,10 @@ use quorumsql_config::intern::HashedMap;
 use quorumsql_config::tls::ServerTls;
 use quorumsql_config::{Protocol, Server};
 use quorumsql_io::{TICK, driver};
+use quorumsql_observe::stats::CloseReason;
 use quorumsql_observe::stats::inventory::{ConnectionEnds, IdleRow};
 
+use super::closing::rules::Facts;
 use super::connection::ServerConnection;
 use super::key::PoolKey;
 use super::rows::row::ServerRow;
@@ -27,18 +28,6 @@ use super::{ConnectionRequest, Dialect, Pool};
 /// Lower bound of the ping timeout. With ProxySQL's default of 200 ms, a distant or busy server
 /// would lose its connections.
 const MIN_PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// A connection that stays idle this long is closed, whatever `connection_max_age` allows: its user
-/// or database may have been dropped.
-pub(crate) const MAX_IDLE_TIME: Duration = Duration::from_secs(600);
-/// Idle time after which connections beyond `free_connections_pct` are closed. Under load many are
-/// idle for a moment, and closing one of those costs the server another login.
-const SURPLUS_IDLE_TIME: Duration = Duration::from_secs(5);
-/// How long a pool that has been full keeps its idle connections. If it shrank between two bursts,
-/// the first clients of the second would wait for logins, and all others would queue behind them.
-const FULL_POOL_TIME: Duration = Duration::from_secs(60);
-/// Idle time after which a connection is given back to a server that has had too many. A connection
-/// that is between two statements of a busy pool stays.
-const FULL_SERVER_IDLE_TIME: Duration = Duration::from_millis(200);
 /// Most connections of a list among which a better match is sought. Searching more would cost more
 /// than the match saves.
 const FEW: usize = 16;
@@ -57,7 +46,7 @@ pub(crate) struct IdleLists<T> {
 
 #[derive(Debug)]
 struct List<T> {
-    peer: u64,
+    server: u64,
     tls: ServerTls,
     key: PoolKey,
     /// Oldest first.
@@ -74,17 +63,17 @@ impl<T> Default for IdleLists<T> {
 
 impl<T> IdleLists<T> {
     /// The list for a server, its TLS settings and a key, with the most recently used item last.
-    pub(crate) fn list(&mut self, peer: u64, tls: &ServerTls, key: &PoolKey) -> &mut Vec<T> {
+    pub(crate) fn list(&mut self, server: u64, tls: &ServerTls, key: &PoolKey) -> &mut Vec<T> {
         let lists = self
             .lists
-            .entry(key.hash() ^ (peer ^ tls.tag()).wrapping_mul(0x9E37_79B9_7F4A_7C15))
+            .entry(key.hash() ^ (server ^ tls.tag()).wrapping_mul(0x9E37_79B9_7F4A_7C15))
             .or_default();
         let known = lists
             .iter()
-            .position(|list| list.peer == peer && list.tls == *tls && list.key == *key);
+            .position(|list| list.server == server && list.tls == *tls && list.key == *key);
         let at = known.unwrap_or_else(|| {
             lists.push(List {
-                peer,
+                server,
                 tls: tls.clone(),
                 key: key.clone(),
                 items: Vec::new(),
@@ -97,12 +86,12 @@ impl<T> IdleLists<T> {
     /// Removes the most recently used item of a list that `fits`.
     pub(crate) fn pop(
         &mut self,
-        peer: u64,
+        server: u64,
         tls: &ServerTls,
         key: &PoolKey,
         fits: impl Fn(&T) -> bool,
     ) -> Option<T> {
-        let items = self.list(peer, tls, key);
+        let items = self.list(server, tls, key);
         let at = items.iter().rposition(fits)?;
         if at + 1 == items.len() {
             items.pop()
@@ -125,16 +114,23 @@ impl<T> IdleLists<T> {
     }
 
     /// The few most recently used items of a list, oldest first.
-    pub(crate) fn youngest(&mut self, peer: u64, tls: &ServerTls, key: &PoolKey) -> &mut [T] {
-        let items = self.list(peer, tls, key);
+    pub(crate) fn youngest(&mut self, server: u64, tls: &ServerTls, key: &PoolKey) -> &mut [T] {
+        let items = self.list(server, tls, key);
         let older = older(items);
         &mut items[older..]
     }
 
-    /// Whether any item of any list is `wanted`.
-    pub(crate) fn any(&self, wanted: impl FnMut(&T) -> bool) -> bool {
-        let lists = self.lists.values().flatten();
-        lists.flat_map(|list| &list.items).any(wanted)
+    /// The items of all lists.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
+        self.lists.values().flatten().flat_map(|list| &list.items)
+    }
+
+    /// Passes each item to `review`, the oldest of each list first, and keeps those that it returns.
+    fn retain(&mut self, mut review: impl FnMut(T) -> Option<T>) {
+        for list in self.lists.values_mut().flatten() {
+            let items = std::mem::take(&mut list.items);
+            list.items = items.into_iter().filter_map(&mut review).collect();
+        }
     }
 
     /// Removes all `unwanted` items, the oldest of each list first, and drops empty lists.
@@ -164,78 +160,47 @@ pub(crate) trait Sweep {
     fn close_idle(&self, most: u64) -> u64;
 }
 
-/// Counts the connections that a sweep has chosen to close, but that still hold their slots.
-#[derive(Default)]
-struct Closing {
-    of_row: HashMap<u64, u32>,
-    /// By row and hash of the key.
-    of_kind: HashMap<(u64, u64), u64>,
-}
-
-impl Closing {
-    fn of_row(&self, row: &ServerRow) -> u32 {
-        self.of_row.get(&row.id).copied().unwrap_or(0)
-    }
-
-    /// The connections that stay with the row and key of `idle`, including logins under way.
-    fn left_like<D: Dialect>(&self, idle: &ServerConnection<D>) -> u64 {
-        let (row, kind) = (&idle.slot, idle.key.hash());
-        let closing = self.of_kind.get(&(row.id, kind)).copied().unwrap_or(0);
-        row.slots.connections(kind).saturating_sub(closing)
-    }
-}
-
 impl<D: Dialect> Sweep for Pool<D> {
-    /// Closes idle connections that are dead, retired, outdated, long unused or surplus, or whose
-    /// server is not ONLINE. Then serves waiters, fills `min_pool_size` and sends pings.
+    /// Applies the rules of `closing` to all connections that no statement uses. Then serves waiters,
+    /// fills `min_pool_size`, starts renewals and sends pings.
     fn sweep(self: Rc<Self>, config: &Snapshot, has_client: &dyn Fn(&PoolKey) -> bool) {
         let variables = config.variables(D::PROTOCOL);
         self.max_age.set(ticks(variables.connection_max_age));
-        let (now, candidates) = (self.worker.ticker().now(), self.worker.candidates());
+        let candidates = self.worker.candidates();
         for candidate in candidates.all(D::PROTOCOL) {
             // End expired shunning here, so that statistics show it even without traffic.
-            candidate.is_healthy(variables);
+            candidate.try_recover(variables);
         }
-        let server_of = |one: &ServerConnection<D>| {
-            let mut near = candidates.of(D::PROTOCOL, one.slot.hostgroup()).iter();
-            let found = near.find(|candidate| candidate.row.id == one.slot.id);
+        let server_of = |connection: &ServerConnection<D>| {
+            let mut near = candidates
+                .of(D::PROTOCOL, connection.slot.hostgroup())
+                .iter();
+            let found = near.find(|candidate| candidate.row.id == connection.slot.id);
             found.map(|candidate| &*candidate.server)
         };
-        let is_outdated = |one: &ServerConnection<D>| {
-            server_of(one).is_some_and(|server| !one.is_made_for(server))
-        };
+        // Closing a reserved connection costs its session its state, so age and limits do not count.
         let cutovers = self.worker.rows.cutovers(D::PROTOCOL);
-        self.close_reserved(|own| {
-            !own.slot.keeps_connections()
-                || is_outdated(own)
-                || cutovers.is_closing(own.slot.hostgroup())
+        self.review_reserved(|own| Facts {
+            is_server_offline: !own.slot.keeps_connections(),
+            is_reconfigured: server_of(own).is_some_and(|server| !own.is_made_for(server)),
+            is_retired: cutovers.is_closing(own.slot.hostgroup()),
+            ..Facts::default()
         });
         // A connection that fits a waiter must not be closed to make room for that waiter.
         self.offer_idle();
         self.reset_for_refused();
-        let mut closing = Closing::default();
-        let unwanted = self.take_all_idle(|idle| {
-            let minimum = server_of(idle).map_or(0, |server| server.attributes.min_pool_size);
-            let is_unwanted = self.is_unwanted(idle, now)
-                || is_outdated(idle)
-                // Opened before the minimum was set: close it, so that the next client's login
-                // shows what to fill the minimum with.
-                || minimum > 0 && !idle.has_minimum && !self.is_in_demand(idle)
-                || !idle.is_alive()
-                || self.is_surplus(idle, config, minimum, &closing, has_client);
-            if is_unwanted {
-                *closing.of_row.entry(idle.slot.id).or_default() += 1;
-                *closing
-                    .of_kind
-                    .entry((idle.slot.id, idle.key.hash()))
-                    .or_default() += 1;
+        // Each close changes the counts, so a connection is closed before the next one is judged.
+        self.idle.borrow_mut().retain(|mut idle| {
+            self.follow_writer_counted(&mut idle, |cells| &cells.free);
+            let row = Arc::clone(&idle.slot);
+            let server = server_of(&idle);
+            let facts = self.facts_of_idle(&mut idle, server, config, has_client);
+            let kept = self.apply_rules(idle, &facts);
+            if kept.is_none() {
+                self.worker.row_cells(&row).free.sub(1);
             }
-            is_unwanted
+            kept
         });
-        for idle in unwanted {
-            self.close_or_return_to_writer(idle);
-        }
-        self.close_beyond_limits();
         self.serve_waiters();
         self.fill_minimums(has_client);
         self.start_renewals();
@@ -248,24 +213,22 @@ impl<D: Dialect> Sweep for Pool<D> {
     }
 
     fn vacate(&self, database: &str) {
-        let idle = self.take_all_idle(|idle| {
+        self.close_idle_if(CloseReason::DatabaseNeeded, |idle| {
             D::PROTOCOL == Protocol::Pgsql && idle.key.parts().database == database
         });
-        idle.into_iter().for_each(|idle| drop(idle.close()));
     }
 
     fn close_idle(&self, most: u64) -> u64 {
         let mut seen = 0;
-        let idle = self.take_all_idle(|_| {
+        self.close_idle_if(CloseReason::NoDescriptors, |_| {
             seen += 1;
             seen <= most
         });
-        idle.into_iter().for_each(|idle| drop(idle.close()));
         seen.min(most)
     }
 
     fn serve_waiters(&self) {
-        self.close_reserved(|_| false);
+        self.review_reserved(|_| Facts::default());
         self.offer_idle();
     }
 }
@@ -280,7 +243,7 @@ impl<D: Dialect> Pool<D> {
         request: &ConnectionRequest<'_, D>,
     ) {
         let replaced = self.take_idle_by(|lists| {
-            let list = lists.list(row.peer, &server.tls, request.key);
+            let list = lists.list(row.server_id(), &server.tls, request.key);
             let (places, misfits): (Vec<usize>, Vec<&D::Backend>) = (older(list)..list.len())
                 .map(|at| (at, &list[at].backend))
                 .filter(|(_, backend)| !D::fits(backend, request.login))
@@ -293,7 +256,7 @@ impl<D: Dialect> Pool<D> {
             Some(list.remove(places[at]))
         });
         if let Some(replaced) = replaced {
-            replaced.close();
+            replaced.close(CloseReason::Replaced);
         }
     }
 
@@ -360,80 +323,26 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// Whether a healthy connection has been idle for too long, or its server needs the place.
-    /// Connections of the reserve pool go first, and `minimum` connections with the same key are kept.
-    fn is_surplus(
-        &self,
-        idle: &ServerConnection<D>,
-        config: &Snapshot,
-        minimum: u32,
-        closing: &Closing,
-        has_client: &dyn Fn(&PoolKey) -> bool,
-    ) -> bool {
-        let (row, now) = (&idle.slot, self.worker.ticker().now());
-        let idle_for = now - idle.last_used;
-        if idle_for < ticks(FULL_SERVER_IDLE_TIME) {
-            return false;
-        }
-        let is_needed =
-            minimum > 0 && self.is_in_demand(idle) && closing.left_like(idle) <= minimum.into();
-        if !is_needed && self.yields_to_full_server(idle, closing, has_client) {
-            return true;
-        }
-        if idle_for < ticks(SURPLUS_IDLE_TIME) {
-            return false;
-        }
-
-        if row.slots.held().saturating_sub(closing.of_row(row)) > row.slots.max() {
-            return true;
-        }
-        // A worker may use what others leave of their quotas.
-        let is_beyond_share = self.worker.row_cells(row).free.get() > self.idle_quota(row, config)
-            && row.idle_connections() > Self::idle_limit(row, config);
-        let awaits_burst = || {
-            let mut waits = row.limits().filter_map(|limit| limit.last_wait());
-            Self::idle_percent(row, config) > 0
-                && waits.any(|tick| now < tick + ticks(FULL_POOL_TIME))
-        };
-        !is_needed && (idle_for >= ticks(MAX_IDLE_TIME) || is_beyond_share && !awaits_burst())
-    }
-
-    /// Closes the idle connections that exceed a limit of `pgsql_pools`, and those of its reserve
-    /// that have stayed idle. Each closing makes room, so each connection is judged anew.
-    fn close_beyond_limits(&self) {
-        let (limits, now) = (self.limits(), self.worker.ticker().now());
-        let is_beyond = |idle: &ServerConnection<D>| {
-            let mut own = idle.slot.permits.iter().map(|permit| &permit.limit);
-            limits.is_exceeded(&idle.slot.permits)
-                || now - idle.last_used >= ticks(SURPLUS_IDLE_TIME)
-                    && own.any(|limit| limit.held() > limit.max())
-        };
-        if limits.is_on() {
-            for idle in self.take_all_idle(|idle| is_beyond(idle)) {
-                if is_beyond(&idle) {
-                    idle.close();
-                } else {
-                    self.give_back(idle);
-                }
-            }
-        }
-    }
-
-    /// This worker's share of the idle connections that `free_connections_pct` allows.
-    fn idle_quota(&self, row: &ServerRow, config: &Snapshot) -> u64 {
-        let all = Self::idle_limit(row, config);
-        all.div_ceil(row.cells.len() as u64).max(1)
-    }
-
     /// The idle connections that `free_connections_pct` allows on all workers.
     pub(crate) fn idle_limit(row: &ServerRow, config: &Snapshot) -> u64 {
         u64::from(row.slots.max()) * Self::idle_percent(row, config) / 100
     }
 
-    fn idle_percent(row: &ServerRow, config: &Snapshot) -> u64 {
+    pub(super) fn idle_percent(row: &ServerRow, config: &Snapshot) -> u64 {
         let side = config.side(D::PROTOCOL);
         let own = side.hostgroups.of(row.hostgroup()).free_connections_pct;
         own.unwrap_or(side.variables.free_connections_pct).into()
+    }
+
+    /// Closes all `unwanted` idle connections.
+    pub(super) fn close_idle_if(
+        &self,
+        reason: CloseReason,
+        unwanted: impl FnMut(&mut ServerConnection<D>) -> bool,
+    ) {
+        for idle in self.take_all_idle(unwanted) {
+            idle.close(reason);
+        }
     }
 
     /// Removes all `unwanted` connections, and stops counting them as idle.
@@ -458,20 +367,12 @@ impl<D: Dialect> Pool<D> {
             let pool = Rc::clone(&self);
             let mut pinged = self.on_loan(silent);
             driver::spawn(async move {
-                match pool
-                    .worker
-                    .ticker()
-                    .guard(timeout, Box::pin(D::ping(&mut pinged)))
-                    .await
-                {
-                    Ok(Ok(())) => match pinged.take() {
-                        Some(idle) if pool.is_unwanted(&idle, now) => drop(idle.close()),
-                        Some(idle) => pool.give_back(idle),
-                        None => {}
-                    },
-                    _ => {
-                        tracing::debug!(server = %pinged.address(), "idle connection does not answer its ping")
-                    }
+                let ping = Box::pin(D::ping(&mut pinged));
+                let answer = pool.worker.ticker().guard(timeout, ping).await;
+                if !matches!(answer, Ok(Ok(()))) {
+                    pinged.close(CloseReason::Lost);
+                } else if let Some(idle) = pinged.take() {
+                    pool.keep_or_close(idle);
                 }
             });
         }
@@ -481,8 +382,11 @@ impl<D: Dialect> Pool<D> {
 impl<D: Dialect> Drop for Pool<D> {
     fn drop(&mut self) {
         // Take the connections off the counters of the server rows, which outlive this pool.
-        drop(self.take_all_idle(|_| true));
-        self.close_reserved(|_| true);
+        self.close_idle_if(CloseReason::Retired, |_| true);
+        self.review_reserved(|_| Facts {
+            is_retired: true,
+            ..Facts::default()
+        });
     }
 }
 
@@ -524,14 +428,14 @@ mod tests {
         let [tls, other_tls] =
             [(); 2].map(|()| ServerTls::new(Connector::broken(TlsMode::Require, String::new())));
         idle.list(1, &tls, &key("a")).push(5);
-        for (peer, tls, expected) in [
+        for (server, tls, expected) in [
             (1, &ServerTls::DISABLE, Some(2)),
             (1, &ServerTls::DISABLE, Some(1)),
             (1, &ServerTls::DISABLE, None),
             (2, &ServerTls::DISABLE, Some(4)),
             (1, &other_tls, None),
         ] {
-            assert_eq!(idle.pop(peer, tls, &key("a"), |_| true), expected);
+            assert_eq!(idle.pop(server, tls, &key("a"), |_| true), expected);
         }
         assert_eq!(idle.take_all(|_| true).len(), 2);
     }
@@ -559,7 +463,7 @@ mod tests {
     fn taking_out_goes_from_the_oldest_and_drops_empty_lists() {
         let mut idle = IdleLists::default();
         of(&mut idle, "a", 0..6);
-        assert!(idle.any(|number| *number == 5) && !idle.any(|number| *number == 6));
+        assert!(idle.iter().copied().eq(0..6));
         assert_eq!(idle.take_all(|number| *number < 4), [0, 1, 2, 3]);
         assert_eq!(idle.take_all(|_| true), [4, 5]);
         assert!(idle.lists.is_empty());

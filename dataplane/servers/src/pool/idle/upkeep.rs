@@ -70,7 +70,7 @@ impl Upkeep {
             });
         }
         let is_due = swept != generation || tick >= at + SWEEP_TICKS;
-        let refusals = worker.dialer.full_servers.count();
+        let refusals = worker.rows.refusals();
         let (known_refusals, relieved_at) = self.relieved.get();
         if is_due {
             self.swept.set((generation, tick));

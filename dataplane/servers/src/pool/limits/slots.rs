@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use super::permits::{Limit, Permit};
-use crate::pool::rows::row::ServerRow;
+use crate::pool::{Dialect, Pool, PoolKey, ServerRow};
 
 /// The right to have one connection to a row's server. Derefs to the row. Dropping the slot passes
 /// each of its permits to the first waiter, or frees it.
@@ -65,6 +65,15 @@ impl Slot {
             Some(at) => self.permits.remove(at),
             None => self.of_row,
         }
+    }
+}
+
+impl<D: Dialect> Pool<D> {
+    /// Takes a free slot of `row` with all permits that `key` needs, without waiting.
+    pub(crate) fn take_slot(&self, row: &Arc<ServerRow>, key: &PoolKey) -> Option<Slot> {
+        let mut slot = Slot::take(row)?;
+        let taken = self.limits().take(key, row.hostgroup(), &mut slot.permits);
+        taken.ok().map(|()| slot)
     }
 }
 

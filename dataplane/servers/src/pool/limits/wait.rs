@@ -7,6 +7,7 @@ use std::sync::atomic::{Ordering, fence};
 use std::time::Duration;
 
 use quorumsql_config::Server;
+use quorumsql_observe::stats::CloseReason;
 use tokio::sync::oneshot;
 
 use super::permits::{Grant, Limit, WaitEntry};
@@ -14,6 +15,7 @@ use super::queue::{LONG_TICKS, Queue, Spare, SpareState, Turn, Waiter};
 use super::slots::Slot;
 use crate::pool::acquire::offer::Offer;
 use crate::pool::acquire::search::Event;
+use crate::pool::closing::rules::Facts;
 use crate::pool::connection::ServerConnection;
 use crate::pool::connection::failover::AvoidedServer;
 use crate::pool::connection::moving::MovingConnection;
@@ -143,20 +145,30 @@ impl<D: Dialect> Pool<D> {
         granted
     }
 
-    /// Queues for a connection to one of `servers`, because none can be opened.
+    /// Queues for an open connection to the server of `row`, because the server refuses the request's
+    /// login. A connection of any worker and any hostgroup will do.
     pub(crate) async fn wait_for_open(
         &self,
-        queue: &Arc<Limit>,
-        servers: Vec<(u64, Arc<Server>)>,
+        row: &Arc<ServerRow>,
+        server: &Arc<Server>,
         request: &ConnectionRequest<'_, D>,
     ) -> Event<D> {
-        let place = self.join(queue, servers, request);
+        let rows = self.worker.rows.sibling_ids(row).into_iter();
+        let servers = rows.map(|id| (id, Arc::clone(server))).collect();
+        let place = self.join(&row.server.refused_waiters, servers, request);
         self.ask_for_idle(|_| true);
-        match self.await_grant(place, request).await {
-            // The permit of a connection that was lost on its way belongs to another limit.
-            Event::Permitted(_) => Event::Woken,
-            other => other,
+        // A permit can only be that of a connection which was lost on its way, under another limit.
+        let Event::Offered(Offer::Connection(mut found)) = self.await_grant(place, request).await
+        else {
+            return Event::Woken;
+        };
+        if found.slot.id == row.id || self.move_to(row, &mut found) {
+            return Some(found).into();
         }
+        // The request's own row is at its limit. Queueing again at once would get the same connection.
+        self.give_back(found);
+        self.worker.ticker().next_tick().await;
+        Event::Woken
     }
 
     fn ask_for_idle(&self, has_idle: impl Fn(usize) -> bool) {
@@ -289,9 +301,6 @@ impl<D: Dialect> Pool<D> {
     /// Like [`Self::give_back`], with regard to the limits of `pgsql_pools`.
     #[inline(never)]
     fn give_back_under_limits(&self, connection: Connection<D>) {
-        if self.limits().is_exceeded(&connection.slot.permits) {
-            return drop(connection.close());
-        }
         let unwanted = self.serve_line(connection);
         let Some(connection) = unwanted.and_then(|it| self.pass_on(it, SpareState::Returned))
         else {
@@ -310,26 +319,29 @@ impl<D: Dialect> Pool<D> {
     pub(crate) fn keep_idle(&self, connection: Connection<D>) {
         self.idle
             .borrow_mut()
-            .list(connection.slot.peer, &connection.tls, &connection.key)
+            .list(
+                connection.slot.server_id(),
+                &connection.tls,
+                &connection.key,
+            )
             .push(connection);
     }
 
     /// Gives idle connections to the waiters that they fit. Closes others to make room for waiters
     /// that no existing connection will serve soon.
     pub(crate) fn offer_idle(&self) {
-        let (rows, worker, now) = (
-            &self.worker.rows,
-            self.worker.index,
-            self.worker.ticker().now(),
-        );
-        // A waiter forgets the workers that it has asked, so each connection is recorded anew.
-        let is_wanted = |idle: &Connection<D>| {
+        let rows = &self.worker.rows;
+        let worker = self.worker.index;
+        let now = self.worker.ticker().now();
+        let mut is_any_wanted = false;
+        for idle in self.idle.borrow().iter() {
+            // A waiter forgets the workers that it has asked, so each connection is recorded anew.
             idle.slot.note_idle(worker);
-            idle.is_wanted()
-        };
+            is_any_wanted |= idle.is_wanted();
+        }
         let mut spare = Vec::new();
-        if self.idle.borrow().any(is_wanted) {
-            spare = self.idle.borrow_mut().take_all(|idle| is_wanted(idle));
+        if is_any_wanted {
+            spare = self.idle.borrow_mut().take_all(|idle| idle.is_wanted());
         }
         // Hand out the most recently used connections first, and close the oldest first.
         spare.sort_by_key(|idle| idle.last_used);
@@ -338,7 +350,7 @@ impl<D: Dialect> Pool<D> {
             .rev()
             .filter_map(|idle| self.pass_on_idle(idle, SpareState::Idle))
             .collect();
-        let is_last_offer = rows.has_offered(D::PROTOCOL, worker, !unwanted.is_empty());
+        let is_last_offer = rows.finish_offer(D::PROTOCOL, worker, !unwanted.is_empty());
         for idle in unwanted.into_iter().rev() {
             let state = SpareState::Unwanted {
                 is_cold: now >= idle.last_used + LONG_TICKS,
@@ -357,13 +369,13 @@ impl<D: Dialect> Pool<D> {
         if !idle.is_wanted() {
             return Some(idle);
         }
+        self.follow_writer_counted(&mut idle, |cells| &cells.free);
         let row = Arc::clone(&idle.slot);
-        let kept = if idle.is_alive() && !self.is_unwanted(&idle, self.worker.ticker().now()) {
-            self.pass_on(idle, state)
-        } else {
-            idle.close();
-            None
+        let facts = Facts {
+            is_lost: !idle.is_alive(),
+            ..self.facts(&idle)
         };
+        let kept = (self.apply_rules(idle, &facts)).and_then(|idle| self.pass_on(idle, state));
         self.worker
             .row_cells(&row)
             .free
@@ -423,7 +435,8 @@ impl<D: Dialect> Pool<D> {
                     connection = self.hand_over(connection, limit, waiter)?
                 }
                 Some(Turn::Slot(waiter)) => {
-                    connection.close().into_permit(limit).grant(waiter);
+                    let slot = connection.close(CloseReason::SlotNeeded);
+                    slot.into_permit(limit).grant(waiter);
                     return None;
                 }
             }

@@ -279,18 +279,13 @@ impl<D: Dialect> Pool<D> {
         background: Rc<BackgroundLogin<D>>,
         server: Arc<Server>,
     ) {
-        let mut opened = tokio::select! {
+        let opened = tokio::select! {
             biased;
             () = self.out_of_service(&background.row) => None,
             opened = attempt => opened.ok(),
         };
         (self.line.borrow_mut().background).retain(|other| !Rc::ptr_eq(other, &background));
-        // A dedicated connection has no evidence that it is clean.
-        if let Some(unwanted) = opened.take_if(|opened| {
-            !self.keeps_opened(opened, &server) || D::evidence(&mut opened.backend).judge().is_err()
-        }) {
-            drop(unwanted.close());
-        }
+        let opened = opened.and_then(|opened| self.review_opened(opened, &server));
         let claimant = background.claimant.take().upgrade();
         if let Some(claimant) = &claimant {
             let fits = |opened: &Connection<D>| claimant.requirements.are_met_by(opened);

@@ -20,12 +20,11 @@ use super::connection::ServerConnection;
 use super::error::{ConnectError, Fault};
 use super::key::PoolKey;
 use super::limits::slots::Slot;
-use super::rotation::Referenced;
 use super::rows::health::recovery_time;
 use super::rows::row::ServerRow;
 use super::snapshot::Candidate;
 use super::{Dialect, Pool};
-use crate::full_servers::Refused;
+use crate::passwords::PasswordUse;
 
 impl<D: Dialect> Pool<D> {
     /// Connects and logs in once, within `connect_timeout_server`.
@@ -52,7 +51,8 @@ impl<D: Dialect> Pool<D> {
         variables: &Variables,
     ) -> Result<Box<ServerConnection<D>>, ConnectError> {
         slot.assign(Some(key.hash()));
-        let (dialled, epoch) = (Instant::now(), self.worker.rows.epoch(D::PROTOCOL));
+        let dialled = Instant::now();
+        let epoch = self.worker.rows.epoch(D::PROTOCOL);
         let record = self
             .worker
             .rows
@@ -63,7 +63,7 @@ impl<D: Dialect> Pool<D> {
         if self.is_paused(key, server.hostgroup) {
             return Err(ConnectError::Timeout);
         }
-        let refusals_before = self.worker.dialer.full_servers.count();
+        let refusals_before = slot.server.refusals();
         let outcome = match ready {
             Some(backend) => Ok(backend),
             None => self.dial(&slot, server, key, login, variables).await,
@@ -89,15 +89,13 @@ impl<D: Dialect> Pool<D> {
         let mut backend =
             outcome.inspect_err(|error| self.count_failure(&slot, server, key, error))?;
         self.worker.row_cells(&slot).ok.add(1);
-        slot.place_freed_at.store(u64::MAX, Ordering::Relaxed);
         if let Some(machine) = D::machine(&backend) {
-            slot.last_reached.store(machine.server(), Ordering::SeqCst);
+            slot.server
+                .last_reached
+                .store(machine.server(), Ordering::SeqCst);
         }
-        let (now, age_jitter) = (
-            self.worker.ticker().now(),
-            self.worker.random() % ServerConnection::<D>::MAX_JITTER,
-        );
-        let (tls, key) = (server.tls.clone(), key.clone());
+        let now = self.worker.ticker().now();
+        let age_jitter = self.worker.random() % ServerConnection::<D>::MAX_JITTER;
         let names = &self.worker.dialer.names[D::PROTOCOL.index()];
         let address = names.watch(&server.address, D::link(&mut backend));
         let ends = ConnectionEnds {
@@ -111,13 +109,16 @@ impl<D: Dialect> Pool<D> {
         Ok(Box::new(ServerConnection {
             backend,
             record,
+            place: slot.server.open_place(key.hash()),
             has_minimum: server.attributes.min_pool_size > 0,
             slot,
-            tls,
+            tls: server.tls.clone(),
             login: login.clone(),
-            referenced: self.standing(server, &key, login).map(Referenced::new),
+            password: self
+                .password_state(server, key, login)
+                .map(PasswordUse::new),
             is_reserved: key.reserves(server),
-            key,
+            key: key.clone(),
             setup: server.attributes.setup.clone(),
             born: now,
             epoch: epoch.into(),
@@ -137,12 +138,7 @@ impl<D: Dialect> Pool<D> {
     /// Shows a failed attempt in the statistics and the log.
     fn count_failure(&self, slot: &Slot, server: &Server, key: &PoolKey, error: &ConnectError) {
         let account = (&*key.parts().user, &*key.parts().database);
-        self.worker.dialer.full_servers.note(
-            (D::PROTOCOL, &server.address),
-            account,
-            Refused::Client,
-            error,
-        );
+        (self.worker.rows).note_failed_login(D::PROTOCOL, &server.address, account, error);
         let cells = self.worker.row_cells(slot);
         cells.err.add(1);
         cells.refused.add(u64::from(error.is_login_refused()));
@@ -172,9 +168,9 @@ impl<D: Dialect> Pool<D> {
         login: &D::Login,
         variables: &Variables,
     ) -> Result<D::Backend, ConnectError> {
-        let standing = self.standing(server, key, login);
-        let _turn = match &standing {
-            Some(standing) => standing.turn().await,
+        let password = self.password_state(server, key, login);
+        let _turn = match &password {
+            Some(password) => password.turn().await,
             None => None,
         };
         let attempt = pin!(D::connect(&self.worker, server, key, login));
@@ -188,25 +184,25 @@ impl<D: Dialect> Pool<D> {
             outcome => outcome.as_ref().err(),
         };
         if error.is_none_or(|error| error.fault() == Fault::Client) {
-            (row.login_judged_at).fetch_max(self.worker.ticker().now(), Ordering::Relaxed);
+            (row.server).note_login(key.hash(), self.worker.ticker().now());
         }
         let refusal = error.filter(|error| error.is_refusal());
         if outcome.is_ok() || refusal.is_some() {
             let denial = refusal.and_then(ConnectError::denial);
             for other in self.worker.candidates().all(D::PROTOCOL) {
-                if other.row.peer == row.peer && other.server.tls == server.tls {
+                if other.row.server_id() == row.server_id() && other.server.tls == server.tls {
                     other.row.note_login(key, denial);
                 }
             }
         }
-        if let Some(standing) = &standing {
-            standing.count_login();
+        if let Some(password) = &password {
+            password.count_login();
         }
         outcome
     }
 
-    /// Whether `throttle_connections_per_sec` allows another connection; counts it if so.
-    pub(crate) fn throttle_admits(&self, server: &Server) -> bool {
+    /// Counts a connection against `throttle_connections_per_sec`. Returns `false` if none is left.
+    pub(crate) fn claim_throttle(&self, server: &Server) -> bool {
         self.worker.rows.throttle.lock().admits(
             (D::PROTOCOL, server.hostgroup),
             server.attributes.connections_per_second,
@@ -220,13 +216,6 @@ impl<D: Dialect> Pool<D> {
         while row.is_online() {
             self.worker.placed.notified().await;
         }
-    }
-
-    /// Whether a connection that was opened for no particular request may enter the pool.
-    pub(crate) fn keeps_opened(&self, opened: &ServerConnection<D>, server: &Server) -> bool {
-        !self.is_unwanted(opened, self.worker.ticker().now())
-            && !self.is_paused(&opened.key, server.hostgroup)
-            && !self.awaits_probe(server, &opened.slot)
     }
 
     /// Updates the server's health with the outcome of an attempt. `fault` is `None` on success.

@@ -41,9 +41,9 @@ impl Health {
         self.shunned.load(Ordering::Relaxed)
     }
 
-    /// Whether a connection may be opened. While the server is failing, only one caller in each
+    /// Asks for leave to open a connection. While the server is failing, only one caller in each
     /// back-off interval gets `true`.
-    pub(crate) fn may_dial(&self, now: Instant) -> bool {
+    pub(crate) fn claim_dial(&self, now: Instant) -> bool {
         let mut failures = self.failures.lock();
         let is_due = failures.next_attempt.is_none_or(|next| now >= next);
         if is_due {
@@ -243,7 +243,7 @@ mod tests {
     fn the_last_server_is_dialled_at_least_once_a_second_and_never_shunned() {
         let (health, start, variables) = (Health::default(), Instant::now(), Variables::default());
         let fails =
-            |now| health.may_dial(now) && health.on_failure(now, &variables, true).is_none();
+            |now| health.claim_dial(now) && health.on_failure(now, &variables, true).is_none();
         let attempts: Vec<u64> = (0..4000)
             .filter(|millis| fails(start + ms(*millis)))
             .collect();
@@ -255,6 +255,6 @@ mod tests {
         );
         assert!(!health.is_shunned());
         health.on_answer(start + ms(4000));
-        assert!((0..3).all(|_| health.may_dial(start + ms(4000))));
+        assert!((0..3).all(|_| health.claim_dial(start + ms(4000))));
     }
 }

@@ -1,5 +1,5 @@
 //! The ledger: a node-wide list of one protocol's pooled connections, with traffic totals by
-//! database.
+//! database and the number of closes by reason.
 //!
 //! A connection is listed from the start of its login until it is closed, whichever worker or
 //! session has it. The ledger is locked only when a connection opens or closes, and for statistics.
@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quorumsql_config::{HostgroupId, Server, ServerAddress};
 use quorumsql_observe::stats::inventory::ConnectionEnds;
+use quorumsql_observe::stats::{CloseKey, CloseReason};
 use quorumsql_types::Counter;
 
 use super::gate::Gate;
@@ -22,6 +23,8 @@ use crate::pool::key::PoolKey;
 pub const STATS_PERIOD: Duration = Duration::from_secs(60);
 /// Most databases that have traffic totals. Through an alias for `*`, clients can use any name.
 const MAX_DATABASES: usize = 10_000;
+/// Most counters of closes. Discovery can bring new addresses without end; all counters then restart.
+const MAX_CLOSE_KEYS: usize = 50_000;
 
 macro_rules! traffic {
     ($($(#[$doc:meta])* $name:ident,)*) => {
@@ -117,11 +120,14 @@ pub(crate) struct Record {
     pub(crate) traffic: TrafficCells,
 }
 
-/// Keeps a connection in the ledger; derefs to its record.
+/// Keeps a connection in the ledger; derefs to its record. Dropping it counts and logs the close, so
+/// no connection can end unseen.
 #[derive(Debug)]
 pub(crate) struct Registration {
     ledger: Arc<Ledger>,
     record: Arc<Record>,
+    /// `Interrupted` until a close sets it: a connection can also be dropped with a cancelled task.
+    pub(crate) close_reason: CloseReason,
 }
 
 /// The open connections of one protocol on this node, and the traffic totals of closed ones.
@@ -139,6 +145,7 @@ struct LedgerState {
     last_id: u64,
     open: HashMap<u64, Arc<Record>>,
     closed: Totals,
+    closes: BTreeMap<CloseKey, u64>,
     /// The totals at the start of the previous period and of the current one.
     periods: [(Instant, Totals); 2],
 }
@@ -150,6 +157,7 @@ impl Default for Ledger {
                 last_id: 0,
                 open: HashMap::new(),
                 closed: Totals::new(),
+                closes: BTreeMap::new(),
                 periods: [(); 2].map(|()| (Instant::now(), Totals::new())),
             }),
             turnovers: Turnovers::default(),
@@ -181,6 +189,7 @@ impl Ledger {
         Registration {
             ledger: Arc::clone(self),
             record,
+            close_reason: CloseReason::Interrupted,
         }
     }
 
@@ -208,6 +217,11 @@ impl Ledger {
         let is_meant =
             |open: &&Arc<Record>| database.is_none_or(|name| open.key.client().1 == name);
         self.state.lock().open.values().filter(is_meant).count()
+    }
+
+    /// The number of closed connections by hostgroup, server and reason.
+    pub fn closes(&self) -> BTreeMap<CloseKey, u64> {
+        self.state.lock().closes.clone()
     }
 
     /// Sums up the traffic of open and closed connections by database.
@@ -267,14 +281,35 @@ impl Deref for Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        if self.ends.get().is_some() {
-            let (user, _) = self.key.client();
-            self.ledger
-                .turnovers
-                .add_closed(user, self.dialled.elapsed());
-        }
         let mut state = self.ledger.state.lock();
-        state.open.remove(&self.record.id);
-        self.record.add_to(&mut state.closed);
+        state.open.remove(&self.id);
+        // A failed login has opened no connection.
+        if self.ends.get().is_none() {
+            return;
+        }
+        self.add_to(&mut state.closed);
+        if state.closes.len() >= MAX_CLOSE_KEYS {
+            state.closes.clear();
+        }
+        let key = CloseKey {
+            hostgroup: self.hostgroup,
+            address: self.address.clone(),
+            reason: self.close_reason,
+        };
+        *state.closes.entry(key).or_default() += 1;
+        drop(state);
+
+        let (user, database) = self.key.client();
+        let age = self.dialled.elapsed();
+        self.ledger.turnovers.add_closed(user, age);
+        tracing::debug!(
+            server = %self.address,
+            hostgroup = self.hostgroup.0,
+            user,
+            database,
+            ?age,
+            reason = self.close_reason.name(),
+            "server connection is closed"
+        );
     }
 }

@@ -10,6 +10,7 @@ pub(super) mod progress;
 mod registry;
 mod remains;
 pub(super) mod row;
+pub(super) mod server;
 pub(super) mod stall;
 pub(super) mod turnover;
 
@@ -27,6 +28,7 @@ use quorumsql_io::ticker::micros;
 use quorumsql_observe::stats::{LimitRow, PoolRow};
 use tokio::sync::{Notify, broadcast};
 
+use super::ConnectError;
 use super::limits::scopes::Limits;
 use super::logins::throttle::Throttle;
 use crate::consistency::WriterProofs;
@@ -73,6 +75,8 @@ pub struct ServerRows {
     has_handovers: AtomicBool,
     /// How many drains have ended.
     drained: AtomicU64,
+    /// Counts the logins that any server has refused for lack of connections.
+    refusals: AtomicU64,
     /// By protocol.
     gates: [Arc<Gate>; 2],
     ledgers: [Arc<Ledger>; 2],
@@ -99,6 +103,7 @@ impl ServerRows {
             offers: [(); 2].map(|()| (0..workers).map(|_| OfferState::default()).collect()),
             has_handovers: AtomicBool::new(false),
             drained: AtomicU64::new(0),
+            refusals: AtomicU64::new(0),
             gates: Default::default(),
             ledgers: Default::default(),
             limits: Default::default(),
@@ -136,7 +141,7 @@ impl ServerRows {
     /// Records that `worker` has offered its idle connections; `has_more` means that some fit no
     /// waiter. Returns whether all other workers have made their offers. If not, and with
     /// `has_more`, the last worker to offer wakes `worker`.
-    pub(crate) fn has_offered(&self, protocol: Protocol, worker: usize, has_more: bool) -> bool {
+    pub(crate) fn finish_offer(&self, protocol: Protocol, worker: usize, has_more: bool) -> bool {
         let offers = &self.offers[protocol.index()];
         offers[worker]
             .is_deferring
@@ -234,8 +239,9 @@ impl ServerRows {
         }
         // The fate of a row that has left depends on its server's rows in other hostgroups.
         let own = hostgroups.iter().flat_map(|id| all.of_hostgroup(*id));
-        let servers: BTreeMap<_, _> = own.map(|row| (row.peer, row)).collect();
-        for siblings in servers.into_values().map(|row| all.siblings(row)) {
+        let servers: BTreeMap<_, _> = own.map(|row| (row.server_id(), row)).collect();
+        for own in servers.into_values() {
+            let siblings = all.of_server(own.protocol, own.address());
             for row in siblings {
                 follow_demotion(state, row, siblings, now);
             }
@@ -276,6 +282,33 @@ impl ServerRows {
             }
         }
         self.drained.load(Ordering::Relaxed)
+    }
+
+    /// Records a failed login of a pool or a probe. If the server is full, all workers then sweep
+    /// their idle connections within a tick.
+    pub(crate) fn note_failed_login(
+        &self,
+        protocol: Protocol,
+        address: &ServerAddress,
+        (user, database): (&str, &str),
+        error: &ConnectError,
+    ) {
+        if let Some(row) = self.all.lock().of_server(protocol, address).first()
+            && row.server.note_failure(user, database, error)
+        {
+            self.refusals.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn refusals(&self) -> u64 {
+        self.refusals.load(Ordering::Relaxed)
+    }
+
+    /// The ids of the rows that the server of `row` has in all hostgroups.
+    pub(crate) fn sibling_ids(&self, row: &ServerRow) -> Vec<u64> {
+        let all = self.all.lock();
+        let siblings = all.of_server(row.protocol, row.address());
+        siblings.iter().map(|sibling| sibling.id).collect()
     }
 
     /// Asks the monitor to probe the row's server, because client traffic has met a problem there.

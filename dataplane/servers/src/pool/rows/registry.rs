@@ -42,9 +42,13 @@ impl Registry {
             .take_while(move |row| (row.protocol, row.hostgroup()) == (protocol, hostgroup))
     }
 
-    /// The rows of the same server in all hostgroups, including `row`.
-    pub(super) fn siblings(&self, row: &ServerRow) -> &[Arc<ServerRow>] {
-        let rows = self.by_server.get(&(row.protocol, row.address().clone()));
+    /// The rows of a server in all hostgroups.
+    pub(super) fn of_server(
+        &self,
+        protocol: Protocol,
+        address: &ServerAddress,
+    ) -> &[Arc<ServerRow>] {
+        let rows = self.by_server.get(&(protocol, address.clone()));
         rows.map_or(&[], Vec::as_slice)
     }
 

@@ -15,6 +15,7 @@ use quorumsql_types::Counter;
 use super::handover::Handover;
 use super::health::Health;
 use super::progress::Progress;
+use super::server::ServerState;
 use super::stall::{StallCause, StallWatch, WriteCounts};
 use crate::passwords::Denial;
 use crate::pool::key::{PoolKey, RefusedLogin};
@@ -28,24 +29,14 @@ const MAX_REFUSED: usize = 1000;
 pub struct ServerRow {
     /// Unique for the life of the process, and never 0.
     pub(crate) id: u64,
-    /// Identifies the server: equal for all rows with the same protocol and address.
-    pub(crate) peer: u64,
-    /// The [`Machine::server`](crate::machine::Machine::server) that the pools' latest login has
-    /// reached, or 0. All rows of a `peer` share the value.
-    pub(crate) last_reached: Arc<AtomicU64>,
-    /// The tick at which the pools first closed a connection because the server was full, since
-    /// their latest login there; else `u64::MAX`. All rows of a `peer` share the value.
-    pub(crate) place_freed_at: Arc<AtomicU64>,
+    /// The state that the server's rows in all hostgroups share.
+    pub(crate) server: Arc<ServerState>,
     pub(crate) protocol: Protocol,
     hostgroup: HostgroupId,
     address: ServerAddress,
     /// The row's `max_connections`.
     pub(crate) slots: Arc<Limit>,
-    /// The requests that wait for an open connection because the server is full. Has no permits.
-    pub(crate) overflow: Arc<Limit>,
     pub(crate) health: Health,
-    /// The tick at which the server last admitted a login of the pool, or refused one for good.
-    pub(crate) login_judged_at: AtomicU64,
     pub(crate) progress: Progress,
     /// A [`ServerStatus`]: the one in the placement, or the one given to the row when it was
     /// removed.
@@ -79,19 +70,12 @@ impl ServerRow {
     ) -> Self {
         Self {
             id,
-            peer: sibling.map_or(id, |row| row.peer),
-            last_reached: sibling.map_or_else(Arc::default, |row| Arc::clone(&row.last_reached)),
-            place_freed_at: sibling.map_or_else(
-                || Arc::new(u64::MAX.into()),
-                |row| Arc::clone(&row.place_freed_at),
-            ),
+            server: sibling.map_or_else(Arc::default, |row| Arc::clone(&row.server)),
             protocol,
             hostgroup: server.hostgroup,
             address: server.address.clone(),
             slots: Arc::new(Limit::new(server.max_connections)),
-            overflow: Arc::default(),
             health: Health::default(),
-            login_judged_at: AtomicU64::new(0),
             progress: Progress::default(),
             status: AtomicU8::new(ServerStatus::OfflineHard as u8),
             present: AtomicBool::new(false),
@@ -104,6 +88,12 @@ impl ServerRow {
             stall: Mutex::default(),
             cells: (0..workers).map(|_| RowCells::default()).collect(),
         }
+    }
+
+    /// Identifies the server: equal for all rows with the same protocol and address.
+    #[inline]
+    pub(crate) fn server_id(&self) -> u64 {
+        Arc::as_ptr(&self.server).addr() as u64
     }
 
     /// Whether the row is ONLINE in the newest placement.
@@ -270,18 +260,6 @@ impl ServerRow {
     /// The number of the row's idle connections on all workers.
     pub(crate) fn idle_connections(&self) -> u64 {
         self.sum(|cells| &cells.free)
-    }
-
-    /// The slots whose connections are not open yet.
-    pub(crate) fn logins(&self) -> u32 {
-        let open: u64 = self
-            .cells
-            .iter()
-            .map(|cells| cells.used.get() + cells.free.get())
-            .sum();
-        self.slots
-            .held()
-            .saturating_sub(u32::try_from(open).unwrap_or(u32::MAX))
     }
 
     pub(crate) fn write_counts(&self) -> WriteCounts {

@@ -15,6 +15,7 @@ fn a_closed_idle_connection_is_not_given_out() {
             workers.advance(10);
         }
         assert_eq!(counts(&workers, 0), (0, 0, 1));
+        assert_eq!(closes(&workers), [(CloseReason::Lost, 1)]);
         drop(user.take(1));
         assert_eq!(counts(&workers, 0), (0, 0, 2));
     });
@@ -110,34 +111,60 @@ fn hostgroups_share_the_connections_of_a_server_and_keep_their_accounts() {
     });
 }
 
+/// A state in which "a" is the writer of hostgroup 10, and `reader` is in hostgroup 20.
+fn with_reader(index: u64, reader: &str) -> RuntimeState {
+    let mut state = config(index, &[server(10, "a", 50), server(20, reader, 50)]);
+    let mysql = &mut Arc::make_mut(&mut state.config).mysql;
+    Arc::make_mut(mysql).pairs = quorumsql_config::Pairs::from(ReplicationPair {
+        writer: HostgroupId(10),
+        reader: HostgroupId(20),
+    });
+    state
+}
+
 #[test]
-fn a_writer_that_leaves_the_readers_keeps_a_users_only_connection() {
-    let state = |index, servers: &[Server]| {
-        let mut state = config(index, servers);
-        let mysql = &mut Arc::make_mut(&mut state.config).mysql;
-        Arc::make_mut(mysql).pairs = quorumsql_config::Pairs::from(ReplicationPair {
-            writer: HostgroupId(10),
-            reader: HostgroupId(20),
-        });
-        state
-    };
-    for is_reading in [false, true] {
-        with_runtime(|| {
-            let writer = server(10, "a", 5);
-            let workers = Workers::new(1, state(1, &[writer.clone(), server(20, "a", 5)]));
-            let [one, two] = &mut users(&workers);
-            one.take(10).release();
-            let mut reads = vec![one.take(20), two.take(20)];
-            if !is_reading {
-                reads.drain(..).for_each(PooledConnection::release);
-            }
-            workers.swap(state(2, &[writer, server(20, "b", 5)]));
-            workers.advance(10);
-            reads.into_iter().for_each(PooledConnection::release);
-            assert_eq!(counts(&workers, 0), (0, 1, 1), "the second one is closed");
-            assert_eq!(one.take(10).number, 0);
-        });
-    }
+fn a_writer_that_leaves_the_readers_keeps_its_connections() {
+    with_runtime(|| {
+        let workers = Workers::new(1, with_reader(1, "a"));
+        let [idle, reading, mut withheld] = users(&workers).map(|mut user| user.take(20));
+        idle.release();
+        workers.swap(with_reader(2, "b"));
+        workers.advance(10);
+        reading.release();
+        withheld.follow_writer();
+        assert!(withheld.is_current());
+        assert_eq!(counts(&workers, 0), (1, 2, 0));
+        assert_eq!(closes(&workers), []);
+    });
+}
+
+#[test]
+fn a_writer_that_leaves_the_readers_during_a_ping_keeps_that_connection() {
+    block_on(async {
+        let workers = Workers::new(1, with_reader(1, "a"));
+        User::new(&workers, 0, "u").take(20).release();
+        workers.advance(1210);
+        workers.swap(with_reader(2, "b"));
+        let mut server = workers.script.opened.lock().pop().unwrap();
+        server.write_all(b"pong").unwrap();
+        while counts(&workers, 0).1 == 0 && closes(&workers).is_empty() {
+            next_turn().await;
+        }
+        assert_eq!(closes(&workers), []);
+    });
+}
+
+#[test]
+fn a_full_server_s_last_connection_serves_another_hostgroup_on_another_worker() {
+    block_on(async {
+        let workers = Workers::new(2, config(1, &[server(1, "a", 5), server(2, "a", 5)]));
+        User::new(&workers, 0, "u").take(2).release();
+        let mut user = User::new(&workers, 1, "u");
+        let mut waiting = refuse(&workers, &mut user).await;
+        workers.deliver();
+        let found = ready(&mut waiting).unwrap();
+        assert_eq!((found.number, found.hostgroup()), (0, HostgroupId(1)));
+    });
 }
 
 #[test]
@@ -151,6 +178,7 @@ fn surplus_and_old_idle_connections_are_closed() {
         assert_eq!(counts(&workers, 0).1, 5, "all were in use a moment ago");
         workers.advance(50);
         assert_eq!(counts(&workers, 0).1, 2, "10 % of 20");
+        assert_eq!(closes(&workers), [(CloseReason::Surplus, 3)]);
     });
 }
 
@@ -170,6 +198,7 @@ fn old_connections_end_one_by_one() {
         assert!((1..40).contains(&counts(&workers, 0).1));
         workers.advance(90);
         assert_eq!(counts(&workers, 0).1, 0, "after a minute");
+        assert_eq!(closes(&workers), [(CloseReason::MaxAge, 40)]);
     });
 }
 
@@ -256,6 +285,7 @@ fn a_connection_that_nobody_uses_ends() {
         }
         workers.advance(10);
         assert_eq!(counts(&workers, 0), (0, 1, 2), "ten minutes later");
+        assert_eq!(closes(&workers), [(CloseReason::IdleTimeout, 1)]);
         assert_eq!(anna.take(1).number, 0);
     });
 }
@@ -327,14 +357,11 @@ fn a_refused_health_check_leaves_a_user_its_last_connection() {
             },
             fault: Fault::Full,
         };
-        workers.contexts[0].dialer.full_servers.note(
-            (Protocol::Mysql, workers.first_row().address()),
-            ("monitor", ""),
-            crate::full_servers::Refused::Node,
-            &error,
-        );
+        let row = workers.first_row();
+        (workers.rows).note_failed_login(Protocol::Mysql, row.address(), ("monitor", ""), &error);
         workers.advance(30);
         assert_eq!(counts(&workers, 0), (0, 1, 3));
+        assert_eq!(closes(&workers), [(CloseReason::ServerFull, 2)]);
     });
 }
 
@@ -349,7 +376,7 @@ async fn refuse<'a>(workers: &Workers, user: &'a mut User) -> Acquiring<'a> {
         .lock()
         .push_back(Answer::Refuse(Fault::Full));
     let mut waiting = user.acquire(1);
-    while !row.overflow.has_waiters() {
+    while !row.server.refused_waiters.has_waiters() {
         waits(&mut waiting);
         next_turn().await;
     }

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use quorumsql_config::{
     HostgroupId, Placement, ReplicationPair, RuntimeState, ServerStatus, Variables,
 };
-use quorumsql_observe::stats::PoolRow;
+use quorumsql_observe::stats::{CloseReason, PoolRow};
 
 use super::*;
 use crate::testing::{block_on, config, next_turn, poll_once, server};
@@ -263,6 +263,12 @@ fn row(workers: &Workers, position: usize) -> PoolRow {
 fn counts(workers: &Workers, position: usize) -> (u64, u64, u64) {
     let row = row(workers, position);
     (row.used, row.free, row.ok)
+}
+
+/// The number of closed connections for each row and reason.
+fn closes(workers: &Workers) -> Vec<(CloseReason, u64)> {
+    let all = workers.rows.ledger(Protocol::Mysql).closes().into_iter();
+    all.map(|(key, count)| (key.reason, count)).collect()
 }
 
 #[test]

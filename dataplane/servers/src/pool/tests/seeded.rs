@@ -309,6 +309,8 @@ impl World {
         let limits = self.workers.contexts[0].pool.limits();
         let held = (self.workers.first_row().slots.held(), limits.held());
         assert_eq!(held, (0, 0), "seed {}: slots and permits", self.seed);
+        let closed: u64 = closes(&self.workers).iter().map(|(_, count)| count).sum();
+        assert_eq!(closed, counts(&self.workers, 0).2, "seed {}", self.seed);
     }
 }
 

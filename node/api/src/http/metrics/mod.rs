@@ -17,7 +17,7 @@ use quorumsql_host::telemetry;
 use quorumsql_stats::resources::open_descriptors;
 
 use self::consensus::{raft, raft_log};
-use self::traffic::{pools, rules, sessions};
+use self::traffic::{closes, pools, rules, sessions};
 use super::HealthFacts;
 use super::exposition::{Exposition, MetricKind};
 
@@ -53,6 +53,7 @@ pub async fn render(facts: &HealthFacts) -> String {
     let stats = facts.dataplane.stats();
     sessions(&mut out, &stats);
     pools(&mut out, &stats);
+    closes(&mut out, &facts.dataplane);
     problems::render(&mut out, facts);
     limits::render(&mut out, &facts.dataplane);
     statements::render(&mut out, &facts.dataplane, &stats);

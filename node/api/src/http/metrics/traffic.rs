@@ -1,8 +1,10 @@
 //! The series of sessions, pools and rules.
 
 use quorumsql_config::Protocol;
+use quorumsql_dataplane::DataPlane;
 use quorumsql_observe::stats::Stats;
 
+use super::PROTOCOLS;
 use crate::http::exposition::{Exposition, MetricKind};
 
 pub(super) fn sessions(out: &mut Exposition, stats: &Stats) {
@@ -104,6 +106,22 @@ pub(super) fn sessions(out: &mut Exposition, stats: &Stats) {
         "Sessions that ended by a panic",
         stats.panics,
     );
+}
+
+pub(super) fn closes(out: &mut Exposition, dataplane: &DataPlane) {
+    let help = "Server connections that were closed, by reason";
+    let mut family = out.family("quorumsql_pool_closed_total", MetricKind::Counter, help);
+    for (protocol, name) in PROTOCOLS {
+        for (key, count) in dataplane.connection_closes(protocol) {
+            let labels = [
+                ("protocol", name),
+                ("hostgroup", &key.hostgroup.0.to_string()),
+                ("endpoint", &key.address.to_string()),
+                ("reason", key.reason.name()),
+            ];
+            family.sample(&labels, count);
+        }
+    }
 }
 
 pub(super) fn pools(out: &mut Exposition, stats: &Stats) {
