@@ -429,6 +429,31 @@ async fn what_the_server_says_of_accounts_and_defaults_comes_into_force() {
     new_client_has("SELECT 1", "28000").await;
 }
 
+/// The role is the newest, so only its OID tells it from its predecessor.
+#[tokio::test]
+async fn a_role_that_is_created_again_gets_new_connections() {
+    const CREATE: &str = "CREATE ROLE tenant LOGIN PASSWORD 'tenant'; \
+        CREATE SCHEMA AUTHORIZATION tenant CREATE TABLE visits (n int)";
+    let server = start();
+    let _created = server.root("demo", CREATE);
+    let plane = Setup::writer(&server, 4).user("tenant", "tenant").start();
+    let login = as_user(plane.port, "tenant");
+    let visit = async || {
+        let client = connect(&login).await.unwrap();
+        (client
+            .simple_query("INSERT INTO tenant.visits VALUES (1)")
+            .await)
+            .is_ok()
+    };
+    assert!(visit().await);
+    plane.await_used(0, "the catalog is read").await;
+    let again = format!("DROP SCHEMA tenant CASCADE; DROP ROLE tenant; {CREATE}");
+    let _created = server.root("demo", &again);
+    while !visit().await {}
+    let closes = plane.plane.connection_closes(Protocol::Pgsql);
+    assert!(closes.keys().all(|key| key.reason.name() != "max_age"));
+}
+
 /// PL/pgSQL's settings are placeholders until a connection has run some PL/pgSQL.
 #[tokio::test]
 async fn a_value_that_an_extension_refuses_later_is_dropped() {

@@ -25,9 +25,10 @@ const TABLES: &str = "pg_proc, pg_trigger, pg_event_trigger, pg_rewrite, pg_poli
 pub(super) const SNAPSHOT: &str = "SELECT concat_ws(' ', txid_current_snapshot(), extract(epoch FROM pg_conf_load_time()), \
     (SELECT count(*) FROM pg_roles WHERE rolvaliduntil < now())) WHERE NOT pg_is_in_recovery()";
 
-/// Hashes the roles and defaults that decide who may log in, and with which settings.
+/// Hashes the roles and defaults that decide who may log in, and with which settings. A connection
+/// belongs to its role's OID, so a role that was dropped and created again counts as another.
 const ACCOUNTS: &str = "SELECT hashtext(concat(\
-    (SELECT string_agg(concat(rolname, rolcanlogin, rolvaliduntil < now(), rolsuper), ',' ORDER BY oid) FROM pg_roles), \
+    (SELECT string_agg(concat(oid, rolname, rolcanlogin, rolvaliduntil < now(), rolsuper), ',' ORDER BY oid) FROM pg_roles), \
     (SELECT string_agg(concat(setdatabase, ' ', setrole, setconfig), ',' ORDER BY setdatabase, setrole) FROM pg_db_role_setting), \
     (SELECT concat(datallowconn, datacl) FROM pg_database WHERE datname = current_database()), \
     (SELECT sum(xmin::text::bigint) FROM pg_event_trigger), extract(epoch FROM pg_conf_load_time())))";
