@@ -105,7 +105,7 @@ async fn a_cancel_request_stops_the_statement_and_no_other() {
 
 /// The cancel request races with the end of the statement.
 #[tokio::test]
-async fn a_cancel_request_that_comes_late_stops_nothing() {
+async fn a_cancel_request_that_comes_late_stops_nothing_and_costs_no_login() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
     for turn in 0..60 {
@@ -124,4 +124,5 @@ async fn a_cancel_request_that_comes_late_stops_nothing() {
             "turn {turn}"
         );
     }
+    assert_eq!(plane.opened(), 1);
 }

@@ -63,10 +63,7 @@ impl MysqlSession {
     /// not answer is closed.
     pub(super) async fn give_back(&mut self, mut server: PooledConnection<Mysql>) -> Next {
         if !server.state.kills.is_empty() {
-            let affinity = &self.state.affinity;
-            if !((!affinity.pins.is_empty() || affinity.insert_id.is_unreported())
-                && outlives_kills(&self.core.ctx, &mut server).await)
-            {
+            if !outlives_kills(&self.core.ctx, &mut server).await {
                 // Close the connection, or the KILL could hit its next statement.
                 return self.lose_held();
             }

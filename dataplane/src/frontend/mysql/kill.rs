@@ -25,7 +25,7 @@ pub(super) enum KillTarget {
 }
 
 impl ServerAccount<Mysql> {
-    /// Sends a KILL for `victim` in the background, over a new connection. No KILL ends a commit's
+    /// Sends a KILL for `victim` in the background, over a second connection. No KILL ends a commit's
     /// wait for a replica; pass `commit` to be told of such a wait.
     ///
     /// The receiver completes when the server has executed the KILL, and fails if the outcome is
@@ -51,7 +51,9 @@ impl ServerAccount<Mysql> {
             ),
         };
         attempts.add(1);
-        self.beside(ctx, victim, sql.clone(), async move |killer| {
+        // Applications cancel statements routinely, so that should cost the server no login.
+        let may_borrow = aim == KillTarget::Statement;
+        self.beside(ctx, victim, may_borrow, sql.clone(), async move |killer| {
             let _ended_or_gone = killer.run(&sql).await?;
             if let Some(on_waiting) = on_waiting
                 && killer.ack_wait(thread).await? == AckWait::Own
@@ -72,6 +74,7 @@ impl ServerAccount<Mysql> {
         drop(self.beside(
             ctx,
             stalled,
+            false,
             format!("asking {} why writes stall", row.address()),
             async move |server| {
                 if server.ack_wait(thread).await? >= AckWait::Others {
@@ -100,6 +103,7 @@ impl ServerAccount<Mysql> {
         drop(self.beside(
             ctx,
             refused,
+            false,
             format!("asking {} why a table is full", row.address()),
             async move |server| {
                 if server.fills_disk(&table).await? {
@@ -110,17 +114,30 @@ impl ServerAccount<Mysql> {
         ));
     }
 
-    /// Runs `work` in the background, on a new connection to the machine of `busy`.
+    /// Runs `work` in the background, on a second connection to the machine of `busy`: one of the pool if
+    /// it `may_borrow` and the pool has room, or else a new one outside the pool's limits.
     fn beside(
         &self,
         ctx: &Rc<WorkerContext>,
         busy: &PooledConnection<Mysql>,
+        may_borrow: bool,
         request: String,
         work: impl AsyncFnOnce(&mut Backend) -> Result<(), BrokenBackend> + 'static,
     ) -> oneshot::Receiver<()> {
         let (worker, account) = (Rc::clone(ctx), self.clone());
         let machine = SameMachine::of(busy.server(), busy);
+        let borrowed = may_borrow.then(|| busy.borrow_second());
         stop_in_background(ctx.ticker(), request, async move {
+            if let Some(borrowed) = borrowed
+                && let Some(mut other) = borrowed.await
+            {
+                if machine.is_reached_by(&other) {
+                    work(&mut other).await.map_err(|error| error.to_string())?;
+                    other.end_loan();
+                    return Ok(());
+                }
+                other.end_loan();
+            }
             let mut other = machine
                 .connect(&worker, &account.key, &account.login)
                 .await

@@ -120,8 +120,8 @@ impl PgsqlSession {
         if !conn.due.is_idle()
             || rest.is_some()
             || conn.link.unsent() > 0
-            || conn.tainted
             || !conn.has_no_pending_cancel()
+            || conn.tainted
         {
             return;
         }
@@ -186,6 +186,19 @@ impl AttachedServer {
     /// Whether the connection has no transaction, and nothing is on its way to or from the server.
     pub(super) fn is_idle(&self) -> bool {
         self.conn.status == TransactionStatus::Idle
+            && self.conn.due.is_idle()
+            && self.output.is_none()
+            && self.rest.is_none()
+    }
+
+    /// Whether the statement is over, but its cancel request is still in flight.
+    ///
+    /// The server usually ends the statement before it closes the request's socket. Until then the
+    /// request could hit the next statement, so a release would have to close the connection.
+    /// PgBouncer waits in the same way (`SV_BEING_CANCELED` in `release_server`).
+    #[inline]
+    pub(super) fn awaits_cancel(&self) -> bool {
+        self.conn.cancel.is_some()
             && self.conn.due.is_idle()
             && self.output.is_none()
             && self.rest.is_none()

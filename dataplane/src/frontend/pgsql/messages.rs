@@ -72,11 +72,11 @@ impl PgsqlSession {
     /// Handles the client's messages as far as possible without a wait, and releases the connection
     /// if it is free.
     pub(super) fn advance(&mut self) -> Result<Next, End> {
-        if self
-            .server
-            .as_deref()
-            .is_some_and(AttachedServer::is_killing)
+        if let Some(server) = self.server.as_deref()
+            && (server.is_killing() || server.awaits_cancel())
         {
+            // The client need not wait for the cancel request's end to read its error.
+            self.flush();
             return Ok(Next::Dialogue);
         }
         self.keep_or_release();

@@ -139,9 +139,7 @@ impl PgsqlSession {
             return self.await_connection().await;
         };
         // A cancel request that has not arrived yet would hit the next statement.
-        if let Some(cancel) = server.conn.cancel.take() {
-            let _is_over = cancel.await;
-        }
+        server.conn.await_cancel().await;
         Ok(())
     }
 }

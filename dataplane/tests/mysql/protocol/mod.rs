@@ -9,7 +9,7 @@ use std::io::Write;
 use std::net::Shutdown;
 use std::time::Duration;
 
-use quorumsql_config::Variables;
+use quorumsql_config::{Protocol, Variables};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::NATIVE;
@@ -309,6 +309,29 @@ fn kill_query_ends_a_statement_and_nothing_else() {
     assert_eq!(one.error(), 1317);
     one.run("COMMIT");
     assert_eq!(server.root("SELECT COUNT(*) FROM demo.kept").trim(), "1");
+}
+
+#[test]
+fn kill_query_costs_no_login_once_the_pool_has_a_second_connection() {
+    let server = MariaDb::start(1, &[]);
+    let proxy = Setup::pool(server.port, 2).start();
+    let [mut one, mut two] = Raw::clients(proxy.port);
+    let kill = kill_query(&mut one);
+    for _ in 0..5 {
+        one.query("SELECT SLEEP(60)");
+        while !server.root("SHOW PROCESSLIST").contains("SLEEP(60)") {}
+        two.run(&kill);
+        one.columns();
+        assert_eq!(one.error(), 1317);
+        // The answer comes only when the KILL is over.
+        one.run("DO 1");
+    }
+    // Two connections were opened, and neither is gone. A login for the KILL alone would be aborted.
+    assert_eq!(proxy.plane.stats().pool[0].ok, 2);
+    let closes = proxy.plane.connection_closes(Protocol::Mysql);
+    assert!(closes.is_empty(), "{closes:?}");
+    let aborted = server.root("SHOW GLOBAL STATUS LIKE 'Aborted_clients'");
+    assert_eq!(aborted.split_whitespace().last(), Some("0"));
 }
 
 /// The client has received part of a row, and more data is on the way. The error must come after a

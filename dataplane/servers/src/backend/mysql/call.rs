@@ -316,8 +316,10 @@ impl Backend {
         if self.select_row(IS_ON).await?.is_empty() {
             return Ok(AckWait::Never);
         }
+        // A pooled connection may have a client's `character_set_results` and `sql_select_limit`.
         let waiters = format!(
-            "SELECT MAX(ID = {thread}) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for semi-sync ACK%'"
+            "SELECT CAST(MAX(ID = {thread}) AS BINARY) FROM information_schema.PROCESSLIST \
+             WHERE STATE LIKE 'Waiting for semi-sync ACK%' LIMIT 1"
         );
         Ok(AckWait::of_waiters(
             self.select_row(&waiters)

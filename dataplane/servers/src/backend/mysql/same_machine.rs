@@ -34,6 +34,12 @@ impl SameMachine {
         }
     }
 
+    /// Whether `other` is a connection to this machine.
+    pub fn is_reached_by(&self, other: &Backend) -> bool {
+        other.link.peer_addr().ip() == self.ip
+            && other.state.machine.map(Machine::server) == self.machine.map(Machine::server)
+    }
+
     /// Logs in until a connection reaches the machine. The caller sets the deadline.
     pub async fn connect(
         &self,
@@ -44,7 +50,7 @@ impl SameMachine {
         for _ in 0..MAX_LOGINS {
             let way = (&self.server, self.ip, Share::Brief);
             let mut other = login::connect(worker, way, key, login).await?;
-            if other.state.machine.map(Machine::server) == self.machine.map(Machine::server) {
+            if self.is_reached_by(&other) {
                 return Ok(other);
             }
             other.link.send_bytes(Mysql::quit_message());

@@ -152,10 +152,10 @@ impl Dialect for Pgsql {
             } else {
                 ReportedTransaction::InTransaction
             },
-            cancelled: backend.tainted || !backend.has_no_pending_cancel(),
+            cancelled: !backend.has_no_pending_cancel(),
             // Settings that functions may have changed are aligned when the next client takes the
             // connection.
-            leftovers: false,
+            leftovers: backend.tainted,
             is_dedicated: false,
         }
     }

@@ -317,14 +317,27 @@ impl PgBackend {
     /// Whether no cancel request is in flight.
     #[inline]
     pub fn has_no_pending_cancel(&mut self) -> bool {
-        if self
-            .cancel
-            .as_mut()
-            .is_some_and(|request| matches!(request.try_recv(), Err(TryRecvError::Closed) | Ok(())))
-        {
-            self.cancel = None;
+        if let Some(request) = &mut self.cancel {
+            match request.try_recv() {
+                Err(TryRecvError::Empty) => return false,
+                outcome => self.end_cancel(outcome.is_ok()),
+            }
         }
-        self.cancel.is_none()
+        true
+    }
+
+    /// Waits until no cancel request is in flight.
+    pub async fn await_cancel(&mut self) {
+        if let Some(request) = &mut self.cancel {
+            let is_confirmed = request.await.is_ok();
+            self.end_cancel(is_confirmed);
+        }
+    }
+
+    /// A request that the server has not confirmed may still arrive, and hit another client.
+    fn end_cancel(&mut self, is_confirmed: bool) {
+        self.cancel = None;
+        self.tainted |= !is_confirmed;
     }
 
     /// Handles bytes that arrive on an idle connection: records parameters and skips notices.
