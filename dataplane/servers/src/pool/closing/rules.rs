@@ -101,10 +101,12 @@ pub(crate) struct FullServer {
     pub(crate) is_only: bool,
     /// The limit is that of the connection's user or database, and not the whole server's.
     pub(crate) is_own_limit: bool,
-    /// The requests that wait because the server refuses their logins.
-    pub(crate) waiters: u64,
-    /// One of the `waiters` has another key, and so cannot take this connection.
+    /// A request waits because the server refuses its login.
+    pub(crate) has_waiter: bool,
+    /// Such a request has another key, and so cannot take this connection.
     pub(crate) has_foreign_waiter: bool,
+    /// The number of waiting keys that have no connection to the server at all.
+    pub(crate) keys_without_connection: u64,
     /// A session of this worker has the connection's key.
     pub(crate) has_sessions: bool,
     /// The places that the node has freed on the server in this tick.
@@ -179,7 +181,7 @@ fn must_give_way(full: FullServer, unused_for: Duration) -> bool {
     // Other users' programs cannot take a place under a user's own limit, and nobody misses an
     // unused connection. So any waiter is reason enough, even one that only needs a newer connection.
     if full.is_own_limit || unused_for >= UNUSED_TIME {
-        return full.waiters > 0;
+        return full.has_waiter;
     }
     if !full.has_foreign_waiter {
         return false;
@@ -189,9 +191,10 @@ fn must_give_way(full: FullServer, unused_for: Duration) -> bool {
     }
     // Open sessions depend on the connection. If the node itself has filled the server, users must
     // take turns; if another program takes each freed place, closing only spreads the outage. Freeing
-    // a place is the one way to find out. So free at most one for each waiter, stop until a login
-    // succeeds, and never stake the node's only connection.
-    full.places_freed < full.waiters && !full.has_lost_place && !full.is_only
+    // a place is the one way to find out. So free one place, or one for each key that has none, then
+    // stop until a login succeeds, and never stake the node's only connection.
+    let places_needed = full.keys_without_connection.max(1);
+    full.places_freed < places_needed && !full.has_lost_place && !full.is_only
 }
 
 /// The facts that decide whether a released connection is clean enough for another session. There

@@ -127,9 +127,9 @@ impl<W> Queue<W> {
         self.shares.get(&kind).map_or(0, |share| share.connections)
     }
 
-    /// Whether a waiter needs another kind of connection.
-    pub(crate) fn waits_for_other_than(&self, kind: u64) -> bool {
-        self.lines.iter().any(|line| line.kind != kind)
+    /// The kinds of connection that the waiters need.
+    pub(crate) fn waiting_kinds(&self) -> Vec<u64> {
+        self.lines.iter().map(|line| line.kind).collect()
     }
 
     pub(crate) fn last_arrival(&self) -> Option<u64> {

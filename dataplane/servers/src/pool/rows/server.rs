@@ -163,13 +163,17 @@ impl ServerState {
             return None;
         }
         let is_last = (places.usage.get(&key.hash())).is_none_or(|usage| usage.connections == 1);
+        let waiting = self
+            .refused_waiters
+            .with_queue(|queue| queue.waiting_kinds());
+        let has_none = |kind: &&u64| !places.usage.contains_key(kind);
         Some(FullServer {
             is_last,
             is_only: is_last && places.usage.len() == 1,
             is_own_limit,
-            waiters: self.refused_waiters.queued(),
-            has_foreign_waiter: (self.refused_waiters)
-                .with_queue(|queue| queue.waits_for_other_than(key.hash())),
+            has_waiter: !waiting.is_empty(),
+            has_foreign_waiter: waiting.iter().any(|kind| *kind != key.hash()),
+            keys_without_connection: waiting.iter().filter(has_none).count() as u64,
             has_sessions: false,
             places_freed: places.freed,
             has_lost_place: places.freed > 0 && places.freed_at < now,
