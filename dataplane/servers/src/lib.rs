@@ -16,6 +16,7 @@
 pub mod advice;
 pub mod backend;
 pub mod compression;
+mod connect_error;
 pub mod consistency;
 pub mod dialer;
 pub mod dns;

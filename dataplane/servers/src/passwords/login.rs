@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 
 use quorumsql_config::PasswordRef;
 
-use super::refusal::{Credential, Denial, LoginRecord};
+use super::refusal::{Credential, LoginRecord};
 use super::source::Source;
 use super::{
     NOT_IN_FORCE, PasswordKey, PasswordState, PasswordStatus, Passwords, ServerUser, State,
 };
-use crate::pool::{ConnectError, Fault};
+use crate::connect_error::{ConnectError, Denial, Fault};
 
 /// The longest wait of a probe for the first run of a program.
 const PROBE_FIRST_READ: Duration = Duration::from_secs(10);

@@ -30,7 +30,6 @@ use refusal::LoginRecord;
 use source::Source;
 
 pub(crate) use login::Caller;
-pub(crate) use refusal::Denial;
 pub use source::{POLL_INTERVAL, Secret};
 pub(crate) use state::{PasswordState, PasswordStatus, PasswordUse};
 

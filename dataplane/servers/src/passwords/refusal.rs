@@ -11,24 +11,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::source::ROTATION_TIME;
-use crate::pool::{ConnectError, Fault, ServerError};
+use crate::connect_error::{ConnectError, Denial, Fault, ServerError};
 
 /// The seconds between the tries of a refused reference; the last repeats. The lockout threshold
 /// in the manual counts the four tries that fit into [`ROTATION_TIME`].
 const REFERENCE_PAUSES: [u64; 4] = [5, 15, 45, 60];
 /// The same for other passwords. Nothing tells the node when such an account has been mended.
 const FIXED_PAUSES: [u64; 4] = [1, 2, 4, 8];
-
-/// Why a credential does not work.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Denial {
-    /// Another password might work. Servers also say this of an account that was dropped.
-    Password,
-    /// No password would work: the account is locked, for example.
-    Account,
-    /// A reference gives no password.
-    Unreadable,
-}
 
 /// Whether a credential can change while its sessions last.
 #[derive(Clone, Copy, Debug)]

@@ -73,6 +73,7 @@ use connection::ServerConnection;
 use idle::IdleLists;
 use key::HashedParts;
 
+pub use crate::connect_error::{ConnectError, Fault, ServerError};
 pub use acquire::{ConnectionRequest, pick};
 pub use closing::rules::{Evidence, ReportedTransaction};
 pub use connection::PooledConnection;
@@ -81,7 +82,7 @@ pub use connection::holder::{CutServers, Holder};
 pub(crate) use connection::linger::await_close;
 pub use connection::linger::close_and_wait;
 pub use connection::moving::PoolShare;
-pub use error::{AcquireError, ConnectError, Fault, ServerError};
+pub use error::AcquireError;
 pub(crate) use idle::claims::CLAIMED_DATABASES;
 pub(crate) use idle::loans::Lender;
 pub use idle::upkeep::Upkeep;

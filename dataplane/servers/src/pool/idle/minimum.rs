@@ -14,11 +14,10 @@ use quorumsql_io::driver;
 use super::ticks;
 use crate::pool::closing::rules::MAX_IDLE_TIME;
 use crate::pool::connection::ServerConnection;
-use crate::pool::error::Fault;
 use crate::pool::key::PoolKey;
 use crate::pool::limits::slots::Slot;
 use crate::pool::snapshot::Candidate;
-use crate::pool::{ConnectionRequest, Dialect, Pool};
+use crate::pool::{ConnectionRequest, Dialect, Fault, Pool};
 
 /// Most keys for which one worker keeps a minimum.
 const MAX_DEMANDS: usize = 1024;

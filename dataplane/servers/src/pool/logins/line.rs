@@ -22,12 +22,11 @@ use quorumsql_io::driver;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::pacing::LONGEST_WAIT;
-use crate::pool::error::ConnectError;
 use crate::pool::key::PoolKey;
 use crate::pool::limits::slots::Slot;
 use crate::pool::limits::wait::{Connection, Requirements};
 use crate::pool::rows::row::ServerRow;
-use crate::pool::{ConnectionRequest, Dialect, Pool};
+use crate::pool::{ConnectError, ConnectionRequest, Dialect, Pool};
 
 type Attempt<D> = Pin<Box<dyn Future<Output = Result<Connection<D>, ConnectError>>>>;
 

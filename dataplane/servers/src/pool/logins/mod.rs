@@ -17,13 +17,12 @@ use quorumsql_observe::stats::LoginFailure;
 use quorumsql_observe::stats::inventory::{ConnectionEnds, tls_version};
 
 use super::connection::ServerConnection;
-use super::error::{ConnectError, Fault};
 use super::key::PoolKey;
 use super::limits::slots::Slot;
 use super::rows::health::recovery_time;
 use super::rows::row::ServerRow;
 use super::snapshot::Candidate;
-use super::{Dialect, Pool};
+use super::{ConnectError, Dialect, Fault, Pool};
 use crate::passwords::PasswordUse;
 
 impl<D: Dialect> Pool<D> {

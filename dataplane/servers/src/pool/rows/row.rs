@@ -17,7 +17,7 @@ use super::health::Health;
 use super::progress::Progress;
 use super::server::ServerState;
 use super::stall::{StallCause, StallWatch, WriteCounts};
-use crate::passwords::Denial;
+use crate::connect_error::Denial;
 use crate::pool::key::{PoolKey, RefusedLogin};
 use crate::pool::limits::permits::Limit;
 
