@@ -103,6 +103,23 @@ async fn a_cancel_request_stops_the_statement_and_no_other() {
     assert_eq!(one(&client, "SELECT 1").await, "1");
 }
 
+/// Before it cancels a write, the node asks over a second connection whether the commit waits.
+#[tokio::test]
+async fn cancelled_writes_cost_no_login_once_the_pool_has_a_second_connection() {
+    let (server, plane) = in_front_of_server(2);
+    let mut raw = Raw::login(&plane).await;
+    let sleepers = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    raw.ask("CREATE TABLE slow (n text)").await;
+    for _ in 0..5 {
+        raw.query("INSERT INTO slow SELECT pg_sleep(60)").await;
+        while server.root("demo", sleepers).trim() != "1" {}
+        raw.cancel(&plane).await;
+        assert_eq!(raw.tags().await, "EZI");
+    }
+    assert_eq!(raw.ask("SELECT 1").await, "TDCZI");
+    assert_eq!(plane.opened(), 2, "the writer and the one that has asked");
+}
+
 /// The cancel request races with the end of the statement.
 #[tokio::test]
 async fn a_cancel_request_that_comes_late_stops_nothing_and_costs_no_login() {

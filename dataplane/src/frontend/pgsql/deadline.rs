@@ -6,7 +6,7 @@ use quorumsql_config::Protocol;
 use quorumsql_errors::NodeError;
 use quorumsql_io::TICK;
 use quorumsql_policy::cache::TimeoutKind;
-use quorumsql_servers::backend::pgsql::send_cancel;
+use quorumsql_servers::backend::pgsql::{ack_wait_in_pool, send_cancel};
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
@@ -214,10 +214,10 @@ impl PgsqlSession {
         let Some(key) = running.and_then(|server| server.conn.state.key.clone()) else {
             return Ok(());
         };
-        let asked = self.core.ask_before_cancel(key.clone());
         let Some(server) = &mut self.server else {
             return Ok(());
         };
+        let asked = (self.core).ask_before_cancel(key.clone(), ack_wait_in_pool(&server.conn));
         server.end_replay();
         server.request.cache.abandon();
         let may_commit = server.may_commit();

@@ -1,5 +1,6 @@
 //! Handles a PostgreSQL request that may commit while the writer moves or stalls.
 
+use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,7 +134,8 @@ impl AttachedServer {
             let (ctx, key, account) = (Rc::clone(&core.ctx), key.clone(), core.account.clone());
             let row = Arc::clone(self.conn.row());
             driver::spawn(async move {
-                let wait = ask_ack_wait(&ctx, &key, account.credentials(), ASK_LIMIT).await;
+                let wait =
+                    ask_ack_wait(&ctx, &key, account.credentials(), ready(None), ASK_LIMIT).await;
                 if wait.is_ok_and(|wait| wait >= AckWait::Others) {
                     row.note_missing_acks();
                 }
@@ -152,12 +154,13 @@ pub(super) fn ends_ack_wait(notice: &[u8]) -> bool {
 
 impl PgsqlCore {
     /// Runs [`ask_before_cancel`] as this session's user. The future may outlive the session.
-    pub(super) fn ask_before_cancel(
+    pub(super) fn ask_before_cancel<P: Future<Output = Option<AckWait>>>(
         &self,
         key: CancelKey,
-    ) -> impl Future<Output = AckWait> + use<> {
+        in_pool: P,
+    ) -> impl Future<Output = AckWait> + use<P> {
         let (ctx, account) = (Rc::clone(&self.ctx), self.account.clone());
-        async move { ask_before_cancel(&ctx, &key, account.credentials()).await }
+        async move { ask_before_cancel(&ctx, &key, account.credentials(), in_pool).await }
     }
 }
 
@@ -170,12 +173,13 @@ pub(super) async fn ask_before_cancel(
     ctx: &WorkerContext,
     key: &CancelKey,
     credentials: Credentials<'_>,
+    in_pool: impl Future<Output = Option<AckWait>>,
 ) -> AckWait {
     if !key.is_synchronous {
-        let wait = ask_ack_wait(ctx, key, credentials, ASK_LIMIT).await;
+        let wait = ask_ack_wait(ctx, key, credentials, in_pool, ASK_LIMIT).await;
         return wait.unwrap_or(AckWait::Possible);
     }
-    let wait = ask_ack_wait(ctx, key, credentials, SYNCHRONOUS_ASK_LIMIT).await;
+    let wait = ask_ack_wait(ctx, key, credentials, in_pool, SYNCHRONOUS_ASK_LIMIT).await;
     wait.unwrap_or_else(|error| {
         tracing::warn!(
             error,
@@ -187,14 +191,20 @@ pub(super) async fn ask_before_cancel(
     })
 }
 
-/// Runs [`ack_wait`] for at most `limit`.
+/// Takes the answer of `in_pool`, or else runs [`ack_wait`], for at most `limit` in all.
 async fn ask_ack_wait(
     ctx: &WorkerContext,
     key: &CancelKey,
     credentials: Credentials<'_>,
+    in_pool: impl Future<Output = Option<AckWait>>,
     limit: Duration,
 ) -> Result<AckWait, String> {
-    let asked = Box::pin(ack_wait(ctx, key, credentials));
+    let asked = Box::pin(async {
+        match in_pool.await {
+            Some(wait) => Ok(wait),
+            None => ack_wait(ctx, key, credentials).await,
+        }
+    });
     let answer = ctx.ticker().guard(limit, asked).await;
     (answer.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
 }

@@ -238,7 +238,14 @@ impl mirror::Request for PgsqlCopy {
 
     async fn stop(ctx: &Rc<WorkerContext>, client: &Client<Self>, _: &Server, on: &Box<PgBackend>) {
         if let Some(key) = on.state.key.clone()
-            && ask_before_cancel(ctx, &key, client.account.credentials()).await != AckWait::Own
+            && ask_before_cancel(
+                ctx,
+                &key,
+                client.account.credentials(),
+                std::future::ready(None),
+            )
+            .await
+                != AckWait::Own
         {
             let _sent_or_failed = send_cancel(ctx, key, std::future::ready(true)).await;
         }

@@ -11,9 +11,12 @@ use tokio::sync::oneshot;
 
 use super::login::{encrypt, log_in};
 use super::messages::MessageReader;
-use super::{BackendError, Credentials};
+use super::{BackendError, Credentials, Pgsql};
 use crate::backend::{AckWait, LoginTarget, stop_in_background};
-use crate::pool::WorkerResources;
+use crate::pool::{Dialect as _, PooledConnection, WorkerResources};
+
+/// The most bytes of the answer about waiting commits.
+const MAX_ANSWER: usize = 64 * 1024;
 
 /// The address and key that a cancel request for one connection needs.
 #[derive(Clone, Debug)]
@@ -27,7 +30,7 @@ pub struct CancelKey {
     pub pid: u32,
     pub(crate) secret: Box<[u8]>,
     /// At the connection's login, the server was a primary with synchronous standbys, or did not
-    /// say.
+    /// say, or was a standby, whose connections outlast its promotion.
     pub is_synchronous: bool,
 }
 
@@ -63,14 +66,45 @@ pub fn send_cancel(
     )
 }
 
-/// Asks over a separate connection whether commits of this user, and the commit of the connection
+fn ack_wait_query(pid: u32) -> String {
+    format!(
+        "SELECT pg_catalog.max((pid = {pid})::int) FROM pg_catalog.pg_stat_activity WHERE wait_event = 'SyncRep' \
+         HAVING pg_catalog.current_setting('synchronous_standby_names') <> ''"
+    )
+}
+
+/// Like [`ack_wait`], but over a second connection of the pool, which spares the server a login.
+/// Yields `None` if the pool has none to the machine of `busy`, or the query fails there.
+pub fn ack_wait_in_pool(
+    busy: &PooledConnection<Pgsql>,
+) -> impl Future<Output = Option<AckWait>> + use<> {
+    let second = busy.borrow_second();
+    let machine = busy.machine();
+    let pid = Pgsql::id_on_server(busy);
+    async move {
+        let sql = ack_wait_query(pid?);
+        let mut second = second.await?;
+        // A process id is valid on one machine, and a balancer may hide several behind one address.
+        let rows = if machine.is_some() && second.machine() == machine {
+            second.select_catalog(&sql, MAX_ANSWER).await.ok()?
+        } else {
+            None
+        };
+        second.end_loan();
+        Some(match rows?.concat().pop() {
+            None => AckWait::Never,
+            Some(is_own) => AckWait::of_waiters((!is_own.is_empty()).then_some(is_own.as_bytes())),
+        })
+    }
+}
+
+/// Asks over a new connection whether commits of this user, and the commit of the connection
 /// with `key` in particular, are waiting for a synchronous standby.
 pub async fn ack_wait(
     worker: &WorkerResources,
     key: &CancelKey,
     credentials: Credentials<'_>,
 ) -> Result<AckWait, BackendError> {
-    const MAX_ANSWER: usize = 64 * 1024;
     let target = LoginTarget {
         address: &key.address,
         ip: key.ip,
@@ -80,11 +114,7 @@ pub async fn ack_wait(
         chunks: worker.chunks(),
     };
     let mut link = log_in(target, credentials).await?.link;
-    let sql = format!(
-        "SELECT pg_catalog.max((pid = {})::int) FROM pg_catalog.pg_stat_activity WHERE wait_event = 'SyncRep' \
-         HAVING pg_catalog.current_setting('synchronous_standby_names') <> ''",
-        key.pid
-    );
+    let sql = ack_wait_query(key.pid);
     let (mut request, mut wait) = (Vec::new(), AckWait::Never);
     frontend::query(&mut request, sql.as_bytes());
     link.send_bytes(&request).await?;

@@ -156,7 +156,7 @@ impl PgBackend {
 
     /// Asks which machine the connection has reached, and whether commits there wait for a standby.
     pub(super) async fn note_server(&mut self) -> Result<(), BackendError> {
-        const IS_SYNCHRONOUS: &str = "NOT pg_catalog.pg_is_in_recovery() AND \
+        const IS_SYNCHRONOUS: &str = "pg_catalog.pg_is_in_recovery() OR \
             pg_catalog.current_setting('synchronous_standby_names') OPERATOR(pg_catalog.<>) ''";
         let sql = format!("{}, {IS_SYNCHRONOUS}", machine::PGSQL_QUERY);
         let row = self.select_row(&sql).await?;

@@ -35,7 +35,7 @@ use pending::PendingResponses;
 use prepared::HeldStatements;
 use settings::{APPLICATION_NAME, ParameterChange, Settings, encode, name_before_16};
 
-pub use cancel::{CancelKey, CancelRequest, ack_wait, send_cancel};
+pub use cancel::{CancelKey, CancelRequest, ack_wait, ack_wait_in_pool, send_cancel};
 pub use dialect::{Login, Pgsql};
 pub use encoding::ClientEncoding;
 pub use login::{Credentials, PasswordCheck, nonce};

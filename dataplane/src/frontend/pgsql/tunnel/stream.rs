@@ -142,7 +142,9 @@ impl Stream for PgsqlStream<'_> {
         }
         if self.cancel.is_none() {
             let may_go_on = watch.gate(self.session.entry());
-            let asked = self.core.ask_before_cancel(key.clone());
+            let asked = self
+                .core
+                .ask_before_cancel(key.clone(), std::future::ready(None));
             let runs_sql = self.kind != TunnelKind::Physical;
             let is_wanted = async move { !runs_sql || may_go_on(asked.await) };
             self.cancel = Some(send_cancel(&self.core.ctx, key, is_wanted));
