@@ -202,8 +202,8 @@ impl Target {
                 objects.join("; ")
             );
             let action = format!(
-                "To share connections, {remedy} (docs/configure/connection-sharing.md). Otherwise \
-                 allow a connection for each such client in max_connections."
+                "To share connections, {remedy} (docs/configure/servers.md#pinned-connections). \
+                 Otherwise allow a connection for each such client in max_connections."
             );
             let finding = Finding::warning(Check::Pins, message);
             findings.add(finding.of(protocol).action(action));
