@@ -8,7 +8,7 @@ use crate::command_line;
 const INTRODUCTION: &str = "\
 # Commands
 
-`quorumsql COMMAND --help` explains each option of a command, with its default. The options of a group, \
+`--help` explains each option of a command, with its default. The options of a group, \
 such as `quorumsql ctl`, apply to all commands of that group.
 
 ## Exit codes
