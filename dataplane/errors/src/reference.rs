@@ -16,19 +16,19 @@ check that the user, password and database exist on the server. \
 /// A longer text is cut to its beginning, which is enough for a search.
 const MAX_WORDS: usize = 10;
 
-fn entry(error: NodeError, help: &str) -> String {
+fn entry(error: NodeError, help: &str, is_counted: bool) -> String {
     let row = error.row();
     let mysql = row.mysql.map(|(number, _)| number.to_string());
     let codes: Vec<_> = mysql.into_iter().chain(row.pgsql.map(Into::into)).collect();
     let mark = match row.class {
-        ErrorClass::Outage | ErrorClass::Lost => " †",
-        ErrorClass::Rejected | ErrorClass::Ordinary => "",
+        ErrorClass::Outage | ErrorClass::Lost if is_counted => " †",
+        _ => "",
     };
     let texts = row.texts.iter().filter(|text| **text != "…");
     let texts: Vec<_> = texts.map(|text| format!(" `{}`", cut(text))).collect();
-    let colon = if help.is_empty() { "" } else { ":" };
+    let stop = if help.is_empty() { "" } else { "." };
     format!(
-        "- **{}**{mark}{}{colon}{help}\n",
+        "- **{}**{mark}{}{stop}{help}\n",
         codes.join(" / "),
         texts.join(",")
     )
@@ -52,7 +52,12 @@ fn the_page_of_errors_is_current() {
     let mut page = String::from(INTRODUCTION);
     for (title, rows) in SECTIONS {
         page += &format!("\n## {title}\n\n");
-        page.extend(rows.iter().map(|(error, help)| entry(*error, help)));
+        // Refused logins have a counter of their own, and the admin ports have none.
+        let is_counted = !["Login", "Admin ports"].contains(title);
+        page.extend(
+            rows.iter()
+                .map(|(error, help)| entry(*error, help, is_counted)),
+        );
     }
     page += "\n";
     page += include_str!("exit-codes.txt");

@@ -56,6 +56,7 @@ node_errors! {
     "Login" {
         /// The password is wrong, or the user is not active in `runtime_*_users`. The log says if
         /// the client lacks the [required TLS, network or certificate](../configure/users.md).
+        /// After `the stored password is a hash`, connect with TLS or store another format.
         WrongPassword: Rejected, (1045, "28000"), "28P01",
             "Access denied for user …" | "password authentication failed …" | "empty password …";
         /// An hba rule, a `backend_user`, an MCP target or missing TLS forbids the login.
@@ -82,12 +83,14 @@ node_errors! {
     }
     "No server connection" {
         /// For all of `*-connect_timeout_server_max`, no server was `ONLINE`, or the pool was full.
-        /// The statement has not run. The cause follows the message, on PostgreSQL as its detail.
+        /// The statement has not run. The cause, such as a failover or pinned sessions, follows the
+        /// message, on PostgreSQL as its detail.
         ConnectTimeout: Outage, (9001, "HY000"), "08001",
             "Max connect timeout reached while reaching hostgroup …";
         /// The statement has not run. Check the network, TLS, a
         /// [changed server key](../configure/tls.md), the password hash and `init_connect`.
-        ConnectFailed: Outage, (9002, "HY000"), "08001", "…";
+        ConnectFailed: Outage, (9002, "HY000"), "08001",
+            "Max connect failure while reaching hostgroup …" | "…";
         /// A workload route has no server, or none that is current enough for MyVector's index. With
         /// `strong read refused`, the node cannot prove who is the primary: use another node.
         NoRoute: Outage, (9001, "HY000"), "08001", "…";
@@ -106,7 +109,7 @@ node_errors! {
             "Lost connection to MySQL server during query"
             | "outcome of this transaction is unknown: the writer was lost before it answered"
             | "terminating connection: …";
-        /// A read could not be retried. Run it again.
+        /// A read could not be retried: run it again. After any other statement, treat 2013 as above.
         ConnectionLost: Lost, (2013, "HY000"), "08006",
             "Lost connection to MySQL server during query"
             | "Lost connection to PostgreSQL server during query" | "…";
@@ -140,9 +143,9 @@ node_errors! {
             "current transaction is aborted, commands ignored until end of transaction block";
     }
     "Routing" {
-        /// A [rule's](../configure/query-rules.md) `error_msg`, `Firewall blocked this query`
-        /// (`stats_*_firewall` has the digest), a tenant with `vector_enabled = 0`, or a
-        /// `LOAD DATA LOCAL` file that the client has not named.
+        /// A [rule](../configure/query-rules.md) with `error_msg` matched: see `EXPLAIN RULES`. After
+        /// `Firewall blocked this query`, `stats_*_firewall` has the digest. Also a tenant with
+        /// `vector_enabled = 0`, or a `LOAD DATA LOCAL` file that the client has not named.
         Forbidden: Rejected, (1148, "42000"), "42501", "…";
         /// `*-routing_guard` is `reject`. Route the statement to the primary.
         RoutingGuard: Rejected, (1148, "42000"), "25006", "routing guard: …";
@@ -199,7 +202,7 @@ node_errors! {
         /// `OK_msg` in a batch.
         NotSupported: Rejected, (1235, "42000"), "0A000", "…";
         /// The node lacks this protocol command. Connect to the server directly.
-        UnknownCommand: Rejected, (1047, "08S01"), -, "…";
+        UnknownCommand: Rejected, (1047, "08S01"), -, "Unknown command …" | "…";
         LocalInfileDisabled: Rejected, (1047, "HY000"), -,
             "Unsupported 'LOAD DATA LOCAL INFILE' command: mysql-enable_load_data_local_infile is false";
         /// The client does not follow the protocol. Check the driver.
@@ -268,7 +271,7 @@ node_errors! {
         AdminUnsupportedReset: Rejected, (1047, "28000"), "0A000",
             "… unsupported 'COM_RESET_CONNECTION' …";
         DollarQuoteSyntax: Rejected, (1064, "28000"), "42601", "… near '$$' …";
-        /// Like the last, an expected answer to the `mysql` client's probe.
+        /// This and the last are expected answers to a probe of the `mysql` client.
         DollarQuoteColumn: Rejected, (1054, "28000"), "42703", "Unknown column '$$' in 'field list'";
     }
 }

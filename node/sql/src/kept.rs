@@ -3,6 +3,8 @@
 //! Their number alone is no cap: each can be as large as a message, and each portal copies its
 //! statement for the price of a few bytes.
 
+use quorumsql_errors::NodeError;
+
 use crate::database::{MAX_MESSAGE_BYTES, Session, SqlError};
 
 /// Refuses a new statement or portal, if with it the connection would keep `bytes`.
@@ -14,5 +16,5 @@ pub(crate) fn check_room(session: &impl Session, bytes: usize) -> Result<(), Sql
     let text = format!(
         "the prepared statements of one connection can have {limit} bytes together; close some"
     );
-    Err(SqlError::new(1461, "42000", "53400", text))
+    Err(SqlError::of(NodeError::AdminTooManyStatements.with(text)))
 }

@@ -1,15 +1,14 @@
 //! Diagnoses a MySQL or MariaDB replica, by its GTIDs and the errors of its replication threads.
 
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_types::ServerAddress;
 
 use super::{Diagnosis, Pair, ReplicaFault, detached, other_cluster, rebuild_command, shortened};
 use crate::Position;
 use crate::promotion::{Backlog, Inspection, Source};
 
-/// `ER_SOURCE_FATAL_ERROR_READING_BINLOG`, as the IO thread quotes it. The source sends this number
-/// for many causes, so only the text tells that binary logs are missing.
-const SOURCE_CANNOT_READ: &str = "error 1236";
-/// Parts of those texts: both products say "purged" with GTIDs, and name the file without GTIDs.
+/// A source cannot read its binary log for many causes, so only the text tells that logs are missing.
+/// Both products say "purged" with GTIDs, and name the file without GTIDs.
 const LOGS_ARE_MISSING: [&str; 2] = ["purged", "Could not find first log file"];
 
 const MYSQL_ERRANT_REMEDY: &str = "read them in its binary log. If they changed no data, as FLUSH does, \
@@ -76,8 +75,8 @@ fn is_unrelated(replica: &Inspection, primary: &Inspection) -> bool {
 
 fn missing_logs(pair: Pair<'_>, link: &Source) -> Option<Diagnosis> {
     let error = link.error.as_ref()?;
-    let is_missing = error.contains(SOURCE_CANNOT_READ)
-        && LOGS_ARE_MISSING.iter().any(|text| error.contains(text));
+    let is_missing =
+        source_cannot_read(error) && LOGS_ARE_MISSING.iter().any(|text| error.contains(text));
     (is_missing && link.address == *pair.writer).then(|| Diagnosis {
         fault: ReplicaFault::LacksLog,
         problem: format!("lacks binary logs that {} has purged", pair.writer),
@@ -126,7 +125,7 @@ fn missing_connection(pair: Pair<'_>, link: &Source) -> Option<Diagnosis> {
         .into_iter()
         .find_map(|label| error.split_once(label))
         .map_or(error.as_str(), |(_, cause)| cause);
-    let remedy = if error.contains(SOURCE_CANNOT_READ) {
+    let remedy = if source_cannot_read(error) {
         format!("fix that error, or run {}", rebuild_command(pair.server))
     } else {
         "fix that error: the failover user must be able to replicate from the replica's host, with replication_options".into()
@@ -136,4 +135,11 @@ fn missing_connection(pair: Pair<'_>, link: &Source) -> Option<Diagnosis> {
         problem: format!("cannot connect to {} ({})", pair.writer, shortened(cause)),
         remedy,
     })
+}
+
+/// Whether the IO thread's `error` quotes the source's error for a binary log that it cannot read.
+fn source_cannot_read(error: &str) -> bool {
+    let quotes = error.split("error ").skip(1);
+    let mut numbers = quotes.filter_map(|rest| rest.get(..4)?.parse().ok());
+    numbers.any(|number| ServerErrorKind::of_mysql(number) == ServerErrorKind::BinlogUnreadable)
 }
