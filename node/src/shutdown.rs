@@ -74,7 +74,7 @@ impl Signals {
                 // The service logs a refusal.
                 _ = self.restart.recv() => drop(life.carry_out(ProcessCommand::Restart)),
                 _ = self.hangup.recv() => {
-                    tracing::info!("SIGHUP: TLS files are read again; the configuration file is read at start only");
+                    tracing::info!("SIGHUP: TLS files are read again; the file of --config is read at start only");
                     // `reload` logs an error, and the former files stay in use.
                     let _ = certificates.reload();
                 }

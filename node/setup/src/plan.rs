@@ -305,7 +305,7 @@ impl Planner<'_> {
         };
         let error = |message: String| Finding::error(Check::Configuration, message);
         if text(user, "active") == "0" || !tables::is_frontend(user) {
-            let message = format!("the row of {name} admits no client");
+            let message = format!("the row of {name} allows no client");
             report(error(message), "active = 1, frontend = 1".into());
         }
         let stored = Account::of_user(self.before, user);

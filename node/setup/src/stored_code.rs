@@ -198,11 +198,11 @@ impl Target {
                 objects.push(format!("and {more} more"));
             }
             let message = format!(
-                "a session that runs this stored code keeps its server connection until it ends: {}",
+                "a session that runs these triggers, views or functions keeps its server connection until it ends: {}",
                 objects.join("; ")
             );
             let action = format!(
-                "To share connections, {remedy} (docs/configure/servers.md#pinned-connections). \
+                "To pool connections, {remedy} (docs/configure/servers.md#pinned-connections). \
                  Otherwise allow a connection for each such client in max_connections."
             );
             let finding = Finding::warning(Check::Pins, message);
@@ -210,7 +210,7 @@ impl Target {
         }
         if found.is_out_of_time {
             let message = format!(
-                "the stored code of hostgroup {} was not all checked within {} s",
+                "the triggers, views and functions of hostgroup {} were not all checked within {} s",
                 self.hostgroup,
                 TIME.as_secs()
             );
@@ -252,7 +252,8 @@ pub(crate) async fn check(surveyor: &Surveyor, targets: Vec<Target>, findings: &
         receiver.blocking_recv().ok()
     });
     let Ok(Some((targets, found))) = read.await else {
-        let message = "stored code was not checked: the node could not start the check";
+        let message =
+            "triggers, views and functions were not checked: the node could not start the check";
         return findings.add(Finding::warning(Check::Pins, message));
     };
     for (target, found) in targets.iter().zip(&found) {

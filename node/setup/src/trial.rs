@@ -146,7 +146,7 @@ impl Trial {
                     Some(replica) => return Ok(replica),
                     None => {
                         *obstacle = format!(
-                            "for {} s the writer answered. See whether the replicas lag or are \
+                            "for {} s the primary answered. See whether the replicas lag or are \
                              shunned (quorumsql ctl status), or a query rule comes first",
                             TIME.as_secs()
                         );

@@ -166,9 +166,11 @@ async fn submit(
     if args.apply {
         // The import is committed, so a failed check must not fail the command.
         let warnings = crate::setup::pin_warnings(connection).await;
-        warn(
-            &warnings.unwrap_or_else(|error| vec![format!("stored code was not checked: {error}")]),
-        );
+        warn(&warnings.unwrap_or_else(|error| {
+            vec![format!(
+                "triggers, views and functions were not checked: {error}"
+            )]
+        }));
     } else {
         warn(unchecked_code(import).as_slice());
     }
@@ -183,7 +185,7 @@ fn unchecked_code(import: &Import) -> Option<String> {
         servers.is_some_and(|rows| !rows.is_empty())
     })?;
     Some(format!(
-        "stored code was not checked. --apply names the triggers, views and routines that will pin \
+        "triggers, views and functions were not checked. --apply names those that will pin \
          their sessions. To see them without a change, run: quorumsql ctl setup --dry-run \
          --{protocol} HOST:PORT --user NAME"
     ))

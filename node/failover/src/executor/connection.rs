@@ -205,7 +205,7 @@ pub(super) fn cannot_end_sessions(grant: String) -> Lack {
     Lack {
         kind: LackKind::Optional(Purpose::EndSessions),
         ..blocking(
-            "the executor may not end other accounts' sessions",
+            "the failover user may not end other accounts' sessions",
             Remedy::AccountSql(grant),
         )
     }

@@ -42,7 +42,7 @@ pub(crate) enum ExecutorError {
     /// A takeover has failed for the given reason, and is undone.
     #[error("it did not stream, and has its own replication settings back: {0}")]
     PutBack(String),
-    #[error("{0} is a superuser's session, which the executor cannot end")]
+    #[error("{0} is a superuser's session, which the failover user cannot end")]
     Superuser(String),
     /// A check of a cutover has found an obstacle.
     #[error(transparent)]

@@ -252,7 +252,7 @@ impl Operator {
         about: fn(Vec<String>) -> HolderRequest,
         domains: &[&Domain],
     ) -> Result<Outcome, CommandError> {
-        const NO_HOLDER: &str = "no leader answers this node: it keeps the roles that it knows, and cannot show verdicts or the cluster's \
+        const NO_HOLDER: &str = "no leader answers this node: it keeps the roles that it knows, and cannot show what the nodes see, or the cluster's \
                                  alerts. See stats_cluster_nodes, and monitor.* for its own probes";
         let request = about(domains.iter().map(|domain| domain.id.to_string()).collect());
         self.failover
@@ -268,7 +268,7 @@ impl Operator {
             return error;
         }
         error.with_note(
-            "to name a writer here: SET LOCAL OVERRIDE WRITER OF HOSTGROUP n 'host:port'",
+            "to name a primary here: SET LOCAL OVERRIDE WRITER OF HOSTGROUP n 'host:port'",
         )
     }
 

@@ -130,7 +130,7 @@ fn judge_error(expected: ServerErrorKind, code: u16, message: &str) -> anyhow::R
         kind if kind == expected => Ok(()),
         // `are_versions_clone_compatible` in MySQL's source has the rule.
         ServerErrorKind::CloneVersionMismatch => bail!(
-            "{message}. A clone needs the same release series, and before 8.0.37 the same point release. To do: install the writer's release on this host, or give [rebuild] a `command`"
+            "{message}. A clone needs the same release series, and before 8.0.37 the same point release. To do: install the primary's release on this host, or give [rebuild] a `command`"
         ),
         ServerErrorKind::ClonePluginMismatch => {
             bail!("{message}. To do: install that plugin's file on this host")
@@ -184,7 +184,7 @@ mod tests {
             "{refusal}"
         );
         assert!(
-            refusal.contains("To do: install the writer's release"),
+            refusal.contains("To do: install the primary's release"),
             "{refusal}"
         );
         assert!(

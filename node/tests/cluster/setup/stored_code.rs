@@ -53,7 +53,7 @@ fn is_named(lab: &Lab, server: &Server) {
         lab.ctl(&command)
             .says(WARNING)
             .says_once(object)
-            .says("To share connections, ")
+            .says("To pool connections, ")
             .does_not_say("harmless");
     }
     the_gauge_counts_pinned_sessions(lab, protocol);

@@ -66,7 +66,7 @@ pub(super) fn sessions(out: &mut Exposition, stats: &Stats) {
     let mut reads = out.family(
         "quorumsql_reads_on_writer_total",
         MetricKind::Counter,
-        "Reads that ran on the writer: for session or strong consistency, or because a reader refused them",
+        "Reads that ran on the primary: for session or strong consistency, or because a reader refused them",
     );
     for (protocol, sessions) in protocols {
         for (reason, count) in [

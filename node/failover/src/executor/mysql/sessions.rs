@@ -104,7 +104,7 @@ impl Mysql {
         let row = (own.row("SELECT @@sql_log_bin AND @@log_bin AS is_logged")).await?;
         if !row.is_on("is_logged") {
             return Err(ExecutorError::precondition(
-                "the executor's statements are not written to the binary log",
+                "the failover user's statements are not written to the binary log",
             ));
         }
         self.check_no_read_lock(&mut own).await?;
