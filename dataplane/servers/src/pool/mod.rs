@@ -167,7 +167,8 @@ pub trait Dialect: Sized + 'static {
         None
     }
 
-    /// Handles bytes that the server sent on an idle connection. `false` closes the connection.
+    /// Handles bytes that the server sent on an idle connection. `false` closes the connection: a MySQL
+    /// server sends such bytes only to say why it closes.
     fn on_idle_bytes(_backend: &mut Self::Backend, _bytes: &Chunk) -> bool {
         false
     }
@@ -273,7 +274,8 @@ impl<D: Dialect> Pool<D> {
     /// gate opens just before the resumed configuration is published, and that configuration may
     /// also move the database.
     fn is_paused(&self, key: &PoolKey, hostgroup: HostgroupId) -> bool {
-        let (worker, database) = (&self.worker, key.client().1);
+        let worker = &self.worker;
+        let (_, database) = key.client();
         worker.rows.gate(D::PROTOCOL).is_paused(database)
             || (worker.config().variables(D::PROTOCOL).paused).covers(database)
             || worker.rows.cutovers(D::PROTOCOL).hold(hostgroup).is_some()

@@ -1,5 +1,4 @@
-//! Opens the successor of a connection that must not close without one, and shares the remaining
-//! connections of a password that is being rotated.
+//! Opens the successor of a connection that must not close without one.
 //!
 //! The rules of `closing` ask for a renewal each time they see such a connection, and each sweep
 //! starts at most one for a row and key. During a rotation the login reaches the server only when
@@ -13,15 +12,11 @@ use quorumsql_config::Server;
 use quorumsql_io::driver;
 use quorumsql_observe::stats::CloseReason;
 
-use super::acquire::search::Event;
 use super::closing::rules::{Decision, decide};
 use super::connection::ServerConnection;
 use super::limits::wait::Connection;
-use super::{ConnectionRequest, Dialect, Pool, PoolKey, ServerRow};
-use crate::passwords::{PasswordState, PasswordStatus, ServerUser};
-
-/// The ticks for which a request queues in a rotation before it picks a server again.
-const QUEUE_TICKS: u64 = 10;
+use super::{Dialect, Pool, PoolKey, ServerRow};
+use crate::passwords::{PasswordState, ServerUser};
 
 /// By the id of the row and the hash of the key; `None` while the renewal runs.
 pub(super) type Renewals<D> = HashMap<(u64, u64), Option<Renewal<D>>>;
@@ -67,8 +62,6 @@ impl<D: Dialect> Pool<D> {
             row, key, login, ..
         } = renewal;
         let server = self.server_for_login(row, key)?;
-        let config = self.worker.config();
-        let variables = config.variables(D::PROTOCOL);
         let epoch = self.worker.rows.epoch(D::PROTOCOL);
 
         let mut slot = self.take_slot(row, key);
@@ -76,7 +69,7 @@ impl<D: Dialect> Pool<D> {
         if slot.is_none() {
             // The pool is at its limit. Log in first, because only that lets the old connection
             // close, and then take the old one's slot.
-            let mut backend = self.dial(row, &server, key, login, variables).await.ok()?;
+            let mut backend = self.dial(row, &server, key, login).await.ok()?;
             let too_old = Decision::Close(CloseReason::MaxAge);
             self.close_idle_if(CloseReason::MaxAge, |idle| {
                 idle.key == *key && decide(&self.facts(idle)) == too_old
@@ -87,8 +80,7 @@ impl<D: Dialect> Pool<D> {
             }
             ready = Some(backend);
         }
-        let opening = self.open_or_adopt(ready, slot?, &server, key, login, variables);
-        let mut successor = opening.await.ok()?;
+        let mut successor = self.open(slot?, &server, key, login, ready).await.ok()?;
         // A retirement during an early login must count for the successor too.
         successor.epoch.set(epoch);
         successor.last_used = renewal.last_used;
@@ -117,38 +109,5 @@ impl<D: Dialect> Pool<D> {
             user: key.parts().user.clone(),
         };
         self.worker.dialer.passwords.state_of(reference, &account)
-    }
-
-    /// The state of the request's password, if it is being rotated and only open connections can serve.
-    pub(super) fn rotation(
-        &self,
-        server: &Server,
-        request: &ConnectionRequest<'_, D>,
-    ) -> Option<Arc<PasswordState>> {
-        let password = self.password_state(server, request.key, request.login)?;
-        let is_rotating = password.status() == PasswordStatus::Rotating;
-        (is_rotating && password.has_connections()).then_some(password)
-    }
-
-    /// Waits for an open connection to the server of `row`, or for the end of the rotation.
-    pub(super) async fn await_working(
-        &self,
-        password: &PasswordState,
-        row: &Arc<ServerRow>,
-        server: &Arc<Server>,
-        request: &ConnectionRequest<'_, D>,
-    ) -> Event<D> {
-        let ticker = self.worker.ticker();
-        let end = ticker.now() + QUEUE_TICKS;
-        let is_over = async {
-            while ticker.now() < end && password.status() == PasswordStatus::Rotating {
-                ticker.next_tick().await;
-            }
-        };
-        tokio::select! {
-            biased;
-            event = self.wait_for_open(row, server, request) => event,
-            () = is_over => Event::Woken,
-        }
     }
 }

@@ -64,7 +64,6 @@ impl Dialect for Lines {
             transaction: ReportedTransaction::Idle,
             cancelled: false,
             leftovers: false,
-            is_dedicated: false,
         }
     }
 

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use quorumsql_config::{ConnectionSetup, PasswordRef, Protocol, Server};
 use quorumsql_descriptors::Share;
-use quorumsql_io::{Chunk, Link};
+use quorumsql_io::Link;
 use quorumsql_observe::stats::WorkerCells;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::ServerResponse;
@@ -298,25 +298,17 @@ impl Dialect for Mysql {
             (false, true) => ReportedTransaction::Unknown,
             (false, false) => ReportedTransaction::Idle,
         };
-        let (leftovers, is_dedicated) = (state.traces != Leftovers::Nothing, state.is_dedicated);
         Evidence {
             responses_due: state.due > 0,
             transaction,
             cancelled: !state.kills.is_empty(),
-            leftovers,
-            is_dedicated,
+            leftovers: state.traces != Leftovers::Nothing || state.is_dedicated,
         }
     }
 
     fn fits(backend: &Backend, login: &ServerLogin) -> bool {
         backend.state.born >= login.born
             && Self::named_server(login).is_none_or(|named| named.accepts(backend.state.machine))
-    }
-
-    fn on_idle_bytes(_backend: &mut Backend, bytes: &Chunk) -> bool {
-        // A server sends unrequested bytes only to say why it closes (timeout, shutdown, KILL).
-        tracing::debug!(bytes = bytes.len(), "an idle server connection spoke");
-        false
     }
 
     async fn ping(backend: &mut Backend) -> io::Result<()> {

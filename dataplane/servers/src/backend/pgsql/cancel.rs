@@ -1,22 +1,19 @@
 //! Cancels a statement on a PostgreSQL server, and checks whether a commit waits for a standby.
 
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorumsql_config::tls::ServerTls;
 use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_descriptors::Share;
-use quorumsql_wire::pgsql::{backend, frontend, startup};
+use quorumsql_wire::pgsql::startup;
 use tokio::sync::oneshot;
 
 use super::login::{encrypt, log_in};
-use super::messages::MessageReader;
-use super::{BackendError, Credentials, Pgsql};
+use super::{BackendError, Credentials, PgBackend, Pgsql};
 use crate::backend::{AckWait, LoginTarget, stop_in_background};
 use crate::pool::{Dialect as _, PooledConnection, WorkerResources};
-
-/// The most bytes of the answer about waiting commits.
-const MAX_ANSWER: usize = 64 * 1024;
 
 /// The address and key that a cancel request for one connection needs.
 #[derive(Clone, Debug)]
@@ -66,11 +63,19 @@ pub fn send_cancel(
     )
 }
 
-fn ack_wait_query(pid: u32) -> String {
-    format!(
+/// Asks whether commits of the backend's user, and the commit of process `pid` in particular, are
+/// waiting for a synchronous standby. `None` if the server rejects the question.
+async fn ask(backend: &mut PgBackend, pid: u32) -> Result<Option<AckWait>, BackendError> {
+    const MAX_ANSWER: usize = 64 * 1024;
+    let sql = format!(
         "SELECT pg_catalog.max((pid = {pid})::int) FROM pg_catalog.pg_stat_activity WHERE wait_event = 'SyncRep' \
          HAVING pg_catalog.current_setting('synchronous_standby_names') <> ''"
-    )
+    );
+    let rows = backend.select_catalog(&sql, MAX_ANSWER).await?;
+    Ok(rows.map(|rows| match rows.concat().pop() {
+        None => AckWait::Never,
+        Some(is_own) => AckWait::of_waiters((!is_own.is_empty()).then_some(is_own.as_bytes())),
+    }))
 }
 
 /// Like [`ack_wait`], but over a second connection of the pool, which spares the server a login.
@@ -82,24 +87,19 @@ pub fn ack_wait_in_pool(
     let machine = busy.machine();
     let pid = Pgsql::id_on_server(busy);
     async move {
-        let sql = ack_wait_query(pid?);
         let mut second = second.await?;
         // A process id is valid on one machine, and a balancer may hide several behind one address.
-        let rows = if machine.is_some() && second.machine() == machine {
-            second.select_catalog(&sql, MAX_ANSWER).await.ok()?
-        } else {
-            None
+        let wait = match pid.filter(|_| machine.is_some() && second.machine() == machine) {
+            Some(pid) => ask(&mut second, pid).await.ok()?,
+            None => None,
         };
         second.end_loan();
-        Some(match rows?.concat().pop() {
-            None => AckWait::Never,
-            Some(is_own) => AckWait::of_waiters((!is_own.is_empty()).then_some(is_own.as_bytes())),
-        })
+        wait
     }
 }
 
-/// Asks over a new connection whether commits of this user, and the commit of the connection
-/// with `key` in particular, are waiting for a synchronous standby.
+/// Asks over a new connection whether commits of this user, and the commit of the connection with
+/// `key` in particular, are waiting for a synchronous standby.
 pub async fn ack_wait(
     worker: &WorkerResources,
     key: &CancelKey,
@@ -113,17 +113,7 @@ pub async fn ack_wait(
         share: Share::Brief,
         chunks: worker.chunks(),
     };
-    let mut link = log_in(target, credentials).await?.link;
-    let sql = ack_wait_query(key.pid);
-    let (mut request, mut wait) = (Vec::new(), AckWait::Never);
-    frontend::query(&mut request, sql.as_bytes());
-    link.send_bytes(&request).await?;
-    let answer = MessageReader::new(&mut link, MAX_ANSWER).answer(|tag, body| {
-        if tag == backend::tag::DATA_ROW {
-            wait = AckWait::of_waiters(backend::decode_data_row(body)?.pop().flatten());
-        }
-        Ok(())
-    });
-    answer.await?;
-    Ok(wait)
+    let link = log_in(target, credentials).await?.link;
+    let wait = ask(&mut PgBackend::new(link, Default::default()), key.pid).await?;
+    wait.ok_or_else(|| io::Error::other("the server rejects the question").into())
 }

@@ -156,7 +156,6 @@ impl Dialect for Pgsql {
             // Settings that functions may have changed are aligned when the next client takes the
             // connection.
             leftovers: backend.tainted,
-            is_dedicated: false,
         }
     }
 

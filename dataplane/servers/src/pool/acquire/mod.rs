@@ -10,7 +10,6 @@ mod statistics;
 mod steps;
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Instant;
 
 use quorumsql_config::HostgroupId;
@@ -130,18 +129,11 @@ impl<D: Dialect> Pool<D> {
         request: ConnectionRequest<'_, D>,
         mut unfit: PooledConnection<D>,
     ) -> Result<PooledConnection<D>, AcquireError> {
-        let candidates = self.worker.candidates();
-        let server = candidates
-            .of(D::PROTOCOL, request.hostgroup)
-            .iter()
-            .find(|candidate| candidate.row.id == unfit.row().id)
-            .map(|candidate| Arc::clone(&candidate.server));
+        let server = self.server_for_login(unfit.row(), request.key);
+        let server = server.filter(|server| server.hostgroup == request.hostgroup);
         self.worker.stats(D::PROTOCOL).discarded.add(1);
-        match unfit
-            .take()
-            .map(|unfit| unfit.close(CloseReason::Replaced))
-            .zip(server)
-        {
+        let slot = unfit.take().map(|unfit| unfit.close(CloseReason::Replaced));
+        match slot.zip(server) {
             Some((slot, server)) => {
                 let first = Event::Offered(Offer::Slot(slot, server));
                 self.acquire_later(config, request, first, Need::NewConnection)

@@ -18,7 +18,6 @@ use quorumsql_config::{HostgroupId, ProtocolConfig, Server};
 use quorumsql_io::TICK;
 
 use super::offer::Offer;
-use crate::passwords::PasswordState;
 use crate::pool::error::Cause;
 use crate::pool::limits::permits::{Limit, Permit};
 use crate::pool::limits::scopes::Limits;
@@ -39,8 +38,9 @@ pub(super) struct Search {
     pub(super) permits: Vec<Permit>,
     /// The last obstacle, for the error message.
     pub(super) cause: Cause,
-    /// The server that has last refused the request for lack of connections.
-    pub(super) full: Option<(Arc<ServerRow>, Arc<Server>)>,
+    /// The server whose open connections are the request's only hope, because the server is full or
+    /// the password is being rotated.
+    pub(super) refusing: Option<(Arc<ServerRow>, Arc<Server>)>,
     /// How often the request has queued at a limit of `pgsql_pools`.
     limit_waits: u32,
     need: Need,
@@ -99,12 +99,8 @@ pub(crate) enum Event<D: Dialect> {
     /// The server's back-off, or else the throttle, forbids a login now.
     Deferred(Arc<ServerRow>, Arc<Server>, Option<Cause>),
     LoginFailed(Arc<ServerRow>, Arc<Server>, ConnectError),
-    /// The login's password is being rotated, and connections from before are still open.
-    Rotating(Arc<ServerRow>, Arc<Server>, Arc<PasswordState>, Cause),
     /// A new connection was closed, because the monitor has not checked the server's new address.
     Unchecked(Arc<Server>),
-    /// A new connection was closed, because its database has been paused.
-    Paused,
 }
 
 /// The next action of a request.
@@ -113,8 +109,6 @@ pub(super) enum Step<D: Dialect> {
     Pick,
     QueueAtLimit(Arc<Limit>, Keep),
     QueueAtServer(Arc<ServerRow>, Arc<Server>, Keep),
-    /// Queues for the connections that are left in a rotation.
-    AwaitWorking(Arc<ServerRow>, Arc<Server>, Arc<PasswordState>),
     /// Waits for a login that has outlasted another request, or for a released connection.
     AwaitLogin(Arc<ServerRow>, Arc<Server>),
     LogIn(Slot, Arc<Server>, Need),
@@ -153,16 +147,10 @@ impl Search {
                 Step::StandBy(row, server, Duration::ZERO)
             }
             Event::LoginFailed(row, server, error) => self.on_failure(row, server, error, now),
-            Event::Rotating(row, server, password, cause) => {
-                self.cause = cause;
-                self.avoid(&row, &server, now.tick, 0);
-                Step::AwaitWorking(row, server, password)
-            }
             Event::Unchecked(server) => {
                 self.cause = Cause::Unchecked(server);
                 Step::AwaitTick
             }
-            Event::Paused => Step::Pause,
         }
     }
 
@@ -215,7 +203,9 @@ impl Search {
         error: ConnectError,
         now: &Situation<'_>,
     ) -> Step<D> {
-        let (fault, variables, hostgroup) = (error.fault(), &now.config.variables, now.hostgroup);
+        let fault = error.fault();
+        let variables = &now.config.variables;
+        let hostgroup = now.hostgroup;
         let cause = format!("{}: {error}", server.address);
         // In a failover domain, wait out an outage: another server may take over at any moment.
         let is_awaited = matches!(fault, Fault::Starting | Fault::Rotating)
@@ -235,8 +225,8 @@ impl Search {
             });
         }
         self.cause = Cause::Text(cause);
-        if fault == Fault::Full {
-            self.full = Some((Arc::clone(&row), Arc::clone(&server)));
+        if matches!(fault, Fault::Full | Fault::Rotating) {
+            self.refusing = Some((Arc::clone(&row), Arc::clone(&server)));
         }
         self.retry_ticks = match fault {
             Fault::Server => 0,

@@ -17,7 +17,7 @@ use crate::pool::limits::permits::Permit;
 use crate::pool::limits::slots::Slot;
 use crate::pool::limits::wait::Connection;
 use crate::pool::logins::line::{Opened, Place};
-use crate::pool::{AcquireError, ConnectionRequest, Dialect, Fault, Pool};
+use crate::pool::{AcquireError, ConnectionRequest, Dialect, Pool};
 
 impl<D: Dialect> Pool<D> {
     /// Runs `search` from `event` on, until it has a connection or retrying is useless. Returns
@@ -49,10 +49,6 @@ impl<D: Dialect> Pool<D> {
                     place = None;
                     let wait = pin!(self.wait_for(&row, server, request));
                     self.queue(wait, &mut search.permits, keep).await
-                }
-                Step::AwaitWorking(row, server, password) => {
-                    place = None;
-                    Box::pin(self.await_working(&password, &row, &server, request)).await
                 }
                 Step::AwaitLogin(row, server) => {
                     request.enter(Phase::Connect);
@@ -162,17 +158,11 @@ impl<D: Dialect> Pool<D> {
         };
         match opened {
             Opened::Without(released) => released.into(),
-            Opened::New(Err(error)) => match self.rotation(&server, request) {
-                Some(password) if error.fault() == Fault::Rotating => {
-                    let cause = Cause::Text(format!("{}: {error}", server.address));
-                    Event::Rotating(row, server, password, cause)
-                }
-                _ => Event::LoginFailed(row, server, error),
-            },
+            Opened::New(Err(error)) => Event::LoginFailed(row, server, error),
             // A `PAUSE` that begins after this check finds the connection in the ledger.
             Opened::New(Ok(opened)) if self.is_paused(request.key, request.hostgroup) => {
                 opened.close(CloseReason::Retired);
-                Event::Paused
+                Event::Woken
             }
             Opened::New(Ok(opened)) if self.has_unchecked_address(&server) => {
                 self.worker.rows.suspect(&row);
@@ -192,7 +182,9 @@ impl<D: Dialect> Pool<D> {
 
     async fn await_server(
         &self,
-        Search { cause, full, .. }: &mut Search,
+        Search {
+            cause, refusing, ..
+        }: &mut Search,
         place: &mut Option<Place<'_, D>>,
         request: &ConnectionRequest<'_, D>,
     ) -> Event<D> {
@@ -208,10 +200,10 @@ impl<D: Dialect> Pool<D> {
                     .any(|it| it.row.id == id && request.may_use(it))
             };
             place.take_if(|place| !is_open(place.row));
-            full.take_if(|(row, _)| !is_open(row.id));
+            refusing.take_if(|(row, _)| !is_open(row.id));
         }
         let of_any_worker = async {
-            let (row, server) = full.as_ref()?;
+            let (row, server) = refusing.as_ref()?;
             Some(Box::pin(self.wait_for_open(row, server, request)).await)
         };
         let released = async { place.as_ref()?.released().await };

@@ -3,7 +3,7 @@
 //! | The rules are applied when a connection | with these facts |
 //! |---|---|
 //! | is taken from the idle lists | socket, retirement and refused logins |
-//! | is released, or is back from a ping or from another worker | [`Pool::facts`] |
+//! | is released, pinged, passed to a waiter or moved to another worker | [`Pool::facts`] |
 //! | has been opened | those, and what may have changed during the login |
 //! | is idle, once a second | all |
 //! | is reserved for a session, once a second | the server's status and settings |
@@ -33,7 +33,7 @@ use super::connection::ServerConnection;
 use super::limits::wait::Connection;
 use super::snapshot::Snapshot;
 use super::{Dialect, Pool, PoolKey};
-use rules::{Decision, Expired, Facts, FullServer, Idle, decide};
+use rules::{Decision, Expired, Facts, Idle, decide};
 
 /// How long a pool that has been full keeps its idle connections. If it shrank between two bursts,
 /// the first clients of the second would wait for logins, and all others would queue behind them.
@@ -42,20 +42,21 @@ const FULL_POOL_TIME: Duration = Duration::from_secs(60);
 impl<D: Dialect> Pool<D> {
     /// Gives a clean connection to a waiter or to the idle lists, unless the rules close it.
     #[inline]
-    pub(super) fn keep_or_close(&self, connection: Connection<D>) {
+    pub(super) fn keep_or_close(&self, mut connection: Connection<D>) {
         if decide(&self.facts(&connection)) == Decision::Keep {
-            self.give_back(connection);
-        } else if let Some(kept) = self.review(connection) {
+            return self.give_back(connection);
+        }
+        self.follow_writer(&mut connection);
+        if let Some(kept) = self.review(connection) {
             self.give_back(kept);
         }
     }
 
-    /// Applies the rules to a clean connection that is counted as neither used nor idle. Returns the
-    /// connection if it stays.
+    /// Applies the rules to a clean connection. Returns the connection if it stays.
     #[cold]
-    fn review(&self, mut connection: Connection<D>) -> Option<Connection<D>> {
-        self.follow_writer(&mut connection);
-        let facts = self.facts(&connection);
+    pub(super) fn review(&self, mut connection: Connection<D>) -> Option<Connection<D>> {
+        let mut facts = self.facts(&connection);
+        facts.is_lost = !connection.is_alive();
         self.apply_rules(connection, &facts)
     }
 
@@ -140,15 +141,21 @@ impl<D: Dialect> Pool<D> {
         // minimum must make way for one.
         let predates_minimum = minimum > 0 && !idle.has_minimum && !is_in_demand;
 
+        let ticker = self.worker.ticker();
         let mut facts = self.facts(idle);
         facts.is_lost = !idle.is_alive();
         facts.is_reconfigured |= predates_minimum || server.is_some_and(|to| !idle.is_made_for(to));
         facts.idle = Some(Idle {
-            unused_for: self.worker.ticker().since(idle.last_used),
+            unused_for: ticker.since(idle.last_used),
             is_within_minimum: is_in_demand
                 && idle.slot.slots.connections(idle.key.hash()) <= minimum.into(),
             is_surplus: self.is_surplus(idle, config),
-            full_server: self.full_server(idle, has_client),
+            full_server: (idle.slot.server).fullness(
+                &idle.key,
+                idle.refusals_before,
+                ticker.now(),
+                has_client,
+            ),
         });
         facts
     }
@@ -167,21 +174,6 @@ impl<D: Dialect> Pool<D> {
                 && waits.any(|tick| self.worker.ticker().since(tick) < FULL_POOL_TIME)
         };
         is_in_reserve || is_beyond_share && !awaits_burst()
-    }
-
-    fn full_server(
-        &self,
-        idle: &ServerConnection<D>,
-        has_client: &dyn Fn(&PoolKey) -> bool,
-    ) -> Option<FullServer> {
-        let server = &idle.slot.server;
-        let now = self.worker.ticker().now();
-        let full = server.fullness(&idle.key, idle.refusals_before, now)?;
-        Some(FullServer {
-            // The search visits every session of the worker, so skip it where no rule asks.
-            has_sessions: full.is_last && full.has_foreign_waiter && has_client(&idle.key),
-            ..full
-        })
     }
 
     /// Whether the pools were emptied after the connection's login.

@@ -207,11 +207,9 @@ pub struct Evidence {
     pub transaction: ReportedTransaction,
     /// A cancel request may still reach the connection.
     pub cancelled: bool,
-    /// A statement since the last reset may have left state that the server does not report, such
-    /// as a lock or a role.
+    /// The connection may have state that the server does not report, such as a lock or a role, or
+    /// has revealed something private to its session, such as its id.
     pub leftovers: bool,
-    /// The connection holds or has revealed something private to its session, such as its id.
-    pub is_dedicated: bool,
 }
 
 /// The transaction status that a server last reported.
@@ -241,7 +239,7 @@ impl Evidence {
             Err(CloseReason::CancelPending)
         } else if self.transaction != ReportedTransaction::Idle {
             Err(CloseReason::OpenTransaction)
-        } else if self.leftovers || self.is_dedicated {
+        } else if self.leftovers {
             Err(CloseReason::SessionState)
         } else {
             Ok(())

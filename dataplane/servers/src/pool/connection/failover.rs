@@ -63,9 +63,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// Records that the connection is given up because the writer is read-only.
     /// [`Self::rollback_text`] then says so.
     pub fn note_read_only(&mut self) {
-        if let Some(connection) = &mut self.connection {
-            connection.is_refused = true;
-        }
+        self.inner_mut().is_refused = true;
     }
 
     /// Asks the monitor to probe this connection's server.
@@ -86,12 +84,8 @@ impl<D: Dialect> PooledConnection<D> {
     /// Caps `ticks` at half of `connect_timeout_server_max`, so that the retry has time left to try
     /// this server again.
     fn avoid(&self, ticks: u64) -> AvoidedServer {
-        let limit = self
-            .pool
-            .worker
-            .config()
-            .variables(D::PROTOCOL)
-            .connect_timeout_server_max;
+        let config = self.pool.worker.config();
+        let limit = config.variables(D::PROTOCOL).connect_timeout_server_max;
         let half = u64::try_from(limit.as_millis() / TICK.as_millis() / 2).unwrap_or(u64::MAX);
         AvoidedServer {
             row: self.row().id,
@@ -124,9 +118,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// Records that a statement is sent. A write, and the `COMMIT` after a write, count towards a
     /// write stall until the server answers them.
     pub fn begin_write(&mut self, class: StatementClass) {
-        let Some(connection) = &mut self.connection else {
-            return;
-        };
+        let connection = self.inner_mut();
         match class {
             StatementClass::Write => connection.has_written = true,
             StatementClass::Transaction(Transaction::Commit)
@@ -140,11 +132,7 @@ impl<D: Dialect> PooledConnection<D> {
 
     /// Records the answer to the last statement. Does nothing unless that counted as a write.
     pub fn end_write(&mut self, is_storage_full: bool) {
-        if self
-            .connection
-            .as_mut()
-            .is_some_and(|connection| std::mem::take(&mut connection.is_writing))
-        {
+        if std::mem::take(&mut self.inner_mut().is_writing) {
             let cells = self.cells();
             cells.writes_waiting.sub(1);
             if is_storage_full {
@@ -159,8 +147,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// Records that a write found its table full, which counts neither as an answer nor as a full
     /// disk. Returns whether this session should ask the server which it is: one may for each sample.
     pub fn claim_table_inquiry(&mut self) -> bool {
-        let connection = self.connection.as_mut();
-        if !connection.is_some_and(|connection| std::mem::take(&mut connection.is_writing)) {
+        if !std::mem::take(&mut self.inner_mut().is_writing) {
             return false;
         }
         self.cells().writes_waiting.sub(1);

@@ -1,9 +1,7 @@
 //! Passes a connection between the rows that one server has in several hostgroups.
 
+use std::rc::Rc;
 use std::sync::Arc;
-
-use quorumsql_observe::stats::RowCells;
-use quorumsql_types::Counter;
 
 use super::ServerConnection;
 use crate::pool::{Dialect, Pool, PooledConnection, ServerRow};
@@ -30,6 +28,7 @@ impl<D: Dialect> Pool<D> {
     ///
     /// A writer is among the readers while no replica is, as after a failover, and reads then take its
     /// connections along. Closing those would cost logins, which a full server refuses.
+    #[cold]
     pub(crate) fn follow_writer(&self, connection: &mut ServerConnection<D>) {
         if connection.slot.is_online() || connection.slot.is_cut() {
             return;
@@ -40,31 +39,14 @@ impl<D: Dialect> Pool<D> {
             return;
         };
         let candidates = self.worker.candidates();
-        let writer = candidates
-            .of(D::PROTOCOL, pair.writer)
-            .iter()
-            .find(|writer| {
-                writer.row.server_id() == connection.slot.server_id()
-                    && writer.takes_work()
-                    && connection.is_made_for(&writer.server)
-            });
-        if let Some(writer) = writer
+        let mut writers = candidates.of(D::PROTOCOL, pair.writer).iter();
+        if let Some(writer) =
+            writers.find(|writer| writer.row.server_id() == connection.slot.server_id())
+            && writer.takes_work()
+            && connection.is_made_for(&writer.server)
             && !self.is_paused(&connection.key, pair.writer)
         {
             self.move_to(&writer.row, connection);
-        }
-    }
-
-    /// Like [`Self::follow_writer`], for a connection that its row counts in `counter`.
-    pub(crate) fn follow_writer_counted(
-        &self,
-        connection: &mut ServerConnection<D>,
-        counter: fn(&RowCells) -> &Counter,
-    ) {
-        if !connection.slot.is_online() {
-            counter(self.worker.row_cells(&connection.slot)).sub(1);
-            self.follow_writer(connection);
-            counter(self.worker.row_cells(&connection.slot)).add(1);
         }
     }
 }
@@ -72,8 +54,10 @@ impl<D: Dialect> Pool<D> {
 impl<D: Dialect> PooledConnection<D> {
     /// Like [`Pool::follow_writer`], for a connection that counts as used while no statement runs.
     pub(crate) fn follow_writer(&mut self) {
-        if let Some(connection) = &mut self.connection {
-            (self.pool).follow_writer_counted(connection, |cells| &cells.used);
+        if !self.row().is_online() {
+            self.cells().used.sub(1);
+            Rc::clone(&self.pool).follow_writer(self.inner_mut());
+            self.cells().used.add(1);
         }
     }
 }

@@ -11,7 +11,6 @@ pub(super) mod withheld;
 use std::cell::Cell;
 use std::fmt;
 use std::io;
-use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -33,6 +32,8 @@ use super::{Dialect, Holder, Pool, close_and_wait};
 use crate::dns::AddressWatch;
 use crate::machine::Machine;
 use crate::passwords::PasswordUse;
+
+const CONSUMED: &str = "a connection is taken out only when it is consumed";
 
 /// A server connection with the pool's bookkeeping. Times are ticks of the worker's clock.
 pub(crate) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
@@ -56,7 +57,7 @@ pub(crate) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     pub(crate) has_minimum: bool,
     /// The latest epoch of the gate at which the connection was known not to be retired.
     pub(crate) epoch: Cell<u64>,
-    /// The number of logins that the full server had refused when the connection was dialled.
+    /// The number of logins that full servers had refused when the connection was dialled.
     pub(crate) refusals_before: u64,
     /// Shortens `connection_max_age` by this many 1024ths, so that connections opened together do
     /// not expire together.
@@ -75,7 +76,6 @@ pub(crate) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     pub(crate) is_withheld: bool,
     /// `None` if the server has no host name.
     pub(crate) address: Option<AddressWatch>,
-    pub(crate) dialect: PhantomData<fn() -> D>,
 }
 
 impl<D: Dialect, B> ServerConnection<D, B> {
@@ -116,7 +116,6 @@ impl<D: Dialect, B> ServerConnection<D, B> {
             is_refused: self.is_refused,
             is_withheld: self.is_withheld,
             address: self.address,
-            dialect: PhantomData,
         })
     }
 }
@@ -361,14 +360,8 @@ impl<D: Dialect> PooledConnection<D> {
         if is_own || D::evidence(self).judge().is_err() {
             return false;
         }
-        let Self {
-            connection: Some(mine),
-            pool,
-            ..
-        } = self
-        else {
-            return false;
-        };
+        let pool = &self.pool;
+        let mine = self.connection.as_mut().expect(CONSUMED);
         let mut idle = pool.idle.borrow_mut();
         let others = idle.youngest(mine.slot.server_id(), &mine.tls, &mine.key);
         // Swap only within one row, so that the row's counters stay right, and on one machine, so
@@ -457,9 +450,11 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     pub(crate) fn inner(&self) -> &ServerConnection<D> {
-        self.connection
-            .as_ref()
-            .expect("a connection is taken out only when it is consumed")
+        self.connection.as_ref().expect(CONSUMED)
+    }
+
+    pub(crate) fn inner_mut(&mut self) -> &mut ServerConnection<D> {
+        self.connection.as_mut().expect(CONSUMED)
     }
 }
 
@@ -473,11 +468,7 @@ impl<D: Dialect> Deref for PooledConnection<D> {
 
 impl<D: Dialect> DerefMut for PooledConnection<D> {
     fn deref_mut(&mut self) -> &mut D::Backend {
-        &mut self
-            .connection
-            .as_mut()
-            .expect("a connection is taken out only when it is consumed")
-            .backend
+        &mut self.inner_mut().backend
     }
 }
 

@@ -1,7 +1,6 @@
 //! Moves a server connection to another worker: to a waiter there, or along with a session.
 
 use quorumsql_io::DetachedLink;
-use quorumsql_observe::stats::CloseReason;
 
 use super::ServerConnection;
 use crate::pool::idle::minimum::Demand;
@@ -35,15 +34,8 @@ impl<D: Dialect> MovingConnection<D> {
 impl<D: Dialect> Pool<D> {
     /// Takes out the share of a session with `key` that moves.
     pub fn take_along(&self, key: &PoolKey) -> PoolShare<D> {
-        let idle = self.idle.borrow_mut().pop_any(key);
-        let idle = idle.and_then(|mut idle| {
-            self.worker.row_cells(&idle.slot).free.sub(1);
-            if !idle.is_alive() {
-                idle.close(CloseReason::Lost);
-                return None;
-            }
-            MovingConnection::detach(*idle).ok()
-        });
+        let idle = self.take_idle_by(|lists| lists.pop_any(key));
+        let idle = idle.and_then(|idle| MovingConnection::detach(*self.review(idle)?).ok());
         let demand = self.copy_demand(key);
         PoolShare { idle, demand }
     }

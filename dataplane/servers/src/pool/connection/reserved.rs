@@ -3,7 +3,6 @@
 
 use std::collections::HashMap;
 use std::rc::{Rc, Weak};
-use std::time::Duration;
 
 use quorumsql_config::HostgroupId;
 use quorumsql_io::driver;
@@ -11,29 +10,23 @@ use quorumsql_observe::stats::CloseReason;
 
 use super::{PooledConnection, ServerConnection};
 use crate::pool::closing::rules::{Decision, Facts, decide};
+use crate::pool::limits::wait::Connection;
 use crate::pool::snapshot::Candidate;
 use crate::pool::{ConnectionRequest, Dialect, Holder, Pool};
 
-/// How long the reset of a connection may take after its session has ended.
-const RESET_LIMIT: Duration = Duration::from_secs(5);
-
 /// Parked connections by session and hostgroup. A session is identified by the address of its
 /// [`Holder`]; the weak pointer keeps that address from being reused.
-pub(crate) type Reserved<D> =
-    HashMap<(*const Holder, HostgroupId), (Weak<Holder>, Box<ServerConnection<D>>)>;
+pub(crate) type Reserved<D> = HashMap<(*const Holder, HostgroupId), (Weak<Holder>, Connection<D>)>;
 
 impl<D: Dialect> Pool<D> {
     /// Parks a clean connection for the session of `holder`. The connection still counts as used.
     #[cold]
-    pub(crate) fn reserve(&self, holder: &Rc<Holder>, connection: Box<ServerConnection<D>>) {
+    pub(crate) fn reserve(&self, holder: &Rc<Holder>, connection: Connection<D>) {
         self.worker.row_cells(&connection.slot).used.add(1);
         let key = (Rc::as_ptr(holder), connection.slot.hostgroup());
-        if let Some((_, older)) = self
-            .reserved
-            .borrow_mut()
-            .insert(key, (Rc::downgrade(holder), connection))
-        {
-            self.close_parked(*older, CloseReason::Replaced);
+        let parked = (Rc::downgrade(holder), connection);
+        if let Some((_, older)) = self.reserved.borrow_mut().insert(key, parked) {
+            self.unpark(older).close(CloseReason::Replaced);
         }
     }
 
@@ -44,12 +37,10 @@ impl<D: Dialect> Pool<D> {
         &self,
         request: &ConnectionRequest<'_, D>,
         mut open: impl Iterator<Item = &'c Candidate>,
-    ) -> Option<Box<ServerConnection<D>>> {
-        let (_, mut own) = self
-            .reserved
-            .borrow_mut()
-            .remove(&(Rc::as_ptr(request.holder), request.hostgroup))?;
-        self.worker.row_cells(&own.slot).used.sub(1);
+    ) -> Option<Connection<D>> {
+        let key = (Rc::as_ptr(request.holder), request.hostgroup);
+        let (_, own) = self.reserved.borrow_mut().remove(&key)?;
+        let mut own = self.unpark(own);
         let candidate = open.find(|candidate| candidate.row.id == own.slot.id);
         let facts = Facts {
             is_lost: !own.is_alive(),
@@ -82,42 +73,27 @@ impl<D: Dialect> Pool<D> {
 
     /// Closes the parked connections of the session of `holder`.
     pub fn close_reserved_of(&self, holder: &Rc<Holder>) {
-        for (_, (_, own)) in self
-            .reserved
-            .borrow_mut()
-            .extract_if(|(session, _), _| *session == Rc::as_ptr(holder))
-        {
-            self.close_parked(*own, CloseReason::SessionState);
+        for own in self.take_reserved_of(holder) {
+            own.close(CloseReason::SessionState);
         }
     }
 
     /// Resets the parked connections of a session that has ended, and returns them to the pool. A
     /// connection counts as used during its reset, and is closed unless the reset succeeds.
     pub fn recycle_reserved_of(self: &Rc<Self>, holder: &Rc<Holder>) {
-        let is_own = |(session, _): &(_, HostgroupId), _: &mut _| *session == Rc::as_ptr(holder);
-        let parked: Vec<_> = self.reserved.borrow_mut().extract_if(is_own).collect();
-        for (_, (_, mut own)) in parked {
-            self.worker.row_cells(&own.slot).used.sub(1);
-            let facts = Facts {
-                unclean: own.is_withheld.then_some(CloseReason::StoredCode),
-                is_lost: !own.is_alive(),
-                ..self.facts(&own)
-            };
-            let Some(own) = self.apply_rules(own, &facts) else {
-                continue;
-            };
-            let ticker = self.worker.ticker().clone();
-            let mut connection = PooledConnection::new(Rc::clone(self), Rc::default(), own);
-            self.worker.stats(D::PROTOCOL).resets.add(1);
-            driver::spawn(async move {
-                let reset = Box::pin(D::reset(&mut connection));
-                if matches!(ticker.guard(RESET_LIMIT, reset).await, Ok(true)) {
-                    connection.release_to_others();
-                } else if let Some(unclean) = connection.take() {
-                    unclean.close(CloseReason::SessionState);
-                }
-            });
+        for own in self.take_reserved_of(holder) {
+            if own.is_withheld {
+                own.close(CloseReason::StoredCode);
+            } else if let Some(own) = self.review(own) {
+                driver::spawn(PooledConnection::new(Rc::clone(self), Rc::default(), own).recycle());
+            }
         }
+    }
+
+    fn take_reserved_of(&self, holder: &Rc<Holder>) -> Vec<Connection<D>> {
+        let mut reserved = self.reserved.borrow_mut();
+        let parked = reserved.extract_if(|(session, _), _| *session == Rc::as_ptr(holder));
+        parked.map(|(_, (_, own))| self.unpark(own)).collect()
     }
 
     /// Applies the rules to the parked connections. A connection whose session has gone without a
@@ -136,12 +112,14 @@ impl<D: Dialect> Pool<D> {
         });
         for (id, reason) in closing.collect::<Vec<_>>() {
             if let Some((_, own)) = reserved.remove(&id) {
-                self.close_parked(*own, reason);
+                self.unpark(own).close(reason);
             }
         }
     }
 
-    fn close_parked(&self, parked: ServerConnection<D>, reason: CloseReason) {
-        self.worker.row_cells(&parked.close(reason)).used.sub(1);
+    /// Stops counting a parked connection as used.
+    fn unpark(&self, parked: Connection<D>) -> Connection<D> {
+        self.worker.row_cells(&parked.slot).used.sub(1);
+        parked
     }
 }

@@ -8,16 +8,14 @@ use std::time::Duration;
 use quorumsql_io::driver;
 use quorumsql_observe::stats::CloseReason;
 
-use crate::pool::{ConnectionRequest, Dialect, Holder, PoolKey, PooledConnection};
+use crate::pool::{ConnectionRequest, Dialect, Holder, PooledConnection};
 
-/// How long a server may take for each step of [`PooledConnection::clean`].
+/// How long a server may take for a reset, or for the question before it.
 const CLEAN_LIMIT: Duration = Duration::from_secs(5);
 
 impl<D: Dialect> PooledConnection<D> {
     pub(crate) fn set_withheld(&mut self, is_withheld: bool) {
-        if let Some(connection) = &mut self.connection {
-            connection.is_withheld = is_withheld;
-        }
+        self.inner_mut().is_withheld = is_withheld;
     }
 
     /// Stops recording the connection as the one that its session uses.
@@ -44,51 +42,49 @@ impl<D: Dialect> PooledConnection<D> {
             && !self.pool.is_paused(request.key, request.hostgroup)
     }
 
-    pub(crate) fn pool_key(&self) -> &PoolKey {
-        &self.inner().key
-    }
-
     /// Whether the idle socket is still open.
     pub(crate) fn is_alive(&mut self) -> bool {
-        (self.connection.as_mut()).is_some_and(|connection| connection.is_alive())
+        self.inner_mut().is_alive()
     }
 
     /// Frees the connection's place for another client, by a reset if it `may_reset`. Returns the
     /// connection instead if it `may_stay`, and the server shows session state on it.
     pub(crate) async fn clean(mut self, may_stay: bool, may_reset: bool) -> Option<Self> {
-        let worker = Rc::clone(&self.pool.worker);
-        let ticker = worker.ticker();
-        if may_stay
-            && ticker
-                .guard(CLEAN_LIMIT, Box::pin(D::shows_state(&mut self)))
-                .await
-                .ok()??
-        {
-            return Some(self);
-        }
-        let defaults = worker.dialer.new_defaults.load(Ordering::Relaxed);
-        if may_reset
-            && ticker
-                .guard(CLEAN_LIMIT, Box::pin(D::reset(&mut self)))
-                .await
-                .ok()?
-        {
-            worker.stats(D::PROTOCOL).resets.add(1);
-            if let Some(born) = D::born_if_resettable(&mut self) {
-                *born = defaults;
+        let ticker = self.pool.worker.ticker().clone();
+        if may_stay {
+            let question = Box::pin(D::shows_state(&mut self));
+            if ticker.guard(CLEAN_LIMIT, question).await.ok()?? {
+                return Some(self);
             }
-            self.set_withheld(false);
-            self.release();
+        }
+        if may_reset {
+            self.recycle().await;
         } else {
             self.close(CloseReason::StoredCode);
         }
         None
     }
 
+    /// Resets the connection and gives it to other sessions. Closes it if the reset fails.
+    pub(crate) async fn recycle(mut self) {
+        let worker = Rc::clone(&self.pool.worker);
+        let defaults = worker.dialer.new_defaults.load(Ordering::Relaxed);
+        worker.stats(D::PROTOCOL).resets.add(1);
+        let reset = Box::pin(D::reset(&mut self));
+        if !matches!(worker.ticker().guard(CLEAN_LIMIT, reset).await, Ok(true)) {
+            return self.close(CloseReason::SessionState);
+        }
+        if let Some(born) = D::born_if_resettable(&mut self) {
+            *born = defaults;
+        }
+        self.set_withheld(false);
+        self.release_to_others();
+    }
+
     /// Makes a connection that no session needs fit for others, if a reset can do that.
     pub(crate) fn reset_or_close(self) {
         if D::is_reset_as_new(&self) {
-            driver::spawn(async move { drop(self.clean(false, true).await) });
+            driver::spawn(self.recycle());
         } else {
             self.close(CloseReason::StoredCode);
         }
@@ -96,7 +92,7 @@ impl<D: Dialect> PooledConnection<D> {
 
     /// Whether this is its user's last connection to the server.
     pub(crate) fn is_last(&self) -> bool {
-        self.row().server.usage(self.pool_key().hash()).connections <= 1
+        self.row().server.usage(self.inner().key.hash()).connections <= 1
     }
 
     /// Whether closing the connection would help a waiter. One whose logins the server refuses may

@@ -67,11 +67,8 @@ impl<D: Dialect> Pool<D> {
                 let Ok(Some(claimed)) = pool.worker.ticker().guard(INTERVAL, question).await else {
                     return asker.close(CloseReason::Lost);
                 };
-                let Some(asker) = asker.take() else {
-                    return;
-                };
-                let server = asker.slot.server_id();
-                pool.keep_or_close(asker);
+                let server = asker.row().server_id();
+                asker.end_loan();
                 if !claimed.is_empty() {
                     pool.close_idle_if(CloseReason::DatabaseNeeded, |idle| {
                         idle.slot.server_id() == server

@@ -4,7 +4,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorumsql_config::{Protocol, ServerAddress};
-use quorumsql_observe::stats::CloseReason;
 use tokio::sync::oneshot;
 
 use crate::pool::connection::ServerConnection;
@@ -52,27 +51,16 @@ impl<D: Dialect> PooledConnection<D> {
         let login = self.inner().login.clone();
         async move {
             let server = pool.server_for_login(&row, &key)?;
-            let idle = pool.take_idle_by(|lists| {
-                lists.pop(row.server_id(), &server.tls, &key, |idle| {
-                    idle.is_made_for(&server)
-                })
-            });
-            let mut second = match idle {
+            let is_fit = |idle: &Connection<D>| idle.is_made_for(&server);
+            let idle = pool.take_idle_by(|all| all.pop(row.server_id(), &server.tls, &key, is_fit));
+            let second = match idle {
                 Some(idle) => idle,
                 None => {
                     let slot = pool.take_slot(&row, &key)?;
-                    let config = pool.worker.config();
-                    let variables = config.variables(D::PROTOCOL);
-                    pool.open(slot, &server, &key, &login, variables)
-                        .await
-                        .ok()?
+                    pool.open(slot, &server, &key, &login, None).await.ok()?
                 }
             };
-            if !second.is_alive() {
-                second.close(CloseReason::Lost);
-                return None;
-            }
-            Some(pool.on_loan(second))
+            Some(pool.on_loan(pool.review(second)?))
         }
     }
 }
@@ -83,9 +71,7 @@ impl<D: Dialect> Pool<D> {
     pub(crate) fn on_loan(self: &Rc<Self>, idle: Connection<D>) -> PooledConnection<D> {
         let last_used = idle.last_used;
         let mut lent = PooledConnection::new(Rc::clone(self), Rc::default(), idle);
-        if let Some(connection) = &mut lent.connection {
-            connection.last_used = last_used;
-        }
+        lent.inner_mut().last_used = last_used;
         lent
     }
 

@@ -145,9 +145,7 @@ impl<D: Dialect> Pool<D> {
             let Some((key, login)) = self.demands.borrow().get(&kind).map(login) else {
                 return;
             };
-            let config = self.worker.config();
-            let variables = config.variables(D::PROTOCOL);
-            match Box::pin(self.open(slot, &server, &key, &login, variables)).await {
+            match Box::pin(self.open(slot, &server, &key, &login, None)).await {
                 Ok(opened) => {
                     let Some(opened) = self.review_opened(opened, &server) else {
                         break;

@@ -21,6 +21,7 @@ use quorumsql_observe::stats::inventory::{ConnectionEnds, IdleRow};
 use super::closing::rules::Facts;
 use super::connection::ServerConnection;
 use super::key::PoolKey;
+use super::limits::wait::Connection;
 use super::rows::row::ServerRow;
 use super::snapshot::Snapshot;
 use super::{ConnectionRequest, Dialect, Pool};
@@ -121,8 +122,9 @@ impl<T> IdleLists<T> {
     }
 
     /// The items of all lists.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
-        self.lists.values().flatten().flat_map(|list| &list.items)
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        let lists = self.lists.values_mut().flatten();
+        lists.flat_map(|list| &mut list.items)
     }
 
     /// Passes each item to `review`, the oldest of each list first, and keeps those that it returns.
@@ -186,12 +188,15 @@ impl<D: Dialect> Sweep for Pool<D> {
             is_retired: cutovers.is_closing(own.slot.hostgroup()),
             ..Facts::default()
         });
+        // A connection whose row has gone may be able to follow its server to another row.
+        for idle in self.take_all_idle(|idle| !idle.slot.is_online()) {
+            self.keep_or_close(idle);
+        }
         // A connection that fits a waiter must not be closed to make room for that waiter.
         self.offer_idle();
         self.reset_for_refused();
         // Each close changes the counts, so a connection is closed before the next one is judged.
         self.idle.borrow_mut().retain(|mut idle| {
-            self.follow_writer_counted(&mut idle, |cells| &cells.free);
             let row = Arc::clone(&idle.slot);
             let server = server_of(&idle);
             let facts = self.facts_of_idle(&mut idle, server, config, has_client);
@@ -274,12 +279,10 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// Lets `remove` take one connection from the lists, and stops counting it as idle.
-    fn take_idle_by(
+    pub(super) fn take_idle_by(
         &self,
-        remove: impl FnOnce(
-            &mut IdleLists<Box<ServerConnection<D>>>,
-        ) -> Option<Box<ServerConnection<D>>>,
-    ) -> Option<Box<ServerConnection<D>>> {
+        remove: impl FnOnce(&mut IdleLists<Connection<D>>) -> Option<Connection<D>>,
+    ) -> Option<Connection<D>> {
         let idle = remove(&mut self.idle.borrow_mut())?;
         self.worker.row_cells(&idle.slot).free.sub(1);
         Some(idle)
@@ -288,15 +291,9 @@ impl<D: Dialect> Pool<D> {
     /// Calls `look` with the backend, the key and the statistics row of each idle connection.
     pub fn each_idle(&self, mut look: impl FnMut(&D::Backend, &PoolKey, IdleRow)) {
         let ticker = self.worker.ticker();
-        for idle in self
-            .idle
-            .borrow_mut()
-            .lists
-            .values_mut()
-            .flatten()
-            .flat_map(|list| &mut list.items)
-        {
-            let (link, (user, schema)) = (D::link(&mut idle.backend), idle.key.account());
+        for idle in self.idle.borrow_mut().iter_mut() {
+            let link = D::link(&mut idle.backend);
+            let (user, schema) = idle.key.account();
             let row = IdleRow {
                 descriptor: link.descriptor(),
                 hostgroup: idle.slot.hostgroup(),
@@ -349,7 +346,7 @@ impl<D: Dialect> Pool<D> {
     pub(super) fn take_all_idle(
         &self,
         mut unwanted: impl FnMut(&mut ServerConnection<D>) -> bool,
-    ) -> Vec<Box<ServerConnection<D>>> {
+    ) -> Vec<Connection<D>> {
         self.idle.borrow_mut().take_all(|idle| {
             let unwanted = unwanted(idle);
             if unwanted {
@@ -463,7 +460,7 @@ mod tests {
     fn taking_out_goes_from_the_oldest_and_drops_empty_lists() {
         let mut idle = IdleLists::default();
         of(&mut idle, "a", 0..6);
-        assert!(idle.iter().copied().eq(0..6));
+        assert!(idle.iter_mut().map(|number| *number).eq(0..6));
         assert_eq!(idle.take_all(|number| *number < 4), [0, 1, 2, 3]);
         assert_eq!(idle.take_all(|_| true), [4, 5]);
         assert!(idle.lists.is_empty());

@@ -40,9 +40,7 @@ impl Upkeep {
     /// Creates an empty pool and includes it in the maintenance.
     pub fn add_pool<D: Dialect>(&self) -> Rc<Pool<D>> {
         let pool = Rc::new(Pool::<D>::new(Rc::clone(&self.worker)));
-        self.pools
-            .borrow_mut()
-            .push(Rc::clone(&pool) as Rc<dyn Sweep>);
+        self.pools.borrow_mut().push(Rc::<Pool<D>>::clone(&pool));
         pool
     }
 

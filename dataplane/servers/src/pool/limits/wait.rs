@@ -15,7 +15,6 @@ use super::queue::{LONG_TICKS, Queue, Spare, SpareState, Turn, Waiter};
 use super::slots::Slot;
 use crate::pool::acquire::offer::Offer;
 use crate::pool::acquire::search::Event;
-use crate::pool::closing::rules::Facts;
 use crate::pool::connection::ServerConnection;
 use crate::pool::connection::failover::AvoidedServer;
 use crate::pool::connection::moving::MovingConnection;
@@ -84,15 +83,11 @@ impl<D: Dialect> Drop for QueuePlace<'_, D> {
         let Some(mut grant) = self.grant.take() else {
             return;
         };
-        drop(
-            self.limit
-                .with_queue(|queue| queue.leave(self.kind, self.ticket)),
-        );
+        drop((self.limit).with_queue(|queue| queue.leave(self.kind, self.ticket)));
         grant.close();
+        let place = (Arc::as_ptr(self.limit), self.ticket);
         if let Ok(grant) = grant.try_recv()
-            && let Some(connection) = self
-                .pool
-                .receive(grant, (Arc::as_ptr(self.limit), self.ticket))
+            && let Some(connection) = self.pool.receive(grant, place)
         {
             self.pool.give_back(connection);
         }
@@ -271,14 +266,13 @@ impl<D: Dialect> Pool<D> {
             };
             connection = kept;
         }
-        if self.limits().is_on() {
-            return self.give_back_under_limits(connection);
-        }
         // Requests in the line have had a slot, and so came before the waiters in the queue.
         let Some(mut connection) = self.serve_line(connection) else {
             return;
         };
-        if connection.slot.slots.has_waiters() || connection.refused_queue().is_some() {
+        let has_pool_limits = !connection.slot.permits.is_empty();
+        let has_waiters = connection.slot.slots.has_waiters();
+        if has_pool_limits || has_waiters || connection.refused_queue().is_some() {
             match self.pass_on(connection, SpareState::Returned) {
                 Some(unwanted) => connection = unwanted,
                 None => return,
@@ -288,35 +282,20 @@ impl<D: Dialect> Pool<D> {
         self.worker.row_cells(row).free.add(1);
         // The fence ensures that either a new waiter sees the idle connection, or this worker sees
         // the waiter.
-        if row.slots.held() >= row.slots.max() {
+        if has_pool_limits {
+            row.note_idle(self.worker.index);
+        }
+        if has_pool_limits || row.slots.held() >= row.slots.max() {
             fence(Ordering::SeqCst);
         }
-        let has_waiters = row.slots.has_waiters();
-        self.keep_idle(connection);
-        if has_waiters {
-            self.offer_idle();
-        }
-    }
-
-    /// Like [`Self::give_back`], with regard to the limits of `pgsql_pools`.
-    #[inline(never)]
-    fn give_back_under_limits(&self, connection: Connection<D>) {
-        let unwanted = self.serve_line(connection);
-        let Some(connection) = unwanted.and_then(|it| self.pass_on(it, SpareState::Returned))
-        else {
-            return;
-        };
-        self.worker.row_cells(&connection.slot).free.add(1);
-        connection.slot.note_idle(self.worker.index);
-        fence(Ordering::SeqCst);
-        let is_wanted = connection.slot.is_wanted();
+        let is_wanted = row.slots.has_waiters() || has_pool_limits && row.is_wanted();
         self.keep_idle(connection);
         if is_wanted {
             self.offer_idle();
         }
     }
 
-    pub(crate) fn keep_idle(&self, connection: Connection<D>) {
+    fn keep_idle(&self, connection: Connection<D>) {
         self.idle
             .borrow_mut()
             .list(
@@ -334,7 +313,7 @@ impl<D: Dialect> Pool<D> {
         let worker = self.worker.index;
         let now = self.worker.ticker().now();
         let mut is_any_wanted = false;
-        for idle in self.idle.borrow().iter() {
+        for idle in self.idle.borrow_mut().iter_mut() {
             // A waiter forgets the workers that it has asked, so each connection is recorded anew.
             idle.slot.note_idle(worker);
             is_any_wanted |= idle.is_wanted();
@@ -365,21 +344,16 @@ impl<D: Dialect> Pool<D> {
 
     /// Like [`Self::pass_on`] for an idle connection, which stops counting as idle if it is passed
     /// on or closed.
-    fn pass_on_idle(&self, mut idle: Connection<D>, state: SpareState) -> Option<Connection<D>> {
-        if !idle.is_wanted() {
+    fn pass_on_idle(&self, idle: Connection<D>, state: SpareState) -> Option<Connection<D>> {
+        // The next sweep decides about the connections of a row that has gone out of service.
+        if !idle.is_wanted() || !idle.slot.is_online() {
             return Some(idle);
         }
-        self.follow_writer_counted(&mut idle, |cells| &cells.free);
         let row = Arc::clone(&idle.slot);
-        let facts = Facts {
-            is_lost: !idle.is_alive(),
-            ..self.facts(&idle)
-        };
-        let kept = (self.apply_rules(idle, &facts)).and_then(|idle| self.pass_on(idle, state));
-        self.worker
-            .row_cells(&row)
-            .free
-            .sub(u64::from(kept.is_none()));
+        let kept = self.review(idle).and_then(|idle| self.pass_on(idle, state));
+        if kept.is_none() {
+            self.worker.row_cells(&row).free.sub(1);
+        }
         kept
     }
 

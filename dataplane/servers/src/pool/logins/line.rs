@@ -22,6 +22,7 @@ use quorumsql_io::driver;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::pacing::LONGEST_WAIT;
+use crate::passwords::PasswordStatus;
 use crate::pool::key::PoolKey;
 use crate::pool::limits::slots::Slot;
 use crate::pool::limits::wait::{Connection, Requirements};
@@ -196,7 +197,9 @@ impl<D: Dialect> Pool<D> {
         if !was_shunned && row.health.is_shunned() {
             return Opened::Without(None);
         }
-        if self.rotation(server, request).is_none() {
+        // No connection can be replaced while its password is being rotated.
+        let password = self.password_state(server, request.key, request.login);
+        if password.is_none_or(|password| password.status() != PasswordStatus::Rotating) {
             self.close_replaced(&row, server, request);
         }
         let mut begun = BegunLogin {
@@ -265,10 +268,11 @@ impl<D: Dialect> Pool<D> {
         server: &Arc<Server>,
         request: &ConnectionRequest<'_, D>,
     ) -> Attempt<D> {
-        let (pool, server) = (Rc::clone(self), Arc::clone(server));
-        let (key, login) = (request.key.clone(), request.login.clone());
-        let variables = Arc::clone(&self.worker.config().side(D::PROTOCOL).variables);
-        Box::pin(async move { pool.open(slot, &server, &key, &login, &variables).await })
+        let pool = Rc::clone(self);
+        let server = Arc::clone(server);
+        let key = request.key.clone();
+        let login = request.login.clone();
+        Box::pin(async move { pool.open(slot, &server, &key, &login, None).await })
     }
 
     /// Completes a background login, and gives its connection to the pool.

@@ -5,13 +5,12 @@ pub(super) mod line;
 pub(super) mod pacing;
 pub(super) mod throttle;
 
-use std::marker::PhantomData;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use quorumsql_config::Server;
 use quorumsql_config::origin::Origin;
-use quorumsql_config::{Server, Variables};
 use quorumsql_errors::NodeError;
 use quorumsql_observe::stats::LoginFailure;
 use quorumsql_observe::stats::inventory::{ConnectionEnds, tls_version};
@@ -21,51 +20,34 @@ use super::key::PoolKey;
 use super::limits::slots::Slot;
 use super::rows::health::recovery_time;
 use super::rows::row::ServerRow;
-use super::snapshot::Candidate;
 use super::{ConnectError, Dialect, Fault, Pool};
 use crate::passwords::PasswordUse;
 
 impl<D: Dialect> Pool<D> {
-    /// Connects and logs in once, within `connect_timeout_server`.
+    /// Connects and logs in once, within `connect_timeout_server`. Takes the `ready` backend of an
+    /// earlier [`Self::dial`] instead, if there is one.
     pub(crate) async fn open(
         &self,
-        slot: Slot,
-        server: &Server,
-        key: &PoolKey,
-        login: &D::Login,
-        variables: &Variables,
-    ) -> Result<Box<ServerConnection<D>>, ConnectError> {
-        self.open_or_adopt(None, slot, server, key, login, variables)
-            .await
-    }
-
-    /// Like [`Self::open`], but takes the backend of an earlier [`Self::dial`] if there is one.
-    pub(super) async fn open_or_adopt(
-        &self,
-        ready: Option<D::Backend>,
         mut slot: Slot,
         server: &Server,
         key: &PoolKey,
         login: &D::Login,
-        variables: &Variables,
+        ready: Option<D::Backend>,
     ) -> Result<Box<ServerConnection<D>>, ConnectError> {
         slot.assign(Some(key.hash()));
         let dialled = Instant::now();
-        let epoch = self.worker.rows.epoch(D::PROTOCOL);
-        let record = self
-            .worker
-            .rows
-            .ledger(D::PROTOCOL)
-            .register(key, server, epoch);
+        let rows = &self.worker.rows;
+        let epoch = rows.epoch(D::PROTOCOL);
+        let record = rows.ledger(D::PROTOCOL).register(key, server, epoch);
         // A `PAUSE` that begins after this check finds the record in the ledger. The error never
         // reaches a client, because callers wait out a pause.
         if self.is_paused(key, server.hostgroup) {
             return Err(ConnectError::Timeout);
         }
-        let refusals_before = slot.server.refusals();
+        let refusals_before = rows.refusals();
         let outcome = match ready {
             Some(backend) => Ok(backend),
-            None => self.dial(&slot, server, key, login, variables).await,
+            None => self.dial(&slot, server, key, login).await,
         };
         let outcome = match outcome {
             Err(error) if error.is_shortage() => {
@@ -79,19 +61,13 @@ impl<D: Dialect> Pool<D> {
             }
             outcome => outcome,
         };
-        self.note_attempt(
-            &slot,
-            dialled,
-            outcome.as_ref().err().map(ConnectError::fault),
-            variables,
-        );
+        let fault = outcome.as_ref().err().map(ConnectError::fault);
+        self.note_attempt(&slot, dialled, fault);
         let mut backend =
             outcome.inspect_err(|error| self.count_failure(&slot, server, key, error))?;
         self.worker.row_cells(&slot).ok.add(1);
         if let Some(machine) = D::machine(&backend) {
-            slot.server
-                .last_reached
-                .store(machine.server(), Ordering::SeqCst);
+            (slot.server.last_reached).store(machine.server(), Ordering::SeqCst);
         }
         let now = self.worker.ticker().now();
         let age_jitter = self.worker.random() % ServerConnection::<D>::MAX_JITTER;
@@ -102,9 +78,9 @@ impl<D: Dialect> Pool<D> {
             id: D::id_on_server(&backend),
             local: *D::link(&mut backend).local_addr(),
         };
-        record
-            .ends
-            .get_or_init(|| (ends, tls_version(D::link(&mut backend))));
+        let tls = tls_version(D::link(&mut backend));
+        record.ends.get_or_init(|| (ends, tls));
+        let password = self.password_state(server, key, login);
         Ok(Box::new(ServerConnection {
             backend,
             record,
@@ -113,9 +89,7 @@ impl<D: Dialect> Pool<D> {
             slot,
             tls: server.tls.clone(),
             login: login.clone(),
-            password: self
-                .password_state(server, key, login)
-                .map(PasswordUse::new),
+            password: password.map(PasswordUse::new),
             is_reserved: key.reserves(server),
             key: key.clone(),
             setup: server.attributes.setup.clone(),
@@ -130,7 +104,6 @@ impl<D: Dialect> Pool<D> {
             is_refused: false,
             is_withheld: false,
             address,
-            dialect: PhantomData,
         }))
     }
 
@@ -165,7 +138,6 @@ impl<D: Dialect> Pool<D> {
         server: &Server,
         key: &PoolKey,
         login: &D::Login,
-        variables: &Variables,
     ) -> Result<D::Backend, ConnectError> {
         let password = self.password_state(server, key, login);
         let _turn = match &password {
@@ -173,10 +145,9 @@ impl<D: Dialect> Pool<D> {
             None => None,
         };
         let attempt = pin!(D::connect(&self.worker, server, key, login));
-        let guarded = self
-            .worker
-            .ticker()
-            .guard(variables.connect_timeout_server, attempt);
+        let config = self.worker.config();
+        let limit = config.variables(D::PROTOCOL).connect_timeout_server;
+        let guarded = self.worker.ticker().guard(limit, attempt);
         let outcome = guarded.await.unwrap_or(Err(ConnectError::Timeout));
         let error = match &outcome {
             Err(ConnectError::Withheld(earlier)) => Some(&**earlier),
@@ -218,13 +189,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// Updates the server's health with the outcome of an attempt. `fault` is `None` on success.
-    fn note_attempt(
-        &self,
-        row: &ServerRow,
-        dialled: Instant,
-        fault: Option<Fault>,
-        variables: &Variables,
-    ) {
+    fn note_attempt(&self, row: &ServerRow, dialled: Instant, fault: Option<Fault>) {
         match fault {
             None | Some(Fault::Client) => row.health.on_answer(dialled),
             Some(Fault::Full) => row.health.on_full(Instant::now()),
@@ -232,15 +197,11 @@ impl<D: Dialect> Pool<D> {
             Some(Fault::Starting | Fault::Unproven) => self.worker.rows.suspect(row),
             Some(Fault::Server) => {
                 self.worker.rows.suspect(row);
-                let is_usable = |other: &Candidate| {
-                    other.row.id != row.id && other.is_open() && !other.row.health.is_shunned()
-                };
-                let is_last = !self
-                    .worker
-                    .candidates()
-                    .of(D::PROTOCOL, row.hostgroup())
-                    .iter()
-                    .any(is_usable);
+                let config = self.worker.config();
+                let variables = config.variables(D::PROTOCOL);
+                let candidates = self.worker.candidates();
+                let mut others = candidates.of(D::PROTOCOL, row.hostgroup()).iter();
+                let is_last = !others.any(|other| other.row.id != row.id && other.takes_work());
                 if let Some(errors) = row.health.on_failure(Instant::now(), variables, is_last) {
                     let seconds = recovery_time(variables).unwrap_or_default().as_secs();
                     tracing::error!(

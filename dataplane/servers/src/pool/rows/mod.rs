@@ -28,9 +28,9 @@ use quorumsql_io::ticker::micros;
 use quorumsql_observe::stats::{LimitRow, PoolRow};
 use tokio::sync::{Notify, broadcast};
 
-use super::ConnectError;
 use super::limits::scopes::Limits;
 use super::logins::throttle::Throttle;
+use super::{ConnectError, Fault};
 use crate::consistency::WriterProofs;
 use crate::fence::Fence;
 use cutovers::Cutovers;
@@ -39,6 +39,7 @@ use handover::Handover;
 use ledger::Ledger;
 use registry::Registry;
 use row::ServerRow;
+use server::ServerLimit;
 use stall::WriteStall;
 
 /// Number of removed rows beyond which those without connections are forgotten.
@@ -293,13 +294,16 @@ impl ServerRows {
         (user, database): (&str, &str),
         error: &ConnectError,
     ) {
-        if let Some(row) = self.all.lock().of_server(protocol, address).first()
-            && row.server.note_failure(user, database, error)
+        if let ConnectError::Server { error, fault } = error
+            && *fault == Fault::Full
+            && let Some(limit) = ServerLimit::of(error, user, database)
+            && let Some(row) = self.all.lock().of_server(protocol, address).first()
         {
-            self.refusals.fetch_add(1, Ordering::Relaxed);
+            row.server.note_full(limit, &self.refusals);
         }
     }
 
+    /// The number of refusals so far. A connection keeps the value from when it was dialled.
     pub(crate) fn refusals(&self) -> u64 {
         self.refusals.load(Ordering::Relaxed)
     }
@@ -370,10 +374,8 @@ impl ServerRows {
 
     /// Like [`Self::id_of`], for all rows of a failover domain.
     pub fn ids_in(&self, protocol: Protocol, pair: ReplicationPair) -> Vec<u64> {
-        let (hostgroups, mut ids) = (
-            [(protocol, pair.writer), (protocol, pair.reader)],
-            Vec::new(),
-        );
+        let hostgroups = [(protocol, pair.writer), (protocol, pair.reader)];
+        let mut ids = Vec::new();
         self.for_each(Some(&hostgroups.into()), |row| ids.push(row.id));
         ids
     }
@@ -405,34 +407,25 @@ impl ServerRows {
     /// rest.
     pub fn all_stats(&self) -> [Vec<PoolRow>; 2] {
         let mut rows = [Vec::new(), Vec::new()];
-        self.all
-            .lock()
-            .values()
-            .for_each(|row| rows[usize::from(!row.is_shown())].push(row.stats()));
+        self.for_each(None, |row| {
+            rows[usize::from(!row.is_shown())].push(row.stats())
+        });
         rows
     }
 
     /// Resets a worker's `max_used` to its current use. Only that worker may call this.
     pub fn reset_max_used(&self, protocol: Protocol, worker: usize) {
-        for cells in self
-            .all
-            .lock()
-            .values()
-            .filter(|row| row.protocol == protocol)
-            .map(|row| &row.cells[worker])
-        {
+        let all = self.all.lock();
+        for row in all.values().filter(|row| row.protocol == protocol) {
+            let cells = &row.cells[worker];
             cells.max_used.set(cells.used.get());
         }
     }
 
     /// The statistics of the current rows, and of removed rows that still have connections.
     pub fn stats(&self) -> Vec<PoolRow> {
-        self.all
-            .lock()
-            .values()
-            .filter(|row| row.is_shown())
-            .map(|row| row.stats())
-            .collect()
+        let [shown, _] = self.all_stats();
+        shown
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use quorumsql_config::intern::HashedMap;
@@ -14,7 +14,7 @@ use quorumsql_errors::ServerErrorKind;
 
 use crate::pool::closing::rules::FullServer;
 use crate::pool::limits::permits::Limit;
-use crate::pool::{ConnectError, Fault, PoolKey, ServerError};
+use crate::pool::{PoolKey, ServerError};
 
 /// Most limits of one server whose refusals are remembered. Clients choose the users and databases
 /// that they name.
@@ -36,9 +36,7 @@ pub(crate) struct ServerState {
 struct Places {
     /// By the hash of the key. A key without connections has no entry.
     usage: HashedMap<Usage>,
-    /// Counts the logins that the server has refused for lack of connections.
-    refusals: u64,
-    /// The value of `refusals` after the latest refusal at each limit.
+    /// The number of the latest refusal at each limit; see `ServerRows::refusals`.
     reached: HashMap<ServerLimit, u64>,
     /// The connections that were closed for the full server since the pools' last login there.
     freed: u64,
@@ -63,7 +61,7 @@ pub(crate) struct OpenPlace {
 
 /// A limit of connections that a server enforces.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-enum ServerLimit {
+pub(super) enum ServerLimit {
     Global,
     User(String),
     Database(String),
@@ -71,7 +69,7 @@ enum ServerLimit {
 
 impl ServerLimit {
     /// `None` if closing connections would not help.
-    fn of(error: &ServerError, user: &str, database: &str) -> Option<Self> {
+    pub(super) fn of(error: &ServerError, user: &str, database: &str) -> Option<Self> {
         // PostgreSQL has one SQLSTATE for all limits. A translated message counts as the server's.
         let names = |limit: &str| error.message.contains(limit);
         match error.kind() {
@@ -108,30 +106,13 @@ impl ServerState {
         }
     }
 
-    /// The number of refusals so far. A connection keeps the value from when it was dialled.
-    pub(crate) fn refusals(&self) -> u64 {
-        self.places.lock().refusals
-    }
-
-    /// Records a failed login. Returns whether the server has refused it for lack of connections.
-    pub(super) fn note_failure(&self, user: &str, database: &str, error: &ConnectError) -> bool {
-        let limit = match error {
-            ConnectError::Server {
-                error,
-                fault: Fault::Full,
-            } => ServerLimit::of(error, user, database),
-            _ => None,
-        };
-        let Some(limit) = limit else {
-            return false;
-        };
-        let places = &mut *self.places.lock();
-        if places.reached.len() >= MAX_REACHED_LIMITS {
-            places.reached.clear();
+    /// Records a refusal at `limit`, and numbers it by the node's count of `refusals`.
+    pub(super) fn note_full(&self, limit: ServerLimit, refusals: &AtomicU64) {
+        let reached = &mut self.places.lock().reached;
+        if reached.len() >= MAX_REACHED_LIMITS {
+            reached.clear();
         }
-        places.refusals += 1;
-        places.reached.insert(limit, places.refusals);
-        true
+        reached.insert(limit, refusals.fetch_add(1, Ordering::Relaxed) + 1);
     }
 
     /// Records that a connection is closed because the server is full.
@@ -143,16 +124,17 @@ impl ServerState {
         places.freed += 1;
     }
 
-    /// The facts for a connection with `key` that was dialled after `refusals_before` refusals, except
-    /// `has_sessions`. `None` if no later refusal concerns that connection.
+    /// The facts for a connection with `key` that was dialled after `refusals_before` refusals.
+    /// `None` if no later refusal concerns that connection.
     pub(crate) fn fullness(
         &self,
         key: &PoolKey,
         refusals_before: u64,
         now: u64,
+        has_client: &dyn Fn(&PoolKey) -> bool,
     ) -> Option<FullServer> {
         let places = self.places.lock();
-        if places.refusals == refusals_before {
+        if places.reached.is_empty() {
             return None;
         }
         let is_reached =
@@ -167,17 +149,22 @@ impl ServerState {
             .refused_waiters
             .with_queue(|queue| queue.waiting_kinds());
         let has_none = |kind: &&u64| !places.usage.contains_key(kind);
-        Some(FullServer {
+        let has_foreign_waiter = waiting.iter().any(|kind| *kind != key.hash());
+        let mut full = FullServer {
             is_last,
             is_only: is_last && places.usage.len() == 1,
             is_own_limit,
             has_waiter: !waiting.is_empty(),
-            has_foreign_waiter: waiting.iter().any(|kind| *kind != key.hash()),
+            has_foreign_waiter,
             keys_without_connection: waiting.iter().filter(has_none).count() as u64,
             has_sessions: false,
             places_freed: places.freed,
             has_lost_place: places.freed > 0 && places.freed_at < now,
-        })
+        };
+        drop(places);
+        // The search visits every session of the worker, so skip it where no rule asks.
+        full.has_sessions = is_last && has_foreign_waiter && has_client(key);
+        Some(full)
     }
 }
 

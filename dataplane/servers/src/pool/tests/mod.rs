@@ -158,7 +158,6 @@ impl Dialect for Fake {
             transaction: ReportedTransaction::Idle,
             cancelled: false,
             leftovers: false,
-            is_dedicated: false,
         }
     }
 
@@ -314,7 +313,6 @@ fn only_the_server_s_own_word_makes_a_connection_clean() {
         transaction: ReportedTransaction::Idle,
         cancelled: false,
         leftovers: false,
-        is_dedicated: false,
     };
     assert_eq!(clean.judge(), Ok(()));
     for unclean in [
@@ -336,10 +334,6 @@ fn only_the_server_s_own_word_makes_a_connection_clean() {
         },
         Evidence {
             leftovers: true,
-            ..clean
-        },
-        Evidence {
-            is_dedicated: true,
             ..clean
         },
     ] {
