@@ -19,9 +19,9 @@
 //! A connection that is *renewed* stays in use while the pool tries to open its successor. Rule 8
 //! closes the connection once the server has accepted or rejected that login.
 //!
-//! Rules 8 and 10 protect a user's *last* connection to a server. Another program may take the place
-//! that we free on a full server, and the user's open sessions would then fail although a direct
-//! connection would have gone on working.
+//! Rules 8 and 10 protect the *last* connection to a server that has a given key (user, database and
+//! options). Another program may take the place that we free on a full server, and the key's open
+//! sessions would then fail although a direct connection would have gone on working.
 
 use std::time::Duration;
 
@@ -178,11 +178,13 @@ fn must_give_way(full: FullServer, unused_for: Duration) -> bool {
     if !full.is_last {
         return true;
     }
-    // Other users' programs cannot take a place under a user's own limit, and nobody misses an
-    // unused connection. So any waiter is reason enough, even one that only needs a newer connection.
+    // Under the limit of one user or database, only that user's or database's connections can make
+    // room. And nobody misses an unused connection. So in both cases any waiter is reason enough, even
+    // one with the same key that needs a newer connection.
     if full.is_own_limit || unused_for >= UNUSED_TIME {
         return full.has_waiter;
     }
+    // A waiter with the same key will get this very connection.
     if !full.has_foreign_waiter {
         return false;
     }

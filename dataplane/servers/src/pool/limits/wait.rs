@@ -259,6 +259,7 @@ impl<D: Dialect> Pool<D> {
     /// Passes a healthy connection to a waiter, or makes it idle. The connection must be counted as
     /// neither used nor idle.
     pub(crate) fn give_back(&self, mut connection: Connection<D>) {
+        debug_assert!(!connection.is_withheld, "no other session may get it");
         connection.last_heard = self.worker.ticker().now();
         if !self.borrowers.borrow().is_empty() {
             let Some(kept) = self.lend(connection) else {

@@ -341,6 +341,21 @@ fn a_full_server_gets_idle_connections_back_from_every_worker() {
     });
 }
 
+/// Records that the server has refused a login of `user` with the error `code`.
+fn note_refusal(workers: &Workers, user: &str, code: u16) {
+    let error = ConnectError::Server {
+        error: ServerError {
+            code,
+            sqlstate: *b"08004",
+            message: String::new(),
+            raw: Vec::new(),
+        },
+        fault: Fault::Full,
+    };
+    let row = workers.first_row();
+    (workers.rows).note_failed_login(Protocol::Mysql, row.address(), (user, ""), &error);
+}
+
 #[test]
 fn a_refused_health_check_leaves_a_user_its_last_connection() {
     with_runtime(|| {
@@ -348,17 +363,7 @@ fn a_refused_health_check_leaves_a_user_its_last_connection() {
         let mut users = users::<3>(&workers);
         let held: Vec<_> = users.iter_mut().map(|user| user.take(1)).collect();
         held.into_iter().for_each(PooledConnection::release);
-        let error = ConnectError::Server {
-            error: ServerError {
-                code: 1040,
-                sqlstate: *b"08004",
-                message: String::new(),
-                raw: Vec::new(),
-            },
-            fault: Fault::Full,
-        };
-        let row = workers.first_row();
-        (workers.rows).note_failed_login(Protocol::Mysql, row.address(), ("monitor", ""), &error);
+        note_refusal(&workers, "monitor", 1040);
         workers.advance(30);
         assert_eq!(counts(&workers, 0), (0, 1, 3));
         assert_eq!(closes(&workers), [(CloseReason::ServerFull, 2)]);
@@ -418,6 +423,22 @@ fn on_a_full_server_a_connection_in_use_is_not_closed_for_a_session_that_needs_a
         let _waiting = refuse(&workers, &mut new).await;
         workers.advance(1);
         assert_eq!(counts(&workers, 0), (0, 0, 1), "unused for ten seconds");
+    });
+}
+
+#[test]
+fn at_a_user_s_own_limit_its_last_connection_gives_way_to_its_other_sessions() {
+    const TOO_MANY_USER_CONNECTIONS: u16 = 1203;
+    block_on(async {
+        let workers = Workers::with_limit(1, 100);
+        let [mut open, mut new] = users(&workers);
+        new.login.flavour = 1;
+        open.take(1).release();
+        workers.advance(3);
+        let _waiting = refuse(&workers, &mut new).await;
+        note_refusal(&workers, "u", TOO_MANY_USER_CONNECTIONS);
+        workers.advance_with(1, &|_| true);
+        assert_eq!(closes(&workers), [(CloseReason::ServerFull, 1)]);
     });
 }
 
