@@ -34,7 +34,7 @@ ok 1
 
 LOAD FAILOVER TO RUNTIME
 ----
-error 1045 28000: …failover_domains (mysql, 10): executor = 'managed' needs a single writer…
+error 1045 28000: …failover_domains (mysql, 10): executor = 'managed' needs a single primary…
 
 UPDATE failover_domains SET writers = NULL, replication_options = 'SOURCE_DELAY = 5'
 ----
@@ -72,7 +72,7 @@ mysql_variables | global_variables | ~ | ('mysql-executor_username') | variable_
 
 SET NODE 1 failover-default_writers = 'many'
 ----
-error 1045 28000: …SET NODE refused: failover_domains (mysql, 10): executor = 'managed' needs a single writer…
+error 1045 28000: …SET NODE refused: failover_domains (mysql, 10): executor = 'managed' needs a single primary…
 
 SET failover-default_writers = 'many'
 ----
@@ -80,7 +80,7 @@ ok 1
 
 LOAD FAILOVER VARIABLES TO RUNTIME
 ----
-error 1045 28000: …LOAD FAILOVER VARIABLES TO RUNTIME refused: failover_domains (mysql, 10): executor = 'managed' needs a single writer…
+error 1045 28000: …LOAD FAILOVER VARIABLES TO RUNTIME refused: failover_domains (mysql, 10): executor = 'managed' needs a single primary…
 
 INSERT INTO mysql_servers (hostgroup_id, hostname) VALUES (20, 'a'), (40, 'a')
 ----

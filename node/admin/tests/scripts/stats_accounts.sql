@@ -112,7 +112,7 @@ error 1045 28000: ProxySQL Admin Error: out of memory: a statement of a stats ac
 ----
 error 1045 28000: ProxySQL Admin Error: out of memory: a statement of a stats account can use 256 MiB
 
-@stats SHOW MYSQL STATUS WHERE length(hex(zeroblob(200000000))) = 0
+@stats SHOW MYSQL STATUS WHERE max(hex(zeroblob(60000000)), hex(zeroblob(60000001)), hex(zeroblob(60000002))) = ''
 ----
 error 1045 28000: ProxySQL Admin Error: out of memory: a statement of a stats account can use 256 MiB
 

@@ -37,7 +37,7 @@ warning: ERROR: Unknown global variable: 'mysql-no_such'.
 SET mysql-threads='many'
 ----
 ok 1
-warning: mysql-threads shows node.threads of each node's bootstrap file: the value is stored and has no effect
+warning: mysql-threads shows node.threads of each node's configuration file: the value is stored and has no effect
 
 SET admin-version='9.9'
 ----
