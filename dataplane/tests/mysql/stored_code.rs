@@ -369,6 +369,7 @@ fn only_the_verdict_ends_a_session_whose_connection_is_gone() {
             "never read"
         );
         assert_eq!(error(&mut writer, "SELECT @all").await, 9001);
+        assert_eq!(proxy.plane.client_errors(Protocol::Mysql).outages.count, 1);
         assert_eq!(text(&mut reader, "SELECT COUNT(*) FROM t").await, "1");
 
         // More clients write than there are connections, and each gets a clean one.

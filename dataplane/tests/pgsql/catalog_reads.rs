@@ -248,6 +248,7 @@ async fn a_client_is_told_of_lost_state(server: &Postgres) {
         sqlstate(&harmless, "INSERT INTO visits VALUES (2)")
     );
     assert_eq!(refusals, ("55P03".into(), "55P03".into()));
+    assert_eq!(plane.plane.client_errors(Protocol::Pgsql).outages.count, 2);
 
     drop(blocker);
     plane.await_used(0, "the verdict").await;

@@ -28,13 +28,6 @@ use super::record::{Finding, Outcome, Record};
 use super::{Catalogs, View, reader};
 use crate::pool::{ConnectionRequest, Dialect, Holder, PooledConnection};
 
-/// The error's text for a session that [`Hold::has_lost_state`].
-pub const STATE_LOST: &str = "a trigger or routine has left session state on a server connection \
-    that has been lost or reset since; connect again, and see stats_*_sharing";
-/// The error's text for a statement that has waited in vain in [`Hold::await_verdict`].
-pub const NO_VERDICT: &str = "the statement has not run: the triggers of this session's last write \
-    have not been checked yet; try again, and see stats_*_sharing";
-
 /// A session's connections that wait for a verdict. An empty hold costs one branch.
 pub struct Hold<D: Dialect>(Option<Rc<RefCell<Held<D>>>>);
 

@@ -69,7 +69,7 @@ use quorumsql_wire::sql::StatementClass;
 pub use accounts::ClientLogin;
 pub use catalog::MissingName;
 pub use database::{Databases, Key, may_add_code};
-pub use hold::{Hold, NO_VERDICT, STATE_LOST};
+pub use hold::Hold;
 pub use mysql::grants::Grants;
 pub use object::CodeEffects;
 pub use record::Finding;

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use quorumsql_config::Protocol;
 use quorumsql_config::rules::Multiplex;
+use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::ConnectionAffinity;
@@ -17,10 +18,6 @@ use quorumsql_wire::sql::{Effects, StatementClass};
 use super::request::Request;
 use super::{MysqlCore, MysqlSession};
 use crate::session::mysql::state::SessionState;
-
-/// Errors that occur before a statement starts: a syntax error, or a routine that is missing or not
-/// permitted.
-const NOT_CALLED: [u16; 4] = [1064, 1305, 1370, 1630];
 
 /// A connection on which stored code may have left state. The session sets it aside while its
 /// statements go to another failover domain.
@@ -110,10 +107,11 @@ impl SessionState {
         answer: &ServerResponse,
     ) {
         if let Some(pin) = request.pin {
-            let is_refused = answer
-                .error
-                .as_ref()
-                .is_some_and(|error| NOT_CALLED.contains(&error.code));
+            // These errors occur before the statement starts.
+            let kind = answer.error.as_ref().map(|error| error.kind());
+            let is_refused = kind.is_some_and(|kind| {
+                kind == ServerErrorKind::SyntaxError || kind.is_function_hidden()
+            });
             let is_missing = || {
                 request
                     .view(core)
