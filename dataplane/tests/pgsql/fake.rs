@@ -33,6 +33,8 @@ struct Shared {
     open: AtomicUsize,
     /// Whether the server obeys cancel requests.
     obeys: AtomicBool,
+    /// Whether the server confirms cancel requests, or else resets their sockets.
+    confirms: AtomicBool,
     /// Counts kills: connections of an older life are closed.
     life: watch::Sender<u32>,
     cancelled: watch::Sender<usize>,
@@ -50,6 +52,7 @@ impl Fake {
             cancels: AtomicUsize::new(0),
             open: AtomicUsize::new(0),
             obeys: AtomicBool::new(true),
+            confirms: AtomicBool::new(true),
             life: watch::channel(0).0,
             cancelled: watch::channel(0).0,
             login: AtomicUsize::new(0),
@@ -89,6 +92,11 @@ impl Fake {
             equal(self.shared.open.load(Ordering::SeqCst), 0)
         })
         .await;
+    }
+
+    /// Makes the server reset the sockets of cancel requests.
+    pub(crate) fn stop_confirming(&self) {
+        self.shared.confirms.store(false, Ordering::SeqCst);
     }
 
     /// Sets whether the server obeys cancel requests.
@@ -155,6 +163,9 @@ impl Session {
                     self.shared.cancels.fetch_add(1, Ordering::SeqCst);
                     if self.shared.obeys.load(Ordering::SeqCst) {
                         self.shared.cancelled.send_modify(|count| *count += 1);
+                    }
+                    if !self.shared.confirms.load(Ordering::SeqCst) {
+                        self.socket.set_zero_linger().map_err(|_| Gone)?;
                     }
                     return Ok(());
                 }

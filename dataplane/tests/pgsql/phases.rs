@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorumsql_config::Variables;
+use quorumsql_config::{Protocol, Variables};
 use quorumsql_harness::wait::eventually;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend;
@@ -489,6 +489,29 @@ async fn a_cancel_request_in_flight() {
     let mut raw = Raw::login(&plane).await;
     assert_eq!(outcome(&mut raw, "select after").await.0, "CZI");
     assert_eq!((fake.runs("insert hang"), fake.runs("update hang")), (1, 1));
+}
+
+#[tokio::test]
+async fn a_connection_whose_cancel_request_is_not_confirmed_is_not_shared() {
+    let fake = Fake::start().await;
+    fake.stop_confirming();
+    let plane = in_front_of_script(fake.port, 1, quick());
+    let mut raw = Raw::login(&plane).await;
+    raw.query("select hang").await;
+    fake.reached("select hang").await;
+    raw.cancel(&plane).await;
+    assert_eq!(read(&mut raw, 1).await.0, "EZI");
+    let mut other = Raw::login(&plane).await;
+    assert_eq!(outcome(&mut other, "select after").await.0, "CZI");
+    assert_eq!(plane.opened(), 2);
+    // The close is counted when the server has closed its end too.
+    eventually("the close is counted", POLLING, async || {
+        let closes = plane.plane.connection_closes(Protocol::Pgsql);
+        closes
+            .keys()
+            .any(|key| key.reason.name() == "cancel_pending")
+    })
+    .await;
 }
 
 #[tokio::test]

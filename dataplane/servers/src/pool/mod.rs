@@ -24,7 +24,9 @@
 //! server.release();                                        // reused if clean, else closed
 //! ```
 //! A session pins a connection by keeping it. Dropping a connection closes it and frees its slot,
-//! which is correct after any error or cancellation. Release needs [`Evidence`] that it is clean.
+//! which is correct after any error, and when a future is dropped. Release needs [`Evidence`] that
+//! the connection is clean. So a session that has cancelled a statement waits until the server has
+//! confirmed the cancel request, and only then releases the connection.
 //!
 //! # Folders
 //! | Folder | Job |
@@ -115,7 +117,7 @@ pub trait Dialect: Sized + 'static {
     /// An idle backend without its socket, in a form that can move to another worker.
     type State: Send + 'static;
     /// Opens a socket and logs in. The future is dropped if `connect_timeout_server` expires or the
-    /// request is cancelled.
+    /// request's own future is dropped.
     fn connect(
         worker: &WorkerResources,
         server: &Server,

@@ -90,8 +90,7 @@ impl<D: Dialect> Pool<D> {
     /// The settings of `row`, if the pool may now open a connection with `key` there.
     pub(super) fn server_for_login(&self, row: &ServerRow, key: &PoolKey) -> Option<Arc<Server>> {
         let candidates = self.worker.candidates();
-        let mut near = candidates.of(D::PROTOCOL, row.hostgroup()).iter();
-        let candidate = near.find(|candidate| candidate.row.id == row.id)?;
+        let candidate = candidates.of_row(row)?;
         let may_log_in = candidate.takes_work() && !self.is_paused(key, row.hostgroup());
         may_log_in.then(|| Arc::clone(&candidate.server))
     }

@@ -273,11 +273,3 @@ impl WorkerResources {
         (candidates.of(protocol, hostgroup).iter()).any(Candidate::takes_work)
     }
 }
-
-impl fmt::Debug for WorkerResources {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("WorkerResources")
-            .field("index", &self.index)
-            .finish_non_exhaustive()
-    }
-}

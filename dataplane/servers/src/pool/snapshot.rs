@@ -97,6 +97,11 @@ impl Candidates {
             all[start..].partition_point(|candidate| candidate.server.hostgroup == hostgroup);
         &all[start..start + count]
     }
+
+    /// `None` if the row has left the placement.
+    pub(super) fn of_row(&self, row: &ServerRow) -> Option<&Candidate> {
+        (self.of(row.protocol, row.hostgroup()).iter()).find(|candidate| candidate.row.id == row.id)
+    }
 }
 
 impl Snapshot {

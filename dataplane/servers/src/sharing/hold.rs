@@ -402,7 +402,7 @@ impl<D: Dialect> Held<D> {
             let is_in_the_way = !(aside.can_run_errands(&record) && aside.connection.is_last());
             let connection = &mut aside.connection;
             connection.follow_writer();
-            let is_given_up = connection.is_retired();
+            let is_given_up = connection.closes_on_release();
             if !connection.is_alive()
                 || connection.is_cut()
                 || record.must_give_way(is_given_up, is_in_the_way)

@@ -143,10 +143,11 @@ pub(super) fn number(text: &str) -> Option<u64> {
 
 /// Waits until each KILL QUERY for this connection has run, so that none hits a later statement.
 async fn outlives_kills(ctx: &WorkerContext, server: &mut PooledConnection<Mysql>) -> bool {
-    for over in std::mem::take(&mut server.state.kills) {
+    while let Some(over) = server.state.kills.last_mut() {
         if !matches!(ctx.ticker().guard(STOP_LIMIT, over).await, Ok(Ok(()))) {
             return false;
         }
+        server.state.kills.pop();
     }
     // A KILL that came after its statement hits this ping.
     let ping = Box::pin(server.call(ResponseKind::Simple, &[byte::PING]));

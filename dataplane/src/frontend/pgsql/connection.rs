@@ -120,7 +120,7 @@ impl PgsqlSession {
         if !conn.due.is_idle()
             || rest.is_some()
             || conn.link.unsent() > 0
-            || !conn.has_no_pending_cancel()
+            || conn.may_be_cancelled()
             || conn.tainted
         {
             return;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use quorumsql_config::{Protocol, Variables};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::NATIVE;
 use quorumsql_wire::mysql::{Capabilities, OkPacket, PacketWriter};
@@ -332,6 +333,31 @@ fn kill_query_costs_no_login_once_the_pool_has_a_second_connection() {
     assert!(closes.is_empty(), "{closes:?}");
     let aborted = server.root("SHOW GLOBAL STATUS LIKE 'Aborted_clients'");
     assert_eq!(aborted.split_whitespace().last(), Some("0"));
+}
+
+#[test]
+fn a_connection_whose_kill_is_not_confirmed_is_not_shared() {
+    let server = MariaDb::start(1, &[]);
+    let proxy = Setup::pool(server.port, 2).start();
+    let [mut one, mut two] = Raw::clients(proxy.port);
+    let kill = kill_query(&mut one);
+    one.query("DO SLEEP(60)");
+    let sleeper = "SELECT id FROM information_schema.processlist WHERE info = 'DO SLEEP(60)'";
+    wait_for("the statement", PATIENCE, || {
+        !server.root(sleeper).is_empty()
+    });
+    let thread = server.root(sleeper);
+    // The proxy cannot log in for its KILL.
+    let _ = server.root("ALTER USER demo ACCOUNT LOCK");
+    two.run(&kill);
+    wait_for("a refused login", PATIENCE, || {
+        proxy.plane.stats().pool[0].err > 0
+    });
+    let _ = server.root(&format!("KILL QUERY {thread}"));
+    let closes = || proxy.plane.connection_closes(Protocol::Mysql);
+    wait_for("the close", PATIENCE, || !closes().is_empty());
+    let reasons: Vec<_> = closes().keys().map(|key| key.reason.name()).collect();
+    assert_eq!(reasons, ["cancel_pending"]);
 }
 
 /// The client has received part of a row, and more data is on the way. The error must come after a

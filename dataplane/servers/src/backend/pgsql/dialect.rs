@@ -133,6 +133,7 @@ impl Dialect for Pgsql {
             status: _,
             due: _,
             cancel: _,
+            has_unconfirmed_cancel: _,
             tainted: _,
         } = *backend;
         (link, state)
@@ -152,7 +153,7 @@ impl Dialect for Pgsql {
             } else {
                 ReportedTransaction::InTransaction
             },
-            cancelled: !backend.has_no_pending_cancel(),
+            cancelled: backend.may_be_cancelled(),
             // Settings that functions may have changed are aligned when the next client takes the
             // connection.
             leftovers: backend.tainted,

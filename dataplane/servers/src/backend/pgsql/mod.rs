@@ -61,6 +61,8 @@ pub struct PgBackend {
     pub due: PendingResponses,
     /// A cancel request in flight, which could hit whatever runs next.
     pub cancel: Option<CancelRequest>,
+    /// A cancel request was given up without the server's confirmation, and may still arrive.
+    has_unconfirmed_cancel: bool,
     /// The connection has state that no reset clears, and must not serve another client.
     pub tainted: bool,
     /// The state that outlasts a statement.
@@ -309,6 +311,7 @@ impl PgBackend {
             status,
             due,
             cancel: None,
+            has_unconfirmed_cancel: false,
             tainted: false,
             state,
         }
@@ -334,10 +337,15 @@ impl PgBackend {
         }
     }
 
-    /// A request that the server has not confirmed may still arrive, and hit another client.
+    /// Whether a cancel request could hit another client's statement.
+    #[inline]
+    pub fn may_be_cancelled(&mut self) -> bool {
+        !self.has_no_pending_cancel() || self.has_unconfirmed_cancel
+    }
+
     fn end_cancel(&mut self, is_confirmed: bool) {
         self.cancel = None;
-        self.tainted |= !is_confirmed;
+        self.has_unconfirmed_cancel |= !is_confirmed;
     }
 
     /// Handles bytes that arrive on an idle connection: records parameters and skips notices.

@@ -40,7 +40,7 @@ pub(super) struct Search {
     pub(super) cause: Cause,
     /// The server whose open connections are the request's only hope, because the server is full or
     /// the password is being rotated.
-    pub(super) refusing: Option<(Arc<ServerRow>, Arc<Server>)>,
+    pub(super) refusing: Option<(Arc<ServerRow>, Arc<Server>, Fault)>,
     /// How often the request has queued at a limit of `pgsql_pools`.
     limit_waits: u32,
     need: Need,
@@ -226,7 +226,7 @@ impl Search {
         }
         self.cause = Cause::Text(cause);
         if matches!(fault, Fault::Full | Fault::Rotating) {
-            self.refusing = Some((Arc::clone(&row), Arc::clone(&server)));
+            self.refusing = Some((Arc::clone(&row), Arc::clone(&server), fault));
         }
         self.retry_ticks = match fault {
             Fault::Server => 0,

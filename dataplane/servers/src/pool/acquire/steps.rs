@@ -182,17 +182,15 @@ impl<D: Dialect> Pool<D> {
 
     async fn await_server(
         &self,
-        Search {
-            cause, refusing, ..
-        }: &mut Search,
+        search: &mut Search,
         place: &mut Option<Place<'_, D>>,
         request: &ConnectionRequest<'_, D>,
     ) -> Event<D> {
         {
             let candidates = self.worker.candidates();
             let candidates = candidates.of(D::PROTOCOL, request.hostgroup);
-            if matches!(cause, Cause::Unknown) {
-                *cause = Cause::Text(describe_servers(candidates));
+            if matches!(search.cause, Cause::Unknown) {
+                search.cause = Cause::Text(describe_servers(candidates));
             }
             let is_open = |id| {
                 candidates
@@ -200,11 +198,11 @@ impl<D: Dialect> Pool<D> {
                     .any(|it| it.row.id == id && request.may_use(it))
             };
             place.take_if(|place| !is_open(place.row));
-            refusing.take_if(|(row, _)| !is_open(row.id));
+            search.refusing.take_if(|(row, ..)| !is_open(row.id));
         }
         let of_any_worker = async {
-            let (row, server) = refusing.as_ref()?;
-            Some(Box::pin(self.wait_for_open(row, server, request)).await)
+            let (row, server, fault) = search.refusing.as_ref()?;
+            Some(Box::pin(self.wait_for_open(row, server, *fault, request)).await)
         };
         let released = async { place.as_ref()?.released().await };
         tokio::select! {

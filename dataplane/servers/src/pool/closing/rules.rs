@@ -11,13 +11,14 @@
 //! | 7 | exceeds a limit that has been lowered | `OverLimit` |
 //! | 8 | is too old | `MaxAge`, or is renewed if it may be irreplaceable |
 //! | 9 | is idle, and within `min_pool_size` | rules 10 to 12 do not apply |
-//! | 10 | is idle on a full server | `ServerFull`, but a user's last one only for a waiter |
+//! | 10 | is idle on a full server | `ServerFull`, but a key's last connection closes only if a request waits |
 //! | 11 | is idle for ten minutes | `IdleTimeout` |
 //! | 12 | is idle for 5 s, and beyond `free_connections_pct` or in a reserve | `Surplus` |
 //! | 13 | has a password that is being rotated | is renewed |
 //!
 //! A connection that is *renewed* stays in use while the pool tries to open its successor. Rule 8
-//! closes the connection once the server has accepted or rejected that login.
+//! closes the connection once the server has accepted that login, or rejected it for good; "too many
+//! connections" does not count.
 //!
 //! Rules 8 and 10 protect the *last* connection to a server that has a given key (user, database and
 //! options). Another program may take the place that we free on a full server, and the key's open
@@ -101,7 +102,7 @@ pub(crate) struct FullServer {
     pub(crate) is_only: bool,
     /// The limit is that of the connection's user or database, and not the whole server's.
     pub(crate) is_own_limit: bool,
-    /// A request waits because the server refuses its login.
+    /// A request waits because the server has no place for its login.
     pub(crate) has_waiter: bool,
     /// Such a request has another key, and so cannot take this connection.
     pub(crate) has_foreign_waiter: bool,
@@ -112,7 +113,7 @@ pub(crate) struct FullServer {
     /// The places that the node has freed on the server in this tick.
     pub(crate) places_freed: u64,
     /// The node has freed a place in an earlier tick, and has got no login since.
-    pub(crate) has_lost_place: bool,
+    pub(crate) is_freed_place_not_regained: bool,
 }
 
 /// Applies the rules of the header. Always inlined, so that the facts which a caller leaves out cost
@@ -196,7 +197,7 @@ fn must_give_way(full: FullServer, unused_for: Duration) -> bool {
     // a place is the one way to find out. So free one place, or one for each key that has none, then
     // stop until a login succeeds, and never stake the node's only connection.
     let places_needed = full.keys_without_connection.max(1);
-    full.places_freed < places_needed && !full.has_lost_place && !full.is_only
+    full.places_freed < places_needed && !full.is_freed_place_not_regained && !full.is_only
 }
 
 /// The facts that decide whether a released connection is clean enough for another session. There

@@ -63,7 +63,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// Records that the connection is given up because the writer is read-only.
     /// [`Self::rollback_text`] then says so.
     pub fn note_read_only(&mut self) {
-        self.inner_mut().is_refused = true;
+        self.inner_mut().was_read_only = true;
     }
 
     /// Asks the monitor to probe this connection's server.
@@ -98,7 +98,7 @@ impl<D: Dialect> PooledConnection<D> {
         let (hostgroup, inner) = (self.hostgroup().0, self.inner());
         if self.row().is_demoted() || inner.has_stale_address() && self.is_of_writer() {
             format!("transaction rolled back: the writer of hostgroup {hostgroup} changed")
-        } else if inner.is_refused {
+        } else if inner.was_read_only {
             format!("transaction rolled back: the writer of hostgroup {hostgroup} is read-only")
         } else {
             ROLLED_BACK.into()

@@ -71,7 +71,7 @@ pub(crate) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     /// The session has sent a write since the last `COMMIT`.
     pub(crate) has_written: bool,
     /// The server is the writer, yet has rejected the transaction as read-only.
-    pub(crate) is_refused: bool,
+    pub(crate) was_read_only: bool,
     /// No other session may get the connection, because stored code may have left state on it.
     pub(crate) is_withheld: bool,
     /// `None` if the server has no host name.
@@ -113,7 +113,7 @@ impl<D: Dialect, B> ServerConnection<D, B> {
             last_heard: self.last_heard,
             is_writing: self.is_writing,
             has_written: self.has_written,
-            is_refused: self.is_refused,
+            was_read_only: self.was_read_only,
             is_withheld: self.is_withheld,
             address: self.address,
         })
@@ -166,10 +166,13 @@ impl<D: Dialect> ServerConnection<D> {
         D::evidence(&mut self.backend).judge()
     }
 
-    /// The queue of the requests whose logins the server refuses, if any are waiting.
+    /// The queue of the requests whose logins the server refuses, if one of them can use this
+    /// connection or its place on the server.
     #[inline]
     pub(crate) fn refused_queue(&self) -> Option<&Arc<Limit>> {
-        Some(&self.slot.server.refused_waiters).filter(|queue| queue.has_waiters())
+        let server = &self.slot.server;
+        let is_wanted = server.refused_waiters.has_waiters() && server.wants(self.key.hash());
+        is_wanted.then_some(&server.refused_waiters)
     }
 
     /// Whether a session waits for the connection or its slot.
@@ -292,7 +295,7 @@ impl<D: Dialect> PooledConnection<D> {
 
     /// Whether the rules will close the connection on its release.
     #[must_use]
-    pub fn is_retired(&self) -> bool {
+    pub fn closes_on_release(&self) -> bool {
         matches!(self.decision(), Decision::Close(_))
     }
 
@@ -426,6 +429,17 @@ impl<D: Dialect> PooledConnection<D> {
         } else {
             pool.keep_or_close(connection);
         }
+    }
+
+    /// Returns the connection if the server answers a ping within `limit`.
+    pub(crate) async fn ping_or_close(mut self, limit: Duration) -> Option<Self> {
+        let ticker = self.pool.worker.ticker().clone();
+        let ping = Box::pin(D::ping(&mut self));
+        if matches!(ticker.guard(limit, ping).await, Ok(Ok(()))) {
+            return Some(self);
+        }
+        self.close(CloseReason::Lost);
+        None
     }
 
     /// Closes a connection on which no statement runs, with the protocol's quit message.

@@ -95,9 +95,10 @@ impl<D: Dialect> PooledConnection<D> {
         self.row().server.usage(self.inner().key.hash()).connections <= 1
     }
 
-    /// Whether closing the connection would help a waiter. One whose logins the server refuses may
-    /// not get the place, so the last connection stays.
+    /// Whether closing the connection would help a waiter. A waiter at a full server may not get
+    /// the place, so the last connection stays.
     pub(crate) fn is_place_wanted(&self) -> bool {
-        self.inner().slot.is_wanted() || self.is_wanted() && !self.is_last()
+        let slot = &self.inner().slot;
+        slot.is_wanted() || !slot.server.kinds_awaiting_place().is_empty() && !self.is_last()
     }
 }

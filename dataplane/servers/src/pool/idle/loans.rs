@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorumsql_config::{Protocol, ServerAddress};
 use tokio::sync::oneshot;
@@ -9,6 +10,10 @@ use tokio::sync::oneshot;
 use crate::pool::connection::ServerConnection;
 use crate::pool::limits::wait::Connection;
 use crate::pool::{Dialect, Pool, PooledConnection};
+
+/// How long a second connection may take to answer its ping. The callers' own limits, one second or
+/// more, must leave time for a login.
+const SECOND_PING_LIMIT: Duration = Duration::from_millis(500);
 
 /// The connections that can serve a borrower.
 #[derive(Clone)]
@@ -53,21 +58,23 @@ impl<D: Dialect> PooledConnection<D> {
             let server = pool.server_for_login(&row, &key)?;
             let is_fit = |idle: &Connection<D>| idle.is_made_for(&server);
             let idle = pool.take_idle_by(|all| all.pop(row.server_id(), &server.tls, &key, is_fit));
-            let second = match idle {
-                Some(idle) => idle,
-                None => {
-                    let slot = pool.take_slot(&row, &key)?;
-                    pool.open(slot, &server, &key, &login, None).await.ok()?
-                }
-            };
-            Some(pool.on_loan(pool.review(second)?))
+            // A firewall may have dropped the connection silently. Find out before the command is
+            // sent: an unanswered `KILL` could still arrive, so it cannot be repeated elsewhere.
+            if let Some(idle) = idle.and_then(|idle| pool.review(idle))
+                && let Some(second) = pool.on_loan(idle).ping_or_close(SECOND_PING_LIMIT).await
+            {
+                return Some(second);
+            }
+            let slot = pool.take_slot(&row, &key)?;
+            let opened = pool.open(slot, &server, &key, &login, None).await.ok()?;
+            Some(pool.on_loan(pool.review_opened(opened, &server)?))
         }
     }
 }
 
 impl<D: Dialect> Pool<D> {
-    /// Wraps a connection that was idle, for the node's own commands. These are no use: a connection
-    /// that gets them regularly would otherwise never count as idle.
+    /// Wraps a connection that was idle, for the node's own commands. These do not update `last_used`:
+    /// a connection that gets them regularly would otherwise never count as idle.
     pub(crate) fn on_loan(self: &Rc<Self>, idle: Connection<D>) -> PooledConnection<D> {
         let last_used = idle.last_used;
         let mut lent = PooledConnection::new(Rc::clone(self), Rc::default(), idle);

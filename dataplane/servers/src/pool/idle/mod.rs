@@ -174,11 +174,7 @@ impl<D: Dialect> Sweep for Pool<D> {
             candidate.try_recover(variables);
         }
         let server_of = |connection: &ServerConnection<D>| {
-            let mut near = candidates
-                .of(D::PROTOCOL, connection.slot.hostgroup())
-                .iter();
-            let found = near.find(|candidate| candidate.row.id == connection.slot.id);
-            found.map(|candidate| &*candidate.server)
+            (candidates.of_row(&connection.slot)).map(|candidate| &*candidate.server)
         };
         // Closing a reserved connection costs its session its state, so age and limits do not count.
         let cutovers = self.worker.rows.cutovers(D::PROTOCOL);
@@ -362,13 +358,9 @@ impl<D: Dialect> Pool<D> {
         let now = self.worker.ticker().now();
         for silent in self.take_all_idle(|idle| now - idle.last_heard >= interval) {
             let pool = Rc::clone(&self);
-            let mut pinged = self.on_loan(silent);
+            let ping = self.on_loan(silent).ping_or_close(timeout);
             driver::spawn(async move {
-                let ping = Box::pin(D::ping(&mut pinged));
-                let answer = pool.worker.ticker().guard(timeout, ping).await;
-                if !matches!(answer, Ok(Ok(()))) {
-                    pinged.close(CloseReason::Lost);
-                } else if let Some(idle) = pinged.take() {
+                if let Some(idle) = ping.await.and_then(|mut answered| answered.take()) {
                     pool.keep_or_close(idle);
                 }
             });

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::queue::{Queue, Waiter};
 use crate::gauge::Gauge;
+use crate::pool::Fault;
 
 /// A connection limit, its count of taken permits, and its wait queue.
 #[derive(Debug, Default)]
@@ -43,6 +44,8 @@ pub(crate) struct WaitEntry {
     /// The waiter's requirements on a connection. The type is erased because limits know no dialect.
     pub(crate) requirements: Box<dyn Any + Send>,
     pub(crate) grant: oneshot::Sender<Grant>,
+    /// The server's reason for refusing the waiter's login. `None` at the pool's own limits.
+    pub(crate) refusal: Option<Fault>,
 }
 
 /// The permit or connection that a waiter receives.

@@ -127,9 +127,9 @@ impl<W> Queue<W> {
         self.shares.get(&kind).map_or(0, |share| share.connections)
     }
 
-    /// The kinds of connection that the waiters need.
-    pub(crate) fn waiting_kinds(&self) -> Vec<u64> {
-        self.lines.iter().map(|line| line.kind).collect()
+    /// The first waiter for each kind of connection.
+    pub(crate) fn first_waiters(&self) -> impl Iterator<Item = &Waiter<W>> {
+        self.lines.iter().map(|line| &line.waiters[0])
     }
 
     pub(crate) fn last_arrival(&self) -> Option<u64> {

@@ -20,7 +20,7 @@ use crate::pool::connection::failover::AvoidedServer;
 use crate::pool::connection::moving::MovingConnection;
 use crate::pool::key::PoolKey;
 use crate::pool::rows::row::ServerRow;
-use crate::pool::{ConnectionRequest, Dialect, Pool};
+use crate::pool::{ConnectionRequest, Dialect, Fault, Pool};
 
 pub(crate) type Connection<D> = Box<ServerConnection<D>>;
 
@@ -102,7 +102,8 @@ impl<D: Dialect> Pool<D> {
         server: Arc<Server>,
         request: &ConnectionRequest<'_, D>,
     ) -> Event<D> {
-        let place = self.join(&row.slots, vec![(row.id, Arc::clone(&server))], request);
+        let servers = vec![(row.id, Arc::clone(&server))];
+        let place = self.join(&row.slots, servers, None, request);
         if !row.keeps_connections() {
             // The row may have dismissed its waiters already, so nothing would wake this request.
             drop(place);
@@ -131,7 +132,7 @@ impl<D: Dialect> Pool<D> {
             .filter(|one| request.may_use(one))
             .filter(|one| !is_avoided(one.row.id))
             .map(|one| (one.row.id, Arc::clone(&one.server)));
-        let place = self.join(limit, servers.collect(), request);
+        let place = self.join(limit, servers.collect(), None, request);
         self.ask_for_idle(limit.take_idle_workers());
         let granted = self.await_grant(place, request).await;
         if !matches!(granted, Event::Woken) {
@@ -146,11 +147,12 @@ impl<D: Dialect> Pool<D> {
         &self,
         row: &Arc<ServerRow>,
         server: &Arc<Server>,
+        refusal: Fault,
         request: &ConnectionRequest<'_, D>,
     ) -> Event<D> {
         let rows = self.worker.rows.sibling_ids(row).into_iter();
         let servers = rows.map(|id| (id, Arc::clone(server))).collect();
-        let place = self.join(&row.server.refused_waiters, servers, request);
+        let place = self.join(&row.server.refused_waiters, servers, Some(refusal), request);
         self.ask_for_idle(|_| true);
         // A permit can only be that of a connection which was lost on its way, under another limit.
         let Event::Offered(Offer::Connection(mut found)) = self.await_grant(place, request).await
@@ -233,6 +235,7 @@ impl<D: Dialect> Pool<D> {
         &'a self,
         limit: &'a Arc<Limit>,
         servers: Vec<(u64, Arc<Server>)>,
+        refusal: Option<Fault>,
         request: &ConnectionRequest<'_, D>,
     ) -> QueuePlace<'a, D> {
         let (grant, granted) = oneshot::channel();
@@ -240,6 +243,7 @@ impl<D: Dialect> Pool<D> {
         let entry = WaitEntry {
             requirements,
             grant,
+            refusal,
         };
         let (kind, now) = (request.key.hash(), self.worker.ticker().now());
         let ticket = limit.with_queue(|queue| queue.join(kind, self.worker.index, now, entry));

@@ -101,7 +101,7 @@ impl<D: Dialect> Pool<D> {
             last_heard: now,
             is_writing: false,
             has_written: false,
-            is_refused: false,
+            was_read_only: false,
             is_withheld: false,
             address,
         }))

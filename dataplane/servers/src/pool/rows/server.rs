@@ -14,7 +14,7 @@ use quorumsql_errors::ServerErrorKind;
 
 use crate::pool::closing::rules::FullServer;
 use crate::pool::limits::permits::Limit;
-use crate::pool::{PoolKey, ServerError};
+use crate::pool::{Fault, PoolKey, ServerError};
 
 /// Most limits of one server whose refusals are remembered. Clients choose the users and databases
 /// that they name.
@@ -124,6 +124,29 @@ impl ServerState {
         places.freed += 1;
     }
 
+    /// The kinds of connection that requests wait for because the server is full. A request that
+    /// waits for its password's rotation gains nothing from a freed place.
+    pub(crate) fn kinds_awaiting_place(&self) -> Vec<u64> {
+        if !self.refused_waiters.has_waiters() {
+            return Vec::new();
+        }
+        self.refused_waiters.with_queue(|queue| {
+            (queue.first_waiters())
+                .filter(|waiter| waiter.entry.refusal == Some(Fault::Full))
+                .map(|waiter| waiter.kind)
+                .collect()
+        })
+    }
+
+    /// Whether a refused request can use a connection of this kind, or the connection's place.
+    #[cold]
+    pub(crate) fn wants(&self, kind: u64) -> bool {
+        self.refused_waiters.with_queue(|queue| {
+            (queue.first_waiters())
+                .any(|waiter| waiter.kind == kind || waiter.entry.refusal == Some(Fault::Full))
+        })
+    }
+
     /// The facts for a connection with `key` that was dialled after `refusals_before` refusals.
     /// `None` if no later refusal concerns that connection.
     pub(crate) fn fullness(
@@ -145,9 +168,7 @@ impl ServerState {
             return None;
         }
         let is_last = (places.usage.get(&key.hash())).is_none_or(|usage| usage.connections == 1);
-        let waiting = self
-            .refused_waiters
-            .with_queue(|queue| queue.waiting_kinds());
+        let waiting = self.kinds_awaiting_place();
         let has_none = |kind: &&u64| !places.usage.contains_key(kind);
         let has_foreign_waiter = waiting.iter().any(|kind| *kind != key.hash());
         let mut full = FullServer {
@@ -159,7 +180,7 @@ impl ServerState {
             keys_without_connection: waiting.iter().filter(has_none).count() as u64,
             has_sessions: false,
             places_freed: places.freed,
-            has_lost_place: places.freed > 0 && places.freed_at < now,
+            is_freed_place_not_regained: places.freed > 0 && places.freed_at < now,
         };
         drop(places);
         // The search visits every session of the worker, so skip it where no rule asks.

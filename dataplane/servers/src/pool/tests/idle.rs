@@ -372,6 +372,10 @@ fn a_refused_health_check_leaves_a_user_its_last_connection() {
 
 /// Lets a full server refuse the request of `user`, which then waits.
 async fn refuse<'a>(workers: &Workers, user: &'a mut User) -> Acquiring<'a> {
+    refuse_for(Fault::Full, workers, user).await
+}
+
+async fn refuse_for<'a>(fault: Fault, workers: &Workers, user: &'a mut User) -> Acquiring<'a> {
     let row = workers.first_row();
     // The pause after an earlier refusal goes by the real clock.
     row.health.on_full(Instant::now() - Duration::from_secs(1));
@@ -379,7 +383,7 @@ async fn refuse<'a>(workers: &Workers, user: &'a mut User) -> Acquiring<'a> {
         .script
         .answers
         .lock()
-        .push_back(Answer::Refuse(Fault::Full));
+        .push_back(Answer::Refuse(fault));
     let mut waiting = user.acquire(1);
     while !row.server.refused_waiters.has_waiters() {
         waits(&mut waiting);
@@ -439,6 +443,26 @@ fn at_a_user_s_own_limit_its_last_connection_gives_way_to_its_other_sessions() {
         note_refusal(&workers, "u", TOO_MANY_USER_CONNECTIONS);
         workers.advance_with(1, &|_| true);
         assert_eq!(closes(&workers), [(CloseReason::ServerFull, 1)]);
+    });
+}
+
+#[test]
+fn a_request_that_waits_for_a_rotation_wants_only_its_own_user_s_connections() {
+    block_on(async {
+        let workers = Workers::with_limit(2, 100);
+        let [mut same, mut other] = ["u", "other"].map(|name| User::new(&workers, 0, name));
+        let mut rotating = User::new(&workers, 1, "u");
+        let own = same.take(1);
+        let foreign = other.take(1);
+        // The server was full once, after both logins.
+        note_refusal(&workers, "monitor", 1040);
+        let mut waiting = refuse_for(Fault::Rotating, &workers, &mut rotating).await;
+        assert!(own.is_wanted() && !foreign.is_wanted());
+        foreign.release();
+        workers.advance(30);
+        assert_eq!(closes(&workers), []);
+        own.release();
+        assert_eq!(ready(&mut waiting).unwrap().number, 0);
     });
 }
 
@@ -531,5 +555,37 @@ fn a_loan_does_not_count_as_a_use() {
             assert_eq!(lent.inner().last_used, released);
             lent.end_loan();
         }
+    });
+}
+
+#[test]
+fn a_second_connection_that_does_not_answer_is_replaced() {
+    block_on(async {
+        let workers = Workers::with_limit(1, 2);
+        let [first, second] = &mut users(&workers);
+        let busy = first.take(1);
+        second.take(1).release();
+        let mut loan = Box::pin(busy.borrow_second());
+        assert!(poll_once(loan.as_mut()).is_pending());
+        workers.advance(7);
+        assert_eq!(loan.await.unwrap().number, 2);
+        assert_eq!(closes(&workers)[0], (CloseReason::Lost, 1));
+    });
+}
+
+#[test]
+fn a_second_connection_is_not_kept_at_an_address_that_the_monitor_has_not_checked() {
+    block_on(async {
+        let writer = Server {
+            probed_at: Some([127, 0, 0, 2].into()),
+            ..server(1, "127.0.0.1", 2)
+        };
+        let workers = Workers::new(1, config(1, std::slice::from_ref(&writer)));
+        let mut user = User::new(&workers, 0, "u");
+        let busy = user.take(1);
+        let names = &user.ctx.dialer.names[Protocol::Mysql.index()];
+        names.refresh(&writer.address, true).await;
+        assert!(busy.borrow_second().await.is_none());
+        assert_eq!(closes(&workers), [(CloseReason::Reconfigured, 1)]);
     });
 }

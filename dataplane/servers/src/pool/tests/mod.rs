@@ -97,6 +97,9 @@ impl Dialect for Fake {
             }
             Some(Answer::Hang) => pending().await,
             Some(Answer::Await(told)) => told.await.map_err(io::Error::other)?,
+            Some(Answer::Refuse(Fault::Rotating)) => {
+                return Err(ConnectError::AwaitedPassword(ConnectError::Timeout.into()));
+            }
             Some(Answer::Refuse(fault)) => {
                 let error = ServerError {
                     code: if fault == Fault::Full { 1040 } else { 1045 },
