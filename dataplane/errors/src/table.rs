@@ -102,7 +102,7 @@ node_errors! {
         /// retry the transaction.
         RolledBack: Lost, (1213, "40001"), "40001", "transaction rolled back: …";
         /// **The write or `COMMIT` may have been committed**, so the node does not replay it.
-        /// Reconnect, and retry only with a [unique request key](../operate/failover.md): a
+        /// Reconnect, and retry only with a [unique request key](../operate/failover.md#repeat-a-write-safely): a
         /// duplicate key then shows that the first attempt was committed. MariaDB's client and C
         /// library show every 2013 of a node as 2027, `Received malformed packet`.
         OutcomeUnknown: Lost, (2013, "HY000"), "08007",
@@ -117,7 +117,7 @@ node_errors! {
         PinnedConnectionLost: Lost, (2013, "HY000"), "57P01",
             "Lost connection to MySQL server during query"
             | "connection to server lost together with connection state …";
-        /// The node has [no contact with the leader](../operate/failover.md). Use another node, or
+        /// The node has [no contact with the leader](../operate/follow-another-tool.md#split-brain-and-fencing). Use another node, or
         /// restore the quorum.
         Fenced: Outage, (1290, "HY000"), "25006", "… fenced on this node";
         /// The node is draining for a [restart](../operate/nodes.md), or the session was killed.
@@ -136,7 +136,8 @@ node_errors! {
         InsertIdLost: Rejected, (1105, "HY000"), -,
             "the statement has not run: it may read LAST_INSERT_ID(), whose value was lost with a \
              server connection and is now 0";
-        /// The server reads quotes or backslashes otherwise than the session was told.
+        /// The server's `sql_mode` or `standard_conforming_strings` is not what the client was told at its
+        /// login, so the server would misread the statement's quotes or backslashes.
         QuotingChanged: Rejected, (1105, "HY000"), "57P03", "… connect again";
         /// Send `ROLLBACK`.
         FailedTransaction: Ordinary, (1105, "HY000"), "25P02",
@@ -152,7 +153,8 @@ node_errors! {
         /// The transaction began on a replica. Begin without `READ ONLY`.
         ReadOnlyTransaction: Ordinary, (1792, "25006"), "25006",
             "… in a READ ONLY transaction" | "… in a read-only transaction";
-        /// A pinned session needs another hostgroup. Use a separate session, or change the rules.
+        /// A [pinned](../configure/servers.md#pinned-connections) session needs another hostgroup.
+        /// Use a separate session, or change the rules.
         HostgroupLocked: Rejected, (9006, "Y0000"), "25000", "… connection is locked to hostgroup";
     }
     "Timeouts and limits" {
