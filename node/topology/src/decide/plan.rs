@@ -265,7 +265,7 @@ words! {
         /// A promotion would be refused, or no replica confirms and **commits may wait**. Bring
         /// back the named replica, or quarantine it if it is gone for good. The alert also names a
         /// running copy of a replica, which you must stop, and a restored primary, which you must
-        /// adopt.
+        /// adopt with `FAILOVER PROMOTE … FORCE`.
         Unprotected = "unprotected",
         /// The readiness check has found an obstacle to the next failover. Apply the alert's
         /// remedy.
