@@ -1,15 +1,13 @@
-//! A catalog reader's one connection to a server: as the monitor's account, or as a client's.
+//! The connections on which a catalog is read: as the monitor's account, or as a client's.
 
 use std::pin::pin;
-use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::{Password, ProbeAccount, Protocol};
 use quorumsql_errors::{ServerErrorKind, SqlstateClass};
 
-use super::database::Database;
-use super::{Catalogs, MAX_ANSWER, errand};
+use super::reader::Reader;
+use super::{CatalogSurvey, MAX_ANSWER, errand};
 use crate::backend::mysql::ServerLogin;
 use crate::backend::mysql::call::CATALOG_SETTINGS;
 use crate::passwords::ServerUser;
@@ -20,8 +18,8 @@ use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The time after which a login is tried again on a full server.
 const RETRY_FULL_AFTER: Duration = Duration::from_secs(2);
-/// How long a query on a full server waits for a worker that has a connection.
-const PICKUP_LIMIT: Duration = Duration::from_secs(1);
+/// How many ticks a query on a full server waits for a worker that has a connection.
+const PICKUP_TICKS: u64 = 11;
 /// How long such a query may take a client's connection.
 const ERRAND_LIMIT: Duration = Duration::from_secs(10);
 /// How long the monitor stays out of a database that a client is about to drop, rename or copy.
@@ -111,14 +109,29 @@ impl Failure {
         }
     }
 
-    /// Classifies the error of a login that is neither the account's fault nor a full server's.
-    fn of_connect(error: &ConnectError) -> Self {
+    /// Classifies the error of a login as `user`.
+    fn of_login(who: AccountKind, user: &str, error: &ConnectError) -> Self {
+        // The monitor may have a limit or a way of logging in that the client has not.
+        let may_concern_monitor = who == AccountKind::Monitor
+            && !matches!(error, ConnectError::Io(_) | ConnectError::Timeout)
+            && error.fault() != Fault::Starting;
+        let text = error.to_string();
         match error {
-            ConnectError::Tls(_) | ConnectError::UnknownServer(_) => {
-                Self::Failed(error.to_string())
+            _ if error.fault() == Fault::Client || may_concern_monitor => {
+                Self::Denied(format!("{user} cannot log in: {text}"))
             }
-            _ => Self::Unreachable(error.to_string()),
+            _ if error.fault() == Fault::Full => Self::Full(text),
+            ConnectError::Tls(_) | ConnectError::UnknownServer(_) => Self::Failed(text),
+            _ => Self::Unreachable(text),
         }
+    }
+}
+
+/// Turns a refusal into `None`, for a query that the caller can do without.
+pub(super) fn unless_refused<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match answer {
+        Err(failure) if failure.is_refusal() => Ok(None),
+        answer => answer.map(Some),
     }
 }
 
@@ -131,150 +144,189 @@ pub(super) struct Account {
     user: String,
     /// MySQL: the last result of SHOW GRANTS.
     grants: Vec<String>,
-    /// The last refusal: the login (`None` for a client's), the time and the message.
-    refused: Option<(Option<ProbeAccount>, Instant, String)>,
-    no_room: Option<NoRoom>,
+    failed: Option<FailedLogin>,
 }
 
-/// An account's last login, which has met a limit of connections.
-struct NoRoom {
+/// An account's last login, if that has failed.
+struct FailedLogin {
+    login: ProbeAccount,
     at: Instant,
+    /// The time for which the same login is not tried again.
+    pause: Duration,
     failure: Failure,
-    /// MySQL: the limit is not the account's own.
-    is_of_server: bool,
+    /// MySQL: the login has met a limit of connections that is not the account's own.
+    is_server_full: bool,
 }
 
-/// The monitor's and a client's account on one server. Only one is logged in at a time.
+/// Who reads a catalog.
+#[derive(Clone, Copy)]
+pub(super) enum Owner<'a> {
+    /// A reader has only one account logged in at a time.
+    Reader(&'a Reader),
+    Survey(&'a CatalogSurvey<'a>),
+}
+
+/// The monitor's and a client's account on one server. The arrays go by [`AccountKind`].
 pub(super) struct Accounts<'a> {
-    pub(super) catalogs: &'a Rc<Catalogs>,
-    pub(super) database: &'a Arc<Database>,
+    pub(super) owner: Owner<'a>,
+    pub(super) server: &'a ProbedServer,
+    pub(super) known: [Account; 2],
+    open: [Option<ProbeConnection>; 2],
     /// The time of the queries and logins so far.
     pub(super) spent: Duration,
-    pub(super) server: &'a ProbedServer,
-    both: &'a mut [Account; 2],
-    open: Option<(AccountKind, ProbeConnection)>,
 }
 
 impl<'a> Accounts<'a> {
-    pub(super) fn new(
-        catalogs: &'a Rc<Catalogs>,
-        database: &'a Arc<Database>,
-        server: &'a ProbedServer,
-        both: &'a mut [Account; 2],
-    ) -> Self {
+    pub(super) fn new(owner: Owner<'a>, server: &'a ProbedServer, known: [Account; 2]) -> Self {
         Self {
-            catalogs,
-            database,
+            owner,
             server,
-            both,
-            open: None,
+            known,
+            open: [None, None],
             spent: Duration::ZERO,
         }
     }
 
     /// The user name of the account's last login attempt.
     pub(super) fn user(&self, who: AccountKind) -> &str {
-        &self.both[who as usize].user
+        &self.known[who as usize].user
     }
 
     pub(super) fn has_catalog(&self) -> bool {
-        self.database.state.lock().catalog.is_read()
+        matches!(self.owner, Owner::Reader(reader) if reader.state().catalog.is_read())
     }
 
     /// MySQL: why the monitor cannot log in, if that is only because the whole server is full.
     pub(super) fn monitor_crowded_out(&self) -> Option<&str> {
-        let no_room = self.both[AccountKind::Monitor as usize].no_room.as_ref()?;
-        no_room.is_of_server.then(|| no_room.failure.text())
+        let last = self.known[AccountKind::Monitor as usize].failed.as_ref()?;
+        last.is_server_full.then(|| last.failure.text())
     }
 
     pub(super) fn is_connected(&self) -> bool {
-        self.open.is_some()
+        self.open.iter().any(Option::is_some)
     }
 
     pub(super) fn close(&mut self, who: AccountKind) {
-        self.open.take_if(|(open, _)| *open == who);
+        self.open[who as usize] = None;
     }
 
-    /// Closes the connection, and waits until the server has freed its place.
+    /// Closes the connections, and waits until the server has freed their places.
     pub(super) async fn disconnect(&mut self) {
-        if let Some((_, connection)) = self.open.take() {
+        for connection in self.open.iter_mut().filter_map(Option::take) {
             connection.close().await;
         }
+    }
+
+    /// Runs `judge`, for a reader on another thread: a large catalog would hold up the worker's clients.
+    pub(super) async fn judge<T: Send + 'static>(
+        &self,
+        judge: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let Owner::Reader(reader) = self.owner else {
+            return Ok(judge());
+        };
+        let judged = reader.catalogs.databases.judging.run("", judge).await;
+        judged.ok_or_else(|| Failure::Failed("the node has no thread to read the catalog".into()))
     }
 
     /// MySQL: reads the account's privileges. Closes the connection if they have changed, because
     /// SHOW GRANTS lists new privileges at once but only a new connection has them.
     pub(super) async fn grants(&mut self, who: AccountKind) -> Result<Vec<String>, Failure> {
         let grants = self.query(who, "SHOW GRANTS").await?.concat();
-        let before = std::mem::replace(&mut self.both[who as usize].grants, grants.clone());
+        let before = std::mem::replace(&mut self.known[who as usize].grants, grants.clone());
         if !before.is_empty() && before != grants {
             self.close(who);
         }
         Ok(grants)
     }
 
-    /// Closes the connection if it could make a client's login or command fail while it is idle.
+    /// Closes a connection that could make a client's login or command fail while it is idle. Dropping
+    /// the future closes the connection too.
     pub(super) async fn leave_if_in_the_way(&mut self) {
-        let sql = match (&self.open, self.server.protocol) {
-            (None, _) | (Some((AccountKind::Monitor, _)), Protocol::Mysql) => return,
-            (Some(_), Protocol::Mysql) => {
-                "SELECT 1 FROM DUAL WHERE @@max_user_connections = 0".into()
+        for who in [AccountKind::Monitor, AccountKind::Client] {
+            let sql = match (self.server.protocol, who) {
+                (Protocol::Mysql, AccountKind::Monitor) => continue,
+                (Protocol::Mysql, _) => "SELECT 1 FROM DUAL WHERE @@max_user_connections = 0",
+                // `DROP DATABASE … WITH (FORCE)` fails at once if its role may not end a connection
+                // (`TerminateOtherDBBackends` in procarray.c).
+                (Protocol::Pgsql, _) => &format!(
+                    "SELECT 1 FROM pg_database d, pg_roles r WHERE datname = current_database() AND rolname = session_user \
+                     AND datconnlimit < 0 AND rolconnlimit < 0 AND pg_has_role(datdba, r.oid, 'USAGE') \
+                     AND d.oid NOT IN ({CLAIMED_DATABASES})"
+                ),
+            };
+            if let Some(mut connection) = self.open[who as usize].take() {
+                match connection.query(sql).await {
+                    Ok(answer) if answer.rows.len() == 1 => {
+                        self.open[who as usize] = Some(connection)
+                    }
+                    _ => connection.close().await,
+                }
             }
-            // `DROP DATABASE … WITH (FORCE)` fails at once if its role may not end a connection
-            // (`TerminateOtherDBBackends` in procarray.c).
-            (Some(_), Protocol::Pgsql) => format!(
-                "SELECT 1 FROM pg_database d, pg_roles r WHERE datname = current_database() AND rolname = session_user \
-                 AND datconnlimit < 0 AND rolconnlimit < 0 AND pg_has_role(datdba, r.oid, 'USAGE') \
-                 AND d.oid NOT IN ({CLAIMED_DATABASES})"
-            ),
-        };
-        if let Some((_, connection)) = &mut self.open
-            && !connection
-                .query(&sql)
-                .await
-                .is_ok_and(|answer| answer.rows.len() == 1)
-        {
-            self.disconnect().await;
         }
     }
 
-    /// Runs a query. Reconnects if the connection was closed while idle.
+    /// Runs a query: on the account's connection or, if the server is full, as an errand.
     pub(super) async fn query(&mut self, who: AccountKind, sql: &str) -> Result<Rows, Failure> {
         let began = Instant::now();
-        let rows = self.run(who, sql).await;
+        let mut rows = self.run(who, sql).await;
+        if let (Err(Failure::Full(_)), Owner::Reader(reader)) = (&rows, self.owner) {
+            let lender = self.lender(match self.server.protocol {
+                Protocol::Mysql => self.user(who),
+                Protocol::Pgsql => &reader.database.key.scope,
+            });
+            let given_up = (reader.ticker()).reaches(reader.ticker().now() + PICKUP_TICKS);
+            let answer = errand::ask(reader, lender, sql, ERRAND_LIMIT, given_up).await;
+            rows = answer.map(|(rows, _)| rows).or(rows);
+        }
         if !matches!(rows, Err(Failure::Unreachable(_))) {
             self.spent += began.elapsed();
         }
         rows
     }
 
-    /// Runs a query that a verdict can do without. Returns `None` if the server refuses the query
-    /// but keeps the connection.
+    /// Runs a query as the monitor or, if the server refuses that, as a client.
+    pub(super) async fn query_as_either(
+        &mut self,
+        sql: &str,
+    ) -> Result<(AccountKind, Rows), Failure> {
+        use AccountKind::{Client, Monitor};
+        match unless_refused(self.query(Monitor, sql).await)? {
+            Some(rows) => Ok((Monitor, rows)),
+            None => Ok((Client, self.query(Client, sql).await?)),
+        }
+    }
+
+    /// Runs a query that a verdict can do without. Returns `None` for a survey, and if the server
+    /// refuses the query but keeps the connection.
     pub(super) async fn query_optional(
         &mut self,
         who: AccountKind,
         sql: &str,
     ) -> Result<Option<Rows>, Failure> {
+        if matches!(self.owner, Owner::Survey(_)) {
+            return Ok(None);
+        }
         match self.query(who, sql).await {
             Err(failure) if failure.is_refusal() && self.is_connected() => Ok(None),
             answer => answer.map(Some),
         }
     }
 
+    /// The clients' connections to this server that have this [`Lender::scope`].
+    pub(super) fn lender(&self, scope: &str) -> Lender {
+        Lender {
+            address: self.server.address.clone(),
+            scope: scope.into(),
+        }
+    }
+
+    /// Runs a query on the account's connection. Reconnects if that was closed while idle.
     async fn run(&mut self, who: AccountKind, sql: &str) -> Result<Rows, Failure> {
-        let mut is_new = false;
         loop {
-            let mut connection = match self.open.take_if(|(open, _)| *open == who) {
-                Some((_, connection)) => connection,
-                None => {
-                    is_new = true;
-                    match self.connect(who).await {
-                        Err(full @ Failure::Full(_)) => {
-                            return self.run_as_errand(who, sql).await.ok_or(full);
-                        }
-                        connection => connection?,
-                    }
-                }
+            let (mut connection, is_new) = match self.open[who as usize].take() {
+                Some(connection) => (connection, false),
+                None => (self.connect(who).await?, true),
             };
             let answer = match connection.query_up_to(sql, MAX_ANSWER).await {
                 Ok(answer) => Ok(answer.rows),
@@ -285,155 +337,133 @@ impl<'a> Accounts<'a> {
                 Err(error) if is_new => return Err(Failure::Failed(error.to_string())),
                 Err(_) => continue,
             };
-            self.open = Some((who, connection));
+            self.open[who as usize] = Some(connection);
             let texts =
                 |row: Vec<Option<String>>| row.into_iter().map(Option::unwrap_or_default).collect();
             return Ok(answer?.into_iter().map(texts).collect());
         }
     }
 
-    async fn run_as_errand(&self, who: AccountKind, sql: &str) -> Option<Rows> {
-        let key = &self.database.key;
-        let lender = Lender {
-            address: self.server.address.clone(),
-            scope: match key.protocol {
-                Protocol::Mysql => self.user(who).into(),
-                Protocol::Pgsql => key.scope.to_string(),
-            },
-        };
-        let given_up = async {
-            let never = std::future::pending::<()>();
-            let _is_over = (self
-                .catalogs
-                .worker
-                .ticker()
-                .guard(PICKUP_LIMIT, pin!(never)))
-            .await;
-        };
-        let asked = errand::ask(
-            (self.catalogs, self.database),
-            lender,
-            (sql, ERRAND_LIMIT),
-            given_up,
-        );
-        asked.await.ok().map(|(rows, _)| rows)
-    }
-
     async fn connect(&mut self, who: AccountKind) -> Result<ProbeConnection, Failure> {
-        let (config, key) = (self.catalogs.worker.config(), &self.database.key);
-        let side = config.side(key.protocol);
-        let account = |user: &str, password: &Password| ProbeAccount {
-            user: user.into(),
-            password: password.clone(),
-            database: key.scope.to_string(),
-        };
-        let client = self.database.state.lock().clients.login.clone();
-        let is_vacated =
-            (self.database.state.lock().vacated).is_some_and(|at| at.elapsed() < VACATED_FOR);
-        let without_monitor = &self.catalogs.worker.dialer.without_monitor;
-        let is_refused = without_monitor.lock().contains(&self.server.address);
-        let monitor = side.monitor.as_ref().filter(|_| !is_refused);
-        let (login, proof) = match (who, monitor, client) {
-            (AccountKind::Monitor, Some(monitor), _) if !is_vacated => {
-                (account(&monitor.user, &monitor.password), None)
-            }
-            (AccountKind::Client, _, Some(ClientLogin::Pgsql { user, password, .. })) => {
-                (account(&user, &password), None)
-            }
-            (AccountKind::Client, _, Some(ClientLogin::Mysql(user, proof))) => {
-                (account(&user, &Password::default()), Some(proof))
-            }
-            _ => return Err(self.both[who as usize].last_refusal()),
-        };
-        let known = &mut self.both[who as usize];
-        // Retry rarely, because each refused login is a line in the server's log. A client's login
-        // is retried when a session offers it again.
-        let is_recent = |(same, when, _): &(Option<ProbeAccount>, Instant, String)| {
-            let has_changed = login.password.reference().is_some_and(|reference| {
-                let (address, user) = (self.server.address.clone(), login.user.clone());
-                let passwords = &self.catalogs.worker.dialer.passwords;
-                passwords.has_changed(reference, &ServerUser { address, user }, *when)
-            });
-            same.as_ref() == Some(&login) && when.elapsed() < RETRY_AFTER && !has_changed
-        };
-        if known.refused.as_ref().is_some_and(is_recent) {
-            return Err(known.last_refusal());
-        }
-        (known.no_room).take_if(|last| last.at.elapsed() >= RETRY_FULL_AFTER);
-        if let Some(last) = &known.no_room {
-            return Err(last.failure.clone());
-        }
-        known.user.clone_from(&login.user);
-        let connector = ProbeConnector::of_worker(&self.catalogs.worker);
-        let connector = match who {
-            AccountKind::Monitor => connector,
-            AccountKind::Client => connector.for_clients(),
-        };
-        let attempt = pin!(connector.connect_with(self.server, &login, proof.as_ref()));
-        let outcome = self
-            .catalogs
-            .worker
-            .ticker()
-            .guard(side.variables.connect_timeout_server, attempt)
-            .await;
-        match outcome.unwrap_or(Err(ConnectError::Timeout)) {
-            Ok(connection) => {
+        let known = &mut self.known[who as usize];
+        let connection = match self.owner {
+            Owner::Reader(reader) => {
+                let connection = known.log_in(reader, self.server, who).await?;
                 // Only now, because a full server would not give the place back.
                 self.disconnect().await;
-                Ok(set_up(key.protocol, connection).await)
+                connection
             }
-            Err(error) => Err(self.note_refusal(who, &login, &error)),
-        }
-    }
-
-    fn note_refusal(
-        &mut self,
-        who: AccountKind,
-        login: &ProbeAccount,
-        error: &ConnectError,
-    ) -> Failure {
-        let known = &mut self.both[who as usize];
-        let text = format!("{} cannot log in: {error}", login.user);
-        let failure = match (who, error.fault()) {
-            // The monitor may have a limit or a way of logging in that the client has not.
-            (AccountKind::Monitor, _) if may_concern_account(error) => Failure::Denied(text),
-            (_, Fault::Full) => Failure::Full(error.to_string()),
-            (_, Fault::Client) => {
-                let same = (who == AccountKind::Monitor).then(|| login.clone());
-                known.refused = Some((same, Instant::now(), text));
-                if who == AccountKind::Client {
-                    self.database.state.lock().clients.login = None;
-                }
-                known.last_refusal()
+            Owner::Survey(survey) => {
+                let login = [survey.monitor, survey.client][who as usize];
+                let login = login.ok_or_else(|| known.lack_of_login())?;
+                known.user.clone_from(&login.user);
+                let connection = survey.connector.connect(self.server, login).await;
+                connection.map_err(|error| Failure::Denied(error.to_string()))?
             }
-            _ => Failure::of_connect(error),
         };
-        if let ConnectError::Server { error, fault } = error
-            && *fault == Fault::Full
-        {
-            known.no_room = Some(NoRoom {
-                at: Instant::now(),
-                failure: failure.clone(),
-                // PostgreSQL has the same error for the limit of a role or a database.
-                is_of_server: error.code != 0
-                    && error.kind() == ServerErrorKind::TooManyConnections,
-            });
-        }
-        failure
+        Ok(set_up(self.server.protocol, connection).await)
     }
 }
 
 impl Account {
-    fn last_refusal(&self) -> Failure {
-        let text = self.refused.as_ref().map(|(.., text)| text.as_str());
-        Failure::Denied(text.unwrap_or("no account to log in with").into())
+    /// Logs in for a reader, unless the same login has failed a moment ago.
+    async fn log_in(
+        &mut self,
+        reader: &Reader,
+        server: &ProbedServer,
+        who: AccountKind,
+    ) -> Result<ProbeConnection, Failure> {
+        let worker = &reader.catalogs.worker;
+        let config = worker.config();
+        let side = config.side(server.protocol);
+        let client = reader.state().clients.login.clone();
+        let is_vacated = (reader.state().vacated).is_some_and(|at| at.elapsed() < VACATED_FOR);
+        let is_refused = (worker.dialer.without_monitor.lock()).contains(&server.address);
+        let (user, password, proof) = match (who, side.monitor.clone(), client) {
+            (AccountKind::Monitor, Some(monitor), _) if !is_vacated && !is_refused => {
+                (monitor.user.clone(), monitor.password.clone(), None)
+            }
+            (AccountKind::Client, _, Some(ClientLogin::Pgsql { user, password, .. })) => {
+                (user, password, None)
+            }
+            (AccountKind::Client, _, Some(ClientLogin::Mysql(user, proof))) => {
+                (user, Password::default(), Some(proof))
+            }
+            _ => return Err(self.lack_of_login()),
+        };
+        let login = ProbeAccount {
+            user,
+            password,
+            database: reader.database.key.scope.to_string(),
+        };
+        let has_new_password = |since| {
+            login.password.reference().is_some_and(|reference| {
+                let (address, user) = (server.address.clone(), login.user.clone());
+                let passwords = &worker.dialer.passwords;
+                passwords.has_changed(reference, &ServerUser { address, user }, since)
+            })
+        };
+        if let Some(last) = &self.failed
+            && last.login == login
+            && last.at.elapsed() < last.pause
+            && !has_new_password(last.at)
+        {
+            return Err(last.failure.clone());
+        }
+        self.failed = None;
+        self.user.clone_from(&login.user);
+        let connector = match who {
+            AccountKind::Monitor => ProbeConnector::of_worker(worker),
+            AccountKind::Client => ProbeConnector::of_worker(worker).for_clients(),
+        };
+        let attempt = pin!(connector.connect_with(server, &login, proof.as_ref()));
+        let outcome = (worker.ticker()).guard(side.variables.connect_timeout_server, attempt);
+        let outcome = outcome.await.unwrap_or(Err(ConnectError::Timeout));
+        outcome.map_err(|error| self.note_failure(reader, who, &login, &error))
     }
-}
 
-/// Whether a failed login that is not known as a lasting fault of the account may yet be its own.
-fn may_concern_account(error: &ConnectError) -> bool {
-    let is_answer = !matches!(error, ConnectError::Io(_) | ConnectError::Timeout);
-    is_answer && !matches!(error.fault(), Fault::Client | Fault::Starting)
+    fn note_failure(
+        &mut self,
+        reader: &Reader,
+        who: AccountKind,
+        login: &ProbeAccount,
+        error: &ConnectError,
+    ) -> Failure {
+        let mut is_server_full = false;
+        let pause = match (error.fault(), error) {
+            // Retry rarely, because each refused login is a line in the server's log.
+            (Fault::Client, _) if who == AccountKind::Monitor => RETRY_AFTER,
+            // A client's login is retried when a session offers it again.
+            (Fault::Client, _) => {
+                reader.state().clients.login = None;
+                Duration::ZERO
+            }
+            (Fault::Full, ConnectError::Server { error, .. }) => {
+                // PostgreSQL has the same error for the limit of a role or a database.
+                is_server_full =
+                    error.code != 0 && error.kind() == ServerErrorKind::TooManyConnections;
+                RETRY_FULL_AFTER
+            }
+            _ => Duration::ZERO,
+        };
+        let failure = Failure::of_login(who, &login.user, error);
+        self.failed = Some(FailedLogin {
+            login: login.clone(),
+            at: Instant::now(),
+            pause,
+            failure: failure.clone(),
+            is_server_full,
+        });
+        failure
+    }
+
+    /// The failure of an account that has no login to try.
+    fn lack_of_login(&self) -> Failure {
+        match self.failed.as_ref().map(|last| &last.failure) {
+            Some(denied @ Failure::Denied(_)) => denied.clone(),
+            _ => Failure::Denied("no account to log in with".into()),
+        }
+    }
 }
 
 /// Whether an error says that the connection is lost or killed, or that the server shuts down.
@@ -450,7 +480,7 @@ fn ends_connection(error: &ServerError) -> bool {
 /// Overrides the account's own settings, so that they do not affect the catalog queries. Errors are
 /// ignored: a setting that the server lacks does not matter, and a closed connection fails at the
 /// next query.
-pub(super) async fn set_up(protocol: Protocol, mut connection: ProbeConnection) -> ProbeConnection {
+async fn set_up(protocol: Protocol, mut connection: ProbeConnection) -> ProbeConnection {
     let statements: &[&str] = match protocol {
         Protocol::Mysql => &[CATALOG_SETTINGS],
         Protocol::Pgsql => &[

@@ -1,7 +1,7 @@
 //! The per-database state that all workers of a node share: the catalog, and the requests for a
 //! newer one.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
@@ -13,9 +13,9 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use super::accounts::Failure;
 use super::catalog::{Catalog, Schema};
-use super::mysql::ddl::Change;
+use super::mysql::ddl::Kind;
 use super::quota::Quota;
-use super::state::{Answer, Freshness, ReaderEvent, ReaderPhase, State, Verdict};
+use super::state::{Freshness, ReaderPhase, State, Verdict};
 use super::{SharingRow, UnreadCatalog};
 use crate::hashing::Hashing;
 
@@ -75,11 +75,16 @@ impl Database {
         self.epoch.store(epoch, Ordering::Release);
     }
 
+    /// Tells the views and the reader of a new request.
+    fn announce_doubt(&self) {
+        self.advance_epoch();
+        self.wake.notify_one();
+    }
+
     /// Records that statements use the verdict, and requests a new one if it is too old.
     pub(super) fn note_use(&self, state: &mut State) {
         if state.note_use(Instant::now()) {
-            self.advance_epoch();
-            self.wake.notify_one();
+            self.announce_doubt();
         }
     }
 
@@ -88,13 +93,10 @@ impl Database {
     pub(super) fn note_held(&self, has_ddl: bool) -> u64 {
         let mut state = self.state.lock();
         if state.note_held(Instant::now()) {
-            self.advance_epoch();
-            self.wake.notify_one();
+            self.announce_doubt();
         }
-        state
-            .requests
-            .doubted
-            .max(if has_ddl { state.ddl.ticket } else { 0 })
+        let of_ddl = if has_ddl { state.ddl.ticket } else { 0 };
+        state.requests.doubted.max(of_ddl)
     }
 
     fn unread(&self) -> Option<UnreadCatalog> {
@@ -126,22 +128,19 @@ impl Database {
             },
             verdict: match catalog.verdict(key) {
                 _ if state.verdict(now) == Verdict::Outdated => "outdated",
-                "shared" if matches!(state.answer, Answer::Refused(_)) => "not verified",
+                "shared" if state.is_refused => "not verified",
                 verdict => verdict,
             },
             objects: schema.objects.iter().cloned().collect(),
             routines: schema.routines.iter().cloned().collect(),
             lifelong: schema.lifelong.iter().cloned().collect(),
             account: catalog.account.clone(),
-            age: state.answer.time().map(|answered| answered.elapsed()),
+            age: state.answered.map(|answered| answered.elapsed()),
             problem: state.explanation(now).or_else(|| schema.problem.clone()),
         };
         if catalog.is_read() || !catalog.schemas.is_empty() {
-            catalog
-                .schemas
-                .iter()
-                .map(|(key, schema)| row(key, schema))
-                .collect()
+            let schemas = catalog.schemas.iter();
+            schemas.map(|(key, schema)| row(key, schema)).collect()
         } else {
             vec![row("", &Schema::default())]
         }
@@ -208,17 +207,19 @@ impl Databases {
 
     /// Records whether the catalog of `database` is valid for all users of its MySQL hostgroup.
     pub(super) fn note_common(&self, database: &Arc<Database>, is_for_everybody: bool) {
-        let (mut common, hostgroup) = (self.common.lock(), database.key.hostgroup);
-        if is_for_everybody {
-            common
-                .entry(hostgroup)
-                .or_insert_with(|| Arc::clone(database));
-        } else if common
-            .get(&hostgroup)
-            .is_some_and(|known| Arc::ptr_eq(known, database))
-        {
+        let mut common = self.common.lock();
+        let hostgroup = database.key.hostgroup;
+        let known = common.entry(hostgroup).or_insert(Arc::clone(database));
+        if !is_for_everybody && Arc::ptr_eq(known, database) {
             common.remove(&hostgroup);
         }
+    }
+
+    /// The entries of `protocol` whose keys `are_meant`.
+    fn select(&self, protocol: Protocol, are_meant: impl Fn(&Key) -> bool) -> Vec<Arc<Database>> {
+        let all = self.all.lock();
+        let meant = (all.iter()).filter(|(key, _)| key.protocol == protocol && are_meant(key));
+        meant.map(|(_, database)| Arc::clone(database)).collect()
     }
 
     /// Records that DDL has ended in a PostgreSQL database.
@@ -230,8 +231,7 @@ impl Databases {
         let mut state = database.state.lock();
         state.ddl.add(definition);
         if state.judge_ddl(Instant::now()) {
-            database.advance_epoch();
-            database.wake.notify_one();
+            database.announce_doubt();
         }
     }
 
@@ -239,16 +239,11 @@ impl Databases {
     /// of the writer `hostgroup`. A changed schema is read again when a statement next needs it.
     #[cold]
     pub fn note_mysql_ddl(&self, hostgroup: HostgroupId, schema: &str, facts: &StatementFacts) {
-        let change = Change::of(schema, facts);
-        let is_hit = |key: &Key| key.protocol == Protocol::Mysql && key.hostgroup == hostgroup;
-        for database in self
-            .all
-            .lock()
-            .values()
-            .filter(|database| is_hit(&database.key))
-        {
+        let kind = Kind::of(facts);
+        let schema = schema.to_lowercase();
+        for database in self.select(Protocol::Mysql, |key| key.hostgroup == hostgroup) {
             let state = &mut *database.state.lock();
-            if state.demand.note_change(&change, &state.catalog) {
+            if (state.demand).note_change(kind, &schema, facts, &state.catalog) {
                 database.advance_epoch();
             }
         }
@@ -256,10 +251,8 @@ impl Databases {
 
     /// Whether a reader is still at work in the PostgreSQL database `name` after [`Self::vacate`].
     pub fn is_vacating(&self, name: &str) -> bool {
-        let is_stopping = |database: &Arc<Database>| {
-            *database.key.scope == *name && database.state.lock().reader == ReaderPhase::Stopping
-        };
-        self.all.lock().values().any(is_stopping)
+        let named = self.select(Protocol::Pgsql, |key| *key.scope == *name);
+        (named.iter()).any(|database| database.state.lock().reader == ReaderPhase::Stopping)
     }
 
     /// Closes the catalog readers' connections to the PostgreSQL database `name`.
@@ -273,11 +266,11 @@ impl Databases {
     }
 
     fn vacate_where(&self, is_meant: impl Fn(&Key) -> bool) {
-        let all = self.all.lock();
-        let is_hit = |key: &Key| key.protocol == Protocol::Pgsql && is_meant(key);
-        for database in all.values().filter(|database| is_hit(&database.key)) {
+        for database in self.select(Protocol::Pgsql, is_meant) {
             let mut state = database.state.lock();
-            state.note_reader(ReaderEvent::Vacated);
+            if state.reader.has_task() {
+                state.reader = ReaderPhase::Stopping;
+            }
             state.vacated = Some(Instant::now());
             state.freshness = Freshness::default();
             database.wake.notify_one();
@@ -298,20 +291,10 @@ impl Databases {
     /// The rows of `stats_*_sharing`: one for each database, or for each MySQL schema that
     /// has been used.
     pub fn rows(&self, protocol: Protocol) -> Vec<SharingRow> {
-        let keys: Vec<_> = self
-            .all
-            .lock()
-            .keys()
-            .filter(|key| key.protocol == protocol)
-            .cloned()
-            .collect();
-        let mut databases: Vec<_> = keys.iter().filter_map(|key| self.known(key)).collect();
-        databases.sort_by_key(Arc::as_ptr);
-        databases.dedup_by_key(|database| Arc::as_ptr(database));
-        let mut rows: Vec<_> = databases
-            .iter()
-            .flat_map(|database| database.rows())
-            .collect();
+        let all = self.select(protocol, |_| true);
+        let serving = all.iter().filter_map(|database| self.known(&database.key));
+        let distinct: BTreeMap<_, _> = serving.map(|entry| (Arc::as_ptr(&entry), entry)).collect();
+        let mut rows: Vec<_> = distinct.values().flat_map(|entry| entry.rows()).collect();
         rows.sort_by(|a, b| {
             (a.hostgroup, &a.database, &a.account).cmp(&(b.hostgroup, &b.database, &b.account))
         });
@@ -352,18 +335,10 @@ fn has_words_of_code(protocol: Protocol, facts: &StatementFacts) -> bool {
     let is_temporary = facts.statements == 1 && facts.effects.contains(Effects::TEMP_TABLE);
     // A MariaDB column default can use session state.
     let has_default = protocol == Protocol::Mysql
-        && facts
-            .effects
-            .intersects(Effects::PINS.without(Effects::TEMP_TABLE))
-        && facts.class == StatementClass::Ddl;
-    let mut text = facts
-        .digest_text
-        .split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
-    !is_temporary
-        && (has_default
-            || text.any(|word| {
-                words
-                    .iter()
-                    .any(|known| word.eq_ignore_ascii_case(known.as_bytes()))
-            }))
+        && facts.class == StatementClass::Ddl
+        && (facts.effects).intersects(Effects::PINS.without(Effects::TEMP_TABLE));
+    let is_known =
+        |word: &[u8]| (words.iter()).any(|known| word.eq_ignore_ascii_case(known.as_bytes()));
+    let mut text = (facts.digest_text).split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
+    !is_temporary && (has_default || text.any(is_known))
 }

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 
 use super::accounts::Rows;
 use super::database::Database;
+use super::reader::Reader;
 use super::state::{ReaderPhase, State};
 use super::{Catalogs, MAX_ANSWER};
 use crate::pool::{Dialect, Lender, Pool, PooledConnection};
@@ -41,9 +42,10 @@ pub(super) enum Unanswered {
 /// Has `sql` run within `limit` on a connection of `lender`, if a worker finds one before `given_up`.
 /// Returns the rows, and the time that the server has taken.
 pub(super) async fn ask(
-    (catalogs, database): (&Rc<Catalogs>, &Arc<Database>),
+    Reader { catalogs, database }: &Reader,
     lender: Lender,
-    (sql, limit): (&str, Duration),
+    sql: &str,
+    limit: Duration,
     given_up: impl Future<Output = ()>,
 ) -> Result<(Rows, Duration), Unanswered> {
     let (answer, mut answered) = oneshot::channel();

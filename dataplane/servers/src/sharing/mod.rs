@@ -53,7 +53,6 @@ mod reader;
 mod record;
 mod requests;
 mod sequences;
-mod source;
 mod state;
 mod survey;
 #[cfg(test)]

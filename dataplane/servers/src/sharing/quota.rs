@@ -4,7 +4,6 @@
 //! A reader needs a *turn* to connect, and keeps it between polls until another reader waits.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -27,9 +26,10 @@ pub(super) struct Quota {
     routine: Semaphore,
     /// The permits for attempts that take long. An attempt without one gives way to waiting readers.
     pub(super) slow: Semaphore,
-    waiting: AtomicUsize,
+    /// Each reader that waits for a turn holds a clone.
+    waiting: Arc<()>,
     /// Asks a reader that is between two polls for its turn.
-    pub(super) wanted: Notify,
+    wanted: Notify,
     last_wait: Mutex<Option<Instant>>,
     /// The server's newest [`Snapshot::text`], and when it was asked for.
     snapshot: Mutex<Option<(Instant, String)>>,
@@ -44,15 +44,6 @@ pub(super) struct Snapshot {
     end: Option<Instant>,
 }
 
-/// Counts a reader as waiting until it is dropped.
-struct Waiting<'q>(&'q AtomicUsize);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
-    }
-}
-
 impl Default for Quota {
     fn default() -> Self {
         Self {
@@ -60,7 +51,7 @@ impl Default for Quota {
             turns: Semaphore::new(CONNECTIONS),
             routine: Semaphore::new(SHARE),
             slow: Semaphore::new(SHARE),
-            waiting: AtomicUsize::new(0),
+            waiting: Arc::default(),
             wanted: Notify::new(),
             last_wait: Mutex::default(),
             snapshot: Mutex::default(),
@@ -83,8 +74,7 @@ impl Quota {
         if let Ok(turn) = self.turns.try_acquire() {
             return Some(turn);
         }
-        self.waiting.fetch_add(1, Ordering::SeqCst);
-        let _waiting = Waiting(&self.waiting);
+        let _waiting = Arc::clone(&self.waiting);
         self.note_crowded();
         self.wanted.notify_one();
         self.turns.acquire().await.ok()
@@ -106,7 +96,13 @@ impl Quota {
 
     /// Whether a reader waits for a turn.
     pub(super) fn has_waiters(&self) -> bool {
-        self.waiting.load(Ordering::SeqCst) > 0
+        Arc::strong_count(&self.waiting) > 1
+    }
+
+    pub(super) async fn await_waiter(&self) {
+        while !self.has_waiters() {
+            self.wanted.notified().await;
+        }
     }
 
     /// Whether the server has more catalogs in use than turns.

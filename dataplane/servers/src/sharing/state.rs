@@ -28,7 +28,10 @@ pub(super) const IDLE_LIMIT: Duration = Duration::from_secs(60);
 pub(super) struct State {
     pub(super) catalog: Arc<Catalog>,
     pub(super) freshness: Freshness,
-    pub(super) answer: Answer,
+    /// The time of the server's last answer.
+    pub(super) answered: Option<Instant>,
+    /// That answer was that the accounts lack a grant, so the catalog may lack new objects.
+    pub(super) is_refused: bool,
     /// Why the last attempt failed.
     pub(super) problem: Option<Failure>,
     /// The last attempt has failed, and no earlier verdict holds in its place.
@@ -85,32 +88,15 @@ pub(super) enum ReaderPhase {
     Running,
     /// The reader keeps a turn, and so polls without being asked.
     Polling,
-    /// The reader must close its connections and end.
+    /// The reader must close its connections and end, as for `DROP DATABASE`.
     Stopping,
 }
 
-/// An event that may change the [`ReaderPhase`].
-#[derive(Clone, Copy, Debug)]
-pub(super) enum ReaderEvent {
-    PollDue,
-    Started,
-    KeptTurn,
-    LeftTurn,
-    /// A client needs the database without connections, as for `DROP DATABASE`.
-    Vacated,
-    Ended,
-}
-
 impl ReaderPhase {
-    fn after(self, event: ReaderEvent) -> Self {
-        match (self, event) {
-            (Self::Absent, ReaderEvent::PollDue) => Self::Wanted,
-            (Self::Absent | Self::Wanted, ReaderEvent::Started)
-            | (Self::Polling, ReaderEvent::LeftTurn) => Self::Running,
-            (Self::Running, ReaderEvent::KeptTurn) => Self::Polling,
-            (Self::Running | Self::Polling, ReaderEvent::Vacated) => Self::Stopping,
-            (_, ReaderEvent::Ended) => Self::Absent,
-            _ => self,
+    /// Changes the phase to `next` if it is `current`.
+    pub(super) fn shift(&mut self, current: Self, next: Self) {
+        if *self == current {
+            *self = next;
         }
     }
 
@@ -125,25 +111,6 @@ pub(super) struct Freshness {
     /// The time from which the verdict's age counts.
     pub(super) verified: Option<Instant>,
     pub(super) snapshot: Option<Snapshot>,
-}
-
-/// The server's last answer, with its time.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Answer {
-    #[default]
-    None,
-    Shown(Instant),
-    /// The accounts lack a grant, so the catalog may lack new objects.
-    Refused(Instant),
-}
-
-impl Answer {
-    pub(super) fn time(self) -> Option<Instant> {
-        match self {
-            Self::None => None,
-            Self::Shown(time) | Self::Refused(time) => Some(time),
-        }
-    }
 }
 
 /// The clients' use of the database.
@@ -177,10 +144,6 @@ pub(super) struct Connections {
 }
 
 impl State {
-    pub(super) fn note_reader(&mut self, event: ReaderEvent) {
-        self.reader = self.reader.after(event);
-    }
-
     pub(super) fn verdict(&self, now: Instant) -> Verdict {
         if self.catalog.is_never_read() {
             Verdict::NeverRead
@@ -221,10 +184,10 @@ impl State {
         *verified = (*verified).max(snapshot.as_ref().and_then(Snapshot::unchanged_until));
         let age = verified.map_or(Duration::MAX, |since| now - since);
         let is_backing_off = was_in_use && self.is_backing_off(now);
+        if age >= POLL_AGE {
+            self.reader.shift(ReaderPhase::Absent, ReaderPhase::Wanted);
+        }
         if self.reader == ReaderPhase::Polling || is_backing_off {
-            if age >= POLL_AGE {
-                self.note_reader(ReaderEvent::PollDue);
-            }
             let silence = match self.attempt_began {
                 _ if !is_backing_off => age,
                 Some(began) => now - began,
@@ -243,8 +206,6 @@ impl State {
             if !was_in_use {
                 self.requests.first_use = self.requests.outdated;
             }
-        } else if age >= POLL_AGE {
-            self.note_reader(ReaderEvent::PollDue);
         }
         age >= MAX_AGE
     }
@@ -283,10 +244,8 @@ impl State {
     /// Records that the server has answered, perhaps with a `refusal` for lack of a grant.
     pub(super) fn note_answer(&mut self, refusal: Option<String>, now: Instant) {
         self.connections.were_unjudged |= refusal.is_some() && !self.catalog.is_read();
-        self.answer = match refusal {
-            Some(_) => Answer::Refused(now),
-            None => Answer::Shown(now),
-        };
+        self.answered = Some(now);
+        self.is_refused = refusal.is_some();
         self.problem = refusal.map(Failure::NotGranted);
         self.has_lapsed = false;
         self.has_asked_again = false;
@@ -303,10 +262,7 @@ impl State {
         let was_current = (self.freshness.verified.is_some_and(is_recent)
             || self.is_backing_off(now))
             && !self.requests.has_partial_doubt();
-        let holds = match self.verdict(now) {
-            Verdict::NeverRead => false,
-            Verdict::Current | Verdict::Outdated => is_outage && was_current,
-        };
+        let holds = is_outage && was_current && !self.catalog.is_never_read();
         if holds {
             self.freshness.verified = Some(now);
         }
@@ -326,6 +282,11 @@ impl State {
         matches!(self.problem, Some(Failure::Denied(_)))
             && self.clients.login.is_none()
             && !self.requests.is_pending()
+    }
+
+    /// Whether a client needs the database without connections, and nobody waits for a verdict.
+    pub(super) fn is_dismissed(&self) -> bool {
+        self.reader == ReaderPhase::Stopping && !self.requests.is_pending()
     }
 
     /// Whether the last attempt failed because the server has too many connections.
@@ -378,27 +339,15 @@ mod tests {
     }
 
     #[test]
-    fn a_vacated_reader_can_only_end() {
-        use ReaderEvent::{Ended, KeptTurn, LeftTurn, PollDue, Started, Vacated};
-        assert_eq!(ReaderPhase::Absent.after(Vacated), ReaderPhase::Absent);
-        let stopping = ReaderPhase::Absent.after(Started).after(Vacated);
-        for event in [PollDue, Started, KeptTurn, LeftTurn] {
-            assert_eq!(stopping.after(event), ReaderPhase::Stopping);
-        }
-        assert!(!stopping.after(Ended).has_task());
-    }
-
-    #[test]
     fn an_ageing_verdict_causes_a_poll_and_then_a_wait() {
         let now = Instant::now();
         let mut state = verified_at(now);
         assert!(!state.note_use(now) && !state.needs_reader());
         assert!(!state.note_use(now + POLL_AGE) && state.needs_reader());
-        state.note_reader(ReaderEvent::Started);
-        state.note_reader(ReaderEvent::KeptTurn);
+        state.reader = ReaderPhase::Polling;
         state.read_time = Duration::from_secs(1);
         assert!(!state.note_use(now + MAX_AGE));
-        state.note_reader(ReaderEvent::LeftTurn);
+        state.reader = ReaderPhase::Running;
         assert!(state.note_use(now + MAX_AGE) && state.requests.is_in_doubt());
     }
 
@@ -451,8 +400,7 @@ mod tests {
     fn a_hanging_poll_puts_the_verdict_in_doubt_and_delays_nobody() {
         let now = Instant::now();
         let mut state = verified_at(now);
-        state.note_reader(ReaderEvent::Started);
-        state.note_reader(ReaderEvent::KeptTurn);
+        state.reader = ReaderPhase::Polling;
         assert!(!state.note_use(now + POLL_AGE));
         assert!(state.note_use(now + MAX_AGE) && state.requests.is_in_doubt());
         assert!(state.requests.outdated <= state.requests.cleared);

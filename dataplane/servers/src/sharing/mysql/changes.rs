@@ -11,7 +11,7 @@
 use std::time::{Duration, Instant};
 
 use super::grants::Grants;
-use crate::sharing::accounts::{AccountKind, Accounts, Failure, Rows};
+use crate::sharing::accounts::{AccountKind, Accounts, Failure, Rows, unless_refused};
 
 /// The server's counters of statements that change code, which include replicated statements. Only
 /// MariaDB allows code in column defaults; MySQL skips the comment. On MariaDB, a temporary
@@ -31,15 +31,15 @@ const RUNNING: &str = "SELECT ID, CRC32(INFO) FROM information_schema.PROCESSLIS
 /// assumed to run this long.
 const MAX_READ_INTERVAL: Duration = Duration::from_secs(600);
 
+/// The work after each kind of DDL that is watched; see [`split`].
+const WORK: [Due; 3] = [Due::Read, Due::CheckAfterAlter, Due::CheckAfterDrop];
+
 /// The state of change detection between two polls.
 #[derive(Default)]
 pub(in crate::sharing) struct ChangeDetector {
-    /// The counters of all DDL but `CREATE TABLE`, `ALTER TABLE` and `DROP TABLE`.
-    code: Watch,
-    alters: Watch,
-    drops: Watch,
-    due: Due,
-    /// When a read was last due; `None` if it never was.
+    /// One for each of [`WORK`].
+    watches: [Watch; 3],
+    /// When a read was last due; `None` if the next poll must cause one.
     read: Option<Instant>,
     /// The server has refused the monitor's last poll.
     lacks_monitor: bool,
@@ -79,94 +79,62 @@ enum Unfinished {
 }
 
 impl ChangeDetector {
-    /// Polls the server's counters and, if needed, its running statements.
-    pub(super) async fn poll(&mut self, accounts: &mut Accounts<'_>) -> Result<(), Failure> {
-        let (who, counters) = match accounts.query(AccountKind::Monitor, COUNTERS).await {
-            Err(failure) if failure.is_refusal() => (
-                AccountKind::Client,
-                accounts.query(AccountKind::Client, COUNTERS).await?,
-            ),
-            counters => (AccountKind::Monitor, counters?),
-        };
+    /// Polls the server's counters and, if needed, its running statements. Returns the work that has
+    /// become due for all schemas.
+    pub(super) async fn poll(&mut self, accounts: &mut Accounts<'_>) -> Result<Due, Failure> {
+        let (who, counters) = accounts.query_as_either(COUNTERS).await?;
         // A monitor that can log in again may see more than the client's account has seen.
         if self.lacks_monitor && who == AccountKind::Monitor {
-            self.require_read();
+            self.read = None;
         }
         self.lacks_monitor = who == AccountKind::Client;
         let counters = split(counters);
-        let watches = self.watches();
-        let has_moved = (watches.iter().zip(&counters)).any(|(watch, rows)| watch.has_moved(rows));
-        let needs_list = if !has_moved {
-            (watches.iter()).any(|watch| matches!(watch.unfinished, Unfinished::Listed(_)))
-        } else {
-            let grants = match accounts.grants(who).await {
-                Err(failure) if failure.is_refusal() => Vec::new(),
-                grants => grants?,
-            };
+        let mut watches = self.watches.iter().zip(&counters);
+        let needs_list = if watches.any(|(watch, rows)| watch.has_moved(rows)) {
+            let grants = unless_refused(accounts.grants(who).await)?.unwrap_or_default();
             Grants::parse(grants.iter().map(String::as_str)).allow("PROCESS", None)
-        };
-        let running = if needs_list {
-            running(accounts, who).await?
         } else {
-            None
+            (self.watches.iter()).any(|watch| matches!(watch.unfinished, Unfinished::Listed(_)))
         };
-        self.note(counters, running.as_ref(), Instant::now());
-        Ok(())
+        let mut running = None;
+        if needs_list {
+            running = unless_refused(accounts.query(who, RUNNING).await)?;
+            running.iter_mut().for_each(|rows| rows.sort_unstable());
+        }
+        Ok(self.note(counters, running.as_ref(), Instant::now()))
     }
 
-    /// Decides what is due. `running` was listed after `counters` were read, and is `None` if
-    /// unknown.
-    fn note(&mut self, counters: [Rows; 3], running: Option<&Rows>, now: Instant) {
-        let watches = [
-            (&mut self.code, Due::Read),
-            (&mut self.alters, Due::CheckAfterAlter),
-            (&mut self.drops, Due::CheckAfterDrop),
-        ];
-        for ((watch, due), counters) in watches.into_iter().zip(counters) {
+    /// Decides what is due. `running` was listed after `counters` were read. It is sorted, and `None`
+    /// if unknown.
+    fn note(&mut self, counters: [Rows; 3], running: Option<&Rows>, now: Instant) -> Due {
+        let mut due = Due::Nothing;
+        for ((watch, counters), work) in self.watches.iter_mut().zip(counters).zip(WORK) {
             if watch.note(counters, running, now) {
-                self.due = self.due.max(due);
+                due = due.max(work);
             }
         }
-        if self.read.is_none_or(|read| now - read >= MAX_READ_INTERVAL) {
-            self.require_read();
-        }
-    }
-
-    /// Hands over the work that has become due for all schemas.
-    pub(super) fn take_due(&mut self, now: Instant) -> Due {
-        if self.due == Due::Read {
+        if due == Due::Read || self.read.is_none_or(|read| now - read >= MAX_READ_INTERVAL) {
             self.read = Some(now);
+            return Due::Read;
         }
-        std::mem::take(&mut self.due)
+        due
     }
 
     /// The counters of the last poll, as one text.
-    pub(in crate::sharing) fn counters(&self) -> String {
-        let rows = self
-            .watches()
-            .into_iter()
-            .flat_map(|watch| watch.counters.iter().flatten());
-        rows.map(|row| row.join("=")).collect::<Vec<_>>().join(" ")
+    pub(super) fn counters(&self) -> String {
+        format!("{:?}", self.watches.each_ref().map(|watch| &watch.counters))
     }
 
-    /// The time up to which equal counters prove the catalog current. `None` if a read or check is
-    /// due, or if DDL that was counted may still be running.
-    pub(in crate::sharing) fn settled_until(&self) -> Option<Instant> {
+    /// The time up to which equal counters prove the catalog current. `None` if a read is due, or if
+    /// DDL that was counted may still be running.
+    pub(super) fn settled_until(&self) -> Option<Instant> {
         let is_finished = |watch: &Watch| matches!(watch.unfinished, Unfinished::None);
-        let is_settled = self.due == Due::Nothing && self.watches().into_iter().all(is_finished);
+        let is_settled = self.watches.iter().all(is_finished);
         Some(self.read.filter(|_| is_settled)? + MAX_READ_INTERVAL)
-    }
-
-    fn watches(&self) -> [&Watch; 3] {
-        [&self.code, &self.alters, &self.drops]
-    }
-
-    fn require_read(&mut self) {
-        self.due = Due::Read;
     }
 }
 
-/// Divides the rows of [`COUNTERS`] among the watches `code`, `alters` and `drops`.
+/// Divides the rows of [`COUNTERS`] among the watches.
 fn split(counters: Rows) -> [Rows; 3] {
     let mut parts: [Rows; 3] = Default::default();
     for row in counters {
@@ -189,36 +157,26 @@ impl Watch {
     fn note(&mut self, counters: Rows, running: Option<&Rows>, now: Instant) -> bool {
         let (is_first, has_moved) = (self.counters.is_none(), self.has_moved(&counters));
         self.counters = Some(counters);
+        let unseen = Unfinished::Unseen {
+            since: now,
+            due: Duration::ZERO,
+        };
         let (unfinished, is_due) = match (std::mem::take(&mut self.unfinished), running) {
             (_, Some(running)) if has_moved => (Unfinished::of(running.clone()), true),
             (_, None) if is_first => (Unfinished::None, true),
-            (_, None) if has_moved => (
-                Unfinished::Unseen {
-                    since: now,
-                    due: Duration::ZERO,
-                },
-                true,
-            ),
+            (_, None) if has_moved => (unseen, true),
             (Unfinished::Listed(mut listed), Some(running)) => {
                 let before = listed.len();
                 listed.retain(|statement| running.binary_search(statement).is_ok());
                 let has_ended = listed.len() < before;
                 (Unfinished::of(listed), has_ended)
             }
-            (Unfinished::Listed(_), None) => (
-                Unfinished::Unseen {
-                    since: now,
-                    due: Duration::ZERO,
-                },
-                true,
-            ),
-            (Unfinished::Unseen { since, due }, _) if now - since < MAX_READ_INTERVAL => {
+            (Unfinished::Listed(_), None) => (unseen, true),
+            (Unfinished::Unseen { since, mut due }, _) if now - since < MAX_READ_INTERVAL => {
                 let is_due = now - since >= due;
-                let due = if is_due {
-                    2 * (now - since).max(Duration::from_secs(1))
-                } else {
-                    due
-                };
+                if is_due {
+                    due = 2 * (now - since).max(Duration::from_secs(1));
+                }
                 (Unfinished::Unseen { since, due }, is_due)
             }
             // The previous poll may be long ago, so the end of that time needs a read too.
@@ -240,18 +198,6 @@ impl Unfinished {
     }
 }
 
-/// The running statements, sorted; `None` if the server refuses to list them.
-async fn running(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<Option<Rows>, Failure> {
-    match accounts.query(who, RUNNING).await {
-        Err(failure) if failure.is_refusal() => Ok(None),
-        rows => {
-            let mut rows = rows?;
-            rows.sort_unstable();
-            Ok(Some(rows))
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -268,8 +214,7 @@ mod tests {
         let rows = (names.iter().zip(counters))
             .map(|(name, count)| vec![(*name).into(), count.to_string()]);
         let running = running.map(|all| all.chars().map(|one| vec![one.into()]).collect());
-        changes.note(split(rows.collect()), running.as_ref(), now);
-        changes.take_due(now)
+        changes.note(split(rows.collect()), running.as_ref(), now)
     }
 
     /// Each step: seconds since the start, the counter, the running statements, and whether the

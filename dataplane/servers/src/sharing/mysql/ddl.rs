@@ -2,22 +2,14 @@
 
 use quorumsql_wire::sql::{Effects, NameKey, StatementClass, StatementFacts, read_mysql_code};
 
-use crate::sharing::catalog::Catalog;
-
 /// The words of statements that change code.
 const VERBS: [&str; 7] = [
     "alter", "create", "drop", "execute", "grant", "rename", "revoke",
 ];
 
-/// A text that may have changed stored code.
-pub(in crate::sharing) struct Change<'f> {
-    schema: String,
-    facts: &'f StatementFacts,
-    pub(super) kind: Kind,
-}
-
+/// The kind of a text that may have changed stored code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
+pub(in crate::sharing) enum Kind {
     /// The text drops a trigger, or creates one that has no effects, calls no routine and stays in
     /// its schema.
     PlainTrigger,
@@ -46,48 +38,32 @@ pub(in crate::sharing) fn schemas_of<'f>(
 
 /// Whether a statement is DDL that runs no stored code, and so needs no verdict.
 pub(in crate::sharing) fn only_defines(facts: &StatementFacts) -> bool {
-    facts.class == StatementClass::Ddl
-        && facts.statements == 1
-        && facts.calls.is_empty()
-        && !facts.is_cut
-        && {
-            let text = lower_text(facts);
-            let words = words(&text);
-            // CREATE TABLE can read a view, and ALTER TABLE evaluates MariaDB's defaults.
-            let tables = words.iter().filter(|word| **word == "table").count();
-            let runs_query = tables > 1 || tables == 1 && words.contains(&"select");
-            !runs_query && words.first() != Some(&"alter")
-        }
+    let is_single = facts.statements == 1 && !facts.is_cut;
+    if facts.class != StatementClass::Ddl || !is_single || !facts.calls.is_empty() {
+        return false;
+    }
+    let text = lower_text(facts);
+    let words = words(&text);
+    // CREATE TABLE can read a view, and ALTER TABLE evaluates MariaDB's defaults.
+    let tables = words.iter().filter(|word| **word == "table").count();
+    let runs_query = tables > 1 || tables == 1 && words.contains(&"select");
+    !runs_query && words.first() != Some(&"alter")
 }
 
-impl<'f> Change<'f> {
-    pub(in crate::sharing) fn of(schema: &str, facts: &'f StatementFacts) -> Self {
+impl Kind {
+    pub(in crate::sharing) fn of(facts: &StatementFacts) -> Self {
         let text = lower_text(facts);
         let words = words(&text);
         let verbs = words.iter().filter(|word| VERBS.contains(word)).count();
         let is_single = facts.statements == 1 && !facts.is_cut;
-        let kind = match words[..] {
-            _ if facts.effects.contains(Effects::EXECUTE_TEXT) => Kind::Hidden,
-            _ if !is_single || facts.effects.intersects(Effects::PINS) => Kind::Code,
-            ["alter", "table", ..] => Kind::Table,
-            ["drop", "trigger", ..] => Kind::PlainTrigger,
-            ["create", ..] if verbs == 1 && is_plain_trigger(&text) => Kind::PlainTrigger,
-            _ => Kind::Code,
-        };
-        Self {
-            schema: schema.to_lowercase(),
-            facts,
-            kind,
+        match words[..] {
+            _ if facts.effects.contains(Effects::EXECUTE_TEXT) => Self::Hidden,
+            _ if !is_single || facts.effects.intersects(Effects::PINS) => Self::Code,
+            ["alter", "table", ..] => Self::Table,
+            ["drop", "trigger", ..] => Self::PlainTrigger,
+            ["create", ..] if verbs == 1 && is_plain_trigger(&text) => Self::PlainTrigger,
+            _ => Self::Code,
         }
-    }
-
-    pub(super) fn schemas(&self) -> impl Iterator<Item = NameKey> {
-        schemas_of(&self.schema, self.facts)
-    }
-
-    /// Whether a name in the text leads to code with effects.
-    pub(super) fn leads_to_effects(&self, catalog: &Catalog) -> bool {
-        catalog.leads_to_effects((&self.schema, &self.facts.qualifiers), &self.facts.names)
     }
 }
 
@@ -133,7 +109,7 @@ mod tests {
             let sql = format!("CREATE TRIGGER a.b BEFORE INSERT ON a.t\nFOR EACH ROW\n{body}");
             let mut facts = StatementFacts::new();
             scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts);
-            Change::of("shop", &facts).kind
+            Kind::of(&facts)
         };
         for body in [
             "SET NEW.seen = NOW()",

@@ -6,9 +6,9 @@ use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::time::Instant;
 
-use quorumsql_wire::sql::NameKey;
+use quorumsql_wire::sql::{NameKey, StatementFacts};
 
-use super::ddl::{Change, Kind};
+use super::ddl::{Kind, schemas_of};
 use crate::sharing::catalog::Catalog;
 use crate::sharing::requests::Requests;
 use crate::sharing::state::IDLE_LIMIT;
@@ -79,23 +79,25 @@ impl Demand {
         self.want(name, requests)
     }
 
-    /// Records DDL, and returns whether it puts any statement in doubt.
+    /// Records DDL that has run in `schema`, and returns whether it puts any statement in doubt.
     pub(in crate::sharing) fn note_change(
         &mut self,
-        change: &Change<'_>,
+        kind: Kind,
+        schema: &str,
+        facts: &StatementFacts,
         catalog: &Catalog,
     ) -> bool {
+        let schemas: Vec<_> = schemas_of(schema, facts).collect();
         // A read that is under way may bring code that the trigger reaches.
-        let is_being_read = change.schemas().any(|name| self.wanted.contains_key(&name));
-        match change.kind {
-            Kind::PlainTrigger if !is_being_read && !change.leads_to_effects(catalog) => {
-                return false;
-            }
-            Kind::PlainTrigger | Kind::Code => self.changed.extend(change.schemas()),
+        let may_reach_effects = schemas.iter().any(|name| self.wanted.contains_key(name))
+            || catalog.leads_to_effects((schema, &facts.qualifiers), &facts.names);
+        match kind {
+            Kind::PlainTrigger if !may_reach_effects => return false,
+            Kind::PlainTrigger | Kind::Code => self.changed.extend(&schemas),
             Kind::Table => {}
             Kind::Hidden => self.uses.values_mut().for_each(|known| known.ticket = None),
         }
-        self.doubt(change.schemas().collect(), catalog);
+        self.doubt(schemas, catalog);
         true
     }
 

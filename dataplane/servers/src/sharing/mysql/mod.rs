@@ -8,7 +8,7 @@
 //! results of the monitor and of a client are merged, and a schema is verified only if one of the
 //! two accounts certainly sees its triggers.
 
-pub(super) mod changes;
+mod changes;
 pub(super) mod ddl;
 pub(super) mod demand;
 pub(super) mod grants;
@@ -17,20 +17,21 @@ mod queries;
 mod visibility;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_wire::sql::NameKey;
 
+pub(super) use self::changes::ChangeDetector;
 use self::changes::Due;
 use self::objects::SchemaCode;
 use self::queries::{Account, DEFAULTS, Hashes, TRIGGERS, hash_rows};
 use super::accounts::{AccountKind, Accounts, Failure};
 use super::budget::Priority;
 use super::catalog::Catalog;
-use super::quota::Quota;
-use super::reader::{PollState, ReadResult, judge_off_worker};
-use super::source::CatalogSource;
+use super::quota::Snapshot;
+use super::reader::{ReadResult, Visit};
 use super::verdicts::Attempt;
 
 /// The time after which an attempt begins no further wanted schema, and publishes what it has.
@@ -56,7 +57,7 @@ pub(super) struct Schemas {
     news: News,
     last_sweep: Option<Instant>,
     /// No schema in use waits for the sweep.
-    pub(super) is_settled: bool,
+    is_settled: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -81,162 +82,137 @@ struct Listed {
 
 /// Reads the schemas that statements wait for, and continues the sweep.
 pub(super) async fn read(
-    accounts: &mut Accounts<'_>,
-    poll_state: &mut PollState,
-    quota: &Quota,
-    attempt: &Attempt,
+    visit: &mut Visit<'_>,
+    attempt: &mut Attempt,
 ) -> Result<ReadResult, Failure> {
-    let PollState {
-        changes,
-        mysql: schemas,
-        ..
-    } = poll_state;
+    let asked = Instant::now();
+    let schemas = &mut visit.memory.schemas;
     let wanted = {
-        let demand = &mut accounts.database.state.lock().demand;
+        let demand = &mut visit.reader.state().demand;
         for name in demand.changed.drain() {
             schemas.note_changed(name);
         }
         demand.wanted()
     };
-    changes.poll(accounts).await?;
-    let due = changes.take_due(Instant::now());
+    let due = visit.memory.changes.poll(&mut visit.accounts).await?;
     schemas.must_list |= due == Due::Read;
     schemas.is_list_urgent |= schemas.accounts.is_empty();
-    schemas
-        .listed
-        .values_mut()
-        .for_each(|listed| listed.due = listed.due.max(due));
+    for listed in schemas.listed.values_mut() {
+        listed.due = listed.due.max(due);
+    }
 
-    let result = match schemas.serve(accounts, &wanted, quota, attempt).await {
-        // If the monitor is refused since the last list, the next list has only the client.
-        Err(Failure::Denied(_)) if !schemas.is_list_urgent => {
-            schemas.must_list = true;
-            schemas.is_list_urgent = true;
-            schemas.serve(accounts, &wanted, quota, attempt).await
-        }
-        result => result,
-    };
+    let mut result = serve(visit, &wanted, attempt).await;
+    // If the monitor is refused since the last list, the next list has only the client.
+    if matches!(result, Err(Failure::Denied(_))) && !visit.memory.schemas.is_list_urgent {
+        visit.memory.schemas.must_list = true;
+        visit.memory.schemas.is_list_urgent = true;
+        result = serve(visit, &wanted, attempt).await;
+    }
+    let schemas = &visit.memory.schemas;
     // The monitor's connection is enough to detect changes.
-    if schemas
-        .accounts
-        .iter()
-        .any(|account| account.who == AccountKind::Monitor)
-    {
-        accounts.close(AccountKind::Client);
+    if (schemas.accounts.iter()).any(|account| account.who == AccountKind::Monitor) {
+        visit.accounts.close(AccountKind::Client);
+    }
+    if result.is_ok() {
+        let changes = &visit.memory.changes;
+        let counters = Snapshot::new(visit.quota, asked, changes.counters());
+        let end = changes.settled_until().filter(|_| schemas.is_settled);
+        attempt.snapshot = end.map(|end| counters.until(end));
     }
     result
 }
 
 /// Reads all schemas that the monitor or the client sees, for a survey.
-pub(super) async fn read_once(source: &mut impl CatalogSource) -> Result<Catalog, Failure> {
-    let monitor = Account::read(source, AccountKind::Monitor).await;
-    let mut accounts = Vec::from_iter(monitor.ok());
-    if !accounts.iter().any(Account::serves_everybody) {
-        match Account::read(source, AccountKind::Client).await {
-            Err(failure) if accounts.is_empty() => return Err(failure),
-            client => accounts.extend(client.ok()),
+pub(super) async fn read_all(accounts: &mut Accounts<'_>) -> Result<Catalog, Failure> {
+    let mut schemas = Schemas::default();
+    schemas.list(accounts).await?;
+    for id in Vec::from_iter(schemas.listed.keys().cloned()) {
+        schemas.refresh(accounts, &id).await?;
+    }
+    schemas.judge(accounts).await
+}
+
+async fn serve(
+    visit: &mut Visit<'_>,
+    wanted: &[NameKey],
+    attempt: &Attempt,
+) -> Result<ReadResult, Failure> {
+    let schemas = &mut visit.memory.schemas;
+    let accounts = &mut visit.accounts;
+    let is_overdue = (schemas.last_sweep).is_none_or(|last| last.elapsed() >= SWEEP_INTERVAL);
+    let sweeps = (wanted.is_empty() || is_overdue) && visit.quota.admits(Priority::Routine);
+    let is_unlisted = |name: &NameKey| schemas.named(*name).next().is_none();
+    if schemas.must_list && (sweeps || schemas.is_list_urgent || wanted.iter().any(is_unlisted)) {
+        schemas.list(accounts).await?;
+    }
+    let mut result = ReadResult::default();
+    let began = Instant::now();
+    for (at, name) in wanted.iter().enumerate() {
+        if at > 0 && began.elapsed() >= WANTED_TIME {
+            result.postponed.extend(&wanted[at..]);
+            break;
+        }
+        while let Some(id) = schemas.outdated(vec![*name]).pop() {
+            schemas.refresh(accounts, &id).await?;
         }
     }
-    let names = accounts.iter().flat_map(|account| &account.schemas);
-    let mut read = Vec::new();
-    for name in names.collect::<BTreeSet<_>>() {
-        let mut rows = Vec::new();
-        for account in &accounts {
-            let mut own = account.read_schema(source, name).await?;
-            account.restore_bodies(source, &mut own).await?;
-            rows.push(own);
-        }
-        read.push(Arc::new(SchemaCode::new(name.clone(), &accounts, &rows)));
+    schemas.is_settled = false;
+    if sweeps {
+        attempt.charge(visit.quota, attempt.priority, take(&mut accounts.spent));
+        let time = if wanted.is_empty() {
+            SWEEP_TIME
+        } else {
+            WANTED_TIME
+        };
+        let in_use = visit.reader.state().demand.in_use();
+        let mut outdated = schemas.outdated(in_use);
+        outdated.retain(|(name, _)| !result.postponed.contains(name));
+        let is_swept = schemas.sweep(accounts, outdated, time).await?;
+        schemas.is_settled = is_swept && result.postponed.is_empty();
+        attempt.charge(visit.quota, Priority::Routine, take(&mut accounts.spent));
     }
-    Ok(objects::catalog(&accounts, &read))
+    if schemas.news != News::None {
+        let catalog = schemas.judge(accounts).await?;
+        // Only a missing grant may leave a schema unverified, and the monitor may have it.
+        if let Some(text) = accounts.monitor_crowded_out()
+            && catalog.sees_less_than(&visit.reader.state().catalog)
+        {
+            return Err(Failure::Full(text.into()));
+        }
+        result.catalog = Some(catalog);
+        result.has_only_unused_code = take(&mut schemas.news) == News::UnusedCode;
+    }
+    Ok(result)
 }
 
 impl Schemas {
-    async fn serve(
-        &mut self,
-        accounts: &mut Accounts<'_>,
-        wanted: &[NameKey],
-        quota: &Quota,
-        attempt: &Attempt,
-    ) -> Result<ReadResult, Failure> {
-        let is_overdue = self
-            .last_sweep
-            .is_none_or(|last| last.elapsed() >= SWEEP_INTERVAL);
-        let sweeps = (wanted.is_empty() || is_overdue) && quota.admits(Priority::Routine);
-        let is_unlisted = |name: &NameKey| self.named(*name).next().is_none();
-        if self.must_list && (sweeps || self.is_list_urgent || wanted.iter().any(is_unlisted)) {
-            self.list(accounts).await?;
-        }
-        let mut result = ReadResult::default();
-        let began = Instant::now();
-        for (at, name) in wanted.iter().enumerate() {
-            if at > 0 && began.elapsed() >= WANTED_TIME {
-                result.postponed.extend(&wanted[at..]);
-                break;
-            }
-            while let Some(id) = self.outdated(vec![*name]).pop() {
-                self.refresh(accounts, &id).await?;
-            }
-        }
-        self.is_settled = false;
-        if sweeps {
-            attempt.charge(quota, attempt.priority, std::mem::take(&mut accounts.spent));
-            let time = if wanted.is_empty() {
-                SWEEP_TIME
-            } else {
-                WANTED_TIME
-            };
-            self.sweep(accounts, &result.postponed, time).await?;
-            attempt.charge(
-                quota,
-                Priority::Routine,
-                std::mem::take(&mut accounts.spent),
-            );
-        }
-        if self.news != News::None {
-            while let Some(id) = self.unread_dependency() {
-                self.refresh(accounts, &id).await?;
-            }
-            let readers = Arc::clone(&self.accounts);
-            let read: Vec<_> = self
-                .listed
-                .values()
-                .filter_map(|listed| listed.code.clone())
-                .collect();
-            let judge = move || objects::catalog(&readers, &read);
-            let catalog = judge_off_worker(accounts.catalogs, judge).await?;
-            // Only a missing grant may leave a schema unverified, and the monitor may have it.
-            if let Some(text) = accounts.monitor_crowded_out()
-                && catalog.sees_less_than(&accounts.database.state.lock().catalog)
-            {
-                return Err(Failure::Full(text.into()));
-            }
-            result.catalog = Some(catalog);
-            result.has_only_unused_code = std::mem::take(&mut self.news) == News::UnusedCode;
-        }
-        Ok(result)
-    }
-
-    /// Refreshes the schemas in use that were checked longest ago, for about this `time`.
+    /// Refreshes the `outdated` schemas that were checked longest ago. Returns `false` if `time` is up.
     async fn sweep(
         &mut self,
         accounts: &mut Accounts<'_>,
-        postponed: &HashSet<NameKey>,
+        mut outdated: Vec<Id>,
         time: Duration,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
         let began = *self.last_sweep.insert(Instant::now());
-        let in_use = accounts.database.state.lock().demand.in_use();
-        let mut outdated = self.outdated(in_use);
-        outdated.retain(|(name, _)| !postponed.contains(name));
         outdated.sort_by_cached_key(|id| self.listed[id].checked);
         for id in outdated {
             self.refresh(accounts, &id).await?;
             if began.elapsed() >= time {
-                return Ok(());
+                return Ok(false);
             }
         }
-        self.is_settled = postponed.is_empty();
-        Ok(())
+        Ok(true)
+    }
+
+    /// Makes a catalog of the schemas that have been read, and of those that their code uses.
+    async fn judge(&mut self, accounts: &mut Accounts<'_>) -> Result<Catalog, Failure> {
+        while let Some(id) = self.unread_dependency() {
+            self.refresh(accounts, &id).await?;
+        }
+        let readers = Arc::clone(&self.accounts);
+        let read: Vec<_> = self.codes().cloned().collect();
+        let judge = move || objects::catalog(&readers, &read);
+        accounts.judge(judge).await
     }
 
     async fn list(&mut self, accounts: &mut Accounts<'_>) -> Result<(), Failure> {
@@ -246,22 +222,15 @@ impl Schemas {
         if newest == *self.accounts {
             return Ok(());
         }
-        let is_new = !self.accounts.is_empty();
         let names: BTreeSet<_> = newest.iter().flat_map(|account| &account.schemas).collect();
-        let mut before = std::mem::take(&mut self.listed);
+        self.listed.retain(|(_, name), _| names.contains(name));
         for name in names {
             let id = (NameKey::of(name.as_bytes()), name.clone());
-            let listed = before.remove(&id).unwrap_or(Listed {
-                is_new,
+            let unread = Listed {
+                is_new: !self.accounts.is_empty(),
                 ..Listed::default()
-            });
-            self.listed.insert(
-                id,
-                Listed {
-                    due: Due::Read,
-                    ..listed
-                },
-            );
+            };
+            self.listed.entry(id).or_insert(unread).due = Due::Read;
         }
         self.accounts = Arc::new(newest);
         self.news = News::Changes;
@@ -286,7 +255,7 @@ impl Schemas {
                 }
                 let readers = Arc::clone(&self.accounts);
                 let scan = move || SchemaCode::new(name, &readers, &rows);
-                let code = judge_off_worker(accounts.catalogs, scan).await?;
+                let code = accounts.judge(scan).await?;
                 let was_used = listed.code.replace(Arc::new(code)).is_some() || listed.is_new;
                 self.news = self.news.max(if was_used {
                     News::Changes
@@ -329,16 +298,16 @@ impl Schemas {
         outdated
     }
 
+    fn codes(&self) -> impl Iterator<Item = &Arc<SchemaCode>> {
+        self.listed.values().flat_map(|listed| &listed.code)
+    }
+
     /// A schema that the code of another uses, and without which that code cannot be judged.
     fn unread_dependency(&self) -> Option<Id> {
-        let used = self
-            .listed
-            .values()
-            .flat_map(|listed| &listed.code)
-            .flat_map(|code| &code.uses);
-        let mut used = used.flat_map(|name| self.named(*name));
-        used.find(|(_, listed)| listed.code.is_none())
-            .map(|(id, _)| id.clone())
+        let names = self.codes().flat_map(|code| &code.uses);
+        let mut used = names.flat_map(|name| self.named(*name));
+        let (id, _) = used.find(|(_, listed)| listed.code.is_none())?;
+        Some(id.clone())
     }
 }
 
@@ -354,23 +323,14 @@ impl Listed {
         let Some(code) = self.code.as_ref().filter(|_| self.due < Due::Read) else {
             return Ok(false);
         };
-        for (
-            account,
-            &Hashes {
-                triggers, defaults, ..
-            },
-        ) in readers.iter().zip(&self.hashes)
-        {
-            let checks = [
-                (TRIGGERS, triggers, !code.is_inert && triggers != 0),
-                (
-                    DEFAULTS,
-                    defaults,
-                    self.due == Due::CheckAfterAlter || defaults != 0,
-                ),
-            ];
-            for (sql, known, is_needed) in checks {
-                if is_needed && hash_rows(&account.query(accounts, sql, name).await?) != known {
+        for (account, known) in readers.iter().zip(&self.hashes) {
+            let has_triggers = !code.is_inert && known.triggers != 0;
+            let may_have_defaults = self.due == Due::CheckAfterAlter || known.defaults != 0;
+            for (sql, hash, is_needed) in [
+                (TRIGGERS, known.triggers, has_triggers),
+                (DEFAULTS, known.defaults, may_have_defaults),
+            ] {
+                if is_needed && hash_rows(&account.query(accounts, sql, name).await?) != hash {
                     return Ok(false);
                 }
             }

@@ -4,14 +4,13 @@
 //! other schemas' files closed (`get_lookup_field_values` in sql_show.cc).
 
 use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 use quorumsql_wire::sql::may_be_garbled;
 use quorumsql_wire::sql::quote::{mysql_identifier, mysql_string};
 
 use super::grants::Grants;
-use crate::sharing::accounts::{AccountKind, Accounts, Failure, Rows};
-use crate::sharing::source::CatalogSource;
+use crate::sharing::accounts::{AccountKind, Accounts, Failure, Owner, Rows};
 
 const SCHEMAS: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA \
     WHERE SCHEMA_NAME NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
@@ -74,7 +73,10 @@ impl Account {
     pub(super) async fn read_all(accounts: &mut Accounts<'_>) -> Result<Vec<Self>, Failure> {
         let mut all = Vec::new();
         for who in [AccountKind::Monitor, AccountKind::Client] {
+            let is_survey = matches!(accounts.owner, Owner::Survey(_));
             match Self::read(accounts, who).await {
+                // A survey takes what any account shows.
+                Err(_) if is_survey && (who == AccountKind::Monitor || !all.is_empty()) => {}
                 // Any other failure ends the attempt, because the remaining account may not see the
                 // objects that this account would have shown.
                 Err(Failure::NotGranted(_) | Failure::Denied(_)) if who == AccountKind::Monitor => {
@@ -90,25 +92,16 @@ impl Account {
         Ok(all)
     }
 
-    pub(super) async fn read(
-        accounts: &mut impl CatalogSource,
-        who: AccountKind,
-    ) -> Result<Self, Failure> {
+    async fn read(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<Self, Failure> {
+        let grants = accounts.grants(who).await?;
+        let partial_revokes = accounts.query(who, Grants::PARTIAL_REVOKES).await?;
         Ok(Self {
             who,
-            grants: accounts.grants(who).await?,
             user: accounts.user(who).into(),
-            has_partial_revokes: !accounts
-                .query(who, Grants::PARTIAL_REVOKES)
-                .await?
-                .is_empty(),
+            grants,
+            has_partial_revokes: !partial_revokes.is_empty(),
             has_cascades: !accounts.query(who, CASCADES).await?.is_empty(),
-            schemas: accounts
-                .query(who, SCHEMAS)
-                .await?
-                .into_iter()
-                .flatten()
-                .collect(),
+            schemas: BTreeSet::from_iter(accounts.query(who, SCHEMAS).await?.concat()),
         })
     }
 
@@ -131,16 +124,15 @@ impl Account {
     /// Runs one of the queries above for `schema`.
     pub(super) async fn query(
         &self,
-        accounts: &mut impl CatalogSource,
+        accounts: &mut Accounts<'_>,
         sql: &str,
         schema: &str,
     ) -> Result<Rows, Failure> {
         if !self.schemas.contains(schema) {
             return Ok(Rows::new());
         }
-        let mut rows = accounts
-            .query(self.who, &format!("{sql} = {}", mysql_string(schema)))
-            .await?;
+        let of_schema = format!("{sql} = {}", mysql_string(schema));
+        let mut rows = accounts.query(self.who, &of_schema).await?;
         // The comparison may ignore accents.
         let own = schema.to_lowercase();
         rows.retain(|row| {
@@ -151,7 +143,7 @@ impl Account {
 
     pub(super) async fn read_schema(
         &self,
-        accounts: &mut impl CatalogSource,
+        accounts: &mut Accounts<'_>,
         schema: &str,
     ) -> Result<SchemaRows, Failure> {
         let triggers = self.query(accounts, TRIGGERS, schema).await?;
@@ -183,7 +175,7 @@ impl Account {
     /// keeps the original text but costs a query for each object.
     pub(super) async fn restore_bodies(
         &self,
-        source: &mut impl CatalogSource,
+        accounts: &mut Accounts<'_>,
         rows: &mut SchemaRows,
     ) -> Result<(), Failure> {
         for row in &mut rows.objects {
@@ -196,7 +188,7 @@ impl Account {
             }
             let (schema, name) = (mysql_identifier(schema), mysql_identifier(name));
             let sql = format!("SHOW CREATE {kind} {schema}.{name}");
-            let shown = match source.query(self.who, &sql).await {
+            let shown = match accounts.query(self.who, &sql).await {
                 // The object may just have been dropped.
                 Err(Failure::NotGranted(_) | Failure::Failed(_)) => Vec::new(),
                 rows => rows?.concat(),
@@ -219,7 +211,5 @@ pub(super) fn hash_rows(rows: &Rows) -> u64 {
 }
 
 fn hash(value: &impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
 }

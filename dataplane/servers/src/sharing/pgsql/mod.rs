@@ -9,11 +9,9 @@ mod objects;
 
 use quorumsql_wire::sql::quote::pgsql_identifier;
 
-use super::accounts::{AccountKind, Accounts, Failure};
-use super::catalog::Catalog;
+use super::accounts::{AccountKind, Accounts, Failure, Owner};
 use super::progress::{Change, Progress, list};
-use super::reader::{PollState, ReadResult, judge_off_worker};
-use super::source::CatalogSource;
+use super::reader::ReadResult;
 
 /// The catalog tables that the queries read.
 const TABLES: &str = "pg_proc, pg_trigger, pg_event_trigger, pg_rewrite, pg_policy, pg_attrdef, \
@@ -49,10 +47,10 @@ pub(super) fn confirmation(progress: &Progress) -> String {
 /// Reads the catalog as the monitor or, if the server refuses that, as a client.
 pub(super) async fn read(
     accounts: &mut Accounts<'_>,
-    poll_state: &mut PollState,
+    progress: &mut Progress,
 ) -> Result<ReadResult, Failure> {
     let mut answer = ReadResult::default();
-    let of_monitor = match read_as(accounts, AccountKind::Monitor, poll_state, &mut answer).await {
+    let of_monitor = match read_as(accounts, AccountKind::Monitor, progress, &mut answer).await {
         Ok(()) => {
             accounts.close(AccountKind::Client);
             return Ok(answer);
@@ -60,7 +58,7 @@ pub(super) async fn read(
         Err(failure) if failure.is_refusal() => failure,
         Err(failure) => return Err(failure),
     };
-    let of_client = match read_as(accounts, AccountKind::Client, poll_state, &mut answer).await {
+    let of_client = match read_as(accounts, AccountKind::Client, progress, &mut answer).await {
         Ok(()) => return Ok(answer),
         Err(failure) if failure.is_refusal() => failure,
         Err(failure) => return Err(failure),
@@ -78,7 +76,7 @@ pub(super) async fn read(
         }
         _ => return Err(Failure::Failed(both)),
     }
-    poll_state.pgsql.require_read();
+    progress.require_read();
     let monitor = Some(accounts.user(AccountKind::Monitor)).filter(|name| !name.is_empty());
     answer.refusal = Some(format!(
         "{both}. The account needs CONNECT on the database, and: GRANT SELECT ON {TABLES} TO {}",
@@ -90,13 +88,12 @@ pub(super) async fn read(
 async fn read_as(
     accounts: &mut Accounts<'_>,
     who: AccountKind,
-    poll_state: &mut PollState,
+    progress: &mut Progress,
     answer: &mut ReadResult,
 ) -> Result<(), Failure> {
     if let Some(rows) = accounts.query_optional(who, ACCOUNTS).await? {
         answer.accounts = Some(rows.concat().concat());
     }
-    let progress = &mut poll_state.pgsql;
     if !accounts.has_catalog() {
         note_size(accounts, who).await?;
     }
@@ -107,72 +104,31 @@ async fn read_as(
             Change::Unknown => continue,
             Change::To(fingerprint) => fingerprint,
         };
-        let judge = read_objects(accounts, who, progress).await?;
-        let catalog = judge_off_worker(accounts.catalogs, judge).await?;
+        let rows = accounts.query(who, &progress.read()).await?;
+        let carriers = accounts.query(who, &progress.carriers()).await?;
+        let dependents = DEPENDENTS.replace("$references", &list(&objects::references(&rows)));
+        let pairs = accounts.query(who, &dependents).await?;
+        let account = accounts.user(who).to_owned();
+        let judge = move || objects::catalog(&rows, &carriers, &pairs, account);
+        let catalog = accounts.judge(judge).await?;
         if accounts.has_catalog() {
             note_size(accounts, who).await?;
         }
-        if progress.note_read(
-            fingerprint,
-            !catalog.has_no_hidden_code(),
-            &catalog.types,
-            &catalog.functions,
-        ) {
+        let needs_links = !catalog.has_no_hidden_code();
+        if progress.note_read(fingerprint, needs_links, &catalog.types, &catalog.functions) {
             answer.catalog = Some(catalog);
             return Ok(());
         }
     }
 }
 
-/// Reads the objects that `progress` asks for, and returns the function that judges them.
-async fn read_objects(
-    source: &mut impl CatalogSource,
-    who: AccountKind,
-    progress: &Progress,
-) -> Result<Box<dyn FnOnce() -> Catalog + Send>, Failure> {
-    let rows = source.query(who, &progress.read()).await?;
-    let carriers = source.query(who, &progress.carriers()).await?;
-    let references = list(&objects::references(&rows));
-    let pairs = source
-        .query(who, &DEPENDENTS.replace("$references", &references))
-        .await?;
-    let account = source.user(who).to_owned();
-    Ok(Box::new(move || {
-        objects::catalog(&rows, &carriers, &pairs, account)
-    }))
-}
-
-/// Reads the catalog as the monitor or else as the client, for a survey.
-pub(super) async fn read_once(source: &mut impl CatalogSource) -> Result<Catalog, Failure> {
-    match read_once_as(source, AccountKind::Monitor).await {
-        Err(_) => read_once_as(source, AccountKind::Client).await,
-        catalog => catalog,
-    }
-}
-
-async fn read_once_as(
-    source: &mut impl CatalogSource,
-    who: AccountKind,
-) -> Result<Catalog, Failure> {
-    let mut progress = Progress::default();
-    loop {
-        let polled = source.query(who, &progress.poll()).await?.concat();
-        let Change::To(fingerprint) = progress.note(&polled) else {
-            return Err(Failure::Failed("the server has changed".into()));
-        };
-        let catalog = read_objects(source, who, &progress).await?();
-        let needs_links = !catalog.has_no_hidden_code();
-        if progress.note_read(fingerprint, needs_links, &catalog.types, &catalog.functions) {
-            return Ok(catalog);
-        }
-    }
-}
-
 /// Ends the waits of statements if the database is large.
 async fn note_size(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<(), Failure> {
-    if let Some(rows) = accounts.query_optional(who, IS_LARGE).await? {
-        accounts.database.state.lock().requests.is_large = !rows.is_empty();
-        accounts.database.attempts.send_replace(());
+    if let Some(rows) = accounts.query_optional(who, IS_LARGE).await?
+        && let Owner::Reader(reader) = accounts.owner
+    {
+        reader.state().requests.is_large = !rows.is_empty();
+        reader.database.attempts.send_replace(());
     }
     Ok(())
 }
