@@ -10,7 +10,7 @@ use quorumsql_wire::sql::{
 };
 
 use super::dependents::Dependents;
-use super::graph::Graph;
+use super::graph::{self, Node};
 use super::object::{CodeEffects, Object, Risk, Runs, routine_key};
 use super::reach::{Reach, Reached};
 use super::{LifelongPin, may_add_code};
@@ -44,16 +44,14 @@ pub(super) enum Source {
 /// The stored code of a database, reduced to its effects on sessions.
 #[derive(Debug, Default)]
 pub struct Catalog {
-    routines: HashMap<Box<str>, CodeEffects>,
-    /// The routines that may leave state, each with its label and reason.
-    routine_causes: HashMap<Box<str>, String>,
+    routines: HashMap<Box<str>, Reached>,
     /// The code that statements run without calling it.
     reach: Reach,
     /// The routines with effects, by name. DDL can use a routine in a default or view that the
     /// catalog never shows, because the object is temporary or its transaction is still open.
     routines_by_name: Reach,
-    /// The objects in `reach` that may leave state, by their index, each with its label and reason.
-    implicit_causes: HashMap<u32, String>,
+    /// The objects that may leave state, by their index, each with its label and reason.
+    causes: HashMap<usize, String>,
     /// The label of a routine whose state the server can neither show nor reset.
     hiding_routine: Option<String>,
     /// PostgreSQL: the types that lead to code with effects.
@@ -94,26 +92,26 @@ impl Catalog {
         objects: &[Object],
         schemas: BTreeMap<Box<str>, Schema>,
     ) -> Self {
-        let graph = Graph::new(protocol, objects);
+        let (nodes, reach) = graph::spread(protocol, objects);
         let mut catalog = Self {
             source: Source::Read,
             hiding_routine: (objects.iter())
                 .find(|object| object.code.keeps == Some(Lifelong::Library))
                 .map(|object| object.label.clone()),
+            reach,
             schemas,
             ..Self::default()
         };
-        for index in 0..objects.len() {
-            catalog.note_object(&graph, index);
+        for (index, node) in nodes.into_iter().enumerate() {
+            catalog.note_object(index, node);
         }
-        catalog.reach = graph.reach;
         catalog
     }
 
-    fn note_object(&mut self, graph: &Graph<'_>, index: usize) {
-        let object = &graph.objects[index];
-        let effects = &graph.effects[index];
-        let mut reason = graph.reasons[index].clone();
+    fn note_object(&mut self, index: usize, node: Node<'_>) {
+        let object = node.object;
+        let effects = node.effects;
+        let mut reason = node.reason;
         let mut lifelong = effects.lifelong();
         if let Some(hiding) = &self.hiding_routine
             && lifelong.is_none()
@@ -121,72 +119,57 @@ impl Catalog {
         {
             reason = Some(format!("runs dynamic SQL, which may call {hiding}"));
             // An extension's internals would bury the operator's own code.
-            lifelong = (!object.is_vouched).then_some(Lifelong::CallsLibrary);
+            lifelong = (!object.is_vouched).then_some(Lifelong::Library);
         }
-        let cause = reason
-            .as_ref()
-            .map(|why| format!("{}: {why}", object.label));
+        let label = &object.label;
+        let cause = reason.as_ref().map(|why| format!("{label}: {why}"));
         let schema = self.schemas.entry(object.schema.clone()).or_default();
         let mut listed = cause.clone().filter(|_| effects.risk() >= Risk::Explicit);
         if let (Some(lifelong), Some(reason)) = (lifelong, reason) {
             let remedy = lifelong.remedy();
-            let object = object.label.clone();
-            listed = Some(format!("{object}: {reason}; pins for life: {remedy}"));
+            listed = Some(format!("{label}: {reason}; pins for life: {remedy}"));
             schema.lifelong.insert(LifelongPin {
-                object,
+                object: label.clone(),
                 reason,
                 remedy,
             });
         }
-        if effects.implicit() != CodeEffects::default() {
+        self.causes.extend(cause.map(|cause| (index, cause)));
+        let implicit = Reached {
+            effects: effects.implicit(),
+            cause: None,
+        };
+        if implicit.effects != CodeEffects::default() {
             self.types.extend(&object.types);
             self.functions.extend(&object.oids);
         }
-        if let Some(key) = &object.key {
-            let known = self.routines.entry(key.clone()).or_default();
-            if let Some(cause) = cause.clone().filter(|_| effects.risk() >= known.risk()) {
-                self.routine_causes.insert(key.clone(), cause);
-            }
-            *known = std::mem::take(known).with(effects);
-            let reached = Reached {
-                effects: effects.implicit(),
-                cause: None,
-            };
-            (self.routines_by_name).add(&object.schema, &object.behind, Runs::Always, &reached);
-            schema.routines.extend(listed.clone());
-        }
         if object.is_immutable && effects.reads_settings {
             self.freezes_settings = true;
-            schema.objects.insert(format!(
-                "{}: is IMMUTABLE and reads a setting",
-                object.label
-            ));
+            (schema.objects).insert(format!("{label}: is IMMUTABLE and reads a setting"));
         }
         if object.runs.is_some() {
             self.reads_numbers |= effects.reads_numbers;
-            schema.objects.extend(listed);
-            (self.implicit_causes).extend(u32::try_from(index).ok().zip(cause));
+            schema.objects.extend(listed.clone());
+        }
+        if let Some(key) = &object.key {
+            let cause = Some(index);
+            (self.routines.entry(key.clone()).or_default()).add(&Reached { effects, cause });
+            (self.routines_by_name).add(object, &object.behind, Runs::Always, &implicit);
+            schema.routines.extend(listed);
         }
     }
 
     /// The catalog to use once the server refuses to show its code: the findings stay, but nothing
-    /// counts as verified.
+    /// counts as verified, and a table may get another name unnoticed.
     pub(super) fn without_proofs(&self) -> Self {
         Self {
-            routines: HashMap::new(),
-            routine_causes: HashMap::new(),
-            reach: self.reach.without_names(),
-            routines_by_name: Reach::default(),
-            implicit_causes: self.implicit_causes.clone(),
-            hiding_routine: self.hiding_routine.clone(),
-            types: BTreeSet::new(),
-            functions: BTreeSet::new(),
-            dependents: Dependents::default(),
-            listed: HashSet::new(),
+            reach: self.reach.clone().without_names(),
+            causes: self.causes.clone(),
+            freezes_settings: self.freezes_settings,
             source: Source::NotGranted,
             account: self.account.clone(),
             schemas: self.schemas.clone(),
-            ..*self
+            ..Self::default()
         }
     }
 
@@ -210,20 +193,20 @@ impl Catalog {
         let was_missed = |key: &str| {
             (missed.keys()).is_none_or(|keys| keys.contains(&NameKey::of(key.as_bytes())))
         };
-        let is_worse = |(key, now): (&str, &CodeEffects)| match older.routines.get(key) {
-            Some(before) => now.exceed(before),
-            None => now.exceed(&CodeEffects::default()) && was_missed(key),
-        };
+        let mut called =
+            (self.routines.iter()).filter(|(key, _)| !older.lacks(key) || was_missed(key));
         self.reach.exceeds(&older.reach)
-            || self.routines.iter().any(|(key, now)| is_worse((key, now)))
+            || called.any(|(key, now)| now.effects.exceed(&older.effects_of(key)))
     }
 
     /// Whether a MySQL schema is unverified that `older` has verified, or has not read.
     pub(super) fn sees_less_than(&self, older: &Self) -> bool {
-        let is_unverified = |schema: &Schema| schema.problem.is_some();
-        (self.schemas.iter()).any(|(key, schema)| {
-            is_unverified(schema) && !older.schemas.get(key).is_some_and(is_unverified)
-        })
+        (self.schemas.keys()).any(|key| self.has_problem(key) && !older.has_problem(key))
+    }
+
+    /// Whether the schema with this key has been read, and may have code that no account sees.
+    fn has_problem(&self, schema: &str) -> bool {
+        (self.schemas.get(schema)).is_some_and(|schema| schema.problem.is_some())
     }
 
     /// Whether dynamic SQL may call a routine whose state the server can neither show nor reset.
@@ -247,25 +230,14 @@ impl Catalog {
 
     /// Whether no MySQL schema that a statement names is known to have code that the accounts cannot see.
     pub fn hides_nothing(&self, schema: &str, facts: &StatementFacts) -> bool {
-        let schema = schema_key(schema);
-        let names = facts
-            .qualifiers
-            .iter()
-            .map(|name| &**name)
-            .chain([&*schema]);
         self.source != Source::NotGranted
-            && names
-                .filter_map(|name| self.schemas.get(name))
-                .all(|known| known.problem.is_none())
+            && !self.has_problem(&schema_key(schema))
+            && !facts.qualifiers.iter().any(|name| self.has_problem(name))
     }
 
     /// Whether all objects of this schema are known. `schema` is its name in lower case.
     pub fn is_verified(&self, schema: &str) -> bool {
-        self.is_read()
-            && self
-                .schemas
-                .get(schema)
-                .is_some_and(|schema| schema.problem.is_none())
+        self.is_read() && self.schemas.contains_key(schema) && !self.has_problem(schema)
     }
 
     /// Whether the catalog was read from a server, and so knows all callable routines.
@@ -299,7 +271,7 @@ impl Catalog {
     /// Whether `DISCARD SEQUENCES` is known to waste numbers, because a sequence has a cache.
     #[inline]
     pub fn has_cached_sequence(&self) -> bool {
-        self.has_cached_sequence && self.is_read()
+        self.has_cached_sequence
     }
 
     /// Whether any code has effects on the sessions that run it.
@@ -319,26 +291,30 @@ impl Catalog {
 
     /// Whether no verdict of this catalog can be too lenient after PostgreSQL DDL.
     pub(super) fn outlasts(&self, ddl: &Definition) -> bool {
-        let effects_of = |name: &str| self.routines.get(name).cloned().unwrap_or_default();
         let is_known =
             |name: &str| !self.lacks(name) || ddl.routines.iter().any(|new| *new.name == *name);
         // Callers are routed and planned by what the catalog knows of the routine's name.
         let is_foreseen = |new: &DefinedRoutine| {
-            let known = effects_of(&new.name);
-            let called = || new.calls.iter().map(|name| effects_of(name));
-            let writes = new.writes || called().any(|effects| effects.writes);
-            let reads_settings =
-                new.reads_settings || called().any(|effects| effects.reads_settings);
+            let known = self.effects_of(&new.name);
+            let called = || new.calls.iter().map(|name| self.effects_of(name));
+            let writes = new.writes || called().any(|code| code.writes);
+            let reads_settings = new.reads_settings || called().any(|code| code.reads_settings);
             (known.writes || !writes)
                 && (known.reads_settings && !new.is_immutable || !reads_settings)
         };
+        let is_inert = |name| self.effects_of(name).implicit() == CodeEffects::default();
         let may_reach_effects = ddl.may_reach_all && (self.has_effects() || !self.is_read());
         !ddl.may_have_effects
             && !may_reach_effects
             && !self.leads_to_effects(("", &[]), &ddl.sources)
-            && (ddl.calls.iter()).all(|name| effects_of(name).implicit() == CodeEffects::default())
+            && ddl.calls.iter().all(|name| is_inert(name))
             && ddl.trigger_functions.iter().all(|name| is_known(name))
             && ddl.routines.iter().all(is_foreseen)
+    }
+
+    /// The effects of the routine with this key; none if the catalog lacks it.
+    fn effects_of(&self, key: &str) -> CodeEffects {
+        self.routines.get(key).cloned().unwrap_or_default().effects
     }
 
     /// Whether the catalog has no routine with this key.
@@ -391,14 +367,13 @@ impl Catalog {
                         || name.contains('.')
                         || name.starts_with("service_get_"));
             match self.routines.get(&key) {
-                Some(effects) => Some(effects),
-                None if self.is_never_read() || missing(&key) == MissingName::Asked => {
-                    Some(&deferred)
-                }
-                None if self.is_read() && !must_exist && missing(&key) == MissingName::Absent => {
-                    None
-                }
-                None => Some(&unproved),
+                Some(known) => Some(&known.effects),
+                None if self.is_never_read() => Some(&deferred),
+                None => match missing(&key) {
+                    MissingName::Asked => Some(&deferred),
+                    MissingName::Absent if self.is_read() && !must_exist => None,
+                    _ => Some(&unproved),
+                },
             }
         };
         let called = facts.calls.iter().filter_map(|name| of_name(name));
@@ -454,7 +429,7 @@ impl Catalog {
             all = all.with(&reached().effects);
         }
         if all.suspects.has(&Suspect::Anything) && self.may_hide_state() {
-            all.keeps_implicitly.get_or_insert(Lifelong::CallsLibrary);
+            all.keeps_implicitly.get_or_insert(Lifelong::Library);
         }
         all
     }
@@ -462,9 +437,9 @@ impl Catalog {
     fn reached(&self, schema: &str, facts: &StatementFacts) -> Reached {
         let schema = schema_key(schema);
         let of = |reach: &Reach, runs| reach.of((&schema, &facts.qualifiers), &facts.names, runs);
-        let reached = of(&self.reach, runs_in(facts));
+        let mut reached = of(&self.reach, runs_in(facts));
         if facts.has_ddl && self.reach.pins(&schema).is_some() {
-            return reached.with(&of(&self.routines_by_name, Runs::Always));
+            reached.add(&of(&self.routines_by_name, Runs::Always));
         }
         reached
     }
@@ -478,23 +453,16 @@ impl Catalog {
         schema: &str,
         facts: &StatementFacts,
     ) -> Option<String> {
-        let reached = self.reached(schema, facts);
-        let implicit = (reached
-            .cause
-            .and_then(|index| self.implicit_causes.get(&index)))
-        .map(|cause| (reached.effects.risk(), cause));
-        let called = facts.calls.iter().filter_map(|name| {
-            let key = routine_key(protocol, schema, name);
-            Some((
-                self.routines.get(&key)?.risk(),
-                self.routine_causes.get(&key)?,
-            ))
-        });
+        let implicit = self.reached(schema, facts);
+        let routine = |name| self.routines.get(&routine_key(protocol, schema, name));
+        let all = (facts.calls.iter().filter_map(|name| routine(name))).chain([&implicit]);
+        let causes =
+            all.filter_map(|code| Some((code.effects.risk(), self.causes.get(&code.cause?)?)));
         let of_block = || {
             let suspect = facts.suspects.iter().next()?;
             Some(format!("DO block: {}", suspect.reason()))
         };
-        let riskiest = called.chain(implicit).max();
+        let riskiest = causes.max();
         riskiest.map(|(_, cause)| cause.clone()).or_else(of_block)
     }
 
@@ -507,24 +475,16 @@ impl Catalog {
 
 /// The narrowest level of [`Runs`] that includes this statement.
 fn runs_in(facts: &StatementFacts) -> Runs {
+    use StatementClass::{Call, Ddl, Other, Write};
+    // Such as `BEGIN; SELECT …`.
+    let only_reads =
+        || facts.statements > 1 && !facts.writes && !facts.effects.contains(Effects::EXECUTE_TEXT);
     match facts.class {
-        StatementClass::Ddl | StatementClass::Other
-            if may_add_code(Protocol::Pgsql, facts) || facts.verb() == "REFRESH" =>
-        {
+        Ddl | Other if may_add_code(Protocol::Pgsql, facts) || facts.verb() == "REFRESH" => {
             Runs::OnDdl
         }
-        // Such as `BEGIN; SELECT …`.
-        StatementClass::Other
-            if facts.statements > 1
-                && !facts.writes
-                && !facts.effects.contains(Effects::EXECUTE_TEXT) =>
-        {
-            Runs::Always
-        }
-        StatementClass::Ddl
-        | StatementClass::Other
-        | StatementClass::Write
-        | StatementClass::Call => Runs::OnWrite,
+        Other if only_reads() => Runs::Always,
+        Ddl | Other | Write | Call => Runs::OnWrite,
         _ => Runs::Always,
     }
 }

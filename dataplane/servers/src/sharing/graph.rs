@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{Lifelong, NameKey, Suspect};
 
-use super::object::{CodeEffects, Object, Risk, Runs};
+use super::object::{CodeEffects, Object, Runs};
 use super::reach::{Reach, Reached};
 
 /// The longest chain of tables and views that is followed. Beyond it, names are ignored and each
@@ -46,92 +46,40 @@ enum Callee<'o> {
     Oid(u32),
 }
 
-/// The objects with all their effects. `effects` and `reasons` are indexed like `objects`.
-pub(super) struct Graph<'o> {
-    pub(super) objects: &'o [Object],
-    callers: HashMap<Callee<'o>, Vec<usize>>,
-    pub(super) effects: Vec<CodeEffects>,
-    /// Why each object has its risk, if the reason is useful to the operator.
-    pub(super) reasons: Vec<Option<String>>,
-    pub(super) reach: Reach,
+/// An object with the effects of all code that it runs.
+#[derive(Clone)]
+pub(super) struct Node<'o> {
+    pub(super) object: &'o Object,
+    pub(super) effects: CodeEffects,
+    /// Why the object has its risk, if the reason is useful to the operator.
+    pub(super) reason: Option<String>,
 }
 
-impl<'o> Graph<'o> {
-    pub(super) fn new(protocol: Protocol, objects: &'o [Object]) -> Self {
-        let mut callers: HashMap<_, Vec<usize>> = HashMap::new();
-        for (index, object) in objects.iter().enumerate() {
-            let names = object.code.calls.iter().map(|name| Callee::Name(name));
-            for callee in names.chain(object.references.iter().copied().map(Callee::Oid)) {
-                callers.entry(callee).or_default().push(index);
-            }
-        }
-        let mut graph = Self {
-            objects,
-            callers,
-            effects: objects
-                .iter()
-                .map(|object| CodeEffects::of(&object.code))
-                .collect(),
-            reasons: objects.iter().map(own_reason).collect(),
-            reach: Reach::default(),
-        };
-        graph.pin_users_of_connection_ids();
-        graph.spread_to_callers((0..objects.len()).collect());
-        graph.pin_readers_of_ids(protocol);
-        graph.pin_logins();
-        for round in 0.. {
-            graph.index(protocol, round < MAX_CHAIN);
-            if graph.reach.is_empty() || !graph.spread_by_names() {
-                break;
-            }
-        }
-        graph
-    }
-
-    /// Propagates the effects of the `changed` objects to their direct and indirect callers.
-    fn spread_to_callers(&mut self, mut changed: Vec<usize>) {
-        while let Some(called) = changed.pop() {
-            let object = &self.objects[called];
-            let oids = object.oids.iter().copied().map(Callee::Oid);
-            let callees = oids.chain(object.key.as_deref().map(Callee::Name));
-            let callers = callees.filter_map(|callee| self.callers.get(&callee));
-            for &caller in callers.flatten() {
-                let after = self.effects[caller].clone().with(&self.effects[called]);
-                if after.risk() > self.effects[caller].risk() {
-                    let reason = self.reasons[called].as_ref();
-                    self.reasons[caller] = reason.map(|_| format!("calls {}", object.label));
-                }
-                if self.effects[caller] != after {
-                    self.effects[caller] = after;
-                    changed.push(caller);
-                }
-            }
+impl<'o> Node<'o> {
+    fn new(object: &'o Object) -> Self {
+        let suspected = object.code.suspects.iter().next().map(Suspect::reason);
+        let reason = object.code.keeps.map(Lifelong::reason).or(suspected);
+        Self {
+            object,
+            effects: CodeEffects::of(&object.code),
+            reason: reason.map(str::to_owned),
         }
     }
 
-    fn pin(&mut self, index: usize, reason: Lifelong) {
-        if self.effects[index].keeps.is_none() {
-            self.effects[index].keeps = Some(reason);
-            self.reasons[index] = Some(reason.reason().into());
+    /// Adds the effects of code that the object runs for this `reason`. Returns whether any is new.
+    fn add(&mut self, effects: &CodeEffects, reason: impl FnOnce() -> Option<String>) -> bool {
+        let before = self.effects.clone();
+        self.effects = before.clone().with(effects);
+        if self.effects.risk() > before.risk() {
+            self.reason = reason();
         }
+        self.effects != before
     }
 
-    /// Code that only stores the connection's id in a row pins nobody, unless other code of its schema
-    /// returns the id or finds rows by it. Such rows are session state.
-    fn pin_users_of_connection_ids(&mut self) {
-        let may_find_rows = |Object { code, runs, .. }: &Object| {
-            let has_new_row = |keys: &[NameKey]| keys.contains(&NameKey::of(b"new"));
-            let has_row = code.writes
-                || *runs == Some(Runs::OnWrite)
-                || code.names.keys().is_some_and(has_new_row);
-            code.keeps == Some(Lifelong::ConnectionId) || code.stores_id && !has_row
-        };
-        let finders = self.objects.iter().filter(|object| may_find_rows(object));
-        let schemas: HashSet<_> = finders.map(|object| &object.schema).collect();
-        for (index, object) in self.objects.iter().enumerate() {
-            if object.code.stores_id && schemas.contains(&object.schema) {
-                self.pin(index, Lifelong::ConnectionId);
-            }
+    fn pin(&mut self, reason: Lifelong) {
+        if self.effects.keeps.is_none() {
+            self.effects.keeps = Some(reason);
+            self.reason = Some(reason.reason().into());
         }
     }
 
@@ -139,86 +87,124 @@ impl<'o> Graph<'o> {
     ///
     /// A PostgreSQL trigger that writes is exempt: it reads an id that it generated itself, and is
     /// never shown another client's.
-    fn reads_earlier_id(&self, protocol: Protocol, index: usize) -> bool {
-        let (runs, effects) = (self.objects[index].runs, &self.effects[index]);
-        let is_own = protocol == Protocol::Pgsql && runs < Some(Runs::Always) && effects.writes;
-        runs.is_some() && effects.reads_numbers && !is_own
-    }
-
-    /// Makes implicitly run objects pin if they read the last generated id, because that id follows
-    /// a session to another connection only when a statement's text asks for it.
-    fn pin_readers_of_ids(&mut self, protocol: Protocol) {
-        for index in 0..self.objects.len() {
-            if self.reads_earlier_id(protocol, index) {
-                self.pin(index, Lifelong::EarlierResult);
-            }
-        }
-    }
-
-    /// Makes login triggers pin if they may leave state: that state is meant for every client of the
-    /// connection, and a reset would undo it.
-    fn pin_logins(&mut self) {
-        for (index, object) in self.objects.iter().enumerate() {
-            if object.is_login_trigger && self.effects[index].may_leave_state() {
-                self.pin(index, Lifelong::Login);
-            }
-        }
-    }
-
-    /// Enters the implicitly run objects into `reach`, with the effects that are known so far.
-    fn index(&mut self, protocol: Protocol, uses_names: bool) {
-        for (index, object) in self.objects.iter().enumerate() {
-            let Some(runs) = object.runs else { continue };
-            // The statement that generates an id need not name the code that reads it, and must
-            // already pin the session.
-            let is_named = uses_names && !self.reads_earlier_id(protocol, index);
-            let behind = if is_named { &object.behind[..] } else { &[] };
-            let reached = &Reached {
-                effects: self.effects[index].implicit(),
-                cause: u32::try_from(index).ok(),
-            };
-            // A text with unknown names already counts as using every table.
-            if object.is_vouched && reached.effects.risk() < Risk::Explicit && !behind.is_empty() {
-                (self.reach).add_named(&object.schema, behind, runs, reached);
-            } else {
-                (self.reach).add(&object.schema, behind, runs, reached);
-            }
-        }
-        if protocol == Protocol::Pgsql {
-            for word in READ_BY_STRING {
-                self.reach.add_wildcard(word, Runs::Always);
-            }
-            for word in DEFINE_CODE {
-                self.reach.add_wildcard(word, Runs::OnDdl);
-            }
-        }
-    }
-
-    /// Gives each object the effects of the code behind its names. Returns whether any changed.
-    fn spread_by_names(&mut self) -> bool {
-        let mut changed = Vec::new();
-        for (index, object) in self.objects.iter().enumerate() {
-            let reached = self.reach.of_object(object);
-            let after = self.effects[index].clone().with(&reached.effects);
-            let is_worse = after.risk() > self.effects[index].risk();
-            if let Some(cause) = reached.cause.filter(|_| is_worse) {
-                // Code that no name reveals is reached by everything in its schema.
-                let cause = &self.objects[cause as usize];
-                self.reasons[index] = (cause.schema != object.schema || !cause.behind.is_empty())
-                    .then(|| format!("reaches {}", cause.label));
-            }
-            if self.effects[index] != after {
-                self.effects[index] = after;
-                changed.push(index);
-            }
-        }
-        let has_changed = !changed.is_empty();
-        self.spread_to_callers(changed);
-        has_changed
+    fn reads_earlier_id(&self, protocol: Protocol) -> bool {
+        let may_be_own = protocol == Protocol::Pgsql && self.effects.writes;
+        let is_earlier = |runs| runs == Runs::Always || !may_be_own;
+        self.effects.reads_numbers && self.object.runs.is_some_and(is_earlier)
     }
 }
 
-fn own_reason(Object { code, .. }: &Object) -> Option<String> {
-    let suspected = code.suspects.iter().next().map(Suspect::reason);
-    (code.keeps.map(Lifelong::reason).or(suspected)).map(str::to_owned)
+/// The indexes of the objects that call each routine or operator.
+type Callers<'o> = HashMap<Callee<'o>, Vec<usize>>;
+
+/// Returns a node for each of the `objects`, and the index of those that run implicitly.
+pub(super) fn spread(protocol: Protocol, objects: &[Object]) -> (Vec<Node<'_>>, Reach) {
+    let mut callers = Callers::new();
+    for (index, object) in objects.iter().enumerate() {
+        let names = object.code.calls.iter().map(|name| Callee::Name(name));
+        for callee in names.chain(object.references.iter().copied().map(Callee::Oid)) {
+            callers.entry(callee).or_default().push(index);
+        }
+    }
+    let mut nodes: Vec<_> = objects.iter().map(Node::new).collect();
+    pin_users_of_connection_ids(&mut nodes);
+    spread_to_callers(&mut nodes, &callers, (0..objects.len()).collect());
+    for node in &mut nodes {
+        // The last id follows a session to another connection only when a statement's text asks for it.
+        if node.reads_earlier_id(protocol) {
+            node.pin(Lifelong::EarlierResult);
+        }
+        // A login trigger's state is meant for every client of the connection, and a reset would undo it.
+        if node.object.is_login_trigger && node.effects.may_leave_state() {
+            node.pin(Lifelong::Login);
+        }
+    }
+    let mut reach = Reach::default();
+    for round in 0.. {
+        index(protocol, &nodes, &mut reach);
+        if round >= MAX_CHAIN {
+            reach = reach.without_names();
+        }
+        let changed = spread_by_names(&mut nodes, &reach);
+        if changed.is_empty() {
+            break;
+        }
+        spread_to_callers(&mut nodes, &callers, changed);
+    }
+    (nodes, reach)
+}
+
+/// Propagates the effects of the `changed` objects to their direct and indirect callers.
+fn spread_to_callers<'o>(nodes: &mut [Node<'o>], callers: &Callers<'o>, mut changed: Vec<usize>) {
+    while let Some(called) = changed.pop() {
+        let called = nodes[called].clone();
+        let object = called.object;
+        let oids = object.oids.iter().copied().map(Callee::Oid);
+        let callees = oids.chain(object.key.as_deref().map(Callee::Name));
+        let reason = || (called.reason.as_ref()).map(|_| format!("calls {}", object.label));
+        for &caller in callees.filter_map(|callee| callers.get(&callee)).flatten() {
+            if nodes[caller].add(&called.effects, reason) {
+                changed.push(caller);
+            }
+        }
+    }
+}
+
+/// Code that only stores the connection's id in a row pins nobody, unless other code of its schema
+/// returns the id or finds rows by it. Such rows are session state.
+fn pin_users_of_connection_ids(nodes: &mut [Node<'_>]) {
+    let may_find_rows = |Object { code, runs, .. }: &Object| {
+        let has_new_row = |keys: &[NameKey]| keys.contains(&NameKey::of(b"new"));
+        let has_row = code.writes
+            || *runs == Some(Runs::OnWrite)
+            || code.names.keys().is_some_and(has_new_row);
+        code.keeps == Some(Lifelong::ConnectionId) || code.stores_id && !has_row
+    };
+    let objects = nodes.iter().map(|node| node.object);
+    let finders = objects.filter(|object| may_find_rows(object));
+    let schemas: HashSet<_> = finders.map(|object| &object.schema).collect();
+    for node in nodes {
+        if node.object.code.stores_id && schemas.contains(&node.object.schema) {
+            node.pin(Lifelong::ConnectionId);
+        }
+    }
+}
+
+/// Enters the implicitly run objects into `reach`, with the effects that are known so far.
+fn index(protocol: Protocol, nodes: &[Node<'_>], reach: &mut Reach) {
+    for (index, node @ Node { object, .. }) in nodes.iter().enumerate() {
+        let Some(runs) = object.runs else { continue };
+        // The statement that generates an id need not name the code that reads it, and must
+        // already pin the session.
+        let is_named = !node.reads_earlier_id(protocol);
+        let behind = if is_named { &object.behind[..] } else { &[] };
+        let effects = node.effects.implicit();
+        let cause = Some(index);
+        reach.add(object, behind, runs, &Reached { effects, cause });
+    }
+    if protocol == Protocol::Pgsql {
+        for word in READ_BY_STRING {
+            reach.add_wildcard(word, Runs::Always);
+        }
+        for word in DEFINE_CODE {
+            reach.add_wildcard(word, Runs::OnDdl);
+        }
+    }
+}
+
+/// Gives each object the effects of the code behind its names. Returns the objects that have changed.
+fn spread_by_names(nodes: &mut [Node<'_>], reach: &Reach) -> Vec<usize> {
+    let mut changed = Vec::new();
+    for index in 0..nodes.len() {
+        let object = nodes[index].object;
+        let reached = reach.of_object(object);
+        // Code that no name reveals is reached by everything in its schema.
+        let cause = (reached.cause.map(|cause| nodes[cause].object))
+            .filter(|cause| cause.schema != object.schema || !cause.behind.is_empty());
+        let reason = || cause.map(|cause| format!("reaches {}", cause.label));
+        if nodes[index].add(&reached.effects, reason) {
+            changed.push(index);
+        }
+    }
+    changed
 }

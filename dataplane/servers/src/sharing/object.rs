@@ -14,10 +14,6 @@ pub(super) enum Runs {
     Always,
 }
 
-impl Runs {
-    pub(super) const ALL: [Self; 3] = [Self::OnDdl, Self::OnWrite, Self::Always];
-}
-
 /// A database object that contains code: a routine, trigger, view, policy, default or the like. A
 /// cascading key or a partition counts as code that uses the other table.
 #[derive(Clone, Debug, Default)]
@@ -107,14 +103,13 @@ impl CodeEffects {
         Self {
             suspects: code.suspects.clone(),
             keeps: code.keeps,
-            keeps_implicitly: None,
             writes: code.writes,
             reads_settings: code.reads_settings,
             reads_numbers: code.reads_numbers,
-            reads_numbers_implicitly: false,
             names_settings: code.names_settings,
             sets_locally: code.sets_locally,
             causes_report: code.causes_report,
+            ..Self::default()
         }
     }
 

@@ -9,68 +9,58 @@ use quorumsql_wire::sql::{NameKey, Names};
 
 use super::object::{CodeEffects, Object, Risk, Runs};
 
-/// The implicit code that a text may run.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+/// The code that a text may run.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Reached {
     pub(super) effects: CodeEffects,
     /// The index of the object with the highest risk.
-    pub(super) cause: Option<u32>,
+    pub(super) cause: Option<usize>,
 }
 
 impl Reached {
-    pub(super) fn with(self, other: &Self) -> Self {
-        let is_worse = other.effects.risk() > self.effects.risk();
-        Self {
-            cause: if is_worse { other.cause } else { self.cause },
-            effects: self.effects.with(&other.effects),
+    pub(super) fn add(&mut self, other: &Self) {
+        if other.effects.risk() > self.effects.risk() {
+            self.cause = other.cause;
         }
+        self.effects = std::mem::take(&mut self.effects).with(&other.effects);
     }
 }
 
-/// The code that each kind of statement reaches, indexed by [`Runs`].
+/// The code that one kind of statement reaches in one schema.
 #[derive(Clone, Debug, Default)]
-struct Levels([Reached; 3]);
-
-impl Levels {
-    fn add(&mut self, runs: Runs, reached: &Reached) {
-        for known in &mut self.0[..=runs as usize] {
-            *known = std::mem::take(known).with(reached);
-        }
-    }
-
-    fn at(&self, runs: Runs) -> &Reached {
-        &self.0[runs as usize]
-    }
-}
-
-#[derive(Clone, Debug, Default)]
-struct SchemaReach {
+struct Level {
     /// The code that no name reveals.
-    unnamed: Levels,
-    named: HashMap<NameKey, Levels>,
+    unnamed: Reached,
+    named: HashMap<NameKey, Reached>,
     /// The code that counts for a text whose names are unknown.
-    open: Levels,
-    all: Levels,
+    open: Reached,
+    all: Reached,
 }
 
-impl SchemaReach {
-    fn of(&self, keys: Option<&[NameKey]>, runs: Runs) -> Reached {
-        let (all, unnamed) = (self.all.at(runs), self.unnamed.at(runs));
-        match keys {
-            None => self.open.at(runs).clone(),
-            // Names add nothing, as for most reads.
-            Some(_) if all.effects == unnamed.effects => unnamed.clone(),
-            Some(keys) => keys
-                .iter()
-                .filter_map(|key| self.named.get(key))
-                .fold(unnamed.clone(), |known, levels| known.with(levels.at(runs))),
+impl Level {
+    fn of(&self, keys: Option<&[NameKey]>) -> Reached {
+        let Some(keys) = keys else {
+            return self.open.clone();
+        };
+        let mut reached = self.unnamed.clone();
+        // For most reads, names add nothing.
+        if self.all.effects != reached.effects {
+            let named = keys.iter().filter_map(|key| self.named.get(key));
+            named.for_each(|code| reached.add(code));
         }
+        reached
+    }
+
+    fn exceeds(&self, older: &Self) -> bool {
+        let exceeds = |keys| self.of(keys).effects.exceed(&older.of(keys).effects);
+        exceeds(Some(&[]))
+            || (self.named.keys()).any(|key| exceeds(Some(std::slice::from_ref(key))))
     }
 }
 
-/// The implicit code of a database that has an effect on sessions, by schema.
+/// The implicit code of a database that has an effect on sessions, by schema and by [`Runs`].
 #[derive(Clone, Debug, Default)]
-pub(super) struct Reach(HashMap<Box<str>, SchemaReach>);
+pub(super) struct Reach(HashMap<Box<str>, [Level; 3]>);
 
 impl Reach {
     #[inline]
@@ -78,64 +68,47 @@ impl Reach {
         self.0.is_empty()
     }
 
-    /// Notes that statements of the kind `runs` reach this code in `schema`, if they have one of
-    /// the names `behind`. With no names, all such statements do.
-    pub(super) fn add(&mut self, schema: &str, behind: &[NameKey], runs: Runs, reached: &Reached) {
-        if reached.effects == CodeEffects::default() {
+    /// Notes that statements of the kind `runs` reach the code of `object`, if they have one of the
+    /// names `behind`. With no names, all such statements do.
+    pub(super) fn add(&mut self, object: &Object, behind: &[NameKey], runs: Runs, code: &Reached) {
+        if code.effects == CodeEffects::default() {
             return;
         }
-        self.add_named(schema, behind, runs, reached);
-        let schema = self.0.entry(schema.into()).or_default();
-        schema.open.add(runs, reached);
-        if behind.is_empty() {
-            schema.unnamed.add(runs, reached);
-        }
-    }
-
-    /// Like [`Self::add`], but only for the statements that show one of the names.
-    pub(super) fn add_named(
-        &mut self,
-        schema: &str,
-        behind: &[NameKey],
-        runs: Runs,
-        reached: &Reached,
-    ) {
-        if reached.effects == CodeEffects::default() {
-            return;
-        }
-        let schema = self.0.entry(schema.into()).or_default();
-        schema.all.add(runs, reached);
-        for key in behind {
-            schema.named.entry(*key).or_default().add(runs, reached);
+        for level in &mut self.0.entry(object.schema.clone()).or_default()[..=runs as usize] {
+            level.all.add(code);
+            for key in behind {
+                level.named.entry(*key).or_default().add(code);
+            }
+            if behind.is_empty() {
+                level.unnamed.add(code);
+            }
+            // A text with unknown names already counts as using every table.
+            if behind.is_empty() || !object.is_vouched || code.effects.risk() >= Risk::Explicit {
+                level.open.add(code);
+            }
         }
     }
 
     /// Lets statements that have the name `word` reach all that statements of the kind `runs` can.
     pub(super) fn add_wildcard(&mut self, word: &str, runs: Runs) {
-        for schema in self.0.values_mut() {
-            let levels = schema
-                .named
-                .entry(NameKey::of(word.as_bytes()))
-                .or_default();
-            for level in Runs::ALL.into_iter().filter(|level| *level <= runs) {
-                levels.add(level, schema.open.at(level));
-            }
+        let key = NameKey::of(word.as_bytes());
+        for level in self
+            .0
+            .values_mut()
+            .flat_map(|all| &mut all[..=runs as usize])
+        {
+            level.named.entry(key).or_default().add(&level.open);
         }
     }
 
-    /// The index for a catalog that cannot be kept current: a table may get another name, so all
-    /// code counts for its whole schema.
-    pub(super) fn without_names(&self) -> Self {
-        let widened = self.0.iter().map(|(name, SchemaReach { all, .. })| {
-            let schema = SchemaReach {
-                unnamed: all.clone(),
-                named: HashMap::new(),
-                open: all.clone(),
-                all: all.clone(),
-            };
-            (name.clone(), schema)
-        });
-        Self(widened.collect())
+    /// Lets all code count for its whole schema, whatever a text names.
+    pub(super) fn without_names(mut self) -> Self {
+        for level in self.0.values_mut().flatten() {
+            level.unnamed = level.all.clone();
+            level.open = level.all.clone();
+            level.named.clear();
+        }
+        self
     }
 
     /// The code that a text in `schema` (in lower case) reaches there and in the schemas that it
@@ -146,14 +119,15 @@ impl Reach {
         names: &Names,
         runs: Runs,
     ) -> Reached {
-        let add = |known: Reached, schema: &SchemaReach| known.with(&schema.of(names.keys(), runs));
+        let mut reached = Reached::default();
+        let add = |levels: &[Level; 3]| reached.add(&levels[runs as usize].of(names.keys()));
         if qualifiers.iter().any(|name| name.is_empty()) {
-            return self.0.values().fold(Reached::default(), add);
+            self.0.values().for_each(add);
+        } else {
+            let named = qualifiers.iter().filter_map(|name| self.0.get(name));
+            self.0.get(schema).into_iter().chain(named).for_each(add);
         }
-        std::iter::once(schema)
-            .chain(qualifiers.iter().map(|name| &**name))
-            .filter_map(|name| self.0.get(name))
-            .fold(Reached::default(), add)
+        reached
     }
 
     /// The implicit code that `object` reaches, without the routines that it calls.
@@ -172,23 +146,19 @@ impl Reach {
 
     /// The widest kind of statement that reaches a command which can pin a session in `schema`.
     pub(super) fn pins(&self, schema: &str) -> Option<Runs> {
-        let all = &self.0.get(schema)?.all;
-        Runs::ALL
+        let levels = self.0.get(schema)?;
+        let pins = |runs: &Runs| levels[*runs as usize].all.effects.risk() >= Risk::Explicit;
+        [Runs::Always, Runs::OnWrite, Runs::OnDdl]
             .into_iter()
-            .rfind(|runs| all.at(*runs).effects.risk() >= Risk::Explicit)
+            .find(pins)
     }
 
     /// Whether any statement reaches more here than in `older`.
     pub(super) fn exceeds(&self, older: &Self) -> bool {
-        let nothing = SchemaReach::default();
-        self.0.iter().any(|(name, schema)| {
+        let nothing = Default::default();
+        self.0.iter().any(|(name, levels)| {
             let older = older.0.get(name).unwrap_or(&nothing);
-            let exceeds = |keys: Option<&[NameKey]>| {
-                Runs::ALL.into_iter().any(|runs| {
-                    (schema.of(keys, runs).effects).exceed(&older.of(keys, runs).effects)
-                })
-            };
-            exceeds(Some(&[])) || schema.named.keys().any(|key| exceeds(Some(&[*key])))
+            std::iter::zip(levels, older).any(|(level, older)| level.exceeds(older))
         })
     }
 }

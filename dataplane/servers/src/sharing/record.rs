@@ -74,20 +74,17 @@ impl Record {
         statements: impl IntoIterator<Item = &'s Rc<KnownStatement>>,
         has_ddl: bool,
     ) {
+        let ticket_for =
+            |schema: &str, facts: &StatementFacts| view.ticket_for(catalogs, schema, facts);
         // A MySQL user's catalog has given way to that of all users, or the reverse.
         if !self.is_of(view) {
             self.database = Arc::clone(&view.database.borrow());
-            let tickets = self
-                .statements
-                .iter()
-                .map(|(schema, known)| view.ticket_for(catalogs, schema, known));
+            let tickets = (self.statements.iter()).map(|(schema, known)| ticket_for(schema, known));
             self.ticket = tickets.max().unwrap_or(0);
         }
         self.ticket = self.ticket.max(self.database.note_held(has_ddl));
         for statement in statements {
-            self.ticket = self
-                .ticket
-                .max(view.ticket_for(catalogs, schema, statement));
+            self.ticket = self.ticket.max(ticket_for(schema, statement));
             self.add(schema, statement);
         }
         if self.first_ticket == 0 {
@@ -97,10 +94,9 @@ impl Record {
 
     pub(super) fn merge(&mut self, other: &Self) {
         self.ticket = self.ticket.max(other.ticket);
-        other
-            .statements
-            .iter()
-            .for_each(|(schema, statement)| self.add(schema, statement));
+        for (schema, statement) in &other.statements {
+            self.add(schema, statement);
+        }
     }
 
     /// PostgreSQL: whether a reset removes all that the statements can have left. It misses the

@@ -153,18 +153,13 @@ impl Lookup {
         }
         let hostgroup = side.writer_of(hostgroup);
         let mut last = self.last.borrow_mut();
-        if last
-            .as_ref()
-            .is_none_or(|view| view.key.hostgroup != hostgroup)
-        {
-            *last = Some(View::of(
-                catalogs,
-                Key {
-                    protocol,
-                    hostgroup,
-                    scope: scope.into(),
-                },
-            ));
+        if (last.as_ref()).is_none_or(|view| view.key.hostgroup != hostgroup) {
+            let key = Key {
+                protocol,
+                hostgroup,
+                scope: scope.into(),
+            };
+            *last = Some(View::of(catalogs, key));
         }
         last.clone()
     }
@@ -310,11 +305,6 @@ impl View {
         if ticket <= requests.cleared {
             return None;
         }
-        self.wait_for(catalogs, ticket)
-    }
-
-    #[cold]
-    fn wait_for(self: &Rc<Self>, catalogs: &Catalogs, ticket: u64) -> Option<CatalogWait> {
         let requests = self.database.borrow().state.lock().requests;
         if requests.wait(ticket, Instant::now()).is_none() {
             self.adopt_for(catalogs, ticket);
@@ -338,18 +328,19 @@ impl View {
     /// all statements need. Requests the read, if there is one.
     #[inline]
     pub fn ticket_for(&self, catalogs: &Rc<Catalogs>, schema: &str, facts: &StatementFacts) -> u64 {
-        let is_current = self.checked.get().1 == self.epoch()
-            && match self.key.protocol {
-                Protocol::Pgsql => !self.requests.get().has_partial_doubt(),
-                Protocol::Mysql => {
-                    let current = self.current.borrow();
-                    schemas_of(schema, facts).all(|name| current.contains(&name))
+        let is_checked = self.checked.get().1 == self.epoch();
+        let is_current = |name| self.current.borrow().contains(&name);
+        let of_names = match self.key.protocol {
+            Protocol::Pgsql if is_checked && !self.requests.get().has_partial_doubt() => 0,
+            Protocol::Pgsql => self.ask(catalogs, |state| {
+                if state.ddl.concerns(facts) {
+                    state.ddl.ticket
+                } else {
+                    0
                 }
-            };
-        let of_names = if is_current {
-            0
-        } else {
-            self.ask_for_names(catalogs, schema, facts)
+            }),
+            Protocol::Mysql if is_checked && schemas_of(schema, facts).all(is_current) => 0,
+            Protocol::Mysql => self.ask(catalogs, |state| self.use_schemas(state, schema, facts)),
         };
         if facts.calls.is_empty() {
             return of_names;
@@ -357,38 +348,25 @@ impl View {
         of_names.max(self.ask_for_calls(catalogs, schema, facts))
     }
 
-    #[cold]
-    fn ask_for_names(&self, catalogs: &Rc<Catalogs>, schema: &str, facts: &StatementFacts) -> u64 {
-        self.ask(catalogs, |state| {
-            if self.key.protocol == Protocol::Pgsql {
-                return if state.ddl.concerns(facts) {
-                    state.ddl.ticket
-                } else {
-                    0
-                };
+    /// MySQL: reports the schemas that a statement uses, and returns the ticket that they need.
+    fn use_schemas(&self, state: &mut State, schema: &str, facts: &StatementFacts) -> u64 {
+        if only_defines(facts) {
+            return 0;
+        }
+        let mut current = self.current.borrow_mut();
+        if current.len() >= LIMIT {
+            current.clear();
+        }
+        let own = (!schema.is_empty()).then(|| NameKey::of(schema.as_bytes()));
+        let tickets = schemas_of(schema, facts).map(|name| {
+            let is_own = own == Some(name);
+            let ticket = (state.demand).note_use(name, is_own, &state.catalog, &mut state.requests);
+            if ticket <= state.requests.cleared {
+                current.insert(name);
             }
-            if only_defines(facts) {
-                return 0;
-            }
-            let mut current = self.current.borrow_mut();
-            if current.len() >= LIMIT {
-                current.clear();
-            }
-            let own = (!schema.is_empty()).then(|| NameKey::of(schema.as_bytes()));
-            let tickets = schemas_of(schema, facts).map(|name| {
-                let ticket = state.demand.note_use(
-                    name,
-                    own == Some(name),
-                    &state.catalog,
-                    &mut state.requests,
-                );
-                if ticket <= state.requests.cleared {
-                    current.insert(name);
-                }
-                ticket
-            });
-            tickets.max().unwrap_or(0)
-        })
+            ticket
+        });
+        tickets.max().unwrap_or(0)
     }
 
     /// Requests a read if the catalog lacks a routine that the statement calls, because the routine may
@@ -409,18 +387,14 @@ impl View {
                 }
             })
         };
-        let keys = facts
-            .calls
-            .iter()
-            .map(|name| routine_key(self.key.protocol, schema, name));
+        let keys = (facts.calls.iter()).map(|name| routine_key(self.key.protocol, schema, name));
         let lacking = keys.filter(|key| self.catalog().lacks(key));
-        lacking
-            .map(|key| *missed.entry(key).or_insert_with_key(|key| ask(key)))
-            .max()
-            .unwrap_or(0)
+        let tickets = lacking.map(|key| *missed.entry(key).or_insert_with_key(|key| ask(key)));
+        tickets.max().unwrap_or(0)
     }
 
     /// Lets `choose` pick or issue a ticket, and has the reader serve it.
+    #[cold]
     fn ask(&self, catalogs: &Rc<Catalogs>, choose: impl FnOnce(&mut State) -> u64) -> u64 {
         let database = self.database.borrow();
         let state = &mut *database.state.lock();
@@ -436,15 +410,12 @@ impl View {
 
     /// Judges the routines that a statement in `schema` calls.
     pub fn judge_calls(&self, schema: &str, facts: &StatementFacts) -> CodeEffects {
-        let missed = self.missed.borrow();
-        self.catalog()
-            .judge_calls(self.key.protocol, schema, facts, |key| {
-                match missed.get(key) {
-                    None => MissingName::Unasked,
-                    Some(ticket) if *ticket > self.requests.get().cleared => MissingName::Asked,
-                    Some(_) => MissingName::Absent,
-                }
-            })
+        let missing = |key: &str| match self.missed.borrow().get(key) {
+            None => MissingName::Unasked,
+            Some(ticket) if *ticket > self.requests.get().cleared => MissingName::Asked,
+            Some(_) => MissingName::Absent,
+        };
+        (self.catalog()).judge_calls(self.key.protocol, schema, facts, missing)
     }
 
     /// Whether the catalog proves that none of the names that a statement calls is a stored

@@ -9,7 +9,7 @@ use super::token::Token;
 use super::{Lifelong, Names, Suspect, Suspects};
 
 /// The most tokens that are searched for the ends of a call or statement.
-pub(super) const REACH: usize = 2000;
+const REACH: usize = 2000;
 
 /// The first words of a composed text that is a write or DDL.
 const COMPOSED_VERBS: [&str; 17] = [
@@ -81,22 +81,22 @@ impl Code {
     ///
     /// An audit row only stores the id. Code that finds rows by the id keeps session state in a table,
     /// unless that table is the server's own list of sessions.
-    pub(super) fn note_connection_id(&mut self, call: Cursor<'_, '_>) {
+    pub(super) fn note_connection_id(&mut self, call: Cursor<'_>) {
         const COMPARES: [&str; 5] = ["where", "if", "elsif", "elseif", "when"];
-        let is_within = |word: &&Word<'_>| **word != Word::Symbol(b';') && word.plain() != "then";
-        let (before, after) = call.words.split_at(call.at);
-        let mut before = before.iter().rev().take(REACH).take_while(is_within);
-        let after = after.iter().take(REACH).take_while(is_within);
+        let is_within = |here: &Cursor<'_>| !here.is(0, b';') && here.word(0) != "then";
+        let earlier = Cursor::all(&call.words[..call.at]).rev();
+        let mut before = earlier.take(REACH).take_while(is_within);
+        let after = call.nearby().take_while(is_within);
         let is_of_server = |name: &str| {
             name.starts_with("pg_stat_") || matches!(name, "pg_locks" | "processlist" | "threads")
         };
-        let mut names = before.clone().chain(after).filter_map(Word::name);
+        let mut names = before.clone().chain(after).filter_map(|here| here.name(0));
         if names.any(is_of_server) {
             return;
         }
         let start = if call.is(-1, b'.') { -3 } else { -1 };
         let has_operator = call.is(start, b'=') || call.is(3, b'=');
-        if has_operator && before.any(|word| COMPARES.contains(&word.plain())) {
+        if has_operator && before.any(|here| COMPARES.contains(&here.word(0))) {
             self.keep(Lifelong::ConnectionId);
         } else {
             self.stores_id = true;
@@ -119,87 +119,110 @@ pub(super) fn lower(name: &[u8]) -> Box<str> {
     String::from_utf8_lossy(name).to_lowercase().into()
 }
 
-/// The tokens of a body, with words in lower case.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Word<'a> {
-    Plain(Box<str>),
-    Quoted(Box<str>),
-    String(&'a [u8]),
-    Symbol(u8),
-    UserVariable(Box<str>),
-    SystemVariable { is_global: bool, name: Box<str> },
-    Other,
+/// A token of a body.
+pub(super) struct Word<'a> {
+    token: Token<'a>,
+    text: &'a [u8],
+    /// The name in lower case, if the token is a word, a quoted name or a user variable.
+    name: Box<str>,
 }
 
 impl<'a> Word<'a> {
-    /// Reads tokens up to the end of `text`, each with its position there.
+    /// Reads all of `body`. `next` yields each token with its position there.
     pub(super) fn all(
-        text: &[u8],
+        body: &'a [u8],
         mut next: impl FnMut() -> (Token<'a>, Range<usize>),
-    ) -> (Vec<Self>, Vec<Range<usize>>) {
-        std::iter::from_fn(|| {
+    ) -> Vec<Self> {
+        let mut words = Vec::new();
+        loop {
             let (token, span) = next();
-            let word = match token {
-                Token::End => return None,
-                Token::Word(_, text) => Self::Plain(lower(text)),
-                Token::Quoted(text) => Self::Quoted(lower(text)),
-                Token::String(text) => Self::String(text),
-                Token::Symbol(symbol) => Self::Symbol(symbol),
-                Token::UserVariable => Self::UserVariable(lower(&text[span.start + 1..span.end])),
-                Token::SystemVariable(scope, name) => Self::SystemVariable {
-                    is_global: scope.eq_ignore_ascii_case(b"global"),
-                    name: lower(name),
-                },
-                Token::Number(_) => Self::Other,
+            let name = match token {
+                Token::End => return words,
+                Token::Word(_, name) | Token::Quoted(name) => lower(name),
+                Token::UserVariable => lower(&body[span.clone()]),
+                _ => Box::default(),
             };
-            Some((word, span))
-        })
-        .unzip()
-    }
-
-    /// The text of an unquoted word; empty for any other token.
-    pub(super) fn plain(&self) -> &str {
-        if let Self::Plain(text) = self {
-            text
-        } else {
-            ""
-        }
-    }
-
-    fn begins_write(&self) -> bool {
-        let Self::String(text) = self else {
-            return false;
-        };
-        let mut words = text.trim_ascii_start().split(u8::is_ascii_whitespace);
-        (words.next()).is_some_and(|verb| COMPOSED_VERBS.contains(&&*lower(verb)))
-    }
-
-    /// The text of a token that may be a name.
-    pub(super) fn name(&self) -> Option<&str> {
-        match self {
-            Self::Plain(text) | Self::Quoted(text) => Some(text),
-            _ => None,
+            let text = &body[span];
+            words.push(Self { token, text, name });
         }
     }
 }
 
-/// A position in a body.
+/// A position in a body. Offsets count tokens from there; outside the body, all are semicolons.
 #[derive(Clone, Copy)]
-pub(super) struct Cursor<'w, 'a> {
-    pub(super) words: &'w [Word<'a>],
+pub(super) struct Cursor<'w> {
+    words: &'w [Word<'w>],
     pub(super) at: usize,
 }
 
-impl<'w, 'a> Cursor<'w, 'a> {
-    /// The token at `offset` from the cursor. Outside the text, that is a semicolon.
-    pub(super) fn get(self, offset: isize) -> &'w Word<'a> {
-        const END: &Word<'static> = &Word::Symbol(b';');
-        let at = self.at.checked_add_signed(offset);
-        at.and_then(|at| self.words.get(at)).unwrap_or(END)
+impl<'w> Cursor<'w> {
+    /// The position of each word.
+    pub(super) fn all(words: &'w [Word<'w>]) -> impl DoubleEndedIterator<Item = Self> + Clone {
+        (0..words.len()).map(move |at| Self { words, at })
     }
 
+    /// The position `offset` tokens further on.
+    pub(super) fn after(mut self, offset: usize) -> Self {
+        self.at += offset;
+        self
+    }
+
+    /// This position and all later ones.
+    pub(super) fn rest(self) -> impl Iterator<Item = Self> {
+        (self.at..self.words.len()).map(move |at| Self { at, ..self })
+    }
+
+    /// Like [`Self::rest`], as far as the end of a call or statement is searched.
+    pub(super) fn nearby(self) -> impl Iterator<Item = Self> {
+        self.rest().take(REACH)
+    }
+
+    /// The first position from here on that is not `is_skipped`.
+    pub(super) fn skip(self, is_skipped: impl FnMut(&Self) -> bool) -> Self {
+        self.after(self.rest().take_while(is_skipped).count())
+    }
+
+    /// The words from here up to `end`, as a body of their own.
+    pub(super) fn until(self, end: Self) -> Self {
+        let words = &self.words[self.at..end.at];
+        Self { words, at: 0 }
+    }
+
+    fn get(self, offset: isize) -> Option<&'w Word<'w>> {
+        self.words.get(self.at.checked_add_signed(offset)?)
+    }
+
+    pub(super) fn token(self, offset: isize) -> Token<'w> {
+        self.get(offset).map_or(Token::Symbol(b';'), |at| at.token)
+    }
+
+    /// The token here as the body spells it, with quotes and prefix.
+    pub(super) fn text(self) -> &'w [u8] {
+        self.get(0).map_or(b";", |word| word.text)
+    }
+
+    /// An unquoted word in lower case; empty for any other token.
     pub(super) fn word(self, offset: isize) -> &'w str {
-        self.get(offset).plain()
+        let is_unquoted = matches!(self.token(offset), Token::Word(..));
+        self.name(offset).filter(|_| is_unquoted).unwrap_or("")
+    }
+
+    /// A word or quoted name in lower case.
+    pub(super) fn name(self, offset: isize) -> Option<&'w str> {
+        let word = self.get(offset)?;
+        matches!(word.token, Token::Word(..) | Token::Quoted(_)).then_some(&word.name)
+    }
+
+    /// The inside of a string constant, with its escapes.
+    pub(super) fn string(self, offset: isize) -> Option<&'w [u8]> {
+        match self.token(offset) {
+            Token::String(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is(self, offset: isize, symbol: u8) -> bool {
+        self.token(offset) == Token::Symbol(symbol)
     }
 
     /// PostgreSQL: whether a statement begins at this word.
@@ -210,54 +233,40 @@ impl<'w, 'a> Cursor<'w, 'a> {
         follows_end && !is_assigned
     }
 
-    pub(super) fn is(self, offset: isize, symbol: u8) -> bool {
-        *self.get(offset) == Word::Symbol(symbol)
-    }
-
-    /// The position `offset` tokens further on.
-    pub(super) fn after(self, offset: usize) -> Self {
-        Self {
-            at: self.at + offset,
-            ..self
-        }
-    }
-
     /// Whether the expression here yields the text of a write or DDL. A variable does if each of its
     /// assignments does, or appends to it.
     pub(super) fn is_composed_write(self) -> bool {
-        let variable = self.first_operand();
+        let first = self.first_operand();
+        let variable = first.get(0).map_or("", |word| &word.name);
         // The limit bounds the work for a body that has little else than EXECUTEs.
-        if matches!(variable, Word::String(_)) || self.words.len() > 5 * REACH {
-            return variable.begins_write();
+        if variable.is_empty() || self.words.len() > 5 * REACH {
+            return first.begins_write();
         }
-        let values = (0..self.words.len()).filter_map(|at| Self { at, ..self }.value_of(variable));
-        let mut operands = values
-            .map(Self::first_operand)
-            .filter(|operand| *operand != variable && operand.plain() != "null")
+        let is_variable = |here: &Self| here.get(0).is_some_and(|word| *word.name == *variable);
+        let mut operands = Self::all(self.words)
+            .filter(is_variable)
+            .filter_map(|here| Some(here.assigned_value()?.first_operand()))
+            .filter(|operand| !is_variable(operand) && operand.word(0) != "null")
             .peekable();
-        operands.peek().is_some() && operands.all(Word::begins_write)
+        operands.peek().is_some() && operands.all(Self::begins_write)
     }
 
-    /// The start of the value, if an assignment to `variable` begins here.
-    fn value_of(self, variable: &Word<'_>) -> Option<Self> {
-        if self.get(0) != variable {
-            return None;
-        }
+    fn begins_write(self) -> bool {
+        let text = self.string(0).unwrap_or_default();
+        let mut words = text.trim_ascii_start().split(u8::is_ascii_whitespace);
+        (words.next()).is_some_and(|verb| COMPOSED_VERBS.contains(&&*lower(verb)))
+    }
+
+    /// The start of the value, if the variable here is assigned one.
+    fn assigned_value(self) -> Option<Self> {
         // A declaration has a type before its value.
-        let operator = if self.get(1).name().is_some() { 2 } else { 1 };
-        let mut value = self.after(operator);
-        if value.is(0, b':') {
-            value = value.after(1);
-        }
-        (value.is(0, b'=') || value.word(0) == "default").then(|| value.after(1))
+        let after_type = self.after(if self.name(1).is_some() { 2 } else { 1 });
+        let operator = after_type.skip(|here| here.is(0, b':'));
+        (operator.is(0, b'=') || operator.word(0) == "default").then(|| operator.after(1))
     }
 
     /// The token that gives the text of the expression here its beginning.
-    fn first_operand(self) -> &'w Word<'a> {
-        let is_wrapper = |word: &&Word<'_>| {
-            **word == Word::Symbol(b'(') || matches!(word.plain(), "format" | "concat")
-        };
-        let wrappers = self.words.iter().skip(self.at).take_while(is_wrapper);
-        self.after(wrappers.count()).get(0)
+    fn first_operand(self) -> Self {
+        self.skip(|here| here.is(0, b'(') || matches!(here.word(0), "format" | "concat"))
     }
 }

@@ -106,22 +106,19 @@ impl Suspects {
         }
     }
 
+    /// Adds each of the `suspects`.
+    pub fn extend(&mut self, suspects: impl IntoIterator<Item = Suspect>) {
+        suspects.into_iter().for_each(|suspect| self.add(suspect));
+    }
+
     /// Adds the suspects of `others`.
     #[inline]
     pub fn join(&mut self, others: &Self) {
         if self.is_empty() {
             self.clone_from(others);
         } else {
-            others.iter().for_each(|suspect| self.add(suspect.clone()));
+            self.extend(others.iter().cloned());
         }
-    }
-}
-
-impl FromIterator<Suspect> for Suspects {
-    fn from_iter<I: IntoIterator<Item = Suspect>>(all: I) -> Self {
-        let mut suspects = Self::default();
-        all.into_iter().for_each(|suspect| suspects.add(suspect));
-        suspects
     }
 }
 
@@ -136,8 +133,6 @@ pub enum Lifelong {
     DynamicSql,
     /// The variables of a library or of a language such as Python.
     Library,
-    /// Dynamic SQL in a database that has such variables.
-    CallsLibrary,
     /// The connection's id is returned or compared.
     ConnectionId,
     /// The code reads the insert id or the counts of an earlier statement.
@@ -159,7 +154,6 @@ impl Lifelong {
             Self::Name => "leaves state under computed, unusual or too many names",
             Self::DynamicSql => "runs dynamic SQL",
             Self::Library => "may keep variables in a library or another language",
-            Self::CallsLibrary => "runs dynamic SQL, which may call a library or another language",
             Self::ConnectionId => "returns the connection's id, or finds rows by it",
             Self::EarlierResult => "reads the id or the counts of an earlier statement",
             Self::OtherState => "uses a seed, a sequence, HANDLER or XA",
@@ -184,7 +178,7 @@ impl Lifelong {
             Self::Unreadable => {
                 "grant the monitor the right to see the code, or add a query rule with multiplex=2"
             }
-            Self::DynamicSql | Self::Library | Self::CallsLibrary | Self::OtherState => {
+            Self::DynamicSql | Self::Library | Self::OtherState => {
                 "add a query rule with multiplex=2 if the callers need nothing that it leaves"
             }
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use quorumsql_config::Protocol;
-use quorumsql_wire::sql::{Code, Lifelong, NameKey, Suspect, is_mysql_builtin, read_mysql_code};
+use quorumsql_wire::sql::{Lifelong, NameKey, Suspect, is_mysql_builtin, read_mysql_code};
 
 use super::queries::{Account, GARBLED, SchemaRows};
 use super::visibility::{Visibility, spread_problems};
@@ -31,11 +31,7 @@ impl SchemaCode {
         let visible: Vec<_> = (accounts.iter().zip(rows))
             .map(|(account, rows)| Visibility::new(&account.user, account.grants(), &rows.applied))
             .collect();
-        let allow = |privilege, schema| {
-            visible
-                .iter()
-                .any(|account| account.allow(privilege, schema))
-        };
+        let allow = |privilege, schema| visible.iter().any(|sight| sight.allow(privilege, schema));
         let mut is_verified = allow("TRIGGER", Some(&name));
         let mut objects = Vec::new();
         for (id @ (kind, ..), definition) in definitions(rows.iter().flat_map(|rows| &rows.objects))
@@ -66,10 +62,8 @@ impl SchemaCode {
             objects.shrink_to_fit();
         }
         let problem = (!is_verified).then(|| {
-            format!(
-                "no account is certain to see its triggers and views: {}",
-                visible[0].cure(&name)
-            )
+            let cure = visible[0].cure(&name);
+            format!("no account is certain to see its triggers and views: {cure}")
         });
         Self {
             name,
@@ -83,23 +77,12 @@ impl SchemaCode {
 }
 
 fn other_schemas(object: &Object) -> impl Iterator<Item = NameKey> {
-    let Code {
-        qualifiers,
-        schemas,
-        calls,
-        ..
-    } = &object.code;
-    let qualifiers = qualifiers
-        .iter()
-        .filter(|name| !matches!(&***name, "new" | "old"));
-    let of_calls = calls.iter().filter_map(|key| Some(key.rsplit_once('.')?.0));
-    let names = qualifiers
-        .chain(schemas)
-        .map(|name| &**name)
-        .chain(of_calls);
-    names
-        .filter(|name| **name != *object.schema)
-        .map(|name| NameKey::of(name.as_bytes()))
+    let code = &object.code;
+    let qualifiers = (code.qualifiers.iter()).filter(|name| !matches!(&***name, "new" | "old"));
+    let named = qualifiers.chain(&code.schemas).map(|name| &**name);
+    let called = (code.calls.iter()).filter_map(|key| Some(key.rsplit_once('.')?.0));
+    let others = named.chain(called).filter(|name| **name != *object.schema);
+    others.map(|name| NameKey::of(name.as_bytes()))
 }
 
 /// Judges the schemas that have been `read`, which include all that their code uses.
@@ -118,18 +101,13 @@ pub(super) fn catalog(accounts: &[Account], read: &[Arc<SchemaCode>]) -> Catalog
     spread_problems(&mut schemas, &objects, &visible);
 
     // Stored code can call routines that the client may not call, and therefore cannot see.
-    let known: HashSet<_> = objects
-        .iter()
-        .filter_map(|object| object.key.clone())
-        .collect();
+    let known: HashSet<_> = objects.iter().filter_map(|one| one.key.clone()).collect();
     let showing: HashSet<_> = (read.iter().filter(|code| code.shows_routines))
         .map(|code| code.name.to_lowercase())
         .collect();
     let is_shown = |key: &str| {
-        known.contains(key)
-            || key
-                .split_once('.')
-                .is_some_and(|(schema, _)| showing.contains(schema))
+        let schema = key.split('.').next().unwrap_or_default();
+        known.contains(key) || showing.contains(schema)
     };
     for Object { code, .. } in &mut objects {
         if !code.calls.iter().all(|key| is_shown(key)) {
@@ -139,20 +117,16 @@ pub(super) fn catalog(accounts: &[Account], read: &[Arc<SchemaCode>]) -> Catalog
 
     let mut catalog = Catalog::new(Protocol::Mysql, &objects, schemas);
     for code in read {
+        let user = NameKey::of(code.name.as_bytes());
         for used in &code.uses {
-            catalog
-                .dependents
-                .add(NameKey::of(code.name.as_bytes()), Some(*used));
+            catalog.dependents.add(user, Some(*used));
         }
     }
     let listed = accounts.iter().flat_map(|account| &account.schemas);
     catalog.listed = listed.map(|name| NameKey::of(name.as_bytes())).collect();
     catalog.is_for_everybody = accounts[0].serves_everybody();
-    catalog.account = accounts
-        .iter()
-        .map(|account| &*account.user)
-        .collect::<Vec<_>>()
-        .join(", ");
+    let users: Vec<_> = accounts.iter().map(|account| &*account.user).collect();
+    catalog.account = users.join(", ");
     catalog
 }
 
@@ -193,20 +167,10 @@ fn definitions<'r>(rows: impl Iterator<Item = &'r Vec<String>>) -> Definitions<'
 }
 
 fn object((kind, schema, name): (&str, &str, &str), definition: &Definition<'_>) -> Object {
-    let mut code = if definition.text.is_empty() {
-        Code {
-            keeps: Some(Lifelong::Unreadable),
-            writes: true,
-            ..Code::default()
-        }
-    } else {
-        read_mysql_code(
-            definition.text.as_bytes(),
-            definition.sql_mode,
-            &definition.parameters,
-        )
-    };
-    if definition.is_garbled {
+    let body = definition.text;
+    let mut code = read_mysql_code(body.as_bytes(), definition.sql_mode, &definition.parameters);
+    code.writes |= body.is_empty();
+    if body.is_empty() || definition.is_garbled {
         code.keep(Lifelong::Unreadable);
     }
     let suspects = std::mem::take(&mut code.suspects);

@@ -74,11 +74,7 @@ fn dependents(objects: &[Object], pairs: &Rows) -> Dependents {
     let key = |name: &str| NameKey::of(name.as_bytes());
     let mut dependents = Dependents::default();
     // TRUNCATE … CASCADE follows foreign keys of every kind.
-    for word in READ_BY_STRING
-        .iter()
-        .chain(&MAINTENANCE)
-        .chain(&["cascade"])
-    {
+    for word in [&READ_BY_STRING[..], &MAINTENANCE, &["cascade"]].concat() {
         dependents.add(key(word), None);
     }
     for row in pairs {
@@ -89,10 +85,7 @@ fn dependents(objects: &[Object], pairs: &Rows) -> Dependents {
         }
     }
     for object in objects {
-        let own = object
-            .key
-            .as_deref()
-            .map_or_else(|| key(&object.label), key);
+        let own = key(object.key.as_deref().unwrap_or(&object.label));
         let ids = object.oids.iter().copied().map(NameKey::of_oid);
         for user in ids.chain(object.behind.iter().copied()) {
             dependents.add(user, Some(own));
@@ -183,12 +176,10 @@ impl<'r> Row<'r> {
         let types: Vec<_> = oids(self.types)
             .filter(|_| goes_by_type || !is_function)
             .collect();
-        let mut behind = if goes_by_type {
-            Vec::new()
-        } else {
-            self.words()
-        };
-        behind.extend(oids(self.relation).map(NameKey::of_oid));
+        let mut behind: Vec<_> = oids(self.relation).map(NameKey::of_oid).collect();
+        if !goes_by_type {
+            behind.extend(self.words());
+        }
         for oid in &types {
             behind.push(NameKey::of_oid(*oid));
             behind.extend(carriers.get(oid).into_iter().flatten());
@@ -295,16 +286,8 @@ fn note_compiled_call(name: &str, code: &mut Code) {
 
 /// The name of the library at `path`, without its version: `$libdir/postgis-3` is `postgis`.
 fn library_name(path: &str) -> &str {
-    let file = path
-        .rsplit('/')
-        .next()
-        .unwrap_or(path)
-        .trim_end_matches(".so");
-    let is_version = |text: &str| {
-        text.bytes()
-            .all(|byte| byte.is_ascii_digit() || byte == b'.')
-    };
-    file.rsplit_once('-')
-        .filter(|(_, end)| is_version(end))
-        .map_or(file, |(name, _)| name)
+    let file = path.rsplit('/').next().unwrap_or(path);
+    let file = file.trim_end_matches(".so");
+    let unversioned = file.trim_end_matches(|last: char| last.is_ascii_digit() || last == '.');
+    unversioned.strip_suffix('-').unwrap_or(file)
 }

@@ -1,32 +1,35 @@
 //! Bodies of stored routines, triggers and views, and the expressions of column defaults.
 
 use std::collections::HashSet;
-use std::ops::Range;
 
 use super::lexer::Lexer;
 use super::schemas::named_schemas;
 use super::{functions, optional_setting};
-use crate::sql::code::{Code, Cursor, Word};
+use crate::sql::code::{Code, Cursor, Word, lower};
+use crate::sql::token::Token;
 use crate::sql::{Lifelong, Suspect};
 
 /// Scans a body that was defined under `sql_mode`. `parameters` are its routine's parameter names.
 #[must_use]
 pub fn read_mysql_code(body: &[u8], sql_mode: &str, parameters: &[&str]) -> Code {
-    let mut code = Code::default();
-    let locals = parameters.iter().map(|name| name.to_lowercase()).collect();
-    let words = read(body, sql_mode, (Clause::Other, locals), &mut code);
-    code.schemas = named_schemas(&words);
-    if code.is_dynamic() {
-        code.writes = true;
-        code.names.open();
-        for word in &words {
-            // A SET in a part of a write belongs to an UPDATE.
-            if let Word::String(text) = word {
-                read(text, sql_mode, (Clause::Columns, HashSet::new()), &mut code);
-            }
+    let mut reader = Reader::default();
+    (reader.locals).extend(parameters.iter().map(|name| name.to_lowercase()));
+    let words = reader.read(body, sql_mode);
+    if reader.code.is_dynamic() {
+        reader.code.writes = true;
+        reader.code.names.open();
+        for text in Cursor::all(&words).filter_map(|here| here.string(0)) {
+            reader = Reader {
+                code: reader.code,
+                // A SET in a part of a write belongs to an UPDATE.
+                clause: Clause::Columns,
+                ..Reader::default()
+            };
+            reader.read(text, sql_mode);
         }
     }
-    code.finished()
+    reader.code.schemas = named_schemas(&words);
+    reader.code.finished()
 }
 
 /// Whether `information_schema` may have hidden code in this body. It drops the escapes in strings,
@@ -34,10 +37,11 @@ pub fn read_mysql_code(body: &[u8], sql_mode: &str, parameters: &[&str]) -> Code
 #[must_use]
 pub fn may_be_garbled(body: &[u8], sql_mode: &str) -> bool {
     let mut lexer = lexer(body, sql_mode);
-    let (words, spans) = Word::all(body, || (lexer.next(), lexer.span()));
+    let tokens = std::iter::repeat_with(|| (lexer.next(), lexer.span()));
+    let mut tokens = tokens.take_while(|(token, _)| *token != Token::End);
     let is_text = |byte: &u8| !b"@(;\\'\"`#".contains(byte);
-    words.iter().zip(spans).any(|(word, span)| {
-        let Word::String(inner) = word else {
+    tokens.any(|(token, span)| {
+        let Token::String(inner) = token else {
             return false;
         };
         let is_closed = inner.len() + 2 <= span.len();
@@ -49,43 +53,6 @@ pub fn may_be_garbled(body: &[u8], sql_mode: &str) -> bool {
 fn lexer<'a>(body: &'a [u8], sql_mode: &str) -> Lexer<'a> {
     let backslash = !sql_mode.contains("NO_BACKSLASH_ESCAPES");
     Lexer::new(body, backslash, sql_mode.contains("ANSI_QUOTES"))
-}
-
-/// Adds the effects of `body` to `code`, and returns its words.
-fn read<'a>(
-    body: &'a [u8],
-    sql_mode: &str,
-    (clause, locals): (Clause, HashSet<String>),
-    code: &mut Code,
-) -> Vec<Word<'a>> {
-    let mut lexer = lexer(body, sql_mode);
-    let (words, spans) = Word::all(body, || {
-        let token = lexer.next();
-        code.names.add_token(token);
-        (token, lexer.span())
-    });
-    if lexer.is_ambiguous() {
-        code.keep(Lifelong::Unreadable);
-    }
-    let mut reader = Reader {
-        body,
-        spans: &spans,
-        code: std::mem::take(code),
-        locals,
-        clause,
-        ..Reader::default()
-    };
-    for at in 0..words.len() {
-        reader.on_token(Cursor { words: &words, at });
-    }
-    *code = reader.code;
-    if reader.sets_next_transaction {
-        code.keep(Lifelong::Setting);
-    }
-    if reader.has_open_statement {
-        code.keep(Lifelong::DynamicSql);
-    }
-    words
 }
 
 /// Whether a call of this name is taken for a built-in function, without a look at the catalog.
@@ -111,10 +78,7 @@ enum Clause {
 }
 
 #[derive(Default)]
-struct Reader<'b> {
-    body: &'b [u8],
-    /// The position of each word in `body`.
-    spans: &'b [Range<usize>],
+struct Reader {
     code: Code,
     /// Parameters and declared variables. A SET of any other name sets a system variable.
     locals: HashSet<String>,
@@ -132,50 +96,62 @@ struct Reader<'b> {
     has_open_statement: bool,
 }
 
-impl Reader<'_> {
-    fn on_token(&mut self, here: Cursor<'_, '_>) {
+impl Reader {
+    /// Adds the effects of `body` to the code, and returns its words.
+    fn read<'a>(&mut self, body: &'a [u8], sql_mode: &str) -> Vec<Word<'a>> {
+        let mut lexer = lexer(body, sql_mode);
+        let words = Word::all(body, || (lexer.next(), lexer.span()));
+        if lexer.is_ambiguous() {
+            self.code.keep(Lifelong::Unreadable);
+        }
+        Cursor::all(&words).for_each(|here| self.on_token(here));
+        if self.sets_next_transaction {
+            self.code.keep(Lifelong::Setting);
+        }
+        if self.has_open_statement {
+            self.code.keep(Lifelong::DynamicSql);
+        }
+        words
+    }
+
+    fn on_token(&mut self, here: Cursor<'_>) {
+        self.code.names.add_token(here.token(0));
         let begins_item = self.depth == 0 && here.is(-1, b',');
         if self.clause == Clause::Set && (begins_item || here.word(-1) == "set") {
             self.assignment(here);
         }
         if self.clause == Clause::Declare && (begins_item || here.word(-1) == "declare") {
-            self.locals.extend(here.get(0).name().map(str::to_owned));
+            self.locals.extend(here.name(0).map(str::to_owned));
         }
-        match here.get(0) {
-            Word::Symbol(b';') => {
+        match here.token(0) {
+            Token::Symbol(b';') => {
                 (self.clause, self.depth) = (Clause::Other, 0);
                 (self.has_inserted, self.has_counted) = (self.inserts, self.counts);
             }
-            Word::Symbol(b'(') => self.depth += 1,
-            Word::Symbol(b')') => self.depth = self.depth.saturating_sub(1),
-            Word::UserVariable(name) => self.user_variable(here, name),
-            Word::Plain(name) | Word::Quoted(name) => self.name(here, name),
+            Token::Symbol(b'(') => self.depth += 1,
+            Token::Symbol(b')') => self.depth = self.depth.saturating_sub(1),
+            Token::UserVariable => self.user_variable(here),
+            Token::Word(..) | Token::Quoted(_) => self.name(here),
             _ => {}
         }
     }
 
-    fn assignment(&mut self, here: Cursor<'_, '_>) {
-        let is_scope = |word| matches!(word, "session" | "local") && here.get(1).name().is_some();
-        match here.get(0) {
-            Word::UserVariable(_)
-            | Word::SystemVariable {
-                is_global: true, ..
-            } => {}
-            Word::SystemVariable { name, .. } => self.setting(name),
-            Word::Plain(name) | Word::Quoted(name) => match &**name {
-                "new" | "old" if here.is(1, b'.') => {}
-                name if self.locals.contains(name) => self.code.causes_report = true,
-                // The second item of SET TRANSACTION.
-                "read" | "isolation" | "global" => {}
-                "transaction" => self.sets_next_transaction = true,
-                scope if is_scope(scope) && here.word(1) == "transaction" => {
-                    self.setting("transaction_isolation");
-                    self.setting("transaction_read_only");
-                }
-                scope if is_scope(scope) => self.setting(here.get(1).name().unwrap_or_default()),
-                name => self.setting(name),
-            },
-            _ => self.code.keep(Lifelong::Setting),
+    fn assignment(&mut self, here: Cursor<'_>) {
+        match (here.token(0), here.name(0), here.name(1)) {
+            (Token::UserVariable, ..) => {}
+            (Token::SystemVariable(scope, _), ..) if scope.eq_ignore_ascii_case(b"global") => {}
+            (Token::SystemVariable(_, name), ..) => self.setting(&lower(name)),
+            (_, Some("new" | "old"), _) if here.is(1, b'.') => {}
+            (_, Some(name), _) if self.locals.contains(name) => self.code.causes_report = true,
+            // The second item of SET TRANSACTION.
+            (_, Some("read" | "isolation" | "global"), _) => {}
+            (_, Some("transaction"), _) => self.sets_next_transaction = true,
+            (_, Some("session" | "local"), Some("transaction")) => {
+                self.setting("transaction_isolation");
+                self.setting("transaction_read_only");
+            }
+            (_, Some("session" | "local"), Some(name)) | (_, Some(name), _) => self.setting(name),
+            (_, None, _) => self.code.keep(Lifelong::Setting),
         }
     }
 
@@ -192,7 +168,7 @@ impl Reader<'_> {
     }
 
     /// A read leaves nothing, and finds the session's own value.
-    fn user_variable(&mut self, here: Cursor<'_, '_>, name: &str) {
+    fn user_variable(&mut self, here: Cursor<'_>) {
         self.code.causes_report = true;
         let is_condition = here.is(-1, b'(')
             || matches!(
@@ -201,6 +177,7 @@ impl Reader<'_> {
             );
         let is_target = self.clause == Clause::Targets || here.is(1, b':');
         if is_target || here.is(1, b'=') && !is_condition {
+            let name = lower(&here.text()[1..]);
             let name = plain(name.trim_matches(['`', '\'', '"']).as_bytes());
             self.suspect(name.map(Suspect::Variable));
         }
@@ -214,36 +191,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The name at `here` as the body spells it, because the case of a table's name may count.
-    fn spelling(&self, here: Cursor<'_, '_>) -> Option<Box<str>> {
-        here.get(0).name()?;
-        let text = &self.body[self.spans[here.at].clone()];
-        let quoted = text
-            .strip_prefix(b"`")
-            .and_then(|rest| rest.strip_suffix(b"`"));
-        let double_quoted = || text.strip_prefix(b"\"")?.strip_suffix(b"\"");
-        plain(quoted.or_else(double_quoted).unwrap_or(text))
-    }
-
-    /// Notes a table that is temporary only if other code has made it so.
-    fn suspect_table(&mut self, name: Cursor<'_, '_>) {
-        if let Some(table) = self.table(name) {
-            self.code.suspects.add(table);
-        }
-    }
-
-    /// The table whose name begins at `first`.
-    fn table(&self, first: Cursor<'_, '_>) -> Option<Suspect> {
-        let (schema, name) = if first.is(1, b'.') {
-            (self.spelling(first)?, self.spelling(first.after(2))?)
-        } else {
-            ("".into(), self.spelling(first)?)
-        };
-        Some(Suspect::Table { schema, name })
-    }
-
     /// Notes that the code runs the text of the expression at `text`.
-    fn dynamic_sql(&mut self, text: Cursor<'_, '_>) {
+    fn dynamic_sql(&mut self, text: Cursor<'_>) {
         if text.is_composed_write() {
             self.code.causes_report = true;
             self.code.suspects.add(Suspect::Composed);
@@ -252,7 +201,8 @@ impl Reader<'_> {
         }
     }
 
-    fn name(&mut self, here: Cursor<'_, '_>, name: &str) {
+    fn name(&mut self, here: Cursor<'_>) {
+        let name = here.name(0).unwrap_or_default();
         let is_qualified = here.is(-1, b'.');
         if here.is(1, b'.') {
             return self.code.qualifiers.push(name.into());
@@ -264,12 +214,9 @@ impl Reader<'_> {
         );
         let is_builtin = !is_qualified && functions::is_known(here.word(0).as_bytes());
         if before == "call" || here.is(1, b'(') && !is_builtin && !is_relation {
-            self.code
-                .calls
-                .push(match here.get(-2).name().filter(|_| is_qualified) {
-                    Some(schema) => format!("{schema}.{name}").into(),
-                    None => name.into(),
-                });
+            let schema = here.name(-2).filter(|_| is_qualified);
+            let call = schema.map_or(name.into(), |schema| format!("{schema}.{name}"));
+            self.code.calls.push(call.into());
         }
         if here.is(1, b'(') {
             self.function(here, name);
@@ -286,13 +233,11 @@ impl Reader<'_> {
         }
     }
 
-    fn function(&mut self, here: Cursor<'_, '_>, name: &str) {
+    fn function(&mut self, here: Cursor<'_>, name: &str) {
         match name {
             "get_lock" => self.suspect(lock(here)),
             // The session may be pinned by this lock.
-            "release_lock" => lock(here)
-                .into_iter()
-                .for_each(|it| self.code.suspects.add(it)),
+            "release_lock" => self.code.suspects.extend(lock(here)),
             "service_get_read_locks" | "service_get_write_locks" => {
                 self.code.keep(Lifelong::Library)
             }
@@ -310,7 +255,7 @@ impl Reader<'_> {
         }
     }
 
-    fn keyword(&mut self, here: Cursor<'_, '_>) {
+    fn keyword(&mut self, here: Cursor<'_>) {
         let (before, word) = (here.word(-1), here.word(0));
         match word {
             "insert" | "replace" if here.is(1, b'(') => {}
@@ -340,17 +285,17 @@ impl Reader<'_> {
             "rename" | "to" | "as" if word == "rename" || self.clause == Clause::Rename => {
                 (self.clause, self.code.writes) = (Clause::Rename, true);
                 if !matches!(here.word(1), "table" | "to" | "as" | "column") {
-                    self.suspect_table(here.after(1));
+                    self.code.suspects.extend(table(here.after(1)));
                 }
             }
             // The session may be pinned by this table.
             "temporary" if before == "drop" => {
                 self.code.causes_report = true;
-                self.suspect_table(after_condition(here));
+                self.code.suspects.extend(temporary_table(here));
             }
             "temporary" if matches!(before, "create" | "replace") => {
                 self.code.causes_report = true;
-                self.suspect(self.table(after_condition(here)));
+                self.suspect(temporary_table(here));
             }
             "prepare" if matches!(before, "deallocate" | "drop") => self.has_open_statement = false,
             "prepare" if here.word(2) == "from" => {
@@ -374,24 +319,34 @@ impl Reader<'_> {
     }
 }
 
-/// The position after `TEMPORARY TABLE IF NOT EXISTS`, which begins at `here`.
-fn after_condition<'w, 'a>(here: Cursor<'w, 'a>) -> Cursor<'w, 'a> {
-    let condition = (2..).take_while(|at| matches!(here.word(*at), "if" | "not" | "exists"));
-    here.after(2 + condition.count())
+/// The table of the `TEMPORARY TABLE` at `here`.
+fn temporary_table(here: Cursor<'_>) -> Option<Suspect> {
+    let is_condition = |here: &Cursor<'_>| matches!(here.word(0), "if" | "not" | "exists");
+    table(here.after(2).skip(is_condition))
 }
 
-fn begins_statement(here: Cursor<'_, '_>) -> bool {
+/// The table whose name begins at `first`, as the body spells it: the case of its name may count.
+fn table(first: Cursor<'_>) -> Option<Suspect> {
+    let spelling = |offset| match first.token(offset) {
+        Token::Word(_, name) | Token::Quoted(name) => plain(name),
+        _ => None,
+    };
+    let (schema, name) = if first.is(1, b'.') {
+        (spelling(0)?, spelling(2)?)
+    } else {
+        ("".into(), spelling(0)?)
+    };
+    Some(Suspect::Table { schema, name })
+}
+
+fn begins_statement(here: Cursor<'_>) -> bool {
     here.begins_statement() || matches!(here.word(-1), "do" | "repeat")
 }
 
 /// The lock that the call at `here` names, if its first argument is a plain string.
-fn lock(here: Cursor<'_, '_>) -> Option<Suspect> {
-    match here.get(2) {
-        Word::String(name) if here.is(3, b',') || here.is(3, b')') => {
-            Some(Suspect::Lock(format!("'{}'", plain(name)?).into()))
-        }
-        _ => None,
-    }
+fn lock(here: Cursor<'_>) -> Option<Suspect> {
+    let name = plain(here.string(2)?)?;
+    (here.is(3, b',') || here.is(3, b')')).then(|| Suspect::Lock(format!("'{name}'").into()))
 }
 
 /// The name, if it means the same within any quotes, in any character set and `sql_mode`.

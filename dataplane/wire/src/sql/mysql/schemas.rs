@@ -9,9 +9,9 @@ const WITH_FROM: [&str; 5] = ["extract", "mid", "substr", "substring", "trim"];
 
 /// The names before a dot that cannot be those of a table, an alias or a variable of the code.
 pub(super) fn named_schemas(words: &[Word<'_>]) -> Vec<Box<str>> {
-    let places = || (0..words.len()).map(|at| Cursor { words, at });
+    let places = || Cursor::all(words);
     let unqualifying = places().filter(|here| !here.is(1, b'.'));
-    let defined: HashSet<_> = unqualifying.filter_map(|here| here.get(0).name()).collect();
+    let defined: HashSet<_> = unqualifying.filter_map(|here| here.name(0)).collect();
     // The word before each open parenthesis.
     let (mut schemas, mut open) = (Vec::new(), Vec::new());
     for here in places() {
@@ -21,7 +21,7 @@ pub(super) fn named_schemas(words: &[Word<'_>]) -> Vec<Box<str>> {
             open.pop();
         }
         let is_first_part = here.is(1, b'.') && !here.is(-1, b'.');
-        let Some(name) = here.get(0).name().filter(|_| is_first_part) else {
+        let Some(name) = here.name(0).filter(|_| is_first_part) else {
             continue;
         };
         let begins_table = match here.word(-1) {

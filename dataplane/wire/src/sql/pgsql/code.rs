@@ -2,7 +2,7 @@
 
 use super::lexer::Lexer;
 use super::{SessionChange, composed, functions};
-use crate::sql::code::{Code, Cursor, REACH, Word, lower};
+use crate::sql::code::{Code, Cursor, Word, lower};
 use crate::sql::{Effects, Lifelong, Suspect};
 
 /// Statements that change data.
@@ -87,13 +87,12 @@ pub fn is_pgsql_builtin(name: &str) -> bool {
 
 fn read(body: &[u8], source: Source, code: &mut Code) {
     let mut lexer = Lexer::new(body, false);
-    let (words, spans) = Word::all(body, || lexer.next_with_span());
+    let words = Word::all(body, || lexer.next_with_span());
     if lexer.has_escaped_names() {
         code.keep(Lifelong::Unreadable);
     }
-    for at in 0..words.len() {
-        let here = Cursor { words: &words, at };
-        let Some(name) = here.get(0).name() else {
+    for here in Cursor::all(&words) {
+        let Some(name) = here.name(0) else {
             continue;
         };
         if name == "pg_temp" {
@@ -110,7 +109,7 @@ fn read(body: &[u8], source: Source, code: &mut Code) {
     }
     if source == Source::Body && code.is_dynamic() {
         (code.writes, code.sets_locally) = (true, true);
-        let texts = composed::texts(body, &words, &spans);
+        let texts = composed::texts(&words);
         let has_clauses = texts.iter().any(|text| composed::lacks_set_clause(text));
         let source = if has_clauses {
             Source::Clauses
@@ -121,7 +120,7 @@ fn read(body: &[u8], source: Source, code: &mut Code) {
     }
 }
 
-fn call(here: Cursor<'_, '_>, name: &str, source: Source, code: &mut Code) {
+fn call(here: Cursor<'_>, name: &str, source: Source, code: &mut Code) {
     let before = if here.is(-1, b'.') {
         "."
     } else {
@@ -144,16 +143,15 @@ fn call(here: Cursor<'_, '_>, name: &str, source: Source, code: &mut Code) {
     }
 }
 
-fn set_config(here: Cursor<'_, '_>, code: &mut Code) {
-    let name = match here.get(2) {
-        Word::String(name) if here.is(3, b',') => Some(lower(name)),
-        Word::String(name) if here.is(3, b':') && here.is(6, b',') => Some(lower(name)),
-        _ => None,
-    };
+fn set_config(here: Cursor<'_>, code: &mut Code) {
+    let is_whole = here.is(3, b',') || here.is(3, b':') && here.is(6, b',');
+    let name = here.string(2).filter(|_| is_whole).map(lower);
+    let end = closing(here.after(1));
+    let is_local = end.is_some_and(|end| end.word(-1) == "true" && end.is(-2, b','));
     // The last argument may be an expression that is true.
     code.sets_locally = true;
     match name {
-        _ if is_local(here) => code.names_settings |= name.is_none_or(|name| name.contains('.')),
+        _ if is_local => code.names_settings |= name.is_none_or(|name| name.contains('.')),
         // `format()` may complete the name.
         Some(name) if !name.is_empty() => note_setting(name.into(), code),
         _ => code.keep(Lifelong::Setting),
@@ -175,13 +173,13 @@ fn note_setting(name: String, code: &mut Code) {
 }
 
 /// Reads the SET or RESET that begins at `verb`.
-fn set(verb: Cursor<'_, '_>, code: &mut Code) {
+fn set(verb: Cursor<'_>, code: &mut Code) {
     let is_scoped = verb.word(1) == "session" && !verb.is(2, b'.');
     let first = verb.after(1 + usize::from(is_scoped));
-    let mut name = first.get(0).name().unwrap_or_default().to_owned();
+    let mut name = first.name(0).unwrap_or_default().to_owned();
     let mut end = first.after(1);
     while end.is(0, b'.') {
-        name = format!("{name}.{}", end.get(1).name().unwrap_or("?"));
+        name = format!("{name}.{}", end.name(1).unwrap_or("?"));
         end = end.after(2);
     }
     let is_whole = end.is(0, b'=') || end.is(0, b';') || matches!(end.word(0), "to" | "from");
@@ -200,38 +198,31 @@ fn set(verb: Cursor<'_, '_>, code: &mut Code) {
 }
 
 /// Whether the parenthesis after a `%I` holds columns: `INTO %I (…)`, `ON %I.%I (…)`.
-fn is_before_columns(here: Cursor<'_, '_>) -> bool {
-    let precedes_table = |at: &isize| {
-        matches!(
-            here.word(*at),
-            "into" | "table" | "exists" | "on" | "references"
-        )
-    };
-    precedes_table(&-2) || here.is(-2, b'.') && [-4, -5].iter().any(precedes_table)
+fn is_before_columns(here: Cursor<'_>) -> bool {
+    const BEFORE_TABLE: [&str; 5] = ["into", "table", "exists", "on", "references"];
+    let precedes_table = |offset| BEFORE_TABLE.contains(&here.word(offset));
+    precedes_table(-2) || here.is(-2, b'.') && (precedes_table(-4) || precedes_table(-5))
 }
 
-/// Whether the last argument of a `set_config` is the constant `true`.
-fn is_local(here: Cursor<'_, '_>) -> bool {
+/// The parenthesis that closes the one at `open`.
+fn closing(open: Cursor<'_>) -> Option<Cursor<'_>> {
     let mut depth = 0;
-    for at in here.at + 1..here.words.len().min(here.at + REACH) {
-        let end = Cursor { at, ..here };
-        depth += i32::from(end.is(0, b'(')) - i32::from(end.is(0, b')'));
-        if depth == 0 {
-            return end.word(-1) == "true" && end.is(-2, b',');
-        }
-    }
-    false
+    open.nearby().find(|here| {
+        depth += i32::from(here.is(0, b'(')) - i32::from(here.is(0, b')'));
+        depth == 0
+    })
 }
 
 /// Whether the SET that begins a text may be the clause of an UPDATE or ALTER.
-fn may_be_clause(set: Cursor<'_, '_>) -> bool {
+fn may_be_clause(set: Cursor<'_>) -> bool {
     set.at == 0 && !set.is(2, b'.') && !matches!(set.word(1), "role" | "session")
 }
 
-fn keyword(here: Cursor<'_, '_>, source: Source, code: &mut Code) {
+fn keyword(here: Cursor<'_>, source: Source, code: &mut Code) {
     let (before, word, next) = (here.word(-1), here.word(0), here.word(1));
     let begins = here.begins_statement();
-    let has_argument = matches!(here.get(1), Word::String(_));
+    let has_argument = here.string(1).is_some();
+    let has_operand = source != Source::Body && (here.is(1, b'%') || here.is(1, b'$'));
     code.writes |= begins && WRITES.contains(&word);
     match word {
         "insert" | "update" | "delete" | "merge" => code.writes = true,
@@ -248,13 +239,7 @@ fn keyword(here: Cursor<'_, '_>, source: Source, code: &mut Code) {
         "discard" | "deallocate" if begins => code.suspects.add(Suspect::Anything),
         "listen" | "unlisten" if begins => code.suspects.add(Suspect::Listen),
         "prepare" if begins => code.suspects.add(Suspect::Prepare),
-        "load"
-            if begins
-                && (has_argument
-                    || source != Source::Body && (here.is(1, b'%') || here.is(1, b'$'))) =>
-        {
-            code.keep(Lifelong::Library)
-        }
+        "load" if begins && (has_argument || has_operand) => code.keep(Lifelong::Library),
         "do" if begins && (has_argument || next == "language") => code.keep(Lifelong::Unreadable),
         "do" if begins && !matches!(next, "nothing" | "update") => {
             code.suspects.add(Suspect::Anything)
@@ -262,7 +247,7 @@ fn keyword(here: Cursor<'_, '_>, source: Source, code: &mut Code) {
         "hold" if before == "with" => code.suspects.add(Suspect::HoldCursor),
         "temp" | "temporary"
             if matches!(before, "create" | "replace" | "local" | "global" | "into")
-                && (before != "into" || here.get(1).name().is_some_and(|next| next != "from"))
+                && (before != "into" || here.name(1).is_some_and(|next| next != "from"))
                 && !is_dropped_at_commit(here) =>
         {
             code.suspects.add(Suspect::Temporary);
@@ -273,7 +258,7 @@ fn keyword(here: Cursor<'_, '_>, source: Source, code: &mut Code) {
         "pg_settings" => code.reads_settings = true,
         "execute" if matches!(next, "function" | "procedure" | "on") => {}
         "execute" => match constant_of_execute(here).filter(|_| source == Source::Body) {
-            Some(text) => read(&text, Source::Literals, code),
+            Some(text) => read(text, Source::Literals, code),
             None if here.after(1).is_composed_write() => code.suspects.add(Suspect::Composed),
             None => code.suspects.add(Suspect::Anything),
         },
@@ -285,45 +270,29 @@ fn keyword(here: Cursor<'_, '_>, source: Source, code: &mut Code) {
     }
 }
 
-fn is_dropped_at_commit(here: Cursor<'_, '_>) -> bool {
-    let rest = here.words[here.at..].iter().take(REACH);
-    let statement: Vec<_> = rest
-        .take_while(|word| **word != Word::Symbol(b';'))
-        .map(Word::plain)
-        .collect();
-    statement
-        .windows(3)
-        .any(|words| words == ["on", "commit", "drop"])
+fn is_dropped_at_commit(here: Cursor<'_>) -> bool {
+    let mut statement = here.nearby().take_while(|here| !here.is(0, b';'));
+    statement.any(|here| [0, 1, 2].map(|offset| here.word(offset)) == ["on", "commit", "drop"])
 }
 
 /// The text of `EXECUTE 'text'`, or of `EXECUTE format('text', …)` where only names and values are
 /// filled in. `None` if the EXECUTE may run any statement.
-fn constant_of_execute(here: Cursor<'_, '_>) -> Option<Vec<u8>> {
+fn constant_of_execute(here: Cursor<'_>) -> Option<&[u8]> {
     let is_format = here.word(1) == "format" && here.is(2, b'(');
-    let (Word::String(text), mut end) = (here.get(if is_format { 3 } else { 1 }), here.at + 2)
-    else {
-        return None;
-    };
+    let text = here.string(if is_format { 3 } else { 1 })?;
+    let mut end = here.after(2);
     if is_format {
-        let mut depth = 0;
-        end = 1
-            + (end..here.words.len().min(end + REACH)).find(|at| {
-                let place = Cursor { at: *at, ..here };
-                depth += i32::from(place.is(0, b'(')) - i32::from(place.is(0, b')'));
-                depth == 0
-            })?;
         let mut parts = text.split(|byte| *byte == b'%').skip(1);
-        if !(here.is(4, b',') || here.is(4, b')'))
-            || !parts.all(|part| matches!(part.first(), Some(b'I' | b'L')))
-        {
+        let is_quoted = parts.all(|part| matches!(part.first(), Some(b'I' | b'L')));
+        if !is_quoted || !(here.is(4, b',') || here.is(4, b')')) {
             return None;
         }
+        end = closing(end)?.after(1);
     }
-    let end = Cursor { at: end, ..here };
     let is_whole = end.is(0, b';') || matches!(end.word(0), "using" | "into" | "loop");
     // The text's quotes are doubled unless it is dollar-quoted, and the token does not tell which.
     let is_plain = !text.contains(&b'\'') && !text.contains(&b'\\');
-    (is_whole && is_plain).then(|| text.to_vec())
+    (is_whole && is_plain).then_some(text)
 }
 
 #[cfg(test)]

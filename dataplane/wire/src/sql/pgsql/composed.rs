@@ -1,42 +1,40 @@
 //! The texts that a PL/pgSQL body may compose for EXECUTE, as far as its literals show them.
 
-use std::ops::Range;
-
 use crate::sql::code::{Cursor, Word};
+use crate::sql::token::Token;
 
 /// Stands in a text for an operand that is not a literal. The lexer reads it as a parameter.
 const OPERAND: &[u8] = b" $0 ";
 
-/// Joins the literals that `||` connects, and returns each result. `spans` has the place of each
-/// word in `body`. The messages of RAISE are left out.
-pub(super) fn texts(body: &[u8], words: &[Word<'_>], spans: &[Range<usize>]) -> Vec<Vec<u8>> {
+/// Joins the literals that `||` connects, and returns each result. The messages of RAISE are
+/// left out.
+pub(super) fn texts(words: &[Word<'_>]) -> Vec<Vec<u8>> {
     let (mut texts, mut text) = (Vec::new(), Vec::new());
     // The unfinished texts outside the open parentheses.
     let mut outer = Vec::new();
     let mut is_message = false;
-    for (at, span) in spans.iter().enumerate().take(words.len()) {
-        let here = Cursor { words, at };
-        match here.get(0) {
-            Word::Symbol(b'(') => outer.push(std::mem::take(&mut text)),
-            Word::Symbol(b')') => {
+    for here in Cursor::all(words) {
+        match here.token(0) {
+            Token::Symbol(b'(') => outer.push(std::mem::take(&mut text)),
+            Token::Symbol(b')') => {
                 texts.push(std::mem::replace(
                     &mut text,
                     outer.pop().unwrap_or_default(),
                 ));
             }
-            Word::Symbol(b';') => {
+            Token::Symbol(b';') => {
                 texts.push(std::mem::take(&mut text));
                 is_message = false;
             }
-            Word::String(inside) if !is_message => {
+            Token::String(inside) if !is_message => {
                 if !(here.is(-1, b'|') && here.is(-2, b'|')) {
                     texts.push(std::mem::take(&mut text));
-                } else if text.is_empty() && !matches!(here.get(-3), Word::String(_)) {
+                } else if text.is_empty() && here.string(-3).is_none() {
                     text.extend_from_slice(OPERAND);
                 }
-                unquote(body[span.start], inside, &mut text);
+                unquote(here.text()[0], inside, &mut text);
                 let is_continued = here.is(1, b'|') && here.is(2, b'|');
-                if is_continued && !matches!(here.get(3), Word::String(_)) {
+                if is_continued && here.string(3).is_none() {
                     text.extend_from_slice(OPERAND);
                 }
             }

@@ -3,12 +3,12 @@
 //! A statement that is not understood may lead any name to the code that exists.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use super::code::read_pgsql_code;
 use super::composed;
 use super::lexer::Lexer;
 use crate::sql::code::{Code, Cursor, Word};
+use crate::sql::token::Token;
 use crate::sql::{NameKey, Names, StatementClass, StatementFacts, Suspect};
 
 /// The longest text that is read.
@@ -66,13 +66,6 @@ pub struct DefinedRoutine {
     pub is_immutable: bool,
 }
 
-/// One statement, from its verb to its end. `spans` are the positions of its `words` in `sql`.
-struct Statement<'t, 'w> {
-    sql: &'t [u8],
-    words: &'w [Word<'t>],
-    spans: &'w [Range<usize>],
-}
-
 /// The definition in a text that has these `facts`; `None` if the text changes no code.
 pub(super) fn read(
     sql: &[u8],
@@ -127,47 +120,31 @@ impl Definition {
 
     fn read_text(&mut self, sql: &[u8], is_block: bool) {
         let mut lexer = Lexer::new(sql, false);
-        let (words, spans) = Word::all(sql, || lexer.next_with_span());
+        let words = Word::all(sql, || lexer.next_with_span());
         if lexer.has_escaped_names() {
             return self.note_unknown();
         }
         // CREATE is a reserved word, and also stands within CREATE SCHEMA and EXPLAIN.
-        let is_verb = |at: &usize| {
-            let here = Cursor {
-                words: &words,
-                at: *at,
-            };
-            match here.word(0) {
-                "create" => true,
-                "alter" | "drop" | "do" => here.begins_statement(),
-                "execute" => is_block && !is_among(here.word(1), "function procedure on"),
-                _ => false,
-            }
+        let is_verb = |here: &Cursor<'_>| match here.word(0) {
+            "create" => true,
+            "alter" | "drop" | "do" => here.begins_statement(),
+            "execute" => is_block && !is_among(here.word(1), "function procedure on"),
+            _ => false,
         };
-        if (0..words.len()).any(|at| is_verb(&at) && words[at].plain() == "execute") {
-            self.read_composed(sql, &composed::texts(sql, &words, &spans));
+        let verbs = Cursor::all(&words).filter(is_verb);
+        if verbs.clone().any(|verb| verb.word(0) == "execute") {
+            self.read_composed(sql, &composed::texts(&words));
         }
-        for start in (0..words.len()).filter(is_verb) {
-            let is_end = |at: &usize| words[*at] == Word::Symbol(b';') || is_verb(at);
-            let end = (start + 1..words.len()).find(is_end).unwrap_or(words.len());
-            let statement = Statement {
-                sql,
-                words: &words[start..end],
-                spans: &spans[start..end],
-            };
-            if self.read_statement(&statement, is_block).is_none() {
-                self.read_unclear(&statement);
+        for start in verbs {
+            let is_within = |here: &Cursor<'_>| !here.is(0, b';') && !is_verb(here);
+            let verb = start.until(start.after(1).skip(is_within));
+            if self.read_statement(sql, verb, is_block).is_none() {
+                self.targets.open();
+                self.may_reach_all = true;
+                self.may_have_effects |= verb.word(0) == "do" || has(verb, UNSEEN_CODE);
+                self.note_code(&code_after(verb));
             }
         }
-    }
-
-    /// Reads a statement that is not understood.
-    fn read_unclear(&mut self, statement: &Statement<'_, '_>) {
-        self.targets.open();
-        self.may_reach_all = true;
-        self.may_have_effects |=
-            statement.word(0) == "do" || UNSEEN_CODE.split(' ').any(|word| statement.has(word));
-        self.note_code(&statement.code_after(0));
     }
 
     /// Judges the dynamic SQL of a `block` by the `texts` of its literals. The polls find what the
@@ -188,54 +165,50 @@ impl Definition {
             !is_plain || code.keeps.is_some() || code.names_settings || has_word_of(UNSEEN_CODE);
     }
 
-    /// Returns `None` if the statement is not understood.
-    fn read_statement(&mut self, statement: &Statement<'_, '_>, is_block: bool) -> Option<()> {
-        let kind = (1..).find(|at| !is_among(statement.word(*at), MODIFIERS))?;
-        match (statement.word(0), statement.word(kind)) {
-            ("do", _) if !is_block && statement.has_known_language() => {
-                self.read_text(statement.body(1).or_else(|| statement.body(3))?, true);
+    /// Reads the statement of `sql` that begins at `verb`. Returns `None` if it is not understood.
+    fn read_statement(&mut self, sql: &[u8], verb: Cursor<'_>, is_block: bool) -> Option<()> {
+        let kind = verb.after(1).skip(|here| is_among(here.word(0), MODIFIERS));
+        match (verb.word(0), kind.word(0)) {
+            ("do", _) if !is_block && has_known_language(verb) => {
+                self.read_text(body(verb.after(1)).or_else(|| body(verb.after(3)))?, true);
             }
             ("do", _) => return None,
             ("execute", _) => {}
-            ("drop", "database") if statement.has("force") => {
-                self.forced_drop = super::exclusive_database(statement.sql);
+            ("drop", "database") if has(verb, "force") => {
+                self.forced_drop = super::exclusive_database(sql);
             }
             ("drop", "database" | "index" | "role" | "sequence" | "table" | "user" | "view") => {}
             ("drop", _) => self.drops = true,
             (_, kind) if kind.is_empty() || is_among(kind, WITHOUT_CODE) => {}
             ("alter", "default" | "index") => {}
             // A sequence's cache changes how all connections are passed on.
-            (_, "sequence" | "table") if statement.sets_cache() => return None,
+            (_, "sequence" | "table") if verb.rest().any(sets_cache) => return None,
             (_, "sequence") => {}
-            (_, "type") if statement.follows("as", "enum") || statement.follows("add", "value") => {
-            }
-            (_, "table" | "view") => self.read_relation(statement, kind + 1)?,
-            (_, "index" | "policy" | "trigger") => {
-                self.read_relation(statement, statement.find("on")? + 1)?
-            }
-            ("create", "function" | "procedure") => self.read_routine(statement, kind + 1)?,
-            ("alter", _) if statement.follows("owner", "to") => {}
+            (_, "type") if has_pair(verb, "as", "enum") || has_pair(verb, "add", "value") => {}
+            (_, "table" | "view") => self.read_relation(verb, kind.after(1))?,
+            (_, "index" | "policy" | "trigger") => self.read_relation(verb, after(verb, "on")?)?,
+            ("create", "function" | "procedure") => self.read_routine(verb, kind.after(1))?,
+            ("alter", _) if has_pair(verb, "owner", "to") => {}
             _ => return None,
         }
         Some(())
     }
 
-    /// Reads a statement about the table or view whose name begins at the word `start`.
-    fn read_relation(&mut self, statement: &Statement<'_, '_>, start: usize) -> Option<()> {
-        let (own, name) = statement.name(start)?;
-        if own >= 2 && statement.word(own - 2) == "pg_temp" {
+    /// Reads a statement about the table or view whose name begins at `start`.
+    fn read_relation(&mut self, verb: Cursor<'_>, start: Cursor<'_>) -> Option<()> {
+        let own = last_part(start);
+        let name = own.name(0)?;
+        if own.word(-2) == "pg_temp" {
             return Some(());
         }
         self.targets.add(name.as_bytes());
-        for at in own + 1..statement.words.len() {
-            let next = || statement.name(at + 1).map(|(_, name)| name);
-            match (statement.word(at - 1), statement.word(at)) {
+        for here in own.after(1).rest() {
+            let next = || last_part(here.after(1)).name(0);
+            match (here.word(-1), here.word(0)) {
                 (_, "references" | "inherit")
                 | ("partition", "of")
                 | ("attach", "partition")
-                | ("rename", "to") => {
-                    self.targets.add(next().unwrap_or(name).as_bytes());
-                }
+                | ("rename", "to") => self.targets.add(next().unwrap_or(name).as_bytes()),
                 (_, "inherits") => self.targets.open(),
                 ("execute", "function" | "procedure") => {
                     self.trigger_functions.insert(next()?.into());
@@ -243,31 +216,30 @@ impl Definition {
                 _ => {}
             }
         }
-        self.may_reach_all |= statement.follows("rename", "to");
+        self.may_reach_all |= has_pair(verb, "rename", "to");
         // The code that the relation already has matters only if it gets new users, or may be gone.
-        let is_linked =
-            statement.word(0) == "alter" && LINKS.split(' ').any(|word| statement.has(word));
-        if is_linked || statement.word(1) == "or" {
+        let is_linked = verb.word(0) == "alter" && has(verb, LINKS);
+        if is_linked || verb.word(1) == "or" {
             self.sources.add(name.as_bytes());
         }
-        self.note_code(&statement.code_after(own));
+        self.note_code(&code_after(own));
         Some(())
     }
 
-    fn read_routine(&mut self, statement: &Statement<'_, '_>, start: usize) -> Option<()> {
-        let (own, name) = statement.name(start)?;
-        if statement.word(start) == "pg_temp" {
+    fn read_routine(&mut self, verb: Cursor<'_>, start: Cursor<'_>) -> Option<()> {
+        let own = last_part(start);
+        let name = own.name(0)?;
+        if start.word(0) == "pg_temp" {
             return Some(());
         }
         self.targets.add(name.as_bytes());
         self.calls.insert(name.into());
         // The types and defaults of the arguments.
-        let head = statement.code_after(own);
+        let head = code_after(own);
         self.note_code(&head);
-        let sets_custom = (0..statement.words.len())
-            .any(|at| statement.word(at) == "set" && statement.word(at + 1) != "search_path");
-        let body = statement.find("as").and_then(|at| statement.body(at + 1));
-        let Some(body) = body.filter(|_| statement.has_known_language() && !sets_custom) else {
+        let sets_custom = |here: Cursor<'_>| here.word(0) == "set" && here.word(1) != "search_path";
+        let is_readable = has_known_language(verb) && !verb.rest().any(sets_custom);
+        let Some(body) = after(verb, "as").and_then(body).filter(|_| is_readable) else {
             self.may_have_effects = true;
             return Some(());
         };
@@ -278,7 +250,7 @@ impl Definition {
             writes: code.writes || head.writes,
             reads_settings: code.reads_settings || head.reads_settings,
             calls: [code.calls, head.calls].concat(),
-            is_immutable: statement.has("immutable"),
+            is_immutable: has(verb, "immutable"),
         });
         Some(())
     }
@@ -290,75 +262,58 @@ impl Definition {
     }
 }
 
-impl<'t> Statement<'t, '_> {
-    fn word(&self, at: usize) -> &str {
-        self.words.get(at).map_or("", Word::plain)
-    }
+/// Whether the statement has one of the words in `list`.
+fn has(verb: Cursor<'_>, list: &str) -> bool {
+    verb.rest().any(|here| is_among(here.word(0), list))
+}
 
-    fn find(&self, word: &str) -> Option<usize> {
-        self.words.iter().position(|own| own.plain() == word)
-    }
+fn has_pair(verb: Cursor<'_>, first: &str, second: &str) -> bool {
+    (verb.rest()).any(|here| here.word(0) == first && here.word(1) == second)
+}
 
-    fn has(&self, word: &str) -> bool {
-        self.find(word).is_some()
-    }
+/// The position after the statement's first `word`.
+fn after<'w>(verb: Cursor<'w>, word: &str) -> Option<Cursor<'w>> {
+    Some(verb.rest().find(|here| here.word(0) == word)?.after(1))
+}
 
-    fn follows(&self, first: &str, second: &str) -> bool {
-        (self.words.windows(2)).any(|pair| pair[0].plain() == first && pair[1].plain() == second)
-    }
+fn sets_cache(here: Cursor<'_>) -> bool {
+    here.word(0) == "cache" && matches!(here.token(1), Token::Number(size) if size != b"1")
+}
 
-    fn sets_cache(&self) -> bool {
-        (1..self.words.len()).any(|at| {
-            self.word(at - 1) == "cache"
-                && self.words[at] == Word::Other
-                && &self.sql[self.spans[at].clone()] != b"1"
-        })
-    }
+/// Whether the statement names no language but SQL and PL/pgSQL.
+fn has_known_language(verb: Cursor<'_>) -> bool {
+    let mut names = verb.rest().filter(|here| here.word(-1) == "language");
+    names.all(|name| {
+        matches!(name.string(0), Some(b"sql" | b"plpgsql")) || is_among(name.word(0), "sql plpgsql")
+    })
+}
 
-    /// Whether the statement names no language but SQL and PL/pgSQL.
-    fn has_known_language(&self) -> bool {
-        let is_known = |word: &Word<'_>| {
-            matches!(word, Word::String(b"sql" | b"plpgsql"))
-                || is_among(word.plain(), "sql plpgsql")
-        };
-        (self.words.windows(2)).all(|pair| pair[0].plain() != "language" || is_known(&pair[1]))
-    }
+/// The last part of the name that begins at `start`.
+fn last_part(start: Cursor<'_>) -> Cursor<'_> {
+    let first = start.skip(|here| is_among(here.word(0), "if not exists only"));
+    first.skip(|here| here.is(0, b'.') || here.is(1, b'.'))
+}
 
-    /// The position and the text of the last part of the name that begins at the word `start`.
-    fn name(&self, start: usize) -> Option<(usize, &str)> {
-        let mut at = (start..).find(|at| !is_among(self.word(*at), "if not exists only"))?;
-        while self.words.get(at + 1) == Some(&Word::Symbol(b'.')) {
-            at += 2;
+/// The string here, if it has no escapes and no continuation.
+fn body(here: Cursor<'_>) -> Option<&[u8]> {
+    let text = here.string(0)?;
+    let is_verbatim = here.text()[0] == b'$' || !text.iter().any(|byte| b"'\\".contains(byte));
+    (is_verbatim && here.string(1).is_none()).then_some(text)
+}
+
+/// Reads the rest of the statement as code.
+fn code_after(start: Cursor<'_>) -> Code {
+    // The comma keeps a clause such as SET SCHEMA from counting as a statement.
+    let mut texts = vec![&b","[..]];
+    for here in start.after(1).rest() {
+        // The word FUNCTION of a trigger's EXECUTE FUNCTION would lead to all code.
+        let is_call =
+            |at| here.word(at) == "execute" && is_among(here.word(at + 1), "function procedure");
+        if !is_call(0) && !is_call(-1) {
+            texts.push(here.text());
         }
-        Some((at, self.words.get(at)?.name()?))
     }
-
-    /// The string at a word, if it has no escapes and no continuation.
-    fn body(&self, at: usize) -> Option<&'t [u8]> {
-        let Word::String(text) = self.words.get(at)? else {
-            return None;
-        };
-        let is_verbatim = self.sql[self.spans[at].start] == b'$'
-            || !text.iter().any(|byte| b"'\\".contains(byte));
-        let is_continued = matches!(self.words.get(at + 1), Some(Word::String(_)));
-        (is_verbatim && !is_continued).then_some(text)
-    }
-
-    /// Reads the rest of the statement as code.
-    fn code_after(&self, at: usize) -> Code {
-        // The comma keeps a clause such as SET SCHEMA from counting as a statement.
-        let mut text = b", ".to_vec();
-        for next in at + 1..self.words.len() {
-            // The word FUNCTION of a trigger's EXECUTE FUNCTION would lead to all code.
-            let is_call = |at| {
-                self.word(at) == "execute" && is_among(self.word(at + 1), "function procedure")
-            };
-            if !is_call(next) && !is_call(next - 1) {
-                text.extend_from_slice(&self.sql[self.spans[next - 1].end..self.spans[next].end]);
-            }
-        }
-        read_pgsql_code(&text)
-    }
+    read_pgsql_code(&texts.join(&b' '))
 }
 
 fn is_among(word: &str, list: &str) -> bool {
