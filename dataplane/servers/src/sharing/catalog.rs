@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use quorumsql_config::Protocol;
+use quorumsql_wire::sql::StatementClass::{Call, Ddl, LockingRead, Other, Read, Write};
 use quorumsql_wire::sql::{
-    DefinedRoutine, Definition, Effects, Lifelong, NameKey, Names, StatementClass, StatementFacts,
-    Suspect,
+    DefinedRoutine, Definition, Effects, Lifelong, NameKey, Names, StatementFacts, Suspect,
 };
 
 use super::dependents::Dependents;
@@ -193,10 +193,11 @@ impl Catalog {
         let was_missed = |key: &str| {
             (missed.keys()).is_none_or(|keys| keys.contains(&NameKey::of(key.as_bytes())))
         };
-        let mut called =
-            (self.routines.iter()).filter(|(key, _)| !older.lacks(key) || was_missed(key));
+        let mut routines = self.routines.iter();
         self.reach.exceeds(&older.reach)
-            || called.any(|(key, now)| now.effects.exceed(&older.effects_of(key)))
+            || routines.any(|(key, now)| {
+                now.effects.exceed(&older.effects_of(key)) && (!older.lacks(key) || was_missed(key))
+            })
     }
 
     /// Whether a MySQL schema is unverified that `older` has verified, or has not read.
@@ -350,10 +351,7 @@ impl Catalog {
                     || facts.effects.contains(Effects::EXECUTE_TEXT)
             }
         };
-        let is_plain = matches!(
-            facts.class,
-            StatementClass::Read | StatementClass::LockingRead | StatementClass::Write
-        );
+        let is_plain = matches!(facts.class, Read | LockingRead | Write);
         let is_alone = facts.statements == 1 && !facts.effects.contains(Effects::DEFINES_FUNCTION);
         let is_sure = (is_plain || is_alone || !may_define) && !facts.calls.is_empty();
         let of_name = |name: &str| {
@@ -362,7 +360,7 @@ impl Catalog {
             // see.
             let must_exist = name.is_empty()
                 || protocol == Protocol::Mysql
-                    && (facts.class == StatementClass::Call
+                    && (facts.class == Call
                         || sets.is_some_and(|sets| sets.has_call())
                         || name.contains('.')
                         || name.starts_with("service_get_"));
@@ -475,7 +473,6 @@ impl Catalog {
 
 /// The narrowest level of [`Runs`] that includes this statement.
 fn runs_in(facts: &StatementFacts) -> Runs {
-    use StatementClass::{Call, Ddl, Other, Write};
     // Such as `BEGIN; SELECT …`.
     let only_reads =
         || facts.statements > 1 && !facts.writes && !facts.effects.contains(Effects::EXECUTE_TEXT);

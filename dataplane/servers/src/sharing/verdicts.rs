@@ -48,10 +48,8 @@ impl Attempt {
 
     /// Takes the time that the attempt has `spent` on the server from the budget of `priority`.
     pub(super) fn charge(&self, quota: &Quota, priority: Priority, spent: Duration) {
-        quota
-            .budgets
-            .lock()
-            .charge(priority, spent.min(self.max_cost), Instant::now());
+        let cost = spent.min(self.max_cost);
+        quota.budgets.lock().charge(priority, cost, Instant::now());
     }
 }
 
@@ -137,31 +135,22 @@ pub(super) fn publish(
 }
 
 fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) {
-    let ReadResult {
-        catalog,
-        accounts,
-        refusal,
-        has_only_unused_code,
-        postponed: _,
-    } = result;
     let loses_proofs = state.catalog.is_read() && key.protocol == Protocol::Pgsql;
-    if refusal.is_some() && (loses_proofs || state.catalog.is_never_read()) {
+    if result.refusal.is_some() && (loses_proofs || state.catalog.is_never_read()) {
         state.catalog = Arc::new(state.catalog.without_proofs());
     }
-    state.note_answer(refusal, Instant::now());
-    if let Some(accounts) = accounts
-        && state
-            .connections
-            .accounts
-            .replace(accounts.clone())
-            .is_some_and(|before| before != accounts)
-    {
-        renew_connections(catalogs);
+    state.note_answer(result.refusal, Instant::now());
+    if let Some(accounts) = result.accounts {
+        let before = state.connections.accounts.replace(accounts);
+        if before.is_some() && before != state.connections.accounts {
+            renew_connections(catalogs);
+        }
     }
-    if let Some(catalog) = catalog {
+    if let Some(catalog) = result.catalog {
         if catalog.is_stricter_than(&state.catalog, &state.connections.missed) {
             log_verdicts(key, &state.catalog, &catalog);
-            if state.catalog.is_read() && !has_only_unused_code || state.connections.were_unjudged {
+            let may_have_run = state.catalog.is_read() && !result.has_only_unused_code;
+            if may_have_run || state.connections.were_unjudged {
                 state.connections.oldest = renew_connections(catalogs);
             }
         }
@@ -189,15 +178,12 @@ fn log_lapse(key: &Key, state: &State) {
 fn log_verdicts(key: &Key, before: &Catalog, now: &Catalog) {
     for (name, schema) in &now.schemas {
         let verdict = now.verdict(name);
-        if let Some(cause) = schema
-            .objects
-            .first()
-            .filter(|_| verdict != before.verdict(name))
+        if let Some(cause) = schema.objects.first()
+            && verdict != before.verdict(name)
         {
-            let database = if key.protocol == Protocol::Mysql {
-                &*schema.name
-            } else {
-                &key.scope
+            let database = match key.protocol {
+                Protocol::Mysql => &*schema.name,
+                Protocol::Pgsql => &key.scope,
             };
             tracing::warn!(
                 hostgroup = key.hostgroup.0,

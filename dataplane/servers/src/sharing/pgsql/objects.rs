@@ -63,10 +63,8 @@ pub(super) fn catalog(rows: &Rows, carriers: &Rows, pairs: &Rows, account: Strin
 
 /// The OIDs that the objects in `rows` use.
 pub(super) fn references(rows: &Rows) -> BTreeSet<u32> {
-    rows.iter()
-        .filter_map(|row| Row::parse(row))
-        .flat_map(|row| oids(row.references))
-        .collect()
+    let rows = rows.iter().filter_map(|row| Row::parse(row));
+    rows.flat_map(|row| oids(row.references)).collect()
 }
 
 /// Joins the ways through `objects` with the rows of `dependents.sql`.
@@ -248,7 +246,7 @@ impl<'r> Row<'r> {
             "" => {}
             "sql" | "plpgsql" => code = read_pgsql_code(self.source.as_bytes()),
             // An alias of a built-in function.
-            "internal" => note_compiled_call(self.source, &mut code),
+            "internal" => note_pgsql_call(self.source, &mut code),
             "c" => self.note_library(&mut code),
             _ => code.keep(Lifelong::Library),
         }
@@ -256,7 +254,7 @@ impl<'r> Row<'r> {
         // A query of a parent table applies no policy of its children, so only writes follow a link.
         code.writes |= self.kind == "link";
         for name in self.builtins.split_whitespace() {
-            note_compiled_call(name, &mut code);
+            note_pgsql_call(name, &mut code);
             if READ_BY_STRING.contains(&name) {
                 code.names.add(name.as_bytes());
             }
@@ -266,7 +264,7 @@ impl<'r> Row<'r> {
     }
 
     fn note_library(&self, code: &mut Code) {
-        note_compiled_call(self.source, code);
+        note_pgsql_call(self.source, code);
         let is_known = LIBRARIES.split(',').any(|known| known == self.library);
         code.writes |= self.volatility == "v" && WRITING_LIBRARIES.contains(&self.library);
         if self.volatility == "v" && !is_known {
@@ -275,13 +273,6 @@ impl<'r> Row<'r> {
             code.names.open();
         }
     }
-}
-
-/// Notes a call of the server's or a library's own function, and of no routine of the same name.
-fn note_compiled_call(name: &str, code: &mut Code) {
-    let routines = code.calls.len();
-    note_pgsql_call(name, code);
-    code.calls.truncate(routines);
 }
 
 /// The name of the library at `path`, without its version: `$libdir/postgis-3` is `postgis`.

@@ -51,9 +51,8 @@ pub fn read_pgsql_code(body: &[u8]) -> Code {
     code.finished()
 }
 
-/// Notes a call of `name`, which may be built in. The arguments are not known.
+/// Notes the effects of the built-in function `name`, if there is one. The arguments are not known.
 pub fn note_pgsql_call(name: &str, code: &mut Code) {
-    code.calls.push(name.into());
     code.reads_settings |= matches!(
         name,
         "current_setting" | "current_schema" | "current_schemas" | "current_user" | "pg_has_role"
@@ -121,11 +120,8 @@ fn read(body: &[u8], source: Source, code: &mut Code) {
 }
 
 fn call(here: Cursor<'_>, name: &str, source: Source, code: &mut Code) {
-    let before = if here.is(-1, b'.') {
-        "."
-    } else {
-        here.word(-1)
-    };
+    let is_qualified = here.is(-1, b'.');
+    let before = if is_qualified { "." } else { here.word(-1) };
     let is_plain = !here.word(0).is_empty();
     if is_plain && functions::is_grammar(name.as_bytes(), before.as_bytes()) || before == "into" {
         return;
@@ -139,6 +135,7 @@ fn call(here: Cursor<'_>, name: &str, source: Source, code: &mut Code) {
     } else if name == "set_config" {
         set_config(here, code);
     } else {
+        code.calls.push(name.into());
         note_pgsql_call(name, code);
     }
 }
