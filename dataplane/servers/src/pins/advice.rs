@@ -14,21 +14,13 @@ const MAX_REASONS: usize = 3;
 /// The most characters of an object. MySQL's client library cuts an error after 511 bytes.
 const MAX_OBJECT: usize = 150;
 
-/// The explanation of a pool timeout.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Advice {
-    /// The most common reasons with their numbers of sessions, and the object of the first.
-    pub(super) causes: String,
-    /// The cure for the most common reason, without a full stop.
-    pub(super) cure: &'static str,
-}
-
-/// Explains to `client` the pins of a hostgroup; `None` if there are none.
+/// Explains to `client` the pins of a hostgroup; `None` if there are none. Returns the most common
+/// reasons with their numbers of sessions and the object of the first, and the [`cure`] for the first.
 pub(super) fn advise(
     protocol: Protocol,
     tickets: &[Arc<Ticket>],
     client: &Origin,
-) -> Option<Advice> {
+) -> Option<(String, &'static str)> {
     let mut reasons = by_frequency(tickets.iter().map(|ticket| &**ticket), |ticket| {
         ticket.cause.reason
     });
@@ -39,7 +31,7 @@ pub(super) fn advise(
     for of_reason in reasons.iter().take(MAX_REASONS) {
         // Many statements can run one trigger, so a statement counts only where there is no object.
         let objects = by_frequency(of_reason.iter().copied(), |ticket| {
-            ticket.object.as_deref().ok_or(ticket.cause.digest)
+            ticket.session.object.as_deref().ok_or(ticket.cause.digest)
         });
         let commonest = objects.first()?;
         let visible = (commonest.iter()).find(|ticket| is_visible(protocol, ticket, client));
@@ -58,10 +50,7 @@ pub(super) fn advise(
         }
         causes.push(text);
     }
-    Some(Advice {
-        causes: causes.join("; "),
-        cure,
-    })
+    Some((causes.join("; "), cure))
 }
 
 /// Groups the tickets by `key`, the largest group first.
@@ -79,16 +68,16 @@ fn by_frequency<'t, K: Ord>(
 /// Whether `client` may learn the ticket's object. A statement is shown only to its own user, but
 /// every user of a PostgreSQL database can list its stored code.
 fn is_visible(protocol: Protocol, ticket: &Ticket, client: &Origin) -> bool {
-    ticket.origin.user == client.user
+    ticket.session.origin.user == client.user
         || protocol == Protocol::Pgsql
-            && ticket.object.is_some()
-            && ticket.origin.schema == client.schema
+            && ticket.session.object.is_some()
+            && ticket.session.origin.schema == client.schema
 }
 
 fn object_of(ticket: &Ticket) -> String {
-    let (kind, text) = match &ticket.object {
+    let (kind, text) = match &ticket.session.object {
         Some(object) => ("", object.as_str()),
-        None if ticket.cause.reason == USER => ("user ", &*ticket.origin.user),
+        None if ticket.cause.reason == USER => ("user ", &*ticket.session.origin.user),
         None => ("statement ", ticket.cause.digest_text.as_str()),
     };
     match text.char_indices().nth(MAX_OBJECT) {
@@ -137,10 +126,9 @@ pub(super) fn cure(protocol: Protocol, reason: &str) -> &'static str {
 #[cfg(test)]
 mod tests {
     use quorumsql_config::HostgroupId;
-    use quorumsql_observe::stats::ProtocolCells;
     use quorumsql_wire::sql::StatementFacts;
 
-    use super::super::{PinCauses, PinTickets, PinnedSession};
+    use super::super::{PinCauses, PinnedSession};
     use super::*;
     use crate::pool::{AcquireError, KeyParts, PoolKey, Scope};
 
@@ -154,7 +142,7 @@ mod tests {
 
     #[test]
     fn the_commonest_object_is_named_to_those_who_may_see_it() {
-        let (causes, stats) = (PinCauses::default(), ProtocolCells::default());
+        let causes = PinCauses::default();
         let (protocol, hostgroup, ann) = (Protocol::Pgsql, HostgroupId(1), origin("ann", "shop"));
         let key = PoolKey::new(KeyParts {
             user: "ann".into(),
@@ -170,23 +158,15 @@ mod tests {
             let session = PinnedSession {
                 protocol,
                 hostgroup,
-                origin: &ann,
-                key: Some(&key),
+                origin: Arc::clone(&ann),
+                key: Some(key.clone()),
+                object: object.map(str::to_owned),
             };
-            let mut tickets = PinTickets::default();
-            let object = |_| object.map(str::to_owned);
-            tickets.update(
-                (&causes, &stats),
-                session,
-                [reason].into_iter(),
-                &facts,
-                object,
-            );
-            tickets
+            causes.issue(session, reason, &facts)
         };
         let told = |user, database| {
             let tickets = causes.tickets(protocol, hostgroup, None);
-            advise(protocol, &tickets, &origin(user, database)).map(|advice| advice.causes)
+            advise(protocol, &tickets, &origin(user, database)).map(|(causes, _)| causes)
         };
         let listeners = [pin("LISTEN", 1, None), pin("LISTEN", 1, None)];
         let writers = [(2, "trigger a"), (3, "trigger b"), (4, "trigger b")]

@@ -1,15 +1,15 @@
 //! Pins: the reasons for which a session keeps its server connection between statements.
 //!
-//! [`Pin`] lists the reasons of both protocols, and [`PinSet::release`] decides whether the
-//! connection may go. [`mysql`] and `pgsql` derive a session's pins from its statements. This
-//! module counts each pin with the statement that caused it, for the process list, `stats_*_pins`
-//! and the error of a full pool.
+//! [`Pin`] lists the reasons of both protocols. [`mysql`] and `pgsql` derive a session's pins from
+//! its statements. This module counts each pin with the statement that caused it, for the process
+//! list, `stats_*_pins` and the error of a full pool.
 
 mod advice;
 pub mod mysql;
 mod pgsql;
 mod pin;
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,12 +18,11 @@ use std::sync::{Arc, OnceLock, Weak};
 use parking_lot::Mutex;
 use quorumsql_config::origin::Origin;
 use quorumsql_config::{HostgroupId, Protocol};
-use quorumsql_observe::stats::ProtocolCells;
 use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_wire::sql::StatementFacts;
 
 use crate::pool::{AcquireError, PoolKey, Scope};
-pub use pin::{Pin, PinSet, Release};
+pub use pin::{Pin, PinSet};
 
 /// The reason of a pin by a routine that a statement calls.
 pub const ROUTINE: &str = "routine that may leave state";
@@ -69,7 +68,6 @@ pub struct PinCauses {
     tickets: Mutex<Vec<Weak<Ticket>>>,
 }
 
-#[derive(Debug)]
 struct Cause {
     reason: &'static str,
     digest: u64,
@@ -79,56 +77,74 @@ struct Cause {
 }
 
 /// One pin of one session. A cause's reference count gives the number of sessions that it pins.
-struct Ticket {
+pub struct Ticket {
     cause: Arc<Cause>,
-    protocol: Protocol,
-    hostgroup: HostgroupId,
-    origin: Arc<Origin>,
-    key: Option<PoolKey>,
-    /// The trigger, routine or other stored object that caused the pin, and what it does.
-    object: Option<String>,
+    session: PinnedSession,
 }
 
 /// The causes of one connection's pins.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub struct PinTickets(Vec<Arc<Ticket>>);
 
 /// A session, and the hostgroup of the connection that it keeps.
-#[derive(Clone, Copy)]
-pub struct PinnedSession<'a> {
+pub struct PinnedSession {
     /// The session's protocol.
     pub protocol: Protocol,
     /// The hostgroup of the pinned connection.
     pub hostgroup: HostgroupId,
     /// The session's user and database.
-    pub origin: &'a Arc<Origin>,
+    pub origin: Arc<Origin>,
     /// The connection's key, if limits of `pgsql_pools` can count it.
-    pub key: Option<&'a PoolKey>,
+    pub key: Option<PoolKey>,
+    /// The trigger, routine or other stored object that caused the pin, and what it does.
+    pub object: Option<String>,
 }
 
 impl PinCauses {
-    fn add(&self, mut key: CauseKey, facts: &StatementFacts) -> Arc<Cause> {
+    /// Counts a pin of `session` by the statement `facts`. The pin lasts as long as the ticket.
+    pub fn issue(
+        &self,
+        session: PinnedSession,
+        reason: &'static str,
+        facts: &StatementFacts,
+    ) -> Arc<Ticket> {
+        let key = (session.protocol, session.hostgroup, reason, facts.digest);
+        let cause = self.cause(key, facts);
+        cause.count.fetch_add(1, Ordering::Relaxed);
+        if let Some(object) = &session.object {
+            cause.object.get_or_init(|| object.clone());
+        }
+        let ticket = Arc::new(Ticket { cause, session });
+        let mut all = self.tickets.lock();
+        if all.len() == all.capacity() {
+            all.retain(|ticket| ticket.strong_count() > 0);
+            let live = all.len();
+            all.reserve(live);
+        }
+        all.push(Arc::downgrade(&ticket));
+        ticket
+    }
+
+    fn cause(&self, mut key: CauseKey, facts: &StatementFacts) -> Arc<Cause> {
         let mut all = self.causes.lock();
         if all.len() >= MAX_CAUSES && !all.contains_key(&key) {
             key.3 = 0;
         }
         let (_, _, reason, digest) = key;
-        let cause = all.entry(key).or_insert_with(|| {
-            let digest_text = if digest == 0 {
-                String::new()
-            } else {
-                excerpt(&facts.digest_text)
-            };
+        let text = if digest == 0 {
+            &[][..]
+        } else {
+            &facts.digest_text
+        };
+        Arc::clone(all.entry(key).or_insert_with(|| {
             Arc::new(Cause {
                 reason,
                 digest,
-                digest_text,
+                digest_text: excerpt(text),
                 count: AtomicU64::new(0),
                 object: OnceLock::new(),
             })
-        });
-        cause.count.fetch_add(1, Ordering::Relaxed);
-        Arc::clone(cause)
+        }))
     }
 
     /// The rows of `stats_*_pins`, beginning with the causes that pin the most sessions.
@@ -143,31 +159,12 @@ impl PinCauses {
             object: cause.object.get().cloned(),
             cure: advice::cure(protocol, cause.reason),
         };
-        let mut rows: Vec<_> = self
-            .causes
-            .lock()
-            .iter()
-            .filter(|(key, _)| key.0 == protocol)
-            .map(row)
-            .collect();
-        rows.sort_by_key(|row| {
-            (
-                std::cmp::Reverse((row.sessions, row.count)),
-                row.reason,
-                row.digest,
-            )
-        });
+        let all = self.causes.lock();
+        let of_protocol = all.iter().filter(|(key, _)| key.0 == protocol);
+        let mut rows: Vec<_> = of_protocol.map(row).collect();
+        drop(all);
+        rows.sort_by_key(|row| (Reverse((row.sessions, row.count)), row.reason, row.digest));
         rows
-    }
-
-    fn register(&self, ticket: &Arc<Ticket>) {
-        let mut all = self.tickets.lock();
-        if all.len() == all.capacity() {
-            all.retain(|ticket| ticket.strong_count() > 0);
-            let live = all.len();
-            all.reserve(live);
-        }
-        all.push(Arc::downgrade(ticket));
     }
 
     /// The pins of the connections under `limit`, or else of those in `hostgroup`.
@@ -177,15 +174,13 @@ impl PinCauses {
         hostgroup: HostgroupId,
         limit: Option<&Scope>,
     ) -> Vec<Arc<Ticket>> {
+        let counts = |session: &PinnedSession| match limit {
+            Some(scope) => (session.key.iter()).any(|key| scope.counts(key, session.hostgroup)),
+            None => session.hostgroup == hostgroup,
+        };
         let all = self.tickets.lock();
         (all.iter().filter_map(Weak::upgrade))
-            .filter(|ticket| ticket.protocol == protocol)
-            .filter(|ticket| match limit {
-                Some(scope) => {
-                    (ticket.key.as_ref()).is_some_and(|key| scope.counts(key, ticket.hostgroup))
-                }
-                None => ticket.hostgroup == hostgroup,
-            })
+            .filter(|ticket| ticket.session.protocol == protocol && counts(&ticket.session))
             .collect()
     }
 
@@ -207,67 +202,32 @@ impl PinCauses {
             return None;
         };
         let limit: Option<&Scope> = limit.as_deref();
-        let advice = advice::advise(protocol, &self.tickets(protocol, *hostgroup, limit), client)?;
-        *cause += &format!("; {}", advice.causes);
+        let tickets = self.tickets(protocol, *hostgroup, limit);
+        let (causes, cure) = advice::advise(protocol, &tickets, client)?;
+        *cause += &format!("; {causes}");
         Some(match limit {
-            Some(scope) => format!(
-                "{}, or raise {} in pgsql_pools.",
-                advice.cure,
-                scope.column()
-            ),
-            None => format!("{}, or raise max_connections.", advice.cure),
+            Some(scope) => format!("{cure}, or raise {} in pgsql_pools.", scope.column()),
+            None => format!("{cure}, or raise max_connections."),
         })
     }
 }
 
 impl PinTickets {
-    /// Sets the reasons for which the connection is pinned. New reasons are attributed to the
-    /// statement in `facts`. For a pin by stored code, `object_of` names the object.
-    #[cold]
-    pub fn update(
-        &mut self,
-        (causes, stats): (&PinCauses, &ProtocolCells),
-        session: PinnedSession<'_>,
-        reasons: impl Iterator<Item = &'static str> + Clone,
-        facts: &StatementFacts,
-        object_of: impl Fn(&'static str) -> Option<String>,
-    ) {
-        let PinnedSession {
-            protocol,
-            hostgroup,
-            origin,
-            key,
-        } = session;
-        self.retain(reasons.clone());
-        for reason in reasons {
+    /// Keeps one ticket for each reason of `pins`. New reasons get theirs from `issue`.
+    pub fn update(&mut self, pins: PinSet, issue: impl Fn(&'static str) -> Arc<Ticket>) {
+        self.retain(pins);
+        for reason in pins.names() {
             if self.causes().all(|(known, _)| known != reason) {
-                stats.pins.add(1);
-                let ticket = Arc::new(Ticket {
-                    cause: causes.add((protocol, hostgroup, reason, facts.digest), facts),
-                    protocol,
-                    hostgroup,
-                    origin: Arc::clone(origin),
-                    key: key.cloned(),
-                    object: object_of(reason),
-                });
-                if let Some(object) = &ticket.object {
-                    ticket.cause.object.get_or_init(|| object.clone());
-                }
-                causes.register(&ticket);
-                self.0.push(ticket);
+                self.0.push(issue(reason));
             }
         }
     }
 
-    /// Drops all causes except those with these `reasons`.
-    pub fn retain(&mut self, reasons: impl Iterator<Item = &'static str> + Clone) {
+    /// Drops all tickets except those of `pins`.
+    #[inline]
+    pub fn retain(&mut self, pins: PinSet) {
         self.0
-            .retain(|ticket| reasons.clone().any(|reason| reason == ticket.cause.reason));
-    }
-
-    /// Whether no cause is recorded.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+            .retain(|ticket| pins.names().any(|reason| reason == ticket.cause.reason));
     }
 
     /// Each reason with its digest.
@@ -277,14 +237,6 @@ impl PinTickets {
             .map(|ticket| (ticket.cause.reason, ticket.cause.digest))
     }
 }
-
-impl PartialEq for PinTickets {
-    fn eq(&self, other: &Self) -> bool {
-        self.causes().eq(other.causes())
-    }
-}
-
-impl Eq for PinTickets {}
 
 impl fmt::Debug for PinTickets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -13,7 +13,7 @@ use crate::fence::UNSEEN_WRITES;
 use crate::pins::{Pin, PinSet, PinTickets};
 
 /// A session's pins, and what the session knows about its state on the connection that it holds.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct ConnectionAffinity {
     /// The reasons for which the session keeps the connection.
     pub pins: PinSet,
@@ -32,8 +32,10 @@ pub struct ConnectionAffinity {
     pub lock_list: LockList,
     /// The state that [`Pin::Unchecked`] stands for.
     pub suspects: Suspects,
-    /// The tables of [`Pin::Temporary`].
-    pub temporary: TemporaryList,
+    /// The tables of [`Pin::Temporary`], each with its schema. Empty if `has_unlisted_state`.
+    pub tables: Vec<TableName>,
+    /// The session has tables of unknown names or other untracked state, so no DROP ends its pin.
+    pub has_unlisted_state: bool,
     /// The client's ids of the statements with an open cursor.
     cursors: Vec<u32>,
     /// The number of further statements for which [`Pin::InsertId`] lasts.
@@ -94,21 +96,6 @@ pub enum LockList {
     Incomplete,
 }
 
-/// How well a session knows its temporary tables.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum TemporaryList {
-    /// All tables, each with its schema.
-    Complete(Vec<TableName>),
-    /// The session has other tables or other untracked state, so no DROP ends its pin.
-    Incomplete,
-}
-
-impl Default for TemporaryList {
-    fn default() -> Self {
-        Self::Complete(Vec::new())
-    }
-}
-
 impl InsertId {
     /// The last id that a response reported.
     pub fn reported(self) -> Option<u64> {
@@ -154,14 +141,7 @@ const STATE_EFFECTS: Effects = {
 };
 
 /// The pins for state that the proxy does not track.
-const UNTRACKED: PinSet = {
-    let (mut pins, mut at) = ([Pin::Reported; BY_EFFECT.len()], 0);
-    while at < pins.len() {
-        pins[at] = BY_EFFECT[at].1;
-        at += 1;
-    }
-    PinSet::of(&pins)
-};
+const UNTRACKED: PinSet = PinSet::of_effects(&BY_EFFECT, STATE_EFFECTS);
 
 /// Effects that a rule with `multiplex = 2` ignores.
 const VOUCHED: Effects = Effects::USER_VARIABLE
@@ -207,22 +187,21 @@ impl StatementTraits {
     /// The traits of a scanned statement, with the `multiplex` of its rule.
     #[inline]
     pub fn new(facts: &StatementFacts, multiplex: Option<Multiplex>) -> Self {
-        let StatementFacts {
-            class, mut effects, ..
-        } = *facts;
-        let is_followed = match facts.command.as_deref() {
-            Some(MysqlCommand::Set(set)) => {
-                *set != MysqlSet::Untracked || effects.contains(Effects::TRANSACTION_SETTING)
+        let class = facts.class;
+        let mut effects = facts.effects;
+        match facts.command.as_deref() {
+            Some(MysqlCommand::Set(MysqlSet::Untracked))
+                if !effects.contains(Effects::TRANSACTION_SETTING) =>
+            {
+                effects |= Effects::HIDDEN;
             }
+            Some(MysqlCommand::Set(_)) => {}
             // The query reaches a server only in a transaction, and the id is valid only that long.
             Some(MysqlCommand::Select(SessionValue::ConnectionId, _)) => {
                 effects = effects.without(Effects::CONNECTION_ID);
-                true
             }
-            _ => class != StatementClass::Set || facts.sets.is_some(),
-        };
-        if !is_followed {
-            effects |= Effects::HIDDEN;
+            _ if class == StatementClass::Set && facts.sets.is_none() => effects |= Effects::HIDDEN,
+            _ => {}
         }
         Self {
             class,
@@ -290,7 +269,7 @@ impl StatementTraits {
         let sets_for_itself =
             self.class == StatementClass::Read && self.effects.contains(Effects::SETS_FOR_ITSELF);
         self.class == StatementClass::Set
-            || self.multiplex == Some(Multiplex::AssumeStateless)
+            || is_declared_stateless(self.multiplex)
             || sets_for_itself && !self.effects.contains(Effects::CALLS_UNKNOWN)
     }
 }
@@ -405,7 +384,7 @@ impl ConnectionAffinity {
     fn follow_effects(&mut self, sent: StatementTraits, failed: Failed) {
         let (pins, effects) = (&mut self.pins, sent.effects);
         // The rule declares this statement's user variables, SETs, sequences and ids harmless.
-        let is_vouched = sent.multiplex == Some(Multiplex::AssumeStateless)
+        let is_vouched = is_declared_stateless(sent.multiplex)
             && (sent.class == StatementClass::Set
                 || !effects.without(VOUCHED).intersects(STATE_EFFECTS))
             && !pins.intersects(UNTRACKED);

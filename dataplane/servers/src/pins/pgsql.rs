@@ -6,9 +6,6 @@ use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Suspect};
 
 use super::{Pin, PinSet};
 
-/// The pins that stand for no state which the client is known to need.
-const PASSING: PinSet = PinSet::of(&[Pin::Sequence, Pin::Unchecked]);
-
 /// The pins that a statement causes just by running. Pins for settings and sequences depend on its
 /// outcome.
 const BY_EFFECT: [(Effects, Pin); 6] = [
@@ -50,7 +47,7 @@ impl PinSet {
     pub const ASKABLE: Self =
         Self::of(&[ASKED[0].0, ASKED[1].0, ASKED[2].0, ASKED[3].0, ASKED[4].0]);
 
-    /// The askable pin that the same command causes when a client sends it.
+    /// The pin that the server's answer about `suspect` can cause.
     pub fn of_suspect(suspect: &Suspect) -> Self {
         Self::of(match suspect {
             Suspect::Temporary => &[Pin::Temporary],
@@ -58,6 +55,7 @@ impl PinSet {
             Suspect::Listen => &[Pin::Listen],
             Suspect::Prepare => &[Pin::Prepare],
             Suspect::HoldCursor => &[Pin::HoldCursor],
+            Suspect::Anything => &[Pin::DynamicSql],
             _ => &[],
         })
     }
@@ -88,21 +86,12 @@ impl PinSet {
         format!("pg_catalog.concat_ws(' ', {})", numbers.join(", "))
     }
 
-    /// The pins whose numbers a server has listed; `None` if one is unknown.
-    pub(crate) fn from_numbers(list: &str) -> Option<Self> {
-        list.split_whitespace()
-            .try_fold(Self::default(), |mut all, number| {
-                all.add(Pin::from_number(number.parse().ok()?)?);
-                Some(all)
-            })
-    }
-
     /// Whether only stored code or the user's attributes pin the session, apart from sequence
     /// state.
     pub fn is_only_stored_code(self) -> bool {
         const UNSEEN: PinSet = PinSet::of(&[Pin::StoredCode, Pin::User]);
-        let others = self.without(UNSEEN).without(PASSING);
-        self.intersects(UNSEEN) && others.without(Self::of(&[Pin::DynamicSql])).is_empty()
+        const OTHERS: PinSet = PinSet::of(&[Pin::Sequence, Pin::Unchecked, Pin::DynamicSql]);
+        self.intersects(UNSEEN) && self.without(UNSEEN).without(OTHERS).is_empty()
     }
 }
 

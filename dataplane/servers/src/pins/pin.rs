@@ -1,4 +1,4 @@
-//! The reasons for which a session keeps its server connection, and the decision to release it.
+//! The reasons for which a session keeps its server connection.
 
 use quorumsql_config::rules::Multiplex;
 use quorumsql_wire::sql::Effects;
@@ -61,7 +61,7 @@ pins! {
     /// PostgreSQL: sequence state, for `currval()` and `lastval()`.
     Sequence: Expiry, Some("sequence state");
     /// A rule with `multiplex = 0` has matched.
-    Rule: Rule, Some("rule");
+    Rule: Undo, Some("rule");
     /// MySQL: the next transaction has another isolation level or access mode than the session.
     NextTransaction: Undo, Some("mode of the next transaction");
     /// MySQL: GET_LOCK.
@@ -79,7 +79,7 @@ pins! {
     /// MySQL: the client has registered as a replica.
     Replica: Close, Some("registered replica");
     /// PostgreSQL: only the server knows the new value of a setting.
-    Unread: SettingsRead, Some("SET");
+    Unread: Check, Some("SET");
     /// PostgreSQL: dynamic SQL has changed a setting or the role, or has run on a connection that
     /// cannot be reset under its client.
     DynamicSql: Reset, Some(DYNAMIC_SQL);
@@ -106,11 +106,7 @@ enum PinEnd {
     Reset,
     /// Like [`Self::Reset`], but the state is of an unknown kind, which a reset may not clear.
     Close,
-    /// A rule with `multiplex = 1` matches.
-    Rule,
-    /// The proxy reads the settings from the server after the transaction.
-    SettingsRead,
-    /// The proxy checks the connection for state after the transaction.
+    /// The proxy asks the server after the transaction.
     Check,
     /// A few statements or seconds pass.
     Expiry,
@@ -122,21 +118,6 @@ const SOFT: PinSet = PinSet::ended_by(PinEnd::Expiry);
 const CHECKED: PinSet = PinSet::ended_by(PinEnd::Check);
 const STATE: PinSet = PinSet(!(OF_TRANSACTION.0 | SOFT.0));
 
-/// When a session may give its connection back to the pool.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Release {
-    /// At once.
-    Now,
-    /// When the soft pins expire. They only keep results of the last statements readable.
-    AtExpiry,
-    /// After a check has found that stored code has left nothing.
-    AfterCheck,
-    /// Undecided until the changed settings have been read from the server.
-    AfterReadingSettings,
-    /// Not before the client ends its transaction or gives up its state.
-    Blocked,
-}
-
 /// The reasons for which one session keeps its connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PinSet(u64);
@@ -147,7 +128,8 @@ impl Pin {
         self as u16
     }
 
-    pub(super) fn from_number(number: usize) -> Option<Self> {
+    /// The pin that has this [`Self::number`].
+    pub(crate) fn from_number(number: usize) -> Option<Self> {
         PINS.get(number).map(|(pin, ..)| *pin)
     }
 
@@ -178,33 +160,22 @@ impl PinSet {
     }
 
     /// The pins that `table` assigns to a statement's `effects`.
-    pub(super) fn of_effects(table: &[(Effects, Pin)], effects: Effects) -> Self {
-        let made = table.iter().filter(|(cause, _)| effects.intersects(*cause));
-        Self(made.fold(0, |all, (_, pin)| all | pin.bit()))
-    }
-
-    /// Decides whether the session may release its connection.
-    #[inline]
-    pub fn release(self) -> Release {
-        if self.is_empty() {
-            Release::Now
-        } else if self.intersects(OF_TRANSACTION) {
-            Release::Blocked
-        } else if self.has(Pin::Unread) {
-            Release::AfterReadingSettings
-        } else if self.without(CHECKED).has_state() {
-            Release::Blocked
-        } else if self.intersects(CHECKED) {
-            Release::AfterCheck
-        } else {
-            Release::AtExpiry
+    pub(super) const fn of_effects(mut table: &[(Effects, Pin)], effects: Effects) -> Self {
+        let mut bits = 0;
+        while let [(cause, pin), rest @ ..] = table {
+            if effects.intersects(*cause) {
+                bits |= pin.bit();
+            }
+            table = rest;
         }
+        Self(bits)
     }
 
-    /// Whether the session needs this connection, whatever its next statement is.
+    /// Whether the session needs this connection, whatever its next statement is. The other, *soft*
+    /// pins only keep results of the last statements readable.
     #[inline]
     pub fn is_hard(self) -> bool {
-        !matches!(self.release(), Release::Now | Release::AtExpiry)
+        !self.without(SOFT).is_empty()
     }
 
     /// Whether losing the connection would cost the session more than a transaction. A rule's pin
@@ -223,7 +194,7 @@ impl PinSet {
     /// Whether the connection may have hidden state, or state that a check has yet to find.
     #[inline]
     pub fn has_unseen_state(self) -> bool {
-        self.has_hidden_state() || self.intersects(CHECKED)
+        self.has_hidden_state() || self.has(Pin::Unchecked)
     }
 
     /// Whether unseen state is the only hard reason to keep the connection.
@@ -317,7 +288,7 @@ impl PinSet {
     /// Removes the pins that DISCARD ALL ends. A rule's pin stays. A check is still due, because
     /// DISCARD ALL leaves the random seed.
     pub fn discard(&mut self) {
-        self.0 &= Self::ended_by(PinEnd::Rule).0 | CHECKED.0;
+        self.0 &= Pin::Rule.bit() | Pin::Unchecked.bit();
     }
 
     /// Applies a rule's `multiplex`: 0 pins the session, and 1 ends that pin.
@@ -331,9 +302,8 @@ impl PinSet {
     }
 
     /// The names of the pins that outlast the transaction, for statistics.
-    pub fn names(self) -> impl Iterator<Item = &'static str> + Clone {
-        self.without(Self::of(&[Pin::Unread, Pin::Unchecked]))
-            .all_names()
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        self.without(CHECKED).all_names()
     }
 
     /// The names of all pins as one text, for messages.
@@ -341,7 +311,7 @@ impl PinSet {
         self.all_names().collect::<Vec<_>>().join(", ")
     }
 
-    fn all_names(self) -> impl Iterator<Item = &'static str> + Clone {
+    fn all_names(self) -> impl Iterator<Item = &'static str> {
         let rows = PINS.iter().filter(move |(pin, ..)| self.has(*pin));
         rows.filter_map(|(.., name)| *name)
     }
@@ -352,20 +322,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_strongest_pin_decides_the_release() {
-        for (pins, expected) in [
-            (&[][..], Release::Now),
-            (&[Pin::Warnings, Pin::InsertId], Release::AtExpiry),
-            (&[Pin::Sequence], Release::AtExpiry),
-            (&[Pin::Sequence, Pin::Unchecked], Release::AfterCheck),
-            (&[Pin::Unchecked, Pin::Listen], Release::Blocked),
-            (&[Pin::Unread, Pin::Listen], Release::AfterReadingSettings),
-            (&[Pin::Unread, Pin::Transaction], Release::Blocked),
-            (&[Pin::Warnings, Pin::Uncommitted], Release::Blocked),
-            (&[Pin::Rule], Release::Blocked),
-            (&[Pin::StoredCode], Release::Blocked),
+    fn only_soft_pins_let_the_connection_go() {
+        for (pins, is_hard) in [
+            (&[][..], false),
+            (&[Pin::Warnings, Pin::InsertId], false),
+            (&[Pin::Sequence], false),
+            (&[Pin::Sequence, Pin::Unchecked], true),
+            (&[Pin::Unchecked, Pin::Listen], true),
+            (&[Pin::Unread], true),
+            (&[Pin::Unread, Pin::Transaction], true),
+            (&[Pin::Warnings, Pin::Uncommitted], true),
+            (&[Pin::Rule], true),
+            (&[Pin::StoredCode], true),
         ] {
-            assert_eq!(PinSet::of(pins).release(), expected, "{pins:?}");
+            assert_eq!(PinSet::of(pins).is_hard(), is_hard, "{pins:?}");
         }
     }
 }

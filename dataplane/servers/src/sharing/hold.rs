@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::{HostgroupId, Protocol};
-use quorumsql_io::driver;
+use quorumsql_io::{Ticker, driver};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_observe::stats::CloseReason;
 use tokio::sync::Notify;
@@ -58,6 +58,15 @@ struct Aside<D: Dialect> {
     shows_state: bool,
 }
 
+/// What others need of a connection that is aside.
+enum Need {
+    /// PostgreSQL: a query of the reader, which changes nothing that the session would notice.
+    Errand(Errand),
+    Reset,
+    /// The connection's place, because no reset cleans it.
+    Close,
+}
+
 impl<D: Dialect> Aside<D> {
     /// Whether the connection stays with a living session although others need it.
     fn stays(&self, record: &Record) -> bool {
@@ -72,9 +81,46 @@ impl<D: Dialect> Aside<D> {
         }
     }
 
-    fn has_errand(&self, record: &Record) -> bool {
-        let errand = &record.database.state.lock().errand;
-        errand.as_ref().is_some_and(|it| it.suits(&self.connection))
+    /// Takes up what another client or the reader needs of the connection, if it can give that.
+    fn take_need(&self, record: &Record, has_session: bool) -> Option<Need> {
+        let connection = &self.connection;
+        let mut state = record.database.state.lock();
+        let has_errand = state.errand.iter().any(|errand| errand.suits(connection));
+        if has_errand && D::PROTOCOL == Protocol::Pgsql && self.can_run_errands(record) {
+            return state.errand.take().map(Need::Errand);
+        }
+        drop(state);
+        let may_reset = match D::PROTOCOL {
+            Protocol::Mysql => D::is_reset_as_new(connection),
+            Protocol::Pgsql => record.is_cleaned_by_reset(),
+        };
+        if has_session && self.stays(record) {
+            None
+        } else if may_reset {
+            (has_errand || connection.is_wanted()).then_some(Need::Reset)
+        } else {
+            connection.is_place_wanted().then_some(Need::Close)
+        }
+    }
+
+    /// Meets the `need`, unless the server shows state of a living session. Returns the connection
+    /// if it stays aside.
+    async fn meet(mut self, need: Need, ticker: &Ticker, has_session: bool) -> Option<Self> {
+        if has_session && self.may_pin && !matches!(need, Need::Errand(_)) {
+            self.shows_state = self.connection.shows_state().await?;
+            if self.shows_state {
+                return Some(self);
+            }
+        }
+        match need {
+            Need::Errand(errand) => {
+                let is_usable = errand.run(ticker, &mut self.connection).await;
+                return is_usable.then_some(self);
+            }
+            Need::Reset => self.connection.recycle().await,
+            Need::Close => self.connection.close(CloseReason::StoredCode),
+        }
+        None
     }
 }
 
@@ -202,15 +248,12 @@ impl<D: Dialect> Hold<D> {
         &mut self,
         holder: &Rc<Holder>,
     ) -> Option<(PooledConnection<D>, Finding)> {
-        let suspected = self.with(|held| {
+        let (suspected, is_over) = self.with(|held| {
             held.in_use = None;
-            held.suspected.pop()
+            (held.suspected.pop(), held.is_over())
         });
-        let is_idle = |held: &mut Held<D>| {
-            held.aside.is_empty() && held.cleaning.is_none() && held.gone.is_empty()
-        };
-        if self.with(|held| is_idle(held) && held.suspected.is_empty() && !held.has_lost_state) {
-            self.0 = None;
+        if is_over {
+            self.discard();
         }
         suspected.map(|(_, connection, finding)| (connection.attach(holder), finding))
     }
@@ -235,52 +278,37 @@ impl<D: Dialect> Hold<D> {
 
     /// Releases the session's connection, or sets it aside if it has a record. `born` is the value
     /// of `Dialer::new_defaults` when it was opened.
-    #[inline]
-    pub fn release(
-        &mut self,
-        connection: PooledConnection<D>,
-        born: u64,
-        may_pin: impl FnOnce(&PooledConnection<D>) -> bool,
-    ) {
+    #[cold]
+    pub fn release(&mut self, mut connection: PooledConnection<D>, born: u64, may_pin: bool) {
         let Some(shared) = &self.0 else {
             return connection.release();
         };
-        let may_pin = may_pin(&connection);
-        set_aside(
-            shared,
-            Aside {
-                connection,
-                born,
-                may_pin,
-                shows_state: false,
-            },
-        );
+        let held = &mut *shared.borrow_mut();
+        let Some(record) = held.in_use.take() else {
+            return connection.release();
+        };
+        if D::evidence(&mut connection).judge().is_err() {
+            return held.note_gone(record);
+        }
+        connection.detach();
+        let aside = Aside {
+            connection,
+            born,
+            may_pin,
+            shows_state: false,
+        };
+        held.aside.push((record, aside));
+        if let Some(task) = &held.resolve().task {
+            task.notify_one();
+        } else if !held.aside.is_empty() {
+            let woken = Rc::clone(held.task.insert(Rc::default()));
+            driver::spawn(attend(Rc::clone(shared), woken));
+        }
     }
 
     /// Forgets what the session has run, because it has discarded its state.
     pub fn discard(&mut self) {
         self.0 = None;
-    }
-}
-
-#[cold]
-fn set_aside<D: Dialect>(shared: &Rc<RefCell<Held<D>>>, mut aside: Aside<D>) {
-    let held = &mut *shared.borrow_mut();
-    let Some(record) = held.in_use.take() else {
-        return aside.connection.release();
-    };
-    if D::evidence(&mut aside.connection).judge().is_err() {
-        return held.note_gone(record);
-    }
-    aside.connection.detach();
-    held.aside.push((record, aside));
-    if let Some(task) = &held.resolve().task {
-        task.notify_one();
-    } else if !held.aside.is_empty() {
-        driver::spawn(attend(
-            Rc::clone(shared),
-            Rc::clone(held.task.insert(Rc::default())),
-        ));
     }
 }
 
@@ -292,26 +320,15 @@ async fn attend<D: Dialect>(shared: Rc<RefCell<Held<D>>>, woken: Rc<Notify>) {
     while let Some(attempt) =
         hold.with(|held| Some(next_attempt(&held.catalogs, &held.aside.first()?.0)))
     {
-        let (may_pin, kept) = if let Some((mut aside, errand)) = hold.with(Held::take_for_errand) {
-            let is_usable = errand.run(worker.ticker(), &mut aside.connection).await;
-            (aside.may_pin, is_usable.then_some(aside))
-        } else if let Some((aside, may_reset)) = hold.with(|held| held.take_wanted(has_session())) {
-            let may_stay = aside.may_pin && has_session();
-            let kept = aside.connection.clean(may_stay, may_reset).await;
-            let with_state = |connection| Aside {
-                connection,
-                born: aside.born,
-                may_pin: aside.may_pin,
-                shows_state: true,
-            };
-            (aside.may_pin, kept.map(with_state))
-        } else {
+        let Some((aside, need)) = hold.with(|held| held.take_needed(has_session())) else {
             tokio::select! {
                 () = attempt => {}
                 () = woken.notified() => {}
             }
             continue;
         };
+        let may_pin = aside.may_pin;
+        let kept = aside.meet(need, worker.ticker(), has_session()).await;
         hold.with(|held| match (held.cleaning.take(), kept) {
             (Some(record), Some(aside)) => held.aside.push((record, aside)),
             (Some(record), None) if may_pin => held.note_gone(record),
@@ -354,46 +371,19 @@ impl<D: Dialect> Held<D> {
         records.find(|record| record.has_write)
     }
 
-    /// Takes out a connection that another client or the reader needs, or whose place they need.
-    /// Also returns whether a reset cleans that connection.
-    fn take_wanted(&mut self, has_session: bool) -> Option<(Aside<D>, bool)> {
-        let (at, may_reset) =
-            (self.aside.iter().enumerate()).find_map(|(at, (record, aside))| {
-                let connection = &aside.connection;
-                let may_reset = match D::PROTOCOL {
-                    Protocol::Mysql => D::is_reset_as_new(connection),
-                    Protocol::Pgsql => record.is_cleaned_by_reset(),
-                };
-                let is_wanted = if may_reset {
-                    connection.is_wanted()
-                        || D::PROTOCOL == Protocol::Mysql && aside.has_errand(record)
-                } else {
-                    connection.is_place_wanted()
-                };
-                (is_wanted && !(has_session && aside.stays(record))).then_some((at, may_reset))
-            })?;
-        Some((self.take_aside(at), may_reset))
+    /// Whether the session has nothing more to learn from the hold.
+    fn is_over(&self) -> bool {
+        let has_connections = !self.aside.is_empty() || !self.suspected.is_empty();
+        !has_connections && self.cleaning.is_none() && self.gone.is_empty() && !self.has_lost_state
     }
 
-    /// PostgreSQL: takes out a connection with the errand that it can run. The errand changes nothing
-    /// that the session would notice.
-    fn take_for_errand(&mut self) -> Option<(Aside<D>, Errand)> {
-        let mut all = self.aside.iter().enumerate();
-        let (at, errand) = all.find_map(|(at, (record, aside))| {
-            let is_able = D::PROTOCOL == Protocol::Pgsql && aside.can_run_errands(record);
-            let errand = &mut record.database.state.lock().errand;
-            Some((
-                at,
-                errand.take_if(|it| is_able && it.suits(&aside.connection))?,
-            ))
-        })?;
-        Some((self.take_aside(at), errand))
-    }
-
-    fn take_aside(&mut self, at: usize) -> Aside<D> {
+    /// Takes out a connection of which another client or the reader needs something.
+    fn take_needed(&mut self, has_session: bool) -> Option<(Aside<D>, Need)> {
+        let (at, need) = (self.aside.iter().enumerate())
+            .find_map(|(at, (record, aside))| Some((at, aside.take_need(record, has_session)?)))?;
         let (record, aside) = self.aside.remove(at);
         self.cleaning = Some(record);
-        aside
+        Some((aside, need))
     }
 
     #[cold]
@@ -434,11 +424,8 @@ impl<D: Dialect> Held<D> {
     }
 
     fn note_gone(&mut self, record: Record) {
-        match self
-            .gone
-            .iter_mut()
-            .find(|known| Arc::ptr_eq(&known.database, &record.database))
-        {
+        let is_same = |known: &&mut Record| Arc::ptr_eq(&known.database, &record.database);
+        match self.gone.iter_mut().find(is_same) {
             Some(known) => known.merge(&record),
             None => self.gone.push(record),
         }

@@ -62,8 +62,7 @@ mod view;
 
 use std::time::Duration;
 
-use quorumsql_config::{HostgroupId, ProtocolConfig};
-use quorumsql_wire::sql::StatementClass;
+use quorumsql_config::HostgroupId;
 
 pub use accounts::ClientLogin;
 pub use catalog::MissingName;
@@ -121,18 +120,4 @@ pub struct UnreadCatalog {
     pub key: Key,
     /// Why there is no current verdict.
     pub cause: String,
-}
-
-/// Whether a statement for the hostgroup `wanted` would do work in another failover domain than
-/// that of the hostgroup `held`.
-pub fn leaves_domain(
-    side: &ProtocolConfig,
-    class: StatementClass,
-    held: HostgroupId,
-    wanted: HostgroupId,
-) -> bool {
-    !matches!(
-        class,
-        StatementClass::Set | StatementClass::Neutral | StatementClass::Empty
-    ) && side.writer_of(held) != side.writer_of(wanted)
 }

@@ -123,7 +123,7 @@ impl MysqlSession {
     }
 
     async fn dump(&mut self, mut server: PooledConnection<Mysql>, request: &CommandPacket) -> Next {
-        self.core.sharing.close_parked();
+        self.core.parking.close_all();
         server.send(request.raw());
         server.cells().queries.add(1);
         self.core.stats().queries.add(1);

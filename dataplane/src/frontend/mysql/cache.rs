@@ -56,7 +56,7 @@ fn server_timeout(state: &SessionState, sql: &[u8]) -> Option<Timeout> {
 impl SessionState {
     /// Whether the session has no state on any server, apart from the settings that it tracks.
     fn has_no_state(&self, core: &MysqlCore) -> bool {
-        !self.affinity.pins.is_hard() && !core.sharing.has_parked() && self.settings.autocommit
+        !self.affinity.pins.is_hard() && !core.parking.is_used() && self.settings.autocommit
     }
 
     /// The request's use of the cache; `None` if its result may depend on more than the key.

@@ -1,12 +1,14 @@
 //! The check after a transaction: asks the server about the state that stored code may have left, and
 //! about locks that may have ended. [`quorumsql_servers::sharing`] explains the mechanism.
 
+use std::rc::Rc;
 use std::time::Duration;
 
+use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::mysql::check::Findings;
 use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql, Product};
-use quorumsql_servers::pins::mysql::{ConnectionAffinity, LockList, SelectCount, TemporaryList};
-use quorumsql_servers::pins::{Pin, PinSet, Release};
+use quorumsql_servers::pins::mysql::{ConnectionAffinity, LockList, SelectCount};
+use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::sql::{Suspect, Suspects, TableName};
 
@@ -16,34 +18,19 @@ use super::pins::MAX_LOCKS;
 use super::relay::RunningRequest;
 use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
+use crate::session::parts::PinSource;
 
 /// How long a check may take. A session ends without its answer, so a busy server must have time.
 const CHECK_LIMIT: Duration = Duration::from_secs(10);
 
 impl SessionState {
-    /// Notes that a statement, even a failed one, may have left the `suspects` on `server`.
-    #[cold]
-    pub(super) fn suspect(&mut self, server: &mut Backend, suspects: &Suspects) {
-        if suspects.has(&Suspect::Composed) {
-            server.state.leave(Leftovers::OfSession);
-        }
-        let affinity = &mut self.affinity;
-        for suspect in suspects.iter().filter(|suspect| suspect.is_explicit()) {
-            affinity.suspects.add(suspect.clone());
-            affinity.pins.add(Pin::Unchecked);
-        }
-        if affinity.suspects.are_too_many() {
-            affinity.note_hidden_state(Pin::StoredCode);
-        }
-    }
-
     /// Whether an answer about the suspects can free the connection. The code may have dropped the
     /// table, or released the lock, that pins the session.
     #[inline]
     fn has_due_suspects(&self) -> bool {
-        const ASKED: PinSet = PinSet::of(&[Pin::Temporary, Pin::NamedLock]);
+        const ASKED: PinSet = PinSet::of(&[Pin::Unchecked, Pin::Temporary, Pin::NamedLock]);
         let pins = self.affinity.pins;
-        pins.has(Pin::Unchecked) && pins.without(ASKED).release() == Release::AfterCheck
+        pins.has(Pin::Unchecked) && !pins.without(ASKED).is_hard()
     }
 
     /// Whether a check is due. It waits for the end of a transaction, which keeps the connection
@@ -95,9 +82,7 @@ impl SessionState {
         if self.has_due_suspects() {
             self.affinity.pins.remove(Pin::Unchecked);
             questions.extend(std::mem::take(&mut self.affinity.suspects).iter().cloned());
-            if let TemporaryList::Complete(tables) = &self.affinity.temporary {
-                questions.extend(tables.iter().filter_map(suspect_of));
-            }
+            questions.extend(self.affinity.tables.iter().filter_map(suspect_of));
         }
         let locks = self.affinity.locks.iter().cloned();
         questions.extend(locks.map(Suspect::Lock));
@@ -108,6 +93,28 @@ impl SessionState {
 }
 
 impl MysqlSession {
+    /// Notes that `statement`, even if it has failed, may have left the `suspects` on `server`.
+    #[cold]
+    pub(super) fn suspect(
+        &mut self,
+        server: &mut Backend,
+        suspects: &Suspects,
+        statement: &Rc<KnownStatement>,
+    ) {
+        if suspects.has(&Suspect::Composed) {
+            server.state.leave(Leftovers::OfSession);
+        }
+        let affinity = &mut self.state.affinity;
+        for suspect in suspects.iter().filter(|suspect| suspect.is_explicit()) {
+            affinity.suspects.add(suspect.clone());
+            affinity.pins.add(Pin::Unchecked);
+        }
+        if affinity.suspects.are_too_many() {
+            affinity.note_hidden_state(Pin::StoredCode);
+        }
+        self.suspected_by = Some(Rc::clone(statement));
+    }
+
     /// Asks the server, and then keeps or releases the connection.
     pub(super) async fn check(&mut self, mut server: PooledConnection<Mysql>) -> Next {
         let state = &mut self.state;
@@ -126,7 +133,7 @@ impl MysqlSession {
                 state.found_rows = count.as_deref().and_then(number);
                 state.affinity.count = SelectCount::Known;
             }
-            server.check(questions.clone()).await
+            server.check(&questions).await
         });
         let Ok(Ok(findings)) = self.core.ctx.ticker().guard(CHECK_LIMIT, asked).await else {
             // Without an answer, the session counts as pinned.
@@ -134,21 +141,16 @@ impl MysqlSession {
             return self.lose_held();
         };
         state.note_internal_select();
-        state.apply(&findings.changes);
-        server.state.settings.apply(&findings.changes);
-        // The proxy never restores a variable that the hostgroup ignores.
-        let setup = server.state.setup.as_deref();
-        let spoils = (findings.changes.variables.iter())
-            .any(|(name, _)| setup.is_some_and(|setup| setup.ignores(name)));
+        state.follow_settings(&mut server, &findings.changes);
         follow(&mut state.affinity, &questions, findings);
         // The report of a temporary table may have covered that of another change.
-        if spoils || before.has(Pin::Temporary) && !state.affinity.pins.has(Pin::Temporary) {
+        if before.has(Pin::Temporary) && !state.affinity.pins.has(Pin::Temporary) {
             server.state.leave(Leftovers::OfSession);
         }
         if let Some(facts) = self.suspected_by.take() {
-            let ConnectionAffinity { pins, tickets, .. } = &mut state.affinity;
-            let schema = &state.settings.schema;
-            (self.core).note_found_pins((*pins, tickets), server.hostgroup(), schema, &facts);
+            let pins = (state.affinity.pins, &mut state.affinity.tickets);
+            let source = PinSource::Check(&facts);
+            (self.core).note_pins(pins, server.hostgroup(), &state.settings.schema, source);
         }
         self.keep_or_release(server)
     }
@@ -168,7 +170,8 @@ fn suspect_of((schema, name): &TableName) -> Option<Suspect> {
 
 /// Pins the session by what the server has shown, and ends the pins that it has not shown.
 fn follow(affinity: &mut ConnectionAffinity, questions: &[Suspect], findings: Findings) {
-    if let TemporaryList::Complete(tables) = &mut affinity.temporary {
+    if !affinity.has_unlisted_state {
+        let tables = &mut affinity.tables;
         tables.retain(|table| suspect_of(table).is_none_or(|it| !questions.contains(&it)));
         affinity.pins.set(Pin::Temporary, !tables.is_empty());
     }
@@ -176,20 +179,19 @@ fn follow(affinity: &mut ConnectionAffinity, questions: &[Suspect], findings: Fi
     if affinity.lock_list == LockList::Unchecked {
         affinity.lock_list = LockList::Checked;
     }
-    if findings
-        .unanswered
-        .iter()
-        .any(|suspect| matches!(suspect, Suspect::Lock(_)))
-    {
-        affinity.lock_list = LockList::Incomplete;
-    }
-    for suspect in findings.found.into_iter().chain(findings.unanswered) {
+    for suspect in findings.found {
         match suspect {
-            Suspect::Lock(name) => affinity.locks.push(name),
+            Suspect::Lock(name) => {
+                affinity.locks.push(name);
+                if findings.is_rejected {
+                    affinity.lock_list = LockList::Incomplete;
+                }
+            }
             Suspect::Table { schema, name } => {
                 affinity.pins.add(Pin::Temporary);
-                if let TemporaryList::Complete(tables) = &mut affinity.temporary {
-                    tables.push((Some(schema.as_bytes().into()), name.as_bytes().into()));
+                if !affinity.has_unlisted_state {
+                    let table = (Some(schema.as_bytes().into()), name.as_bytes().into());
+                    affinity.tables.push(table);
                 }
             }
             _ => affinity.note_hidden_state(Pin::StoredCode),

@@ -7,8 +7,7 @@ use quorumsql_io::TICK;
 use quorumsql_servers::backend::STOP_LIMIT;
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
-use quorumsql_servers::pins::Release;
-use quorumsql_servers::pins::mysql::{ConnectionAffinity, InsertId, SelectCount};
+use quorumsql_servers::pins::mysql::{InsertId, SelectCount};
 use quorumsql_servers::pool::{Dialect as _, PooledConnection};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::ResponseKind;
@@ -25,11 +24,9 @@ impl MysqlSession {
         if !server.state.kills.is_empty() {
             return self.start_dialogue(Task::GiveBack(server));
         }
-        let ConnectionAffinity { pins, tickets, .. } = &mut self.state.affinity;
-        if !tickets.is_empty() {
-            tickets.retain(pins.names());
-        }
-        if pins.release() == Release::Now {
+        let affinity = &mut self.state.affinity;
+        affinity.tickets.retain(affinity.pins);
+        if affinity.pins.is_empty() {
             return self.release(server);
         }
         let hold = self
@@ -101,7 +98,7 @@ impl MysqlSession {
 
     /// Cleans the session's connection and returns it to the pool, or closes it.
     pub(super) async fn give_up_connection(&mut self) {
-        self.core.sharing.close_parked();
+        self.core.parking.close_all();
         let mut hold = std::mem::take(&mut self.core.hold);
         let Some(mut held) = self.held.take().filter(|held| held.is_current()) else {
             return;
@@ -120,7 +117,7 @@ impl MysqlSession {
         };
         if is_clean {
             let born = held.state.born;
-            hold.release(held, born, |_| false);
+            hold.release(held, born, false);
         } else if self.entry.is_fast_forward() {
             held.link.send_bytes(Mysql::quit_message());
         }
@@ -157,12 +154,8 @@ async fn outlives_kills(ctx: &WorkerContext, server: &mut PooledConnection<Mysql
 /// Removes all session state from a connection. Returns `false` if the connection is unusable.
 pub(super) async fn reset(ctx: &WorkerContext, server: &mut PooledConnection<Mysql>) -> bool {
     ctx.stats(Protocol::Mysql).resets.add(1);
-    matches!(
-        ctx.ticker()
-            .guard(RESET_LIMIT, Box::pin(server.reset()))
-            .await,
-        Ok(Ok(true))
-    )
+    let reset = Box::pin(Mysql::reset(server));
+    matches!(ctx.ticker().guard(RESET_LIMIT, reset).await, Ok(true))
 }
 
 impl SessionState {
@@ -183,18 +176,14 @@ impl SessionState {
         let asks_count = std::mem::take(&mut self.affinity.count) == SelectCount::Unreported;
         // A connection that is reserved for its session is reset only after that session.
         let needs_reset = server.state.traces == Leftovers::OfSession && !server.is_reserved();
+        let last = if needs_reset {
+            OF_SESSION
+        } else {
+            OF_STATEMENT
+        };
+        let queries: &[_] = if asks_count { &[COUNT, last] } else { &[last] };
         let taken = Box::pin(async {
-            let queries = [
-                COUNT,
-                if needs_reset {
-                    OF_SESSION
-                } else {
-                    OF_STATEMENT
-                },
-            ];
-            let mut rows = server
-                .select_rows(&queries[usize::from(!asks_count)..])
-                .await?;
+            let mut rows = server.select_rows(queries).await?;
             let mut row = rows.pop().unwrap_or_default();
             // MariaDB before 10.5.2 cannot say whether there are locks.
             if needs_reset && row.is_empty() {

@@ -50,7 +50,7 @@ impl Inspect for MysqlSession {
                 _ => None,
             },
             in_transaction: affinity.pins.in_transaction(),
-            is_pinned: affinity.pins.has_state() || self.core.sharing.has_parked(),
+            is_pinned: affinity.pins.has_state() || self.core.parking.is_used(),
             statements,
         }
     }
@@ -91,8 +91,8 @@ impl Inspect for MysqlSession {
             in_hand: in_hand.map(id),
             parked: self
                 .core
-                .sharing
-                .parked()
+                .parking
+                .iter()
                 .map(|parked| id(&parked.server))
                 .collect(),
         }

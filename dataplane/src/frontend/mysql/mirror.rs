@@ -290,7 +290,7 @@ impl SessionState {
         // the permanent table of that name, and stored code may have set any variable.
         let cannot = self.affinity.has_untracked_state()
             || self.affinity.pins.has_unseen_state()
-            || core.sharing.has_parked()
+            || core.parking.is_used()
             || self.affinity.pins.has(Pin::NextTransaction)
             || payload[0] == byte::STMT_BULK_EXECUTE
             || has_long_data

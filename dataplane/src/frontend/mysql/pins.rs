@@ -1,10 +1,9 @@
 //! The pins that end when the last GET_LOCK lock is released, or the last temporary table is
 //! dropped. A server can list neither, so the session remembers their names.
 
-use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
+use quorumsql_servers::backend::mysql::{Backend, Leftovers};
 use quorumsql_servers::pins::Pin;
-use quorumsql_servers::pins::mysql::{ConnectionAffinity, Failed, LockList, TemporaryList};
-use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::pins::mysql::{Failed, LockList};
 use quorumsql_wire::mysql::params::{ParameterKind, Value};
 use quorumsql_wire::sql::{
     Effects, Encoding, ScanOptions, StatementClass, TableName, TemporaryTables, lock_names, quote,
@@ -25,27 +24,20 @@ const MAX_PARAMETER: usize = 256;
 impl SessionState {
     /// Updates the list of locks after a statement in a session that may have locks.
     #[cold]
-    pub(super) fn follow_locks(&mut self, server: &mut PooledConnection<Mysql>, request: &Request) {
+    pub(super) fn follow_locks(&mut self, server: &mut Backend, request: &Request) {
         let effects = request.traits.effects;
-        let names = effects
-            .contains(Effects::LOCK)
-            .then(|| self.lock_names(request));
-        let ConnectionAffinity {
-            locks, lock_list, ..
-        } = &mut self.affinity;
-        if effects.intersects(Effects::LOCK | Effects::MAY_UNPIN) {
-            *lock_list = LockList::Unchecked.max(*lock_list);
-        }
-        if let Some(names) = names {
-            let are_known = names.is_some();
-            locks.extend(names.into_iter().flatten());
-            locks.sort_unstable();
-            locks.dedup();
-            if !are_known || locks.len() > MAX_LOCKS {
-                *lock_list = LockList::Incomplete;
-            }
-            locks.truncate(MAX_LOCKS);
-        }
+        let names = if effects.contains(Effects::LOCK) {
+            self.lock_names(request)
+        } else {
+            Some(Vec::new())
+        };
+        let mut is_complete = names.is_some();
+        let locks = &mut self.affinity.locks;
+        locks.extend(names.into_iter().flatten());
+        locks.sort_unstable();
+        locks.dedup();
+        is_complete &= locks.len() <= MAX_LOCKS;
+        locks.truncate(MAX_LOCKS);
         if !locks.iter().all(|name| is_plain(name)) {
             // Under another character set, SQL mode or schema, the expression may name another
             // lock.
@@ -54,11 +46,14 @@ impl SessionState {
                 || request.changes().is_some_and(|set| {
                     set.sql_mode || !set.variables.is_empty() || !set.computed.is_empty()
                 });
-            if may_change_meaning {
-                *lock_list = LockList::Incomplete;
-            }
+            is_complete &= !may_change_meaning;
             // The reset makes sure that no lock reaches the next client.
             server.state.leave(Leftovers::OfSession);
+        }
+        if !is_complete {
+            self.affinity.lock_list = LockList::Incomplete;
+        } else if effects.intersects(Effects::LOCK | Effects::MAY_UNPIN) {
+            self.affinity.lock_list = LockList::Unchecked.max(self.affinity.lock_list);
         }
     }
 
@@ -87,21 +82,19 @@ impl SessionState {
         (is_readable && (reads_alike || names.iter().all(|name| is_plain(name)))).then_some(names)
     }
 
-    /// Updates the list of temporary tables after a statement in a session with untracked state.
+    /// Updates the list of temporary tables after a statement in a session that lists all its untracked state.
     /// `is_unknown` is true if the statement has changed more than its text shows.
     #[cold]
     pub(super) fn follow_names(
         &mut self,
-        server: &mut PooledConnection<Mysql>,
+        server: &mut Backend,
         request: &Request,
         failed: Failed,
         is_unknown: bool,
     ) {
         let (affinity, schema) = (&mut self.affinity, self.settings.schema.as_bytes());
         let effects = request.traits.effects;
-        let TemporaryList::Complete(known) = &mut affinity.temporary else {
-            return;
-        };
+        let known = &mut affinity.tables;
         let full = |(own_schema, table): TableName| {
             (Some(own_schema.unwrap_or_else(|| schema.into())), table)
         };
@@ -131,7 +124,8 @@ impl SessionState {
                     || may_rename
                     || effects.contains(Effects::TEMP_TABLE)
                 {
-                    affinity.temporary = TemporaryList::Incomplete;
+                    known.clear();
+                    affinity.has_unlisted_state = true;
                 }
             }
         }

@@ -102,7 +102,7 @@ impl Sender<'_> {
             MysqlCommand::Set(MysqlSet::Settings(changes)) => {
                 // Stored code may have written the variable on a connection that is set aside.
                 let core = &self.session.core;
-                let is_aside = || core.hold.is_active() || core.sharing.has_parked();
+                let is_aside = || core.hold.is_active() || core.parking.is_used();
                 !changes.asks
                     && self.session.held.is_none()
                     && self.session.state.begin.is_none()

@@ -6,19 +6,22 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorumsql_config::{ConnectionSetup, Protocol};
+use quorumsql_config::Protocol;
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::logs::AuditEvent;
 use quorumsql_observe::stats::digests::RowCounts;
-use quorumsql_servers::backend::mysql::{BackendState, Leftovers, Mysql, Product, SessionChanges};
+use quorumsql_servers::backend::mysql::{
+    Backend, BackendState, Leftovers, Product, SessionChanges,
+};
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::{Failed, InsertId, StatementTraits, Writes};
-use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::Status;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ServerResponse};
-use quorumsql_wire::sql::{ACCESS_MODE, Effects, ISOLATION, StatementClass, Transaction};
+use quorumsql_wire::sql::{
+    ACCESS_MODE, Effects, ISOLATION, SettingChanges, StatementClass, Transaction,
+};
 
 use super::log::log_answer;
 use super::relay::RunningRequest;
@@ -28,7 +31,6 @@ use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
 use crate::session::mysql::statements::ClientStatement;
 use crate::session::parts::note_answer;
-use crate::worker::session::Signal;
 
 /// Errors at which a server may roll back the whole transaction.
 const ROLLBACKS: [ServerErrorKind; 3] = [
@@ -110,7 +112,7 @@ impl SessionState {
     /// Applies a tracked SET, or a USE, that has run on a server.
     fn note_settings(
         &mut self,
-        server: &mut PooledConnection<Mysql>,
+        server: &mut Backend,
         request: &Request,
         answer: &ServerResponse,
         values: &[Option<String>],
@@ -135,17 +137,6 @@ impl SessionState {
             self.affinity.pins.add(Pin::UserVariable);
             changes.user_variables.clear();
         }
-        // The proxy never restores an ignored variable, so the connection needs a reset before
-        // reuse.
-        let spoils = |setup: &ConnectionSetup| {
-            changes
-                .variables
-                .iter()
-                .any(|(name, _)| setup.ignores(name))
-        };
-        if server.state.setup.as_deref().is_some_and(spoils) {
-            server.state.leave(Leftovers::OfSession);
-        }
         // The open transaction keeps the session's previous isolation level and access mode.
         let sets_modes = changes
             .variables
@@ -156,15 +147,26 @@ impl SessionState {
             || server.state.in_transaction()
                 && (request.executed_sets(answer)).is_some_and(|sets| sets.follows_others);
         pins.add_if(Pin::NextTransaction, sets_modes && may_be_in_transaction);
-        self.apply(&changes);
-        server.state.settings.apply(&changes);
+        self.follow_settings(server, &changes);
+    }
+
+    /// Applies `changes` that have taken effect on `server` to the session and to that connection.
+    pub(super) fn follow_settings(&mut self, server: &mut Backend, changes: &SettingChanges) {
+        self.apply(changes);
+        server.state.settings.apply(changes);
+        // The proxy never restores a variable that the hostgroup ignores.
+        if let Some(setup) = &server.state.setup
+            && (changes.variables.iter()).any(|(name, _)| setup.ignores(name))
+        {
+            server.state.leave(Leftovers::OfSession);
+        }
     }
 
     /// Updates the session's transaction state and its reasons to keep the connection. Returns
     /// whether a transaction has begun.
     fn note_affinity(
         &mut self,
-        server: &mut PooledConnection<Mysql>,
+        server: &mut Backend,
         request: &Request,
         answer: &ServerResponse,
         failed: Failed,
@@ -227,7 +229,7 @@ impl SessionState {
         {
             server.state.leave(Leftovers::OfSession);
         }
-        if affinity.has_untracked_state() {
+        if affinity.has_untracked_state() && !affinity.has_unlisted_state {
             self.follow_names(server, request, failed, is_unknown);
         }
         if self.affinity.pins.has(Pin::NamedLock) {
@@ -239,7 +241,7 @@ impl SessionState {
     /// Tracks `LAST_INSERT_ID()` from the response.
     fn note_insert_id(
         &mut self,
-        server: &mut PooledConnection<Mysql>,
+        server: &mut Backend,
         request: &Request,
         answer: &ServerResponse,
         failed: Failed,
@@ -271,12 +273,7 @@ impl SessionState {
     }
 
     /// Updates prepared statements and their cursors from the answer.
-    fn note_prepared(
-        &mut self,
-        server: &mut PooledConnection<Mysql>,
-        request: &Request,
-        answer: &ServerResponse,
-    ) {
+    fn note_prepared(&mut self, server: &mut Backend, request: &Request, answer: &ServerResponse) {
         let error = answer.error.as_ref();
         let status = answer.status.unwrap_or_default();
         let prepared = &mut server.state.prepared;
@@ -434,7 +431,7 @@ impl MysqlSession {
     fn apply_answer(
         &mut self,
         mut running: Box<RunningRequest>,
-        changed: SessionChanges,
+        mut changed: SessionChanges,
         values: &[Option<String>],
     ) -> Next {
         let RunningRequest {
@@ -444,14 +441,8 @@ impl MysqlSession {
             ..
         } = &mut *running;
         let answer = scanner.answer();
-        let (sent, failed) = (
-            request.traits,
-            if answer.error.is_some() {
-                Failed::Yes
-            } else {
-                Failed::No
-            },
-        );
+        let sent = request.traits;
+        let failed = answer.error.as_ref().map_or(Failed::No, |_| Failed::Yes);
         self.state.row_count = answer.row_count().unwrap_or(self.state.row_count);
         self.state.note_settings(server, request, answer, values);
         let enters_schema = changed.schema || failed == Failed::No && request.schema().is_some();
@@ -466,12 +457,8 @@ impl MysqlSession {
             return Next::End;
         }
         if !matches!(request.command, ServerCommand::Prepare { .. }) {
-            let untracked =
+            changed.untracked =
                 changed.untracked && self.state.is_pinned_by_report(&self.core, server, request);
-            let changed = SessionChanges {
-                untracked,
-                ..changed
-            };
             if self
                 .state
                 .note_affinity(server, request, answer, failed, changed)
@@ -489,13 +476,7 @@ impl MysqlSession {
             self.state.note_internal_select();
         }
         self.state.note_prepared(server, request, answer);
-        self.state
-            .note_stored_code(&mut self.core, server, request, answer);
-        if !request.code.suspects.is_empty() {
-            self.state.suspect(server, &request.code.suspects);
-            self.suspected_by = Some(Rc::clone(&request.facts));
-        }
-        (self.core.hold).wake_for_check(|| self.entry.signaller(Signal::Review));
+        self.note_stored_code(server, request, answer);
         if request.cache.is_used() {
             self.state
                 .store_result(&self.core, self.capabilities, &mut request.cache, answer);

@@ -5,11 +5,10 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_config::Protocol;
-use quorumsql_config::rules::Multiplex;
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pins::Pin;
-use quorumsql_servers::pins::mysql::ConnectionAffinity;
+use quorumsql_servers::pins::mysql::{ConnectionAffinity, is_declared_stateless};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::sharing::{CatalogWait, CodeEffects, View, may_add_code};
 use quorumsql_wire::mysql::scanner::ServerResponse;
@@ -18,6 +17,8 @@ use quorumsql_wire::sql::{Effects, StatementClass};
 use super::request::Request;
 use super::{MysqlCore, MysqlSession};
 use crate::session::mysql::state::SessionState;
+use crate::session::parts::PinSource;
+use crate::worker::session::Signal;
 
 /// A connection on which stored code may have left state. The session sets it aside while its
 /// statements go to another failover domain.
@@ -95,13 +96,14 @@ impl SessionState {
         }
         false
     }
+}
 
+impl MysqlSession {
     /// Pins the session after a request whose stored code may have left state, even if the request
     /// failed.
     #[inline]
     pub(super) fn note_stored_code(
         &mut self,
-        core: &mut MysqlCore,
         server: &mut PooledConnection<Mysql>,
         request: &Request,
         answer: &ServerResponse,
@@ -112,44 +114,40 @@ impl SessionState {
             let is_refused = kind.is_some_and(|kind| {
                 kind == ServerErrorKind::SyntaxError || kind.is_function_hidden()
             });
-            let is_missing = || {
-                request
-                    .view(core)
-                    .is_some_and(|view| view.lacks_all(self.schema_of(request), &request.facts))
-            };
-            if pin == Pin::Routine && is_refused && request.facts.statements == 1 && is_missing() {
+            let is_uncalled = pin == Pin::Routine && is_refused && request.facts.statements == 1;
+            let schema = self.state.schema_of(request);
+            let is_missing = |view: Rc<View>| view.lacks_all(schema, &request.facts);
+            if is_uncalled && request.view(&self.core).is_some_and(is_missing) {
                 server.state.leave(Leftovers::OfSession);
             } else {
-                self.affinity.note_hidden_state(pin);
+                self.state.affinity.note_hidden_state(pin);
             }
         }
+        let core = &mut self.core;
         if may_add_code(Protocol::Mysql, &request.facts) && request.command.runs() {
             let writer = request.config.mysql.writer_of(request.route.hostgroup());
-            core.ctx.shared().databases.note_mysql_ddl(
-                writer,
-                self.schema_of(request),
-                &request.facts,
-            );
+            let schema = self.state.schema_of(request);
+            (core.ctx.shared().databases).note_mysql_ddl(writer, schema, &request.facts);
         }
-        if let Some(view) = core.sharing.outdated_view(request.basis) {
+        if let Some(view) = core.lookup.outdated_view(request.basis) {
             let text = request.pin.is_none().then_some(&request.facts);
-            core.record_outdated(view, server, self.schema_of(request), text, false);
+            let schema = self.state.schema_of(request);
+            (core.hold).record(&core.ctx.catalogs, &view, server, schema, text, false);
         }
-        if self.affinity.pins.has_state() || !self.affinity.tickets.is_empty() {
-            let mut tickets = std::mem::take(&mut self.affinity.tickets);
-            let pins = (self.affinity.pins, &mut tickets);
-            core.note_pins(
-                pins,
-                server.hostgroup(),
-                self.schema_of(request),
-                &request.facts,
-            );
-            self.affinity.tickets = tickets;
+        (core.hold).wake_for_check(|| self.entry.signaller(Signal::Review));
+        if self.state.affinity.pins.has_state() {
+            let mut tickets = std::mem::take(&mut self.state.affinity.tickets);
+            let pins = (self.state.affinity.pins, &mut tickets);
+            let schema = self.state.schema_of(request);
+            let source = PinSource::Statement(&request.facts);
+            core.note_pins(pins, server.hostgroup(), schema, source);
+            self.state.affinity.tickets = tickets;
+        }
+        if !request.code.suspects.is_empty() {
+            self.suspect(server, &request.code.suspects, &request.facts);
         }
     }
-}
 
-impl MysqlSession {
     /// Checks a request against the catalog of stored code. Breaks if the request must first wait
     /// for the catalog.
     #[inline]
@@ -158,17 +156,10 @@ impl MysqlSession {
             return Continue(());
         }
         // A plain SET or USE runs no stored code, and does not wait for a writer.
-        let is_plain = matches!(
-            request.traits.class,
-            StatementClass::Set | StatementClass::Use
-        ) && !request
-            .traits
-            .effects
-            .intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
-        if request.command.runs()
-            && !is_plain
-            && request.traits.multiplex != Some(Multiplex::AssumeStateless)
-        {
+        let traits = request.traits;
+        let is_plain = matches!(traits.class, StatementClass::Set | StatementClass::Use)
+            && !(traits.effects).intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
+        if request.command.runs() && !is_plain && !is_declared_stateless(traits.multiplex) {
             match request.view(&self.core) {
                 Some(view) => {
                     self.core.refresh(&view);
@@ -223,7 +214,7 @@ impl MysqlSession {
     pub(super) fn place(&mut self, request: &mut Request) {
         request.is_judged = true;
         if !request.on_held
-            && (self.state.affinity.pins.has_unseen_state() || self.core.sharing.has_parked())
+            && (self.state.affinity.pins.has_unseen_state() || self.core.parking.is_used())
         {
             self.change_domain(request);
         }
@@ -257,7 +248,7 @@ impl MysqlSession {
         let is_near = |server: &PooledConnection<Mysql>| {
             side.writer_of(server.hostgroup()) == side.writer_of(wanted)
         };
-        let own = self.core.sharing.unpark(side, wanted);
+        let own = self.core.parking.unpark(side, wanted);
         let is_hidden = self.state.affinity.pins.has_unseen_state();
         if let Some(server) = self
             .held
@@ -265,9 +256,7 @@ impl MysqlSession {
         {
             let affinity = self.state.take_affinity();
             if is_hidden {
-                self.core
-                    .sharing
-                    .park(server.hostgroup(), Parked { server, affinity });
+                (self.core.parking).park(server.hostgroup(), Parked { server, affinity });
             } else {
                 self.core.release(server);
             }
@@ -275,10 +264,8 @@ impl MysqlSession {
         if let Some(Parked { server, affinity }) = own {
             (self.held, self.state.affinity) = (Some(server), affinity);
         }
-        if let Some(held) = self
-            .held
-            .as_ref()
-            .filter(|_| self.state.affinity.pins.has_unseen_state())
+        if let Some(held) = &self.held
+            && self.state.affinity.pins.has_unseen_state()
         {
             held.claim();
             request.route.move_to_writer(held.hostgroup());
@@ -305,15 +292,15 @@ impl MysqlSession {
             && let Some((mut connection, finding)) =
                 self.core.hold.take_suspected(self.entry.holder())
         {
-            self.state.suspect(&mut connection, &finding.code.suspects);
+            self.suspect(&mut connection, &finding.code.suspects, &finding.statement);
             let affinity = &mut self.state.affinity;
             if let Some(pin) = finding.code.pin() {
                 affinity.note_hidden_state(pin);
             }
             let pins = (affinity.pins, &mut affinity.tickets);
             let schema = &self.state.settings.schema;
-            (self.core).note_pins(pins, connection.hostgroup(), schema, &finding.statement);
-            self.suspected_by = Some(finding.statement);
+            let source = PinSource::Statement(&finding.statement);
+            (self.core).note_pins(pins, connection.hostgroup(), schema, source);
             self.kept_until = 0;
             self.held = Some(connection);
         }

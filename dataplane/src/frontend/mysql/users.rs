@@ -14,6 +14,7 @@ use quorumsql_servers::backend::mysql::ServerLogin;
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{AcquireError, DEDICATED};
+use quorumsql_servers::sharing::Lookup;
 use quorumsql_wire::mysql::Command;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::ChangeUser;
@@ -144,7 +145,7 @@ impl MysqlSession {
             charset,
         );
         self.core.account.login = ServerLogin { charset, ..login };
-        self.core.sharing.set_mode(user.sharing);
+        self.core.lookup = Lookup::new(user.sharing);
         let of_login = SessionState::new(
             schema,
             charset,
@@ -220,12 +221,12 @@ impl SessionState {
             entry.is_dedicated.set(true);
             core.default_hostgroup.set_fixed(true);
             // No other client gets the connection, so stored code may leave anything there.
-            core.sharing.set_mode(UserSharing::Always);
+            core.lookup = Lookup::new(UserSharing::Always);
             core.account.login.born = DEDICATED;
             self.affinity.note_hidden_state(Pin::FastForward);
         } else if entry.is_dedicated.replace(false) {
             core.default_hostgroup.set_fixed(false);
-            core.sharing.set_mode(user.sharing);
+            core.lookup = Lookup::new(user.sharing);
             core.account.login.born = 0;
         }
     }

@@ -209,7 +209,7 @@ impl Planner<'_> {
         // Hits must not pile up for a client that sends and does not read.
         let unread =
             session.link.unsent() + session.output.as_ref().map_or(0, |output| output.len());
-        (session.server.is_none() && !session.core.sharing.has_parked() && unread <= BACKLOG).then(
+        (session.server.is_none() && !session.core.parking.is_used() && unread <= BACKLOG).then(
             || {
                 let (origin, state) = (&session.core.origin, &session.state);
                 let account = session.core.account.key.parts();

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_servers::backend::pgsql::check::{Findings, Question};
+use quorumsql_servers::backend::pgsql::check::Findings;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::backend::pgsql::settings::affects_literals;
 use quorumsql_servers::pins::{Pin, PinSet};
@@ -15,6 +15,7 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::{Suspect, Suspects};
 
 use super::{AttachedServer, PgsqlCore, PgsqlSession};
+use crate::session::parts::PinSource;
 
 /// The pins whose objects can run stored code under a name that no catalog has.
 const HAVE_CODE: PinSet = PinSet::of(&[Pin::Prepare, Pin::Temporary]);
@@ -22,22 +23,20 @@ const HAVE_CODE: PinSet = PinSet::of(&[Pin::Prepare, Pin::Temporary]);
 /// What a session does not know about its connection.
 #[derive(Default)]
 pub(super) struct Check {
-    /// The askable pins whose causes stored code may have left.
+    /// The pins whose causes stored code may have left. [`Pin::DynamicSql`] stands for any state.
     suspected: PinSet,
     /// All suspects so far. A prepared statement or a temporary object can run their code again, under
     /// a name that no catalog has.
     earlier: Suspects,
     /// The id of the session.
     session: u32,
-    /// Dynamic SQL may have left anything.
-    suspects_anything: bool,
     /// The cause of a pin may be gone: a lock must be released as often as it was taken, a dropped
     /// table may not be the temporary one, and a rollback undoes what its transaction created.
     pub(super) may_have_ended: bool,
     /// The latest statement with suspects. The pins that a check finds are attributed to it.
     text: Option<Rc<KnownStatement>>,
-    /// The question that was sent last.
-    asked: Option<Question>,
+    /// The pins of the last question.
+    asked: PinSet,
     /// A cancel request has hit that question once.
     was_cancelled: bool,
 }
@@ -50,23 +49,21 @@ impl Check {
         }
     }
 
-    /// The next question for a session with these `pins`, outside a transaction.
-    fn question(&self, pins: PinSet) -> Option<Question> {
-        let mut others = pins.without(PinSet::ASKABLE);
-        others.remove(Pin::Unchecked);
+    /// The pins to ask about next for a session with these `pins`, outside a transaction.
+    fn question(&self, mut pins: PinSet) -> Option<PinSet> {
+        pins.remove(Pin::Unchecked);
         // Other state keeps the connection anyway.
-        if others.has_state() {
+        if pins.without(PinSet::ASKABLE).has_state() {
             return None;
         }
         let own = pins.within(PinSet::ASKABLE);
-        if !self.suspected.is_empty() || self.may_have_ended && !own.is_empty() {
-            let mut asked = self.suspected;
-            asked.join(own);
-            Some(Question::Kinds(asked))
-        } else {
-            // The reset of the full check would take settings from a client that can keep them.
-            (self.suspects_anything && own.is_empty()).then_some(Question::Everything)
+        let mut kinds = self.suspected.within(PinSet::ASKABLE);
+        if self.may_have_ended || !kinds.is_empty() {
+            kinds.join(own);
         }
+        // The reset of the full check would take settings from a client that can keep them.
+        let is_full = kinds.is_empty() && own.is_empty();
+        Some(if is_full { self.suspected } else { kinds }).filter(|asked| !asked.is_empty())
     }
 }
 
@@ -76,6 +73,7 @@ impl AttachedServer {
     pub(super) fn suspect(&mut self, suspects: &Suspects, text: Option<&Rc<KnownStatement>>) {
         self.check.earlier.join(suspects);
         for suspect in suspects.iter() {
+            self.check.suspected.join(PinSet::of_suspect(suspect));
             match suspect {
                 Suspect::Setting(name) => {
                     self.conn.state.has_other_literals |= affects_literals(name);
@@ -86,12 +84,11 @@ impl AttachedServer {
                     self.distrust();
                     // A reserved connection is never reset under its client.
                     self.pins.add_if(Pin::DynamicSql, self.conn.is_reserved());
-                    self.check.suspects_anything = true;
                     self.check.may_have_ended = true;
                     // Plans may be made under settings that end with the transaction.
                     self.conn.state.has_other_literals = true;
                 }
-                _ => self.check.suspected.join(PinSet::of_suspect(suspect)),
+                _ => {}
             }
         }
         self.note_unchecked();
@@ -126,8 +123,7 @@ impl AttachedServer {
     }
 
     fn note_unchecked(&mut self) {
-        let is_unchecked = self.check.suspects_anything || !self.check.suspected.is_empty();
-        self.pins.set(Pin::Unchecked, is_unchecked);
+        (self.pins).set(Pin::Unchecked, !self.check.suspected.is_empty());
     }
 
     /// Sends the next question, and returns whether there is one.
@@ -136,7 +132,7 @@ impl AttachedServer {
         let Some(question) = self.check.question(self.pins) else {
             return false;
         };
-        self.check.asked = Some(question);
+        self.check.asked = question;
         self.check.may_have_ended = false;
         let mut batch = Vec::new();
         self.conn.state.encode_check(question, &mut batch);
@@ -166,17 +162,14 @@ impl AttachedServer {
         }
         let had_code = self.pins.intersects(HAVE_CODE);
         self.check.was_cancelled = false;
-        match self.check.asked.take() {
-            Some(Question::Kinds(asked)) => {
-                self.pins = self.pins.without(asked);
-                self.check.suspected = PinSet::default();
-            }
-            // The state has prevented the reset, so the question is repeated when that state is gone.
-            Some(Question::Everything) if !findings.pins.is_empty() => {}
-            _ => {
-                self.check.suspects_anything = false;
-                self.conn.state.untrusted_after = None;
-            }
+        let asked = self.check.asked;
+        if !asked.has(Pin::DynamicSql) {
+            self.pins = self.pins.without(asked);
+            self.check.suspected = self.check.suspected.without(asked);
+        } else if findings.pins.is_empty() {
+            // State would have prevented the reset. The full check is then repeated when it is gone.
+            self.check.suspected.remove(Pin::DynamicSql);
+            self.conn.state.untrusted_after = None;
         }
         self.note_unchecked();
         self.pins.join(findings.pins);
@@ -192,7 +185,7 @@ impl AttachedServer {
     pub(super) fn note_found_pins(&mut self, core: &PgsqlCore) {
         if let Some(text) = self.check.text.as_deref().filter(|_| self.pins.has_state()) {
             let pins = (self.pins, &mut self.tickets);
-            core.note_found_pins(pins, self.conn.hostgroup(), "", text);
+            core.note_pins(pins, self.conn.hostgroup(), "", PinSource::Check(text));
         }
     }
 }
@@ -210,14 +203,15 @@ impl PgsqlSession {
             server.check.may_have_ended = true;
             return;
         }
-        if let Some(Question::Kinds(pins)) = server.check.asked {
+        let pins = server.check.asked;
+        if !pins.has(Pin::DynamicSql) {
             // The suspects count as found until a later question is answered.
             let statements = None;
             return server.on_checked(&self.core, Findings { pins, statements });
         }
         // Nothing would ever end a pin, so the connection is closed instead.
         server.conn.tainted = true;
-        server.check.suspects_anything = false;
+        server.check.suspected.remove(Pin::DynamicSql);
         server.note_unchecked();
         server.pins.remove(Pin::Sequence);
         tracing::warn!(

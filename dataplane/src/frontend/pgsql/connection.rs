@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_io::driver;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
-use quorumsql_servers::pins::Release;
+use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -33,12 +33,9 @@ impl PgsqlSession {
         let request = self.phase.take_waiting();
         if let Some(request) = &request {
             self.planner(&self.config()).count_unsent(request, fields);
-        }
-        if let Some(request) = request
-            .as_ref()
-            .filter(|_| fields.kind() == ServerErrorKind::QueryCanceled)
-        {
-            self.fail_transaction(request, fields);
+            if fields.kind() == ServerErrorKind::QueryCanceled {
+                self.fail_transaction(request, fields);
+            }
         }
         if request.is_some_and(|request| request.sets_context)
             && self.status() == TransactionStatus::Idle
@@ -46,10 +43,9 @@ impl PgsqlSession {
             self.phase = Phase::Ending(Box::new(fields.clone()));
             return;
         }
-        self.server
-            .as_deref_mut()
-            .into_iter()
-            .for_each(AttachedServer::end_replay);
+        if let Some(server) = &mut self.server {
+            server.end_replay();
+        }
         if let Some(input) = &self.input.bytes
             && let Ok(Some(header)) = Header::decode(input, LONGEST)
             && let MessageStep::Pass(passing) = self.refuse(fields, header)
@@ -71,26 +67,18 @@ impl PgsqlSession {
         {
             return;
         }
-        match server.pins.release() {
-            Release::Now => {
-                if let Some(AttachedServer {
-                    conn, rest: None, ..
-                }) = self.server.take().map(|server| *server)
-                {
-                    self.core.release(conn);
-                    (self.core.hold).wake_for_check(|| self.entry.signaller(Signal::Review));
-                }
+        if server.pins.has(Pin::Unread)
+            && let Some(question) = server.question_of_settings()
+        {
+            server.send_question(OnSuccess::ReadSettings, &question);
+        } else if !server.pins.is_empty() {
+            server.tickets.retain(server.pins);
+            if server.send_check() {
+                self.deadline = Deadline::New;
             }
-            Release::AfterReadingSettings => match server.question_of_settings() {
-                Some(question) => server.send_question(OnSuccess::ReadSettings, &question),
-                None => self.keep_or_release(),
-            },
-            Release::AfterCheck | Release::AtExpiry | Release::Blocked => {
-                server.tickets.retain(server.pins.names());
-                if server.send_check() {
-                    self.deadline = Deadline::New;
-                }
-            }
+        } else if let Some(server) = self.server.take().filter(|server| server.rest.is_none()) {
+            self.core.release(server.conn);
+            (self.core.hold).wake_for_check(|| self.entry.signaller(Signal::Review));
         }
     }
 
@@ -104,31 +92,20 @@ impl PgsqlSession {
             .account
             .pool
             .recycle_reserved_of(self.entry.holder());
-        if let Some(server) = &mut self.server {
-            server.end_reading();
-        }
-        let Some(AttachedServer {
-            mut conn,
-            rest,
-            pins,
-            ..
-        }) = self.server.take().map(|server| *server)
-        else {
+        let Some(mut server) = self.server.take() else {
             return;
         };
+        server.end_reading();
+        let is_quiet = server.conn.due.is_idle()
+            && server.rest.is_none()
+            && server.conn.link.unsent() == 0
+            && !server.conn.may_be_cancelled();
+        // A reset may not clear hidden state, so the connection is closed.
+        if !is_quiet || server.conn.tainted || server.pins.has_hidden_state() {
+            return;
+        }
+        let mut conn = server.conn;
         let ctx = Rc::clone(&self.core.ctx);
-        if !conn.due.is_idle()
-            || rest.is_some()
-            || conn.link.unsent() > 0
-            || conn.may_be_cancelled()
-            || conn.tainted
-        {
-            return;
-        }
-        // A reset may not clear these pins, so the connection is closed.
-        if pins.has_hidden_state() {
-            return;
-        }
         let mut hold = std::mem::take(&mut self.core.hold);
         driver::spawn(async move {
             match ctx
@@ -139,7 +116,7 @@ impl PgsqlSession {
                 Ok(Ok(())) if conn.is_reserved() => conn.release_to_others(),
                 Ok(Ok(())) => {
                     let born = conn.state.born;
-                    hold.release(conn, born, |_| false);
+                    hold.release(conn, born, false);
                 }
                 failed => tracing::debug!(?failed, "connection is closed: it cannot be reset"),
             }

@@ -147,7 +147,7 @@ impl PgsqlSession {
 
     /// Names the state that the session has on a connection to one of these hostgroups.
     fn state_in(&self, is_meant: impl Fn(HostgroupId) -> bool) -> Option<String> {
-        let kept = self.server.iter().chain(self.core.sharing.parked());
+        let kept = self.server.iter().chain(self.core.parking.iter());
         let pins = kept
             .filter(|server| is_meant(server.conn.hostgroup()))
             .map(|server| server.pins.without(PASSING))

@@ -392,7 +392,7 @@ impl Sender<'_> {
                 // A server reports the settings that it resets. A connection that is reserved for
                 // the session may hold anything.
                 let needs_server = self.session.state.settings != self.session.identity.start
-                    || self.session.core.sharing.has_parked()
+                    || self.session.core.parking.is_used()
                     || self.session.core.hold.is_active()
                     || self
                         .session

@@ -53,7 +53,7 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return;
         };
-        server.begin_stored_code(self.entry.id(), self.core.sharing.mode(), &request);
+        server.begin_stored_code(self.entry.id(), &request.verdict);
         server.close_old_statements();
         server.begin_sequences(
             &mut self.state.sequences,

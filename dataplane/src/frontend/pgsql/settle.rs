@@ -33,7 +33,7 @@ use super::{
     AttachedServer, Exchange, PgsqlCore, PgsqlIdentity, PgsqlSession, SessionState,
     TransactionChanges,
 };
-use crate::session::parts::note_answer;
+use crate::session::parts::{PinSource, note_answer};
 use crate::worker::session::SessionEntry;
 
 /// The effects of statements after which a ParameterStatus is expected.
@@ -319,12 +319,8 @@ impl AttachedServer {
             .or(self.request.text.as_deref())
             .or_else(bound)
             .unwrap_or(&unknown);
-        core.note_pins(
-            (self.pins, &mut self.tickets),
-            self.conn.hostgroup(),
-            "",
-            text,
-        );
+        let pins = (self.pins, &mut self.tickets);
+        core.note_pins(pins, self.conn.hostgroup(), "", PinSource::Statement(text));
     }
 
     /// Restores the settings from before a transaction that was, or will be, rolled back.
@@ -423,7 +419,7 @@ impl AttachedServer {
                     self.pins.has_hidden_state() || self.conn.state.init_connect().is_some();
                 self.end_reading();
                 self.pins.discard();
-                core.sharing.close_parked();
+                core.parking.close_all();
                 core.hold.discard();
                 self.conn.claim();
                 self.conn.state.forget();
@@ -512,9 +508,9 @@ impl AttachedServer {
         }
         if judgement.pin().is_none()
             && !is_declared_stateless
-            && let Some(view) = core.sharing.outdated_view(self.request.verdict.basis)
+            && let Some(view) = core.lookup.outdated_view(self.request.verdict.basis)
         {
-            core.record_outdated(view, &mut self.conn, "", [text], false);
+            (core.hold).record(&core.ctx.catalogs, &view, &mut self.conn, "", [text], false);
         }
         let is_judged = self.request.verdict.is_verified && !is_declared_stateless;
         self.note_local_settings(text, is_judged.then_some(&judgement));
@@ -550,9 +546,8 @@ impl AttachedServer {
         } else {
             PinSet::of_pgsql(text.effects)
         };
-        if !is_declared_stateless && changes.contains(&SessionChange::Unfollowed) {
-            pins.add(Pin::Set);
-        }
+        let is_unfollowed = changes.contains(&SessionChange::Unfollowed);
+        pins.add_if(Pin::Set, is_unfollowed && !is_declared_stateless);
         if let Some(pin) = judgement.pin().filter(|pin| !self.pins.has(*pin)) {
             pins.add(pin);
         }

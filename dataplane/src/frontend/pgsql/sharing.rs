@@ -5,7 +5,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_config::rules::Multiplex;
-use quorumsql_config::{Protocol, ProtocolConfig, RuntimeConfig, UserSharing};
+use quorumsql_config::{Protocol, ProtocolConfig, RuntimeConfig};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::pins::{Pin, PinSet};
@@ -14,7 +14,7 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Definition, Effects, FIRST_USER_OID, Names, StatementFacts, Suspects};
 
 use super::request::Request;
-use super::{AttachedServer, PgsqlCore, PgsqlSession, Phase, SessionState, TransactionChanges};
+use super::{AttachedServer, PgsqlCore, PgsqlSession, Phase, SessionState};
 use crate::session::parts::{Activity, Held, Wait};
 
 /// The value of `planned_by` when several sessions have cached plans on a connection.
@@ -37,8 +37,8 @@ pub(super) struct Verdict {
     pub(super) suspects: Suspects,
     /// The catalog of the request's database has been read.
     pub(super) is_verified: bool,
-    /// The database has had no verdict yet. The first verdict decides about the connection.
-    is_never_read: bool,
+    /// The catalog cannot be read, and no first verdict is to come that decides about the connection.
+    is_unverifiable: bool,
     /// Cached plans in the database may depend on the settings of the session that made them.
     freezes_settings: bool,
     /// Stored code in the database may read a session's sequence state.
@@ -81,7 +81,7 @@ impl Verdict {
     pub(super) fn for_begin(&self) -> Self {
         Self {
             is_verified: self.is_verified,
-            is_never_read: self.is_never_read,
+            is_unverifiable: self.is_unverifiable,
             freezes_settings: self.freezes_settings,
             sequences: self.sequences,
             ..Self::default()
@@ -97,21 +97,17 @@ impl AttachedServer {
     /// The connection discards its cached plans if other clients have made some that may depend on
     /// their settings: a literal that was parsed as a time, or the result of an IMMUTABLE function.
     #[inline]
-    pub(super) fn begin_stored_code(&mut self, session: u32, mode: UserSharing, request: &Request) {
-        if let Some(pin) = request.verdict.pin.filter(|pin| *pin != Pin::Routine) {
+    pub(super) fn begin_stored_code(&mut self, session: u32, verdict: &Verdict) {
+        if let Some(pin) = verdict.pin.filter(|pin| *pin != Pin::Routine) {
             self.pins.add(pin);
-        } else if self.conn.state.has_login_trigger
-            && !request.verdict.is_verified
-            && !request.verdict.is_never_read
-            && mode == UserSharing::Verified
-        {
+        } else if self.conn.state.has_login_trigger && verdict.is_unverifiable {
             self.pins.add(Pin::StoredCode);
         }
         let is_idle = self.conn.status == TransactionStatus::Idle;
         let state = &mut self.conn.state;
         let is_foreign = state.planned_by != session && state.planned_by != 0;
         let discards =
-            is_foreign && is_idle && (state.has_other_literals || request.verdict.freezes_settings);
+            is_foreign && is_idle && (state.has_other_literals || verdict.freezes_settings);
         state.planned_by = if is_foreign && !discards {
             SEVERAL
         } else {
@@ -134,7 +130,7 @@ impl AttachedServer {
     ) -> CodeEffects {
         // Hidden code was already judged for the whole request, by the same catalog.
         let has_code = facts.effects.contains(Effects::CALLS_UNKNOWN) || !facts.suspects.is_empty();
-        if !has_code && core.sharing.has_no_hidden_code() {
+        if !has_code && core.lookup.has_no_hidden_code() {
             return CodeEffects::default();
         }
         match core.view(&config.pgsql, self.conn.hostgroup()) {
@@ -159,7 +155,7 @@ impl AttachedServer {
         {
             self.request.verdict.basis = view.basis(0);
         }
-        if !core.sharing.has_no_hidden_code()
+        if !core.lookup.has_no_hidden_code()
             && self.request.multiplex != Some(Multiplex::AssumeStateless)
             && let Some(view) = core.view(&config.pgsql, self.conn.hostgroup())
         {
@@ -205,18 +201,14 @@ impl AttachedServer {
             };
             core.ctx.shared().databases.note_pgsql_ddl(&key, ddl);
         }
-        if let Some(view) = core.sharing.outdated_view(self.request.verdict.basis) {
+        if let Some(view) = core.lookup.outdated_view(self.request.verdict.basis) {
             // The texts of a provisional request were recorded when they were sent. Any other
             // request may have waited for the DDL's lock, and then run its code.
             let is_recorded = ddl.is_some() || self.request.verdict.basis.is_provisional();
             let bound = state.portals.iter().map(|portal| &portal.text.scanned);
-            let texts = self
-                .request
-                .text
-                .iter()
-                .chain(bound)
-                .filter(|_| !is_recorded);
-            core.record_outdated(view, &mut self.conn, "", texts, ddl.is_some());
+            let texts = (self.request.text.iter().chain(bound)).filter(|_| !is_recorded);
+            let catalogs = &core.ctx.catalogs;
+            (core.hold).record(catalogs, &view, &mut self.conn, "", texts, ddl.is_some());
         }
     }
 }
@@ -258,25 +250,15 @@ impl PgsqlSession {
                     request.verdict.stage = Stage::HasWaited;
                     return Break(Wait::Catalog(wait));
                 }
-                request.judge_by(
-                    &mut self.core,
-                    self.server.as_deref(),
-                    self.begin.is_some(),
-                    &view,
-                    ticket,
-                    is_declared_stateless,
-                );
+                self.judge_by(request, &view, ticket);
             }
             None if is_declared_stateless => {}
             None => request.verdict.pin = self.core.pin_of_user(),
         }
         request.verdict.stage = Stage::Judged;
-        if self
-            .server
-            .as_ref()
-            .is_some_and(|server| server.conn.hostgroup() != request.route.hostgroup())
-            || self.core.sharing.has_parked()
-        {
+        let wanted = request.route.hostgroup();
+        let is_elsewhere = (self.server.iter()).any(|server| server.conn.hostgroup() != wanted);
+        if is_elsewhere || self.core.parking.is_used() {
             self.change_domain(&config.pgsql, request);
         }
         if (request.verdict.may_leave_state() || request.verdict.needs_writer)
@@ -284,14 +266,56 @@ impl PgsqlSession {
         {
             self.core.pin_on_writer(&config.pgsql, &mut request.route);
         }
-        let definition = request
-            .verdict
-            .first
-            .as_ref()
-            .and_then(|text| text.definition.as_ref());
-        match definition.and_then(|definition| definition.forced_drop.as_deref()) {
+        let first = request.verdict.first.as_ref();
+        match first.and_then(|text| text.definition.as_ref()?.forced_drop.as_deref()) {
             Some(database) => Break(Wait::Vacancy(database.into())),
             None => Continue(()),
+        }
+    }
+
+    /// Sets the request's verdict from the catalog `view`.
+    #[inline]
+    fn judge_by(&mut self, request: &mut Request, view: &View, ticket: u64) {
+        let catalog = view.catalog();
+        self.core.follow_defaults(view);
+        let verdict = &mut request.verdict;
+        verdict.freezes_settings = catalog.may_freeze_settings();
+        verdict.may_read_last_id = catalog.may_read_last_id();
+        verdict.is_verified = catalog.is_read();
+        verdict.is_unverifiable = !catalog.is_read() && !catalog.is_never_read();
+        verdict.needs_writer =
+            (request.begins || self.begin.is_some()) && catalog.reads_may_pin("");
+        if request.multiplex == Some(Multiplex::AssumeStateless) {
+            return;
+        }
+        verdict.basis = view.basis(ticket);
+        if self.core.awaits_verdict(view, ticket) {
+            verdict.needs_writer = true;
+            request.cache.leave();
+        }
+        let calls_of = |text: &StatementFacts| judge_calls(self.server.as_deref(), view, text);
+        let calls = (request.texts.iter()).fold(CodeEffects::default(), |all, text| {
+            all.with(&calls_of(text))
+        });
+        // A function that has just been replaced may write.
+        if !calls.writes && !request.texts.is_empty() && !view.needs_writer(ticket) {
+            request.effects = request.effects.without(Effects::CALLS_UNKNOWN);
+        }
+        let all = match verdict.first {
+            Some(_) => {
+                (verdict.texts()).fold(calls, |all, text| catalog.judge_plan(&text.names, all))
+            }
+            None => catalog.judge_plan(&Names::default(), calls),
+        };
+        verdict.pin = all.pin();
+        verdict.suspects = all.suspects;
+        if catalog.has_cached_sequence() && !verdict.basis.is_provisional() {
+            let uses = (verdict.texts())
+                .map(|text| SequenceUse::of(text, &catalog.judge("", text, calls_of(text))));
+            verdict.sequences = uses.max().unwrap_or_default();
+        }
+        if all.names_settings {
+            self.core.account.login.names.add(UNKNOWN_NAMES);
         }
     }
 
@@ -304,10 +328,10 @@ impl PgsqlSession {
             .server
             .take_if(|server| server.held().may_park(side, request.class, wanted))
         {
-            self.core.sharing.park(server.conn.hostgroup(), server);
+            self.core.parking.park(server.conn.hostgroup(), server);
         }
         if self.server.is_none()
-            && let Some(server) = self.core.sharing.unpark(side, wanted)
+            && let Some(server) = self.core.parking.unpark(side, wanted)
         {
             server.conn.claim();
             request.route.move_to_writer(server.conn.hostgroup());
@@ -380,14 +404,9 @@ pub(super) fn judge_calls(
         return CodeEffects::default();
     }
     // The catalog cannot know functions that the open transaction has defined.
-    if let Some(TransactionChanges {
-        has_new_functions: true,
-        ddl,
-        ..
-    }) = server.map(|it| &it.transaction)
-    {
+    if let Some(server) = server.filter(|server| server.transaction.has_new_functions) {
         let catalog = view.catalog();
-        let is_harmless = ddl.as_ref().is_some_and(|ddl| !ddl.may_have_effects);
+        let is_harmless = (server.transaction.ddl.iter()).any(|ddl| !ddl.may_have_effects);
         let mut code = if is_harmless && catalog.is_read() && !catalog.has_effects() {
             CodeEffects::default()
         } else {
@@ -397,64 +416,4 @@ pub(super) fn judge_calls(
         return code;
     }
     view.judge_calls("", facts)
-}
-
-impl Request {
-    /// Sets the request's verdict from the catalog `view`.
-    #[inline]
-    fn judge_by(
-        &mut self,
-        core: &mut PgsqlCore,
-        server: Option<&AttachedServer>,
-        has_deferred_begin: bool,
-        view: &View,
-        ticket: u64,
-        is_declared_stateless: bool,
-    ) {
-        let catalog = view.catalog();
-        core.follow_defaults(view);
-        (self.verdict.freezes_settings, self.verdict.may_read_last_id) =
-            (catalog.may_freeze_settings(), catalog.may_read_last_id());
-        self.verdict.is_verified = catalog.is_read();
-        self.verdict.is_never_read = catalog.is_never_read();
-        self.verdict.needs_writer =
-            (self.begins || has_deferred_begin) && catalog.reads_may_pin("");
-        if is_declared_stateless {
-            return;
-        }
-        self.verdict.basis = view.basis(ticket);
-        if core.awaits_verdict(view, ticket) {
-            self.verdict.needs_writer = true;
-            self.cache.leave();
-        }
-        let calls = self.texts.iter().fold(CodeEffects::default(), |all, text| {
-            all.with(&judge_calls(server, view, text))
-        });
-        // A function that has just been replaced may write.
-        if !calls.writes && !self.texts.is_empty() && !view.needs_writer(ticket) {
-            self.effects = self.effects.without(Effects::CALLS_UNKNOWN);
-        }
-        let verdict = &mut self.verdict;
-        let all = match &verdict.first {
-            Some(first) => (verdict.others.iter())
-                .fold(catalog.judge_plan(&first.names, calls), |all, text| {
-                    catalog.judge_plan(&text.names, all)
-                }),
-            None => catalog.judge_plan(&Names::default(), calls),
-        };
-        self.verdict.pin = all.pin();
-        self.verdict.suspects = all.suspects;
-        if catalog.has_cached_sequence() && !self.verdict.basis.is_provisional() {
-            let uses = self.verdict.texts().map(|text| {
-                SequenceUse::of(
-                    text,
-                    &catalog.judge("", text, judge_calls(server, view, text)),
-                )
-            });
-            self.verdict.sequences = uses.max().unwrap_or_default();
-        }
-        if all.names_settings {
-            core.account.login.names.add(UNKNOWN_NAMES);
-        }
-    }
 }

@@ -3,7 +3,6 @@
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig};
 use quorumsql_policy::pipeline::route::{Affinity, HeldConnection};
 use quorumsql_servers::pins::PinSet;
-use quorumsql_servers::sharing::leaves_domain;
 use quorumsql_wire::sql::StatementClass;
 
 /// A session's server connection, as routing sees it.
@@ -34,7 +33,10 @@ impl Held {
         class: StatementClass,
         wanted: HostgroupId,
     ) -> bool {
-        self.is_parkable() && leaves_domain(side, class, self.hostgroup, wanted)
+        use StatementClass::{Empty, Neutral, Set};
+        self.is_parkable()
+            && !matches!(class, Set | Neutral | Empty)
+            && side.writer_of(self.hostgroup) != side.writer_of(wanted)
     }
 
     #[inline]

@@ -23,7 +23,7 @@ impl<D: SessionDialect, P: 'static> SessionCore<D, P> {
         let may_repeat = attempts.is_first()
             && attempts.has_retry(config.variables(D::PROTOCOL), Failure::Lost)
             && !attempts.needs_new_connection();
-        let is_shareable = !self.hold.is_active() && self.sharing.outdated_view(basis).is_none();
+        let is_shareable = !self.hold.is_active() && self.lookup.outdated_view(basis).is_none();
         let writer = route.read().writer.filter(|_| may_repeat && is_shareable)?;
         let wanted = self.account.wanted(session, route, attempts);
         (self.ctx.readers).acquire_early(&self.account.pool, config, wanted, writer)
@@ -39,7 +39,7 @@ impl<D: SessionDialect, P: 'static> SessionCore<D, P> {
         stop: impl FnOnce(&PooledConnection<D>) + 'static,
     ) {
         // After DDL, the read may have run stored code that its verdict has not seen.
-        let is_verdict_current = self.sharing.verdict_check(basis);
+        let is_verdict_current = self.lookup.verdict_check(basis);
         let skip = async move |connection: &mut PooledConnection<D>| {
             skip(connection).await && is_verdict_current()
         };

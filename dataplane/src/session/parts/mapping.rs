@@ -14,6 +14,7 @@ use quorumsql_config::mapping::MappingError;
 use quorumsql_config::origin::Origin;
 use quorumsql_config::{HostgroupId, ProtocolConfig, RuntimeConfig};
 use quorumsql_servers::pool::{KeyParts, PoolKey};
+use quorumsql_servers::sharing::Lookup;
 
 use super::account::SessionDialect;
 use super::session_core::SessionCore;
@@ -96,7 +97,7 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
             return Ok(Followed::Stayed);
         }
         let is_pinned = held.is_some_and(|held| has_other_database || is_in_old_domain(held))
-            || self.sharing.has_parked()
+            || self.parking.is_used()
             || self.hold.has_suspects_in(|_| true)
             || pool.has_reserved(entry.holder());
         if is_pinned {
@@ -110,7 +111,7 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
                 ..key.parts().clone()
             });
             // Forget the old database's catalog.
-            self.sharing.set_mode(self.sharing.mode());
+            self.lookup = Lookup::new(self.lookup.mode);
         }
         // A later verdict on stored code must not pin the session to the old place.
         self.hold.discard();

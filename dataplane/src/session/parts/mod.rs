@@ -99,4 +99,5 @@ pub(crate) use rejection::{Rejection, RejectionOutcome};
 pub(crate) use rules::{Attempts, retry_after};
 pub(crate) use scope::Scope;
 pub(crate) use session_core::SessionCore;
+pub(crate) use sharing::PinSource;
 pub(crate) use wait::{Idle, Wait};

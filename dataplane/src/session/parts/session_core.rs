@@ -11,13 +11,13 @@ use quorumsql_policy::pipeline::firewall::judge_command;
 use quorumsql_policy::pipeline::reader::ReaderFacts;
 use quorumsql_policy::pipeline::route::RouteError;
 use quorumsql_servers::pool::Dialect;
-use quorumsql_servers::sharing::Hold;
+use quorumsql_servers::sharing::{Hold, Lookup};
 
 use super::account::{DetachedAccount, ServerAccount, SessionDialect};
 use super::log::Log;
 use super::reader::OwnWrites;
 use super::scope::Scope;
-use super::sharing::Sharing;
+use super::sharing::Parking;
 use crate::session::DefaultHostgroup;
 use crate::worker::WorkerContext;
 use crate::worker::session::{NoConnection, SessionEntry};
@@ -31,7 +31,8 @@ pub(crate) struct SessionCore<D: Dialect, P> {
     pub(crate) account: ServerAccount<D>,
     pub(crate) default_hostgroup: DefaultHostgroup,
     own_writes: OwnWrites,
-    pub(crate) sharing: Sharing<P>,
+    pub(crate) lookup: Lookup,
+    pub(crate) parking: Parking<P>,
     /// The connections that are kept from other clients between DDL and the next verdict on stored
     /// code.
     pub(crate) hold: Hold<D>,
@@ -60,7 +61,8 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
             account,
             default_hostgroup,
             own_writes: OwnWrites::default(),
-            sharing: Sharing::new(mode),
+            lookup: Lookup::new(mode),
+            parking: Parking::EMPTY,
             hold: Hold::default(),
         }
     }
@@ -174,14 +176,14 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
 
     /// Whether a session without a connection gets none, and so no new catalog, until RESUME.
     pub(crate) fn is_held_by_pause(&self, entry: &SessionEntry) -> bool {
-        !self.sharing.has_parked()
+        !self.parking.is_used()
             && self.is_paused()
             && !self.account.pool.has_reserved(entry.holder())
     }
 
     /// Whether the session has no connection set aside, which [`Self::detach`] would lose.
     pub(crate) fn may_move(&self) -> bool {
-        !self.sharing.has_parked() && !self.hold.is_active()
+        !self.parking.is_used() && !self.hold.is_active()
     }
 
     /// Takes the session off its worker. The pattern names every field, so that a new field cannot
@@ -192,8 +194,9 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
             account,
             default_hostgroup,
             own_writes,
-            sharing,
+            lookup,
             ctx: _,
+            parking: _,
             hold: _,
         } = self;
         DetachedCore {
@@ -201,7 +204,7 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
             account: account.detach(),
             default_hostgroup,
             own_writes,
-            mode: sharing.mode(),
+            mode: lookup.mode,
         }
     }
 }

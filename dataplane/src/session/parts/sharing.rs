@@ -6,114 +6,69 @@
 //! that are not in use are *parked*.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, UserSharing};
-use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::pins::{
     DYNAMIC_SQL, Pin, PinSet, PinTickets, PinnedSession, ROUTINE, STORED_CODE,
 };
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_servers::sharing::{Basis, CatalogWait, Lookup, View};
+use quorumsql_servers::sharing::{CatalogWait, View};
 use quorumsql_wire::sql::StatementFacts;
 
 use super::account::SessionDialect;
 use super::reader::Route;
-use super::scope::Scope;
 use super::session_core::SessionCore;
 use super::wait::Wait;
-use crate::session::DefaultHostgroup;
 
 /// How long a statement such as BEGIN waits for the verdict on its session's last write. Its refusal
 /// would end the session.
 const CONTEXT_WAIT: Duration = Duration::from_secs(300);
 
-/// A session's catalog and its parked connections. `P` is a connection with the protocol's state.
-pub(crate) struct Sharing<P> {
-    lookup: Lookup,
-    /// Never an empty list.
-    #[expect(clippy::box_collection, reason = "one word in every idle session")]
-    parked: Option<Box<Vec<(HostgroupId, P)>>>,
+/// What has shown a session's new pins.
+#[derive(Clone, Copy)]
+pub(crate) enum PinSource<'a> {
+    /// This statement, by its text or by its verdict.
+    Statement(&'a StatementFacts),
+    /// The check after the stored code of this statement.
+    Check(&'a StatementFacts),
 }
 
-impl<P> Sharing<P> {
-    pub(crate) fn new(mode: UserSharing) -> Self {
-        Self {
-            lookup: Lookup::new(mode),
-            parked: None,
-        }
-    }
+/// A session's parked connections; never an empty list. `P` is a connection with the protocol's state.
+#[expect(clippy::box_collection, reason = "one word in every idle session")]
+pub(crate) struct Parking<P>(Option<Box<Vec<(HostgroupId, P)>>>);
 
-    /// `attributes.sharing` of the session's user.
-    #[inline]
-    pub(crate) fn mode(&self) -> UserSharing {
-        self.lookup.mode
-    }
-
-    /// Changes the mode and forgets the catalog, which may be another user's.
-    pub(crate) fn set_mode(&mut self, mode: UserSharing) {
-        self.lookup = Lookup::new(mode);
-    }
+impl<P> Parking<P> {
+    pub(crate) const EMPTY: Self = Self(None);
 
     #[inline]
-    fn view(
-        &self,
-        scope: Scope<'_>,
-        side: &ProtocolConfig,
-        hostgroup: HostgroupId,
-        name: &str,
-    ) -> Option<Rc<View>> {
-        (self.lookup).view(&scope.ctx.catalogs, (scope.protocol, side), hostgroup, name)
+    pub(crate) fn is_used(&self) -> bool {
+        self.0.is_some()
     }
 
-    /// The last catalog, if its verdict has changed or was in doubt since it judged a request on
-    /// `basis`.
-    #[inline]
-    pub(crate) fn outdated_view(&self, basis: Basis) -> Option<Rc<View>> {
-        self.lookup.outdated_view(basis)
-    }
-
-    /// A check whether a verdict on `basis` still holds, which outlives the session.
-    pub(super) fn verdict_check(&self, basis: Basis) -> impl Fn() -> bool + use<P> {
-        self.lookup.verdict_check(basis)
-    }
-
-    /// Whether the last catalog shows that only routines named in a statement's text can leave
-    /// state.
-    #[inline]
-    pub(crate) fn has_no_hidden_code(&self) -> bool {
-        self.lookup.has_no_hidden_code()
-    }
-
-    #[inline]
-    pub(crate) fn has_parked(&self) -> bool {
-        self.parked.is_some()
-    }
-
-    pub(crate) fn parked(&self) -> impl Iterator<Item = &P> {
-        let parked = self.parked.iter().flat_map(|parked| parked.iter());
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &P> {
+        let parked = self.0.iter().flat_map(|parked| parked.iter());
         parked.map(|(_, connection)| connection)
     }
 
     /// Parks a connection to a server of `hostgroup`.
     pub(crate) fn park(&mut self, hostgroup: HostgroupId, connection: P) {
-        self.parked
-            .get_or_insert_default()
-            .push((hostgroup, connection));
+        self.0.get_or_insert_default().push((hostgroup, connection));
     }
 
     /// Takes out the parked connection in the failover domain of `wanted`.
     pub(crate) fn unpark(&mut self, side: &ProtocolConfig, wanted: HostgroupId) -> Option<P> {
         let is_near = |(own, _): &(_, P)| side.writer_of(*own) == side.writer_of(wanted);
-        let parked = self.parked.as_mut()?;
+        let parked = self.0.as_mut()?;
         let at = parked.iter().position(is_near)?;
         let (_, connection) = parked.swap_remove(at);
-        self.parked.take_if(|parked| parked.is_empty());
+        self.0.take_if(|parked| parked.is_empty());
         Some(connection)
     }
 
-    pub(crate) fn close_parked(&mut self) {
-        self.parked = None;
+    pub(crate) fn close_all(&mut self) {
+        self.0 = None;
     }
 }
 
@@ -122,7 +77,7 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
     #[inline]
     pub(crate) fn view(&self, side: &ProtocolConfig, hostgroup: HostgroupId) -> Option<Rc<View>> {
         let name = D::catalog_name(self.account.key.parts());
-        self.sharing.view(self.scope(), side, hostgroup, name)
+        (self.lookup).view(&self.ctx.catalogs, (D::PROTOCOL, side), hostgroup, name)
     }
 
     #[inline]
@@ -183,12 +138,12 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
 
     /// The pin of a session whose user's attributes overrule the catalog.
     pub(crate) fn pin_of_user(&self) -> Option<Pin> {
-        (self.sharing.mode() == UserSharing::Never).then_some(Pin::User)
+        (self.lookup.mode == UserSharing::Never).then_some(Pin::User)
     }
 
     /// Whether the routing guard keeps the session from being pinned to a reader.
     pub(crate) fn is_guarded(&self, side: &ProtocolConfig) -> bool {
-        is_guarded(side, &self.default_hostgroup)
+        side.variables.routing_guard != GuardMode::Off && !self.default_hostgroup.is_fixed()
     }
 
     /// Moves a request to the writer because it will pin its session. Does nothing and returns
@@ -204,126 +159,89 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
     /// Returns a clean connection to the pool, unless it must wait for a verdict.
     #[inline]
     pub(crate) fn release(&mut self, connection: PooledConnection<D>) {
-        let (born, ctx, user) = (D::born(&connection), &self.ctx, &self.default_hostgroup);
-        self.hold.release(connection, born, |connection| {
-            let (config, hostgroup) = (ctx.config(), connection.hostgroup());
-            let side = config.side(D::PROTOCOL);
-            side.writer_of(hostgroup) == hostgroup || !is_guarded(side, user)
-        });
+        if !self.hold.is_active() {
+            return connection.release();
+        }
+        let config = self.ctx.config();
+        let side = config.side(D::PROTOCOL);
+        let is_of_writer = side.writer_of(connection.hostgroup()) == connection.hostgroup();
+        let may_pin = is_of_writer || !self.is_guarded(side);
+        let born = D::born(&connection);
+        self.hold.release(connection, born, may_pin);
     }
 
     /// Notes that the session has no connection in use, so that the hold learns of a lost one. A
     /// parked connection is not lost.
     #[inline]
     pub(crate) fn note_no_connection(&mut self) {
-        if !self.sharing.has_parked() {
+        if !self.parking.is_used() {
             self.hold.note_no_connection();
         }
     }
 
-    /// Records that `texts` have used `connection` under an outdated verdict of `view`.
-    #[cold]
-    pub(crate) fn record_outdated<'a>(
-        &mut self,
-        view: Rc<View>,
-        connection: &mut PooledConnection<D>,
-        schema: &str,
-        texts: impl IntoIterator<Item = &'a Rc<KnownStatement>>,
-        has_ddl: bool,
-    ) {
-        self.hold.record(
-            &self.ctx.catalogs,
-            &view,
-            connection,
-            schema,
-            texts,
-            has_ddl,
-        );
-    }
-
-    /// Attributes the new `pins` on a connection to `hostgroup` to the statement `facts`.
+    /// Attributes the new `pins` on a connection to `hostgroup` to the statement of `source`.
     #[cold]
     pub(crate) fn note_pins(
         &self,
-        pins: (PinSet, &mut PinTickets),
-        hostgroup: HostgroupId,
-        schema: &str,
-        facts: &KnownStatement,
-    ) {
-        let is_of_code = |reason| matches!(reason, ROUTINE | STORED_CODE | DYNAMIC_SQL);
-        self.attribute(pins, hostgroup, (schema, facts), is_of_code);
-    }
-
-    /// Like [`Self::note_pins`], for pins that a check has found after the stored code of `facts`.
-    #[cold]
-    pub(crate) fn note_found_pins(
-        &self,
-        pins: (PinSet, &mut PinTickets),
-        hostgroup: HostgroupId,
-        schema: &str,
-        facts: &KnownStatement,
-    ) {
-        self.attribute(pins, hostgroup, (schema, facts), |_| true);
-    }
-
-    fn attribute(
-        &self,
         (pins, tickets): (PinSet, &mut PinTickets),
         hostgroup: HostgroupId,
-        (schema, facts): (&str, &KnownStatement),
-        is_of_code: impl Fn(&'static str) -> bool,
+        schema: &str,
+        source: PinSource<'_>,
     ) {
-        let protocol = D::PROTOCOL;
-        let session = PinnedSession {
-            protocol,
-            hostgroup,
-            origin: &self.origin,
-            key: (protocol == Protocol::Pgsql).then_some(&self.account.key),
-        };
-        let causes = (&*self.ctx.shared().pins, self.stats());
-        tickets.update(causes, session, pins.names(), facts, |reason| {
-            let view = self.view(self.ctx.config().side(protocol), hostgroup);
-            let view = view.filter(|_| is_of_code(reason))?;
-            // After a late verdict, no statement has brought the view up to date.
-            self.refresh(&view);
-            view.catalog().cause(protocol, schema, facts)
+        let (PinSource::Statement(facts) | PinSource::Check(facts)) = source;
+        tickets.update(pins, |reason| {
+            let is_of_code = matches!(source, PinSource::Check(_))
+                || matches!(reason, ROUTINE | STORED_CODE | DYNAMIC_SQL);
+            let view = self.view(self.ctx.config().side(D::PROTOCOL), hostgroup);
+            let object = view.filter(|_| is_of_code).and_then(|view| {
+                // After a late verdict, no statement has brought the view up to date.
+                self.refresh(&view);
+                view.catalog().cause(D::PROTOCOL, schema, facts)
+            });
+            let session = PinnedSession {
+                protocol: D::PROTOCOL,
+                hostgroup,
+                origin: Arc::clone(&self.origin),
+                key: (D::PROTOCOL == Protocol::Pgsql).then(|| self.account.key.clone()),
+                object,
+            };
+            self.stats().pins.add(1);
+            self.ctx.shared().pins.issue(session, reason, facts)
         });
     }
 }
 
-fn is_guarded(side: &ProtocolConfig, user: &DefaultHostgroup) -> bool {
-    side.variables.routing_guard != GuardMode::Off && !user.is_fixed()
-}
-
 #[cfg(test)]
 mod tests {
+    use quorumsql_servers::sharing::Lookup;
+
     use super::*;
     use crate::session::parts::scope::testing::{Fixture, READER, WRITER};
 
     #[test]
     fn a_parked_connection_serves_its_whole_domain_and_no_other() {
         let (side, shard) = (Fixture::new().side, HostgroupId(30));
-        let mut sharing = Sharing::new(UserSharing::Verified);
-        sharing.park(WRITER, "pair");
-        sharing.park(shard, "shard");
-        assert_eq!(sharing.unpark(&side, HostgroupId(40)), None);
-        assert_eq!(sharing.unpark(&side, READER), Some("pair"));
-        assert_eq!(sharing.unpark(&side, WRITER), None);
-        assert_eq!(sharing.unpark(&side, shard), Some("shard"));
-        assert!(!sharing.has_parked());
+        let mut parking = Parking::EMPTY;
+        parking.park(WRITER, "pair");
+        parking.park(shard, "shard");
+        assert_eq!(parking.unpark(&side, HostgroupId(40)), None);
+        assert_eq!(parking.unpark(&side, READER), Some("pair"));
+        assert_eq!(parking.unpark(&side, WRITER), None);
+        assert_eq!(parking.unpark(&side, shard), Some("shard"));
+        assert!(!parking.is_used());
     }
 
     #[test]
     fn a_users_attribute_overrules_the_catalog() {
         let fixture = Fixture::new();
-        let mut sharing = Sharing::<()>::new(UserSharing::Verified);
+        let catalogs = &fixture.scope().ctx.catalogs;
         for (mode, has_catalog) in [
             (UserSharing::Verified, true),
             (UserSharing::Always, false),
             (UserSharing::Never, false),
         ] {
-            sharing.set_mode(mode);
-            let view = sharing.view(fixture.scope(), &fixture.side, READER, "app");
+            let side = (Protocol::Mysql, &fixture.side);
+            let view = Lookup::new(mode).view(catalogs, side, READER, "app");
             assert_eq!(view.is_some(), has_catalog);
         }
     }

@@ -11,21 +11,22 @@ use super::{Backend, Product};
 /// The server's answer to a check.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// The suspects that exist. A setting is among them only if it cannot follow the session.
+    /// The suspects that exist, or for which the server has given no answer. A setting is among them
+    /// only if it cannot follow the session.
     pub found: Vec<Suspect>,
-    /// The suspects for which the server has given no answer.
-    pub unanswered: Vec<Suspect>,
+    /// The server has rejected the query for the suspects other than tables.
+    pub is_rejected: bool,
     /// The settings that have other values than the connection was known to have.
     pub changes: SettingChanges,
 }
 
 impl Backend {
     /// Asks about `suspects`, in one round trip.
-    pub async fn check(&mut self, suspects: Vec<Suspect>) -> Result<Findings, BrokenBackend> {
+    pub async fn check(&mut self, suspects: &[Suspect]) -> Result<Findings, BrokenBackend> {
         let mut queries = Vec::new();
         // The constant keeps the query valid if only tables are suspected.
         let mut columns = vec!["1".to_owned()];
-        for suspect in &suspects {
+        for suspect in suspects {
             match suspect {
                 Suspect::Table { schema, name } => {
                     let (schema, name) = (mysql_identifier(schema), mysql_identifier(name));
@@ -46,33 +47,24 @@ impl Backend {
         ));
         let mut tables = self.try_select_rows(&queries).await?;
         let row = tables.pop().and_then(Result::ok).unwrap_or_default();
+        let mut findings = Findings {
+            is_rejected: row.is_empty(),
+            ..Findings::default()
+        };
         let mut values = row.into_iter().skip(1);
         let mut tables = tables.into_iter();
-
-        let mut findings = Findings::default();
-        for suspect in suspects {
-            let exists = match &suspect {
-                Suspect::Table { .. } => match tables.next() {
-                    Some(Ok(mut row)) => row
-                        .drain(..)
-                        .nth(1)
-                        .map(|definition| ascii(definition).starts_with("CREATE TEMPORARY")),
-                    // A temporary table needs no privilege, even if a definer's routine has made it.
-                    Some(Err(code)) if ServerErrorKind::of_mysql(code).is_table_hidden() => {
-                        Some(false)
-                    }
-                    _ => None,
-                },
-                Suspect::Setting(name) => (values.next().zip(values.next()))
-                    .map(|values| !self.follow(name, values, &mut findings.changes)),
-                _ => values.next().map(|value| ascii(value) != "0"),
-            };
-            match exists {
-                Some(true) => findings.found.push(suspect),
-                Some(false) => {}
-                None => findings.unanswered.push(suspect),
-            }
-        }
+        let may_exist = |suspect: &&Suspect| match suspect {
+            Suspect::Table { .. } => tables.next().is_none_or(|answer| match answer {
+                Ok(row) => (row.into_iter().nth(1))
+                    .is_none_or(|definition| ascii(definition).starts_with("CREATE TEMPORARY")),
+                // A temporary table needs no privilege, even if a definer's routine has made it.
+                Err(code) => !ServerErrorKind::of_mysql(code).is_table_hidden(),
+            }),
+            Suspect::Setting(name) => (values.next().zip(values.next()))
+                .is_none_or(|values| !self.follow(name, values, &mut findings.changes)),
+            _ => values.next().is_none_or(|value| ascii(value) != "0"),
+        };
+        findings.found = suspects.iter().filter(may_exist).cloned().collect();
         Ok(findings)
     }
 

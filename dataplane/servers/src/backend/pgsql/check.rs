@@ -1,7 +1,7 @@
-//! The questions by which a session learns what its connection has. Each yields one row of
-//! [`Findings`] and one ReadyForQuery.
+//! Asks a server which pins of a set have a cause. The answer is one row of [`Findings`].
 //!
-//! [`Question::Everything`] asks what the session has, and resets the connection if it has nothing.
+//! [`Pin::DynamicSql`] can have any cause, so its question is the *full check*: it asks what the
+//! session has, and resets the connection to its known settings if it has nothing.
 //! The reset must not run if there is state, so the server decides, in a DO block (`check.sql`).
 //! The block first looks for objects, locks and the like. Then it resets all settings and restores
 //! the tracked ones. If that changes a setting whose name is known, the dynamic SQL has set it, and
@@ -31,42 +31,34 @@ static BLOCK: LazyLock<String> = LazyLock::new(|| {
         .replace("{settings}", &Pin::DynamicSql.number().to_string())
 });
 
-/// A question to the server.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Question {
-    /// Which of these askable pins have a cause?
-    Kinds(PinSet),
-    /// What has the session, apart from custom settings with unknown names? If nothing, the connection
-    /// is reset to the settings that it is known to have.
-    Everything,
-}
-
-/// The server's answer to a [`Question`].
+/// The server's answer to a check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Findings {
     /// The state that the session has.
     pub pins: PinSet,
-    /// The number of protocol-level statements on the connection, unless only kinds were asked for.
+    /// The number of protocol-level statements on the connection, after a full check.
     pub statements: Option<usize>,
 }
 
 impl Findings {
     /// Decodes the body of the check's only DataRow.
     pub fn decode(row: &[u8]) -> Option<Self> {
-        let [Some(pins), statements] = backend::decode_data_row(row).ok()?[..] else {
+        let [Some(numbers), statements] = backend::decode_data_row(row).ok()?[..] else {
             return None;
         };
-        Some(Self {
-            pins: PinSet::from_numbers(str::from_utf8(pins).ok()?)?,
-            statements: statements.and_then(|count| str::from_utf8(count).ok()?.parse().ok()),
-        })
+        let mut pins = PinSet::default();
+        for number in str::from_utf8(numbers).ok()?.split_whitespace() {
+            pins.add(Pin::from_number(number.parse().ok()?)?);
+        }
+        let statements = statements.and_then(|count| str::from_utf8(count).ok()?.parse().ok());
+        Some(Self { pins, statements })
     }
 }
 
 impl ConnectionState {
-    /// Appends the messages that ask `question`.
-    pub fn encode_check(&self, question: Question, out: &mut Vec<u8>) {
-        if let Question::Kinds(pins) = question {
+    /// Appends the messages that ask about `pins`.
+    pub fn encode_check(&self, pins: PinSet, out: &mut Vec<u8>) {
+        if !pins.has(Pin::DynamicSql) {
             let sql = format!("SELECT {}, NULL", pins.question());
             return frontend::query(out, sql.as_bytes());
         }
@@ -98,16 +90,11 @@ impl ConnectionState {
 /// The steps as the text of a two-dimensional array.
 fn array_of(steps: &[ParameterChange<'_>]) -> String {
     let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
-    let rows: Vec<_> = steps
-        .iter()
-        .map(|(name, value)| {
-            format!(
-                "{{{},{}}}",
-                quoted(name),
-                value.map_or("NULL".into(), quoted)
-            )
-        })
-        .collect();
+    let row = |(name, value): &ParameterChange<'_>| {
+        let value = value.map_or("NULL".into(), quoted);
+        format!("{{{},{value}}}", quoted(name))
+    };
+    let rows: Vec<_> = steps.iter().map(row).collect();
     format!("{{{}}}", rows.join(","))
 }
 

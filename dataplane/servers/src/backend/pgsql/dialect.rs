@@ -11,12 +11,13 @@ use quorumsql_wire::pgsql::backend::{TransactionStatus, decode_data_row};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::scram::ScramError;
 
-use super::check::{Findings, Question};
+use super::check::Findings;
 use super::login::connect;
 use super::names::{self, SettingNames};
 use super::{BackendError, ConnectionState, Credentials, PgBackend};
 use crate::machine::Machine;
 use crate::named_server::NamedServer;
+use crate::pins::{Pin, PinSet};
 use crate::pool::{
     CLAIMED_DATABASES, ConnectError, DEDICATED, Dialect, Evidence, Fault, PoolKey,
     ReportedTransaction, ServerError, WorkerResources,
@@ -195,7 +196,8 @@ impl Dialect for Pgsql {
 
     async fn shows_state(backend: &mut Self::Backend) -> Option<bool> {
         let mut batch = Vec::new();
-        backend.state.encode_check(Question::Everything, &mut batch);
+        let anything = PinSet::of(&[Pin::DynamicSql]);
+        backend.state.encode_check(anything, &mut batch);
         let findings = Findings::decode(&backend.run(&batch).await.ok()?)?;
         Some(!findings.pins.is_empty())
     }

@@ -47,22 +47,11 @@ impl<D: Dialect> PooledConnection<D> {
         self.inner_mut().is_alive()
     }
 
-    /// Frees the connection's place for another client, by a reset if it `may_reset`. Returns the
-    /// connection instead if it `may_stay`, and the server shows session state on it.
-    pub(crate) async fn clean(mut self, may_stay: bool, may_reset: bool) -> Option<Self> {
+    /// Asks the server for session state. `None` if the connection must be closed.
+    pub(crate) async fn shows_state(&mut self) -> Option<bool> {
         let ticker = self.pool.worker.ticker().clone();
-        if may_stay {
-            let question = Box::pin(D::shows_state(&mut self));
-            if ticker.guard(CLEAN_LIMIT, question).await.ok()?? {
-                return Some(self);
-            }
-        }
-        if may_reset {
-            self.recycle().await;
-        } else {
-            self.close(CloseReason::StoredCode);
-        }
-        None
+        let question = Box::pin(D::shows_state(self));
+        ticker.guard(CLEAN_LIMIT, question).await.ok()?
     }
 
     /// Resets the connection and gives it to other sessions. Closes it if the reset fails.
