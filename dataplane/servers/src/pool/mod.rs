@@ -189,7 +189,12 @@ pub trait Dialect: Sized + 'static {
         false
     }
 
-    /// The value of `Dialer::new_defaults` when the backend was new, if a reset can make it so again.
+    /// The value of `Dialer::new_defaults` when the backend was new.
+    fn born(_backend: &Self::Backend) -> u64 {
+        0
+    }
+
+    /// [`Self::born`], if a reset can make the backend new again.
     fn born_if_resettable(_backend: &mut Self::Backend) -> Option<&mut u64> {
         None
     }

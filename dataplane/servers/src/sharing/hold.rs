@@ -51,8 +51,6 @@ struct Held<D: Dialect> {
 
 struct Aside<D: Dialect> {
     connection: PooledConnection<D>,
-    /// The value of `Dialer::new_defaults` when the connection was opened.
-    born: u64,
     /// False for a reader's connection: a session that is pinned there could not write.
     may_pin: bool,
     shows_state: bool,
@@ -276,10 +274,9 @@ impl<D: Dialect> Hold<D> {
         Some(connection.attach(request.holder))
     }
 
-    /// Releases the session's connection, or sets it aside if it has a record. `born` is the value
-    /// of `Dialer::new_defaults` when it was opened.
+    /// Releases the session's connection, or sets it aside if it has a record.
     #[cold]
-    pub fn release(&mut self, mut connection: PooledConnection<D>, born: u64, may_pin: bool) {
+    pub fn release(&mut self, mut connection: PooledConnection<D>, may_pin: bool) {
         let Some(shared) = &self.0 else {
             return connection.release();
         };
@@ -293,7 +290,6 @@ impl<D: Dialect> Hold<D> {
         connection.detach();
         let aside = Aside {
             connection,
-            born,
             may_pin,
             shows_state: false,
         };
@@ -401,7 +397,7 @@ impl<D: Dialect> Held<D> {
                 self.note_gone(record);
                 continue;
             }
-            match record.verdict(aside.born) {
+            match record.verdict(D::born(connection)) {
                 None => self.aside.push((record, aside)),
                 Some(Outcome::Found(finding)) if aside.may_pin => {
                     self.suspected.push((record, aside.connection, finding));

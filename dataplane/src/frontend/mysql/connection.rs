@@ -29,17 +29,15 @@ impl MysqlSession {
         if affinity.pins.is_empty() {
             return self.release(server);
         }
-        let hold = self
-            .core
-            .ctx
-            .config()
-            .variables(Protocol::Mysql)
+        let ctx = &self.core.ctx;
+        let config = ctx.config();
+        let limit = config
+            .mysql
+            .variables
             .auto_increment_delay_multiplex_timeout;
-        let ticks = u64::try_from(hold.as_millis().div_ceil(TICK.as_millis())).unwrap_or(u64::MAX);
-        self.kept_until = if ticks == 0 {
-            u64::MAX
-        } else {
-            self.core.ctx.ticker().now().saturating_add(ticks)
+        self.kept_until = match u64::try_from(limit.as_millis().div_ceil(TICK.as_millis())) {
+            Ok(0) | Err(_) => u64::MAX,
+            Ok(ticks) => ctx.ticker().now().saturating_add(ticks),
         };
         self.held = Some(server);
         Next::Wait
@@ -116,8 +114,7 @@ impl MysqlSession {
                     .await
         };
         if is_clean {
-            let born = held.state.born;
-            hold.release(held, born, false);
+            hold.release(held, false);
         } else if self.entry.is_fast_forward() {
             held.link.send_bytes(Mysql::quit_message());
         }

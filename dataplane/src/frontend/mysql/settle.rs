@@ -416,12 +416,7 @@ impl MysqlSession {
         };
         // A setting that applied only to the statement has ended, so its late report must not pin
         // the session. Only a report after an unknown function or an error counts.
-        let is_own = running
-            .request
-            .traits
-            .effects
-            .contains(Effects::CALLS_UNKNOWN)
-            || has_failed;
+        let is_own = request.traits.effects.contains(Effects::CALLS_UNKNOWN) || has_failed;
         changed.untracked |= told.untracked && is_own;
         self.apply_answer(running, changed, &values)
     }

@@ -96,28 +96,22 @@ impl PgsqlSession {
             return;
         };
         server.end_reading();
-        let is_quiet = server.conn.due.is_idle()
+        let is_usable = server.conn.due.is_idle()
             && server.rest.is_none()
             && server.conn.link.unsent() == 0
             && !server.conn.may_be_cancelled();
         // A reset may not clear hidden state, so the connection is closed.
-        if !is_quiet || server.conn.tainted || server.pins.has_hidden_state() {
+        if !is_usable || server.conn.tainted || server.pins.has_hidden_state() {
             return;
         }
         let mut conn = server.conn;
         let ctx = Rc::clone(&self.core.ctx);
         let mut hold = std::mem::take(&mut self.core.hold);
         driver::spawn(async move {
-            match ctx
-                .ticker()
-                .guard(RESET_LIMIT, Box::pin(conn.reset()))
-                .await
-            {
+            let reset = Box::pin(conn.reset());
+            match ctx.ticker().guard(RESET_LIMIT, reset).await {
                 Ok(Ok(())) if conn.is_reserved() => conn.release_to_others(),
-                Ok(Ok(())) => {
-                    let born = conn.state.born;
-                    hold.release(conn, born, false);
-                }
+                Ok(Ok(())) => hold.release(conn, false),
                 failed => tracing::debug!(?failed, "connection is closed: it cannot be reset"),
             }
         });
@@ -160,12 +154,15 @@ impl AttachedServer {
         matches!(self.exchange, Exchange::Copying { .. })
     }
 
-    /// Whether the connection has no transaction, and nothing is on its way to or from the server.
+    /// Whether nothing is on its way to or from the server.
+    #[inline]
+    fn is_quiet(&self) -> bool {
+        self.conn.due.is_idle() && self.output.is_none() && self.rest.is_none()
+    }
+
+    /// Whether the connection is quiet, and has no transaction.
     pub(super) fn is_idle(&self) -> bool {
-        self.conn.status == TransactionStatus::Idle
-            && self.conn.due.is_idle()
-            && self.output.is_none()
-            && self.rest.is_none()
+        self.conn.status == TransactionStatus::Idle && self.is_quiet()
     }
 
     /// Whether the statement is over, but its cancel request is still in flight.
@@ -175,10 +172,7 @@ impl AttachedServer {
     /// PgBouncer waits in the same way (`SV_BEING_CANCELED` in `release_server`).
     #[inline]
     pub(super) fn awaits_cancel(&self) -> bool {
-        self.conn.cancel.is_some()
-            && self.conn.due.is_idle()
-            && self.output.is_none()
-            && self.rest.is_none()
+        self.conn.cancel.is_some() && self.is_quiet()
     }
 
     /// Whether the session keeps the connection, whatever its next statement is.

@@ -5,6 +5,7 @@
 //! `set_config`), where stored code may have set it, where a savepoint or a procedure may have undone the change, and where the server
 //! reports a change that no statement has asked for.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use quorumsql_errors::ServerErrorKind;
@@ -27,7 +28,7 @@ pub(super) struct Unread {
     names: Vec<String>,
     /// The parameters that the server has reported unexpectedly, in its spelling, with their
     /// previous values.
-    surprises: Vec<(String, Option<String>)>,
+    surprises: BTreeMap<String, Option<String>>,
     /// Some of the changes may have been committed, although a transaction is open.
     may_be_committed: bool,
 }
@@ -62,15 +63,9 @@ impl AttachedServer {
 
     /// Notes that the server has reported a new value of `name`, which no statement has set.
     pub(super) fn note_surprise(&mut self, name: &[u8], before: Option<String>) {
-        let name = String::from_utf8_lossy(name);
-        if self.unread.surprises.len() < LIMIT
-            && !self
-                .unread
-                .surprises
-                .iter()
-                .any(|(known, _)| *known == name)
-        {
-            self.unread.surprises.push((name.into(), before));
+        if self.unread.surprises.len() < LIMIT {
+            let name = String::from_utf8_lossy(name).into_owned();
+            self.unread.surprises.entry(name).or_insert(before);
             self.pins.add(Pin::Unread);
         }
     }
@@ -82,20 +77,16 @@ impl AttachedServer {
             names, surprises, ..
         } = &mut self.unread;
         // A value that a function has set for its transaction has been restored.
-        surprises.retain(|(name, before)| self.conn.state.reported(name) != before.as_deref());
-        surprises.retain(|(name, _)| !names.contains(&name.to_ascii_lowercase()));
+        surprises.retain(|name, before| self.conn.state.reported(name) != before.as_deref());
+        surprises.retain(|name, _| !names.contains(&name.to_ascii_lowercase()));
         let is_plain = |name: &String| {
             name.bytes()
                 .all(|byte| byte.is_ascii_alphanumeric() || b"_.".contains(&byte))
         };
-        let all = names
-            .iter()
-            .cloned()
-            .chain(surprises.iter().map(|(name, _)| name.to_ascii_lowercase()));
+        let surprising = surprises.keys().map(|name| name.to_ascii_lowercase());
+        let all = names.iter().cloned().chain(surprising);
         let (plain, others): (Vec<_>, Vec<_>) = all.partition(is_plain);
-        if !others.is_empty() {
-            self.pins.add(Pin::Set);
-        }
+        self.pins.add_if(Pin::Set, !others.is_empty());
         if plain.is_empty() {
             self.end_reading();
             return None;

@@ -36,10 +36,7 @@ pub(crate) trait SessionDialect: Dialect {
     /// The name under which that catalog is kept: the server account or the database.
     fn catalog_name(key: &KeyParts) -> &str;
 
-    /// The value of `Dialer::new_defaults` when the connection was opened.
-    fn born(connection: &PooledConnection<Self>) -> u64;
-
-    /// The lowest [`Self::born`] that the session accepts.
+    /// The lowest [`Dialect::born`] that the session accepts.
     fn oldest_accepted(login: &mut Self::Login) -> &mut u64;
 }
 
@@ -195,11 +192,6 @@ impl SessionDialect for Mysql {
     }
 
     #[inline]
-    fn born(connection: &PooledConnection<Self>) -> u64 {
-        connection.state.born
-    }
-
-    #[inline]
     fn oldest_accepted(login: &mut Self::Login) -> &mut u64 {
         &mut login.born
     }
@@ -217,11 +209,6 @@ impl SessionDialect for Pgsql {
     #[inline]
     fn catalog_name(key: &KeyParts) -> &str {
         &key.database
-    }
-
-    #[inline]
-    fn born(connection: &PooledConnection<Self>) -> u64 {
-        connection.state.born
     }
 
     #[inline]

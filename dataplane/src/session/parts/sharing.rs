@@ -166,8 +166,7 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         let side = config.side(D::PROTOCOL);
         let is_of_writer = side.writer_of(connection.hostgroup()) == connection.hostgroup();
         let may_pin = is_of_writer || !self.is_guarded(side);
-        let born = D::born(&connection);
-        self.hold.release(connection, born, may_pin);
+        self.hold.release(connection, may_pin);
     }
 
     /// Notes that the session has no connection in use, so that the hold learns of a lost one. A

@@ -41,10 +41,8 @@ impl Backend {
         } else {
             " FROM (SELECT 1) AS t"
         };
-        queries.push(format!(
-            "SELECT {} AS c{from} LIMIT 1",
-            columns.join(" AS c, ")
-        ));
+        let columns = columns.join(" AS c, ");
+        queries.push(format!("SELECT {columns} AS c{from} LIMIT 1"));
         let mut tables = self.try_select_rows(&queries).await?;
         let row = tables.pop().and_then(Result::ok).unwrap_or_default();
         let mut findings = Findings {

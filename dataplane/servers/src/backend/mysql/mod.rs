@@ -327,6 +327,10 @@ impl Dialect for Mysql {
         backend.may_be_reset_for_others()
     }
 
+    fn born(backend: &Backend) -> u64 {
+        backend.state.born
+    }
+
     fn born_if_resettable(backend: &mut Backend) -> Option<&mut u64> {
         (backend.may_be_reset_for_others()).then_some(&mut backend.state.born)
     }

@@ -185,6 +185,10 @@ impl Dialect for Pgsql {
         backend.reset().await.is_ok()
     }
 
+    fn born(backend: &Self::Backend) -> u64 {
+        backend.state.born
+    }
+
     async fn read_catalog(
         backend: &mut Self::Backend,
         sql: &str,
