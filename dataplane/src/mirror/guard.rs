@@ -6,11 +6,10 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use quorumsql_config::{Password, ProbeAccount, Server, ServerAddress};
+use quorumsql_config::{ProbeAccount, Server, ServerAddress};
 use quorumsql_observe::mirror::CopyError;
 use quorumsql_servers::pool::{ConnectError, Dialect, PoolKey};
 use quorumsql_servers::probe::{Identity, ProbeConnector, ProbedServer, Replication};
-use quorumsql_servers::sharing::ClientLogin;
 use quorumsql_wire::sql::StatementClass;
 use tokio::sync::Mutex;
 
@@ -153,17 +152,13 @@ async fn identify<R: Request>(
 ) -> Result<Identity, ConnectError> {
     let connector = ProbeConnector::of_worker(ctx);
     let server = ProbedServer::of(R::Dialect::PROTOCOL, server);
-    let (user, password, proof) = match R::Dialect::catalog_login(&job.client.account) {
-        ClientLogin::Mysql(user, proof) => (user, Password::default(), Some(proof)),
-        ClientLogin::Pgsql { user, password, .. } => (user, password, None),
-    };
-    let database = job.client.account.key.parts().database.clone();
+    let client = R::Dialect::catalog_login(&job.client.account);
     let account = ProbeAccount {
-        user,
-        password,
-        database,
+        user: client.user,
+        password: client.password,
+        database: job.client.account.key.parts().database.clone(),
     };
-    let login = connector.connect_with(&server, &account, proof.as_ref());
+    let login = connector.connect_with(&server, &account, client.proof.as_ref());
     let identity = login.await?.identify().await?;
     if identity.replication == Replication::Unknown
         && let Some(monitor) = &ctx.config().side(server.protocol).monitor

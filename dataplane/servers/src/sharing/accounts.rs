@@ -1,6 +1,5 @@
 //! The connections on which a catalog is read: as the monitor's account, or as a client's.
 
-use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::{Password, ProbeAccount, Protocol};
@@ -11,7 +10,7 @@ use super::{CatalogSurvey, MAX_ANSWER, errand};
 use crate::backend::mysql::ServerLogin;
 use crate::backend::mysql::call::CATALOG_SETTINGS;
 use crate::passwords::ServerUser;
-use crate::pool::{CLAIMED_DATABASES, ConnectError, Fault, Lender, PoolKey, ServerError};
+use crate::pool::{CLAIMED_DATABASES, ConnectError, Fault, Lender, ServerError};
 use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 
 /// The time after which a refused monitor login is tried again.
@@ -28,37 +27,15 @@ const VACATED_FOR: Duration = Duration::from_secs(3);
 /// A session's credentials for its servers, which a catalog reader borrows if the monitor's account
 /// is not enough.
 #[derive(Clone, Debug)]
-pub enum ClientLogin {
-    /// A MySQL user name and its credential.
-    Mysql(String, ServerLogin),
-    /// A PostgreSQL login.
-    Pgsql {
-        /// The role's name.
-        user: String,
-        /// The role's password.
-        password: Password,
-        /// The client's name for the database, which PAUSE refers to.
-        database: String,
-    },
-}
-
-impl ClientLogin {
-    /// The login of a PostgreSQL session whose connections have this key.
-    #[must_use]
-    pub fn pgsql(key: &PoolKey, password: &Password) -> Self {
-        Self::Pgsql {
-            user: key.parts().user.clone(),
-            password: password.clone(),
-            database: key.client().1.into(),
-        }
-    }
-
-    pub(super) fn database(&self) -> &str {
-        match self {
-            Self::Mysql(..) => "",
-            Self::Pgsql { database, .. } => database,
-        }
-    }
+pub struct ClientLogin {
+    /// The user's name on the servers.
+    pub user: String,
+    /// PostgreSQL: the role's password.
+    pub password: Password,
+    /// MySQL: the credential from the client's login.
+    pub proof: Option<ServerLogin>,
+    /// PostgreSQL: the client's name for the database, which PAUSE refers to.
+    pub database: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -108,23 +85,6 @@ impl Failure {
             _ => Self::Failed(text),
         }
     }
-
-    /// Classifies the error of a login as `user`.
-    fn of_login(who: AccountKind, user: &str, error: &ConnectError) -> Self {
-        // The monitor may have a limit or a way of logging in that the client has not.
-        let may_concern_monitor = who == AccountKind::Monitor
-            && !matches!(error, ConnectError::Io(_) | ConnectError::Timeout)
-            && error.fault() != Fault::Starting;
-        let text = error.to_string();
-        match error {
-            _ if error.fault() == Fault::Client || may_concern_monitor => {
-                Self::Denied(format!("{user} cannot log in: {text}"))
-            }
-            _ if error.fault() == Fault::Full => Self::Full(text),
-            ConnectError::Tls(_) | ConnectError::UnknownServer(_) => Self::Failed(text),
-            _ => Self::Unreachable(text),
-        }
-    }
 }
 
 /// Turns a refusal into `None`, for a query that the caller can do without.
@@ -149,13 +109,10 @@ pub(super) struct Account {
 
 /// An account's last login, if that has failed.
 struct FailedLogin {
+    who: AccountKind,
     login: ProbeAccount,
     at: Instant,
-    /// The time for which the same login is not tried again.
-    pause: Duration,
-    failure: Failure,
-    /// MySQL: the login has met a limit of connections that is not the account's own.
-    is_server_full: bool,
+    error: ConnectError,
 }
 
 /// Who reads a catalog.
@@ -197,9 +154,10 @@ impl<'a> Accounts<'a> {
     }
 
     /// MySQL: why the monitor cannot log in, if that is only because the whole server is full.
-    pub(super) fn monitor_crowded_out(&self) -> Option<&str> {
+    pub(super) fn monitor_crowded_out(&self) -> Option<Failure> {
         let last = self.known[AccountKind::Monitor as usize].failed.as_ref()?;
-        last.is_server_full.then(|| last.failure.text())
+        let is_full = last.error.server_kind() == Some(ServerErrorKind::TooManyConnections);
+        is_full.then(|| Failure::Full(last.failure().text().into()))
     }
 
     pub(super) fn is_connected(&self) -> bool {
@@ -383,12 +341,7 @@ impl Account {
             (AccountKind::Monitor, Some(monitor), _) if !is_vacated && !is_refused => {
                 (monitor.user.clone(), monitor.password.clone(), None)
             }
-            (AccountKind::Client, _, Some(ClientLogin::Pgsql { user, password, .. })) => {
-                (user, password, None)
-            }
-            (AccountKind::Client, _, Some(ClientLogin::Mysql(user, proof))) => {
-                (user, Password::default(), Some(proof))
-            }
+            (AccountKind::Client, _, Some(client)) => (client.user, client.password, client.proof),
             _ => return Err(self.lack_of_login()),
         };
         let login = ProbeAccount {
@@ -405,10 +358,10 @@ impl Account {
         };
         if let Some(last) = &self.failed
             && last.login == login
-            && last.at.elapsed() < last.pause
+            && last.at.elapsed() < last.pause()
             && !has_new_password(last.at)
         {
-            return Err(last.failure.clone());
+            return Err(last.failure());
         }
         self.failed = None;
         self.user.clone_from(&login.user);
@@ -416,52 +369,58 @@ impl Account {
             AccountKind::Monitor => ProbeConnector::of_worker(worker),
             AccountKind::Client => ProbeConnector::of_worker(worker).for_clients(),
         };
-        let attempt = pin!(connector.connect_with(server, &login, proof.as_ref()));
-        let outcome = (worker.ticker()).guard(side.variables.connect_timeout_server, attempt);
-        let outcome = outcome.await.unwrap_or(Err(ConnectError::Timeout));
-        outcome.map_err(|error| self.note_failure(reader, who, &login, &error))
-    }
-
-    fn note_failure(
-        &mut self,
-        reader: &Reader,
-        who: AccountKind,
-        login: &ProbeAccount,
-        error: &ConnectError,
-    ) -> Failure {
-        let mut is_server_full = false;
-        let pause = match (error.fault(), error) {
-            // Retry rarely, because each refused login is a line in the server's log.
-            (Fault::Client, _) if who == AccountKind::Monitor => RETRY_AFTER,
-            // A client's login is retried when a session offers it again.
-            (Fault::Client, _) => {
-                reader.state().clients.login = None;
-                Duration::ZERO
-            }
-            (Fault::Full, ConnectError::Server { error, .. }) => {
-                // PostgreSQL has the same error for the limit of a role or a database.
-                is_server_full =
-                    error.code != 0 && error.kind() == ServerErrorKind::TooManyConnections;
-                RETRY_FULL_AFTER
-            }
-            _ => Duration::ZERO,
+        let attempt = Box::pin(connector.connect_with(server, &login, proof.as_ref()));
+        let limit = side.variables.connect_timeout_server;
+        let outcome = worker.ticker().guard(limit, attempt).await;
+        let error = match outcome.unwrap_or(Err(ConnectError::Timeout)) {
+            Ok(connection) => return Ok(connection),
+            Err(error) => error,
         };
-        let failure = Failure::of_login(who, &login.user, error);
-        self.failed = Some(FailedLogin {
-            login: login.clone(),
+        // A client's login is retried when a session offers it again.
+        if who == AccountKind::Client && error.fault() == Fault::Client {
+            reader.state().clients.login = None;
+        }
+        let failed = FailedLogin {
+            who,
+            login,
             at: Instant::now(),
-            pause,
-            failure: failure.clone(),
-            is_server_full,
-        });
-        failure
+            error,
+        };
+        Err(self.failed.insert(failed).failure())
     }
 
     /// The failure of an account that has no login to try.
     fn lack_of_login(&self) -> Failure {
-        match self.failed.as_ref().map(|last| &last.failure) {
-            Some(denied @ Failure::Denied(_)) => denied.clone(),
+        match &self.failed {
+            Some(last) if last.error.fault() == Fault::Client => last.failure(),
             _ => Failure::Denied("no account to log in with".into()),
+        }
+    }
+}
+
+impl FailedLogin {
+    fn failure(&self) -> Failure {
+        let text = self.error.to_string();
+        let denied = Failure::Denied(format!("{} cannot log in: {text}", self.login.user));
+        let is_answer = !matches!(self.error, ConnectError::Io(_) | ConnectError::Timeout);
+        match (self.error.fault(), &self.error) {
+            (Fault::Client, _) => denied,
+            (Fault::Starting, _) => Failure::Unreachable(text),
+            // The monitor may have a limit or a way of logging in that the client has not.
+            _ if is_answer && self.who == AccountKind::Monitor => denied,
+            (Fault::Full, _) => Failure::Full(text),
+            (_, ConnectError::Tls(_) | ConnectError::UnknownServer(_)) => Failure::Failed(text),
+            _ => Failure::Unreachable(text),
+        }
+    }
+
+    /// The time for which the same login is not tried again.
+    fn pause(&self) -> Duration {
+        match (self.error.fault(), &self.error) {
+            // Retry rarely, because each refused login is a line in the server's log.
+            (Fault::Client, _) if self.who == AccountKind::Monitor => RETRY_AFTER,
+            (Fault::Full, ConnectError::Server { .. }) => RETRY_FULL_AFTER,
+            _ => Duration::ZERO,
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
 use quorumsql_wire::sql::{Definition, Effects, StatementClass, StatementFacts};
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 
 use super::accounts::Failure;
 use super::catalog::{Catalog, Schema};
@@ -41,12 +41,14 @@ pub struct Key {
 }
 
 /// The catalogs of all databases that a node uses.
+#[derive(Default)]
 pub struct Databases {
     all: Mutex<HashMap<Key, Arc<Database>>>,
     /// The MySQL hostgroups whose monitor sees all objects, each with the entry that serves all
     /// users.
     common: Mutex<HashMap<HostgroupId, Arc<Database>>>,
-    pub(super) readers: Arc<Semaphore>,
+    /// Each reader holds a clone.
+    pub(super) readers: Arc<()>,
     quotas: Mutex<HashMap<(Protocol, ServerAddress), Arc<Quota>>>,
     /// Entries have been dropped, so a new entry's database may have been in use before.
     has_forgotten: AtomicBool,
@@ -143,19 +145,6 @@ impl Database {
             schemas.map(|(key, schema)| row(key, schema)).collect()
         } else {
             vec![row("", &Schema::default())]
-        }
-    }
-}
-
-impl Default for Databases {
-    fn default() -> Self {
-        Self {
-            all: Mutex::default(),
-            common: Mutex::default(),
-            readers: Arc::new(Semaphore::new(MAX_READERS)),
-            quotas: Mutex::default(),
-            has_forgotten: AtomicBool::new(false),
-            judging: Hashing::default(),
         }
     }
 }

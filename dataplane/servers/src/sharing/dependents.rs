@@ -8,9 +8,8 @@ use quorumsql_wire::sql::NameKey;
 /// The names that lead directly to each name.
 #[derive(Debug, Default)]
 pub(super) struct Dependents {
-    of_name: HashMap<NameKey, HashSet<NameKey>>,
-    /// The names of code that may use any name.
-    of_any: HashSet<NameKey>,
+    /// The users of each name. Those under `None` may use any name.
+    users: HashMap<Option<NameKey>, HashSet<NameKey>>,
     /// The names that a statement can reach without showing a name, as through a cast.
     hidden: HashSet<NameKey>,
 }
@@ -18,10 +17,7 @@ pub(super) struct Dependents {
 impl Dependents {
     /// Notes that a statement with the name `user` may reach `used`; `None` stands for any name.
     pub(super) fn add(&mut self, user: NameKey, used: Option<NameKey>) {
-        match used {
-            Some(used) => self.of_name.entry(used).or_default().insert(user),
-            None => self.of_any.insert(user),
-        };
+        self.users.entry(used).or_default().insert(user);
     }
 
     /// Notes that any statement may reach `used`.
@@ -34,12 +30,12 @@ impl Dependents {
         &self,
         changed: impl IntoIterator<Item = NameKey>,
     ) -> Option<HashSet<NameKey>> {
-        let mut next: Vec<_> = changed.into_iter().collect();
-        next.extend(&self.of_any);
+        let users = |used| self.users.get(&used).into_iter().flatten().copied();
+        let mut next: Vec<_> = changed.into_iter().chain(users(None)).collect();
         let mut found = HashSet::new();
         while let Some(name) = next.pop() {
             if found.insert(name) {
-                next.extend(self.of_name.get(&name).into_iter().flatten());
+                next.extend(users(Some(name)));
             }
         }
         found.is_disjoint(&self.hidden).then_some(found)

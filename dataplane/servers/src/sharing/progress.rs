@@ -6,7 +6,6 @@
 //! matter are remembered by OID. Likewise, a trigger is read only if its function has effects.
 
 use std::collections::BTreeSet;
-use std::sync::LazyLock;
 
 use quorumsql_wire::sql::stateful_pgsql_builtins;
 
@@ -20,12 +19,6 @@ const OBJECTS: &str = include_str!("pgsql/objects.sql");
 const MAX_TRANSACTIONS: u64 = 1 << 30;
 /// The reads after which all triggers are read. Each read follows a chain of triggers one step.
 const MAX_ROUNDS: u32 = 3;
-
-/// A regular expression for the names of the built-in functions that matter in an expression.
-static BUILTINS: LazyLock<String> = LazyLock::new(|| {
-    let names: Vec<_> = stateful_pgsql_builtins().chain(READ_BY_STRING).collect();
-    format!("^({})", names.join("|"))
-});
 
 /// The results of a database's earlier polls.
 #[derive(Clone, Default, Debug)]
@@ -44,27 +37,21 @@ pub(super) struct Progress {
     functions: BTreeSet<u32>,
     /// The reads in a row that have shown the need for another.
     rounds: u32,
-    /// The result of the poll before the last read.
-    fingerprint: Option<String>,
-}
-
-/// The result of a poll.
-#[derive(PartialEq, Eq, Debug)]
-pub(super) enum Change {
-    None,
-    /// The poll was meant for another state of the server, and must be repeated.
-    Unknown,
-    /// The code has this new fingerprint.
-    To(String),
+    /// The result of the last poll.
+    fingerprint: String,
+    /// The last read was whole, and no poll has found a change since.
+    pub(super) is_current: bool,
 }
 
 impl Progress {
     /// The query whose one row goes to [`Self::note`].
     pub(super) fn poll(&self) -> String {
+        // The built-in functions that matter in an expression.
+        let builtins: Vec<_> = stateful_pgsql_builtins().chain(READ_BY_STRING).collect();
         self.fill(POLL)
             .replace("$carriers", &self.carriers())
             .replace("$horizon", &(self.horizon % (1 << 32)).to_string())
-            .replace("$builtins", &BUILTINS)
+            .replace("$builtins", &format!("^({})", builtins.join("|")))
     }
 
     /// The query for all objects with code.
@@ -78,36 +65,32 @@ impl Progress {
     }
 
     fn fill(&self, sql: &str) -> String {
-        let triggers = if self.rounds >= MAX_ROUNDS {
-            "true".into()
-        } else {
-            format!(
-                "tgfoid IN (SELECT unnest('{{{}}}'::oid[]))",
-                list(&self.functions)
-            )
+        let functions = list(&self.functions);
+        let triggers = match self.rounds {
+            MAX_ROUNDS.. => "true".into(),
+            _ => format!("tgfoid IN (SELECT unnest('{{{functions}}}'::oid[]))"),
         };
         sql.replace("$expressions", &list(&self.expressions))
             .replace("$links", &self.has_links.to_string())
             .replace("$triggers", &triggers)
     }
 
-    /// Takes the result of [`Self::poll`].
-    pub(super) fn note(&mut self, row: &[String]) -> Change {
+    /// Takes the result of [`Self::poll`]. Returns `false` if the poll was meant for another state of
+    /// the server, and must be repeated.
+    pub(super) fn note(&mut self, row: &[String]) -> bool {
         let field = |index: usize| row.get(index).map_or("", String::as_str);
         let (instance, horizon) = (field(0), field(1).parse().unwrap_or(0_u64));
         let continues = instance == self.instance
             && (horizon.checked_sub(self.horizon)).is_some_and(|gap| gap < MAX_TRANSACTIONS);
         if self.horizon != 0 && !continues {
             *self = Self::default();
-            return Change::Unknown;
+            return false;
         }
         (self.instance, self.horizon) = (instance.into(), horizon);
         self.expressions = (field(2).split(',').filter_map(|oid| oid.parse().ok())).collect();
-        if self.fingerprint.as_deref() == Some(field(3)) {
-            Change::None
-        } else {
-            Change::To(field(3).into())
-        }
+        self.is_current &= self.fingerprint == field(3);
+        self.fingerprint = field(3).into();
+        true
     }
 
     /// Notes that the objects were read. Returns `false` if the catalog `needs_links`, the carriers of
@@ -115,7 +98,6 @@ impl Progress {
     /// then be repeated.
     pub(super) fn note_read(
         &mut self,
-        fingerprint: String,
         needs_links: bool,
         types: &BTreeSet<u32>,
         functions: &BTreeSet<u32>,
@@ -127,33 +109,22 @@ impl Progress {
         self.types.clone_from(types);
         self.functions.clone_from(functions);
         self.rounds = if is_whole { 0 } else { self.rounds + 1 };
-        self.fingerprint = is_whole.then_some(fingerprint);
+        self.is_current = is_whole;
         is_whole
-    }
-
-    /// Whether a poll can confirm the last read.
-    pub(super) fn has_fingerprint(&self) -> bool {
-        self.fingerprint.is_some()
-    }
-
-    pub(super) fn require_read(&mut self) {
-        self.fingerprint = None;
     }
 }
 
 /// The elements of an array of OIDs.
 pub(super) fn list<'o>(oids: impl IntoIterator<Item = &'o u32>) -> String {
-    oids.into_iter()
-        .map(u32::to_string)
-        .collect::<Vec<_>>()
-        .join(",")
+    let texts: Vec<_> = oids.into_iter().map(u32::to_string).collect();
+    texts.join(",")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn note(progress: &mut Progress, row: [&str; 4]) -> Change {
+    fn note(progress: &mut Progress, row: [&str; 4]) -> bool {
         progress.note(&row.map(String::from))
     }
 
@@ -162,14 +133,14 @@ mod tests {
         for other in [["b", "900"], ["a", "700"], ["a", "2000000000"]] {
             let mut progress = Progress::default();
             assert!(progress.poll().contains("'0'::xid"));
-            let first = note(&mut progress, ["a", "800", "16500,16600", "x"]);
-            assert_eq!(first, Change::To("x".into()));
-            assert!(progress.note_read("x".into(), false, &BTreeSet::new(), &BTreeSet::new()));
+            assert!(note(&mut progress, ["a", "800", "16500,16600", "x"]));
+            assert!(!progress.is_current);
+            assert!(progress.note_read(false, &BTreeSet::new(), &BTreeSet::new()));
             assert!(progress.poll().contains("'800'::xid"));
             assert!(progress.read().contains("{16500,16600}"));
-            assert_eq!(note(&mut progress, ["a", "801", "", "x"]), Change::None);
-            let change = note(&mut progress, [other[0], other[1], "", "x"]);
-            assert_eq!(change, Change::Unknown);
+            assert!(note(&mut progress, ["a", "801", "", "x"]) && progress.is_current);
+            assert!(note(&mut progress, ["a", "802", "", "y"]) && !progress.is_current);
+            assert!(!note(&mut progress, [other[0], other[1], "", "x"]));
             assert!(progress.poll().contains("'0'::xid"));
         }
     }
@@ -177,9 +148,9 @@ mod tests {
     #[test]
     fn a_catalog_with_implicit_code_is_read_again_with_its_links() {
         let mut progress = Progress::default();
-        assert!(!progress.note_read("x".into(), true, &BTreeSet::new(), &BTreeSet::new()));
-        let change = note(&mut progress, ["a", "800", "", "x"]);
-        assert_eq!(change, Change::To("x".into()));
-        assert!(progress.note_read("x".into(), true, &BTreeSet::new(), &BTreeSet::new()));
+        assert!(note(&mut progress, ["a", "800", "", "x"]));
+        assert!(!progress.note_read(true, &BTreeSet::new(), &BTreeSet::new()));
+        assert!(note(&mut progress, ["a", "800", "", "x"]) && !progress.is_current);
+        assert!(progress.note_read(true, &BTreeSet::new(), &BTreeSet::new()));
     }
 }

@@ -23,7 +23,7 @@ use super::accounts::{Account, Accounts, Failure, Owner, unless_refused};
 use super::catalog::Catalog;
 use super::database::{Database, MAX_READERS};
 use super::errand::Unanswered;
-use super::progress::{Change, Progress};
+use super::progress::Progress;
 use super::quota::{Quota, Snapshot};
 use super::state::{Freshness, ReaderPhase, State};
 use super::verdicts::{Attempt, publish};
@@ -156,15 +156,16 @@ pub(super) fn ensure(catalogs: &Rc<Catalogs>, database: &Arc<Database>, state: &
         .filter(|used| !is_drained(catalogs, database, used))
         .collect();
     state.clients.names = uses.iter().map(|used| used.database().into()).collect();
-    let place = Arc::clone(&catalogs.databases.readers).try_acquire_owned();
-    if place.is_err() {
+    let place = Arc::clone(&catalogs.databases.readers);
+    let has_place = Arc::strong_count(&place) - 1 <= MAX_READERS;
+    if !has_place {
         let text = format!("more than {MAX_READERS} databases wait for a read");
         state.problem = Some(Failure::Failed(text));
     }
-    let Some(place) = place.ok().filter(|_| !uses.is_empty()) else {
+    if !has_place || uses.is_empty() {
         state.requests.attempted = state.requests.issued;
         return;
-    };
+    }
     state.reader = ReaderPhase::Running;
     state.clients.uses = uses;
     let reader = Reader {
@@ -409,7 +410,7 @@ impl<'a> Visit<'a> {
     async fn confirm(&mut self) -> bool {
         let reader = self.reader;
         let has_failed = (self.memory.borrow_failed).is_some_and(|at| at.elapsed() < BORROW_PAUSE);
-        if has_failed || !self.memory.progress.has_fingerprint() {
+        if has_failed || !self.memory.progress.is_current {
             return false;
         }
         // The statement that has caused a routine poll runs first. It would otherwise open a second
@@ -443,7 +444,7 @@ impl<'a> Visit<'a> {
             return false;
         };
         let mut next = self.memory.progress.clone();
-        if next.note(polled) != Change::None || roles.as_ref() != Some(hash) {
+        if !next.note(polled) || !next.is_current || roles.as_ref() != Some(hash) {
             return false;
         }
         self.memory.progress = next;
@@ -522,7 +523,7 @@ impl<'a> Visit<'a> {
             return mysql::read(self, attempt).await;
         }
         if attempt.must_read {
-            self.memory.progress.require_read();
+            self.memory.progress.is_current = false;
         }
         // A snapshot spares the other databases of an unchanged server their logins.
         if self.quota.is_crowded() {

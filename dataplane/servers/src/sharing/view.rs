@@ -274,7 +274,7 @@ impl View {
         }
         let state = &mut *database.state.lock();
         database.note_use(state);
-        reader::note_name(catalogs, &database, state, client.database());
+        reader::note_name(catalogs, &database, state, &client.database);
         state.clients.login.get_or_insert(client);
         reader::ensure(catalogs, &database, state);
         self.adopt(state);

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorumsql_config::HostgroupId;
+use quorumsql_config::{HostgroupId, Password};
 use quorumsql_io::driver;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::backend::pgsql::{Credentials, Pgsql};
@@ -183,7 +183,12 @@ impl SessionDialect for Mysql {
     }
 
     fn catalog_login(account: &ServerAccount<Self>) -> ClientLogin {
-        ClientLogin::Mysql(account.key.parts().user.clone(), account.login.clone())
+        ClientLogin {
+            user: account.key.parts().user.clone(),
+            password: Password::default(),
+            proof: Some(account.login.clone()),
+            database: String::new(),
+        }
     }
 
     #[inline]
@@ -203,7 +208,12 @@ impl SessionDialect for Pgsql {
     }
 
     fn catalog_login(account: &ServerAccount<Self>) -> ClientLogin {
-        ClientLogin::pgsql(&account.key, &account.login.password)
+        ClientLogin {
+            user: account.key.parts().user.clone(),
+            password: account.login.password.clone(),
+            proof: None,
+            database: account.key.client().1.into(),
+        }
     }
 
     #[inline]

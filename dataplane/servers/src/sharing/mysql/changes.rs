@@ -61,21 +61,17 @@ pub(super) enum Due {
 #[derive(Default)]
 struct Watch {
     counters: Option<Rows>,
-    unfinished: Unfinished,
+    /// Running statements that may be DDL whose result the last read has not seen.
+    listed: Rows,
+    /// Stands in for `listed` if the account lacks PROCESS, and cannot list statements.
+    unseen: Option<Unseen>,
 }
 
-/// Running statements that may be DDL whose result the last read has not seen.
-#[derive(Default)]
-enum Unfinished {
-    #[default]
-    None,
-    Listed(Rows),
-    /// The account lacks PROCESS and cannot list statements. A counter changed at `since`, and the
-    /// DDL is looked for ever more rarely: next at the age `due`.
-    Unseen {
-        since: Instant,
-        due: Duration,
-    },
+/// DDL that may be running `since` a counter has changed. Its result is looked for ever more rarely:
+/// next at the age `due`.
+struct Unseen {
+    since: Instant,
+    due: Duration,
 }
 
 impl ChangeDetector {
@@ -94,7 +90,7 @@ impl ChangeDetector {
             let grants = unless_refused(accounts.grants(who).await)?.unwrap_or_default();
             Grants::parse(grants.iter().map(String::as_str)).allow("PROCESS", None)
         } else {
-            (self.watches.iter()).any(|watch| matches!(watch.unfinished, Unfinished::Listed(_)))
+            (self.watches.iter()).any(|watch| !watch.listed.is_empty())
         };
         let mut running = None;
         if needs_list {
@@ -128,7 +124,7 @@ impl ChangeDetector {
     /// The time up to which equal counters prove the catalog current. `None` if a read is due, or if
     /// DDL that was counted may still be running.
     pub(super) fn settled_until(&self) -> Option<Instant> {
-        let is_finished = |watch: &Watch| matches!(watch.unfinished, Unfinished::None);
+        let is_finished = |watch: &Watch| watch.listed.is_empty() && watch.unseen.is_none();
         let is_settled = self.watches.iter().all(is_finished);
         Some(self.read.filter(|_| is_settled)? + MAX_READ_INTERVAL)
     }
@@ -155,46 +151,33 @@ impl Watch {
 
     /// Returns whether DDL of this kind has begun, or may have ended, since the last poll.
     fn note(&mut self, counters: Rows, running: Option<&Rows>, now: Instant) -> bool {
-        let (is_first, has_moved) = (self.counters.is_none(), self.has_moved(&counters));
-        self.counters = Some(counters);
-        let unseen = Unfinished::Unseen {
+        let unseen = running.is_none().then_some(Unseen {
             since: now,
             due: Duration::ZERO,
-        };
-        let (unfinished, is_due) = match (std::mem::take(&mut self.unfinished), running) {
-            (_, Some(running)) if has_moved => (Unfinished::of(running.clone()), true),
-            (_, None) if is_first => (Unfinished::None, true),
-            (_, None) if has_moved => (unseen, true),
-            (Unfinished::Listed(mut listed), Some(running)) => {
-                let before = listed.len();
-                listed.retain(|statement| running.binary_search(statement).is_ok());
-                let has_ended = listed.len() < before;
-                (Unfinished::of(listed), has_ended)
-            }
-            (Unfinished::Listed(_), None) => (unseen, true),
-            (Unfinished::Unseen { since, mut due }, _) if now - since < MAX_READ_INTERVAL => {
-                let is_due = now - since >= due;
-                if is_due {
-                    due = 2 * (now - since).max(Duration::from_secs(1));
-                }
-                (Unfinished::Unseen { since, due }, is_due)
-            }
-            // The previous poll may be long ago, so the end of that time needs a read too.
-            (Unfinished::Unseen { .. }, _) => (Unfinished::None, true),
-            (Unfinished::None, _) => (Unfinished::None, false),
-        };
-        self.unfinished = unfinished;
-        is_due
-    }
-}
-
-impl Unfinished {
-    fn of(statements: Rows) -> Self {
-        if statements.is_empty() {
-            Self::None
-        } else {
-            Self::Listed(statements)
+        });
+        if self.has_moved(&counters) {
+            let is_first = self.counters.replace(counters).is_none();
+            self.listed = running.cloned().unwrap_or_default();
+            self.unseen = unseen.filter(|_| !is_first);
+            return true;
         }
+        if !self.listed.is_empty() {
+            let before = self.listed.len();
+            let runs =
+                |statement: &_| running.is_some_and(|all| all.binary_search(statement).is_ok());
+            self.listed.retain(runs);
+            self.unseen = unseen;
+            return self.listed.len() < before;
+        }
+        let Some(Unseen { since, .. }) = self.unseen.take_if(|ddl| now - ddl.since >= ddl.due)
+        else {
+            return false;
+        };
+        // The previous poll may be long ago, so the end of the longest time needs a read too.
+        let age = now - since;
+        let due = (2 * age).clamp(Duration::from_secs(2), MAX_READ_INTERVAL);
+        self.unseen = (age < MAX_READ_INTERVAL).then_some(Unseen { since, due });
+        true
     }
 }
 

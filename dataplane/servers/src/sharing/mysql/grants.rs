@@ -113,29 +113,24 @@ fn parse_line(line: &str) -> Option<(&str, &str, Option<String>)> {
 
 /// Matches `name` against a LIKE pattern, as grants do: `_` stands for one byte.
 fn matches(pattern: &str, name: &str, is_equal: fn(&u8, &u8) -> bool) -> bool {
-    let name = name.as_bytes();
-    // The lengths of the name's prefixes that match the pattern so far.
-    let mut ends = vec![0];
+    // The rests of the name after each prefix that matches the pattern so far, the longest first.
+    let mut rests = vec![name.as_bytes()];
     let mut pattern = pattern.bytes();
-    while let Some(symbol) = pattern.next().filter(|_| !ends.is_empty()) {
+    while let (Some(symbol), Some(&longest)) = (pattern.next(), rests.first()) {
         let wanted = match symbol {
             b'%' => {
-                ends = ends
-                    .first()
-                    .map_or(Vec::new(), |first| (*first..=name.len()).collect());
+                rests = (0..=longest.len()).map(|at| &longest[at..]).collect();
                 continue;
             }
             b'_' => None,
             b'\\' => pattern.next().or(Some(symbol)),
             other => Some(other),
         };
-        ends.retain(|end| {
-            name.get(*end)
-                .is_some_and(|next| wanted.is_none_or(|wanted| is_equal(&wanted, next)))
-        });
-        ends.iter_mut().for_each(|end| *end += 1);
+        let fits = |next: &u8| wanted.is_none_or(|wanted| is_equal(&wanted, next));
+        rests.retain(|rest| rest.first().is_some_and(fits));
+        rests.iter_mut().for_each(|rest| *rest = &rest[1..]);
     }
-    ends.last() == Some(&name.len())
+    rests.iter().any(|rest| rest.is_empty())
 }
 
 #[cfg(test)]

@@ -56,8 +56,6 @@ pub(super) struct Schemas {
     /// The difference to the catalog that was published last.
     news: News,
     last_sweep: Option<Instant>,
-    /// No schema in use waits for the sweep.
-    is_settled: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -101,23 +99,17 @@ pub(super) async fn read(
         listed.due = listed.due.max(due);
     }
 
-    let mut result = serve(visit, &wanted, attempt).await;
+    let mut result = serve(visit, &wanted, asked, attempt).await;
     // If the monitor is refused since the last list, the next list has only the client.
     if matches!(result, Err(Failure::Denied(_))) && !visit.memory.schemas.is_list_urgent {
         visit.memory.schemas.must_list = true;
         visit.memory.schemas.is_list_urgent = true;
-        result = serve(visit, &wanted, attempt).await;
+        result = serve(visit, &wanted, asked, attempt).await;
     }
     let schemas = &visit.memory.schemas;
     // The monitor's connection is enough to detect changes.
     if (schemas.accounts.iter()).any(|account| account.who == AccountKind::Monitor) {
         visit.accounts.close(AccountKind::Client);
-    }
-    if result.is_ok() {
-        let changes = &visit.memory.changes;
-        let counters = Snapshot::new(visit.quota, asked, changes.counters());
-        let end = changes.settled_until().filter(|_| schemas.is_settled);
-        attempt.snapshot = end.map(|end| counters.until(end));
     }
     result
 }
@@ -132,10 +124,12 @@ pub(super) async fn read_all(accounts: &mut Accounts<'_>) -> Result<Catalog, Fai
     schemas.judge(accounts).await
 }
 
+/// Does the work that is due after the poll that was `asked` at this time.
 async fn serve(
     visit: &mut Visit<'_>,
     wanted: &[NameKey],
-    attempt: &Attempt,
+    asked: Instant,
+    attempt: &mut Attempt,
 ) -> Result<ReadResult, Failure> {
     let schemas = &mut visit.memory.schemas;
     let accounts = &mut visit.accounts;
@@ -156,7 +150,7 @@ async fn serve(
             schemas.refresh(accounts, &id).await?;
         }
     }
-    schemas.is_settled = false;
+    let mut is_swept = false;
     if sweeps {
         attempt.charge(visit.quota, attempt.priority, take(&mut accounts.spent));
         let time = if wanted.is_empty() {
@@ -167,21 +161,24 @@ async fn serve(
         let in_use = visit.reader.state().demand.in_use();
         let mut outdated = schemas.outdated(in_use);
         outdated.retain(|(name, _)| !result.postponed.contains(name));
-        let is_swept = schemas.sweep(accounts, outdated, time).await?;
-        schemas.is_settled = is_swept && result.postponed.is_empty();
+        is_swept = schemas.sweep(accounts, outdated, time).await? && result.postponed.is_empty();
         attempt.charge(visit.quota, Priority::Routine, take(&mut accounts.spent));
     }
     if schemas.news != News::None {
         let catalog = schemas.judge(accounts).await?;
         // Only a missing grant may leave a schema unverified, and the monitor may have it.
-        if let Some(text) = accounts.monitor_crowded_out()
+        if let Some(full) = accounts.monitor_crowded_out()
             && catalog.sees_less_than(&visit.reader.state().catalog)
         {
-            return Err(Failure::Full(text.into()));
+            return Err(full);
         }
         result.catalog = Some(catalog);
         result.has_only_unused_code = take(&mut schemas.news) == News::UnusedCode;
     }
+    let changes = &visit.memory.changes;
+    let counters = Snapshot::new(visit.quota, asked, changes.counters());
+    let end = changes.settled_until().filter(|_| is_swept);
+    attempt.snapshot = end.map(|end| counters.until(end));
     Ok(result)
 }
 

@@ -10,7 +10,7 @@ mod objects;
 use quorumsql_wire::sql::quote::pgsql_identifier;
 
 use super::accounts::{AccountKind, Accounts, Failure, Owner};
-use super::progress::{Change, Progress, list};
+use super::progress::{Progress, list};
 use super::reader::ReadResult;
 
 /// The catalog tables that the queries read.
@@ -51,32 +51,25 @@ pub(super) async fn read(
 ) -> Result<ReadResult, Failure> {
     let mut answer = ReadResult::default();
     let of_monitor = match read_as(accounts, AccountKind::Monitor, progress, &mut answer).await {
-        Ok(()) => {
-            accounts.close(AccountKind::Client);
-            return Ok(answer);
-        }
         Err(failure) if failure.is_refusal() => failure,
-        Err(failure) => return Err(failure),
+        read => return read.map(|()| answer),
     };
     let of_client = match read_as(accounts, AccountKind::Client, progress, &mut answer).await {
-        Ok(()) => return Ok(answer),
         Err(failure) if failure.is_refusal() => failure,
-        Err(failure) => return Err(failure),
+        read => return read.map(|()| answer),
     };
     let both = format!(
         "as the monitor: {}; as a client: {}",
         of_monitor.text(),
         of_client.text()
     );
-    // A refused login proves no lack of a grant: the next client's account may see the catalog.
     match (of_monitor, of_client) {
         (Failure::NotGranted(_) | Failure::Denied(_), Failure::NotGranted(_)) => {}
-        (Failure::NotGranted(_) | Failure::Denied(_), Failure::Denied(_)) => {
-            return Err(Failure::Denied(both));
-        }
-        _ => return Err(Failure::Failed(both)),
+        (Failure::Failed(_), _) | (_, Failure::Failed(_)) => return Err(Failure::Failed(both)),
+        // A refused login proves no lack of a grant: the next client's account may see the catalog.
+        _ => return Err(Failure::Denied(both)),
     }
-    progress.require_read();
+    progress.is_current = false;
     let monitor = Some(accounts.user(AccountKind::Monitor)).filter(|name| !name.is_empty());
     answer.refusal = Some(format!(
         "{both}. The account needs CONNECT on the database, and: GRANT SELECT ON {TABLES} TO {}",
@@ -99,11 +92,12 @@ async fn read_as(
     }
     loop {
         let polled = accounts.query(who, &progress.poll()).await?.concat();
-        let fingerprint = match progress.note(&polled) {
-            Change::None => return Ok(()),
-            Change::Unknown => continue,
-            Change::To(fingerprint) => fingerprint,
-        };
+        if !progress.note(&polled) {
+            continue;
+        }
+        if progress.is_current {
+            return Ok(());
+        }
         let rows = accounts.query(who, &progress.read()).await?;
         let carriers = accounts.query(who, &progress.carriers()).await?;
         let dependents = DEPENDENTS.replace("$references", &list(&objects::references(&rows)));
@@ -115,7 +109,7 @@ async fn read_as(
             note_size(accounts, who).await?;
         }
         let needs_links = !catalog.has_no_hidden_code();
-        if progress.note_read(fingerprint, needs_links, &catalog.types, &catalog.functions) {
+        if progress.note_read(needs_links, &catalog.types, &catalog.functions) {
             answer.catalog = Some(catalog);
             return Ok(());
         }
