@@ -393,7 +393,7 @@ async fn the_standby_of_a_copy_proves_nothing(pair: &Pair) {
         let unproven = plane.plane.unproven_replicas();
         unproven
             .iter()
-            .any(|it| it.doubt.to_string().contains("ahead of the writer"))
+            .any(|it| it.doubt.to_string().contains("ahead of the primary"))
     })
     .await;
 }

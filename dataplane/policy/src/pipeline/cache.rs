@@ -53,7 +53,7 @@ pub(super) fn apply(
         ),
         (
             !side.multiplexes(session.origin(), hostgroup),
-            "the hostgroup does not share connections",
+            "the hostgroup has no transaction pooling",
         ),
         (
             input.held.is_some() || own.keeps_connection || rules.multiplex == Some(Multiplex::Pin),

@@ -4,28 +4,28 @@
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Doubt {
     /// The writer has no binary log or no GTIDs, or the monitor cannot ask.
-    #[error("the monitor can read no position on the writer that writes move")]
+    #[error("the monitor can read no position on the primary that writes move")]
     NoWriterPosition,
     /// The replica has no position, or a position of another kind.
-    #[error("the monitor can read no position on the replica to compare with the writer's")]
+    #[error("the monitor can read no position on the replica to compare with the primary's")]
     NoReplicaPosition,
     /// The system identifiers or Galera's UUIDs differ.
-    #[error("the replica belongs to another cluster than the writer")]
+    #[error("the replica belongs to another cluster than the primary")]
     OtherCluster,
     /// No source has accepted the replica's history as a part of its own.
     #[error("the replica receives from no source, so it may be on another branch of history")]
     Detached,
     /// PostgreSQL's timelines differ.
-    #[error("the replica is on another timeline than the writer")]
+    #[error("the replica is on another timeline than the primary")]
     OtherTimeline,
     /// A MariaDB writer has two candidates for the last transaction of a domain.
-    #[error("the writer's gtid_slave_pos is ahead of its binary log, so its last GTID is unknown")]
+    #[error("the primary's gtid_slave_pos is ahead of its binary log, so its last GTID is unknown")]
     Unordered,
     /// The replica has positions that the writer has yet to give to other commits.
-    #[error("the replica has been ahead of the writer, so it is on another branch of history")]
+    #[error("the replica has been ahead of the primary, so it is on another branch of history")]
     Ahead,
     /// The replica has more of a third server's transactions than the writer.
-    #[error("the replica has GTIDs that the writer lacks, so it is on another branch of history")]
+    #[error("the replica has GTIDs that the primary lacks, so it is on another branch of history")]
     Diverged,
     /// The description of a server, and the name of its filter.
     #[error("{0} has the replication filter {1}")]
@@ -37,7 +37,7 @@ pub enum Doubt {
     #[error("the monitor may not see the timeline or the system identifier")]
     HiddenHistory,
     /// The way from the writer to the replica is unknown.
-    #[error("the replica follows another source than the writer, whose filters are unknown")]
+    #[error("the replica follows another source than the primary, whose filters are unknown")]
     OtherSource,
 }
 
@@ -54,12 +54,12 @@ impl Doubt {
                 "Positions need the monitor's login, and log_bin with GTIDs, Galera or streaming \
                  replication. Without them, give read_consistency eventual to reads that may be stale."
             }
-            Self::Detached => "Start replication from the writer.",
+            Self::Detached => "Start replication from the primary.",
             Self::OtherCluster | Self::OtherTimeline | Self::Ahead | Self::Diverged => {
-                "Make the replica follow the writer; rebuild it if their data differ."
+                "Make the replica follow the primary; rebuild it if their data differ."
             }
             Self::Unordered => {
-                "If this outlasts the next write, and the writer replicates from no server, run \
+                "If this lasts beyond the next write, and the primary replicates from no server, run \
                  there: SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos."
             }
             Self::Filtered(..) => {
@@ -74,7 +74,7 @@ impl Doubt {
                 "Grant the monitor pg_monitor, and EXECUTE on pg_control_system()."
             }
             Self::OtherSource => {
-                "Point the replica at the writer, add its source as a reader, or list the replica \
+                "Point the replica at the primary, add its source as a reader, or list the replica \
                  in vouched_replicas (docs/configure/read-write-split.md)."
             }
         }

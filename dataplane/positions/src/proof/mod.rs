@@ -149,7 +149,7 @@ fn check_filters<'a>(
         Filter::Hidden => Err(Doubt::HiddenFilters(server)),
     };
     unset(&replica.apply_filter, "the replica")?;
-    unset(&writer.log_filter, "the writer")?;
+    unset(&writer.log_filter, "the primary")?;
     let mut sources = &replica.sources;
     for _ in 0..=MAX_RELAYS {
         if sources.is_empty() || sources.contains(&writer.server_id) {

@@ -113,7 +113,7 @@ impl Readers {
         if progress.is_none() && !row.progress.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "read consistency: {} does not tell a client's account which machine it is, so that \
-                 account's reads go to the writer if they must see a write. \
+                 account's reads go to the primary if they must see a write. \
                  On PostgreSQL, grant EXECUTE on pg_postmaster_start_time()",
                 row.address()
             );

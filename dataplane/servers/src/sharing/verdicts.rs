@@ -169,9 +169,13 @@ fn log_lapse(key: &Key, state: &State) {
             hostgroup,
             catalog,
             cause = failure.text(),
-            "stored code cannot be checked, so connections are cleaned between clients; see stats_*_sharing"
+            "triggers, views and functions cannot be checked, so connections are cleaned between clients; see stats_*_sharing"
         ),
-        None => tracing::info!(hostgroup, catalog, "stored code is checked again"),
+        None => tracing::info!(
+            hostgroup,
+            catalog,
+            "triggers, views and functions are checked again"
+        ),
     }
 }
 
@@ -190,7 +194,7 @@ fn log_verdicts(key: &Key, before: &Catalog, now: &Catalog) {
                 database,
                 verdict,
                 cause,
-                "stored code limits connection sharing; the table stats_*_sharing lists it"
+                "triggers, views or functions limit transaction pooling; the table stats_*_sharing lists them"
             );
         }
     }

@@ -387,7 +387,7 @@ impl MysqlSession {
                 self.start_dialogue(task)
             }
             Remedy::RunOnWriter(writer) => {
-                tracing::info!(error, server = %server.address(), "statement runs again on the writer");
+                tracing::info!(error, server = %server.address(), "statement runs again on the primary");
                 // A prepared statement is routed by the schema in which it was prepared.
                 let origin = match request.command.statement(&self.state) {
                     Some(bound) => self.core.origin_in(&bound.text.schema),
