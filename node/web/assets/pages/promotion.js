@@ -168,7 +168,13 @@ function rebuild({ name, message }) {
 /** @param {ServerProblem} row */
 function rehearsed({ server, problem, remedy }) {
   const place = server && [code(server), ": "];
-  return notice("warn", element("b", {}, "Readiness check"), " ", place, `${problem}. To do: ${remedy}`);
+  return notice(
+    "warn",
+    element("b", {}, "Readiness check"),
+    " ",
+    place,
+    `${problem}. To do: ${remedy}`,
+  );
 }
 
 /**
