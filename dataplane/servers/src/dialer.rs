@@ -1,7 +1,7 @@
 //! The state shared by all logins to servers: those of the pools, the monitor and user lookups.
 
 use std::collections::HashSet;
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use quorumsql_config::ServerAddress;
@@ -44,4 +44,11 @@ pub struct Dialer {
     /// Counts the pooled connections for which there was no descriptor. Each worker closes as many
     /// of its idle connections.
     pub(crate) shortages: AtomicU64,
+}
+
+impl Dialer {
+    /// Makes the existing server connections unfit for sessions that require the returned value.
+    pub fn renew_connections(&self) -> u64 {
+        self.new_defaults.fetch_add(1, Ordering::Relaxed) + 1
+    }
 }

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorumsql_config::Protocol::Pgsql;
@@ -111,12 +110,12 @@ impl DataPlane {
             let begins_closing =
                 side.hold == Some(CutoverHold::Closing) && former.hold != side.hold;
             if is_replaced || begins_closing {
-                shared.databases.vacate_domain(side.pair.writer);
+                (shared.databases).vacate(|key| key.hostgroup == side.pair.writer);
             }
             if is_replaced {
                 self.flush_query_cache(Pgsql);
                 // New logins must be told the new side's version and defaults.
-                shared.dialer.new_defaults.fetch_add(1, Ordering::Relaxed);
+                shared.dialer.renew_connections();
             }
         }
     }

@@ -13,7 +13,6 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -377,7 +376,7 @@ impl DataPlane {
         shared.rows.retire_connections(protocol);
         if protocol == Protocol::Pgsql {
             // Outdate the cached login parameters, so that new logins ask a server again.
-            shared.dialer.new_defaults.fetch_add(1, Ordering::Relaxed);
+            shared.dialer.renew_connections();
         }
         let mut swept = shared.ask(|ctx| ctx.sweep_pools()).await;
         while swept.recv().await.is_some() {}

@@ -95,7 +95,7 @@ impl SharedState {
     /// Closes this node's idle connections to `database`. The `requester` does not count as a
     /// client of it.
     pub(crate) async fn vacate_here(&self, database: String, requester: Option<u32>) {
-        self.databases.vacate(&database);
+        self.databases.vacate(|key| *key.scope == *database);
         let close = move |ctx: &Rc<WorkerContext>| {
             if !ctx
                 .sessions()

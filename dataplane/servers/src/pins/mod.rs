@@ -11,7 +11,6 @@ mod pin;
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -131,16 +130,12 @@ impl PinCauses {
             key.3 = 0;
         }
         let (_, _, reason, digest) = key;
-        let text = if digest == 0 {
-            &[][..]
-        } else {
-            &facts.digest_text
-        };
+        let text = (digest != 0).then_some(&facts.digest_text);
         Arc::clone(all.entry(key).or_insert_with(|| {
             Arc::new(Cause {
                 reason,
                 digest,
-                digest_text: excerpt(text),
+                digest_text: text.map(|text| excerpt(text)).unwrap_or_default(),
                 count: AtomicU64::new(0),
                 object: OnceLock::new(),
             })
@@ -235,11 +230,5 @@ impl PinTickets {
         self.0
             .iter()
             .map(|ticket| (ticket.cause.reason, ticket.cause.digest))
-    }
-}
-
-impl fmt::Debug for PinTickets {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.causes()).finish()
     }
 }

@@ -13,7 +13,7 @@ use crate::fence::UNSEEN_WRITES;
 use crate::pins::{Pin, PinSet, PinTickets};
 
 /// A session's pins, and what the session knows about its state on the connection that it holds.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct ConnectionAffinity {
     /// The reasons for which the session keeps the connection.
     pub pins: PinSet,
@@ -406,10 +406,8 @@ impl ConnectionAffinity {
             self.locks.clear();
             self.lock_list = LockList::Checked;
         }
-        pins.add_if(
-            Pin::NextTransaction,
-            effects.contains(Effects::TRANSACTION_SETTING),
-        );
+        let sets_modes = effects.contains(Effects::TRANSACTION_SETTING);
+        pins.add_if(Pin::NextTransaction, sets_modes);
         pins.add_if(Pin::TableLock, effects.contains(Effects::LOCK_TABLES));
         pins.add_if(Pin::NamedLock, effects.contains(Effects::LOCK));
         pins.set(Pin::FoundRows, effects.contains(Effects::CALC_FOUND_ROWS));

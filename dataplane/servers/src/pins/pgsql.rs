@@ -81,7 +81,7 @@ impl PinSet {
     pub(crate) fn question(self) -> String {
         let asked = ASKED.iter().filter(|(pin, _)| self.has(*pin));
         let numbers: Vec<_> = asked
-            .map(|(pin, rows)| format!("(SELECT {} FROM pg_catalog.{rows} LIMIT 1)", pin.number()))
+            .map(|(pin, rows)| format!("(SELECT {} FROM pg_catalog.{rows} LIMIT 1)", *pin as u8))
             .collect();
         format!("pg_catalog.concat_ws(' ', {})", numbers.join(", "))
     }

@@ -123,18 +123,13 @@ const STATE: PinSet = PinSet(!(OF_TRANSACTION.0 | SOFT.0));
 pub struct PinSet(u64);
 
 impl Pin {
-    /// The pin's number in a server's answer.
-    pub(crate) const fn number(self) -> u16 {
-        self as u16
-    }
-
-    /// The pin that has this [`Self::number`].
+    /// The pin that has this number in a server's answer.
     pub(crate) fn from_number(number: usize) -> Option<Self> {
         PINS.get(number).map(|(pin, ..)| *pin)
     }
 
     const fn bit(self) -> u64 {
-        1 << self.number()
+        1 << self as u8
     }
 }
 
@@ -258,7 +253,7 @@ impl PinSet {
     /// Adds `pin` if `condition` holds, and otherwise leaves it as it is.
     #[inline]
     pub fn add_if(&mut self, pin: Pin, condition: bool) {
-        self.0 |= u64::from(condition) << pin.number();
+        self.0 |= u64::from(condition) << pin as u8;
     }
 
     /// Adds or removes `pin`.

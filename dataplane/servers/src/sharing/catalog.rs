@@ -30,7 +30,7 @@ pub(super) struct Schema {
 
 /// Where a catalog comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Source {
+pub enum CatalogSource {
     /// No server has answered yet. Such a catalog pins nobody, and clears nobody: each connection
     /// stays in its session's [`Hold`](super::Hold), where the first verdict judges its statements.
     #[default]
@@ -65,9 +65,10 @@ pub struct Catalog {
     freezes_settings: bool,
     /// A trigger or default reads the session's last generated id, as `lastval()` does.
     reads_numbers: bool,
-    /// PostgreSQL: a sequence has `CACHE` above 1.
-    pub(super) has_cached_sequence: bool,
-    pub(super) source: Source,
+    /// PostgreSQL: a sequence has `CACHE` above 1, so `DISCARD SEQUENCES` wastes numbers.
+    pub has_cached_sequence: bool,
+    /// Whether a server has shown the code.
+    pub source: CatalogSource,
     /// MySQL: the monitor sees all objects, so the catalog is valid for all users.
     pub(super) is_for_everybody: bool,
     pub(super) account: String,
@@ -94,7 +95,7 @@ impl Catalog {
     ) -> Self {
         let (nodes, reach) = graph::spread(protocol, objects);
         let mut catalog = Self {
-            source: Source::Read,
+            source: CatalogSource::Read,
             hiding_routine: (objects.iter())
                 .find(|object| object.code.keeps == Some(Lifelong::Library))
                 .map(|object| object.label.clone()),
@@ -166,7 +167,7 @@ impl Catalog {
             reach: self.reach.clone().without_names(),
             causes: self.causes.clone(),
             freezes_settings: self.freezes_settings,
-            source: Source::NotGranted,
+            source: CatalogSource::NotGranted,
             account: self.account.clone(),
             schemas: self.schemas.clone(),
             ..Self::default()
@@ -212,7 +213,7 @@ impl Catalog {
 
     /// Whether dynamic SQL may call a routine whose state the server can neither show nor reset.
     pub(super) fn may_hide_state(&self) -> bool {
-        self.hiding_routine.is_some() || self.source == Source::NotGranted
+        self.hiding_routine.is_some() || self.source == CatalogSource::NotGranted
     }
 
     /// Whether some read in `schema` may pin its session without calling a routine. Transactions there
@@ -231,7 +232,7 @@ impl Catalog {
 
     /// Whether no MySQL schema that a statement names is known to have code that the accounts cannot see.
     pub fn hides_nothing(&self, schema: &str, facts: &StatementFacts) -> bool {
-        self.source != Source::NotGranted
+        self.source != CatalogSource::NotGranted
             && !self.has_problem(&schema_key(schema))
             && !facts.qualifiers.iter().any(|name| self.has_problem(name))
     }
@@ -244,13 +245,13 @@ impl Catalog {
     /// Whether the catalog was read from a server, and so knows all callable routines.
     #[inline]
     pub fn is_read(&self) -> bool {
-        self.source == Source::Read
+        self.source == CatalogSource::Read
     }
 
     /// Whether no server has shown the catalog yet, nor refused it for lack of a grant.
     #[inline]
     pub fn is_never_read(&self) -> bool {
-        self.source == Source::NeverRead
+        self.source == CatalogSource::NeverRead
     }
 
     /// Whether all objects are known, and only explicitly called routines can leave state.
@@ -267,12 +268,6 @@ impl Catalog {
     /// Whether implicitly run code may read the session's last generated id.
     pub fn may_read_last_id(&self) -> bool {
         self.reads_numbers || !self.is_read()
-    }
-
-    /// Whether `DISCARD SEQUENCES` is known to waste numbers, because a sequence has a cache.
-    #[inline]
-    pub fn has_cached_sequence(&self) -> bool {
-        self.has_cached_sequence
     }
 
     /// Whether any code has effects on the sessions that run it.

@@ -29,7 +29,7 @@ const MAX_DATABASES: usize = 4 * MAX_READERS;
 static EPOCHS: AtomicU64 = AtomicU64::new(1);
 
 /// Identifies a catalog.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Key {
     /// The servers' protocol.
     pub protocol: Protocol,
@@ -78,16 +78,9 @@ impl Database {
     }
 
     /// Tells the views and the reader of a new request.
-    fn announce_doubt(&self) {
+    pub(super) fn announce_doubt(&self) {
         self.advance_epoch();
         self.wake.notify_one();
-    }
-
-    /// Records that statements use the verdict, and requests a new one if it is too old.
-    pub(super) fn note_use(&self, state: &mut State) {
-        if state.note_use(Instant::now()) {
-            self.announce_doubt();
-        }
     }
 
     /// Records that a statement has got a connection while the verdict is in doubt. Returns the
@@ -244,17 +237,8 @@ impl Databases {
         (named.iter()).any(|database| database.state.lock().reader == ReaderPhase::Stopping)
     }
 
-    /// Closes the catalog readers' connections to the PostgreSQL database `name`.
-    pub fn vacate(&self, name: &str) {
-        self.vacate_where(|key| *key.scope == *name);
-    }
-
-    /// Like [`Self::vacate`], for all databases of a `writer` hostgroup.
-    pub fn vacate_domain(&self, writer: HostgroupId) {
-        self.vacate_where(|key| key.hostgroup == writer);
-    }
-
-    fn vacate_where(&self, is_meant: impl Fn(&Key) -> bool) {
+    /// Closes the catalog readers' connections to the PostgreSQL databases whose keys are meant.
+    pub fn vacate(&self, is_meant: impl Fn(&Key) -> bool) {
         for database in self.select(Protocol::Pgsql, is_meant) {
             let mut state = database.state.lock();
             if state.reader.has_task() {
@@ -271,9 +255,7 @@ impl Databases {
         let all = self.all.lock();
         let unread = all.values().filter_map(|database| database.unread());
         let mut unread: Vec<_> = unread.collect();
-        unread.sort_by_cached_key(|UnreadCatalog { key, .. }| {
-            (key.protocol.index(), key.hostgroup, key.scope.clone())
-        });
+        unread.sort_by(|a, b| a.key.cmp(&b.key));
         unread
     }
 

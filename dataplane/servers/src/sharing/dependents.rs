@@ -11,18 +11,13 @@ pub(super) struct Dependents {
     /// The users of each name. Those under `None` may use any name.
     users: HashMap<Option<NameKey>, HashSet<NameKey>>,
     /// The names that a statement can reach without showing a name, as through a cast.
-    hidden: HashSet<NameKey>,
+    pub(super) hidden: HashSet<NameKey>,
 }
 
 impl Dependents {
     /// Notes that a statement with the name `user` may reach `used`; `None` stands for any name.
     pub(super) fn add(&mut self, user: NameKey, used: Option<NameKey>) {
         self.users.entry(used).or_default().insert(user);
-    }
-
-    /// Notes that any statement may reach `used`.
-    pub(super) fn add_hidden(&mut self, used: NameKey) {
-        self.hidden.insert(used);
     }
 
     /// The `changed` names and all that lead to them; `None` if any statement may reach one.

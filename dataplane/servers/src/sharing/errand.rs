@@ -23,7 +23,7 @@ use crate::pool::{Dialect, Lender, Pool, PooledConnection};
 
 /// A query that waits for a connection.
 pub(super) struct Errand {
-    lender: Arc<Lender>,
+    pub(super) lender: Arc<Lender>,
     sql: String,
     /// The time after which the connection is closed because its server does not answer.
     limit: Duration,
@@ -120,10 +120,6 @@ async fn run_in<D: Dialect>(
 }
 
 impl Errand {
-    pub(super) fn suits<D: Dialect>(&self, connection: &PooledConnection<D>) -> bool {
-        connection.is_of(&self.lender)
-    }
-
     /// Runs the query, and answers the reader. Returns `false` if the connection must be closed.
     pub(super) async fn run<D: Dialect>(
         self,

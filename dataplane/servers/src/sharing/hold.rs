@@ -83,7 +83,7 @@ impl<D: Dialect> Aside<D> {
     fn take_need(&self, record: &Record, has_session: bool) -> Option<Need> {
         let connection = &self.connection;
         let mut state = record.database.state.lock();
-        let has_errand = state.errand.iter().any(|errand| errand.suits(connection));
+        let has_errand = (state.errand.iter()).any(|errand| connection.is_of(&errand.lender));
         if has_errand && D::PROTOCOL == Protocol::Pgsql && self.can_run_errands(record) {
             return state.errand.take().map(Need::Errand);
         }
@@ -359,11 +359,8 @@ impl<D: Dialect> Held<D> {
         let overdue = (self.aside.iter()).filter(|(record, aside)| {
             aside.connection.is_wanted() && record.has_outlasted_verdict()
         });
-        let mut records = self
-            .gone
-            .iter()
-            .chain(&self.cleaning)
-            .chain(overdue.map(|(record, _)| record));
+        let taken = self.gone.iter().chain(&self.cleaning);
+        let mut records = taken.chain(overdue.map(|(record, _)| record));
         records.find(|record| record.has_write)
     }
 

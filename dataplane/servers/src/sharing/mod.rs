@@ -65,7 +65,7 @@ use std::time::Duration;
 use quorumsql_config::HostgroupId;
 
 pub use accounts::ClientLogin;
-pub use catalog::MissingName;
+pub use catalog::{CatalogSource, MissingName};
 pub use database::{Databases, Key, may_add_code};
 pub use hold::Hold;
 pub use mysql::grants::Grants;

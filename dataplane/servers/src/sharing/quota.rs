@@ -41,7 +41,7 @@ pub(super) struct Snapshot {
     quota: Arc<Quota>,
     text: String,
     /// The time at which the catalog must be polled in any case.
-    end: Option<Instant>,
+    pub(super) end: Option<Instant>,
 }
 
 impl Default for Quota {
@@ -125,12 +125,6 @@ impl Snapshot {
         }
     }
 
-    /// Makes the snapshot prove nothing about the time after `end`.
-    pub(super) fn until(mut self, end: Instant) -> Self {
-        self.end = Some(end);
-        self
-    }
-
     /// The latest time up to which the catalog is known to be unchanged.
     pub(super) fn unchanged_until(&self) -> Option<Instant> {
         let newest = self.quota.snapshot.lock();
@@ -172,7 +166,8 @@ mod tests {
         let mine = Snapshot::new(&quota, at(0), "7:7:".into());
         Snapshot::new(&quota, at(2), "7:7:".into());
         assert_eq!(mine.unchanged_until(), Some(at(2)));
-        let limited = Snapshot::new(&quota, at(0), "7:7:".into()).until(at(1));
+        let mut limited = Snapshot::new(&quota, at(0), "7:7:".into());
+        limited.end = Some(at(1));
         assert_eq!(limited.unchanged_until(), Some(at(1)));
         Snapshot::new(&quota, at(4), "8:8:".into());
         Snapshot::new(&quota, at(3), "7:7:".into());

@@ -92,11 +92,8 @@ impl Reach {
     /// Lets statements that have the name `word` reach all that statements of the kind `runs` can.
     pub(super) fn add_wildcard(&mut self, word: &str, runs: Runs) {
         let key = NameKey::of(word.as_bytes());
-        for level in self
-            .0
-            .values_mut()
-            .flat_map(|all| &mut all[..=runs as usize])
-        {
+        let schemas = self.0.values_mut();
+        for level in schemas.flat_map(|levels| &mut levels[..=runs as usize]) {
             level.named.entry(key).or_default().add(&level.open);
         }
     }

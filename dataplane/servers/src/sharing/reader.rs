@@ -4,7 +4,7 @@
 //! needs the turn, the reader ends, and the next statement that finds an old verdict starts a new
 //! one. That reader needs a turn only if it cannot confirm the verdict on a client's connection.
 //!
-//! A query has two [`Way`]s to a server. [`Step`] shows how a reader chooses between them.
+//! A query has two [`Way`]s to a server. [`Visit::work`] chooses between them.
 
 use std::collections::HashSet;
 use std::mem::take;
@@ -90,27 +90,6 @@ enum Way {
     /// A client's connection (`errand`). It has that client's account, so a poll there can only confirm
     /// the verdict. Any other answer is checked on the reader's own connection.
     Borrowed,
-}
-
-/// What a [`Visit`] does next.
-///
-/// ```text
-///             no free turn                        confirmed
-///    start ──────────────► PollWithoutTurn ───────────────────────► Leave
-///      │                          │                                   ▲
-///      └──────► AwaitTurn ◄───────┘                                   │
-///                   └─► Try(Borrowed) ─► Try(Own) ─► KeepTurn ────────┘
-///                             ▲                         │     turn is wanted
-///                             └──── next poll is due ───┘
-/// ```
-/// An attempt begins at `Try(Own)` while the reader has kept its connection.
-#[derive(Clone, Copy)]
-enum Step {
-    PollWithoutTurn,
-    AwaitTurn,
-    Try(Way),
-    KeepTurn,
-    Leave,
 }
 
 /// The task that reads one database's catalog.
@@ -203,16 +182,16 @@ impl Reader {
                 if !self.await_budget(&quota).await {
                     break;
                 }
-                Visit::new(self, &server, &quota, &mut memory).run().await;
+                self.visit(&server, &quota, &mut memory).await;
             } else {
                 let attempt = Attempt::begin(&mut self.state());
                 let failure = Failure::Unreachable("no server of the hostgroup is ONLINE".into());
-                publish(&self.catalogs, &self.database, attempt, Err(failure));
+                publish(self, attempt, Err(failure));
             }
             // An attempt that has left no verdict is repeated, but not at once.
             let lacks_verdict = {
                 let state = self.state();
-                state.requests.is_in_doubt() || state.has_lapsed()
+                state.requests.is_in_doubt() || state.has_lapsed
             };
             if !self.next_attempt(|| lacks_verdict).await || self.state().awaits_login() {
                 break;
@@ -231,6 +210,28 @@ impl Reader {
             ensure(&self.catalogs, &self.database, state);
             self.database.attempts.send_replace(());
         }
+    }
+
+    async fn visit(&self, server: &ProbedServer, quota: &Arc<Quota>, memory: &mut Memory) {
+        if memory.server.as_ref() != Some(server) {
+            *memory = Memory {
+                server: Some(server.clone()),
+                schemas: take(&mut memory.schemas),
+                ..Memory::default()
+            };
+        }
+        let mut visit = Visit {
+            reader: self,
+            quota,
+            accounts: Accounts::new(Owner::Reader(self), server, take(&mut memory.accounts)),
+            memory,
+            turn: None,
+            slow: None,
+        };
+        visit.work().await;
+        (self.state().reader).shift(ReaderPhase::Polling, ReaderPhase::Running);
+        visit.accounts.disconnect().await;
+        visit.memory.accounts = take(&mut visit.accounts.known);
     }
 
     /// Waits until the budget admits the next attempt. Returns `false` if none is needed any more.
@@ -350,60 +351,27 @@ impl Reader {
     }
 }
 
-impl<'a> Visit<'a> {
-    fn new(
-        reader: &'a Reader,
-        server: &'a ProbedServer,
-        quota: &'a Arc<Quota>,
-        memory: &'a mut Memory,
-    ) -> Self {
-        if memory.server.as_ref() != Some(server) {
-            *memory = Memory {
-                server: Some(server.clone()),
-                schemas: take(&mut memory.schemas),
-                ..Memory::default()
-            };
-        }
-        Self {
-            reader,
-            quota,
-            accounts: Accounts::new(Owner::Reader(reader), server, take(&mut memory.accounts)),
-            memory,
-            turn: None,
-            slow: None,
-        }
-    }
-
-    async fn run(mut self) {
-        let mut step = Step::AwaitTurn;
+impl Visit<'_> {
+    /// Makes attempts while the reader has a turn. It waits for a turn only if no poll on a client's
+    /// connection confirms the verdict.
+    async fn work(&mut self) {
         if !self.quota.has_free_turn() {
             self.quota.note_crowded();
-            step = Step::PollWithoutTurn;
+            if self.confirm().await {
+                return;
+            }
+            self.memory.way = Way::Own;
         }
-        loop {
-            step = match step {
-                Step::PollWithoutTurn if self.confirm().await => Step::Leave,
-                Step::PollWithoutTurn => {
-                    self.memory.way = Way::Own;
-                    Step::AwaitTurn
-                }
-                Step::AwaitTurn if self.await_turn().await => Step::Try(self.memory.way),
-                Step::Try(Way::Borrowed) if self.confirm().await => Step::KeepTurn,
-                Step::Try(Way::Borrowed) if self.reader.state().is_dismissed() => Step::Leave,
-                Step::Try(Way::Borrowed) => Step::Try(Way::Own),
-                Step::Try(Way::Own) => {
-                    let next = self.attempt().await;
-                    let is_kept = self.accounts.is_connected();
-                    self.memory.way = if is_kept { Way::Own } else { Way::Borrowed };
-                    next
-                }
-                Step::KeepTurn if self.keep_turn().await => Step::Try(self.memory.way),
-                Step::AwaitTurn | Step::KeepTurn | Step::Leave => break,
+        let mut has_turn = self.await_turn().await;
+        while has_turn {
+            let way = self.memory.way;
+            let may_go_on = match way {
+                Way::Borrowed if self.confirm().await => true,
+                Way::Borrowed if self.reader.state().is_dismissed() => false,
+                Way::Borrowed | Way::Own => self.attempt().await,
             };
+            has_turn = may_go_on && self.keep_turn().await;
         }
-        (self.reader.state().reader).shift(ReaderPhase::Polling, ReaderPhase::Running);
-        self.accounts.disconnect().await;
-        self.memory.accounts = take(&mut self.accounts.known);
     }
 
     /// Polls on a client's connection. Returns whether that has confirmed the verdict.
@@ -451,8 +419,7 @@ impl<'a> Visit<'a> {
         // A standby has no snapshot.
         attempt.snapshot =
             (!snapshot.is_empty()).then(|| Snapshot::new(self.quota, asked, snapshot.clone()));
-        let unchanged = ReadResult::default();
-        publish(&reader.catalogs, &reader.database, attempt, Ok(unchanged));
+        publish(reader, attempt, Ok(ReadResult::default()));
         true
     }
 
@@ -492,8 +459,9 @@ impl<'a> Visit<'a> {
         }
     }
 
-    /// Reads on the reader's own connection, and publishes the outcome.
-    async fn attempt(&mut self) -> Step {
+    /// Reads on the reader's own connection, and publishes the outcome. Returns whether the server
+    /// has answered.
+    async fn attempt(&mut self) -> bool {
         let Self { reader, quota, .. } = *self;
         let mut attempt = Attempt::begin(&mut reader.state());
         let limit = reader.limit(self.accounts.server, quota, self.slow.take());
@@ -504,18 +472,20 @@ impl<'a> Visit<'a> {
         };
         attempt.charge(quota, attempt.priority, take(&mut self.accounts.spent));
         self.memory.is_slow = outcome.is_none();
-        let Some(outcome) = outcome else {
-            return Step::Leave;
-        };
-        let is_read = matches!(&outcome, Ok(result) if result.refusal.is_none());
-        let answers = is_read || self.accounts.is_connected();
-        if matches!(&outcome, Err(Failure::Unreachable(_))) {
-            reader.database.unreached.fetch_add(1, Ordering::Relaxed);
+        let mut answers = false;
+        if let Some(outcome) = outcome {
+            let is_read = matches!(&outcome, Ok(result) if result.refusal.is_none());
+            answers = is_read || self.accounts.is_connected();
+            if matches!(&outcome, Err(Failure::Unreachable(_))) {
+                reader.database.unreached.fetch_add(1, Ordering::Relaxed);
+            }
+            publish(reader, attempt, outcome);
+            let leave = Box::pin(self.accounts.leave_if_in_the_way());
+            let _is_late = reader.ticker().guard(LEAVE_LIMIT, leave).await;
         }
-        publish(&reader.catalogs, &reader.database, attempt, outcome);
-        let leave = Box::pin(self.accounts.leave_if_in_the_way());
-        let _is_late = reader.ticker().guard(LEAVE_LIMIT, leave).await;
-        if answers { Step::KeepTurn } else { Step::Leave }
+        let is_kept = self.accounts.is_connected();
+        self.memory.way = if is_kept { Way::Own } else { Way::Borrowed };
+        answers
     }
 
     async fn read(&mut self, attempt: &mut Attempt) -> Result<ReadResult, Failure> {

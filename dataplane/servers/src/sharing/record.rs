@@ -8,6 +8,7 @@ use quorumsql_config::Protocol;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_wire::sql::{Effects, StatementFacts};
 
+use super::accounts::Failure;
 use super::catalog::{Catalog, MissingName};
 use super::database::Database;
 use super::mysql::ddl::only_defines;
@@ -115,7 +116,8 @@ impl Record {
         let state = self.database.state.lock();
         let is_late =
             self.ticket > state.requests.cleared && state.requests.is_late(Instant::now());
-        is_late && (is_given_up || is_in_the_way && state.is_server_full())
+        let is_server_full = matches!(state.problem, Some(Failure::Full(_)));
+        is_late && (is_given_up || is_in_the_way && is_server_full)
     }
 
     fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>) {

@@ -74,11 +74,6 @@ impl Requests {
         self.doubted = self.outdated;
     }
 
-    /// Keeps connections with their sessions until the next verdict. No statement waits for it.
-    pub(super) fn note_doubt(&mut self, now: Instant) {
-        self.doubted = self.issue(now);
-    }
-
     /// Issues a ticket that only some statements need.
     pub(super) fn issue_partial(&mut self, now: Instant) -> u64 {
         self.partial = self.issue(now);

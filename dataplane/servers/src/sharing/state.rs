@@ -35,7 +35,7 @@ pub(super) struct State {
     /// Why the last attempt failed.
     pub(super) problem: Option<Failure>,
     /// The last attempt has failed, and no earlier verdict holds in its place.
-    has_lapsed: bool,
+    pub(super) has_lapsed: bool,
     /// [`Self::note_held`] has asked for a read since the last verdict.
     has_asked_again: bool,
     /// How long the attempt took that has brought `catalog`.
@@ -197,7 +197,8 @@ impl State {
             let is_stalled =
                 silence >= self.max_polled_age() && self.requests.doubted <= self.requests.cleared;
             if is_stalled {
-                self.requests.note_doubt(now);
+                // Connections stay with their sessions until the next verdict, but no statement waits.
+                self.requests.doubted = self.requests.issue(now);
             }
             return is_stalled;
         }
@@ -271,11 +272,6 @@ impl State {
         holds
     }
 
-    /// Whether the last attempt has failed, and no earlier verdict holds in its place.
-    pub(super) fn has_lapsed(&self) -> bool {
-        self.has_lapsed
-    }
-
     /// Whether another attempt is pointless until a session offers its login, as after a client has
     /// named a database that does not exist.
     pub(super) fn awaits_login(&self) -> bool {
@@ -287,11 +283,6 @@ impl State {
     /// Whether a client needs the database without connections, and nobody waits for a verdict.
     pub(super) fn is_dismissed(&self) -> bool {
         self.reader == ReaderPhase::Stopping && !self.requests.is_pending()
-    }
-
-    /// Whether the last attempt failed because the server has too many connections.
-    pub(super) fn is_server_full(&self) -> bool {
-        matches!(self.problem, Some(Failure::Full(_)))
     }
 
     /// Whether there is work for a reader, and no reader.
@@ -313,11 +304,11 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sharing::catalog::Source;
+    use crate::sharing::catalog::CatalogSource;
 
     fn verified_at(time: Instant) -> State {
         let mut catalog = Catalog::default();
-        catalog.source = Source::Read;
+        catalog.source = CatalogSource::Read;
         let mut state = State {
             catalog: Arc::new(catalog),
             ..State::default()

@@ -1,7 +1,6 @@
 //! Publishes the outcome of a catalog reader's attempt to all workers.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::Protocol;
@@ -10,9 +9,9 @@ use super::Catalogs;
 use super::accounts::Failure;
 use super::budget::Priority;
 use super::catalog::Catalog;
-use super::database::{Database, Key};
+use super::database::Key;
 use super::quota::{Quota, Snapshot};
-use super::reader::ReadResult;
+use super::reader::{ReadResult, Reader};
 use super::state::{Freshness, State};
 
 /// The time beyond that of the last read from which an attempt is taken to wait for a lock. A wait
@@ -53,31 +52,11 @@ impl Attempt {
     }
 }
 
-/// Makes the existing server connections unfit for sessions that require the returned value.
-fn renew_connections(catalogs: &Catalogs) -> u64 {
-    let defaults = &catalogs.worker.dialer.new_defaults;
-    defaults.fetch_add(1, Ordering::Relaxed) + 1
-}
-
-/// Retires the connections of a database whose statements go on although its verdict is outdated:
-/// unnoticed code may have left state on them since the last read. Returns `false` if that is not
-/// needed, or has been done.
-pub(super) fn retire_unchecked(catalogs: &Catalogs, state: &mut State) -> bool {
-    let is_due = state.catalog.is_read() && state.requests.note_overdue();
-    if is_due {
-        state.connections.oldest = renew_connections(catalogs);
-    }
-    is_due
-}
-
 /// Publishes an attempt's outcome. Without a new catalog, the last one stays.
-pub(super) fn publish(
-    catalogs: &Catalogs,
-    database: &Arc<Database>,
-    attempt: Attempt,
-    outcome: Result<ReadResult, Failure>,
-) {
-    let mut state = database.state.lock();
+pub(super) fn publish(reader: &Reader, attempt: Attempt, outcome: Result<ReadResult, Failure>) {
+    let Reader { catalogs, database } = reader;
+    let mut guard = database.state.lock();
+    let state = &mut *guard;
     let (catalog, was_in_doubt) = (Arc::clone(&state.catalog), state.requests.is_in_doubt());
     let outcome = outcome.or_else(|failure| match failure {
         Failure::NotGranted(text) => Ok(ReadResult {
@@ -86,7 +65,7 @@ pub(super) fn publish(
         }),
         other => Err(other),
     });
-    let had_lapsed = state.has_lapsed();
+    let had_lapsed = state.has_lapsed;
     state.attempt_began = None;
     state.requests.is_unreachable = matches!(outcome, Err(Failure::Unreachable(_)));
     let mut ticket = attempt.ticket;
@@ -96,11 +75,8 @@ pub(super) fn publish(
             if result.catalog.is_some() {
                 state.read_time = attempt.began.elapsed();
             }
-            adopt(catalogs, &database.key, &mut state, result);
-            let state = &mut *state;
-            ticket = state
-                .demand
-                .note_verdict(ticket, &postponed, &state.catalog);
+            adopt(catalogs, &database.key, state, result);
+            ticket = (state.demand).note_verdict(ticket, &postponed, &state.catalog);
             state.ddl.note_verdict();
             state.judge_ddl(Instant::now());
             state.freshness = Freshness {
@@ -119,15 +95,15 @@ pub(super) fn publish(
         let asked = std::mem::take(&mut state.connections.asked);
         state.connections.missed.merge(&asked);
     }
-    if state.has_lapsed() != had_lapsed {
-        log_lapse(&database.key, &state);
+    if state.has_lapsed != had_lapsed {
+        log_lapse(&database.key, state);
     }
     (state.requests).note_attempt(ticket, is_cleared, Instant::now());
     if was_in_doubt || state.requests.is_in_doubt() || !Arc::ptr_eq(&catalog, &state.catalog) {
         database.advance_epoch();
     }
     let is_for_everybody = state.catalog.is_for_everybody && state.problem.is_none();
-    drop(state);
+    drop(guard);
     if database.key.protocol == Protocol::Mysql {
         catalogs.databases.note_common(database, is_for_everybody);
     }
@@ -143,7 +119,7 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
     if let Some(accounts) = result.accounts {
         let before = state.connections.accounts.replace(accounts);
         if before.is_some() && before != state.connections.accounts {
-            renew_connections(catalogs);
+            catalogs.worker.dialer.renew_connections();
         }
     }
     if let Some(catalog) = result.catalog {
@@ -151,7 +127,7 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
             log_verdicts(key, &state.catalog, &catalog);
             let may_have_run = state.catalog.is_read() && !result.has_only_unused_code;
             if may_have_run || state.connections.were_unjudged {
-                state.connections.oldest = renew_connections(catalogs);
+                state.connections.oldest = catalogs.worker.dialer.renew_connections();
             }
         }
         state.catalog = Arc::new(catalog);
@@ -162,7 +138,7 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
 fn log_lapse(key: &Key, state: &State) {
     let hostgroup = key.hostgroup.0;
     let catalog = &*key.scope;
-    match state.problem.as_ref().filter(|_| state.has_lapsed()) {
+    match state.problem.as_ref().filter(|_| state.has_lapsed) {
         // A client has a wrong password or database, and is told so.
         Some(Failure::Denied(_)) if state.catalog.is_never_read() => {}
         Some(failure) => tracing::warn!(

@@ -19,7 +19,6 @@ use super::mysql::ddl::{only_defines, schemas_of};
 use super::object::{CodeEffects, routine_key};
 use super::requests::Requests;
 use super::state::State;
-use super::verdicts::retire_unchecked;
 use super::{errand, reader};
 use crate::backend::mysql::Mysql;
 use crate::backend::pgsql::Pgsql;
@@ -31,7 +30,7 @@ const LIMIT: usize = 4096;
 const REPORT_TICKS: u64 = 100;
 
 /// A session's handle to the catalog of its database.
-#[derive(Default)]
+#[derive(Clone)]
 pub struct Lookup {
     /// The user's `sharing` attribute.
     pub mode: UserSharing,
@@ -98,7 +97,7 @@ impl Basis {
 }
 
 /// A statement's wait for a read of the catalog.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct CatalogWait {
     /// The view of that catalog.
     pub view: Rc<View>,
@@ -120,12 +119,6 @@ impl CatalogWait {
             let _is_late = ticker.guard(limit, pin!(attempts.changed())).await;
         }
         self.view.adopt_for(catalogs, self.ticket);
-    }
-}
-
-impl std::fmt::Debug for View {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.key.fmt(f)
     }
 }
 
@@ -173,13 +166,6 @@ impl Lookup {
         (Basis(view.epoch()) != basis).then(|| Rc::clone(view))
     }
 
-    /// A check whether a verdict on `basis` still holds, for a connection that leaves its session
-    /// while the judged statement runs.
-    pub fn verdict_check(&self, basis: Basis) -> impl Fn() -> bool + use<> {
-        let view = (self.last.borrow().clone()).filter(|_| basis != Basis::default());
-        move || (view.as_ref()).is_none_or(|view| Basis(view.epoch()) == basis)
-    }
-
     /// Whether only explicitly called routines can leave state in the database that was viewed
     /// last.
     #[inline]
@@ -211,7 +197,7 @@ impl View {
         }))
     }
 
-    /// The catalog as of the last [`Self::refresh`] or wait.
+    /// The catalog as of the last [`Self::check`] or wait.
     #[inline]
     pub fn catalog(&self) -> Ref<'_, Catalog> {
         Ref::map(self.catalog.borrow(), |catalog| &**catalog)
@@ -249,31 +235,25 @@ impl View {
         self.database.borrow().epoch.load(Ordering::Acquire)
     }
 
-    /// Brings the view up to date. `client` supplies the session's login, which the reader may
-    /// need.
-    #[inline]
-    pub fn refresh(&self, catalogs: &Rc<Catalogs>, client: impl FnOnce() -> ClientLogin) {
-        if !self.is_checked(catalogs) {
-            self.check(catalogs, client());
-        }
-    }
-
     /// Whether the catalog has been found current in this tick.
     #[inline]
     pub fn is_checked(&self, catalogs: &Catalogs) -> bool {
         self.checked.get() == (catalogs.worker.ticker().now(), self.epoch())
     }
 
-    /// Runs once per tick: marks the catalog as in use, and has it read if that is due.
+    /// Runs once per tick: marks the catalog as in use, and has it read if that is due. The reader
+    /// may need the login of the `client`.
     #[cold]
-    fn check(&self, catalogs: &Rc<Catalogs>, client: ClientLogin) {
+    pub fn check(&self, catalogs: &Rc<Catalogs>, client: ClientLogin) {
         let database = catalogs.databases.find(&self.key);
         let before = self.database.replace(Arc::clone(&database));
         if !Arc::ptr_eq(&before, &database) {
             self.missed.borrow_mut().clear();
         }
         let state = &mut *database.state.lock();
-        database.note_use(state);
+        if state.note_use(Instant::now()) {
+            database.announce_doubt();
+        }
         reader::note_name(catalogs, &database, state, &client.database);
         state.clients.login.get_or_insert(client);
         reader::ensure(catalogs, &database, state);
@@ -318,7 +298,10 @@ impl View {
     fn adopt_for(&self, catalogs: &Catalogs, ticket: u64) {
         let database = self.database.borrow();
         let state = &mut *database.state.lock();
-        if ticket >= state.requests.outdated && retire_unchecked(catalogs, state) {
+        let may_be_outdated = ticket >= state.requests.outdated && state.catalog.is_read();
+        if may_be_outdated && state.requests.note_overdue() {
+            // Unnoticed code may have left state on the connections since the last read.
+            state.connections.oldest = catalogs.worker.dialer.renew_connections();
             database.advance_epoch();
         }
         self.adopt(state);

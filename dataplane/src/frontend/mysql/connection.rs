@@ -31,10 +31,8 @@ impl MysqlSession {
         }
         let ctx = &self.core.ctx;
         let config = ctx.config();
-        let limit = config
-            .mysql
-            .variables
-            .auto_increment_delay_multiplex_timeout;
+        let variables = &config.mysql.variables;
+        let limit = variables.auto_increment_delay_multiplex_timeout;
         self.kept_until = match u64::try_from(limit.as_millis().div_ceil(TICK.as_millis())) {
             Ok(0) | Err(_) => u64::MAX,
             Ok(ticks) => ctx.ticker().now().saturating_add(ticks),

@@ -155,12 +155,10 @@ fn literal(value: Value<'_>, kind: ParameterKind, backslash_escapes: bool) -> Op
             } else {
                 quote::string(text)
             };
-            let charset = if kind == ParameterKind::Binary {
-                "_binary"
-            } else {
-                ""
-            };
-            Some(format!("{charset}{text}"))
+            match kind {
+                ParameterKind::Binary => Some(format!("_binary{text}")),
+                _ => Some(text),
+            }
         }
         _ => None,
     }

@@ -192,14 +192,8 @@ impl SessionState {
             || request.calls_write;
         affinity.note_transaction(is_open);
         let uncalled = uncalled_effects(request, answer);
-        affinity.after(
-            StatementTraits {
-                effects: sent.effects.without(uncalled),
-                ..sent
-            },
-            failed,
-            autocommit,
-        );
+        let effects = sent.effects.without(uncalled);
+        affinity.after(StatementTraits { effects, ..sent }, failed, autocommit);
         let may_hold_metadata_lock = !autocommit
             && !server.state.in_transaction()
             && server.state.product == Product::Mysql
@@ -262,13 +256,8 @@ impl SessionState {
             server.state.leave(Leftovers::OfStatement);
         }
         if (returned || answer.affected > 0 && answer.insert_id > 0) && failed == Failed::No {
-            affinity.keep_for_insert_id(
-                request
-                    .config
-                    .mysql
-                    .variables
-                    .auto_increment_delay_multiplex,
-            );
+            let variables = &request.config.mysql.variables;
+            affinity.keep_for_insert_id(variables.auto_increment_delay_multiplex);
         }
     }
 
@@ -347,30 +336,18 @@ impl MysqlSession {
     /// Processes a complete response. First queries the server for changes that the response does
     /// not report.
     pub(super) fn settle(&mut self, mut running: Box<RunningRequest>) -> Next {
-        let RunningRequest {
-            server,
-            request,
-            scanner,
-            ..
-        } = &mut *running;
+        let server = &mut running.server;
+        let request = &mut running.request;
+        let answer = running.scanner.answer();
         if request.mirrored.is_some() {
-            self.state.end_mirror(
-                &self.core,
-                &self.worker.mirror,
-                request,
-                server.server(),
-                scanner.answer(),
-            );
+            let mirror = &self.worker.mirror;
+            (self.state).end_mirror(&self.core, mirror, request, server.server(), answer);
         }
-        let mut changed = server.state.on_answer(scanner.answer());
-        changed.untracked = changed.untracked && !request.sets_explain_reports(scanner.answer());
-        log_answer(&self.entry.log, scanner.answer());
-        let must_ask = needs_status_query(
-            &server.state,
-            self.state.modes,
-            request.traits,
-            scanner.answer(),
-        ) || request.has_open_settings(scanner.answer());
+        let mut changed = server.state.on_answer(answer);
+        changed.untracked = changed.untracked && !request.sets_explain_reports(answer);
+        log_answer(&self.entry.log, answer);
+        let must_ask = needs_status_query(&server.state, self.state.modes, request.traits, answer)
+            || request.has_open_settings(answer);
         if must_ask && !matches!(request.command, ServerCommand::Prepare { .. }) {
             // If the connection is lost here, a transaction that may have begun is lost with it.
             server.state.in_doubt = true;
@@ -386,13 +363,9 @@ impl MysqlSession {
         mut running: Box<RunningRequest>,
         mut changed: SessionChanges,
     ) -> Next {
-        let RunningRequest {
-            server,
-            request,
-            scanner,
-            ..
-        } = &mut *running;
-        let answer = scanner.answer();
+        let server = &mut running.server;
+        let request = &mut running.request;
+        let answer = running.scanner.answer();
         let (has_failed, is_set) = (answer.error.is_some(), request.has_open_settings(answer));
         let pings = needs_status_query(&server.state, self.state.modes, request.traits, answer);
         let asked = Box::pin(async {
@@ -406,10 +379,8 @@ impl MysqlSession {
         let Ok(Some((values, told))) = self.core.ctx.ticker().guard(RESET_LIMIT, asked).await
         else {
             let pins = &mut self.state.affinity.pins;
-            pins.add_if(
-                Pin::Transaction,
-                has_failed || server.state.in_transaction(),
-            );
+            let may_be_open = has_failed || server.state.in_transaction();
+            pins.add_if(Pin::Transaction, may_be_open);
             pins.add_if(Pin::Set, is_set);
             self.end_request(&running.request, RowCounts::default());
             return self.lose_held();
@@ -429,13 +400,9 @@ impl MysqlSession {
         mut changed: SessionChanges,
         values: &[Option<String>],
     ) -> Next {
-        let RunningRequest {
-            server,
-            request,
-            scanner,
-            ..
-        } = &mut *running;
-        let answer = scanner.answer();
+        let server = &mut running.server;
+        let request = &mut running.request;
+        let answer = running.scanner.answer();
         let sent = request.traits;
         let failed = answer.error.as_ref().map_or(Failed::No, |_| Failed::Yes);
         self.state.row_count = answer.row_count().unwrap_or(self.state.row_count);
@@ -487,11 +454,8 @@ impl MysqlSession {
             if self.identity.is_locked_out(&self.core.origin, schema) {
                 return self.reply().end_outside_schema(schema);
             }
-            self.state
-                .settings
-                .schema
-                .clone_from(&running.server.state.settings.schema);
-            self.core.origin = self.core.origin_in(&self.state.settings.schema);
+            self.state.settings.schema.clone_from(schema);
+            self.core.origin = self.core.origin_in(schema);
             self.entry.set_origin(&self.core.origin);
             self.log().audit(&self.link, AuditEvent::InitDb);
         }

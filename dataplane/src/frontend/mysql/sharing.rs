@@ -51,10 +51,11 @@ impl SessionState {
         server: &mut PooledConnection<Mysql>,
         request: &Request,
     ) -> bool {
+        let schema = self.schema_of(request);
         // Before the first verdict the connection is held, and that verdict judges the request.
         let decides = |view: Rc<View>| {
             let catalog = view.catalog();
-            let schema = self.schema_of(request).to_lowercase();
+            let schema = schema.to_lowercase();
             !catalog.covers(&schema) || catalog.is_verified(&schema)
         };
         let is_proved = request.pin.is_none() && request.view(core).is_some_and(decides);
@@ -69,10 +70,7 @@ impl SessionState {
         let is_explained = request.code.causes_report
             || effects.intersects(Effects::SETS_FOR_ITSELF | Effects::NAMES_USER_VARIABLE);
         if is_explained && request.traits.is_single_plain() && request.pin.is_none() {
-            let is_verified = |view: Rc<View>| {
-                view.catalog()
-                    .hides_nothing(self.schema_of(request), &request.facts)
-            };
+            let is_verified = |view: Rc<View>| view.catalog().hides_nothing(schema, &request.facts);
             if request.view(core).is_none_or(is_verified) {
                 return false;
             }

@@ -12,6 +12,7 @@ use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::backend::pgsql::{Pgsql, send_cancel};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::sharing::CatalogSource;
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::sql::StatementClass;
@@ -56,7 +57,8 @@ impl PgsqlSession {
         };
         self.attach(conn, request.effects);
         let is_unfit = |server: &mut Box<AttachedServer>| {
-            let may_pin = server.conn.state.has_login_trigger && !request.verdict.is_verified;
+            let may_pin = server.conn.state.has_login_trigger
+                && request.verdict.source != CatalogSource::Read;
             let is_ready = server.is_ready(&self.state, request)
                 && !server.is_untrusted()
                 && server.conn.has_no_pending_cancel();

@@ -190,7 +190,7 @@ struct PgsqlIdentity {
 }
 
 /// How the session treats the client's next message.
-#[derive(Debug, Default)]
+#[derive(Default)]
 enum Phase {
     /// The message is served as soon as the previous request is answered.
     #[default]

@@ -48,7 +48,7 @@ impl Executed {
 }
 
 /// The facts about a request's statements, and the request's state in each session part.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Request {
     /// The configuration under which the latest statement was planned. `None` while no answer is
     /// due, so that an idle session keeps no old configuration alive.

@@ -4,7 +4,6 @@
 //! statement may fail.
 
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 
 use quorumsql_config::Protocol;
 use quorumsql_config::rules::Multiplex;
@@ -18,10 +17,9 @@ use quorumsql_servers::backend::pgsql::pending::{
 };
 use quorumsql_servers::backend::pgsql::prepared::{ParsedStatement, shape};
 use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, DATE_STYLE, changes_literals};
-use quorumsql_servers::notifiers::Notifier;
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
-use quorumsql_servers::sharing::{CodeEffects, may_add_code};
+use quorumsql_servers::sharing::{CatalogSource, CodeEffects, may_add_code};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass};
@@ -29,10 +27,7 @@ use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass};
 use super::log::count;
 use super::names::note_sent;
 use super::relay::Replacement;
-use super::{
-    AttachedServer, Exchange, PgsqlCore, PgsqlIdentity, PgsqlSession, SessionState,
-    TransactionChanges,
-};
+use super::{AttachedServer, Exchange, PgsqlCore, PgsqlIdentity, PgsqlSession, SessionState};
 use crate::session::parts::{PinSource, note_answer};
 use crate::worker::session::SessionEntry;
 
@@ -129,10 +124,9 @@ impl PgsqlSession {
             OnSuccess::Run(effects) => {
                 server.pins.join(effects.pins);
                 (self.core.account.login.names).add_those_of(effects.changes());
-                effects
-                    .changes()
-                    .iter()
-                    .for_each(|change| server.change(&mut self.state, &self.identity, change));
+                for change in effects.changes() {
+                    server.change(&mut self.state, &self.identity, change);
+                }
                 server.note_pins(&self.core, &self.state, Some(&effects.text));
             }
         }
@@ -166,37 +160,25 @@ impl PgsqlSession {
         server.end_write(false);
         server.note_commits_of_unread();
         (server.exchange, server.cancellation) = (Exchange::Plain, None);
-        if server.request.may_notify() {
-            server
-                .conn
-                .state
-                .notifier
-                .iter_mut()
-                .for_each(Notifier::end);
+        if server.request.may_notify()
+            && let Some(notifier) = &mut server.conn.state.notifier
+        {
+            notifier.end();
         }
         server.note_pins(&self.core, &self.state, None);
         let is_idle = server.conn.status == TransactionStatus::Idle;
         let ddl = server.transaction.ddl.take_if(|_| is_idle);
         server.settle_hold(&mut self.core, &self.state, ddl.as_deref());
         if is_idle {
-            let TransactionChanges {
-                redefines,
-                sets_date_style,
-                spoiled,
-                ..
-            } = std::mem::take(&mut server.transaction);
-            spoiled
-                .into_iter()
-                .for_each(|key| server.conn.state.prepared.retire(key));
-            if redefines {
-                self.core
-                    .ctx
-                    .dialer
-                    .new_defaults
-                    .fetch_add(1, Ordering::Relaxed);
+            let ended = std::mem::take(&mut server.transaction);
+            for key in ended.spoiled {
+                server.conn.state.prepared.retire(key);
+            }
+            if ended.redefines {
+                self.core.ctx.dialer.renew_connections();
             }
             self.state.portals.clear();
-            if sets_date_style {
+            if ended.sets_date_style {
                 server.complete_date_style(&mut self.state, &self.identity);
             }
         }
@@ -210,25 +192,13 @@ pub(super) fn rows_of(tag: &[u8]) -> RowCounts {
         .rsplit(|byte| !byte.is_ascii_digit())
         .next()
         .unwrap_or_default();
-    let count = digits
-        .iter()
-        .try_fold(0_u64, |count, digit| {
-            count.checked_mul(10)?.checked_add(u64::from(digit - b'0'))
-        })
-        .unwrap_or(0);
+    let count = String::from_utf8_lossy(digits).parse().unwrap_or(0);
     let returns = [&b"SELECT "[..], b"FETCH ", b"SHOW "]
         .iter()
         .any(|start| tag.starts_with(start));
-    if returns {
-        RowCounts {
-            affected: 0,
-            sent: count,
-        }
-    } else {
-        RowCounts {
-            affected: count,
-            sent: 0,
-        }
+    RowCounts {
+        affected: if returns { 0 } else { count },
+        sent: if returns { count } else { 0 },
     }
 }
 
@@ -356,7 +326,7 @@ impl AttachedServer {
             .is_some_and(|head| head.expects == Expects::OwnCommands);
         let changes = !self.transaction.local.is_empty()
             || !self.transaction.changed.is_empty()
-            || self.has_unread_names()
+            || !self.unread.names.is_empty()
             || self.request.effects.intersects(SETS);
         let is_expected = is_own || changes;
         if name == b"in_hot_standby" {
@@ -512,7 +482,8 @@ impl AttachedServer {
         {
             (core.hold).record(&core.ctx.catalogs, &view, &mut self.conn, "", [text], false);
         }
-        let is_judged = self.request.verdict.is_verified && !is_declared_stateless;
+        let is_judged =
+            self.request.verdict.source == CatalogSource::Read && !is_declared_stateless;
         self.note_local_settings(text, is_judged.then_some(&judgement));
         if text.class == StatementClass::Write {
             self.note_weak_write(core, identity);
@@ -574,10 +545,8 @@ impl AttachedServer {
         message: u8,
         body: &[u8],
     ) -> bool {
-        let (conn, is_of_rows) = (
-            &mut **self.conn,
-            message != backend::tag::PARAMETER_DESCRIPTION,
-        );
+        let conn = &mut **self.conn;
+        let is_of_rows = message != backend::tag::PARAMETER_DESCRIPTION;
         match conn.due.head_mut().map(|head| &mut head.on_success) {
             Some(&mut OnSuccess::Compare { key, rows }) if is_of_rows && rows != shape(body) => {
                 conn.state.prepared.retire(key);

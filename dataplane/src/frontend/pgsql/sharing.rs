@@ -9,7 +9,7 @@ use quorumsql_config::{Protocol, ProtocolConfig, RuntimeConfig};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::pins::{Pin, PinSet};
-use quorumsql_servers::sharing::{Basis, CodeEffects, Key, SequenceUse, View};
+use quorumsql_servers::sharing::{Basis, CatalogSource, CodeEffects, Key, SequenceUse, View};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Definition, Effects, FIRST_USER_OID, Names, StatementFacts, Suspects};
 
@@ -35,10 +35,8 @@ pub(super) struct Verdict {
     pub(super) pin: Option<Pin>,
     /// The state that the request may leave already while it is planned.
     pub(super) suspects: Suspects,
-    /// The catalog of the request's database has been read.
-    pub(super) is_verified: bool,
-    /// The catalog cannot be read, and no first verdict is to come that decides about the connection.
-    is_unverifiable: bool,
+    /// Where the catalog of the request's database comes from.
+    pub(super) source: CatalogSource,
     /// Cached plans in the database may depend on the settings of the session that made them.
     freezes_settings: bool,
     /// Stored code in the database may read a session's sequence state.
@@ -80,8 +78,7 @@ impl Verdict {
     /// The verdict for the deferred BEGIN that goes before this request.
     pub(super) fn for_begin(&self) -> Self {
         Self {
-            is_verified: self.is_verified,
-            is_unverifiable: self.is_unverifiable,
+            source: self.source,
             freezes_settings: self.freezes_settings,
             sequences: self.sequences,
             ..Self::default()
@@ -100,7 +97,7 @@ impl AttachedServer {
     pub(super) fn begin_stored_code(&mut self, session: u32, verdict: &Verdict) {
         if let Some(pin) = verdict.pin.filter(|pin| *pin != Pin::Routine) {
             self.pins.add(pin);
-        } else if self.conn.state.has_login_trigger && verdict.is_unverifiable {
+        } else if self.conn.state.has_login_trigger && verdict.source == CatalogSource::NotGranted {
             self.pins.add(Pin::StoredCode);
         }
         let is_idle = self.conn.status == TransactionStatus::Idle;
@@ -281,8 +278,7 @@ impl PgsqlSession {
         let verdict = &mut request.verdict;
         verdict.freezes_settings = catalog.may_freeze_settings();
         verdict.may_read_last_id = catalog.may_read_last_id();
-        verdict.is_verified = catalog.is_read();
-        verdict.is_unverifiable = !catalog.is_read() && !catalog.is_never_read();
+        verdict.source = catalog.source;
         verdict.needs_writer =
             (request.begins || self.begin.is_some()) && catalog.reads_may_pin("");
         if request.multiplex == Some(Multiplex::AssumeStateless) {
@@ -309,7 +305,7 @@ impl PgsqlSession {
         };
         verdict.pin = all.pin();
         verdict.suspects = all.suspects;
-        if catalog.has_cached_sequence() && !verdict.basis.is_provisional() {
+        if catalog.has_cached_sequence && !verdict.basis.is_provisional() {
             let uses = (verdict.texts())
                 .map(|text| SequenceUse::of(text, &catalog.judge("", text, calls_of(text))));
             verdict.sequences = uses.max().unwrap_or_default();
@@ -353,11 +349,8 @@ impl PgsqlSession {
             return Continue(());
         }
         request.verdict.stage = Stage::HasWaited;
-        Break(self.core.verdict_wait(
-            &config.pgsql,
-            request.route.hostgroup(),
-            request.sets_context,
-        ))
+        let hostgroup = request.route.hostgroup();
+        Break((self.core).verdict_wait(&config.pgsql, hostgroup, request.sets_context))
     }
 
     /// Follows a new verdict that has found that one of the session's statements may leave state.

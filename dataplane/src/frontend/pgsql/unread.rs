@@ -6,7 +6,6 @@
 //! reports a change that no statement has asked for.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
@@ -25,7 +24,7 @@ const LIMIT: usize = 512;
 #[derive(Default)]
 pub(super) struct Unread {
     /// The names of the changed settings, in lower case.
-    names: Vec<String>,
+    pub(super) names: Vec<String>,
     /// The parameters that the server has reported unexpectedly, in its spelling, with their
     /// previous values.
     surprises: BTreeMap<String, Option<String>>,
@@ -117,10 +116,6 @@ impl AttachedServer {
         }
     }
 
-    pub(super) fn has_unread_names(&self) -> bool {
-        !self.unread.names.is_empty()
-    }
-
     pub(super) fn end_reading(&mut self) {
         // The connection may have a name that nobody knows of, and that no reset removes.
         let is_unseen = |name: &String| name.contains('.') && !self.conn.state.names.has(name);
@@ -154,7 +149,7 @@ impl AttachedServer {
             } else {
                 // The server has reloaded its configuration. New clients are told the new value.
                 self.conn.tainted = true;
-                core.ctx.dialer.new_defaults.fetch_add(1, Ordering::Relaxed);
+                core.ctx.dialer.renew_connections();
             }
             return;
         };

@@ -14,7 +14,6 @@ use crate::session::parts::DeferredBegin;
 use crate::worker::WorkerContext;
 
 /// One client's logical state.
-#[derive(Debug)]
 pub(crate) struct SessionState {
     /// The session's settings. The schema is the last one that a server accepted, or else the
     /// login's, which may not exist.

@@ -39,9 +39,9 @@ impl<D: SessionDialect, P: 'static> SessionCore<D, P> {
         stop: impl FnOnce(&PooledConnection<D>) + 'static,
     ) {
         // After DDL, the read may have run stored code that its verdict has not seen.
-        let is_verdict_current = self.lookup.verdict_check(basis);
+        let lookup = self.lookup.clone();
         let skip = async move |connection: &mut PooledConnection<D>| {
-            skip(connection).await && is_verdict_current()
+            skip(connection).await && lookup.outdated_view(basis).is_none()
         };
         self.ctx.readers.discard(connection, skip, stop);
     }

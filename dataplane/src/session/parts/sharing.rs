@@ -82,7 +82,9 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
 
     #[inline]
     pub(crate) fn refresh(&self, view: &View) {
-        view.refresh(&self.ctx.catalogs, || D::catalog_login(&self.account));
+        if !view.is_checked(&self.ctx.catalogs) {
+            view.check(&self.ctx.catalogs, D::catalog_login(&self.account));
+        }
     }
 
     /// The wait of a login for a recent look at the server's accounts.

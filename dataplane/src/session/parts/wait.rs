@@ -16,7 +16,6 @@ use crate::worker::session::SessionEntry;
 use crate::worker::vacate::await_vacancy;
 
 /// A wait of a request before it asks for a connection.
-#[derive(Debug)]
 pub(crate) enum Wait {
     /// The end of a rule's delay.
     Delay(Duration),

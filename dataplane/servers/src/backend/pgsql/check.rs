@@ -28,7 +28,7 @@ const READ_FINDINGS: &[u8] = b"SELECT pg_catalog.current_setting('quorumsql.chec
 static BLOCK: LazyLock<String> = LazyLock::new(|| {
     include_str!("check.sql")
         .replace("{askable}", &PinSet::ASKABLE.question())
-        .replace("{settings}", &Pin::DynamicSql.number().to_string())
+        .replace("{settings}", &(Pin::DynamicSql as u8).to_string())
 });
 
 /// The server's answer to a check.

@@ -76,15 +76,13 @@ fn is_plain_trigger(text: &str) -> bool {
     let hides_names = ["?(", "? (", "?.", "? .", ":="]
         .iter()
         .any(|mark| body.contains(mark));
+    let is_row = |name: &str| matches!(name, "new" | "old");
     words(head).contains(&"trigger")
         && !hides_names
         && !code.has_effects()
         && code.calls.is_empty()
         && code.schemas.is_empty()
-        && code
-            .qualifiers
-            .iter()
-            .all(|name| matches!(&**name, "new" | "old"))
+        && code.qualifiers.iter().all(|name| is_row(name))
 }
 
 fn lower_text(facts: &StatementFacts) -> String {

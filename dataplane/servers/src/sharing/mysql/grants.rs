@@ -20,13 +20,10 @@ pub struct Grants {
     is_literal: bool,
 }
 
-#[derive(Debug, Default)]
-struct Privileges(BTreeSet<String>);
+type Privileges = BTreeSet<String>;
 
-impl Privileges {
-    fn has(&self, privilege: &str) -> bool {
-        self.0.contains(privilege) || self.0.contains("ALL PRIVILEGES")
-    }
+fn has(privileges: &Privileges, privilege: &str) -> bool {
+    privileges.contains(privilege) || privileges.contains("ALL PRIVILEGES")
 }
 
 impl Grants {
@@ -45,7 +42,7 @@ impl Grants {
             };
             // MySQL lists dynamic privileges without spaces.
             let names = privileges.split(',').map(str::trim);
-            known.0.extend(names.map(str::to_owned));
+            known.extend(names.map(str::to_owned));
         }
         grants
     }
@@ -62,10 +59,10 @@ impl Grants {
     pub fn allow(&self, privilege: &str, schema: Option<&str>) -> bool {
         let is_revoked = self.revoked.iter().any(|(name, privileges)| {
             let applies = name.as_deref().zip(schema).is_none_or(|(a, b)| a == b);
-            applies && privileges.has(privilege)
+            applies && has(privileges, privilege)
         });
         !is_revoked
-            && (self.global.has(privilege)
+            && (has(&self.global, privilege)
                 || schema.is_some_and(|schema| self.allow_in(privilege, schema)))
     }
 
@@ -73,12 +70,12 @@ impl Grants {
         // With roles, MySQL ranks even a name whose wildcards are all escaped as a pattern.
         let is_exact = self.is_literal || !schema.contains(['%', '_', '\\']);
         match self.granted.get(schema) {
-            Some(privileges) if is_exact => privileges.has(privilege),
+            Some(privileges) if is_exact => has(privileges, privilege),
             _ => {
                 let grants: Vec<_> = self.matching(schema).collect();
                 let applies = |name: &str| matches(name, schema, u8::eq);
                 grants.iter().any(|(name, _)| applies(name))
-                    && grants.iter().all(|(_, granted)| granted.has(privilege))
+                    && grants.iter().all(|(_, granted)| has(granted, privilege))
             }
         }
     }

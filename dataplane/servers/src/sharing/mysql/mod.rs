@@ -176,9 +176,9 @@ async fn serve(
         result.has_only_unused_code = take(&mut schemas.news) == News::UnusedCode;
     }
     let changes = &visit.memory.changes;
-    let counters = Snapshot::new(visit.quota, asked, changes.counters());
-    let end = changes.settled_until().filter(|_| is_swept);
-    attempt.snapshot = end.map(|end| counters.until(end));
+    let mut counters = Snapshot::new(visit.quota, asked, changes.counters());
+    counters.end = changes.settled_until();
+    attempt.snapshot = (is_swept && counters.end.is_some()).then_some(counters);
     Ok(result)
 }
 

@@ -90,7 +90,7 @@ fn dependents(objects: &[Object], pairs: &Rows) -> Dependents {
         }
         // The carriers of a type are known only while its code has effects.
         if object.runs.is_some() && (object.behind.is_empty() || !object.types.is_empty()) {
-            dependents.add_hidden(own);
+            dependents.hidden.insert(own);
         }
         match object.code.names.keys() {
             Some(names) => names
