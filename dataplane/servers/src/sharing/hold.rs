@@ -386,11 +386,16 @@ impl<D: Dialect> Held<D> {
             let connection = &mut aside.connection;
             connection.follow_writer();
             let is_given_up = connection.closes_on_release();
-            if !connection.is_alive()
-                || connection.is_cut()
-                || record.must_give_way(is_given_up, is_in_the_way)
-            {
-                aside.connection.close(CloseReason::StoredCode);
+            let reason = if !connection.is_alive() {
+                Some(CloseReason::Lost)
+            } else if connection.is_cut() {
+                Some(CloseReason::ServerOffline)
+            } else {
+                (record.must_give_way(is_given_up, is_in_the_way))
+                    .then_some(CloseReason::StoredCode)
+            };
+            if let Some(reason) = reason {
+                aside.connection.close(reason);
                 self.note_gone(record);
                 continue;
             }
