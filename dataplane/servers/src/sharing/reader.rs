@@ -4,7 +4,7 @@
 //! needs the turn, the reader ends, and the next statement that finds an old verdict starts a new
 //! one. That reader needs a turn only if it cannot confirm the verdict on a client's connection.
 //!
-//! A query has two [`Way`]s to a server. [`Visit::work`] chooses between them.
+//! A query has two [`Way`]s to a server. [`Step`] shows how a reader chooses between them.
 
 use std::collections::HashSet;
 use std::mem::take;
@@ -90,6 +90,18 @@ enum Way {
     /// A client's connection (`errand`). It has that client's account, so a poll there can only confirm
     /// the verdict. Any other answer is checked on the reader's own connection.
     Borrowed,
+}
+
+/// What a [`Visit`] does next.
+#[derive(Clone, Copy)]
+enum Step {
+    /// No turn is free, but a poll on a client's connection may confirm the verdict.
+    PollWithoutTurn,
+    AwaitTurn,
+    /// Begins with [`Way::Borrowed`], unless the reader has kept its own connection.
+    Try(Way),
+    /// Waits for the next poll, unless another reader wants the turn.
+    KeepTurn,
 }
 
 /// The task that reads one database's catalog.
@@ -352,25 +364,27 @@ impl Reader {
 }
 
 impl Visit<'_> {
-    /// Makes attempts while the reader has a turn. It waits for a turn only if no poll on a client's
-    /// connection confirms the verdict.
     async fn work(&mut self) {
+        let mut step = Step::AwaitTurn;
         if !self.quota.has_free_turn() {
             self.quota.note_crowded();
-            if self.confirm().await {
-                return;
-            }
-            self.memory.way = Way::Own;
+            step = Step::PollWithoutTurn;
         }
-        let mut has_turn = self.await_turn().await;
-        while has_turn {
-            let way = self.memory.way;
-            let may_go_on = match way {
-                Way::Borrowed if self.confirm().await => true,
-                Way::Borrowed if self.reader.state().is_dismissed() => false,
-                Way::Borrowed | Way::Own => self.attempt().await,
+        loop {
+            step = match step {
+                Step::PollWithoutTurn if self.confirm().await => return,
+                Step::PollWithoutTurn => {
+                    self.memory.way = Way::Own;
+                    Step::AwaitTurn
+                }
+                Step::AwaitTurn if self.await_turn().await => Step::Try(self.memory.way),
+                Step::Try(Way::Borrowed) if self.confirm().await => Step::KeepTurn,
+                Step::Try(Way::Borrowed) if self.reader.state().is_dismissed() => return,
+                Step::Try(Way::Borrowed) => Step::Try(Way::Own),
+                Step::Try(Way::Own) if self.attempt().await => Step::KeepTurn,
+                Step::KeepTurn if self.keep_turn().await => Step::Try(self.memory.way),
+                Step::AwaitTurn | Step::Try(Way::Own) | Step::KeepTurn => return,
             };
-            has_turn = may_go_on && self.keep_turn().await;
         }
     }
 
