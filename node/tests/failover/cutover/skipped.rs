@@ -1,7 +1,10 @@
 //! Indexes in the wrong order, and the changes that a subscriber skips because it finds no row.
 
+use std::time::Duration;
+
 use quorumsql_harness::client::Rows;
 use quorumsql_harness::servers::SideOptions;
+use quorumsql_harness::wait::wait_for;
 use tokio_postgres::NoTls;
 
 use super::lab::{Lab, command};
@@ -17,7 +20,13 @@ async fn a_copy_that_misses_rows_is_refused_until_it_is_repaired() {
     let lab = Lab::start(1, options).await;
     let copied = ("data", "public.tags_pkey were not rebuilt");
     lab.wait_findings("", &[copied]).await;
-    lab.old.query("UPDATE tags SET uses = 1");
+    // A worker publishes its counts at most once a second, and then only after a transaction or
+    // a second of silence, which the polls for findings may prevent.
+    wait_for("the subscriber's count", Duration::from_secs(60), || {
+        lab.old.query("UPDATE tags SET uses = 1");
+        let missed = "SELECT sum(confl_update_missing) > 0 FROM pg_stat_subscription_stats";
+        (lab.new.query(missed) == "t").then_some(())
+    });
     let skipped = ("data", "found no row");
     let found = lab.wait_findings("", &[copied, skipped]).await;
     assert_ne!(lab.new.query("SELECT sum(uses) FROM tags"), "400");
