@@ -1,13 +1,12 @@
 //! Indexes in the wrong order, and the changes that a subscriber skips because it finds no row.
 
-use std::time::Duration;
-
 use quorumsql_harness::client::Rows;
 use quorumsql_harness::servers::SideOptions;
 use quorumsql_harness::wait::wait_for;
 use tokio_postgres::NoTls;
 
 use super::lab::{Lab, command};
+use crate::support::LIMIT;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_misses_rows_is_refused_until_it_is_repaired() {
@@ -22,7 +21,7 @@ async fn a_copy_that_misses_rows_is_refused_until_it_is_repaired() {
     lab.wait_findings("", &[copied]).await;
     // A worker publishes its counts at most once a second, and then only after a transaction or
     // a second of silence, which the polls for findings may prevent.
-    wait_for("the subscriber's count", Duration::from_secs(60), || {
+    wait_for("the subscriber's count", LIMIT, || {
         lab.old.query("UPDATE tags SET uses = 1");
         let missed = "SELECT sum(confl_update_missing) > 0 FROM pg_stat_subscription_stats";
         (lab.new.query(missed) == "t").then_some(())
