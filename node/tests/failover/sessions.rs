@@ -85,8 +85,9 @@ async fn a_refusal_starts_a_probe_and_is_no_vote(
 }
 
 async fn a_refused_write_finds_the_new_writer(pair: &mut Pair) {
+    // Node 1 has just asked for probes, and drops a further request that follows too soon.
     let (mut client, mut pinned) = (
-        mysql(&pair.cluster.demo.host(1)).await,
+        mysql(&pair.cluster.demo.host(3)).await,
         mysql(&pair.cluster.demo.host(2)).await,
     );
     execute(&mut pinned, &["SET @mine = 1 + 0"]).await;

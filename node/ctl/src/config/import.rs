@@ -180,14 +180,23 @@ async fn submit(
 /// Tells how to learn of the stored code that pins, if the import has servers. An import that is not
 /// applied logs in to none of them.
 fn unchecked_code(import: &Import) -> Option<String> {
-    let protocol = ["pgsql", "mysql"].into_iter().find(|protocol| {
-        let servers = import.document.tables.get(&format!("{protocol}_servers"));
+    let commands = [
+        (
+            "pgsql_servers",
+            "quorumsql ctl setup --dry-run --pgsql HOST:PORT --user NAME",
+        ),
+        (
+            "mysql_servers",
+            "quorumsql ctl setup --dry-run --mysql HOST:PORT --user NAME",
+        ),
+    ];
+    let (_, command) = commands.into_iter().find(|(table, _)| {
+        let servers = import.document.tables.get(*table);
         servers.is_some_and(|rows| !rows.is_empty())
     })?;
     Some(format!(
         "triggers, views and functions were not checked. --apply names those that will pin \
-         their sessions. To see them without a change, run: quorumsql ctl setup --dry-run \
-         --{protocol} HOST:PORT --user NAME"
+         their sessions. To see them without a change, run: {command}"
     ))
 }
 
