@@ -301,11 +301,12 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
     })
     .await;
     assert_eq!((raw.tags().await, plane.used()), ("CZI".into(), 1));
-    assert_eq!(
-        (raw.ask("UNLISTEN *").await, plane.used()),
-        ("CZI".into(), 1),
-        "DO still ties it"
-    );
+    assert_eq!(raw.ask("UNLISTEN *").await, "CZI");
+    // The setting of the DO block follows the session, and reaches no other client.
+    plane.await_used(0, "nothing ties it").await;
+    assert_eq!(one(&plane.client().await, "SHOW work_mem").await, "4MB");
+    let row_if_kept = "SELECT 1 WHERE current_setting('work_mem') = '8MB'";
+    assert_eq!(raw.ask(row_if_kept).await, "TDCZI");
 }
 
 /// After an error, the rest of a batch has no effect on prepared statements.

@@ -155,8 +155,8 @@ fn serve(
             let text: Vec<u8> = bytes.drain(..size).collect();
             if tag == b'Q' {
                 let right: &[&[u8]] = &[b"C\0\0\0\x0dSELECT 1\0", READY];
-                // The node's own query after a login is not the client's statement.
-                let is_own = String::from_utf8_lossy(&text).contains("pg_postmaster_start_time");
+                // The node's own queries after a login are not the client's statement.
+                let is_own = String::from_utf8_lossy(&text).contains("pg_catalog.current_setting");
                 let answer = if is_own {
                     right
                 } else {
