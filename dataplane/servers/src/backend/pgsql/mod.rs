@@ -81,9 +81,9 @@ pub struct ConnectionState {
     pub(crate) setup: Option<Arc<ConnectionSetup>>,
     /// The connection's current settings.
     pub settings: Settings,
-    /// The values of [`INTERRUPTION_SETTINGS`] after the login. Empty unless commits wait for a standby.
+    /// The values of [`INTERRUPTION_SETTINGS`] after the login. Empty unless [`Self::is_synchronous`].
     interruption_defaults: Vec<String>,
-    /// When the last request was sent, by `micros`. Only kept if commits wait for a standby.
+    /// When the last request was sent, by `micros`. Only kept if [`Self::is_synchronous`].
     pub request_began: u64,
     /// The value of `Dialer::new_defaults` when the connection was opened.
     pub born: u64,
@@ -122,7 +122,7 @@ pub struct ConnectionState {
 const INTERRUPTION_SETTINGS: [&str; 2] = ["statement_timeout", "client_min_messages"];
 
 impl ConnectionState {
-    /// Whether the server's commits may wait for a standby.
+    /// Whether the server's commits may wait for a standby, now or after its promotion.
     #[inline]
     pub fn is_synchronous(&self) -> bool {
         self.key.as_ref().is_some_and(|key| key.is_synchronous)
@@ -131,13 +131,13 @@ impl ConnectionState {
     /// The value of `statement_timeout`, if the server would not warn when that timeout ends a wait
     /// for a standby.
     pub fn silent_timeout(&self) -> Option<&str> {
-        let value = |at: usize| {
-            let default = self.interruption_defaults.get(at)?;
-            self.settings
-                .get(INTERRUPTION_SETTINGS[at])
-                .or(Some(default))
+        let [timeout_name, level_name] = INTERRUPTION_SETTINGS;
+        let [timeout, level] = &self.interruption_defaults[..] else {
+            return None;
         };
-        value(0).filter(|_| value(1).is_some_and(|level| level.eq_ignore_ascii_case("error")))
+        let timeout = self.settings.get(timeout_name).unwrap_or(timeout);
+        let level = self.settings.get(level_name).unwrap_or(level);
+        level.eq_ignore_ascii_case("error").then_some(timeout)
     }
 }
 
