@@ -368,7 +368,7 @@ impl Planner<'_> {
             ("username", name),
             ("match_digest", &split::reads(self.wish.protocol)),
             ("destination_hostgroup", &self.group.reader()),
-            ("comment", &split::RULE_COMMENT),
+            ("comment", &split::SPLIT_COMMENT),
         ]);
         rule.extend(database.map(|name| (before.database_column().into(), Some(name))));
         self.table("query_rules").push(rule);
@@ -390,7 +390,7 @@ impl Planner<'_> {
         let is_in_use = of_rules.chain(of_users).any(is_other_reader)
             || rules
                 .iter()
-                .any(|rule| text(rule, "comment") == split::RULE_COMMENT);
+                .any(|rule| text(rule, "comment") == split::SPLIT_COMMENT);
         if layout.kind == Kind::Replication && !is_in_use {
             self.set(split::WRITER_READS, "false");
         }

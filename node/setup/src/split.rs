@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use quorumsql_config::Protocol;
 use quorumsql_documents::Row;
-pub(crate) use quorumsql_runtime::conflicts::SPLIT_COMMENT as RULE_COMMENT;
+pub(crate) use quorumsql_runtime::conflicts::SPLIT_COMMENT;
 
 use crate::databases::ANY;
 use crate::findings::{Check, Finding, Findings};
@@ -28,13 +28,13 @@ pub(crate) fn reads(protocol: Protocol) -> &'static str {
 /// The rule that `--split` has made for `user`.
 pub(crate) fn rule<'a>(tables: Tables<'a>, user: &str) -> Option<&'a Row> {
     let mut rules = tables.rows("query_rules").iter();
-    rules.find(|rule| text(rule, "comment") == RULE_COMMENT && text(rule, "username") == user)
+    rules.find(|rule| text(rule, "comment") == SPLIT_COMMENT && text(rule, "username") == user)
 }
 
 /// The rule that `--split` has made for `user` in `database`.
 pub(crate) fn rule_in<'a>(tables: Tables<'a>, user: &str, database: &str) -> Option<&'a Row> {
     tables.rows("query_rules").iter().find(|rule| {
-        text(rule, "comment") == RULE_COMMENT
+        text(rule, "comment") == SPLIT_COMMENT
             && text(rule, "username") == user
             && ["", database].contains(&text(rule, tables.database_column()))
     })
