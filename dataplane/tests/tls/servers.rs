@@ -255,7 +255,7 @@ fn ten_megabytes_there_and_back_with_tls_on_both_sides() {
         roots
             .add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).unwrap())
             .unwrap();
-        let config = rustls::ClientConfig::builder()
+        let config = quorumsql_trust::client_builder()
             .with_root_certificates(roots)
             .with_no_client_auth();
         let settings = format!(

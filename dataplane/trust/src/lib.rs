@@ -11,6 +11,7 @@
 
 mod names;
 mod pinned;
+mod provider;
 #[cfg(test)]
 mod tests;
 pub mod version1;
@@ -28,6 +29,8 @@ use rustls::{
 };
 
 use version1::as_version_3;
+
+pub use self::provider::{client_builder, ring_provider, server_builder};
 
 /// The trusted certificate authorities (CAs) and their revocation lists.
 #[derive(Clone, Debug, Default)]

@@ -7,7 +7,7 @@
 
 use std::sync::LazyLock;
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm,
 };
@@ -28,12 +28,12 @@ pub fn as_version_3<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> 
 #[must_use]
 pub fn provider() -> CryptoProvider {
     static WRAPPED: LazyLock<Vec<EitherVersion>> = LazyLock::new(|| {
-        let plain = ring::default_provider().signature_verification_algorithms;
+        let plain = crate::ring_provider().signature_verification_algorithms;
         plain.all.iter().copied().map(EitherVersion).collect()
     });
     static ALL: LazyLock<Vec<&dyn SignatureVerificationAlgorithm>> =
         LazyLock::new(|| WRAPPED.iter().map(|one| one as _).collect());
-    let mut provider = ring::default_provider();
+    let mut provider = crate::ring_provider();
     // `all` verifies certificate chains. Handshake signatures use a separate list.
     provider.signature_verification_algorithms.all = ALL.as_slice();
     provider

@@ -101,7 +101,7 @@ pub(crate) enum RowError {
 
 impl From<rusqlite::Error> for RowError {
     fn from(error: rusqlite::Error) -> Self {
-        match error.sqlite_error().map(|error| error.extended_code) {
+        match error.sqlite_error().map(|error| error.extended_code.get()) {
             Some(SQLITE_CONSTRAINT_PRIMARYKEY | SQLITE_CONSTRAINT_UNIQUE) => {
                 Self::Duplicate(error.to_string())
             }

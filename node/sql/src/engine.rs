@@ -84,7 +84,7 @@ impl From<rusqlite::Error> for EngineError {
             rusqlite::Error::SqlInputError { error, msg, .. } => (Some(error), msg),
             other => (other.sqlite_error().copied(), other.to_string()),
         };
-        match code.map(|code| (code.code, code.extended_code)) {
+        match code.map(|code| (code.code, code.extended_code.get())) {
             Some((ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked, _)) => Self::Locked,
             Some((ErrorCode::OperationInterrupted, _)) => Self::Interrupted,
             Some((ErrorCode::OutOfMemory, _)) => Self::OutOfMemory,

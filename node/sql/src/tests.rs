@@ -412,7 +412,7 @@ async fn pgsql_over_tls_and_only_over_tls() {
     let address = served_with(Face::Pgsql, options).await;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate).unwrap();
-    let trusting = rustls::ClientConfig::builder()
+    let trusting = quorumsql_trust::client_builder()
         .with_root_certificates(roots)
         .with_no_client_auth();
     let mut config = tokio_postgres::Config::new();

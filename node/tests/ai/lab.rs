@@ -221,7 +221,7 @@ impl Lab {
         let pem = own_file::read(self.ca_file()).expect("the authority");
         let authorities = CertificateDer::pem_slice_iter(&pem);
         roots.add_parsable_certificates(authorities.flatten());
-        let config = ClientConfig::builder()
+        let config = quorumsql_trust::client_builder()
             .with_root_certificates(roots)
             .with_no_client_auth();
         let name = ServerName::try_from(self.demo.host(node)).expect("an address");

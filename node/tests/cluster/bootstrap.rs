@@ -205,7 +205,7 @@ async fn spans_reach_a_collector_over_https() {
     let certified = authority.issue(&["127.0.0.1"], Validity::Long);
     let chain = CertificateDer::from_pem_slice(certified.certificate.as_bytes());
     let key = PrivateKeyDer::from_pem_slice(certified.key.as_bytes());
-    let mut tls = ServerConfig::builder()
+    let mut tls = quorumsql_trust::server_builder()
         .with_no_client_auth()
         .with_single_cert(vec![chain.expect("a certificate")], key.expect("a key"))
         .expect("they match");

@@ -130,7 +130,7 @@ async fn shake_hands(demo: &Demo) -> tokio_rustls::client::TlsStream<TcpStream> 
     roots
         .add(CertificateDer::from_pem_slice(file("tls/ca.pem").as_bytes()).expect("a certificate"))
         .expect("an authority");
-    let mut config = ClientConfig::builder()
+    let mut config = quorumsql_trust::client_builder()
         .with_root_certificates(roots)
         .with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];

@@ -159,10 +159,13 @@ impl PeerCredentials {
                 .map_err(unusable("ca.pem"))?;
         }
         let authorities = Arc::new(authorities);
-        let clients = WebPkiClientVerifier::builder(authorities.clone())
-            .allow_unauthenticated()
-            .build()
-            .map_err(unusable("ca.pem"))?;
+        let clients = WebPkiClientVerifier::builder_with_provider(
+            authorities.clone(),
+            quorumsql_trust::ring_provider().into(),
+        )
+        .allow_unauthenticated()
+        .build()
+        .map_err(unusable("ca.pem"))?;
 
         let chain: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(files.cert_pem.as_bytes()).collect();
@@ -179,7 +182,7 @@ impl PeerCredentials {
 
         let private = PrivateKeyDer::from_pem_slice(files.key_pem.as_bytes())
             .map_err(unusable("peer-key.pem"))?;
-        let server = ServerConfig::builder()
+        let server = quorumsql_trust::server_builder()
             .with_client_cert_verifier(clients)
             .with_single_cert(chain, private);
         let mut server = server.map_err(unusable("peer-cert.pem and peer-key.pem"))?;

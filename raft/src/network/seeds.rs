@@ -95,11 +95,17 @@ fn configs(secret: &str) -> Result<(ServerConfig, ClientConfig), Box<dyn std::er
     let mut roots = RootCertStore::empty();
     roots.add(certificate.der().clone())?;
     let roots = Arc::new(roots);
-    let mut server = ServerConfig::builder()
-        .with_client_cert_verifier(WebPkiClientVerifier::builder(roots.clone()).build()?)
+    let mut server = quorumsql_trust::server_builder()
+        .with_client_cert_verifier(
+            WebPkiClientVerifier::builder_with_provider(
+                roots.clone(),
+                quorumsql_trust::ring_provider().into(),
+            )
+            .build()?,
+        )
         .with_single_cert(chain.clone(), key())?;
     server.send_tls13_tickets = 0;
-    let client = ClientConfig::builder()
+    let client = quorumsql_trust::client_builder()
         .with_root_certificates(roots)
         .with_client_auth_cert(chain, key())?;
     Ok((server, client))
@@ -115,7 +121,7 @@ mod tests {
         let (server, mut client) = configs(own).unwrap();
         client.client_auth_cert_resolver = match shown {
             Some(secret) => configs(secret).unwrap().1,
-            None => ClientConfig::builder()
+            None => quorumsql_trust::client_builder()
                 .with_root_certificates(RootCertStore::empty())
                 .with_no_client_auth(),
         }

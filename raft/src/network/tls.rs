@@ -112,7 +112,7 @@ pub(crate) fn joining(pins: Vec<[u8; 32]>, cluster_id: &str) -> Arc<dyn ServerCe
 }
 
 pub(super) fn algorithms() -> WebPkiSupportedAlgorithms {
-    rustls::crypto::ring::default_provider().signature_verification_algorithms
+    quorumsql_trust::ring_provider().signature_verification_algorithms
 }
 
 /// A verifier that accepts the certificates that `judge` accepts. The peer must always prove that it holds the

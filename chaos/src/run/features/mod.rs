@@ -91,7 +91,7 @@ impl Access {
     fn new(authority: &str, mcp_token: String) -> anyhow::Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(authority.as_bytes())?)?;
-        let tls = ClientConfig::builder()
+        let tls = quorumsql_trust::client_builder()
             .with_root_certificates(roots)
             .with_no_client_auth();
         let http = reqwest::Client::builder()

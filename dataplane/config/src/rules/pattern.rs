@@ -93,7 +93,7 @@ impl Pattern {
         match self {
             Self::Linear(regex) => Some(regex.is_match(text)),
             Self::Backtracking(pattern) => {
-                let found = pattern.regex.is_match(&latin1(text)).ok();
+                let found = pattern.regex.is_match(&*latin1(text)).ok();
                 if found.is_none() && !pattern.warned.swap(true, Ordering::Relaxed) {
                     warn!(
                         pattern = pattern.regex.as_str(),
@@ -158,7 +158,7 @@ impl Backtracking {
         let doubled = wide.char_indices().filter(|(_, sign)| !sign.is_ascii());
         let doubled: Vec<usize> = doubled.map(|(at, _)| at).collect();
         let narrow = |at: usize| at - doubled.partition_point(|other| *other < at);
-        for (count, found) in self.regex.captures_iter(&wide).enumerate() {
+        for (count, found) in self.regex.captures_iter(&*wide).enumerate() {
             let Some(found) = found.ok().filter(|_| count < MATCH_LIMIT) else {
                 return false;
             };

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use quorumsql_types::Protocol;
 use quorumsql_wire::pgsql::channel_binding::server_end_point;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::Acceptor;
@@ -104,7 +104,7 @@ impl From<io::Error> for TlsError {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(quorumsql_trust::ring_provider())
 }
 
 /// The TLS settings for the clients of one protocol: the proxy's certificate, and the CAs for
@@ -148,7 +148,7 @@ impl ClientTls {
             .map(Vec::into_boxed_slice);
         // Session tickets need no state in the proxy, so any number of clients can resume. The
         // ticket keys rotate every six hours and never leave this object.
-        let ticketer = ring::Ticketer::new()?;
+        let ticketer = rustls::crypto::ring::Ticketer::new()?;
         let build = |provider: Arc<CryptoProvider>| {
             let builder = ServerConfig::builder_with_provider(provider)
                 .with_safe_default_protocol_versions()?;
@@ -167,7 +167,7 @@ impl ClientTls {
             }
             Ok::<_, TlsError>(Arc::new(config))
         };
-        let mut cheap = ring::default_provider();
+        let mut cheap = quorumsql_trust::ring_provider();
         (cheap.kx_groups).retain(|group| CHEAP_GROUPS.contains(&group.name()));
         Ok(Self {
             config: build(provider())?,

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
 
 use quorumsql_harness::certificates::{Authority, Validity};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::{TLS12, TLS13};
@@ -25,7 +25,7 @@ fn run<T>(future: impl Future<Output = T>) -> T {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Arc::new(quorumsql_trust::ring_provider())
 }
 
 fn name(host: &'static str) -> ServerName<'static> {

@@ -6,9 +6,8 @@ pub(super) mod signatures;
 
 use std::fmt;
 
+use rsa::PublicKey;
 use rsa::pkcs8::DecodePublicKey;
-use rsa::traits::PublicKeyParts;
-use rsa::{BigUint, RsaPublicKey};
 use sha1::Sha1;
 use sha2::{Digest, Sha256};
 use thiserror::Error;
@@ -210,57 +209,19 @@ pub fn rsa_encrypt(pem: &[u8], password: &[u8], scramble: &Scramble) -> Result<V
     let pem = std::str::from_utf8(pem)
         .map_err(|_| RsaError::Key)?
         .trim_matches(['\0', '\n', '\r', ' ']);
-    let key = RsaPublicKey::from_public_key_pem(pem).map_err(|_| RsaError::Key)?;
-    let size = key.size();
-    if size > MAX_KEY_BYTES {
-        return Err(RsaError::Key);
-    }
+    // The server chooses the key, and so the cost of encrypting. The library takes up to 8192 bits.
+    let key = PublicKey::from_public_key_pem(pem).map_err(|_| RsaError::Key)?;
     let mut message = Zeroizing::new(password.to_vec());
     message.push(0);
     for (byte, mask) in message.iter_mut().zip(scramble.iter().cycle()) {
         *byte ^= mask;
     }
-    let mut seed = [0; OAEP_HASH];
-    getrandom::fill(&mut seed).map_err(|_| RsaError::Random)?;
-    let block = Zeroizing::new(oaep_block(&message, size, seed)?);
-    let cipher = BigUint::from_bytes_be(&block)
-        .modpow(key.e(), key.n())
-        .to_bytes_be();
-    let mut out = vec![0; size - cipher.len()];
-    out.extend_from_slice(&cipher);
-    Ok(out)
-}
-
-/// The largest modulus. The server chooses the key, and so the cost of encrypting.
-const MAX_KEY_BYTES: usize = 1024;
-
-const OAEP_HASH: usize = 20;
-
-/// EME-OAEP encoding with an empty label (RFC 8017, 7.1.1).
-fn oaep_block(message: &[u8], size: usize, mut seed: [u8; OAEP_HASH]) -> Result<Vec<u8>, RsaError> {
-    if size < 2 * OAEP_HASH + 2 || message.len() > size - 2 * OAEP_HASH - 2 {
-        return Err(RsaError::TooLong);
-    }
-    let mut data = sha1(&[&[]]).to_vec();
-    data.resize(size - OAEP_HASH - 1 - message.len() - 1, 0);
-    data.push(1);
-    data.extend_from_slice(message);
-    mask(&mut data, &seed);
-    mask(&mut seed, &data);
-    let mut block = vec![0];
-    block.extend_from_slice(&seed);
-    block.append(&mut data);
-    Ok(block)
-}
-
-/// XOR with MGF1-SHA-1 of `seed`.
-fn mask(data: &mut [u8], seed: &[u8]) {
-    for (counter, part) in (0u32..).zip(data.chunks_mut(OAEP_HASH)) {
-        let stream = sha1(&[seed, &counter.to_be_bytes()]);
-        part.iter_mut()
-            .zip(stream)
-            .for_each(|(byte, mask)| *byte ^= mask);
-    }
+    key.oaep_encrypt::<Sha1>(&message)
+        .map_err(|error| match error {
+            rsa::Error::MessageTooLong => RsaError::TooLong,
+            rsa::Error::Rng => RsaError::Random,
+            _ => RsaError::Key,
+        })
 }
 
 #[cfg(test)]

@@ -191,18 +191,6 @@ fn rsa_takes_a_real_key_and_refuses_bad_ones() {
 }
 
 #[test]
-fn an_oaep_block_decodes_to_its_message() {
-    let mut block = oaep_block(b"hello", 128, [7; OAEP_HASH]).unwrap();
-    assert_eq!((block.len(), block[0]), (128, 0));
-    let (seed, data) = block[1..].split_at_mut(OAEP_HASH);
-    mask(seed, data);
-    mask(data, seed);
-    assert_eq!(seed, [7; OAEP_HASH]);
-    assert_eq!(&data[..OAEP_HASH], sha1(&[&[]]));
-    assert!(data.ends_with(b"\0\x01hello"));
-}
-
-#[test]
 fn parsers_of_secrets_never_panic() {
     bolero::check!().with_type::<Vec<u8>>().for_each(|bytes| {
         let _ = StoredPassword::parse(bytes);

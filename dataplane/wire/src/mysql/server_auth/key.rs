@@ -4,12 +4,11 @@
 use std::fmt;
 use std::sync::OnceLock;
 
+use crypto_primes::{Flavor, is_prime};
 use rsa::pkcs1::DecodeRsaPrivateKey;
 use rsa::pkcs8::{DecodePrivateKey, EncodePublicKey, LineEnding};
-use rsa::rand_core::{self, CryptoRng, RngCore, impls};
-use rsa::signature::digest::{DynDigest, InvalidBufferSize};
 use rsa::traits::PublicKeyParts;
-use rsa::{Oaep, RsaPrivateKey};
+use rsa::{BoxedUint, PrivateKey};
 use sha1::Sha1;
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
@@ -17,15 +16,16 @@ use zeroize::Zeroizing;
 use crate::mysql::handshake::Scramble;
 
 /// The size of a derived key, as in MySQL, and the smallest size of a configured key.
-const BITS: usize = 2048;
+const BITS: u32 = 2048;
 /// The largest size of a configured key. Unauthenticated clients can make the node compute with the
 /// key.
-const MAX_BITS: usize = 4096;
+const MAX_BITS: u32 = 4096;
+const EXPONENT: u64 = 65_537;
 
 /// A private key. Its first use may take a second, and each later one milliseconds.
 pub struct ServerKey {
     seed: Zeroizing<[u8; 32]>,
-    key: OnceLock<Option<RsaPrivateKey>>,
+    key: OnceLock<Option<PrivateKey>>,
 }
 
 impl ServerKey {
@@ -46,19 +46,18 @@ impl ServerKey {
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
         let lines = lines.skip_while(|line| !line.starts_with("-----BEGIN"));
         let pem = Zeroizing::new(lines.collect::<Vec<_>>().join("\n"));
-        let key = RsaPrivateKey::from_pkcs8_pem(&pem)
+        let key = PrivateKey::from_pkcs8_pem(&pem)
             .ok()
-            .or_else(|| RsaPrivateKey::from_pkcs1_pem(&pem).ok())
-            .filter(|key| (BITS..=MAX_BITS).contains(&key.n().bits()))?;
+            .or_else(|| PrivateKey::from_pkcs1_pem(&pem).ok())
+            .filter(|key| (BITS..=MAX_BITS).contains(&key.n().bit_width()))?;
         Some(Self {
             seed: Zeroizing::default(),
             key: Some(key).into(),
         })
     }
 
-    fn key(&self) -> Option<&RsaPrivateKey> {
-        let derive = || RsaPrivateKey::new(&mut Stream::of(*self.seed), BITS).ok();
-        self.key.get_or_init(derive).as_ref()
+    fn key(&self) -> Option<&PrivateKey> {
+        self.key.get_or_init(|| derive(&self.seed)).as_ref()
     }
 
     /// The public key in the form that clients receive.
@@ -71,17 +70,7 @@ impl ServerKey {
     /// Decrypts a client's password and its NUL. The computation is blinded, so that its duration
     /// does not depend on the client's bytes.
     pub(super) fn decrypt(&self, cipher: &[u8], scramble: &Scramble) -> Option<Zeroizing<Vec<u8>>> {
-        let mut seed = [0; 32];
-        getrandom::fill(&mut seed).ok()?;
-        let padding = Oaep {
-            digest: Box::<OaepHash>::default(),
-            mgf_digest: Box::<OaepHash>::default(),
-            label: None,
-        };
-        let clear = self
-            .key()?
-            .decrypt_blinded(&mut Stream::of(seed), padding, cipher);
-        let mut clear = Zeroizing::new(clear.ok()?);
+        let mut clear = Zeroizing::new(self.key()?.oaep_decrypt::<Sha1>(cipher).ok()?);
         for (byte, mask) in clear.iter_mut().zip(scramble.iter().cycle()) {
             *byte ^= mask;
         }
@@ -95,76 +84,39 @@ impl fmt::Debug for ServerKey {
     }
 }
 
-/// A deterministic byte stream: SHA-256 of a seed and a counter.
-struct Stream {
-    seed: Zeroizing<[u8; 32]>,
-    blocks: u64,
+/// Clients pin a cluster's public key, so the result for a seed must never change. That rules out
+/// the library's generator, whose search for primes differs between its versions.
+fn derive(seed: &[u8; 32]) -> Option<PrivateKey> {
+    let mut primes = (0..)
+        .filter_map(|number| candidate(seed, number))
+        .filter(|candidate| is_prime(Flavor::Any, candidate));
+    // About one pair in 30,000 does not fit the exponent.
+    (0..8).find_map(|_| PrivateKey::from_p_q(primes.next()?, primes.next()?, EXPONENT.into()).ok())
 }
 
-impl Stream {
-    fn of(seed: [u8; 32]) -> Self {
-        let seed = Zeroizing::new(seed);
-        Self { seed, blocks: 0 }
+/// A number of half the key's size that no small prime divides.
+fn candidate(seed: &[u8; 32], number: u64) -> Option<BoxedUint> {
+    const BLOCKS: usize = BITS as usize / 2 / 256;
+    const SMALL_PRIMES: [u32; 15] = [3, 5, 7, 11, 13, 17, 19, 23, 29, 31, 37, 41, 43, 47, 53];
+
+    let mut bytes = Zeroizing::new([0; BLOCKS * 32]);
+    for (block, counter) in bytes.chunks_mut(32).zip(number * BLOCKS as u64 + 1..) {
+        let hash = Sha256::new().chain_update(seed);
+        block.copy_from_slice(&hash.chain_update(counter.to_be_bytes()).finalize());
     }
-}
-
-impl RngCore for Stream {
-    fn next_u32(&mut self) -> u32 {
-        impls::next_u32_via_fill(self)
-    }
-
-    fn next_u64(&mut self) -> u64 {
-        impls::next_u64_via_fill(self)
-    }
-
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
-        for part in bytes.chunks_mut(32) {
-            self.blocks += 1;
-            let block = Sha256::new()
-                .chain_update(*self.seed)
-                .chain_update(self.blocks.to_be_bytes());
-            part.copy_from_slice(&block.finalize()[..part.len()]);
-        }
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), rand_core::Error> {
-        self.fill_bytes(bytes);
-        Ok(())
-    }
-}
-
-impl CryptoRng for Stream {}
-
-/// Adapts SHA-1 to the older trait that `rsa` requires.
-#[derive(Clone, Default)]
-struct OaepHash(Sha1);
-
-impl DynDigest for OaepHash {
-    fn update(&mut self, data: &[u8]) {
-        Digest::update(&mut self.0, data);
-    }
-
-    fn finalize_into(mut self, out: &mut [u8]) -> Result<(), InvalidBufferSize> {
-        self.finalize_into_reset(out)
-    }
-
-    fn finalize_into_reset(&mut self, out: &mut [u8]) -> Result<(), InvalidBufferSize> {
-        let out: &mut [u8; 20] = out.try_into().map_err(|_| InvalidBufferSize)?;
-        *out = std::mem::take(&mut self.0).finalize().into();
-        Ok(())
-    }
-
-    fn reset(&mut self) {
-        *self = Self::default();
-    }
-
-    fn output_size(&self) -> usize {
-        20
-    }
-
-    fn box_clone(&self) -> Box<dyn DynDigest> {
-        Box::new(self.clone())
-    }
+    // With the two highest bits, the product of two such numbers has the full size.
+    *bytes.first_mut()? |= 0xc0;
+    *bytes.last_mut()? |= 1;
+    let remainders = SMALL_PRIMES.map(|prime| {
+        let shift_in = |remainder, byte: &u8| (remainder * 256 + u32::from(*byte)) % prime;
+        (prime, bytes.iter().fold(0, shift_in))
+    });
+    let distance = (0..1 << 20).step_by(2).find(|distance| {
+        let is_coprime = |(prime, remainder): &(u32, u32)| (remainder + distance) % prime != 0;
+        remainders.iter().all(is_coprime)
+    })?;
+    let start = BoxedUint::from_be_slice(&*bytes, BITS / 2).ok()?;
+    Some(start.wrapping_add(BoxedUint::from(distance)))
 }
 
 #[cfg(test)]
@@ -194,6 +146,14 @@ mod tests {
             assert_eq!(ServerKey::from_pem(&pem).unwrap().public_pem(), public);
         }
         assert!(ServerKey::from_pem(&public.unwrap()).is_none());
+    }
+
+    /// Clients have pinned the keys that earlier versions derived.
+    #[test]
+    fn a_secret_keeps_the_public_key_of_earlier_versions() {
+        let keys = ["one", "two", "three"].map(|secret| ServerKey::derived(secret.as_bytes()));
+        let pems = keys.map(|key| key.public_pem().unwrap());
+        assert_eq!(pems.concat(), include_str!("../testdata/derived_keys.pem"));
     }
 
     #[test]

@@ -82,7 +82,7 @@ async fn get(url: &Url) -> Result<Option<Value>, String> {
 fn client(url: &Url) -> Result<Client, String> {
     // reqwest uses the process's default TLS provider. An error only means that one is installed
     // already.
-    let _installed = rustls::crypto::ring::default_provider().install_default();
+    let _installed = quorumsql_trust::ring_provider().install_default();
     let builder = Client::builder()
         .user_agent(concat!("quorumsql/", env!("CARGO_PKG_VERSION")))
         // A redirect could lead to a URL without TLS.

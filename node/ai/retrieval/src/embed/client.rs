@@ -58,7 +58,7 @@ pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
 pub(super) fn build(endpoint: &Endpoint, url: &Url) -> Result<Client, String> {
     // reqwest uses the process's default TLS provider. An error only means that one is installed
     // already.
-    let _installed = rustls::crypto::ring::default_provider().install_default();
+    let _installed = quorumsql_trust::ring_provider().install_default();
     let mut builder = Client::builder()
         .default_headers(key_header(endpoint, url)?)
         .user_agent(concat!("quorumsql/", env!("CARGO_PKG_VERSION")))
