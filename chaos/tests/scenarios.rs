@@ -89,7 +89,8 @@ impl Run {
 
     /// Waits for the exit with `code`, and returns what the run has printed.
     fn wait(&mut self, code: i32) -> String {
-        let (ended, output) = (self.process.wait_exit(LIMIT), self.process.output());
+        let ended = self.process.wait_exit(LIMIT);
+        let output = self.process.output();
         println!("{output}");
         self.directory.disable_cleanup(ended != Some(code));
         assert_eq!(

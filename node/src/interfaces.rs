@@ -186,7 +186,8 @@ impl Interfaces {
         sockets: &mut Sockets,
         on_unbound: OnUnbound,
     ) -> Result<(), String> {
-        let (rows, mut all) = (rows(&node.runtime), self.with_protocols());
+        let rows = rows(&node.runtime);
+        let mut all = self.with_protocols();
         // A row must not take the address that the file gives to the other protocol.
         all.sort_by_key(|(one, _)| one.is_overruled(&rows));
         let mut faults = Vec::new();
@@ -265,7 +266,9 @@ impl Interface {
     /// If the addresses in use differ from the file's, a message that names both values and the
     /// fix.
     fn conflict(&self, in_use: &str) -> Option<String> {
-        let (variable, key, configured) = (self.variable(), self.key, &self.configured);
+        let variable = self.variable();
+        let key = self.key;
+        let configured = &self.configured;
         (in_use != configured).then(|| {
             format!(
                 "this node's {variable} = '{in_use}' overrules [listen] {key} = '{configured}'. \

@@ -16,7 +16,8 @@ pub(crate) fn connect(consensus: &Consensus, dataplane: &DataPlane) {
 }
 
 fn connect_pools(consensus: &Consensus, dataplane: &DataPlane) {
-    let (peers, pools) = (consensus.clone(), dataplane.clone());
+    let peers = consensus.clone();
+    let pools = dataplane.clone();
     dataplane.vacate_elsewhere_by(Box::new(move |database| {
         let peers = peers.clone();
         Box::pin(async move { peers.vacate_elsewhere(database).await })
@@ -42,7 +43,8 @@ fn connect_sessions(consensus: &Consensus, dataplane: &DataPlane) {
     }));
     let peers = consensus.clone();
     dataplane.find_elsewhere_by(Box::new(move |session, user, limit| {
-        let (peers, authority) = (peers.clone(), Some(Authority::FindForUser(user)));
+        let peers = peers.clone();
+        let authority = Some(Authority::FindForUser(user));
         Box::pin(async move {
             let answers = peers.find_sessions(pb::KillRequest { session, authority }, limit);
             let found = |answer: pb::KillAnswer| Found {

@@ -192,7 +192,8 @@ async fn client_certificate(
     };
     let options = wiring::raft_options(config);
     membership::certify_client_ports(&options, authority, &config.tls.names()).await?;
-    let (certificate, authority) = (own.to_string_lossy(), own.with_file_name("client-ca.pem"));
+    let certificate = own.to_string_lossy();
+    let authority = own.with_file_name("client-ca.pem");
     let authority = authority.to_string_lossy();
     output.print(
         &json!({ "certificate": certificate, "authority": authority }),
@@ -219,7 +220,8 @@ async fn raft_rebuild(config: &NodeConfig, output: Format) -> anyhow::Result<()>
         "the raft log has files of another user: nothing was changed"
     );
     let report = membership::rebuild(&wiring::raft_options(config)).await?;
-    let (index, damaged) = (report.applied_index, report.damaged.to_string_lossy());
+    let index = report.applied_index;
+    let damaged = report.damaged.to_string_lossy();
     output.print(&json!({ "applied_index": index, "damaged_log": damaged }), |_| {
         format!("new raft log; this node goes on after change {index}; the damaged log is in {damaged}
 ")

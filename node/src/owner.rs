@@ -86,7 +86,8 @@ pub(crate) fn run(
     if let Some(owner) = other {
         let mut again = repeat_as(owner, command)?;
         let failed = || {
-            let (user, directory) = (owner.user, data_dir.display());
+            let user = owner.user;
+            let directory = data_dir.display();
             format!("cannot run as the user with id {user}, who owns {directory}")
         };
         if staged.is_none() {
@@ -107,7 +108,8 @@ pub(crate) fn run(
         })?;
     }
     if let Some(staged) = staged {
-        let (file, address) = (staged.save()?, config.advertise());
+        let file = staged.save()?;
+        let address = config.advertise();
         if config.cluster.advertise.is_empty() {
             eprintln!("{} is the node's new configuration file", file.display());
         } else {

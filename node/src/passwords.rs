@@ -46,7 +46,8 @@ impl PasswordReader {
 
     /// Reads due passwords for as long as the future is polled.
     pub(crate) async fn run(self: Arc<Self>) {
-        let (passwords, mut tasks) = (self.dataplane.passwords(), JoinSet::new());
+        let passwords = self.dataplane.passwords();
+        let mut tasks = JoinSet::new();
         loop {
             while tasks.try_join_next().is_some() {}
             let due = passwords.due();
@@ -72,7 +73,8 @@ impl PasswordReader {
 
     async fn run_program(&self, key: &PasswordKey, program: &str, login: &ServerUser) {
         let _turn = self.runs.acquire().await;
-        let (began, ServerUser { address, user }) = (Instant::now(), login);
+        let began = Instant::now();
+        let ServerUser { address, user } = login;
         let arguments = [
             address.host.to_string(),
             address.port.to_string(),
@@ -90,8 +92,10 @@ impl PasswordReader {
 
     /// Reads a file or a variable of the environment.
     async fn read_file(&self, key: &PasswordKey) {
-        let (began, passwords) = (Instant::now(), self.dataplane.passwords());
-        let (files, reference) = (self.files.clone(), key.reference.clone());
+        let began = Instant::now();
+        let passwords = self.dataplane.passwords();
+        let files = self.files.clone();
+        let reference = key.reference.clone();
         let mut read = pin!(async {
             let _turn = self.reads.acquire().await;
             let read = spawn_blocking(move || files.read(reference.as_str())).await;

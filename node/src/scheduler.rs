@@ -37,7 +37,8 @@ pub(crate) async fn run(consensus: Consensus, runtime: Arc<Runtime>, programs: P
     if consensus.identity().is_drill() {
         return std::future::pending().await;
     }
-    let (mut changes, mut tasks) = (runtime.watch(), JoinSet::new());
+    let mut changes = runtime.watch();
+    let mut tasks = JoinSet::new();
     let mut rows: HashMap<i64, watch::Sender<Job>> = HashMap::new();
     loop {
         let mut earlier = std::mem::take(&mut rows);

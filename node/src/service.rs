@@ -91,7 +91,8 @@ impl Service<'_> {
 
     /// Carries out commands one by one, until the node must stop or another process has taken over.
     async fn obey(&mut self) -> Option<Successor> {
-        let (mut commands, mut shutdown) = (self.life.commands()?, self.life.shutdown_requests());
+        let mut commands = self.life.commands()?;
+        let mut shutdown = self.life.shutdown_requests();
         loop {
             let (command, answer) = tokio::select! {
                 _ = shutdown.wait_for(|count| *count > 0) => return None,
@@ -133,7 +134,8 @@ impl Service<'_> {
     }
 
     async fn carry_out(&self, command: ProcessCommand) -> Result<Option<Successor>, String> {
-        let (life, dataplane) = (self.life, &self.node.dataplane);
+        let life = self.life;
+        let dataplane = &self.node.dataplane;
         match (command, life.stage()) {
             (ProcessCommand::Pause, Stage::Serving)
             | (ProcessCommand::Stop, Stage::Serving | Stage::Paused) => {
@@ -157,7 +159,8 @@ impl Service<'_> {
                 if let Some(file) = self.pid_file {
                     file.renew().map_err(|why| format!("{why:#}"))?;
                 }
-                let (node, sockets) = (&self.node, &self.sockets);
+                let node = &self.node;
+                let sockets = &self.sockets;
                 let keeps_build = command == ProcessCommand::Recover;
                 return Successor::start(node, self.config, self.interfaces, sockets, keeps_build)
                     .await

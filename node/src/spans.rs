@@ -48,7 +48,8 @@ fn tree(statement: &StatementSpan) -> SpanTree {
 
 /// One span for each phase. A phase that repeats, as in a retry, gets the sum of its times.
 fn phases(event: &QueryEvent) -> Vec<Span> {
-    let (times, mut start) = (event.times, event.start_time);
+    let times = event.times;
+    let mut start = event.start_time;
     let phases = [
         ("queue", SpanKind::Internal, times.queue),
         ("connect", SpanKind::Internal, times.connect),

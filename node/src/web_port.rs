@@ -99,7 +99,8 @@ impl WebPort {
 
     /// Returns a duplicate descriptor of the inherited or new socket.
     fn bind(&self, address: SocketAddr) -> io::Result<TcpListener> {
-        let (mut open, name) = (self.socket.lock(), address.to_string());
+        let mut open = self.socket.lock();
+        let name = address.to_string();
         open.retain(|(other, _)| *other == name);
         if let Some((_, socket)) = open.first() {
             return Ok(socket.try_clone()?.into());

@@ -81,8 +81,9 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     let certificates = load_certificates(&config)?;
     let interfaces = Arc::new(Interfaces::new(&config, args.reset_interfaces));
     {
-        let (life, telemetry, certificates) =
-            (life.clone(), telemetry.clone(), certificates.clone());
+        let life = life.clone();
+        let telemetry = telemetry.clone();
+        let certificates = certificates.clone();
         quorumsql_tasks::spawn(
             async move { signals.follow(&life, &telemetry, &certificates).await },
         );
@@ -309,7 +310,8 @@ async fn start_consensus(
         })?;
     let consensus = Consensus::start_on(Some(port), options, Arc::new(ai::NodeValidator)).await?;
     {
-        let (consensus, telemetry) = (consensus.clone(), telemetry.clone());
+        let consensus = consensus.clone();
+        let telemetry = telemetry.clone();
         quorumsql_tasks::spawn(async move { leave(&consensus, &telemetry).await });
     }
     let identity = consensus.identity();

@@ -93,7 +93,8 @@ impl Machine {
 
     /// Builds a snapshot, which becomes the current snapshot.
     pub(crate) async fn snapshot(&self) -> io::Result<Snapshot> {
-        let (state, snapshots) = (self.state.clone(), self.snapshots.clone());
+        let state = self.state.clone();
+        let snapshots = self.snapshots.clone();
         let built = move || {
             let file = state
                 .build_snapshot(snapshots.directory())
@@ -122,7 +123,8 @@ impl Machine {
     /// Applies a batch. An entry that contradicts this node's tables is applied only after a majority of voters has
     /// confirmed the tables.
     async fn apply_rows(&self, mut rows: Vec<ApplyEntry>) -> io::Result<Vec<ApplyResult>> {
-        let (mut results, mut judged) = (Vec::with_capacity(rows.len()), None);
+        let mut results = Vec::with_capacity(rows.len());
+        let mut judged = None;
         loop {
             let (index, at, reason) = match self.apply_once(rows.clone(), judged).await? {
                 Ok(more) => {
@@ -161,7 +163,8 @@ impl Machine {
         rows: Vec<ApplyEntry>,
         judged: Option<u64>,
     ) -> io::Result<Result<Vec<ApplyResult>, StorageError>> {
-        let (state, span) = (self.state.clone(), tracing::Span::current());
+        let state = self.state.clone();
+        let span = tracing::Span::current();
         let work = move || match judged {
             None => state.apply(rows),
             Some(judged) => state.apply_judged(rows, judged),
@@ -192,10 +195,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
     {
         let mut batches = entries.ready_chunks(BATCH);
         while let Some(batch) = batches.next().await {
-            let (mut rows, mut responders) = (
-                Vec::with_capacity(batch.len()),
-                Vec::with_capacity(batch.len()),
-            );
+            let mut rows = Vec::with_capacity(batch.len());
+            let mut responders = Vec::with_capacity(batch.len());
             for item in batch {
                 let (entry, responder) = item?;
                 let row = to_apply(&entry);
@@ -241,12 +242,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
         meta: &SnapshotMeta,
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
-        let (machine, state, snapshots, meta) = (
-            self.clone(),
-            self.state.clone(),
-            self.snapshots.clone(),
-            meta.clone(),
-        );
+        let machine = self.clone();
+        let state = self.state.clone();
+        let snapshots = self.snapshots.clone();
+        let meta = meta.clone();
         let install = move || {
             let id = or_zero(meta.last_log_id);
             let membership = convert::encode_membership(&meta.last_membership);

@@ -302,7 +302,9 @@ fn load(head: &Path) -> io::Result<Snapshot> {
 }
 
 fn digest(file: &File) -> io::Result<[u8; 32]> {
-    let (mut hash, mut buffer, mut at) = (Sha256::new(), vec![0; 1 << 18], 0);
+    let mut hash = Sha256::new();
+    let mut buffer = vec![0; 1 << 18];
+    let mut at = 0;
     loop {
         match file.read_at(&mut buffer, at)? {
             0 => return Ok(hash.finalize().into()),

@@ -128,7 +128,8 @@ fn measure(
     };
     let generator = selects.start(way)?;
     thread::sleep(MARGIN);
-    let (start, length) = (now(), Duration::from_secs_f64(seconds));
+    let start = now();
+    let length = Duration::from_secs_f64(seconds);
     let mut runs = Vec::new();
     while now() < start + length {
         let begun = now();

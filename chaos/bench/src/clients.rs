@@ -36,9 +36,11 @@ pub(crate) async fn idle(
     way: &Way,
     count: usize,
 ) -> anyhow::Result<Vec<DemoClient>> {
-    let (places, mut logins) = (Arc::new(Semaphore::new(LOGINS)), JoinSet::new());
+    let places = Arc::new(Semaphore::new(LOGINS));
+    let mut logins = JoinSet::new();
     for _ in 0..count {
-        let (way, places) = (way.clone(), places.clone());
+        let way = way.clone();
+        let places = places.clone();
         logins.spawn(async move {
             let _place = places.acquire().await?;
             let mut client = connect_over(protocol, &way).await?;

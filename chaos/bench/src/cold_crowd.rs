@@ -45,7 +45,8 @@ pub(crate) fn run(field: &Field, limits: Limits) -> anyhow::Result<()> {
     };
     let mut rounds = compare::rounds(limits, &ways);
     while let Some(turn) = rounds.next_turn() {
-        let (way, length) = (ways[turn.way], Duration::from_secs_f64(SECONDS));
+        let way = ways[turn.way];
+        let length = Duration::from_secs_f64(SECONDS);
         let generator = load.start(way).context(way.name)?;
         thread::sleep(length);
         let done = generator.stop().and_then(|log| log.first(length));

@@ -172,7 +172,8 @@ mod tests {
             ("io_uring", Role::Subject(Some(Driver::IoUring))),
             ("epoll", Role::Subject(Some(Driver::Epoll))),
         ];
-        let (cpu, per_second) = ([10.0, 20.0, 24.0, 8.0, 12.0], [1.0, 2.0, 1.0, 2.0, 1.0]);
+        let cpu = [10.0, 20.0, 24.0, 8.0, 12.0];
+        let per_second = [1.0, 2.0, 1.0, 2.0, 1.0];
         let rounds = simulate(LIMITS, &ways, |way, _| (cpu[way], per_second[way]));
         let table = ratios(&rounds).to_string();
         for row in [

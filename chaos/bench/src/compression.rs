@@ -61,9 +61,11 @@ async fn connect(host: &str, port: u16) -> mysql_async::Result<Conn> {
 }
 
 async fn read_results(conn: &mut Conn, seconds: f64) -> anyhow::Result<Done> {
-    let (start, mut latencies) = (Instant::now(), Vec::new());
+    let start = Instant::now();
+    let mut latencies = Vec::new();
     while start.elapsed().as_secs_f64() < seconds {
-        let (sent, add) = (Instant::now(), |sum, row: Vec<u8>| sum + row.len());
+        let sent = Instant::now();
+        let add = |sum, row: Vec<u8>| sum + row.len();
         let read = conn.query_fold("SELECT v FROM wide", 0, add).await?;
         ensure!(read == ROWS * ROW_BYTES, "the result has {read} bytes");
         latencies.push(sent.elapsed().as_secs_f64() * 1000.0);

@@ -133,10 +133,8 @@ async fn measure(tables: &mut Tables, nodes: usize, extent: Extent) -> anyhow::R
     );
     if nodes > 1 {
         for (how, times) in leader_loss(&mut demo, nodes, ends).await? {
-            let (longest, count) = (
-                percentile(times.iter().copied(), 1.0),
-                times.len().to_string(),
-            );
+            let longest = percentile(times.iter().copied(), 1.0);
+            let count = times.len().to_string();
             tables.gaps.row(vec![
                 nodes.to_string(),
                 how.into(),
@@ -223,7 +221,8 @@ async fn loads_under_traffic(demo: &Demo, nodes: usize) -> anyhow::Result<Vec<f6
 /// A rule that moves a statement between two servers, LOADed through each node in turn: milliseconds until the LOAD is
 /// acknowledged, and from there until clients of all nodes get the other server's answer.
 async fn loads(demo: &Demo, nodes: usize) -> anyhow::Result<(Vec<f64>, Vec<f64>)> {
-    let (mut admins, mut clients) = (Vec::new(), Vec::new());
+    let mut admins = Vec::new();
+    let mut clients = Vec::new();
     for node in 1..=nodes {
         admins.push(admin::connect(&demo.host(node)).await?);
         clients.push(traffic(&demo.host(node)).await?);
@@ -236,7 +235,8 @@ async fn loads(demo: &Demo, nodes: usize) -> anyhow::Result<(Vec<f64>, Vec<f64>)
         .await?;
     let rule = "INSERT INTO mysql_query_rules (rule_id, active, match_digest, destination_hostgroup, apply) VALUES (0, 1, '^SELECT @@server_id$', 10, 1)";
     execute(&mut admins[0], &[rule.into()]).await?;
-    let (mut acknowledged, mut live) = (Vec::new(), Vec::new());
+    let mut acknowledged = Vec::new();
+    let mut live = Vec::new();
     for round in 0..LOADS {
         let hostgroup = [20, 10][round % 2];
         let conn = &mut admins[round % nodes];
@@ -292,7 +292,8 @@ async fn reads(host: &str, duration: Duration) -> anyhow::Result<Vec<f64>> {
         &["SET CONNECTION read_level = 'linearizable'".into()],
     )
     .await?;
-    let (begin, mut times) = (Instant::now(), Vec::new());
+    let begin = Instant::now();
+    let mut times = Vec::new();
     while begin.elapsed() < duration {
         let sent = Instant::now();
         let _count: Option<u64> = conn
@@ -322,7 +323,8 @@ pub(super) async fn writers(
             admin::connect(&demo.host(*node)).await?,
         ));
     }
-    let (begin, mut tasks) = (Instant::now(), JoinSet::new());
+    let begin = Instant::now();
+    let mut tasks = JoinSet::new();
     for (sql, mut conn) in conns {
         tasks.spawn(async move {
             let mut times = Vec::new();

@@ -45,10 +45,12 @@ async fn work(
         Protocol::Mysql => "SELECT c FROM sbtest.sbtest1 WHERE id",
         Protocol::Pgsql => "SELECT abalance FROM pgbench_accounts WHERE aid",
     };
-    let (begin, mut working) = (Instant::now(), JoinSet::new());
+    let begin = Instant::now();
+    let mut working = JoinSet::new();
     for (number, mut client) in clients.drain(..).enumerate() {
         working.spawn(async move {
-            let (sql, mut times) = (format!("{select} = {}", number + 1), Vec::new());
+            let sql = format!("{select} = {}", number + 1);
+            let mut times = Vec::new();
             while begin.elapsed() < Duration::from_secs_f64(seconds) {
                 let sent = Instant::now();
                 client.read(&sql).await?;

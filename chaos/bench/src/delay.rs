@@ -117,7 +117,8 @@ impl Carrier {
         for (key, (listener, _)) in (0..).zip(&self.routes) {
             self.watch(listener, key, EventFlags::IN)?;
         }
-        let (mut events, mut buffer) = (Vec::with_capacity(256), vec![0; 64 * 1024]);
+        let mut events = Vec::with_capacity(256);
+        let mut buffer = vec![0; 64 * 1024];
         let mut armed_for = None;
         loop {
             match epoll::wait(&self.epoll, spare_capacity(&mut events), None) {
@@ -176,7 +177,8 @@ impl Carrier {
     /// Sends the messages that are due. Returns when the next is due, and the time until then.
     fn send_due(&mut self) -> Option<(Instant, Duration)> {
         loop {
-            let (Message { due, to, bytes }, now) = (self.queue.front()?, Instant::now());
+            let Message { due, to, bytes } = self.queue.front()?;
+            let now = Instant::now();
             if *due > now {
                 return Some((*due, *due - now));
             }

@@ -164,7 +164,8 @@ struct Logged {
 impl Logged {
     /// The share of the query's time that lies in `period`.
     fn share_in(&self, period: &Range<Duration>) -> f64 {
-        let (start, end) = (self.start.max(period.start), self.end.min(period.end));
+        let start = self.start.max(period.start);
+        let end = self.end.min(period.end);
         if start >= end {
             return 0.0;
         }

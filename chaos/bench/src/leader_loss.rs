@@ -19,7 +19,8 @@ pub(crate) async fn leader_loss(
     nodes: usize,
     ends: usize,
 ) -> anyhow::Result<Vec<(&'static str, Vec<f64>)>> {
-    let (mut killed, mut stopped) = (Vec::new(), Vec::new());
+    let mut killed = Vec::new();
+    let mut stopped = Vec::new();
     for _ in 0..ends {
         killed.push(kill(demo, nodes).await?);
         stopped.push(stop(demo, nodes).await?);
@@ -58,7 +59,9 @@ async fn kill(demo: &mut Demo, nodes: usize) -> anyhow::Result<f64> {
 async fn stop(demo: &mut Demo, nodes: usize) -> anyhow::Result<f64> {
     let (led, survivor) = leader_and_other(demo, nodes).await?;
     let mut conn = admin::connect(&demo.host(survivor)).await?;
-    let (pid, begin, mut slowest) = (demo.pid(led), Instant::now(), 0.0_f64);
+    let pid = demo.pid(led);
+    let begin = Instant::now();
+    let mut slowest = 0.0_f64;
     demo.signal(led, Signal::TERM);
     let mut ended = false;
     // The loop makes one more write after the process is gone.

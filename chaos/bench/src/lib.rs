@@ -281,8 +281,10 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<()> {
         .worker_threads(2)
         .enable_all()
         .build()?;
-    let (extent, started) = (args.extent(), Instant::now());
-    let (field, limits) = (&args.field, args.limits());
+    let extent = args.extent();
+    let started = Instant::now();
+    let field = &args.field;
+    let limits = args.limits();
     let mut failed = 0_u32;
     let traffic = |series: &[Series], protocols: &[Protocol]| -> Vec<anyhow::Result<()>> {
         let protocols = protocols.iter().filter(|protocol| generator(**protocol));

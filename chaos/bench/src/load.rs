@@ -232,7 +232,8 @@ pub(crate) fn pgbench(way: &Way) -> Command {
 /// The server's command-line client, without TLS, in the database of the loads. The client ends at
 /// the first error.
 pub(crate) fn sql_client(protocol: Protocol, way: &Way) -> Command {
-    let (host, port) = (&way.host, way.port);
+    let host = &way.host;
+    let port = way.port;
     let (program, options) = match protocol {
         Protocol::Mysql => (
             "mariadb".into(),

@@ -90,7 +90,9 @@ async fn big_results(rig: &Rig, limits: Limits) -> anyhow::Result<()> {
 async fn stream(protocol: Protocol, way: &Way, sql: &str, seconds: f64) -> anyhow::Result<Pass> {
     let mut client = connect_over(protocol, way).await?;
     client.read(sql).await?;
-    let (before, begin, mut latencies) = (Reading::of(way)?, Instant::now(), Vec::new());
+    let before = Reading::of(way)?;
+    let begin = Instant::now();
+    let mut latencies = Vec::new();
     while begin.elapsed() < Duration::from_secs_f64(seconds) {
         let sent = Instant::now();
         client.read(sql).await?;

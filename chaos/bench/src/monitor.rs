@@ -35,15 +35,15 @@ pub(crate) async fn run() -> anyhow::Result<()> {
         tokio::time::sleep(Duration::from_secs(1)).await; // the pause between two looks at the condition
     }
 
-    let (pid, before) = (demo.pid(1), metrics(&demo)?);
-    let (cpu, begin) = (Cpu::of(pid)?, Instant::now());
+    let pid = demo.pid(1);
+    let before = metrics(&demo)?;
+    let cpu = Cpu::of(pid)?;
+    let begin = Instant::now();
     tokio::time::sleep(RUN).await; // the time that is measured
-    let (cpu, seconds, memory, after) = (
-        Cpu::of(pid)?.since(cpu),
-        begin.elapsed().as_secs_f64(),
-        rss(pid)?,
-        metrics(&demo)?,
-    );
+    let cpu = Cpu::of(pid)?.since(cpu);
+    let seconds = begin.elapsed().as_secs_f64();
+    let memory = rss(pid)?;
+    let after = metrics(&demo)?;
     let probes =
         |outcome| sum(&after, "seconds_count", outcome) - sum(&before, "seconds_count", outcome);
 
@@ -59,10 +59,8 @@ pub(crate) async fn run() -> anyhow::Result<()> {
         format!("one node that monitors {SERVERS} servers and holds their locks"),
         &columns,
     );
-    let (share, delay) = (
-        |used| 100.0 * used / seconds,
-        sum(&after, "delay_max_seconds", "") * 1000.0,
-    );
+    let share = |used| 100.0 * used / seconds;
+    let delay = sum(&after, "delay_max_seconds", "") * 1000.0;
     table.row(
         [
             probes("") / seconds,

@@ -46,7 +46,8 @@ impl Ratio {
 
 impl fmt::Display for Ratio {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (low, high) = (self.mean / self.factor, self.mean * self.factor);
+        let low = self.mean / self.factor;
+        let high = self.mean * self.factor;
         write!(f, "{:.2} ({low:.2}–{high:.2})", self.mean)
     }
 }

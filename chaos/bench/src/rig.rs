@@ -207,7 +207,8 @@ pub(crate) struct Rig {
 /// The server's port and process id, and the server.
 fn start_server(protocol: Protocol, files: &Files, has_tls: bool) -> (u16, u32, Box<dyn Any>) {
     let [cert, key] = ["client-cert.pem", "server-key.pem"].map(|name| files.path().join(name));
-    let (cert, key) = (cert.display(), key.display());
+    let cert = cert.display();
+    let key = key.display();
     let with_tls = |plain: &[&str], tls: &[String]| -> Vec<String> {
         let tls = tls.iter().filter(|_| has_tls).cloned();
         plain.iter().map(|&it| it.into()).chain(tls).collect()
@@ -305,7 +306,8 @@ impl Rig {
         };
         let mut environment = Vec::from_iter(driver.map(|it| (DRIVER_VARIABLE, it.name())));
         environment.extend(field.has_one_worker.then_some(ONE_WORKER));
-        let (subject, baseline) = (Role::Subject(driver), Role::Baseline(driver));
+        let subject = Role::Subject(driver);
+        let baseline = Role::Baseline(driver);
         if !self.start_node(named(NODE), subject, &binary(), &environment, duty) {
             return;
         }
@@ -360,7 +362,8 @@ impl Rig {
     }
 
     fn add_peer(&mut self, name: &'static str, port: u16, pid: u32, peer: impl Any) -> &mut Way {
-        let (place, direct) = (self.ways.len(), self.ways[0].clone());
+        let place = self.ways.len();
+        let direct = self.ways[0].clone();
         self.peers.push(Box::new(peer));
         self.ways.push(Way {
             name,
@@ -381,7 +384,8 @@ impl Rig {
         environment: &[(&str, &str)],
         duty: Duty,
     ) -> bool {
-        let (prefix, direct) = (self.protocol.name(), self.ways[0].clone());
+        let prefix = self.protocol.name();
+        let direct = self.ways[0].clone();
         let [cert, key] = ["client-cert.pem", "client-key.pem"]
             .map(|name| self.files.path().join(name).display().to_string());
         let tls = [
@@ -390,7 +394,8 @@ impl Rig {
         ];
         let tls = tls.into_iter().filter(|_| direct.tls.is_some());
         let environment: Vec<_> = tls.chain(environment.iter().copied()).collect();
-        let (option, server) = (format!("--{prefix}"), format!("127.0.0.1:{}", direct.port));
+        let option = format!("--{prefix}");
+        let server = format!("127.0.0.1:{}", direct.port);
         let start = || Demo::start_binary(binary, 1, &[&option, &server], &environment);
         let demo = if environment.contains(&(DRIVER_VARIABLE, Driver::IoUring.name())) {
             catch_unwind(start).ok()

@@ -241,7 +241,8 @@ pub(super) mod tests {
         ways: &[(&'static str, Role)],
         figures: impl Fn(usize, usize) -> (f64, f64),
     ) -> Rounds {
-        let (mut rounds, mut elapsed) = (Rounds::new(limits, ways.to_vec()), Duration::ZERO);
+        let mut rounds = Rounds::new(limits, ways.to_vec());
+        let mut elapsed = Duration::ZERO;
         while let Some(turn) = rounds.next_turn_at(elapsed) {
             let (cpu, per_second) = figures(turn.way, rounds.count);
             let mut pass = Pass::unmetered(Done::of(&[1.0], 1.0 / per_second));

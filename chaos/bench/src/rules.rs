@@ -124,7 +124,8 @@ fn lists(protocol: Protocol, routes: usize) -> Case {
 }
 
 async fn measure(rig: &Rig, plain: &Way, case: &Case, limits: Limits) -> anyhow::Result<()> {
-    let (protocol, direct) = (rig.protocol, &rig.ways[0]);
+    let protocol = rig.protocol;
+    let direct = &rig.ways[0];
     let prefix = protocol.name();
     let server = format!("{}:{}", direct.host, direct.port);
     let demo = Demo::start(1, &[&format!("--{prefix}"), &server]);
@@ -156,7 +157,8 @@ async fn measure(rig: &Rig, plain: &Way, case: &Case, limits: Limits) -> anyhow:
             clients: CLIENTS,
             seconds: limits.seconds,
         };
-        let (name, kind) = (protocol.title(), load.kind());
+        let name = protocol.title();
+        let kind = load.kind();
         let title = format!("{name} {}, {kind}, {CLIENTS} clients", case.name);
         compare::run(&title, &load, &ways, limits)?;
     }

@@ -143,10 +143,8 @@ async fn write_through_snapshots(demo: &Demo) -> anyhow::Result<Vec<f64>> {
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
-        let (mut conn, stopped) = (
-            admin::connect(&demo.host(writer % 3 + 1)).await?,
-            stopped.clone(),
-        );
+        let mut conn = admin::connect(&demo.host(writer % 3 + 1)).await?;
+        let stopped = stopped.clone();
         writers.spawn(async move {
             let mut waits = Vec::new();
             while waits.is_empty() || !*stopped.borrow() {

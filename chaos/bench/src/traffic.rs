@@ -177,7 +177,8 @@ pub(crate) fn run(
                 clients: clients.into(),
                 seconds: limits.seconds,
             };
-            let (name, kind) = (protocol.title(), load.kind());
+            let name = protocol.title();
+            let kind = load.kind();
             let title = format!("{name} {}, {kind}, {clients} clients", series.title);
             compare::run(&title, &load, &ways, limits)?;
         }

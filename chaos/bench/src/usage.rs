@@ -182,16 +182,14 @@ mod tests {
         ] {
             assert_eq!(stat_seconds(broken, USER_TIME), None, "{broken}");
         }
-        let (before, after) = (
-            Cpu {
-                user: 1.0,
-                system: 2.0,
-            },
-            Cpu {
-                user: 1.5,
-                system: 4.0,
-            },
-        );
+        let before = Cpu {
+            user: 1.0,
+            system: 2.0,
+        };
+        let after = Cpu {
+            user: 1.5,
+            system: 4.0,
+        };
         assert_eq!(after.since(before).total(), 2.5);
     }
 

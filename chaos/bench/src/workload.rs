@@ -47,10 +47,8 @@ pub(crate) async fn run(limits: Limits) -> anyhow::Result<()> {
     let postgres = Postgres::start(&["max_connections=900"]);
     let _quiet = postgres.root("demo", SCHEMA);
     let demo = Demo::start(1, &["--pgsql", &postgres.address()]);
-    let (node, mut admin) = (
-        format!("{}:6133", demo.host(1)),
-        admin::connect(&demo.host(1)).await?,
-    );
+    let node = format!("{}:6133", demo.host(1));
+    let mut admin = admin::connect(&demo.host(1)).await?;
     let user = "INSERT INTO pgsql_users (username, password, default_hostgroup) VALUES ('noisy', 'noisy', 10)";
     let rules = "DELETE FROM pgsql_query_rules";
     execute(
@@ -67,10 +65,8 @@ pub(crate) async fn run(limits: Limits) -> anyhow::Result<()> {
     };
 
     let quiet = crowd("demo", 4, RANGE);
-    let (fair, noisy) = (
-        [quiet, crowd("noisy", 4, RANGE)],
-        [quiet, crowd("noisy", 40, RANGE)],
-    );
+    let fair = [quiet, crowd("noisy", 4, RANGE)];
+    let noisy = [quiet, crowd("noisy", 40, RANGE)];
     let tenants = [
         "tenants (protocol, username, tenant) VALUES ('pgsql', 'demo', 'a'), ('pgsql', 'noisy', 'b')",
         "limits (protocol, max_concurrency) VALUES ('pgsql', 4)",
@@ -181,11 +177,13 @@ async fn measure(admin: &mut Conn, case: &Case<'_>, seconds: f64) -> anyhow::Res
     }
     // Pools fill and limits adapt before the time counts.
     let start = Instant::now() + Duration::from_secs(2);
-    let (end, mut running) = (start + Duration::from_secs_f64(seconds), JoinSet::new());
+    let end = start + Duration::from_secs_f64(seconds);
+    let mut running = JoinSet::new();
     for (position, client, sql) in clients {
         running.spawn(async move { (position, repeat(&client, sql, start, end).await) });
     }
-    let (mut own, mut others) = (Vec::new(), Vec::new());
+    let mut own = Vec::new();
+    let mut others = Vec::new();
     for (position, times) in running.join_all().await {
         if position == 0 { &mut own } else { &mut others }.extend(times?);
     }

@@ -30,7 +30,8 @@ pub async fn admin(host: &str) -> Conn {
 /// Sends the statements of `script` one by one in a new session, and stops at the first error.
 /// Returns the rows of the last statement.
 pub async fn run(host: &str, script: &str) -> Result<Rows, Error> {
-    let (mut session, mut last) = (connect(host).await?, Rows::new());
+    let mut session = connect(host).await?;
+    let mut last = Rows::new();
     for sql in statements(script) {
         last = rows(&mut session, sql).await?;
     }

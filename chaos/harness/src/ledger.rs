@@ -106,10 +106,12 @@ impl Ledger {
     /// Starts one more client of any kind.
     pub fn add_writer(&mut self, mut writer: impl Writer, pace: Pace) {
         static NEXT_ID: AtomicU64 = AtomicU64::new(1);
-        let (writes, client) = (Arc::clone(&self.writes), self.clients.len() + 1);
+        let writes = Arc::clone(&self.writes);
+        let client = self.clients.len() + 1;
         self.clients.spawn(async move {
             loop {
-                let (id, sent) = (NEXT_ID.fetch_add(1, Ordering::Relaxed), Instant::now());
+                let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+                let sent = Instant::now();
                 let sql = format!("INSERT INTO ledger VALUES ({id})");
                 let is_acknowledged = writer.write(&sql).await.is_ok();
                 writes.lock().push(Write {

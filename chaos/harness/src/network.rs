@@ -74,7 +74,8 @@ impl Network {
     }
 
     fn cut(&self, node: usize, host: &str, port: u16) {
-        let (table, group) = (cuts_table(&self.net), self.nodes[node - 1].0);
+        let table = cuts_table(&self.net);
+        let group = self.nodes[node - 1].0;
         nft(&format!(
             "add rule ip {table} cuts meta skgid {group} ip daddr {host} tcp dport {port} drop"
         ));

@@ -104,7 +104,8 @@ pub fn wait_for<O: Outcome>(
     polling: impl Into<Polling>,
     mut check: impl FnMut() -> O,
 ) -> O::Value {
-    let (polling, start): (Polling, _) = (polling.into(), Instant::now());
+    let polling: Polling = polling.into();
+    let start = Instant::now();
     loop {
         match (check().into_result(), polling.next_pause(start)) {
             (Ok(value), _) => return value,
@@ -124,7 +125,8 @@ pub async fn eventually<O: Outcome>(
     polling: impl Into<Polling>,
     mut check: impl AsyncFnMut() -> O,
 ) -> O::Value {
-    let (polling, start): (Polling, _) = (polling.into(), Instant::now());
+    let polling: Polling = polling.into();
+    let start = Instant::now();
     loop {
         let pause = match (check().await.into_result(), polling.next_pause(start)) {
             (Ok(value), _) => return value,
@@ -142,7 +144,8 @@ pub async fn try_eventually<T>(
     polling: impl Into<Polling>,
     mut check: impl AsyncFnMut() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let (polling, start): (Polling, _) = (polling.into(), Instant::now());
+    let polling: Polling = polling.into();
+    let start = Instant::now();
     loop {
         let outcome = tokio::time::timeout(polling.limit, check()).await;
         let outcome = outcome.unwrap_or_else(|_| Err(anyhow!("no answer")));

@@ -69,15 +69,13 @@ impl Cluster {
             replica_ports: features.as_ref().map(Features::replica_ports),
         };
         let environment = features.iter().flat_map(Features::environment).collect();
-        let (links, template) = (
-            Links::start(&layout)?,
-            Arc::new(NodeTemplate::new(
-                layout.clone(),
-                logs,
-                clocks_jump,
-                environment,
-            )?),
-        );
+        let links = Links::start(&layout)?;
+        let template = Arc::new(NodeTemplate::new(
+            layout.clone(),
+            logs,
+            clocks_jump,
+            environment,
+        )?);
         let statements = [
             configuration("mysql", layout.mysql_port),
             configuration("pgsql", layout.pgsql_port),
@@ -136,7 +134,8 @@ impl Cluster {
     /// The tables of all nodes, read while no node applies an entry.
     pub(super) async fn final_states(&self) -> anyhow::Result<Vec<FinalState>> {
         try_eventually("all nodes to rest at one log index", POLLING, async || {
-            let (mut states, mut indexes) = (Vec::new(), BTreeSet::new());
+            let mut states = Vec::new();
+            let mut indexes = BTreeSet::new();
             for (node, number) in self.nodes.iter().zip(1..) {
                 let before = status(&node.host).await?;
                 states.push(final_state(node, number, before.node_id).await?);

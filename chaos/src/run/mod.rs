@@ -82,7 +82,8 @@ pub(crate) struct RunArgs {
 pub(crate) fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     ensure!([3, 5].contains(&args.nodes), "--nodes must be 3 or 5");
     let (seed, directory) = prepare(args.seed, args.report.as_deref())?;
-    let (logs, command) = (directory.join("logs"), args.command(seed));
+    let logs = directory.join("logs");
+    let command = args.command(seed);
     println!("seed {seed}: {command}");
 
     let mut history = run_until_signal(record(args, seed, &logs))?;
@@ -137,10 +138,8 @@ fn run_until_signal<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow:
         .enable_all()
         .build()?
         .block_on(async {
-            let (mut interrupt, mut terminate) = (
-                signal(SignalKind::interrupt())?,
-                signal(SignalKind::terminate())?,
-            );
+            let mut interrupt = signal(SignalKind::interrupt())?;
+            let mut terminate = signal(SignalKind::terminate())?;
             tokio::select! {
                 outcome = work => outcome,
                 _ = interrupt.recv() => bail!("interrupted"),

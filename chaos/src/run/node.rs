@@ -64,7 +64,8 @@ impl NodeTemplate {
 
     /// A node with an empty disk, at the addresses of `number`.
     pub(super) fn create(&self, number: usize, name: &str) -> anyhow::Result<Node> {
-        let (directory, host) = (self.directory.path().join(name), self.layout.host(number));
+        let directory = self.directory.path().join(name);
+        let host = self.layout.host(number);
         let node = Node {
             name: name.to_owned(),
             host: host.clone(),
@@ -276,7 +277,8 @@ impl Node {
             "FAKETIME_CACHE_DURATION=1",
             "DONT_FAKE_MONOTONIC=1",
         ];
-        let (program, config) = (binary().display().to_string(), self.path("quorumsql.toml"));
+        let program = binary().display().to_string();
+        let config = self.path("quorumsql.toml");
         [
             &namespace[..],
             &environment,

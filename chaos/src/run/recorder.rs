@@ -30,7 +30,8 @@ impl Recorder {
 
     /// Prints and records a line of the timeline.
     pub(super) fn event(&self, text: String) {
-        let (mut history, now) = (self.history(), self.now());
+        let mut history = self.history();
+        let now = self.now();
         println!("{}  {text}", timestamp(now));
         history.events.push((now, text));
     }

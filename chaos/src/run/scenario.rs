@@ -121,10 +121,8 @@ impl Schedule {
         scenarios.retain(|scenario| *scenario != Scenario::KillAll || !self.named.is_empty());
         self.random.shuffle(&mut scenarios);
         let script = |scenario| {
-            let (length, leader) = (
-                self.millis(2_000, 10_000),
-                self.random.below(2) * self.between(1, self.nodes - 1),
-            );
+            let length = self.millis(2_000, 10_000);
+            let leader = self.random.below(2) * self.between(1, self.nodes - 1);
             self.script(scenario, length, leader)
         };
         scenarios.into_iter().map(script).collect()
@@ -158,7 +156,9 @@ impl Schedule {
 
     fn steps(&mut self, scenario: Scenario, order: &[usize], length: Duration) -> Vec<ScriptStep> {
         use ScriptStep::{AwaitTraffic, AwaitWrite, Heal, Hold, Inject, Transfer};
-        let (node, others, minority) = (order[0], &order[1..], self.nodes / 2);
+        let node = order[0];
+        let others = &order[1..];
+        let minority = self.nodes / 2;
         // Clients are served under every fault. Admin writes must go on where a majority is left untouched.
         let serving = |fault| vec![Inject(fault), Hold(length), AwaitTraffic, Heal];
         let writing = |fault| vec![Inject(fault), Hold(length), AwaitTraffic, AwaitWrite, Heal];
@@ -280,7 +280,8 @@ impl Schedule {
 
     /// Cuts any node off, and kills or pauses any but node 1, for more or less than an election takes.
     fn mixed(&mut self, order: &[usize]) -> [ScriptStep; 5] {
-        let (isolated, victim) = (self.between(1, self.nodes), self.between(2, self.nodes));
+        let isolated = self.between(1, self.nodes);
+        let victim = self.between(2, self.nodes);
         let others = order
             .iter()
             .copied()

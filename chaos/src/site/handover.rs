@@ -27,7 +27,8 @@ impl Site {
 
     /// Like [`Self::hand_over`], with further options of setup, and without changing any variable.
     pub(crate) async fn hand_over_at_defaults(&mut self, setup: &[&str]) -> anyhow::Result<()> {
-        let (module, primary) = (self.product().module(), SERVERS[0]);
+        let module = self.product().module();
+        let primary = SERVERS[0];
         self.set_up(setup).await?;
         let options = quote::string(&primary.run(&["replication_options"]).await?);
         let domain = format!(

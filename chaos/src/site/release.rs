@@ -133,7 +133,8 @@ impl Release {
             version,
             prefix,
         } = self;
-        let (name, port) = (product.name(), product.server_port());
+        let name = product.name();
+        let port = product.server_port();
         format!("version='{version}' prefix='{prefix}' port={port}\n. {name}.sh\n")
     }
 }

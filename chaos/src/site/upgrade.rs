@@ -8,7 +8,8 @@ pub(crate) const CONNECTION_LIMIT: &str = "150";
 impl Site {
     /// Builds the new side with its first backup, and adds its rows. The spare host is upgraded too.
     pub(crate) async fn add_new_side(&mut self, release: &Release) -> anyhow::Result<()> {
-        let (writer, [primary, replicas @ ..]) = (self.wait_writer().await?, NEW_SERVERS);
+        let writer = self.wait_writer().await?;
+        let [primary, replicas @ ..] = NEW_SERVERS;
         for server in NEW_SERVERS {
             self.network.add(server, &release.profile()).await?;
         }

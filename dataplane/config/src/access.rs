@@ -224,7 +224,8 @@ impl HbaRule {
 
     fn matches(&self, login: HbaLogin<'_>) -> bool {
         let has = |names: &[String], name: &str| names.iter().any(|listed| listed == name);
-        let (databases, users) = (self.databases.as_deref(), self.users.as_deref());
+        let databases = self.databases.as_deref();
+        let users = self.users.as_deref();
         let is_listed = databases.map_or(!self.sameuser, |names| has(names, login.database));
         let is_near = |networks: &[Network]| networks.iter().any(|one| one.contains(login.address));
         (is_listed || self.sameuser && login.database == login.user)
@@ -369,7 +370,8 @@ mod tests {
             .for_each(|(base, prefix, bit, text)| {
                 let _any_text = Access::parse(&json!({"allowed_networks": [text]}));
                 let _any_text = Access::parse(&json!({"spiffe_id": format!("!{text}")}));
-                let (prefix, bit) = (prefix % 33, bit % 32);
+                let prefix = prefix % 33;
+                let bit = bit % 32;
                 let network = format!("{}/{prefix}", Ipv4Addr::from(*base));
                 let other = Ipv4Addr::from(base ^ (1 << (31 - bit))).to_string();
                 let user = json!({ "allowed_networks": [network] });

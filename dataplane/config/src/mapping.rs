@@ -50,7 +50,8 @@ pub enum MappingError {
 impl ProtocolConfig {
     /// Maps a client's user name and, for PostgreSQL, its database.
     pub fn mapping(&self, user: &str, database: &str) -> Result<Mapping<'_>, MappingError> {
-        let (accounts, is_looked_up) = (&*self.accounts, self.template_for(user).is_some());
+        let accounts = &*self.accounts;
+        let is_looked_up = self.template_for(user).is_some();
         let row = accounts.database(database);
         if row.is_some_and(|row| !row.is_active) {
             return Err(MappingError::Database(database.into()));

@@ -110,7 +110,8 @@ impl Placement {
     #[must_use]
     pub fn with_rest_of(self, rest: &Self, hostgroups: &HostgroupSet) -> Self {
         let servers = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| {
-            let (all, new) = (rest.servers(protocol), self.servers(protocol));
+            let all = rest.servers(protocol);
+            let new = self.servers(protocol);
             replace_groups(all, hostgroups, new, |server| (protocol, server.hostgroup))
         });
         let hostgroup_of = |one: &Demotion| (one.protocol, one.hostgroup);
@@ -254,7 +255,8 @@ impl Server {
     /// Creates an ONLINE server with weight 1, without TLS and without results of health checks.
     #[must_use]
     pub fn new(hostgroup: HostgroupId, address: ServerAddress, max_connections: u32) -> Self {
-        let (status, tls) = (ServerStatus::Online, ServerTls::DISABLE);
+        let status = ServerStatus::Online;
+        let tls = ServerTls::DISABLE;
         Self {
             hostgroup,
             address,

@@ -88,13 +88,15 @@ impl Whitelist {
     /// never apply.
     #[must_use]
     pub fn new(users: Vec<UserMode>, entries: Vec<Entry>) -> (Self, Vec<String>) {
-        let (mut list, mut warnings) = (Self::default(), Vec::new());
+        let mut list = Self::default();
+        let mut warnings = Vec::new();
         for row in users {
             let accounts = list.users.entry(row.user).or_default();
             accounts.entry(row.client_address).or_default().mode = Some(row.mode);
         }
         for entry in entries {
-            let (user, address) = (&entry.user, &entry.client_address);
+            let user = &entry.user;
+            let address = &entry.client_address;
             let accounts = list.users.entry(user.clone()).or_default();
             if !address.is_empty() && !accounts.contains_key(address) {
                 warnings.push(format!(

@@ -319,7 +319,8 @@ mod tests {
     #[test]
     fn a_long_message_is_hardly_copied_and_its_announcement_takes_little_memory() {
         for length in [SMALL + 1, LARGE, 1 << 20, 13_000_000] {
-            let (mut chunk, mut copied) = (ChunkPool::new().copy_of(b"start"), 0);
+            let mut chunk = ChunkPool::new().copy_of(b"start");
+            let mut copied = 0;
             while chunk.len() < length {
                 let before = chunk.capacity();
                 chunk.grow_towards(length);

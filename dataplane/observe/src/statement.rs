@@ -314,10 +314,8 @@ mod tests {
             &format!("SET @a = '{}', @b = 2", "x".repeat(10_000)),
         );
         scan(&mut scans, &format!("DO {}1", "1, ".repeat(1000)));
-        let (plain, unplain) = (
-            scan(&mut scans, "SELECT 1 FROM t"),
-            scan(&mut scans, "DO RELEASE_ALL_LOCKS()"),
-        );
+        let plain = scan(&mut scans, "SELECT 1 FROM t");
+        let unplain = scan(&mut scans, "DO RELEASE_ALL_LOCKS()");
         assert!(unplain.digest_text.capacity() > unplain.digest_text.len());
         assert!(Rc::ptr_eq(&plain, &Rc::clone(&plain).kept()));
         let kept = Rc::clone(&unplain).kept();

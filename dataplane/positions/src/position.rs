@@ -234,10 +234,8 @@ mod tests {
 
     #[test]
     fn positions_are_compared_origin_by_origin() {
-        let (set, list) = (
-            |text: &str| Position::GtidSet(text.into()),
-            |text: &str| Position::GtidList(text.into()),
-        );
+        let set = |text: &str| Position::GtidSet(text.into());
+        let list = |text: &str| Position::GtidList(text.into());
         for (own, other, contains, progress) in [
             (set("a:1-5,\nb:1"), set("a:1-4,b:1"), true, 6),
             (set("a:1-3:5-9"), set("a:1-5"), false, 8),
@@ -258,7 +256,8 @@ mod tests {
 
     #[test]
     fn only_what_a_history_lacks_is_beyond_it() {
-        let (set, list): (fn(_) -> _, fn(_) -> _) = (Position::GtidSet, Position::GtidList);
+        let set: fn(_) -> _ = Position::GtidSet;
+        let list: fn(_) -> _ = Position::GtidList;
         for (kind, own, history, expected) in [
             (set, "a:1-9,b:1", "a:1-12", "b:1"),
             (set, "a:1-9:t:1-2", "a:2-3:5-7:11:t:1", "a:1:4:8-9,a:t:2"),

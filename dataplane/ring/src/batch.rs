@@ -124,7 +124,8 @@ impl WriteBatch {
     fn submit(&mut self) -> io::Result<usize> {
         self.pointers.clear();
         (self.pointers).extend(self.requests.iter_mut().map(ptr::from_mut));
-        let (length, pointers) = (self.pointers.len(), self.pointers.as_mut_ptr());
+        let length = self.pointers.len();
+        let pointers = self.pointers.as_mut_ptr();
         // SAFETY: the requests outlive the call. Their bytes and descriptors are borrowed by
         // `write`, which returns only when all writes have ended.
         count(unsafe { libc::syscall(libc::SYS_io_submit, self.context, length, pointers) })
@@ -132,8 +133,10 @@ impl WriteBatch {
 
     /// Waits for the end of `wanted` writes, and returns how many `events` were filled.
     fn await_events(&mut self, wanted: usize) -> io::Result<usize> {
-        let (context, events) = (self.context, self.events[..wanted].as_mut_ptr());
-        let (call, no_limit) = (libc::SYS_io_getevents, ptr::null::<libc::timespec>());
+        let context = self.context;
+        let events = self.events[..wanted].as_mut_ptr();
+        let call = libc::SYS_io_getevents;
+        let no_limit = ptr::null::<libc::timespec>();
         loop {
             // SAFETY: `events` has room for `wanted` entries.
             match count(unsafe { libc::syscall(call, context, wanted, wanted, events, no_limit) }) {

@@ -119,10 +119,8 @@ impl Buffers {
 
     #[inline]
     fn offer(&self, id: u16) {
-        let (offers, tail) = (
-            self.offers.0.as_ptr().cast::<BufRingEntry>(),
-            self.tail.get(),
-        );
+        let offers = self.offers.0.as_ptr().cast::<BufRingEntry>();
+        let tail = self.tail.get();
         // SAFETY: the entry is within the zeroed list. The kernel is done with it: there are as many
         // entries as buffers, and this buffer is not among those offered. It reads the list only
         // within this thread's system calls.

@@ -185,7 +185,8 @@ impl<S> Ring<S> {
     /// The next completion that [`Ring::enter`] has brought.
     pub fn completion(&mut self) -> Option<Completion<S>> {
         let entry = (self.ring.completion()).find(|entry| entry.user_data() != CANCELLATION)?;
-        let (number, is_last) = (entry.user_data() as usize, !cqueue::more(entry.flags()));
+        let number = entry.user_data() as usize;
+        let is_last = !cqueue::more(entry.flags());
         let count =
             usize::try_from(entry.result()).map_err(|_| Errno::from_raw_os_error(-entry.result()));
         let buffer = cqueue::buffer_select(entry.flags()).map(|id| {

@@ -86,7 +86,8 @@ fn is_closed_by_peer(mut socket: &UnixStream) -> bool {
 
 #[test]
 fn a_buffer_outlives_its_cancelled_receive_and_its_ring() {
-    let (mut ring, (socket, mut peer)) = (new_ring(), stream_pair());
+    let mut ring = new_ring();
+    let (socket, mut peer) = stream_pair();
     let receive = ring.receive(&socket);
     peer.write_all(b"first").unwrap();
     // The data completes before the cancellation, and is fetched after it.
@@ -116,7 +117,8 @@ fn a_buffer_outlives_its_cancelled_receive_and_its_ring() {
 
 #[test]
 fn a_cancellation_spares_the_next_operation_with_its_number() {
-    let (mut ring, (socket, mut peer)) = (new_ring(), stream_pair());
+    let mut ring = new_ring();
+    let (socket, mut peer) = stream_pair();
     let poll = ring.await_writable(&socket);
     submit(&mut ring);
     ring.cancel(poll);
@@ -130,7 +132,8 @@ fn a_cancellation_spares_the_next_operation_with_its_number() {
 
 #[test]
 fn with_all_buffers_in_use_none_is_overwritten_and_no_data_is_lost() {
-    let (mut ring, (socket, peer)) = (new_ring(), datagram_pair());
+    let mut ring = new_ring();
+    let (socket, peer) = datagram_pair();
     let full = |number| message(number, BUFFER_SIZE);
     let mut held = Vec::new();
     for number in 0..u32::from(BUFFERS) {
@@ -166,7 +169,8 @@ fn with_all_buffers_in_use_none_is_overwritten_and_no_data_is_lost() {
 
 #[test]
 fn held_buffers_stay_untouched_while_the_count_of_offers_wraps() {
-    let (mut ring, (socket, peer)) = (new_ring(), datagram_pair());
+    let mut ring = new_ring();
+    let (socket, peer) = datagram_pair();
     let mut held = VecDeque::new();
     for number in 0..u32::from(u16::MAX) + u32::from(BUFFERS) {
         peer.send(&message(number, 8)).unwrap();
@@ -180,14 +184,16 @@ fn held_buffers_stay_untouched_while_the_count_of_offers_wraps() {
 
 #[test]
 fn a_receive_stays_within_its_buffer() {
-    let (mut ring, (socket, mut peer)) = (new_ring(), stream_pair());
+    let mut ring = new_ring();
+    let (socket, mut peer) = stream_pair();
     let sent: Vec<u8> = (0..3 * BUFFER_SIZE + 7).map(|i| (i % 251) as u8).collect();
     peer.write_all(&sent).unwrap();
     let mut buffers: Vec<Buffer> = Vec::new();
     while buffers.iter().map(|buffer| buffer.len()).sum::<usize>() < sent.len() {
         buffers.push(receive_one(&mut ring, &socket).unwrap());
     }
-    let (mut received, mut room) = (Vec::<u8>::new(), [0; 1000]);
+    let mut received = Vec::<u8>::new();
+    let mut room = [0; 1000];
     for mut buffer in buffers {
         assert!(buffer.len() <= BUFFER_SIZE);
         while !buffer.is_empty() {
@@ -201,7 +207,8 @@ fn a_receive_stays_within_its_buffer() {
 
 #[test]
 fn sends_keep_their_bytes_while_the_queues_overflow() {
-    let (mut ring, (socket, peer)) = (new_ring(), stream_pair());
+    let mut ring = new_ring();
+    let (socket, peer) = stream_pair();
     // The table of operations moves several times before the first send is submitted.
     let count = COMPLETIONS + 2 * SUBMISSIONS;
     for number in 0..count {
@@ -229,7 +236,8 @@ fn sends_keep_their_bytes_while_the_queues_overflow() {
 
 #[test]
 fn a_socket_that_its_owner_has_closed_keeps_its_descriptor_until_the_last_completion() {
-    let (mut ring, (socket, mut peer)) = (new_ring(), stream_pair());
+    let mut ring = new_ring();
+    let (socket, mut peer) = stream_pair();
     let number = socket.as_raw_fd();
     ring.send(&socket, b"for the first client".to_vec());
     let receive = ring.receive(&socket);
@@ -261,7 +269,8 @@ fn a_socket_that_its_owner_has_closed_keeps_its_descriptor_until_the_last_comple
 
 #[test]
 fn operations_end_when_the_peer_closes() {
-    let (mut ring, (socket, peer)) = (new_ring(), stream_pair());
+    let mut ring = new_ring();
+    let (socket, peer) = stream_pair();
     ring.receive(&socket);
     submit(&mut ring);
     drop(peer);
@@ -306,7 +315,8 @@ fn dropping_a_ring_ends_the_operations_in_flight_before_it_frees_their_memory() 
 
 #[test]
 fn dropping_a_ring_leaks_the_memory_of_an_operation_that_never_ends() {
-    let (mut ring, (socket, _peer)) = (new_ring(), stream_pair());
+    let mut ring = new_ring();
+    let (socket, _peer) = stream_pair();
     ring.receive(&socket);
     // The kernel never hears of the receive, so it reports no end.
     ring.waiting.clear();
@@ -317,7 +327,8 @@ fn dropping_a_ring_leaks_the_memory_of_an_operation_that_never_ends() {
 
 #[test]
 fn a_wait_without_completions_ends_at_its_time_limit() {
-    let (mut ring, (socket, _peer)) = (new_ring(), stream_pair());
+    let mut ring = new_ring();
+    let (socket, _peer) = stream_pair();
     ring.receive(&socket);
     ring.enter(Some(Duration::from_millis(1))).unwrap();
     assert!(ring.is_submitted() && ring.completion().is_none());

@@ -14,7 +14,8 @@ struct Compression {
 /// Turns compression on if the negotiated `capabilities` include it. Call it right after the login.
 pub fn start(link: &mut Link, role: Role, capabilities: Capabilities, level: u32) {
     if let Some(algorithm) = Algorithm::of(capabilities) {
-        let (frames, peer) = (Frames::new(role, algorithm, level), *link.peer_addr());
+        let frames = Frames::new(role, algorithm, level);
+        let peer = *link.peer_addr();
         link.start_codec(Box::new(Compression { frames, peer }));
     }
 }

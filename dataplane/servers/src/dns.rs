@@ -371,7 +371,8 @@ mod tests {
         let uncached: &[(u64, &[u8], bool)] =
             &[(9, &[2], false), (9, &[1], false), (19, &[2], true)];
         for (refresh, lookups) in [(60, cached), (0, uncached)] {
-            let (cache, start) = (NameCache::default(), Instant::now());
+            let cache = NameCache::default();
+            let start = Instant::now();
             cache.configure(&Variables {
                 dns_refresh_interval: Duration::from_secs(refresh),
                 ..Variables::default()
@@ -391,11 +392,9 @@ mod tests {
 
     #[test]
     fn only_an_address_outside_its_name_is_down() {
-        let (cache, server, now) = (
-            NameCache::default(),
-            server(1, "db", 1).address,
-            Instant::now(),
-        );
+        let cache = NameCache::default();
+        let server = server(1, "db", 1).address;
+        let now = Instant::now();
         let [old, new] = [1, 2].map(|last| SocketAddr::from(([127, 0, 0, last], 1)));
         cache.configure(&Variables::default());
         let watch = cache.watch_address(&server, old.ip(), now);
@@ -413,11 +412,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_resolver_that_hangs_holds_up_few_attempts_and_is_blamed_for_them() {
-        let (cache, server, start) = (
-            NameCache::default(),
-            server(1, "db", 1).address,
-            Instant::now(),
-        );
+        let cache = NameCache::default();
+        let server = server(1, "db", 1).address;
+        let start = Instant::now();
         cache.configure(&Variables {
             dns_refresh_interval: Duration::from_secs(1),
             ..Variables::default()
@@ -438,11 +435,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_name_is_looked_up_when_it_is_due_and_outlives_its_resolver_for_the_ttl() {
-        let (cache, server, start) = (
-            NameCache::default(),
-            server(1, "db", 1).address,
-            Instant::now(),
-        );
+        let cache = NameCache::default();
+        let server = server(1, "db", 1).address;
+        let start = Instant::now();
         // Addresses are told apart by their ports.
         let ask = async |second, resolver: Option<u16>| {
             let lookup = async {

@@ -104,7 +104,8 @@ mod tests {
     #[test]
     fn who_asks_often_keeps_nobody_waiting() {
         block_on(async {
-            let (hashing, order) = (Hashing::default(), Arc::new(Mutex::new(String::new())));
+            let hashing = Hashing::default();
+            let order = Arc::new(Mutex::new(String::new()));
             let asked = ["a", "a", "a", "b", "a", "c", "b"].map(|asker| {
                 let order = Arc::clone(&order);
                 hashing.run(asker, move || order.lock().push_str(asker))

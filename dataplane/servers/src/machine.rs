@@ -61,7 +61,8 @@ mod tests {
     #[test]
     fn a_restart_makes_another_machine_of_the_same_server() {
         let of = |row: [&str; 3]| Machine::of_row(&row.map(Some)).unwrap();
-        let (first, restarted) = (of(["7", "db1", "3306"]), of(["9", "db1", "3306"]));
+        let first = of(["7", "db1", "3306"]);
+        let restarted = of(["9", "db1", "3306"]);
         assert!(first != restarted && first.server() == restarted.server());
         assert_ne!(first.server(), of(["7", "db", "13306"]).server());
         assert_eq!(Machine::of_row(&[None::<&str>; 0]), None);

@@ -24,7 +24,8 @@ impl NamedServer {
     /// line has the names by which the machine [tells itself apart](crate::machine), between tabs.
     pub fn parse(text: &str) -> Option<Self> {
         let mut lines = text.split('\n');
-        let ((host, port), word) = (lines.next()?.rsplit_once(':')?, lines.next()?);
+        let (host, port) = lines.next()?.rsplit_once(':')?;
+        let word = lines.next()?;
         let listed = lines.map(|line| Machine::server_of(line.split('\t').map(str::as_bytes)));
         Some(Self {
             address: ServerAddress {

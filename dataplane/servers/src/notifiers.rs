@@ -39,7 +39,8 @@ pub struct ListenStart(u64);
 impl Notifiers {
     /// Registers a server connection until the returned [`Notifier`] is dropped.
     pub fn register(self: &Arc<Self>, server: &ServerAddress, pid: u32) -> Notifier {
-        let (process, turn) = ((server.clone(), pid), Arc::default());
+        let process = (server.clone(), pid);
+        let turn = Arc::default();
         self.turns.lock().insert(process.clone(), Arc::clone(&turn));
         Notifier {
             all: Arc::clone(self),

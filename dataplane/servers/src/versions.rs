@@ -191,7 +191,8 @@ impl ServerVersions {
                     .is_some_and(|version| is_mariadb(&version.text) == mariadb)
             })
         };
-        let (mariadb, mysql) = (find(true)?, find(false)?);
+        let mariadb = find(true)?;
+        let mysql = find(false)?;
         Some(format!(
             "the users' default hostgroups have both MariaDB ({mariadb}) and MySQL ({mysql}), and all clients are greeted with the lowest \
              version: give each product its own listener and set mysql-server_version_by_interface"

@@ -80,7 +80,8 @@ impl DataPlane {
     ) -> (Vec<Named>, usize) {
         let rows = self.plane.shared.rows.ids_in(Pgsql, domain);
         let of_worker = move |ctx: &Rc<WorkerContext>| {
-            let (mut named, mut count) = (Vec::new(), 0);
+            let mut named = Vec::new();
+            let mut count = 0;
             ctx.sessions().each_active(Pgsql, |entry| {
                 if let Some(clause) = why(use_of(entry, domain, &rows)) {
                     count += 1;
@@ -98,7 +99,8 @@ impl DataPlane {
     /// Stops the catalog readers of the sides that `next` closes, and forgets what replaced sides
     /// have answered.
     pub(super) fn leave_former_sides(&self, next: &Placement) {
-        let (shared, current) = (&self.plane.shared, self.placement());
+        let shared = &self.plane.shared;
+        let current = self.placement();
         let sides = current.sides().iter();
         let formers: HashMap<_, _> = sides.map(|it| (it.pair.writer, it)).collect();
         for side in next.sides().iter() {

@@ -117,7 +117,8 @@ impl DataPlane {
 
     /// Waits until the workers' remaining records are written.
     pub(super) fn finish_logs(&self) {
-        let (logs, began) = (&self.plane.shared.logs, Instant::now());
+        let logs = &self.plane.shared.logs;
+        let began = Instant::now();
         while logs.writers().any(|writer| !writer.is_idle()) && began.elapsed() < PATIENCE {
             std::thread::sleep(Duration::from_millis(5));
         }

@@ -190,7 +190,8 @@ impl DataPlane {
     /// `hostgroups`. These include all hostgroups of a failover domain, or none.
     pub fn swap_in(&self, placement: Placement, hostgroups: &HostgroupSet) {
         let _turn = self.plane.swaps.lock();
-        let (shared, before) = (&self.plane.shared, self.placement());
+        let shared = &self.plane.shared;
+        let before = self.placement();
         let has_other_holds = !Arc::ptr_eq(placement.sides(), before.sides())
             || placement.transaction_holds() != before.transaction_holds();
         let state = RuntimeState {
@@ -270,7 +271,8 @@ impl DataPlane {
 
     fn configure_logins(&self) {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            let (logins, config) = (&self.plane.shared.logins, self.config());
+            let logins = &self.plane.shared.logins;
+            let config = self.config();
             let variables = &config.side(protocol).variables;
             self.plane.shared.dialer.names[protocol.index()].configure(variables);
             logins.hosts[protocol.index()]
@@ -417,10 +419,8 @@ impl DataPlane {
         let shared = &self.plane.shared;
         let state = shared.state.load();
         let [mysql, pgsql] = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| {
-            let (side, servers) = (
-                state.config.side(protocol),
-                state.placement.servers(protocol),
-            );
+            let side = state.config.side(protocol);
+            let servers = state.placement.servers(protocol);
             let pooled: u64 = servers
                 .iter()
                 .map(|server| u64::from(server.max_connections))
@@ -434,7 +434,8 @@ impl DataPlane {
             [most, shared.limits.clients(protocol)]
                 .map(|clients| u64::from(clients) + pooled.min(clients.into()))
         });
-        let ([mysql_most, mysql_now], [pgsql_most, pgsql_now]) = (mysql, pgsql);
+        let [mysql_most, mysql_now] = mysql;
+        let [pgsql_most, pgsql_now] = pgsql;
         quorumsql_descriptors::limit_for((mysql_most + pgsql_now).max(pgsql_most + mysql_now))
     }
 

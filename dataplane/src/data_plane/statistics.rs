@@ -133,7 +133,8 @@ impl DataPlane {
     /// The counters of sessions and pools: [`Self::stats`] without the rules, which may be many.
     #[must_use]
     pub fn traffic(&self) -> Stats {
-        let (shared, mut sum) = (&self.plane.shared, Stats::default());
+        let shared = &self.plane.shared;
+        let mut sum = Stats::default();
         for seat in &shared.seats {
             sum.add_worker(&seat.cells);
             sum.workers.push(seat.sessions());
@@ -361,7 +362,8 @@ impl DataPlane {
         &self,
         question: impl Fn(&Rc<WorkerContext>) -> A + Clone + Send + 'static,
     ) -> Vec<A::Item> {
-        let (mut all, mut answers) = (Vec::new(), self.plane.shared.ask(question).await);
+        let mut all = Vec::new();
+        let mut answers = self.plane.shared.ask(question).await;
         while let Some(answer) = answers.recv().await {
             all.extend(answer);
         }
@@ -386,11 +388,9 @@ fn gauges(ctx: &WorkerContext, protocol: Protocol) -> WorkerGauges {
 }
 
 pub(super) fn session(ctx: &WorkerContext, entry: &SessionEntry) -> SessionRow {
-    let ((since, statement), origin, summary) = (
-        &*entry.activity.borrow(),
-        entry.origin(),
-        entry.view.summary(),
-    );
+    let (since, statement) = &*entry.activity.borrow();
+    let origin = entry.origin();
+    let summary = entry.view.summary();
     let mut row = SessionRow {
         worker: ctx.index,
         id: entry.id(),

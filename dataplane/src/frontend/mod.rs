@@ -119,7 +119,8 @@ async fn login_with_timeout<T>(
 /// Consumes a load balancer's PROXY header at the start of `link`, if there is one. Returns `None`
 /// if the connection must be closed.
 async fn read_proxy_header(link: &mut Link, ctx: &WorkerContext, protocol: Protocol) -> Option<()> {
-    let (peer, mut first) = (*link.peer_addr(), None);
+    let peer = *link.peer_addr();
+    let mut first = None;
     let (length, client) = loop {
         poll_fn(|cx| link.poll_recv_more(cx, &mut first))
             .await

@@ -154,14 +154,10 @@ mod tests {
         let secret = Secret::default();
         secret.keep([7; 32]);
         let hash = "*14E65567ABDB5135D0CFD9A70B3032C179A49EE7";
-        let (few, more) = (
-            users(&["clear", hash, ""], 300),
-            users(&["clear", hash, ""], 303),
-        );
-        let (few, more) = (
-            StandIns::among(few.values(), &secret),
-            StandIns::among(more.values(), &secret),
-        );
+        let few = users(&["clear", hash, ""], 300);
+        let more = users(&["clear", hash, ""], 303);
+        let few = StandIns::among(few.values(), &secret);
+        let more = StandIns::among(more.values(), &secret);
         let looks = |among: &StandIns| -> Vec<String> {
             (0..1000)
                 .map(|number| {
@@ -178,7 +174,8 @@ mod tests {
                 })
                 .collect()
         };
-        let (before, after) = (looks(&few), looks(&more));
+        let before = looks(&few);
+        let after = looks(&more);
         let hashes = before
             .iter()
             .filter(|stored| stored.starts_with('*'))

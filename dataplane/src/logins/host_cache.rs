@@ -159,9 +159,11 @@ mod tests {
 
     #[test]
     fn a_block_expires_and_the_count_begins_anew() {
-        let (cache, start) = (HostCache::default(), Instant::now());
+        let cache = HostCache::default();
+        let start = Instant::now();
         cache.configure(10, 2);
-        let (mut hosts, second) = (cache.hosts.lock(), Duration::from_secs(1));
+        let mut hosts = cache.hosts.lock();
+        let second = Duration::from_secs(1);
         hosts.note_failure(host(1), start);
         hosts.note_failure(host(1), start);
         let end = start + BLOCK_TIME;

@@ -429,10 +429,8 @@ fn hashes_are_not_computed_by_workers() {
         let (far, near) = std::os::unix::net::UnixStream::pair().unwrap();
         far.set_nonblocking(true).unwrap();
         near.set_nonblocking(true).unwrap();
-        let (mut far, near) = (
-            Link::new(far, ctx.chunks().clone()).unwrap(),
-            Link::new(near, ctx.chunks().clone()).unwrap(),
-        );
+        let mut far = Link::new(far, ctx.chunks().clone()).unwrap();
+        let near = Link::new(near, ctx.chunks().clone()).unwrap();
         let (_far, _front, session) = client(&ctx, Protocol::Mysql);
         let mut login = Box::pin(logs_in(near, session, Rc::clone(&ctx)));
         assert!(futures::poll!(&mut login).is_pending());

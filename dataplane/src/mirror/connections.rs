@@ -128,7 +128,8 @@ impl<R: Request> Connections<R> {
 
     /// Closes idle connections when their time is over, until there are none.
     async fn sweep(self: Rc<Self>, ctx: Rc<WorkerContext>) {
-        let (ticker, cutovers) = (ctx.ticker(), ctx.rows.cutovers(R::Dialect::PROTOCOL));
+        let ticker = ctx.ticker();
+        let cutovers = ctx.rows.cutovers(R::Dialect::PROTOCOL);
         while !self.idle.borrow().is_empty() {
             ticker.next_tick().await;
             let is_over = |idle: &mut Connection<R>| {
@@ -172,7 +173,8 @@ async fn open<R: Request>(
 ) -> Result<Connection<R>, ConnectError> {
     let protocol = R::Dialect::PROTOCOL;
     let limit = ctx.config().variables(protocol).connect_timeout_server;
-    let (key, epoch) = (job.client.account.key.clone(), ctx.rows.epoch(protocol));
+    let key = job.client.account.key.clone();
+    let epoch = ctx.rows.epoch(protocol);
     let login = Box::pin(R::Dialect::connect(
         ctx,
         &server,

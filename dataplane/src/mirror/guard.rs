@@ -115,10 +115,8 @@ impl WriteGuard {
             answer.map_err(|error| format!("cannot identify {}: {error}", server.address))
         };
         let asked = async {
-            let (target, original) = (
-                ask(&connection.server).await?,
-                ask(&job.client.server).await?,
-            );
+            let target = ask(&connection.server).await?;
+            let original = ask(&job.client.server).await?;
             Ok(relation(&original, &target, &key.account.parts().database))
         };
         let relation = asked.await;
@@ -134,7 +132,8 @@ impl WriteGuard {
 
 /// Whether the configuration has `target` as the original's server, or in that server's domain.
 fn is_in_domain<R: Request>(ctx: &WorkerContext, original: &Server, target: &Server) -> bool {
-    let (config, candidates) = (ctx.config(), ctx.candidates());
+    let config = ctx.config();
+    let candidates = ctx.candidates();
     let pairs = &config.side(R::Dialect::PROTOCOL).pairs;
     let mut members = (pairs.of(original.hostgroup).into_iter())
         .flat_map(|pair| [pair.writer, pair.reader])

@@ -90,7 +90,8 @@ impl<R: Request> Queue<R> {
     /// Starts or queues a copy. Drops it if it can neither start nor wait.
     pub(crate) fn push(self: Rc<Self>, ctx: &Rc<WorkerContext>, job: Job<R>) {
         let protocol = R::Dialect::PROTOCOL;
-        let (stats, budget) = (ctx.stats(protocol), byte_budget(ctx, protocol));
+        let stats = ctx.stats(protocol);
+        let budget = byte_budget(ctx, protocol);
         let bytes = self.bytes.get() + job.bytes();
         let has_room = self.waiting.borrow().len() < queue_length(ctx, protocol)
             && budget.allows(bytes, MAX_BYTES);
@@ -145,14 +146,16 @@ impl<R: Request> Queue<R> {
     }
 
     fn ticket(ctx: &WorkerContext, job: &Job<R>) -> Option<Box<Ticket>> {
-        let (config, facts) = (ctx.config(), job.plan.facts_or(&job.facts));
+        let config = ctx.config();
+        let facts = job.plan.facts_or(&job.facts);
         let rows = config.side(R::Dialect::PROTOCOL).workload.as_ref()?;
         Ticket::new(rows, Class::Mirror, facts)
     }
 
     /// Runs a copy, and returns its answer or the reason why it has none.
     async fn run(&self, ctx: &Rc<WorkerContext>, job: &Job<R>) -> Result<Answer, CopyError> {
-        let (protocol, plan) = (R::Dialect::PROTOCOL, &job.plan);
+        let protocol = R::Dialect::PROTOCOL;
+        let plan = &job.plan;
         let used = ctx
             .rows
             .gate(protocol)
@@ -174,10 +177,8 @@ impl<R: Request> Queue<R> {
             .config()
             .side(protocol)
             .query_timeout(plan.timeout, plan.hostgroup);
-        let (mut tally, started) = (
-            SummaryBuilder::new(job.original.checksum.is_some()),
-            micros(),
-        );
+        let mut tally = SummaryBuilder::new(job.original.checksum.is_some());
+        let started = micros();
         ctx.row_cells(&connection.row).queries.add(1);
         let answering = Box::pin(job.request.run(&mut connection.backend, &mut tally));
         let Ok(outcome) = ctx.ticker().guard(limit, answering).await else {
@@ -199,7 +200,8 @@ impl<R: Request> Queue<R> {
         }
         let config = ctx.config();
         if config.side(protocol).times_statements() {
-            let (origin, hostgroup) = (&job.client.origin, Some(plan.hostgroup));
+            let origin = &job.client.origin;
+            let hostgroup = Some(plan.hostgroup);
             ctx.count(
                 &config,
                 protocol,

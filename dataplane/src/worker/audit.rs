@@ -31,7 +31,8 @@ impl WorkerContext {
         [user, schema]: [&str; 2],
         reason: &str,
     ) {
-        let (config, protocol) = (self.config(), session.protocol());
+        let config = self.config();
+        let protocol = session.protocol();
         let settings = config.variables(protocol).logs.as_deref();
         let Some(file) = settings.and_then(|settings| settings.file(LogKind::Audit)) else {
             return;

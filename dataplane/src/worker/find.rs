@@ -124,7 +124,8 @@ impl SharedState {
             });
             found
         };
-        let (mut answers, mut found) = (self.ask(search).await, Found::default());
+        let mut answers = self.ask(search).await;
+        let mut found = Found::default();
         while let Some(answer) = answers.recv().await {
             found.add(answer);
         }

@@ -123,14 +123,16 @@ impl WorkerContext {
         );
         let worker = || Rc::clone(&resources);
         let upkeep = Upkeep::new(worker());
-        let (mysql_pool, pgsql_pool) = (upkeep.add_pool(), upkeep.add_pool());
+        let mysql_pool = upkeep.add_pool();
+        let pgsql_pool = upkeep.add_pool();
         let sessions = Sessions::new(
             Arc::clone(&shared.ids),
             seat,
             resources.ticker().clone(),
             shared.seats.len(),
         );
-        let (index, budgets) = (resources.index, shared.budgets.each_ref());
+        let index = resources.index;
+        let budgets = shared.budgets.each_ref();
         Rc::new(Self {
             logins: WorkerLogins::new(worker(), Arc::clone(&shared.logins)),
             logs: Rc::new(logs),
@@ -274,7 +276,8 @@ impl WorkerContext {
         schema: &str,
         is_looked_up: bool,
     ) -> Arc<Origin> {
-        let (client, proxy) = (link.peer_addr(), link.local_addr());
+        let client = link.peer_addr();
+        let proxy = link.local_addr();
         self.origins.borrow_mut().intern(Origin {
             user: user.into(),
             is_looked_up,

@@ -89,7 +89,8 @@ impl Mover {
     /// The worker for the next session.
     fn deal(&self) -> Option<usize> {
         self.left.set(self.left.get().checked_sub(1)?);
-        let (shares, mut total) = (&mut *self.shares.borrow_mut(), 0);
+        let shares = &mut *self.shares.borrow_mut();
+        let mut total = 0;
         for share in shares.iter_mut() {
             share.credit += share.weight;
             total += share.weight;
@@ -106,7 +107,8 @@ impl WorkerContext {
         if self.shared.pack_clients == 0 {
             return;
         }
-        let (mover, tick) = (&self.mover, self.ticker().now());
+        let mover = &self.mover;
+        let tick = self.ticker().now();
         mover.left.set(0);
         let all: Vec<_> = self.shared.seats.iter().map(|seat| seat.usage()).collect();
         let shares = placement::spread_shares(self.index, &all);

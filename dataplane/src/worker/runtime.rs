@@ -174,11 +174,13 @@ impl SharedState {
         state: RuntimeState,
         handlers: Handlers,
     ) -> (Arc<Self>, Vec<mpsc::Receiver<Message>>) {
-        let (workers, slot) = (options.threads.max(1), options.slot);
+        let workers = options.threads.max(1);
+        let slot = options.slot;
         let ended = Arc::new(Notify::new());
         let seat = |index| {
             let (inbox, messages) = mpsc::channel(INBOX);
-            let (cells, sessions) = (Arc::<WorkerCells>::default(), AtomicUsize::new(0));
+            let cells = Arc::<WorkerCells>::default();
+            let sessions = AtomicUsize::new(0);
             (
                 Arc::new(WorkerSeat {
                     index,
@@ -273,7 +275,9 @@ impl SharedState {
         let (tell, told) = mpsc::channel(self.seats.len());
         let open = Arc::new(Arc::clone(&self.questions).read_owned().await);
         for seat in &self.seats {
-            let (question, tell, open) = (question.clone(), tell.clone(), Arc::clone(&open));
+            let question = question.clone();
+            let tell = tell.clone();
+            let open = Arc::clone(&open);
             let work: Work = Box::new(move |ctx| {
                 let answer = question(ctx);
                 drop(open);
@@ -314,7 +318,8 @@ pub(crate) fn start(
 }
 
 async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
-    let (mut meter, handlers) = (LoadMeter::new(), (ctx.shared.handlers)());
+    let mut meter = LoadMeter::new();
+    let handlers = (ctx.shared.handlers)();
     if ctx.index == 0 {
         driver::spawn(accept::serve_ports(Rc::clone(&ctx)));
         let ctx = Rc::clone(&ctx);

@@ -68,7 +68,8 @@ impl Scanner {
     async fn scan_in_turn(&self, message: LongMessage<'_>) -> Box<LongScan> {
         let LongMessage { bytes, text, order } = message;
         let turn = Arc::clone(&self.turn).lock_owned().await;
-        let (lent, (sender, receiver)) = (bytes.detach(), oneshot::channel());
+        let lent = bytes.detach();
+        let (sender, receiver) = oneshot::channel();
         self.submit(Box::new(move |caches| {
             let scan = order.scan(text(&lent), caches);
             drop(turn);

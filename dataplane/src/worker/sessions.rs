@@ -424,10 +424,8 @@ mod tests {
     fn the_oldest_who_has_not_logged_in_makes_room() {
         block_on(async {
             let workers = Workers::new(1, config(1, &[]));
-            let (shared, ticker) = (
-                workers.contexts[0].shared(),
-                workers.contexts[0].ticker().clone(),
-            );
+            let shared = workers.contexts[0].shared();
+            let ticker = workers.contexts[0].ticker().clone();
             let seat = &shared.seats[0];
             let sessions = Sessions::new(
                 Arc::clone(&shared.ids),

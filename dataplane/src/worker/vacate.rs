@@ -53,7 +53,8 @@ impl Vacating {
     /// Starts closing connections for a statement of `session`.
     pub(crate) fn start(ctx: &Rc<WorkerContext>, database: String, session: u32) -> Self {
         let alive = Rc::new(());
-        let (ctx, statement) = (Rc::clone(ctx), Rc::downgrade(&alive));
+        let ctx = Rc::clone(ctx);
+        let statement = Rc::downgrade(&alive);
         driver::spawn(async move {
             for _ in 0..SERVER_WAIT {
                 ctx.ticker().next_tick().await;

@@ -134,7 +134,8 @@ async fn measure(server: &MariaDb, pattern: &Pattern) -> Costs {
 
 #[tokio::test]
 async fn patterns_cost_mariadb_what_the_manual_says() {
-    let (server, mut measured) = (start(TENANTS), Vec::new());
+    let server = start(TENANTS);
+    let mut measured = Vec::new();
     let _granted = server.root("GRANT TRIGGER, SHOW VIEW, SELECT ON *.* TO monitor@'%'");
     for pattern in &PATTERNS {
         measured.push((pattern, measure(&server, pattern).await));
@@ -150,10 +151,8 @@ async fn the_catalogs_of_busy_users_share_their_polls() {
     let create =
         |name| format!("CREATE USER {name} IDENTIFIED BY 'demo'; GRANT ALL ON {name}.* TO {name};");
     let _accounts = server.root(&users.iter().map(create).collect::<String>());
-    let (node, mut clients) = (
-        Node::start(Protocol::Mysql, server.port, &users),
-        Vec::new(),
-    );
+    let node = Node::start(Protocol::Mysql, server.port, &users);
+    let mut clients = Vec::new();
     for name in &users {
         let mut client = connect(node.port, name, name).await;
         client.query_drop(READ).await.unwrap();

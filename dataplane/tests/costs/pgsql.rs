@@ -135,7 +135,8 @@ impl<'s> Log<'s> {
     }
 
     fn count(&self, user: &str, is_counted: impl Fn(&str) -> bool) -> usize {
-        let (log, prefix) = (self.server.process.output(), format!("{user}|LOG:  "));
+        let log = self.server.process.output();
+        let prefix = format!("{user}|LOG:  ");
         let lines = log[self.start..].lines();
         let messages = lines.filter_map(|line| line.strip_prefix(&prefix));
         messages.filter(|message| is_counted(message)).count()
@@ -227,7 +228,8 @@ async fn measure(server: &Postgres, pattern: &Pattern) -> Costs {
 
 #[tokio::test]
 async fn patterns_cost_postgresql_what_the_manual_says() {
-    let (server, mut measured) = (start(TENANTS), Vec::new());
+    let server = start(TENANTS);
+    let mut measured = Vec::new();
     for pattern in &PATTERNS {
         let has_events = pattern.request[0].contains("events");
         let setup = if has_events {
@@ -265,7 +267,8 @@ async fn busy_databases_are_polled_without_logins() {
         }
     })
     .await;
-    let (polls, logins) = (log.polls(), log.logins("monitor"));
+    let polls = log.polls();
+    let logins = log.logins("monitor");
     println!("{databases} databases: {polls} polls on the pool, {logins} logins");
     assert!(logins < polls);
     assert_eq!(

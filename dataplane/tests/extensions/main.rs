@@ -87,7 +87,8 @@ async fn split(primary: &Postgres, standby: &Postgres) -> Plane {
 
 /// The answers that five clients get, and the logins that all but the first cost.
 async fn plain_work(plane: &Plane) -> (Vec<String>, u64) {
-    let (mut answers, mut opened) = (Vec::new(), None);
+    let mut answers = Vec::new();
+    let mut opened = None;
     for _ in 0..5 {
         let client = plane.client().await;
         for sql in PLAIN {
@@ -120,7 +121,8 @@ async fn extensions_cost_only_the_statements_that_reach_them() {
     let plane = split(&primary, &standby).await;
     assert_eq!(row(&plane).verdict, "shared", "{:?}", row(&plane));
     assert_eq!(plain_work(&plane).await, without);
-    let (a, b) = (plane.client().await, plane.client().await);
+    let a = plane.client().await;
+    let b = plane.client().await;
     for sql in SPATIAL {
         assert_eq!(port_of(&a, sql).await, standby.port, "{sql}");
     }

@@ -41,7 +41,8 @@ impl Author<'_> {
     /// Sends the start of a query; the rest comes with what the client does next. `verb` is the
     /// protocol's name for a query in a script.
     pub(crate) fn half(&mut self, verb: &str) {
-        let (text, count) = (self.text(), self.dice.below(30));
+        let text = self.text();
+        let count = self.dice.below(30);
         self.step(format!("half {count} {verb} {text}"));
     }
 

@@ -98,7 +98,8 @@ async fn hunt<D: Database>(mut database: D) {
     let number =
         |name: &str, otherwise: u64| variable(name).map_or(otherwise, |text| text.parse().unwrap());
     let end = Instant::now() + Duration::from_secs(number("SECONDS", depth(4, 12)));
-    let (first, mut seed) = (number("SEED", 1), number("SEED", 1));
+    let first = number("SEED", 1);
+    let mut seed = number("SEED", 1);
     while Instant::now() < end {
         let connections = 1 + script::dice(seed).below(3) as u32;
         let mut run = Run::new(&mut database, connections).await;

@@ -244,7 +244,8 @@ pub(crate) fn parametrised(template: &str, parameter: impl Fn(usize) -> String) 
 
 /// Reads the row's number and the value back out of a text.
 fn captures(mut template: &str, mut text: &str) -> Option<(u64, String)> {
-    let (mut row, mut value) = (0, String::new());
+    let mut row = 0;
+    let mut value = String::new();
     while let Some(at) = template.find(['#', '~']) {
         text = text.strip_prefix(&template[..at])?;
         let is_row = template[at..].starts_with('#');

@@ -226,7 +226,8 @@ async fn a_refused_account_hears_it_at_once(server: u16) {
 /// PDO without emulation prepares everything.
 async fn counts_and_kills_can_be_prepared(server: u16) {
     let proxy = Setup::sharing(server).start();
-    let (mut one, mut other) = (proxy.client().await, proxy.client().await);
+    let mut one = proxy.client().await;
+    let mut other = proxy.client().await;
     run(
         &mut one,
         &[
@@ -258,7 +259,8 @@ async fn a_killed_read_does_not_run_again(server: u16) {
     const RUNNING: &str = "SELECT COALESCE(MAX(id), 0) FROM information_schema.processlist \
         WHERE info LIKE 'SELECT COUNT(*) FROM pair' AND state LIKE 'Waiting for table%'";
     let proxy = Setup::sharing(server).start();
-    let (mut admin, mut client) = (direct(server).await, proxy.client().await);
+    let mut admin = direct(server).await;
+    let mut client = proxy.client().await;
     run(&mut admin, &["LOCK TABLES pair WRITE"]).await;
     let kill = async {
         let id = loop {
@@ -278,7 +280,8 @@ async fn a_killed_read_does_not_run_again(server: u16) {
 
 async fn retired_connections_serve_no_further_client(server: u16) {
     let proxy = Setup::pool(server, 2).start();
-    let (mut busy, mut other) = (proxy.client().await, proxy.client().await);
+    let mut busy = proxy.client().await;
+    let mut other = proxy.client().await;
     run(&mut busy, &["BEGIN"]).await;
     let before = [own_id(&mut busy).await, own_id(&mut other).await];
     proxy.plane.retire_connections(Protocol::Pgsql).await;

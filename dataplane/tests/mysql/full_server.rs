@@ -51,16 +51,18 @@ fn open_sessions_need_no_login_for_a_new_verdict() {
             let clients = [login().await, login().await];
             (proxy, clients)
         };
-        let ((of_owner, mut owners), (of_guest, mut guests)) =
-            (start("owner").await, start("guest").await);
-        let (write, read) = ("INSERT INTO visits VALUES (1)", "SELECT 1 FROM visits");
+        let (of_owner, mut owners) = start("owner").await;
+        let (of_guest, mut guests) = start("guest").await;
+        let write = "INSERT INTO visits VALUES (1)";
+        let read = "SELECT 1 FROM visits";
         for owner in &mut owners {
             run(owner, &["SET sql_select_limit = 1"]).await;
         }
         run_until(&of_owner, &mut owners, write, "shared").await;
         run_until(&of_guest, &mut guests, read, "shared").await;
 
-        let (mut admin, mut others) = (direct(server.port).await, Vec::new());
+        let mut admin = direct(server.port).await;
+        let mut others = Vec::new();
         for _ in 0..11 {
             let login = mysql_login(server.port, "guest", "guest");
             others.push(Conn::new(login).await.unwrap());

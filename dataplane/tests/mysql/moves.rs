@@ -61,7 +61,8 @@ fn a_session_moves_with_tls_compression_settings_statements_and_its_id() {
             "its connection has come along"
         );
 
-        let (id, mut killer) = (client.id(), proxy.client().await);
+        let id = client.id();
+        let mut killer = proxy.client().await;
         let sql = "SELECT SLEEP(60) FROM seq_1_to_2";
         let sleeping = tokio::spawn(async move { error(&mut client, sql).await });
         while !server.root("SHOW PROCESSLIST").contains(sql) {

@@ -105,7 +105,8 @@ impl Raw {
 
     /// Sends a command that ends the session; the error that the client hears, unless the end overtakes it.
     pub(crate) fn last_command(&mut self, command: u8, body: &[u8]) -> Option<u16> {
-        let (mut out, mut rest) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut rest = Vec::new();
         PacketWriter::new(&mut out, 0).payload(&[&[command], body].concat());
         // The proxy closes before reading all bytes.
         let _ = self.socket.write_all(&out);
@@ -122,7 +123,8 @@ impl Raw {
     pub(crate) fn packet(&mut self) -> Vec<u8> {
         loop {
             if let Some(packet) = decode_packet(&self.bytes, LIMIT).unwrap() {
-                let (payload, consumed) = (packet.payload.to_vec(), packet.consumed);
+                let payload = packet.payload.to_vec();
+                let consumed = packet.consumed;
                 self.sequence = packet.sequence.wrapping_add(1);
                 self.bytes.drain(..consumed);
                 return payload;

@@ -36,17 +36,16 @@ fn share_one_connection_then_two(server: u16) {
 
 /// Two clients that differ, or have prepared different statements, stay each on the connection that needs no change for it.
 async fn each_gets_the_connection_that_suits(proxy: &Proxy) {
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     run(
         &mut a,
         &["SET time_zone = '+01:00', sql_mode = ''", "BEGIN"],
     )
     .await;
     run(&mut b, &["SET NAMES latin1", "BEGIN"]).await;
-    let (one, two) = (
-        server_connection(&mut a).await,
-        server_connection(&mut b).await,
-    );
+    let one = server_connection(&mut a).await;
+    let two = server_connection(&mut b).await;
     assert_ne!(one, two);
     run(&mut a, &["COMMIT"]).await;
     run(&mut b, &["COMMIT"]).await;
@@ -72,10 +71,8 @@ async fn each_gets_the_connection_that_suits(proxy: &Proxy) {
     }
     run(&mut a, &["BEGIN"]).await;
     run(&mut b, &["BEGIN"]).await;
-    let (first, second) = (
-        a.prep("SELECT 1, id + ? FROM here").await.unwrap(),
-        b.prep("SELECT 2, id + ? FROM here").await.unwrap(),
-    );
+    let first = a.prep("SELECT 1, id + ? FROM here").await.unwrap();
+    let second = b.prep("SELECT 2, id + ? FROM here").await.unwrap();
     run(&mut a, &["COMMIT"]).await;
     run(&mut b, &["COMMIT"]).await;
     let ids = async |client: &mut Conn, statement| {
@@ -86,7 +83,8 @@ async fn each_gets_the_connection_that_suits(proxy: &Proxy) {
             .unwrap()
             .1
     };
-    let (one, two) = (ids(&mut a, &first).await, ids(&mut b, &second).await);
+    let one = ids(&mut a, &first).await;
+    let two = ids(&mut b, &second).await;
     assert_ne!(one, two);
     for _ in 0..3 {
         assert_eq!(
@@ -143,7 +141,8 @@ fn many_clients_on_two_workers_share_two_connections() {
 
 /// A client with private state, which every statement checks.
 async fn one_of_many(mut client: Conn, number: u32) {
-    let (schema, autocommit) = (["demo", "other"][number as usize % 2], number % 3 % 2);
+    let schema = ["demo", "other"][number as usize % 2];
+    let autocommit = number % 3 % 2;
     let names = ["utf8mb4", "latin1"][number as usize / 2 % 2];
     run(
         &mut client,
@@ -205,7 +204,8 @@ async fn everything(proxy: &Proxy) {
 /// `COMMIT RELEASE` ends the server connection, and with it the session that asked for that.
 async fn a_released_connection_is_nobody_elses(proxy: &Proxy) {
     for end in ["COMMIT RELEASE", "ROLLBACK WORK AND NO CHAIN RELEASE"] {
-        let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+        let mut a = proxy.client().await;
+        let mut b = proxy.client().await;
         // Preparing the statement ends nothing.
         a.prep("COMMIT RELEASE").await.unwrap();
         run(&mut a, &["BEGIN", "SELECT 1", end]).await;
@@ -228,7 +228,8 @@ async fn server_connection(client: &mut Conn) -> String {
 }
 
 async fn tracked_state_follows_its_client(proxy: &Proxy) {
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     run(
         &mut a,
         &["SET autocommit=0", "USE other", "SET NAMES latin1"],
@@ -311,7 +312,8 @@ async fn a_schema_that_is_missing_at_login_can_be_left(proxy: &Proxy) {
 
 /// A session without a schema goes on behind one that has one, and makes its own anew.
 async fn a_schema_that_is_dropped_can_be_made_again(proxy: &Proxy) {
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     run(
         &mut a,
         &[
@@ -495,7 +497,8 @@ async fn warnings_are_their_clients_own(proxy: &Proxy) {
 }
 
 async fn insert_ids_are_their_clients_own(proxy: &Proxy) {
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     run(
         &mut a,
         &[
@@ -511,7 +514,8 @@ async fn insert_ids_are_their_clients_own(proxy: &Proxy) {
 }
 
 async fn prepared_statements_are_their_clients_own(proxy: &Proxy) {
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     let of_a = a.prep("SELECT ? + 1, DATABASE()").await.unwrap();
     let of_b = b.prep("SELECT CONCAT(?, '!')").await.unwrap();
     run(&mut b, &["USE other"]).await;

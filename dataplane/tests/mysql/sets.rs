@@ -84,7 +84,8 @@ async fn sets_among_other_statements_are_followed(proxy: &Proxy, server: u16) {
     ] {
         let mut seen = Vec::new();
         for port in [server, proxy.port] {
-            let (mut one, mut other) = (direct(port).await, direct(port).await);
+            let mut one = direct(port).await;
+            let mut other = direct(port).await;
             let mut results = Vec::new();
             for sql in statements {
                 results.push(all_results(&mut one, sql).await);
@@ -121,8 +122,10 @@ async fn all_results(client: &mut Conn, sql: &str) -> String {
 }
 
 async fn is_followed(proxy: &Proxy, server: u16, statements: &[&str], shown: &str) {
-    let (mut with, mut without) = (direct(server).await, direct(server).await);
-    let (mut one, mut other) = (proxy.client().await, proxy.client().await);
+    let mut with = direct(server).await;
+    let mut without = direct(server).await;
+    let mut one = proxy.client().await;
+    let mut other = proxy.client().await;
     run(&mut with, statements).await;
     run(&mut one, statements).await;
     for (through, directly) in [(&mut other, &mut without), (&mut one, &mut with)] {
@@ -138,10 +141,12 @@ async fn is_followed(proxy: &Proxy, server: u16, statements: &[&str], shown: &st
 async fn every_variable_is_followed(proxy: &Proxy, server: u16) {
     /// The values of these variables cannot be read back.
     const LITERAL_ONLY: [&str; 2] = ["timestamp", "sql_auto_is_null"];
-    let (mut admin, mut client) = (direct(server).await, proxy.client().await);
+    let mut admin = direct(server).await;
+    let mut client = proxy.client().await;
     let variables: Vec<(String, Option<String>)> =
         admin.query("SHOW SESSION VARIABLES").await.unwrap();
-    let (mut followed, mut others) = (Vec::new(), Vec::new());
+    let mut followed = Vec::new();
+    let mut others = Vec::new();
     for (name, _) in variables {
         let name = name.to_ascii_lowercase();
         let set = format!("SET SESSION {name} = @@SESSION.{name}");

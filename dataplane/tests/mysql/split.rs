@@ -91,7 +91,8 @@ pub(crate) fn start(servers: &[&dyn Member], password: &str) -> Proxy {
 fn place(proxy: &Proxy, config: Arc<RuntimeConfig>, servers: &[&dyn Member]) {
     let row = |(index, server): (usize, &&dyn Member)| {
         let hostgroup = HostgroupId(if index == 0 { WRITER } else { READER });
-        let (host, port) = ("127.0.0.1".into(), server.port());
+        let host = "127.0.0.1".into();
+        let port = server.port();
         Server::new(hostgroup, ServerAddress { host, port }, 4)
     };
     let rows = servers.iter().enumerate().map(row).collect();
@@ -151,7 +152,8 @@ pub(crate) async fn check_any_product(proxy: &Proxy, [source, replica, slow]: [&
 }
 
 async fn questions_go_to_the_source(proxy: &Proxy) {
-    let (mut holder, mut client) = (proxy.client().await, proxy.client().await);
+    let mut holder = proxy.client().await;
+    let mut client = proxy.client().await;
     run(&mut holder, &["SELECT GET_LOCK('k', 0)"]).await;
     for (sql, expected) in [
         ("SELECT @@global.read_only", "0"),
@@ -212,10 +214,8 @@ async fn a_failed_set_ties_nobody_to_a_replica(proxy: &Proxy) {
 
 async fn an_implicit_begin_ties_nobody_to_a_replica(proxy: &Proxy) {
     for (autocommit, sql) in [(0, "SAVEPOINT a"), (1, "COMMIT AND CHAIN")] {
-        let (set, begin) = (
-            format!("SET autocommit = {autocommit}"),
-            format!("/* hostgroup={READER} */ {sql}"),
-        );
+        let set = format!("SET autocommit = {autocommit}");
+        let begin = format!("/* hostgroup={READER} */ {sql}");
         run(
             &mut proxy.client().await,
             &[&set, &begin, "UPDATE t SET v = v + 1", "ROLLBACK"],
@@ -249,7 +249,8 @@ async fn a_transaction_ties_nobody_to_a_replica(proxy: &Proxy) {
 }
 
 async fn a_session_reads_its_own_writes(proxy: &Proxy, replica: &dyn Member) {
-    let (mut client, mut other) = (proxy.client().await, proxy.client().await);
+    let mut client = proxy.client().await;
+    let mut other = proxy.client().await;
     let writes: [&[&str]; 3] = [
         &["INSERT INTO log VALUES (1)"],
         &["BEGIN", "INSERT INTO log VALUES (2)", "COMMIT"],
@@ -269,7 +270,8 @@ async fn a_session_reads_its_own_writes(proxy: &Proxy, replica: &dyn Member) {
         assert_eq!(text(&mut client, SERVER).await, "2", "a SET is no write");
         run(&mut client, statements).await;
         let counted = counters(proxy);
-        let (old, new) = (before.to_string(), (before + 1).to_string());
+        let old = before.to_string();
+        let new = (before + 1).to_string();
         assert_eq!(text(&mut client, COUNT).await, new);
         // The warning keeps the replica's connection in the session's hands.
         assert_eq!(
@@ -298,7 +300,8 @@ async fn a_session_reads_its_own_writes(proxy: &Proxy, replica: &dyn Member) {
 
 async fn rules_and_hints_ask_for_current_data(proxy: &Proxy, replica: &dyn Member) {
     const CAUSAL: &str = "SELECT @@server_id AS causal";
-    let (mut client, mut other) = (proxy.client().await, proxy.client().await);
+    let mut client = proxy.client().await;
+    let mut other = proxy.client().await;
     let hinted = |hint: &str| format!("/* {hint} */ {SERVER}");
     until_on(&mut other, &hinted("max_lag_ms=0"), "2").await;
     replica.stop_applying();
@@ -328,7 +331,8 @@ pub(crate) async fn directly(server: &dyn Member) -> Conn {
 
 /// A node that looked at the positions only now and then could not do this five times in a row.
 async fn a_session_returns_when_the_replica_has_its_write(proxy: &Proxy, replica: &dyn Member) {
-    let (mut client, mut direct) = (proxy.client().await, directly(replica).await);
+    let mut client = proxy.client().await;
+    let mut direct = directly(replica).await;
     let mut prompt_returns = 0;
     for value in 1000..2000 {
         run(&mut client, &[&format!("UPDATE t SET v = {value}")]).await;
@@ -357,7 +361,8 @@ async fn an_early_answer_is_discarded_unless_the_replica_had_all_writes(
     replica: &dyn Member,
 ) {
     const NEWEST: &str = "SELECT MAX(v) AS strong FROM t";
-    let (mut reader, mut direct) = (proxy.client().await, directly(source).await);
+    let mut reader = proxy.client().await;
+    let mut direct = directly(source).await;
     let mut values = 2000..2200;
     for (is_prepared, is_stopped) in [(false, true), (false, false), (true, true)] {
         let read = async |reader: &mut Conn| -> Option<i32> {
@@ -400,7 +405,8 @@ async fn only_replicas_that_have_the_write_are_used(
 ) {
     let proxy = start(&[source, replica, slow, source], "monitor");
     slow.stop_applying();
-    let (mut client, mut other) = (proxy.client().await, proxy.client().await);
+    let mut client = proxy.client().await;
+    let mut other = proxy.client().await;
     for value in 1..=30 {
         run(&mut client, &[&format!("UPDATE t SET v = {value}")]).await;
         for reader in [&mut client, &mut other] {
@@ -418,7 +424,8 @@ async fn only_replicas_that_have_the_write_are_used(
 
 /// Reads see each write, until the node gives `reason` for avoiding a replica.
 pub(crate) async fn is_avoided(proxy: &Proxy, reason: &str) {
-    let (mut client, mut other) = (proxy.client().await, proxy.client().await);
+    let mut client = proxy.client().await;
+    let mut other = proxy.client().await;
     eventually(reason, PATIENCE, async || {
         run(&mut client, &["UPDATE t SET v = v + 1"]).await;
         let written = text(&mut client, "SELECT MAX(v) FROM t FOR UPDATE").await;

@@ -149,10 +149,8 @@ async fn no_mode_shows_values(proxy: &crate::support::Proxy) {
 
 #[test]
 fn rules_and_the_guard_decide_where_statements_go() {
-    let (writer, reader) = (
-        MariaDb::start(1, &[]),
-        MariaDb::start(2, &["--read-only=1"]),
-    );
+    let writer = MariaDb::start(1, &[]);
+    let reader = MariaDb::start(2, &["--read-only=1"]);
     let denied = RuleRow {
         rule_id: 1,
         match_digest: Some("^DELETE".into()),
@@ -360,7 +358,8 @@ fn rules_and_the_guard_decide_where_statements_go() {
     }
     let _everywhere = writer.root("CREATE DATABASE far");
     block_on(async {
-        let (mut client, sql) = (proxy.client().await, "(SELECT 'id', @@server_id)");
+        let mut client = proxy.client().await;
+        let sql = "(SELECT 'id', @@server_id)";
         let statement = client.prep(sql).await.unwrap();
         run(&mut client, &["USE far"]).await;
         let id = |row: Option<(String, u32)>| row.unwrap().1;
@@ -430,7 +429,8 @@ fn a_server_that_goes_away_costs_one_statement_at_most() {
     let mut server = MariaDb::start(1, &[]);
     let proxy = Setup::pool(server.port, 3).start();
     block_on(async {
-        let (mut idle, mut busy) = (proxy.client().await, proxy.client().await);
+        let mut idle = proxy.client().await;
+        let mut busy = proxy.client().await;
         assert_eq!(text(&mut idle, "SELECT 1").await, "1");
         let running = tokio::spawn(async move {
             let code = error(&mut busy, "SELECT SLEEP(60)").await;

@@ -268,10 +268,8 @@ async fn all(server: u16, waiting_ddl: &'static str) {
         let (seen, clients) = play(proxy.port, objects, steps).await;
         assert_eq!(seen, wanted);
         // The definition of a routine with a variable pins its author, who has left by then.
-        let (rows, limit) = (
-            || proxy.plane.pins(Protocol::Mysql),
-            Instant::now() + PATIENCE,
-        );
+        let rows = || proxy.plane.pins(Protocol::Mysql);
+        let limit = Instant::now() + PATIENCE;
         let pinned = || rows().iter().map(|row| row.sessions).sum::<u64>();
         while (row(&proxy).verdict, pinned()) != (*verdict, *pins) {
             assert!(Instant::now() < limit, "{steps:?}: {:?}", rows());
@@ -485,7 +483,8 @@ async fn a_guessed_sql_mode_hides_no_code(proxy: &Proxy, server: u16) {
 
 /// The catalog is not read again and again meanwhile.
 async fn ddl_that_waits_is_noticed_at_its_end(proxy: &Proxy, server: u16, ddl: &'static str) {
-    let (mut admin, mut author) = (direct(server).await, direct(server).await);
+    let mut admin = direct(server).await;
+    let mut author = direct(server).await;
     run(&mut admin, &ANEW).await;
     run(&mut admin, &["BEGIN", "SELECT * FROM t"]).await;
     let author = tokio::spawn(async move {
@@ -522,7 +521,8 @@ async fn ddl_that_waits_is_noticed_at_its_end(proxy: &Proxy, server: u16, ddl: &
 
 /// Continues with the pinning code that `ddl` has added to the table `t`.
 async fn temporary_tables_cause_no_read(proxy: &Proxy, server: u16, ddl: &'static str) {
-    let (mut admin, mut client) = (direct(server).await, proxy.client().await);
+    let mut admin = direct(server).await;
+    let mut client = proxy.client().await;
     let log = [
         "SET GLOBAL log_output = 'TABLE'",
         "SET GLOBAL general_log = ON",
@@ -581,7 +581,8 @@ async fn users_share_four_catalog_connections(server: u16) {
         users: names.map(|name| (name.into(), "secret".into())).into(),
         ..Setup::sharing(server)
     };
-    let (proxy, mut clients) = (setup.start(), Vec::new());
+    let proxy = setup.start();
+    let mut clients = Vec::new();
     for name in names {
         let login = proxy.login_options(name, "secret");
         let mut client = Conn::new(login).await.unwrap();
@@ -610,7 +611,8 @@ async fn play(port: u16, objects: &[&str], steps: &[&str]) -> (Vec<String>, [Con
     let mut owner = direct(port).await;
     run(&mut owner, &[&ANEW, objects].concat()).await;
     close(owner).await;
-    let (mut clients, mut seen) = ([direct(port).await, direct(port).await], Vec::new());
+    let mut clients = [direct(port).await, direct(port).await];
+    let mut seen = Vec::new();
     for step in steps {
         let client = &mut clients[usize::from(step.starts_with('B'))];
         seen.push(format!("{step}: {}", outcome(client, &step[2..]).await));

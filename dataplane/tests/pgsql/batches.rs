@@ -68,7 +68,8 @@ async fn a_query_ends_the_batch_before_it_and_belongs_to_its_transaction() {
     let mut seen = Vec::new();
     for port in [server.port, plane.port] {
         run(&other, "TRUNCATE flushed").await;
-        let (mut raw, mut steps) = (Raw::login_at(port).await, Vec::new());
+        let mut raw = Raw::login_at(port).await;
+        let mut steps = Vec::new();
         for (value, sql) in (1..).zip(["SELECT 1", "SELECT 1/0", "BEGIN", "COMMIT"]) {
             insert_and_flush(&mut raw, value).await;
             let answer = raw.ask(sql).await;
@@ -366,11 +367,9 @@ async fn a_write_that_was_prepared_as_text_passes_no_fence_behind_a_read() {
         raw.ask("PREPARE w AS INSERT INTO t VALUES (1)").await,
         "CZI"
     );
-    let (protocol, scope, lease) = (
-        Protocol::Pgsql,
-        FenceScope::Writes,
-        std::time::Duration::ZERO,
-    );
+    let protocol = Protocol::Pgsql;
+    let scope = FenceScope::Writes;
+    let lease = std::time::Duration::ZERO;
     plane.plane.set_fences(vec![Fence {
         protocol,
         writer: WRITER,

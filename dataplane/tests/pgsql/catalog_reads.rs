@@ -118,7 +118,8 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     // The node has found the function missing, so callers do not wait for a catalog check.
     let block = "DO $$ BEGIN PERFORM locks(1); END $$";
     assert!(b.simple_query(block).await.is_err());
-    let (caller, mut raw) = (plane.client().await, Raw::login(&plane).await);
+    let caller = plane.client().await;
+    let mut raw = Raw::login(&plane).await;
     plane.await_used(0, "the block is cleared").await;
     let blocker = block_reads(&server, "demo").await;
     let create = "CREATE FUNCTION locks(n int) RETURNS void LANGUAGE sql

@@ -339,7 +339,8 @@ async fn a_whole_server_killed_in_every_phase() {
 #[tokio::test]
 async fn a_server_killed_between_statements() {
     let (mut server, plane) = start(quick());
-    let (mut idle, mut busy) = (Raw::login(&plane).await, Raw::login(&plane).await);
+    let mut idle = Raw::login(&plane).await;
+    let mut busy = Raw::login(&plane).await;
     assert_eq!(
         outcome(&mut idle, "SELECT count(*) FROM crash").await.0,
         "TDCZI"
@@ -376,8 +377,10 @@ async fn a_backend_paused_in_every_phase() {
         default_query_timeout: Duration::from_secs(3),
         ..quick()
     });
-    let (server, plane) = (&server, &plane);
-    let (mut paused, mut known) = (Vec::new(), Vec::new());
+    let server = &server;
+    let plane = &plane;
+    let mut paused = Vec::new();
+    let mut known = Vec::new();
     for phase in PHASES
         .iter()
         .filter(|phase| phase.name != "half a long row")

@@ -193,12 +193,10 @@ async fn connections_are_shared_all_the_same() {
     let _made = server.root("demo", OBJECTS);
     let plane = Setup::writer(&server, 4).start();
     let claims = "SELECT set_config('request.jwt.claims', $1, true), set_config($2, 'x', true)";
-    let (first, second, plain, caller) = (
-        plane.client().await,
-        plane.client().await,
-        plane.client().await,
-        plane.client().await,
-    );
+    let first = plane.client().await;
+    let second = plane.client().await;
+    let plain = plane.client().await;
+    let caller = plane.client().await;
     for round in 0..10 {
         for client in [&first, &second] {
             run(client, "BEGIN").await;
@@ -263,7 +261,8 @@ async fn newcomers_that_name_the_same_share_their_connections() {
 async fn parameters_of_modules_go_back_to_their_defaults() {
     let server = Postgres::start(&["shared_preload_libraries=plpgsql"]);
     let plane = Setup::writer(&server, 1).start();
-    let (maker, other) = (plane.client().await, plane.client().await);
+    let maker = plane.client().await;
+    let other = plane.client().await;
     let look = "SHOW plpgsql.print_strict_params";
     run(&maker, "SET plpgsql.print_strict_params = on").await;
     assert_eq!(

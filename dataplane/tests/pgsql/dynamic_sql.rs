@@ -162,11 +162,13 @@ async fn what_dynamic_sql_leaves_stays_with_its_client() {
 #[tokio::test]
 async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
     let (server, plane) = start(1);
-    let (client, other) = (with_settings(plane.port).await, log_in(plane.port).await);
+    let client = with_settings(plane.port).await;
+    let other = log_in(plane.port).await;
     run(&client, "SET ROLE other").await;
     // Only clients that know the same custom settings share a connection.
     run(&other, "RESET app.own").await;
-    let (own, untouched) = (one(&client, STATE).await, one(&other, STATE).await);
+    let own = one(&client, STATE).await;
+    let untouched = one(&other, STATE).await;
     let prepared = other.prepare("SELECT 7").await.unwrap();
     let seeded = one(
         &log_in(server.port).await,
@@ -241,9 +243,11 @@ async fn a_composed_write_costs_a_reset_and_no_login() {
          CREATE FUNCTION adds(rest text) RETURNS void LANGUAGE plpgsql
          AS $$ BEGIN EXECUTE 'INSERT INTO log DEFAULT VALUES' || rest; END $$",
     );
-    let (client, other) = (with_settings(plane.port).await, log_in(plane.port).await);
+    let client = with_settings(plane.port).await;
+    let other = log_in(plane.port).await;
     run(&other, "RESET app.own").await;
-    let (own, untouched) = (one(&client, STATE).await, one(&other, STATE).await);
+    let own = one(&client, STATE).await;
+    let untouched = one(&other, STATE).await;
     run(&other, "SELECT adds('')").await;
     plane.await_used(0, "the reset").await;
     let opened = plane.opened();

@@ -57,7 +57,8 @@ async fn each_execution_is_answered_and_counted() {
     assert_eq!(counts, [(603, 602)]);
 
     // A text that is too long to be shared is planned once too.
-    let (long, before) = (format!("SELECT 1{}", " ".repeat(70_000)), plane.queries());
+    let long = format!("SELECT 1{}", " ".repeat(70_000));
+    let before = plane.queries();
     assert_eq!(batch(&mut raw, |out| run_unnamed(out, &long)).await.1, "1");
     assert_eq!(plane.queries() - before, 1);
 
@@ -76,7 +77,8 @@ async fn each_execution_is_answered_and_counted() {
 async fn settings_between_and_in_equal_statements_stay_with_their_session() {
     const SHOW: &str = "SELECT $1 || current_setting('work_mem')";
     let (_server, plane) = in_front_of_server(2);
-    let (mut raw, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
+    let mut raw = Raw::login(&plane).await;
+    let mut other = Raw::login(&plane).await;
     let show = |out: &mut Vec<u8>| run_each(out, SHOW, &["a", "b"]);
     let default = batch(&mut other, show).await.1;
 

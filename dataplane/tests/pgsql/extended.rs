@@ -9,7 +9,8 @@ use crate::support::{in_front_of_server, one, run, told, value};
 #[tokio::test]
 async fn statements_of_two_clients_share_one_connection() {
     let (_server, plane) = in_front_of_server(1);
-    let (first, second) = (plane.client().await, plane.client().await);
+    let first = plane.client().await;
+    let second = plane.client().await;
     let add = first.prepare("SELECT $1::int + 1").await.unwrap();
     let twice = second.prepare("SELECT $1::int * 2").await.unwrap();
     let again = second.prepare("SELECT $1::int + 1").await.unwrap();
@@ -24,7 +25,8 @@ async fn statements_of_two_clients_share_one_connection() {
 #[tokio::test]
 async fn one_text_is_another_statement_in_another_encoding() {
     let (_server, plane) = in_front_of_server(1);
-    let (mut latin, mut utf8) = (Raw::login(&plane).await, Raw::login(&plane).await);
+    let mut latin = Raw::login(&plane).await;
+    let mut utf8 = Raw::login(&plane).await;
     assert_eq!(
         outcome(&mut latin, "SET client_encoding TO 'LATIN1'")
             .await
@@ -59,7 +61,8 @@ async fn one_text_is_another_statement_in_another_encoding() {
 #[tokio::test]
 async fn statements_are_prepared_again_on_another_connection() {
     let (_server, plane) = in_front_of_server(2);
-    let (first, second) = (plane.client().await, plane.client().await);
+    let first = plane.client().await;
+    let second = plane.client().await;
     let statement = first.prepare("SELECT $1::int + 1").await.unwrap();
     // The other client takes the connection that has the statement.
     run(&second, "BEGIN").await;
@@ -75,7 +78,9 @@ async fn pipelined_batches_are_answered_in_order() {
     let statement = client.prepare("SELECT $1::int").await.unwrap();
     let bad = client.prepare("SELECT 1 / $1::int").await.unwrap();
     let answers = futures::future::join_all((0..200).map(|i| {
-        let (client, statement, bad) = (&client, &statement, &bad);
+        let client = &client;
+        let statement = &statement;
+        let bad = &bad;
         async move {
             if i % 10 == 9 {
                 told(&client.query_one(bad, &[&0]).await.unwrap_err()).0
@@ -183,12 +188,11 @@ async fn plans_are_made_anew_when_tables_change() {
 #[tokio::test]
 async fn nobody_gets_other_rows_than_he_was_told_of_on_another_connection() {
     let (_server, plane) = in_front_of_server(2);
-    let (first, second) = (plane.client().await, plane.client().await);
+    let first = plane.client().await;
+    let second = plane.client().await;
     run(&first, "CREATE TABLE s (a int); INSERT INTO s VALUES (1)").await;
-    let (all, a) = (
-        first.prepare("SELECT * FROM s").await.unwrap(),
-        first.prepare("SELECT a FROM s").await.unwrap(),
-    );
+    let all = first.prepare("SELECT * FROM s").await.unwrap();
+    let a = first.prepare("SELECT a FROM s").await.unwrap();
     let insert = first
         .prepare("INSERT INTO s (a) VALUES (2) RETURNING *")
         .await

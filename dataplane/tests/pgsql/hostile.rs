@@ -151,7 +151,8 @@ fn serve(
     socket.write_all(&out).ok()?;
     loop {
         while let Ok(Some(message)) = frame::decode(&bytes, usize::MAX) {
-            let (tag, size) = (message.tag, message.size());
+            let tag = message.tag;
+            let size = message.size();
             let text: Vec<u8> = bytes.drain(..size).collect();
             if tag == b'Q' {
                 let right: &[&[u8]] = &[b"C\0\0\0\x0dSELECT 1\0", READY];
@@ -191,7 +192,8 @@ async fn what_a_hostile_server_says_reaches_nobody_else() {
             ..quick()
         };
         let plane = in_front_of_script(server.port, 1, variables);
-        let (mut victim, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
+        let mut victim = Raw::login(&plane).await;
+        let mut other = Raw::login(&plane).await;
         let _seen = answer(&mut victim).await;
         assert_eq!(answer(&mut other).await, "CZI", "{name}");
         assert_eq!(

@@ -8,7 +8,8 @@ use crate::support::{in_front_of_server, one, run, sqlstate, told};
 #[tokio::test]
 async fn a_plain_set_follows_its_client_without_a_pin() {
     let (_server, plane) = in_front_of_server(1);
-    let (first, second) = (plane.client().await, plane.client().await);
+    let first = plane.client().await;
+    let second = plane.client().await;
     let looks = [
         "SHOW search_path",
         "SHOW work_mem",
@@ -94,7 +95,8 @@ async fn notifications_reach_an_idle_listener() {
 #[tokio::test]
 async fn a_waiter_gets_the_connection_when_a_transaction_ends() {
     let (_server, plane) = in_front_of_server(1);
-    let (first, second) = (plane.client().await, plane.client().await);
+    let first = plane.client().await;
+    let second = plane.client().await;
     run(&first, "BEGIN").await;
     let waiting = one(&second, "SELECT 5");
     let ending = first.simple_query("COMMIT");

@@ -33,7 +33,8 @@ async fn login(plane: &Plane) -> (Raw, i32) {
 }
 
 async fn a_statement_is_cancelled_and_a_transaction_rolled_back(server: &Postgres, plane: &Plane) {
-    let ((mut victim, id), killer) = (login(plane).await, plane.client().await);
+    let (mut victim, id) = login(plane).await;
+    let killer = plane.client().await;
     let sleeping = || directly(server, SLEEPERS) == "1";
     victim.query("SELECT pg_sleep(60)").await;
     eventually("it runs", POLLING, async || sleeping()).await;
@@ -54,8 +55,9 @@ async fn a_statement_is_cancelled_and_a_transaction_rolled_back(server: &Postgre
 }
 
 async fn each_row_tells_of_its_own_session(plane: &Plane) {
-    let ((mut first, a), (mut second, b), (mut spared, c)) =
-        (login(plane).await, login(plane).await, login(plane).await);
+    let (mut first, a) = login(plane).await;
+    let (mut second, b) = login(plane).await;
+    let (mut spared, c) = login(plane).await;
     let ids = vec![
         Some(a ^ 1 << 23),
         Some(a),
@@ -94,7 +96,8 @@ async fn each_row_tells_of_its_own_session(plane: &Plane) {
 
 /// The first statement of the batch makes the call, and has no row.
 async fn no_row_of_another_statement_is_changed(plane: &Plane) {
-    let ((_victim, id), (mut killer, _)) = (login(plane).await, login(plane).await);
+    let (_victim, id) = login(plane).await;
+    let (mut killer, _) = login(plane).await;
     let call = format!("SELECT pg_cancel_backend(n) FROM unnest(ARRAY[{id}]) n OFFSET 1");
     let batch = |out: &mut Vec<u8>| {
         for sql in [&call, "SELECT false"] {
@@ -137,7 +140,8 @@ async fn who_may_not_ends_nobody(server: &Postgres, plane: &Plane) {
     victim
         .query(&format!("SELECT pg_terminate_backend({})", id ^ 1 << 23))
         .await;
-    let (_columns, (tag, warning)) = (victim.next().await, victim.next().await.unwrap());
+    let _columns = victim.next().await;
+    let (tag, warning) = victim.next().await.unwrap();
     assert_eq!(tag, b'N');
     assert_eq!(
         ErrorFields::decode(&warning).unwrap().message,

@@ -65,7 +65,8 @@ async fn settings_statements_and_the_cancel_key_go_along(server: &Postgres, plan
 async fn a_question_meets_a_moving_session_once(plane: &Plane) {
     let mut raw = Raw::login(plane).await;
     let session = u32::from_be_bytes(*raw.key.first_chunk().unwrap());
-    let (mut moves, mut before) = (0, sessions(plane)[0]);
+    let mut moves = 0;
+    let mut before = sessions(plane)[0];
     while moves < 3 {
         assert_eq!(raw.ask("SELECT 1").await, "TDCZI");
         let authority = KillAuthority::CancelKey(Vec::new());

@@ -53,7 +53,8 @@ fn encode(step: &Step, out: &mut Vec<u8>) {
 
 /// Sends the same steps to a server directly and through a plane: the answers are equal.
 async fn compare(server: &Postgres, plane: &Plane, steps: &[Step]) {
-    let (mut direct, mut through) = (Raw::login_at(server.port).await, Raw::login(plane).await);
+    let mut direct = Raw::login_at(server.port).await;
+    let mut through = Raw::login(plane).await;
     for step in steps {
         let mut bytes = Vec::new();
         encode(step, &mut bytes);
@@ -127,7 +128,8 @@ async fn statements_of_the_protocol_are_forgotten_by_text() {
 #[tokio::test]
 async fn what_is_parsed_behind_a_discard_stays() {
     let (server, plane) = in_front_of_server(1);
-    let (mut direct, mut through) = (Raw::login_at(server.port).await, Raw::login(&plane).await);
+    let mut direct = Raw::login_at(server.port).await;
+    let mut through = Raw::login(&plane).await;
     let batches: [&[(&str, &str)]; 4] = [
         &[
             ("gone", "SELECT nothing"),
@@ -191,7 +193,8 @@ async fn what_is_parsed_behind_a_discard_stays() {
 #[tokio::test]
 async fn nobody_reaches_the_statement_of_another_session() {
     let (_server, plane) = in_front_of_server(1);
-    let (mut owner, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
+    let mut owner = Raw::login(&plane).await;
+    let mut other = Raw::login(&plane).await;
     owner
         .send(|out| encode(&Step::Parse("mine", "SELECT 'secret'::text"), out))
         .await;

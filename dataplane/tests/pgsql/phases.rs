@@ -24,7 +24,8 @@ pub(crate) const UNKNOWN: &str =
 
 /// Tags and errors up to the `ready`-th ReadyForQuery, whose status follows its tag, or the end (`.`).
 pub(crate) async fn read(raw: &mut Raw, mut ready: usize) -> (String, Vec<String>) {
-    let (mut tags, mut errors) = (String::new(), Vec::new());
+    let mut tags = String::new();
+    let mut errors = Vec::new();
     while ready > 0 {
         let Some((tag, body)) = raw.next().await else {
             tags.push('.');
@@ -549,7 +550,8 @@ async fn a_server_that_dies_or_stands_still_at_login() {
         })
         .await;
         raw.query("insert one").await;
-        let (mut tags, mut told) = (String::new(), None);
+        let mut tags = String::new();
+        let mut told = None;
         for (tag, body) in raw.messages().await {
             tags.push(tag as char);
             if tag == b'E' {

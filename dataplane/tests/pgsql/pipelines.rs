@@ -219,7 +219,8 @@ async fn no_memory_is_kept_for_a_message_that_is_too_long_for_its_kind() {
 #[tokio::test]
 async fn an_unnamed_statement_outlives_a_stranger_s_write_on_its_connection() {
     let (_server, plane) = in_front_of_server(1);
-    let (mut raw, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
+    let mut raw = Raw::login(&plane).await;
+    let mut other = Raw::login(&plane).await;
     assert_eq!(other.ask("CREATE TABLE written (i int)").await, "CZI");
     other
         .send(|out| {

@@ -61,10 +61,8 @@ async fn parameters_have_the_types_of_their_clients_own_table() {
     let tables = "CREATE SCHEMA t1; CREATE TABLE t1.ev (at date); CREATE SCHEMA t2; CREATE TABLE t2.ev (at timestamp)";
     run(&admin, tables).await;
     let insert = "INSERT INTO ev VALUES ($1)";
-    let (mut first, mut second) = (
-        client(&plane, "SET search_path = t1").await,
-        client(&plane, "SET search_path = t2").await,
-    );
+    let mut first = client(&plane, "SET search_path = t1").await;
+    let mut second = client(&plane, "SET search_path = t2").await;
     for raw in [&mut first, &mut second] {
         prepare(raw, "s", insert).await;
     }
@@ -339,7 +337,8 @@ async fn an_unnamed_statement_outlives_what_the_proxy_runs_in_between() {
 async fn a_fetch_has_the_columns_of_the_cursor_that_is_open() {
     let (server, plane) = in_front_of_server(3);
     for port in [server.port, plane.port] {
-        let (mut raw, mut others) = (Raw::login_at(port).await, Vec::new());
+        let mut raw = Raw::login_at(port).await;
+        let mut others = Vec::new();
         prepare(&mut raw, "early", "/* no cursor yet */ fetch c").await;
         for columns in ["1", "'a', 2"] {
             let declare = format!("BEGIN; DECLARE c CURSOR FOR VALUES ({columns}), ({columns})");

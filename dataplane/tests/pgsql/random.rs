@@ -93,7 +93,8 @@ enum Step {
 
 fn message(dice: &mut SeededRandom) -> (String, Vec<u8>) {
     let mut out = Vec::new();
-    let (name, portal) = (dice.of(NAMES), dice.of(PORTALS));
+    let name = dice.of(NAMES);
+    let portal = dice.of(PORTALS);
     let text = match dice.below(31) {
         0..5 => {
             let sql = dice.of(QUERIES);
@@ -192,7 +193,8 @@ fn dialogue(seed: u64) -> Vec<Step> {
         let follows = text.starts_with('P') && dice.below(3) > 0;
         steps.push(Step::Send(text, bytes));
         if follows {
-            let (name, mut out) = (dice.of(NAMES), Vec::new());
+            let name = dice.of(NAMES);
+            let mut out = Vec::new();
             run_prepared(&mut out, name.as_bytes());
             steps.push(Step::Send(format!("B {name:?} E"), out));
         }
@@ -230,7 +232,8 @@ async fn play(
     before: Option<&[usize]>,
     dice: &mut SeededRandom,
 ) -> (Vec<String>, Vec<usize>) {
-    let (mut seen, mut counts) = (Vec::new(), Vec::new());
+    let mut seen = Vec::new();
+    let mut counts = Vec::new();
     let mut pending = Vec::new();
     for step in steps {
         match step {

@@ -231,7 +231,8 @@ async fn a_pipeline_flows_while_both_directions_are_full() {
         writer
     };
     let read = async move {
-        let (mut all, mut end) = (Vec::new(), [0; 6]);
+        let mut all = Vec::new();
+        let mut end = [0; 6];
         while !end.starts_with(b"Z\0\0\0\x05") {
             assert!(
                 reader.read_buf(&mut all).await.unwrap() > 0,
@@ -243,7 +244,8 @@ async fn a_pipeline_flows_while_both_directions_are_full() {
         all
     };
     let (_writer, all) = tokio::join!(write, read);
-    let (mut rows, mut rest) = (Vec::new(), &all[..]);
+    let mut rows = Vec::new();
+    let mut rest = &all[..];
     while let Some(frame) = frame::decode(rest, usize::MAX).unwrap() {
         if frame.tag == b'D' {
             assert_eq!(frame.body.len(), SIZE + 6);
@@ -288,7 +290,8 @@ async fn statements_that_are_too_long_and_the_end_of_service() {
         "the transaction has failed as if the server had refused"
     );
 
-    let (mut idle, mut pinned) = (Raw::login(&plane).await, Raw::login(&plane).await);
+    let mut idle = Raw::login(&plane).await;
+    let mut pinned = Raw::login(&plane).await;
     assert_eq!(pinned.ask("LISTEN news").await, "CZI");
     plane.plane.begin_drain();
     let goodbye = || {
@@ -313,7 +316,8 @@ async fn statements_that_are_too_long_and_the_end_of_service() {
 #[tokio::test]
 async fn a_session_knows_its_own_notifications() {
     let (_server, plane) = in_front_of_server(2);
-    let (mut listener, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
+    let mut listener = Raw::login(&plane).await;
+    let mut other = Raw::login(&plane).await;
     for sql in ["LISTEN news", "NOTIFY news, 'mine'"] {
         listener.query(sql).await;
         if sql.starts_with('L') {
@@ -466,11 +470,9 @@ async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
 #[tokio::test]
 async fn a_notification_names_its_sender_and_never_another_client() {
     let (_server, plane) = in_front_of_server(2);
-    let (mut listener, mut first, mut second) = (
-        Raw::login(&plane).await,
-        Raw::login(&plane).await,
-        Raw::login(&plane).await,
-    );
+    let mut listener = Raw::login(&plane).await;
+    let mut first = Raw::login(&plane).await;
+    let mut second = Raw::login(&plane).await;
     let complete = async |raw: &mut Raw, sql: &str| {
         assert!(raw.ask(sql).await.starts_with("CZ"), "{sql}");
     };

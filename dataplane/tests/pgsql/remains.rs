@@ -15,7 +15,8 @@ use crate::support::{
 #[tokio::test]
 async fn a_sequence_is_read_where_it_was_used_last() {
     let (_server, plane) = in_front_of_server(2);
-    let (client, other) = (plane.client().await, plane.client().await);
+    let client = plane.client().await;
+    let other = plane.client().await;
     run(
         &client,
         "CREATE TABLE numbered (id serial, t text); CREATE TABLE plain (t text)",
@@ -41,7 +42,8 @@ async fn a_writer_returns_to_its_idle_connection_and_leaves_the_numbers_of_other
     let (_server, plane) = in_front_of_server(2);
     run(&plane.client().await, "CREATE TABLE t (id serial)").await;
     for steps in [&[INSERT][..], &["BEGIN", INSERT, "COMMIT"]] {
-        let (client, other) = (plane.client().await, plane.client().await);
+        let client = plane.client().await;
+        let other = plane.client().await;
         for sql in ["BEGIN", INSERT, "COMMIT"] {
             run(&client, sql).await;
             run(&other, sql).await;
@@ -66,7 +68,8 @@ async fn no_text_takes_a_number_that_the_next_client_can_read() {
             "ROLLBACK; INSERT INTO t DEFAULT VALUES",
         ],
     ] {
-        let (client, other) = (plane.client().await, plane.client().await);
+        let client = plane.client().await;
+        let other = plane.client().await;
         for sql in texts {
             assert_eq!(
                 other.batch_execute(sql).await.is_ok(),
@@ -80,7 +83,8 @@ async fn no_text_takes_a_number_that_the_next_client_can_read() {
     transactions_do_not_notice_the_numbers_of_others(&plane).await;
 
     // An empty transaction causes no discard, even with dbt's two BEGINs.
-    let (client, other) = (plane.client().await, plane.client().await);
+    let client = plane.client().await;
+    let other = plane.client().await;
     run(&other, "INSERT INTO t DEFAULT VALUES").await;
     for sql in ["BEGIN", "BEGIN", "COMMIT"] {
         run(&client, sql).await;
@@ -98,7 +102,8 @@ async fn transactions_do_not_notice_the_numbers_of_others(plane: &Plane) {
             Err("55000"),
         ),
     ] {
-        let (client, other) = (plane.client().await, plane.client().await);
+        let client = plane.client().await;
+        let other = plane.client().await;
         run(&other, "INSERT INTO t DEFAULT VALUES").await;
         for step in [
             "BEGIN",
@@ -133,7 +138,8 @@ async fn transactions_do_not_notice_the_numbers_of_others(plane: &Plane) {
             Err("55000"),
         ),
     ] {
-        let (client, other) = (plane.client().await, plane.client().await);
+        let client = plane.client().await;
+        let other = plane.client().await;
         run(&other, "INSERT INTO t DEFAULT VALUES").await;
         for step in steps {
             let _may_fail = client.batch_execute(step).await;
@@ -160,7 +166,8 @@ async fn ids_of_others_are_stored_by_nobody() {
         "INSERT INTO items (t) VALUES ('x')",
         "BEGIN; INSERT INTO items (t) VALUES ('x'); COMMIT",
     ] {
-        let (client, other) = (plane.client().await, plane.client().await);
+        let client = plane.client().await;
+        let other = plane.client().await;
         run(&other, "INSERT INTO orders (t) VALUES ('a stranger''s')").await;
         assert_eq!(
             sqlstate(&client, write).await,
@@ -206,7 +213,8 @@ async fn a_dblink_connection_is_its_maker_s() {
             server.port
         )
     };
-    let (first, second) = (plane.client().await, plane.client().await);
+    let first = plane.client().await;
+    let second = plane.client().await;
     run(&first, &format!("SELECT dblink_connect({})", to("demo"))).await;
     run(&second, &format!("SELECT dblink_connect({})", to("sbtest"))).await;
     run(
@@ -225,7 +233,8 @@ async fn a_dblink_connection_is_its_maker_s() {
     drop((first, second));
     plane.await_used(0, "both have left").await;
     // Out of sight.
-    let (maker, other) = (plane.client().await, plane.client().await);
+    let maker = plane.client().await;
+    let other = plane.client().await;
     run(&maker, &format!("SELECT link({})", to("demo"))).await;
     let insert = "SELECT dblink_exec('INSERT INTO marks VALUES (''a stranger''''s'')')";
     assert_eq!(sqlstate(&other, insert).await, "08003", "no connection");
@@ -235,7 +244,8 @@ async fn a_dblink_connection_is_its_maker_s() {
 #[tokio::test]
 async fn an_idle_session_timeout_ends_the_session_that_has_set_it() {
     let (_server, plane) = in_front_of_server(2);
-    let (client, other) = (plane.client().await, plane.client().await);
+    let client = plane.client().await;
+    let other = plane.client().await;
     run(&client, "SET idle_session_timeout = 0").await;
     assert_eq!(plane.used(), 0, "none");
     run(&client, "SET idle_session_timeout = '100ms'").await;
@@ -274,7 +284,8 @@ async fn wait_timeout_counts_while_a_session_keeps_its_sequence() {
 #[tokio::test]
 async fn a_process_id_is_that_of_one_client() {
     let (server, plane) = in_front_of_server(3);
-    let (client, other) = (plane.client().await, plane.client().await);
+    let client = plane.client().await;
+    let other = plane.client().await;
     let pid = one(&client, "SELECT pg_backend_pid()").await;
     assert_ne!(one(&other, "SELECT pg_catalog.pg_backend_pid()").await, pid);
     assert_eq!(one(&client, "SELECT pg_backend_pid()").await, pid);
@@ -306,10 +317,8 @@ async fn a_role_that_its_server_refuses_stays_outside() {
     let plane = Setup::writer(&server, 10).user("guest", "guest").start();
     let mut config = config_at(plane.port);
     config.user("guest").password("guest");
-    let (first, second) = (
-        connect(&config).await.unwrap(),
-        connect(&config).await.unwrap(),
-    );
+    let first = connect(&config).await.unwrap();
+    let second = connect(&config).await.unwrap();
     run(&first, "BEGIN").await;
     assert_eq!(one(&second, "SELECT 1").await, "1");
     let _over = server.root("demo", "ALTER ROLE guest VALID UNTIL '2020-01-01'");

@@ -52,8 +52,8 @@ async fn without_last_words(server: u16) -> u16 {
         while let Ok((mut near, _)) = listener.accept().await {
             let mut far = TcpStream::connect(("127.0.0.1", server)).await.unwrap();
             tokio::spawn(async move {
-                let ((mut asks, mut to_near), (mut answers, mut to_far)) =
-                    (near.split(), far.split());
+                let (mut asks, mut to_near) = near.split();
+                let (mut answers, mut to_far) = far.split();
                 let back = async {
                     let mut bytes = [0; 4096];
                     while let Ok(count @ 1..) = answers.read(&mut bytes).await
@@ -192,10 +192,8 @@ const HOLD_QUESTION: &str = "CREATE TABLE t (i int); CREATE FUNCTION f() RETURNS
 #[tokio::test]
 async fn a_write_that_waits_for_the_catalog_outlives_the_connection_that_reads_it() {
     let (server, plane) = in_front_of_server(1);
-    let (direct, mut raw) = (
-        connect(&config_at(server.port)).await.unwrap(),
-        Raw::login(&plane).await,
-    );
+    let direct = connect(&config_at(server.port)).await.unwrap();
+    let mut raw = Raw::login(&plane).await;
     run(&direct, HOLD_QUESTION).await;
     raw.query("INSERT INTO t VALUES (f())").await;
     terminate_waiter(&server).await;
@@ -207,10 +205,8 @@ async fn a_write_that_waits_for_the_catalog_outlives_the_connection_that_reads_i
 #[tokio::test]
 async fn a_write_that_is_cancelled_before_it_was_sent_does_not_run() {
     let (server, plane) = in_front_of_server(1);
-    let (direct, mut raw) = (
-        connect(&config_at(server.port)).await.unwrap(),
-        Raw::login(&plane).await,
-    );
+    let direct = connect(&config_at(server.port)).await.unwrap();
+    let mut raw = Raw::login(&plane).await;
     run(&direct, HOLD_QUESTION).await;
     raw.query("INSERT INTO t VALUES (f())").await;
     eventually("the question waits", POLLING, async || {

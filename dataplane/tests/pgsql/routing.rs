@@ -80,7 +80,8 @@ async fn reads_go_to_the_standby_and_what_must_not_goes_to_the_writer() {
 /// asyncpg asks for a statement's description with Flush, and sends Sync only with the execution.
 #[tokio::test]
 async fn what_was_only_prepared_holds_no_read_on_the_writer() {
-    let (server, reader) = (Postgres::start(&[]), Postgres::start(&[]));
+    let server = Postgres::start(&[]);
+    let reader = Postgres::start(&[]);
     let plane = Setup::writer(&server, 5)
         .reader(&reader, 5)
         .rule(to_reader())
@@ -109,7 +110,8 @@ async fn what_was_only_prepared_holds_no_read_on_the_writer() {
 
 #[tokio::test]
 async fn a_transaction_on_a_reader_does_not_begin_to_write() {
-    let (server, reader) = (Postgres::start(&[]), Postgres::start(&[]));
+    let server = Postgres::start(&[]);
+    let reader = Postgres::start(&[]);
     let begin = RuleRow {
         match_digest: Some("^BEGIN READ ONLY".into()),
         multiplex: Some(Multiplex::AssumeStateless),
@@ -184,7 +186,8 @@ async fn a_transaction_on_a_reader_does_not_begin_to_write() {
 
 #[tokio::test]
 async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
-    let (server, reader) = (Postgres::start(&[]), Postgres::start(&[]));
+    let server = Postgres::start(&[]);
+    let reader = Postgres::start(&[]);
     let begin = RuleRow {
         rule_id: 2,
         match_digest: Some("^BEGIN READ ONLY".into()),

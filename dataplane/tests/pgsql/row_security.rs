@@ -149,7 +149,8 @@ async fn visit(
     requests: &[Request],
     tenant: usize,
 ) -> Vec<String> {
-    let (mut client, mut messages) = (Raw::login_with(port, startup).await, Vec::new());
+    let mut client = Raw::login_with(port, startup).await;
+    let mut messages = Vec::new();
     for request in requests {
         client
             .send(|out| request.encode(out, &format!("t{tenant}")))
@@ -251,7 +252,8 @@ async fn late_settings_pool_if_unset_ones_may_be_empty(server: &Postgres) {
     assert_eq!(named.settings, ["app.tenant"]);
     assert_eq!(named.connections, CLIENTS as u64);
 
-    let (mut setup, mut demo) = (Setup::writer(server, 1), user("demo", "demo"));
+    let mut setup = Setup::writer(server, 1);
+    let mut demo = user("demo", "demo");
     demo.options.unset_settings = UnsetSettings::Empty;
     setup.users.push(demo);
     lab.plane = setup.start();

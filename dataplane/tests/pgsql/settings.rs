@@ -25,10 +25,8 @@ async fn each_client_has_the_role_that_it_began_with() {
         "demo",
         "CREATE ROLE app_ro; CREATE ROLE other; GRANT app_ro, other TO demo",
     );
-    let (reader, plain) = (
-        client_with(&plane, "-c role=app_ro").await,
-        plane.client().await,
-    );
+    let reader = client_with(&plane, "-c role=app_ro").await;
+    let plain = plane.client().await;
     let look = "SELECT current_user";
     for (maker, sql, expected) in [
         (&reader, "SELECT 1", "app_ro"),
@@ -72,7 +70,8 @@ async fn a_role_that_the_server_gives_is_there_behind_discard_all() {
         "CREATE ROLE owner; GRANT owner TO demo; ALTER ROLE demo SET role = owner",
     );
     let plane = Setup::writer(&server, 1).start();
-    let (first, second) = (plane.client().await, plane.client().await);
+    let first = plane.client().await;
+    let second = plane.client().await;
     for sql in [
         "SET work_mem = '8MB'; SELECT 1",
         "DISCARD ALL",
@@ -185,7 +184,8 @@ async fn the_name_of_an_application_is_told_as_it_is() {
 /// The setting names an object that only the writer has.
 #[tokio::test]
 async fn a_setting_that_a_server_refuses_fails_each_statement_there() {
-    let (server, reader) = (Postgres::start(&[]), Postgres::start(&[]));
+    let server = Postgres::start(&[]);
+    let reader = Postgres::start(&[]);
     let _made = server.root(
         "demo",
         "CREATE TEXT SEARCH CONFIGURATION public.mine (COPY = simple)",
@@ -198,7 +198,8 @@ async fn a_setting_that_a_server_refuses_fails_each_statement_there() {
         .reader(&reader, 1)
         .rule(rule)
         .start();
-    let (client, other) = (plane.client().await, plane.client().await);
+    let client = plane.client().await;
+    let other = plane.client().await;
     run(&other, "SHOW port").await;
     run(&client, "SET default_text_search_config = 'public.mine'").await;
     for _ in 0..3 {
@@ -268,7 +269,8 @@ async fn a_value_is_read_in_its_clients_encoding() {
         "demo",
         "CREATE SCHEMA \"日本\"; CREATE TABLE \"日本\".t AS SELECT 'mine'::text",
     );
-    let (latin, own) = (plane.client().await, plane.client().await);
+    let latin = plane.client().await;
+    let own = plane.client().await;
     run(&own, "SET search_path = \"日本\"").await;
     for _ in 0..2 {
         run(&latin, "SET client_encoding = 'LATIN1'").await;
@@ -419,7 +421,8 @@ async fn what_a_function_sets_is_its_clients() {
 /// A session that a function has tied to a reader could not write.
 #[tokio::test]
 async fn what_may_tie_a_session_runs_on_the_writer() {
-    let (server, reader) = (Postgres::start(&[]), Postgres::start(&[]));
+    let server = Postgres::start(&[]);
+    let reader = Postgres::start(&[]);
     let objects = "CREATE FUNCTION tie() RETURNS text LANGUAGE sql AS $$SELECT set_config('app.x', current_setting('port'), false)$$;
         CREATE FUNCTION harmless() RETURNS text LANGUAGE sql AS $$SELECT current_setting('port')$$; CREATE TABLE t (i int)";
     for database in [&server, &reader] {
@@ -460,7 +463,8 @@ async fn what_may_tie_a_session_runs_on_the_writer() {
 #[tokio::test]
 async fn a_function_that_is_replaced_in_a_transaction_is_looked_at_again() {
     let (_server, plane) = in_front_of_server(3);
-    let (migration, client) = (plane.client().await, plane.client().await);
+    let migration = plane.client().await;
+    let client = plane.client().await;
     let function = |body: &str| {
         format!(
             "CREATE OR REPLACE FUNCTION changing() RETURNS text LANGUAGE sql AS $$SELECT {body}$$"
@@ -481,7 +485,8 @@ async fn a_function_that_is_replaced_in_a_transaction_is_looked_at_again() {
 #[tokio::test]
 async fn a_function_that_is_replaced_by_other_ddl_is_looked_at_again() {
     let (_server, plane) = in_front_of_server(8);
-    let (migration, other) = (plane.client().await, plane.client().await);
+    let migration = plane.client().await;
+    let other = plane.client().await;
     let sets = "RETURNS text LANGUAGE sql AS $$SELECT set_config('app.x', 'mine', false)$$";
     run(&migration, &format!("CREATE FUNCTION sets() {sets}")).await;
     for (name, ddl) in [
@@ -523,7 +528,8 @@ async fn a_function_that_one_transaction_cannot_see_is_not_taken_for_harmless() 
         ("newer", "SELECT 1"),
         ("dropped", "ROLLBACK; BEGIN; DROP FUNCTION dropped"),
     ] {
-        let (blind, client) = (plane.client().await, plane.client().await);
+        let blind = plane.client().await;
+        let client = plane.client().await;
         run(&blind, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await;
         run(&other, &format!("CREATE FUNCTION {name}() RETURNS text LANGUAGE sql AS $$SELECT set_config('app.x', 'mine', false)$$")).await;
         for sql in blinding.split("; ") {
@@ -547,7 +553,8 @@ async fn a_function_that_one_transaction_cannot_see_is_not_taken_for_harmless() 
 #[tokio::test]
 async fn set_local_lasts_though_a_statement_is_prepared_anew() {
     let (_server, plane) = in_front_of_server(2);
-    let (client, other) = (plane.client().await, plane.client().await);
+    let client = plane.client().await;
+    let other = plane.client().await;
     // The reset lets the same connections serve both clients.
     run(&other, "RESET app.x").await;
     for (parameter, values, is_used) in [
@@ -586,10 +593,8 @@ async fn set_local_lasts_though_a_statement_is_prepared_anew() {
 async fn half_a_date_style_keeps_the_client_s_own_other_half() {
     let (_server, plane) = in_front_of_server(1);
     // JDBC begins so.
-    let (first, second) = (
-        client_with(&plane, "-c datestyle=ISO").await,
-        client_with(&plane, "-c datestyle=ISO").await,
-    );
+    let first = client_with(&plane, "-c datestyle=ISO").await;
+    let second = client_with(&plane, "-c datestyle=ISO").await;
     run(&first, "SET datestyle TO sql").await;
     run(&first, "SET datestyle TO dmy").await;
     assert_eq!(one(&second, "SHOW datestyle").await, "ISO, MDY");

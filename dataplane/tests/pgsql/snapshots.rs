@@ -34,11 +34,9 @@ fn turn_digests_off(plane: &Plane) {
 #[tokio::test]
 async fn a_statement_that_waits_for_a_connection_keeps_its_configuration() {
     let (_server, plane) = in_front_of_server(1);
-    let (holder, simple, extended) = (
-        plane.client().await,
-        plane.client().await,
-        plane.client().await,
-    );
+    let holder = plane.client().await;
+    let simple = plane.client().await;
+    let extended = plane.client().await;
     let prepared = extended.prepare("SELECT 1 AS executed").await.unwrap();
     run(&holder, "BEGIN").await;
     let planned = plane.queries() + 2;

@@ -300,7 +300,8 @@ async fn a_transaction_ties_nobody_to_the_standby(pair: &Pair, plane: &Plane) {
         }
         assert_eq!(one(&client, reads_state).await, "5");
     }
-    let (analyst, client) = (login(plane, "loose").await, plane.client().await);
+    let analyst = login(plane, "loose").await;
+    let client = plane.client().await;
     for (client, begin) in [
         (analyst, "BEGIN READ ONLY"),
         (client, "START TRANSACTION READ ONLY"),
@@ -347,7 +348,8 @@ async fn reads_see_what_their_consistency_promises() {
         plane.plane.watch_positions();
         plane
     };
-    let (plane, other_node) = (start(), start());
+    let plane = start();
+    let other_node = start();
     a_session_reads_its_own_writes(&pair, &plane).await;
     a_strong_read_sees_every_write(&pair, &plane, &other_node).await;
     a_primary_among_the_readers_shares_the_strong_reads(&pair, &other_node).await;
@@ -399,7 +401,8 @@ async fn the_standby_of_a_copy_proves_nothing(pair: &Pair) {
 }
 
 async fn hints_bound_the_lag(pair: &Pair, plane: &Plane) {
-    let (reader, writer) = (login(plane, "loose").await, plane.client().await);
+    let reader = login(plane, "loose").await;
+    let writer = plane.client().await;
     pair.pause();
     run(&writer, "DELETE FROM notes").await;
     for (hint, server) in [
@@ -418,7 +421,8 @@ async fn hints_bound_the_lag(pair: &Pair, plane: &Plane) {
 
 async fn a_session_reads_its_own_writes(pair: &Pair, plane: &Plane) {
     const COUNT: &str = "SELECT count(*) FROM t";
-    let (client, loose) = (plane.client().await, login(plane, "loose").await);
+    let client = plane.client().await;
+    let loose = login(plane, "loose").await;
     let writes: [&[&str]; 3] = [
         &["INSERT INTO t VALUES (1)"],
         &["BEGIN", "INSERT INTO t VALUES (2)", "COMMIT"],
@@ -438,7 +442,8 @@ async fn a_session_reads_its_own_writes(pair: &Pair, plane: &Plane) {
         }
         run(&loose, "DELETE FROM notes").await;
         let counted = counters(plane).session_reads_on_writer;
-        let (old, new) = (before.to_string(), (before + 1).to_string());
+        let old = before.to_string();
+        let new = (before + 1).to_string();
         assert_eq!(one(&client, COUNT).await, new);
         assert_eq!(counters(plane).session_reads_on_writer - counted, 1);
         assert_eq!(one(&client, "SELECT count(*) AS stale FROM t").await, old);
@@ -455,7 +460,8 @@ async fn a_session_reads_its_own_writes(pair: &Pair, plane: &Plane) {
 }
 
 async fn a_strong_read_sees_every_write(pair: &Pair, plane: &Plane, other_node: &Plane) {
-    let (reader, writer) = (login(plane, "strong").await, other_node.client().await);
+    let reader = login(plane, "strong").await;
+    let writer = other_node.client().await;
     let sees = async |value: i32| {
         let insert = format!("INSERT INTO notes VALUES ({value})");
         run(&writer, &insert).await;
@@ -479,9 +485,11 @@ async fn a_primary_among_the_readers_shares_the_strong_reads(pair: &Pair, other_
     let setup = pair.setup(ReadConsistency::Strong);
     let plane = setup.reader(&pair.primary, 5).start();
     plane.plane.watch_positions();
-    let (reader, writer) = (plane.client().await, other_node.client().await);
+    let reader = plane.client().await;
+    let writer = other_node.client().await;
     pair.until_on_standby(&reader).await;
-    let (mut value, mut reads) = (100, [0, 0]);
+    let mut value = 100;
+    let mut reads = [0, 0];
     eventually("ten reads on each server", PATIENCE, async || {
         value += 1;
         run(&writer, &format!("UPDATE notes SET a = {value}")).await;

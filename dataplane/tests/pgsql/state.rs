@@ -479,9 +479,11 @@ async fn no_kind_of_state_is_seen_by_another_client() {
         .filter(|(_, _, look, ..)| has_old_strings() || !look.contains("conforming"))
     {
         // The maker comes first, then the other; and the other way round, on the same connection.
-        let (maker, other) = (plane.client().await, plane.client().await);
+        let maker = plane.client().await;
+        let other = plane.client().await;
         check(&plane, maker, &other, kind).await;
-        let (other, maker) = (plane.client().await, plane.client().await);
+        let other = plane.client().await;
+        let maker = plane.client().await;
         assert_eq!(
             see(&other, kind.2).await,
             kind.4,
@@ -503,7 +505,8 @@ async fn what_discard_leaves_behind_ends_with_its_connection() {
     );
     let plane = Setup::writer(&server, 1).start();
     for end in ["", "DISCARD ALL"] {
-        let (maker, other) = (plane.client().await, plane.client().await);
+        let maker = plane.client().await;
+        let other = plane.client().await;
         run(&maker, "SELECT setseed(0.5)").await;
         let first = one(&maker, "SELECT random()").await;
         assert!(foreseen.contains(&first), "{first} is none of {foreseen}");
@@ -523,13 +526,15 @@ async fn what_discard_leaves_behind_ends_with_its_connection() {
 async fn statements_prepared_by_protocol_and_sets_by_protocol_follow() {
     let server = Postgres::start(&["jit=on"]);
     let plane = Setup::writer(&server, 1).start();
-    let (first, second) = (plane.client().await, plane.client().await);
+    let first = plane.client().await;
+    let second = plane.client().await;
     first.execute("SET work_mem = '8MB'", &[]).await.unwrap();
     first
         .execute("SELECT set_config('search_path', 'x', false)", &[])
         .await
         .unwrap();
-    let (show, tenant) = ("SHOW work_mem", "SHOW search_path");
+    let show = "SHOW work_mem";
+    let tenant = "SHOW search_path";
     for _ in 0..2 {
         assert_eq!(
             (one(&first, show).await, one(&first, tenant).await),
@@ -582,10 +587,8 @@ async fn a_reset_leads_back_to_what_was_asked_for_at_start_up() {
     config
         .options("-c work_mem=5MB -c search_path=mine")
         .application_name("keeper");
-    let (first, second) = (
-        crate::support::connect(&config).await.unwrap(),
-        plane.client().await,
-    );
+    let first = crate::support::connect(&config).await.unwrap();
+    let second = plane.client().await;
     for reset in [
         "RESET work_mem",
         "RESET ALL",

@@ -183,9 +183,11 @@ async fn play(port: u16, objects: &str, steps: &[&str]) -> (Vec<String>, [Client
         connect(&login).await.unwrap(),
         connect(&login).await.unwrap(),
     ];
-    let (mut seen, mut prepared) = (Vec::new(), [None, None]);
+    let mut seen = Vec::new();
+    let mut prepared = [None, None];
     for step in steps {
-        let (at, sql) = (usize::from(step.starts_with('B')), &step[2..]);
+        let at = usize::from(step.starts_with('B'));
+        let sql = &step[2..];
         let answer = match sql.strip_prefix("P ") {
             None => outcome(&clients[at], sql).await,
             Some(sql) => {
@@ -267,10 +269,8 @@ async fn the_verdict_follows_the_catalog_and_the_operator() {
     };
     let plane = setup(UserSharing::Verified);
     let login = as_user(plane.port, "app");
-    let (a, b) = (
-        connect(&login).await.unwrap(),
-        connect(&login).await.unwrap(),
-    );
+    let a = connect(&login).await.unwrap();
+    let b = connect(&login).await.unwrap();
     let insert = "INSERT INTO docs (tenant) VALUES ('a') RETURNING 1";
     // State that is left before the node knows of the trigger ends with the connection.
     let _made = server.root("demo", PINS);
@@ -409,10 +409,8 @@ async fn what_the_server_says_of_accounts_and_defaults_comes_into_force() {
             "ALTER ROLE app SET standard_conforming_strings = off",
         );
         new_client_has("SHOW standard_conforming_strings", "off").await;
-        let (a, b) = (
-            connect(&login).await.unwrap(),
-            connect(&login).await.unwrap(),
-        );
+        let a = connect(&login).await.unwrap();
+        let b = connect(&login).await.unwrap();
         run(&a, r"SELECT 'it\'s'; SET app.last = 'a\\b'; SELECT 'it\'s'").await;
         assert_eq!(
             (one(&b, LAST).await, one(&a, LAST).await),
@@ -459,7 +457,8 @@ async fn a_role_that_is_created_again_gets_new_connections() {
 async fn a_value_that_an_extension_refuses_later_is_dropped() {
     let server = start();
     let plane = Setup::writer(&server, 2).start();
-    let (a, b) = (plane.client().await, plane.client().await);
+    let a = plane.client().await;
+    let b = plane.client().await;
     run(&a, "SET plpgsql.print_strict_params = 'perhaps'").await;
     run(
         &b,

@@ -62,7 +62,8 @@ async fn a_statement_that_is_parsed_again_brings_back_no_earlier_setting() {
         ),
     ] {
         let plane = Setup::writer(&server, 2).start();
-        let (mut raw, other) = (Raw::login(&plane).await, &mut Raw::login(&plane).await);
+        let mut raw = Raw::login(&plane).await;
+        let other = &mut Raw::login(&plane).await;
         batch(&mut raw, &[&format!("SET {parameter} = 'utc'")]).await;
         raw.send(|out| {
             frontend::parse(
@@ -77,7 +78,8 @@ async fn a_statement_that_is_parsed_again_brings_back_no_earlier_setting() {
         batch(&mut raw, &[&format!("SET {parameter} = 'gmt'")]).await;
         // The connection that knows the statement is taken.
         batch(other, &["BEGIN"]).await;
-        let (all, mut seen) = ([before, &["prepared"]].concat(), String::new());
+        let all = [before, &["prepared"]].concat();
+        let mut seen = String::new();
         for statements in all.chunks(if is_pipelined { all.len() } else { 1 }) {
             seen = batch(&mut raw, statements).await;
         }
@@ -101,7 +103,8 @@ async fn settings_with_odd_names_or_committed_by_a_procedure_are_ones_own() {
         ("constraints.tenant", &[]),
         ("app.tenant", &["CALL commits()", "SELECT 1/0"]),
     ] {
-        let (mut raw, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
+        let mut raw = Raw::login(&plane).await;
+        let mut other = Raw::login(&plane).await;
         batch(
             &mut raw,
             &[&[&*format!("SET {name} = 'mine'")], behind].concat(),
@@ -160,7 +163,8 @@ async fn nothing_runs_that_is_pipelined_behind_a_begin_or_set_without_a_connecti
 
     // The rest of the pipeline may still be on the network, which looks like a client that has read the error.
     let plane = Setup::writer(&server, 1).start();
-    let (mut raw, mut holder) = (Raw::login(&plane).await, Raw::login(&plane).await);
+    let mut raw = Raw::login(&plane).await;
+    let mut holder = Raw::login(&plane).await;
     batch(&mut holder, &["BEGIN"]).await;
     raw.query("BEGIN").await;
     eventually("the BEGIN waits", POLLING, async || {
@@ -188,7 +192,8 @@ async fn a_setting_that_the_server_reads_otherwise_than_it_is_written_reaches_no
         ),
         ("SET ROLE demo", "RESET session_authorization", "SHOW role"),
     ] {
-        let (mut raw, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
+        let mut raw = Raw::login(&plane).await;
+        let mut other = Raw::login(&plane).await;
         batch(&mut raw, &[set]).await;
         batch(&mut other, &[set, change]).await;
         seen.push([
@@ -203,7 +208,8 @@ async fn a_setting_that_the_server_reads_otherwise_than_it_is_written_reaches_no
 #[tokio::test]
 async fn a_syntax_error_ends_the_unnamed_statement_of_its_own_client_only() {
     let (_server, plane) = in_front_of_server(1);
-    let (mut raw, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
+    let mut raw = Raw::login(&plane).await;
+    let mut other = Raw::login(&plane).await;
     for client in [&mut other, &mut raw] {
         client
             .send(|out| frontend::parse(out, b"", b"SELECT 1", b""))
@@ -245,7 +251,8 @@ async fn discard_all_reaches_connections_that_the_session_does_not_hold_now() {
         attributes: Arc::clone(&attributes),
         ..server
     });
-    let (client, mut seen) = (plane.client().await, Vec::new());
+    let client = plane.client().await;
+    let mut seen = Vec::new();
     for hostgroup in [10, 20] {
         let look = format!(
             "/* hostgroup={hostgroup} */ SELECT coalesce(current_setting('app.tenant', true), 'new connection')"

@@ -12,8 +12,10 @@ use crate::moves::unknown;
 use crate::proxy::Proxy;
 
 pub(crate) async fn a_rules_timeout_ends_reads_and_writes(server: &Database) {
-    let (proxy, mut lock) = (Proxy::start(server), server.lock(200).await);
-    let (mut client, sleep) = (proxy.client(&[]).await, server.pick("SLEEP", "pg_sleep"));
+    let proxy = Proxy::start(server);
+    let mut lock = server.lock(200).await;
+    let mut client = proxy.client(&[]).await;
+    let sleep = server.pick("SLEEP", "pg_sleep");
     let expected = format!(
         "{} Query execution was interrupted, query_timeout exceeded",
         server.pick("1907", "57014")
@@ -33,7 +35,8 @@ pub(crate) async fn a_rules_timeout_ends_reads_and_writes(server: &Database) {
 }
 
 pub(crate) async fn stalls_are_told_with_their_cause(server: &Database) {
-    let (proxy, mut lock) = (Proxy::start(server), server.lock(210).await);
+    let proxy = Proxy::start(server);
+    let mut lock = server.lock(210).await;
     let limit = Duration::from_millis(300);
     let cause = || {
         proxy
@@ -102,10 +105,8 @@ pub(crate) async fn a_commit_that_waits_for_its_replica_is_not_cancelled(server:
         server.require_acks(true);
         let proxy = Proxy::start(server);
         let client = proxy.client(before).await;
-        let (cancel, client) = (
-            client.cancel(proxy.port),
-            client.will_get(sql, unknown(server)),
-        );
+        let cancel = client.cancel(proxy.port);
+        let client = client.will_get(sql, unknown(server));
         server.until_a_commit_waits().await;
         if !sql.contains("hurried") {
             cancel.await;
@@ -121,12 +122,11 @@ pub(crate) async fn a_commit_that_waits_for_its_replica_is_not_cancelled(server:
 
     // A write that waits for something else is cancelled as ever.
     server.require_acks(true);
-    let (proxy, _lock) = (Proxy::start(server), server.lock(224).await);
+    let proxy = Proxy::start(server);
+    let _lock = server.lock(224).await;
     let client = proxy.client(&[]).await;
-    let (cancel, client) = (
-        client.cancel(proxy.port),
-        client.will_get("INSERT INTO t VALUES (224)", server.pick("1317", "57014")),
-    );
+    let cancel = client.cancel(proxy.port);
+    let client = client.will_get("INSERT INTO t VALUES (224)", server.pick("1317", "57014"));
     // A server ignores a cancel that comes before the statement.
     server.until_an_insert_runs(224).await;
     cancel.await;
@@ -170,12 +170,11 @@ pub(crate) async fn a_commit_is_not_cancelled_unless_it_is_known_not_to_wait(ser
         ))
     };
     // A full server without synchronous standbys needs cancel requests more than ever.
-    let (proxy, _lock) = (Proxy::start(server), server.lock(232).await);
+    let proxy = Proxy::start(server);
+    let _lock = server.lock(232).await;
     let client = proxy.client(&[]).await;
-    let (cancel, client) = (
-        client.cancel(proxy.port),
-        client.will_get("INSERT INTO t VALUES (232)", "57014"),
-    );
+    let cancel = client.cancel(proxy.port);
+    let client = client.will_get("INSERT INTO t VALUES (232)", "57014");
     server.until_an_insert_runs(232).await;
     limit_logins(0);
     cancel.await;
@@ -185,10 +184,8 @@ pub(crate) async fn a_commit_is_not_cancelled_unless_it_is_known_not_to_wait(ser
     server.require_acks(true);
     let proxy = Proxy::start(server);
     let client = proxy.client(&[]).await;
-    let (cancel, client) = (
-        client.cancel(proxy.port),
-        client.will_get("INSERT INTO t VALUES (230)", unknown(server)),
-    );
+    let cancel = client.cancel(proxy.port);
+    let client = client.will_get("INSERT INTO t VALUES (230)", unknown(server));
     server.until_a_commit_waits().await;
     limit_logins(0);
     cancel.await;

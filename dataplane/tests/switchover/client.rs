@@ -89,7 +89,8 @@ impl Client {
 
     /// Runs [`Self::gets`] in the background.
     pub(crate) fn will_get(mut self, sql: &str, expected: &str) -> JoinHandle<Self> {
-        let (sql, expected) = (sql.to_owned(), expected.to_owned());
+        let sql = sql.to_owned();
+        let expected = expected.to_owned();
         tokio::spawn(async move {
             self.gets(&sql, &expected).await;
             self

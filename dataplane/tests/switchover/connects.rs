@@ -15,7 +15,8 @@ pub(crate) async fn connect_errors_shun_a_server_on_this_node_only(server: &Data
     nodes
         .iter()
         .for_each(|node| node.place(&[server.port(), dead], None));
-    let (mut suspects, mut client) = (nodes[0].plane.suspects(), nodes[0].client(&[]).await);
+    let mut suspects = nodes[0].plane.suspects();
+    let mut client = nodes[0].client(&[]).await;
     client.run(&["SELECT 1"; 200]).await;
     assert_eq!(
         nodes.each_ref().map(|node| node.row(dead).status),
@@ -32,10 +33,8 @@ pub(crate) async fn connect_errors_shun_a_server_on_this_node_only(server: &Data
 }
 
 pub(crate) async fn the_only_server_is_never_shunned(server: &Database) {
-    let (proxy, link) = (
-        Proxy::start(server),
-        Toxiproxy::start(&format!("127.0.0.1:{}", server.port())),
-    );
+    let proxy = Proxy::start(server);
+    let link = Toxiproxy::start(&format!("127.0.0.1:{}", server.port()));
     let clients = futures::future::join_all((0..20).map(|_| proxy.client(&[]))).await;
     link.add_toxic("reset_peer", "timeout", 0);
     proxy.place(&[link.port], None);

@@ -33,7 +33,8 @@ pub(crate) async fn fence_writes_refuses_all_but_reads(server: &Database) {
         "CREATE FUNCTION adds() RETURNS INT DETERMINISTIC RETURN 1",
         "CREATE FUNCTION adds() RETURNS INT LANGUAGE sql AS 'INSERT INTO t VALUES (109) RETURNING id'",
     ));
-    let (proxy, fenced) = (Proxy::start(server), fenced(server));
+    let proxy = Proxy::start(server);
+    let fenced = fenced(server);
     proxy.lease(FenceScope::Writes, LIMIT);
     let mut client = proxy
         .client(&[
@@ -99,7 +100,8 @@ pub(crate) async fn fence_writes_refuses_all_but_reads(server: &Database) {
 
 pub(crate) async fn a_lease_that_ends_during_the_wait_for_a_connection_counts(server: &Database) {
     let proxy = Proxy::start(server);
-    let (waiting, mut later) = (proxy.client(&[]).await, proxy.client(&[]).await);
+    let waiting = proxy.client(&[]).await;
+    let mut later = proxy.client(&[]).await;
     proxy.place(&[], None);
     let waiting = waiting.will_get("INSERT INTO t VALUES (110)", &fenced(server));
     proxy.received(1).await;
@@ -113,7 +115,8 @@ pub(crate) async fn a_lease_that_ends_during_the_wait_for_a_connection_counts(se
 }
 
 pub(crate) async fn a_write_that_ends_after_the_lease_is_not_acknowledged(server: &Database) {
-    let (proxy, mut lock) = (Proxy::start(server), server.lock(130).await);
+    let proxy = Proxy::start(server);
+    let mut lock = server.lock(130).await;
     let writer = proxy
         .client(&[])
         .await

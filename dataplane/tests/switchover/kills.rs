@@ -58,13 +58,15 @@ async fn all_causes(server: MariaDb) {
 /// The victim inserts `id`, and leads the group of a bystander's commit.
 async fn the_group_of_a_killed_commit_still_waits(server: &Database, cause: Cause, id: u32) {
     let proxy = Proxy::start(server);
-    let (mut victim, mut killer) = (proxy.client(&[]).await, proxy.client(&[]).await);
+    let mut victim = proxy.client(&[]).await;
+    let mut killer = proxy.client(&[]).await;
     let session = victim.mysql_id();
     server.require_acks(true);
     let blockers = block_the_binary_log(server).await;
 
     let kill_count = || server.root("SHOW GLOBAL STATUS LIKE 'Com_kill'");
-    let (insert, kills_before) = (format!("INSERT INTO t VALUES ({id})"), kill_count());
+    let insert = format!("INSERT INTO t VALUES ({id})");
+    let kills_before = kill_count();
     let sql = match cause {
         Cause::Timeout => format!("{insert} /* hurried */"),
         Cause::MirrorTimeout => format!("SELECT {id} AS mirrored"),
@@ -132,8 +134,10 @@ async fn block_the_binary_log(server: &Database) -> Vec<u32> {
 }
 
 async fn a_kill_that_a_server_would_run_as_written_is_refused(server: &Database) {
-    let (proxy, mut victim) = (Proxy::start(server), connect(server).await);
-    let (mut killer, id) = (proxy.client(&[]).await, victim.mysql_id());
+    let proxy = Proxy::start(server);
+    let mut victim = connect(server).await;
+    let mut killer = proxy.client(&[]).await;
+    let id = victim.mysql_id();
     for sql in [
         "KILL USER demo".to_owned(),
         format!("KILL QUERY ID {id}"),

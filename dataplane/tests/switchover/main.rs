@@ -19,7 +19,8 @@ mod silence;
 use database::{Database, Flavour};
 
 async fn all_cases(flavour: Flavour) {
-    let (mut old, new) = (Database::start(flavour), Database::start(flavour));
+    let mut old = Database::start(flavour);
+    let new = Database::start(flavour);
     moves::a_refused_write_asks_for_a_probe_and_runs_on_the_next_writer(&old, &new).await;
     moves::a_pinned_connection_ends_with_its_writer(&old, &new).await;
     moves::a_planned_switchover_drains(&old, &new).await;

@@ -34,11 +34,9 @@ pub(crate) async fn a_refused_write_asks_for_a_probe_and_runs_on_the_next_writer
     old.set_read_only(true);
     for (id, is_prepared) in [(10, false), (11, true)] {
         let proxy = Proxy::start(old);
-        let (mut client, mut suspects, sql) = (
-            proxy.client(&[]).await,
-            proxy.plane.suspects(),
-            format!("INSERT INTO t VALUES ({id})"),
-        );
+        let mut client = proxy.client(&[]).await;
+        let mut suspects = proxy.plane.suspects();
+        let sql = format!("INSERT INTO t VALUES ({id})");
         let write = async {
             if is_prepared {
                 client.execute(&sql).await
@@ -72,7 +70,8 @@ pub(crate) async fn a_refused_write_asks_for_a_probe_and_runs_on_the_next_writer
 }
 
 pub(crate) async fn a_pinned_connection_ends_with_its_writer(old: &Database, new: &Database) {
-    let (proxy, _lock) = (Proxy::start(old), old.lock(21).await);
+    let proxy = Proxy::start(old);
+    let _lock = old.lock(21).await;
     let mut idle = proxy.client(&[pin(old)]).await;
     let busy = proxy
         .client(&[pin(old), "BEGIN"])
@@ -117,7 +116,8 @@ pub(crate) async fn settings_do_not_wait_for_a_writer(old: &Database, new: &Data
 }
 
 pub(crate) async fn a_planned_switchover_drains(old: &Database, new: &Database) {
-    let (proxy, mut lock) = (Proxy::start(old), old.lock(32).await);
+    let proxy = Proxy::start(old);
+    let mut lock = old.lock(32).await;
     let mut early = proxy.client(&["BEGIN", "INSERT INTO t VALUES (30)"]).await;
     let mut late = proxy.client(&["BEGIN", "INSERT INTO t VALUES (31)"]).await;
     let mut pinned = proxy.client(&[pin(old)]).await;
@@ -157,7 +157,8 @@ pub(crate) async fn sessions_without_work_outlive_the_cut_after_a_drain(
     old: &Database,
     new: &Database,
 ) {
-    let (proxy, mut lock) = (Proxy::start(old), old.lock(81).await);
+    let proxy = Proxy::start(old);
+    let mut lock = old.lock(81).await;
     let _pinned = proxy.client(&[pin(old)]).await;
     let mut open = proxy.client(&["BEGIN", "INSERT INTO t VALUES (80)"]).await;
     let running = proxy.client(&[]).await;
@@ -188,14 +189,10 @@ pub(crate) async fn what_hangs_on_a_frozen_writer_ends_at_the_decision(
     let proxy = Proxy::start_with(old, |side| {
         Arc::make_mut(&mut side.variables).ping_after_silence_micros = 0
     });
-    let (mut reader, mut writer) = (
-        proxy.client(&["BEGIN"]).await,
-        proxy.client(&["BEGIN"]).await,
-    );
-    let (within, committing) = (
-        proxy.client(&["BEGIN"]).await,
-        proxy.client(&["BEGIN", "INSERT INTO t VALUES (40)"]).await,
-    );
+    let mut reader = proxy.client(&["BEGIN"]).await;
+    let mut writer = proxy.client(&["BEGIN"]).await;
+    let within = proxy.client(&["BEGIN"]).await;
+    let committing = proxy.client(&["BEGIN", "INSERT INTO t VALUES (40)"]).await;
     let connecting = proxy.client(&[]).await;
     reader.run(&["COMMIT"]).await;
     writer.run(&["COMMIT"]).await;
@@ -279,10 +276,8 @@ pub(crate) async fn statements_that_were_not_sent_wait_for_the_next_writer(
 pub(crate) async fn transactions_on_a_killed_writer(old: &mut Database, new: &Database) {
     let proxy = Proxy::start(old);
     old.require_acks(true);
-    let (mut open, unsent) = (
-        proxy.client(&["BEGIN", "INSERT INTO t VALUES (60)"]).await,
-        proxy.client(&[]).await,
-    );
+    let mut open = proxy.client(&["BEGIN", "INSERT INTO t VALUES (60)"]).await;
+    let unsent = proxy.client(&[]).await;
     let committing = proxy
         .client(&["BEGIN", "INSERT INTO t VALUES (61)"])
         .await

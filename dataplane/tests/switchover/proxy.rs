@@ -154,7 +154,8 @@ impl Proxy {
 
     /// Grants a lease from now on.
     pub(crate) fn lease(&self, scope: FenceScope, lease: Duration) {
-        let (hostgroups, renewed) = (vec![WRITER, READER], Some(BootTime::now()));
+        let hostgroups = vec![WRITER, READER];
+        let renewed = Some(BootTime::now());
         self.plane.set_fences(vec![Fence {
             protocol: self.protocol,
             writer: WRITER,

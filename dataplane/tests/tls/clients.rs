@@ -23,8 +23,10 @@ struct Shown {
 
 impl Shown {
     fn new() -> Self {
-        let (authority, stranger) = (Authority::new("ca"), Authority::new("stranger"));
-        let (files, chroot) = (Files::default(), Files::in_chroot(&Mysql9::chroot()));
+        let authority = Authority::new("ca");
+        let stranger = Authority::new("stranger");
+        let files = Files::default();
+        let chroot = Files::in_chroot(&Mysql9::chroot());
         for directory in [&files, &chroot] {
             directory.write("ca.pem", &authority.pem);
             directory.write("stranger.pem", &stranger.pem);
@@ -77,10 +79,8 @@ fn mysql_clients_verify_our_certificate() {
     for (certified, ca, good) in made.cases() {
         let plane = showing(Protocol::Mysql, certified, server.port);
         let port = plane.port.to_string();
-        let (file, inside) = (
-            format!("--ssl-ca={}", made.file(ca)),
-            format!("--ssl-ca={}", made.chroot.inside(ca)),
-        );
+        let file = format!("--ssl-ca={}", made.file(ca));
+        let inside = format!("--ssl-ca={}", made.chroot.inside(ca));
         let common = [
             "--no-defaults",
             "-h127.0.0.1",
@@ -163,7 +163,8 @@ import pymysql, sys
 login = lambda **tls: pymysql.connect(host='localhost', port=int(sys.argv[1]), user='demo', password='demo', **tls)
 print(len([login(ssl={'ca': sys.argv[2]})] + [login(ssl_disabled=True) for _ in range(8)]))
 ";
-    let (server, made) = (MariaDb::start(1, &[]), Shown::new());
+    let server = MariaDb::start(1, &[]);
+    let made = Shown::new();
     let hash = String::from_utf8(Sha2Hash::new(b"demo", *b"0123456789abcdefghij").text()).unwrap();
     let plane = start_with(
         4,

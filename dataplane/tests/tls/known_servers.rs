@@ -29,7 +29,8 @@ async fn first_answer(plane: &Plane) -> Result<Option<u32>, u16> {
 
 #[test]
 fn a_server_with_another_key_gets_no_password() {
-    let (authority, files) = (Authority::new("ca"), Files::in_chroot(&Mysql9::chroot()));
+    let authority = Authority::new("ca");
+    let files = Files::in_chroot(&Mysql9::chroot());
     let (server, _) = mysql_9(&authority, &files);
     let directory = tempfile::tempdir().expect("a directory");
     let known = directory.path().join("known-servers");

@@ -185,7 +185,8 @@ fn postgres(authority: &Authority, files: &Files) -> (Postgres, String) {
 
 #[test]
 fn the_five_modes_towards_mariadb() {
-    let (authority, files) = (Authority::new("ca"), Files::default());
+    let authority = Authority::new("ca");
+    let files = Files::default();
     let (server, crl) = mariadb(&authority, &files);
     let plain = MariaDb::start(2, &["--skip-ssl"]);
     block_on(async {
@@ -196,14 +197,16 @@ fn the_five_modes_towards_mariadb() {
 
 #[test]
 fn the_five_modes_towards_mysql_9() {
-    let (authority, files) = (Authority::new("ca"), Files::in_chroot(&Mysql9::chroot()));
+    let authority = Authority::new("ca");
+    let files = Files::in_chroot(&Mysql9::chroot());
     let (server, crl) = mysql_9(&authority, &files);
     block_on(check(Protocol::Mysql, server.port, &authority, &crl));
 }
 
 #[test]
 fn the_five_modes_towards_postgresql() {
-    let (authority, files) = (Authority::new("ca"), Files::default());
+    let authority = Authority::new("ca");
+    let files = Files::default();
     let (server, crl) = postgres(&authority, &files);
     let plain = Postgres::start(&[]);
     block_on(async {
@@ -222,7 +225,9 @@ fn pattern(length: usize) -> Vec<u8> {
 #[test]
 fn ten_megabytes_there_and_back_with_tls_on_both_sides() {
     let bytes = pattern(10 << 20);
-    let (authority, files, pg_files) = (Authority::new("ca"), Files::default(), Files::default());
+    let authority = Authority::new("ca");
+    let files = Files::default();
+    let pg_files = Files::default();
     let (mariadb, _) = mariadb(&authority, &files);
     let (postgres, _) = postgres(&authority, &pg_files);
     let ours = authority.issue(&["localhost", "127.0.0.1"], Validity::Long);

@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn no_hash_logs_in_and_every_password_does() {
-        let (salt, digest) = ("s".repeat(20), "d".repeat(43));
+        let salt = "s".repeat(20);
+        let digest = "d".repeat(43);
         for hash in [
             format!("*{}", "A1".repeat(20)),
             format!("md5{}", "a1".repeat(16)),

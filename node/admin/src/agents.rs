@@ -127,7 +127,8 @@ async fn try_changes(
     changes: &[String],
     modules: &BTreeSet<&str>,
 ) -> Result<(Rows, Vec<String>), SqlError> {
-    let (mut diff, mut warnings) = (Rows::text(&[], Vec::new()), Vec::new());
+    let mut diff = Rows::text(&[], Vec::new());
+    let mut warnings = Vec::new();
     for change in changes {
         warnings.extend(rows(session.execute(change, &[]).await?).notices);
     }
@@ -147,7 +148,8 @@ fn plan(sql: &str) -> Result<(Vec<String>, BTreeSet<&'static str>), ProposalErro
     if sql.len() > MAX_PROPOSAL_BYTES || !(1..=MAX_STATEMENTS).contains(&texts.len()) {
         return Err(ProposalError::Size);
     }
-    let (mut changes, mut modules) = (Vec::new(), BTreeSet::new());
+    let mut changes = Vec::new();
+    let mut modules = BTreeSet::new();
     for text in texts {
         let found = tokens(text);
         let change = without_comments(&found);
@@ -159,7 +161,8 @@ fn plan(sql: &str) -> Result<(Vec<String>, BTreeSet<&'static str>), ProposalErro
 }
 
 fn without_comments(found: &[Token<'_>]) -> String {
-    let (mut text, mut end) = (String::new(), None);
+    let mut text = String::new();
+    let mut end = None;
     for token in found {
         if end
             .replace(token.end())

@@ -156,7 +156,8 @@ pub(crate) fn create(
         .contains("pg_attr")
         .then(Connection::open_in_memory)
         .transpose()?;
-    let (mut names, mut visible) = (HashSet::new(), HashSet::new());
+    let mut names = HashSet::new();
+    let mut visible = HashSet::new();
     for (oid, table) in (FIRST_OID..).zip(tables) {
         add_class(connection, oid, table)?;
         if let Some(scratch) = &scratch {

@@ -64,7 +64,8 @@ fn check_depth(sql: &str) -> Result<(), SqlError> {
 /// The text without strings and comments. `None` if SQLite might tokenize the text differently: SQLite reads `#a`,
 /// `$a(')` and `:::a(')` as parameters.
 fn without_literals(sql: &str) -> Option<String> {
-    let (mut code, mut end) = (String::new(), 0);
+    let mut code = String::new();
+    let mut end = 0;
     for token in each_token(sql) {
         if token.kind == Kind::Parameter
             || sql[end..token.start].contains('#')

@@ -111,7 +111,9 @@ impl Context {
             .enter(owner)
             .await
             .ok_or_else(|| handler_error("the server is shutting down"))?;
-        let (context, flag, permit) = (Arc::clone(self), place.flag(), place.take_permit());
+        let context = Arc::clone(self);
+        let flag = place.flag();
+        let permit = place.take_permit();
         let task = quorumsql_tasks::spawn_blocking(move || {
             let _permit = permit;
             let mut connection = match &draft {

@@ -141,7 +141,8 @@ fn log_login(context: &Context, login: &Login, refusal: Option<&str>) {
         Face::Mysql => Protocol::Mysql,
         Face::Pgsql => Protocol::Pgsql,
     };
-    let (who, client) = ((login.connection_id, &*login.user), login.peer.to_string());
+    let who = (login.connection_id, &*login.user);
+    let client = login.peer.to_string();
     context
         .dataplane
         .audit_admin_login(protocol, who, client, refusal);

@@ -32,7 +32,8 @@ pub(crate) struct OpenDraft(Arc<Mutex<DraftSlot>>);
 impl Drafts {
     /// Copies this node's tables for a new transaction.
     pub(crate) async fn open(&self, consensus: &Consensus) -> Result<OpenDraft, SqlError> {
-        let (open, consensus) = (self.reserve(Instant::now())?, consensus.clone());
+        let open = self.reserve(Instant::now())?;
+        let consensus = consensus.clone();
         open.on_slot(move |slot| {
             consensus
                 .draft()
@@ -122,7 +123,8 @@ mod tests {
 
     #[test]
     fn a_place_is_freed_by_a_transaction_that_ends_or_is_idle() {
-        let (drafts, now) = (Drafts::default(), Instant::now());
+        let drafts = Drafts::default();
+        let now = Instant::now();
         let mut open: Vec<_> = (0..MAX_DRAFTS)
             .map(|_| drafts.reserve(now).unwrap())
             .collect();

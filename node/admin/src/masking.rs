@@ -36,7 +36,8 @@ pub(crate) fn masked(sql: &str) -> String {
     if !is_suspect(sql) {
         return start.to_owned();
     }
-    let (mut out, mut end) = (String::new(), None);
+    let mut out = String::new();
+    let mut end = None;
     for token in tokens(start) {
         if end
             .replace(token.end())
@@ -80,7 +81,8 @@ pub(crate) fn masked_error(sql: &str, mut message: String) -> String {
     if !is_suspect(sql) {
         return message;
     }
-    let (mut in_values, mut is_assigned) = (false, false);
+    let mut in_values = false;
+    let mut is_assigned = false;
     for token in tokens(sql) {
         // A password may lack its quotes.
         let is_bare_value =

@@ -21,7 +21,8 @@ pub(crate) fn with_column_list(schema: &Schema, table: &str, sql: &str) -> Optio
 }
 
 fn values_in_first_row(rows: &[Token<'_>]) -> usize {
-    let (mut depth, mut count) = (0, 1);
+    let mut depth = 0;
+    let mut count = 1;
     for token in rows {
         depth += i32::from(token.is_sign('(')) - i32::from(token.is_sign(')'));
         if depth <= 0 {

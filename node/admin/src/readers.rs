@@ -54,10 +54,8 @@ mod tests {
 
     #[test]
     fn the_next_statement_finds_nothing_of_the_last() {
-        let (readers, connection) = (
-            IdleReaders::default(),
-            Connection::open_in_memory().unwrap(),
-        );
+        let readers = IdleReaders::default();
+        let connection = Connection::open_in_memory().unwrap();
         let sql = "ATTACH ':memory:' AS disk; BEGIN; CREATE TABLE disk.a (x); CREATE TEMP TABLE b (x PRIMARY KEY); CREATE TEMP VIEW c AS SELECT 1";
         connection.execute_batch(sql).unwrap();
         readers.release(connection);

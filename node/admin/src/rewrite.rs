@@ -340,7 +340,8 @@ pub(crate) fn hex_strings(sql: &str) -> Cow<'_, str> {
     let mut out = String::new();
     let mut copied = 0;
     for pair in tokens(sql).windows(2) {
-        let (prefix, digits) = (pair[0], pair[1]);
+        let prefix = pair[0];
+        let digits = pair[1];
         let is_hex = prefix.is("x") && digits.kind == Kind::String && prefix.end() == digits.start;
         if is_hex && let Some(text) = escaped_text(&digits.unquoted()) {
             out.push_str(&sql[copied..prefix.start]);
@@ -376,7 +377,9 @@ pub(crate) fn numbered_parameters(sql: &str) -> String {
 
 /// Substitutes the parameters of an admin command as quoted strings. `value` takes the position, from 0.
 pub(crate) fn with_parameters(sql: &str, mut value: impl FnMut(usize) -> String) -> String {
-    let (mut out, mut copied, mut count) = (String::new(), 0, 0);
+    let mut out = String::new();
+    let mut copied = 0;
+    let mut count = 0;
     for token in tokens(sql)
         .iter()
         .filter(|token| token.kind == Kind::Parameter)

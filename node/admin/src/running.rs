@@ -169,10 +169,8 @@ mod tests {
     #[tokio::test]
     async fn a_connection_interrupts_its_own_statement() {
         let running = Running::default();
-        let (mysql, pgsql) = (
-            running.enter(Some((Face::Mysql, 7))).await.unwrap(),
-            running.enter(Some((Face::Pgsql, 7))).await.unwrap(),
-        );
+        let mysql = running.enter(Some((Face::Mysql, 7))).await.unwrap();
+        let pgsql = running.enter(Some((Face::Pgsql, 7))).await.unwrap();
         assert!(running.interrupt((Face::Mysql, 7)) && !running.interrupt((Face::Mysql, 8)));
         assert!(mysql.flag().load(Ordering::Relaxed) && !pgsql.flag().load(Ordering::Relaxed));
         drop(mysql);

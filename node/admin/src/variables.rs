@@ -41,10 +41,8 @@ pub(crate) fn effective(
 
 /// Maps each variable whose MEMORY value differs from RUNTIME to the value in force.
 pub(crate) fn staged(connection: &Connection) -> Result<BTreeMap<String, String>, EngineError> {
-    let (memory, mut runtime) = (
-        rows(connection, "global_variables")?,
-        rows(connection, "base_runtime_global_variables")?,
-    );
+    let memory = rows(connection, "global_variables")?;
+    let mut runtime = rows(connection, "base_runtime_global_variables")?;
     runtime.retain(|name, value| memory.get(name).is_some_and(|staged| staged != value));
     Ok(runtime)
 }

@@ -80,7 +80,8 @@ impl Service {
     ) -> Result<oneshot::Receiver<Vec<AccessAnswer>>, Status> {
         let target = self.target(request.protocol(), &request.target_id)?;
         let protocol = target.protocol;
-        let (config, servers) = (self.dataplane.config(), self.servers(&target));
+        let config = self.dataplane.config();
+        let servers = self.servers(&target);
         let setup = config
             .side(protocol)
             .hostgroups

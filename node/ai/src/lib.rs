@@ -138,7 +138,8 @@ pub fn load_warnings(
     stats: &McpStats,
 ) -> Vec<String> {
     let is_loaded = |name: &str| modules.iter().any(|module| module == name);
-    let (state, mut warnings) = (stats.state(), Vec::new());
+    let state = stats.state();
+    let mut warnings = Vec::new();
     let is_well = ["", supervisor::STARTING, supervisor::RUNNING].contains(&&*state.worker);
     if is_loaded("MCP VARIABLES") && !is_well {
         warnings.push(format!("this node does not serve MCP: {}", state.worker));

@@ -49,7 +49,8 @@ impl WorkerIndex {
         };
         let settings = self.runtime.effective().committed.mcp.rag.settings.clone();
         let limit = Duration::from_millis(settings.unwrap_or_default().timeout_ms.into());
-        let (link, (mut sender, receiver)) = (Arc::clone(&self.link), oneshot::channel());
+        let link = Arc::clone(&self.link);
+        let (mut sender, receiver) = oneshot::channel();
         self.control.spawn(boxed(async move {
             let answer = tokio::select! {
                 answer = timeout(limit, ask_worker(&link, question)) => answer,

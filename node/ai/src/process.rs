@@ -126,7 +126,8 @@ pub(super) fn back_off(last: Duration, ran_for: Duration) -> Duration {
 }
 
 async fn relay_log(log: ChildStderr, lacked_memory: watch::Sender<bool>) {
-    let (mut log, mut line) = (BufReader::new(log), Vec::new());
+    let mut log = BufReader::new(log);
+    let mut line = Vec::new();
     while let Ok(1..) = (&mut log)
         .take(MAX_LINE_BYTES)
         .read_until(b'\n', &mut line)

@@ -26,7 +26,8 @@ pub(super) fn resolve(
     placement: &Placement,
     secrets: &SecretReader,
 ) -> ResolvedRag {
-    let (mut public, mut logins) = (mcp.rag.clone(), Vec::new());
+    let mut public = mcp.rag.clone();
+    let mut logins = Vec::new();
     if !mcp.has_rag() {
         return ResolvedRag { public, logins };
     }
@@ -47,7 +48,8 @@ pub(super) fn resolve(
     }));
     for source in mcp.rag.sources.iter().filter(|source| source.enabled) {
         if let Ok(Some(sink)) = Sink::parse(&source.sink_json) {
-            let (name, account) = (sink_name(source.id), &sink.auth_profile_id);
+            let name = sink_name(source.id);
+            let account = &sink.auth_profile_id;
             let target = mcp.sink(name, sink.protocol(), sink.hostgroup_id, account);
             let resolved = Resolved::new(&target, config, placement, secrets);
             logins.extend(resolved.login.ok());
@@ -62,7 +64,8 @@ pub(super) fn resolve(
 pub(super) fn warnings(mcp: &Mcp) -> Vec<String> {
     let mut warnings = Vec::new();
     for source in mcp.rag.sources.iter().filter(|source| source.enabled) {
-        let (id, target) = (source.id, &source.target_id);
+        let id = source.id;
+        let target = &source.target_id;
         if mcp.targets.iter().all(|one| one.public.id != *target) {
             warnings.push(format!(
                 "rag_sources ({id}): runtime_mcp_target_profiles has no target {target}"

@@ -65,7 +65,8 @@ impl Retrieval {
         let (worker, sources) = match asked {
             Ok(sources) => (RUNNING.into(), sources),
             Err(why) => {
-                let (config, last) = (RagConfig::new(&mcp.rag, &[]), self.statistics.rag.last());
+                let config = RagConfig::new(&mcp.rag, &[]);
+                let last = self.statistics.rag.last();
                 let sources = config
                     .sources
                     .iter()

@@ -141,12 +141,10 @@ impl Supervisor {
     /// Supervises for as long as the future is polled.
     pub fn run(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (runtime, shared) = (
-                Arc::clone(&self.parts.node.runtime),
-                Arc::clone(&self.shared),
-            );
-            let (mut changes, mut certificates) =
-                (runtime.watch(), self.parts.certificates.watch());
+            let runtime = Arc::clone(&self.parts.node.runtime);
+            let shared = Arc::clone(&self.shared);
+            let mut changes = runtime.watch();
+            let mut certificates = self.parts.certificates.watch();
             loop {
                 let is_enabled = changes.borrow_and_update().committed.mcp.needs_worker();
                 if is_enabled && Instant::now() >= self.next_tick {
@@ -156,7 +154,8 @@ impl Supervisor {
                 let committed = Arc::clone(&changes.borrow_and_update().committed);
                 self.follow(&committed.mcp).await;
                 runtime.set_mcp_live(committed.index);
-                let (wake_at, is_enabled) = (self.wake_at(), self.mcp.needs_worker());
+                let wake_at = self.wake_at();
+                let is_enabled = self.mcp.needs_worker();
                 tokio::select! {
                     _ = changes.changed() => {}
                     _ = certificates.changed() => {}
@@ -177,7 +176,8 @@ impl Supervisor {
 
     /// Checks whether this node has applied all committed changes, and retries the audit file.
     async fn tick(&mut self) {
-        let (node, asked) = (&self.parts.node, Instant::now());
+        let node = &self.parts.node;
+        let asked = Instant::now();
         if node
             .consensus
             .barrier(ReadLevel::Linearizable, TICK)
@@ -204,7 +204,8 @@ impl Supervisor {
     /// Brings the port, the targets and the worker in line with `mcp`.
     async fn follow(&mut self, mcp: &Arc<Mcp>) {
         let before = std::mem::replace(&mut self.mcp, Arc::clone(mcp));
-        let (settings, shared) = (&mcp.settings, Arc::clone(&self.shared));
+        let settings = &mcp.settings;
+        let shared = Arc::clone(&self.shared);
         if before.rules != mcp.rules {
             shared.statistics.mcp.state().counts.reset_rule_hits();
         }
@@ -215,7 +216,8 @@ impl Supervisor {
         if settings.is_enabled && before.settings != *settings {
             self.open_audit(settings).await;
         }
-        let (port, unavailable) = (self.open_port(settings), self.unavailable(settings));
+        let port = self.open_port(settings);
+        let unavailable = self.unavailable(settings);
         let worker = if mcp.has_rag() || (settings.is_enabled && port.is_ok()) {
             let is_new = self.publish(targets, rag, unavailable.clone());
             let addresses = port.clone().unwrap_or_default();
@@ -254,7 +256,8 @@ impl Supervisor {
     }
 
     fn show_mcp(&self, state: WorkerState) {
-        let (shared, text) = (&self.shared, state.text());
+        let shared = &self.shared;
+        let text = state.text();
         let before = std::mem::replace(&mut shared.statistics.mcp.state().worker, text.into());
         match &state {
             _ if text == before => {}
@@ -268,8 +271,10 @@ impl Supervisor {
     /// Gives the data plane its targets and the statistics the targets' states. Returns the
     /// worker's part.
     fn resolve(&mut self) -> (Vec<ai::Target>, ai::Rag) {
-        let (dataplane, mcp) = (&self.parts.node.dataplane, &self.mcp);
-        let (config, placement) = (dataplane.config(), dataplane.placement());
+        let dataplane = &self.parts.node.dataplane;
+        let mcp = &self.mcp;
+        let config = dataplane.config();
+        let placement = dataplane.placement();
         let secrets = &SecretReader {
             data_dir: self.parts.data_dir.clone(),
         };
@@ -303,12 +308,14 @@ impl Supervisor {
         let shown = &mut self.shared.statistics.mcp.state().targets;
         let before = std::mem::take(shown);
         for target in targets {
-            let (id, state) = (&target.public.id, target.state(checks));
+            let id = &target.public.id;
+            let state = target.state(checks);
             let is_news = before
                 .get(id)
                 .is_none_or(|old| old.skip_reason != state.skip_reason);
             if is_news && !state.skip_reason.is_empty() && !state.detail.is_empty() {
-                let (reason, detail) = (&state.skip_reason, &state.detail);
+                let reason = &state.skip_reason;
+                let detail = &state.detail;
                 tracing::warn!(id, reason, detail, "an MCP target cannot be used");
             }
             shown.insert(id.clone(), state);
@@ -338,10 +345,8 @@ impl Supervisor {
 
     /// Sends the configuration to the worker. Returns `false` if nothing has changed.
     fn publish(&self, targets: Vec<ai::Target>, rag: ai::Rag, unavailable: Option<String>) -> bool {
-        let (status, shown) = (
-            self.parts.node.consensus.status(),
-            self.parts.certificates.current(),
-        );
+        let status = self.parts.node.consensus.status();
+        let shown = self.parts.certificates.current();
         let killed = self.shared.statistics.mcp.state().killed.clone();
         let mut config = ai::Config {
             targets,
@@ -428,7 +433,8 @@ impl Supervisor {
     }
 
     fn start_worker(&mut self, launch: Launch) -> anyhow::Result<()> {
-        let (parts, directory) = (&self.parts, self.parts.data_dir.join("ai"));
+        let parts = &self.parts;
+        let directory = self.parts.data_dir.join("ai");
         if self.sockets.is_none() {
             let routes = parts.feeds.add_to(service::routes(&self.shared));
             let routes = super::binlog::add_to(routes, &parts.node.dataplane);

@@ -84,10 +84,8 @@ impl Resolved {
         placement: &Placement,
         secrets: &SecretReader,
     ) -> Self {
-        let (login, mut public) = (
-            login(target, config, placement, secrets),
-            target.public.clone(),
-        );
+        let login = login(target, config, placement, secrets);
+        let mut public = target.public.clone();
         public.socket = socket_path(socket_name(protocol(&target.public)));
         if let Err(state) = &login {
             public.skip_reason.clone_from(&state.skip_reason);
@@ -159,10 +157,8 @@ fn check_servers(
     config: &RuntimeConfig,
     placement: &Placement,
 ) -> Result<(), TargetState> {
-    let (protocol, hostgroup) = (
-        protocol(&target.public),
-        HostgroupId(target.public.hostgroup),
-    );
+    let protocol = protocol(&target.public);
+    let hostgroup = HostgroupId(target.public.hostgroup);
     let all = placement.servers(protocol);
     let mut own = all
         .iter()
@@ -206,7 +202,8 @@ pub(super) fn warning(
     config: &RuntimeConfig,
     states: &BTreeMap<String, TargetState>,
 ) -> Option<String> {
-    let (id, hostgroup) = (&target.public.id, target.public.hostgroup);
+    let id = &target.public.id;
+    let hostgroup = target.public.hostgroup;
     let mut pairs = config.side(protocol(&target.public)).pairs.iter();
     let reason = states.get(id)?.skip_reason.as_str();
     let text = match (SkipReason::parse(reason), reason) {

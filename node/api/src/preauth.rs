@@ -149,7 +149,9 @@ async fn accept<S: Send + 'static, F: Future<Output = Option<S>> + Send + 'stati
                 continue;
             }
         };
-        let (limiter, ready, greet) = (limiter.clone(), ready.clone(), greet.clone());
+        let limiter = limiter.clone();
+        let ready = ready.clone();
+        let greet = greet.clone();
         let position = Position::of(&socket);
         pending_logins.admit(position, |place| {
             let task = async move {

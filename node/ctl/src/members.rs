@@ -68,7 +68,8 @@ pub(super) async fn run(
             report(id(node)?, "demoted", done.index, &done.warnings)
         }
         MemberVerb::Replace { node, with } => {
-            let (old_node_id, new_node_id) = (id(node)?, id(with)?);
+            let old_node_id = id(node)?;
+            let new_node_id = id(with)?;
             let done = client
                 .replace(ReplaceRequest {
                     old_node_id,

@@ -104,7 +104,8 @@ pub(crate) fn text(problems: &[Problem], time_ms: u64) -> String {
 
 fn effect(consequence: &Consequence) -> (&str, String) {
     let origin = origin(&consequence.kind, &consequence.subject, &consequence.nodes);
-    let (summary, cause) = (&consequence.summary, &consequence.cause);
+    let summary = &consequence.summary;
+    let cause = &consequence.cause;
     ("effect", format!("{summary} {cause} {origin}"))
 }
 

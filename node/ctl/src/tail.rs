@@ -33,7 +33,8 @@ pub(super) async fn run(
         }),
     };
     let mut client = traffic(connection).await?;
-    let (mut printed, mut warned) = (0, Vec::new());
+    let mut printed = 0;
+    let mut warned = Vec::new();
     loop {
         let page = client.read_tail(request.clone()).await;
         let page = page.map_err(ExitError::from)?.into_inner();

@@ -65,10 +65,12 @@ impl Readings {
     /// a baseline.
     fn advance(&mut self, nodes: Vec<NodeDigests>) -> Table {
         let mut before = std::mem::take(&mut self.0);
-        let (mut table, mut rows) = (Table::default(), BTreeMap::<Key, Row>::new());
+        let mut table = Table::default();
+        let mut rows = BTreeMap::<Key, Row>::new();
         for node in nodes {
             let known = before.remove(&node.node_id);
-            let (is_known, mut known) = (known.is_some(), known.unwrap_or_default());
+            let is_known = known.is_some();
+            let mut known = known.unwrap_or_default();
             let mut executions = 0;
             for totals in node.digests {
                 let DigestTotals {
@@ -123,7 +125,8 @@ pub(super) async fn run(
     format: Format,
 ) -> anyhow::Result<()> {
     let mut client = traffic(connection).await?;
-    let (mut readings, mut last) = (Readings::default(), Instant::now());
+    let mut readings = Readings::default();
+    let mut last = Instant::now();
     let is_screen = format == Format::Text && stdout().is_terminal() && args.count.is_none();
     // Only a baseline needs all digests. Later readings ask for the recent ones.
     let mut needs_all = true;

@@ -55,7 +55,8 @@ fn admin(host: &str) -> String {
 pub(super) fn tour(program: &Path, layout: &Layout, args: &DemoArgs) -> String {
     let (name, password) = &args.user;
     let last = *layout.nodes().end();
-    let (first_host, last_host) = (layout.host(1), layout.host(last));
+    let first_host = layout.host(1);
+    let last_host = layout.host(last);
     let mysql = client(layout, args);
     let mut text = format!(
         "a query through node {last} by PostgreSQL's protocol (reads go to hostgroup 20, the rest to 10):

@@ -108,7 +108,8 @@ fn statements(backends: &Backends, user: &(String, String)) -> Vec<String> {
             statements.push(format!("REPLACE INTO {protocol}_servers (hostgroup_id, hostname, port, comment) VALUES ({hostgroup}, {}, {port}, 'server {} of the demo')", quote::string(host), position + 1));
         }
         statements.push(format!("REPLACE INTO {protocol}_replication_hostgroups (writer_hostgroup, reader_hostgroup, comment) VALUES ({WRITER}, {READER}, 'demo')"));
-        let (name, password) = (quote::string(&user.0), quote::string(&user.1));
+        let name = quote::string(&user.0);
+        let password = quote::string(&user.1);
         statements.push(match protocol {
             "mysql" => format!("REPLACE INTO mysql_users (username, password, default_hostgroup, default_schema) VALUES ({name}, {password}, {WRITER}, 'demo')"),
             _ => format!("REPLACE INTO {protocol}_users (username, password, default_hostgroup) VALUES ({name}, {password}, {WRITER})"),

@@ -36,7 +36,8 @@ pub(super) fn start(layout: &Layout, args: &DemoArgs) -> JoinSet<()> {
     let statements = |is_embedded| if is_embedded { SHOP } else { HARMLESS };
     for node in layout.nodes() {
         for is_mysql in [true, false] {
-            let (host, user) = (layout.host(node), args.user.clone());
+            let host = layout.host(node);
+            let user = args.user.clone();
             let statements = statements(if is_mysql {
                 args.mysql.is_empty()
             } else {

@@ -39,9 +39,11 @@ impl<'a> SettingsReader<'a> {
         end: Option<char>,
         depth: usize,
     ) -> Result<Vec<(String, Tree)>, DocumentError> {
-        let (line, mut members) = (self.line, Vec::new());
+        let line = self.line;
+        let mut members = Vec::new();
         while self.peek() != end {
-            let (name_line, name) = (self.line, self.word());
+            let name_line = self.line;
+            let name = self.word();
             if name.is_empty() || !self.accept("=:") {
                 return Err(self.error(if end.is_some() {
                     "expected name = value, or }"

@@ -125,7 +125,8 @@ pub(crate) fn insert(
             table.primary_key[0]
         )));
     }
-    let (mut names, mut values) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut values = Vec::new();
     for (name, cell) in row {
         let column = table.column(name).ok_or_else(|| {
             RowError::Invalid(format!(

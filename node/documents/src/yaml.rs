@@ -38,10 +38,8 @@ pub fn check_encoding(text: &str) -> Result<(), DocumentError> {
 }
 
 fn read(text: &str, refuses_foreign: bool) -> Result<(Document, Lines), DocumentError> {
-    let (text, look_ahead) = (
-        join_surrogates(text.trim_start_matches('\u{feff}')),
-        Cell::new(0),
-    );
+    let text = join_surrogates(text.trim_start_matches('\u{feff}'));
+    let look_ahead = Cell::new(0);
     let input = with_document_start(&text).take_while(|sign| {
         look_ahead.set(look_ahead.get() + usize::from(sign.is_ascii_punctuation()));
         look_ahead.get() <= MAX_LOOK_AHEAD
@@ -85,7 +83,8 @@ fn join_surrogates(text: &str) -> Cow<'_, str> {
         let digits = text.get(at..at + 6)?.strip_prefix("\\u")?;
         u16::from_str_radix(digits, 16).ok()
     };
-    let (mut joined, mut rest) = (String::with_capacity(text.len()), text);
+    let mut joined = String::with_capacity(text.len());
+    let mut rest = text;
     while let Some(at) = rest.find('\\') {
         let halves = half(rest, at).zip(half(rest, at + 6));
         let whole = halves.and_then(|(high, low)| char::decode_utf16([high, low]).next()?.ok());
@@ -194,7 +193,8 @@ impl<'a, I: Iterator<Item = char>> YamlReader<'a, I> {
     }
 
     fn group(&mut self, depth: usize) -> Result<Tree, DocumentError> {
-        let (line, mut members) = (self.line, Vec::new());
+        let line = self.line;
+        let mut members = Vec::new();
         while let Some(key) = self.tree(depth)? {
             let Tree::Text(name) = key else {
                 return Err(self.error("expected name: value"));

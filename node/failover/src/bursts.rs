@@ -55,11 +55,9 @@ mod tests {
 
     #[test]
     fn a_change_starts_a_burst_at_once_and_at_most_five_a_second() {
-        let (mut bursts, start, burst_min) = (
-            Bursts::default(),
-            Instant::now(),
-            Duration::from_millis(200),
-        );
+        let mut bursts = Bursts::default();
+        let start = Instant::now();
+        let burst_min = Duration::from_millis(200);
         let at = |ms| start + Duration::from_millis(ms);
         let [flapping, other] = [1, 2].map(|port| ReportedServer::Mysql("db".into(), port).id());
         let sent = (0..1000).filter(|ms| {

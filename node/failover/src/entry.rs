@@ -205,7 +205,8 @@ fn effect(change: DomainChange, state: &DomainState) -> (&'static str, Effect) {
 }
 
 fn role_change(decision: Decision) -> pb::RoleChange {
-    let (mut roles, mut removed) = (Vec::new(), Vec::new());
+    let mut roles = Vec::new();
+    let mut removed = Vec::new();
     for (address, assignment) in &decision.changes {
         match (server(address), *assignment) {
             (

@@ -27,7 +27,8 @@ impl Exchange {
             node,
             holder: ArcSwapOption::empty(),
         });
-        let (weak, threads) = (Arc::downgrade(&exchange), tokio::runtime::Handle::current());
+        let weak = Arc::downgrade(&exchange);
+        let threads = tokio::runtime::Handle::current();
         exchange
             .node
             .consensus

@@ -139,16 +139,15 @@ impl Holder {
     /// The current view of a domain; `None` if there is no such domain. The call decides nothing
     /// and never waits.
     pub fn view(&self, id: DomainId) -> Option<DomainView> {
-        let (effective, now) = (self.effective(), Instant::now());
+        let effective = self.effective();
+        let now = Instant::now();
         let domain = effective.committed.domain(id)?;
-        let (state, record) = (
-            effective.states.of(domain).clone(),
-            effective
-                .states
-                .record(id)
-                .filter(|record| record.kind == domain.kind.as_str())?
-                .clone(),
-        );
+        let state = effective.states.of(domain).clone();
+        let record = effective
+            .states
+            .record(id)
+            .filter(|record| record.kind == domain.kind.as_str())?
+            .clone();
         let voters = self.node.consensus.leadership().borrow().voters.clone();
         let interval = effective
             .committed
@@ -205,7 +204,8 @@ impl Holder {
 
     /// Takes a node's observations and answers its request for a lease.
     pub(super) fn on_report(&self, node: u64, report: Report) -> PeerAnswer {
-        let (now, in_force) = (Instant::now(), report.in_force);
+        let now = Instant::now();
+        let in_force = report.in_force;
         let at_least = |least| {
             report
                 .observations
@@ -213,10 +213,8 @@ impl Holder {
                 .filter(move |(_, news, _)| *news >= least)
                 .map(|(server, ..)| server.id())
         };
-        let (probed, changed) = (
-            at_least(News::Probed).collect(),
-            at_least(News::Changed).collect(),
-        );
+        let probed = at_least(News::Probed).collect();
+        let changed = at_least(News::Changed).collect();
         let withheld = report.observations.iter().filter(|one| one.2.withheld);
         let withheld: Vec<_> = withheld
             .map(|(server, _, seen)| (server.id(), seen.clone()))
@@ -259,7 +257,8 @@ impl Holder {
     }
 
     fn on_news(&self, probed: &HashSet<ServerId>, changed: &HashSet<ServerId>, now: Instant) {
-        let (effective, targets) = (self.effective(), self.node.runtime.current_targets());
+        let effective = self.effective();
+        let targets = self.node.runtime.current_targets();
         let probed = probed.iter().filter_map(|server| targets.get(server));
         let ids: HashSet<_> = probed.flat_map(|target| &target.domains).collect();
         for domain in ids

@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn a_lease_ends_first_on_a_node_whose_clock_is_four_percent_slower() {
-        let (mut grants, now) = (Grants(BTreeMap::new()), Instant::now());
+        let mut grants = Grants(BTreeMap::new());
+        let now = Instant::now();
         // The worst case: the request took no time.
         assert!(grants.renew(1, CLOSE - 1, CLOSE - 1, now));
         for lease in (500..=60_000).map(Duration::from_millis) {

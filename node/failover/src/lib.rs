@@ -154,7 +154,9 @@ impl Failover {
         request: command::HolderRequest,
         timeout: Duration,
     ) -> Result<command::Reply, CommandError> {
-        let (node, started, mut sent) = (&self.exchange.node, Instant::now(), false);
+        let node = &self.exchange.node;
+        let started = Instant::now();
+        let mut sent = false;
         let reason = loop {
             if let Some(reason) = node.consensus.status().read_only_reason {
                 break reason;

@@ -31,10 +31,8 @@ impl Failover {
         let node = &self.exchange.node;
         let effective = node.runtime.effective();
         let needs = |domain: &Domain| {
-            let (state, named) = (
-                effective.states.of(domain),
-                one.change.named_writer(domain)?,
-            );
+            let state = effective.states.of(domain);
+            let named = one.change.named_writer(domain)?;
             let is_pair = domain.kind.group().is_none() && !domain.has_independent_writers();
             if !is_pair || !domain.policy.active || state.writers().all(|writer| writer == named) {
                 return None;

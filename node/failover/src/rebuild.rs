@@ -113,10 +113,8 @@ pub(crate) fn entry(
     server: &ServerAddress,
     (order, clause): Change,
 ) -> DomainChange {
-    let (mut orders, stage) = (
-        view.state.rebuilds.clone(),
-        order.as_ref().map(|it| it.stage),
-    );
+    let mut orders = view.state.rebuilds.clone();
+    let stage = order.as_ref().map(|it| it.stage);
     orders.remove(server);
     orders.extend(order.map(|order| (server.clone(), order)));
     DomainChange::Rebuilds {

@@ -105,11 +105,9 @@ impl Reporter {
 
     pub(super) async fn run(mut self) {
         let node = self.exchange.node.clone();
-        let (mut found, mut effective, mut leadership) = (
-            node.monitor.reports(),
-            node.runtime.watch(),
-            node.consensus.leadership(),
-        );
+        let mut found = node.monitor.reports();
+        let mut effective = node.runtime.watch();
+        let mut leadership = node.consensus.leadership();
         let indexes = |effective: &Effective| {
             (
                 effective.committed.index,
@@ -209,7 +207,8 @@ impl Reporter {
         let is_draining = !draining.is_empty() || !blockers.is_empty();
         let node = Arc::clone(&self.exchange.node);
         let transactions = node.transactions(effective).await;
-        let (started, sent) = (Instant::now(), BootTime::now().0);
+        let started = Instant::now();
+        let sent = BootTime::now().0;
         let complete = started >= self.complete_at || !effective.overrides.is_empty();
         let report = Report {
             draining,
@@ -301,7 +300,8 @@ impl Reporter {
 
     /// A report without its parts about drains.
     fn compose(&self, effective: &Effective, complete: bool) -> Report {
-        let (named, fenced) = (named_writers(effective), !self.fenced.is_empty());
+        let named = named_writers(effective);
+        let fenced = !self.fenced.is_empty();
         let observed = |server: &ServerId| {
             Some((
                 ReportedServer::from(server),

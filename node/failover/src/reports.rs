@@ -54,7 +54,8 @@ impl Reports {
             .observations
             .into_iter()
             .map(|(server, _, observation)| (server.id(), (now, observation)));
-        let (in_force, blockers) = (report.in_force, report.blockers);
+        let in_force = report.in_force;
+        let blockers = report.blockers;
         let names = report.transactions.iter().map(|(name, _)| name.clone());
         let first_phases: Vec<_> = names.collect();
         if blockers.is_empty() && first_phases.is_empty() {
@@ -290,7 +291,8 @@ mod tests {
 
     #[test]
     fn the_first_phase_ends_when_all_nodes_drain_and_none_has_a_transaction() {
-        let (mut reports, now) = (Reports::default(), Instant::now());
+        let mut reports = Reports::default();
+        let now = Instant::now();
         reports.on_report(1, first_phase(0), now);
         for other in [without_drain(6), first_phase(1)] {
             reports.on_report(2, other, now);
@@ -303,7 +305,8 @@ mod tests {
 
     #[test]
     fn the_first_phase_waits_for_a_silent_nodes_transactions_until_its_deadline() {
-        let (mut reports, began) = (Reports::default(), Instant::now());
+        let mut reports = Reports::default();
+        let began = Instant::now();
         reports.on_report(2, first_phase(1), began);
         for (seconds, is_over) in [(3, false), (5, true)] {
             let now = began + Duration::from_secs(seconds);
@@ -315,7 +318,8 @@ mod tests {
 
     #[test]
     fn a_node_that_falls_silent_in_the_first_phase_is_not_drained() {
-        let (mut reports, now) = (Reports::default(), Instant::now());
+        let mut reports = Reports::default();
+        let now = Instant::now();
         reports.on_report(2, first_phase(0), now);
         let later = now + Duration::from_secs(60);
         let drained = Report {
@@ -330,7 +334,8 @@ mod tests {
 
     #[test]
     fn a_silent_node_blocks_only_the_cutover_for_which_it_has_reported_work() {
-        let (mut reports, now) = (Reports::default(), Instant::now());
+        let mut reports = Reports::default();
+        let now = Instant::now();
         assert!(reports.blocker(DOMAIN, 7).is_some());
         reports.on_report(1, report(7, None), now);
         reports.on_report(2, report(6, None), now);

@@ -55,10 +55,8 @@ async fn hold(exchange: &Arc<Exchange>, term: u64, grants: Grants) {
     }
     let holder = Arc::new(Holder::new(node.clone(), term, grants));
     exchange.holder.store(Some(holder.clone()));
-    let (voters, mut reports) = (
-        node.consensus.leadership().borrow().voters.clone(),
-        holder.reports.subscribe(),
-    );
+    let voters = node.consensus.leadership().borrow().voters.clone();
+    let mut reports = holder.reports.subscribe();
     drop(
         tokio::time::timeout(
             FIRST_REPORTS,
@@ -89,8 +87,10 @@ async fn wake_domains(holder: &Holder) {
 
 /// Keeps a lock and a task for each domain.
 async fn keep_locks(holder: &Arc<Holder>) {
-    let (mut effective, mut tasks) = (holder.node.runtime.watch(), JoinSet::new());
-    let (mut before, mut executors) = (Arc::<Effective>::default(), Executors::default());
+    let mut effective = holder.node.runtime.watch();
+    let mut tasks = JoinSet::new();
+    let mut before = Arc::<Effective>::default();
+    let mut executors = Executors::default();
     let mut window_ages = Some(timers::window_ages(&holder.node).await);
     let indexes = |effective: &Effective| (effective.committed.index, effective.states.index);
     loop {
@@ -176,7 +176,8 @@ async fn acquire(holder: &Holder, expected_token: u64) {
 async fn send_bursts(exchange: &Arc<Exchange>, holder: &Holder) {
     let mut wanted = holder.bursts.subscribe();
     loop {
-        let (mut due, mut next) = (Vec::new(), None);
+        let mut due = Vec::new();
+        let mut next = None;
         holder.bursts.send_if_modified(|bursts| {
             (due, next) = bursts.take_due(holder.node.variables().burst_min, Instant::now());
             false
@@ -191,10 +192,8 @@ async fn send_bursts(exchange: &Arc<Exchange>, holder: &Holder) {
                 .iter()
                 .copied()
             {
-                let (exchange, call) = (
-                    exchange.clone(),
-                    PeerCall::Probe(due.iter().map(ReportedServer::from).collect()),
-                );
+                let exchange = exchange.clone();
+                let call = PeerCall::Probe(due.iter().map(ReportedServer::from).collect());
                 quorumsql_tasks::spawn(async move { exchange.call(member, call, PATIENCE).await });
             }
         }

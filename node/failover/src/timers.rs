@@ -53,7 +53,8 @@ fn since_writer_changes(
     // SQLite takes the other columns from the row that has the maximum.
     let sql = "SELECT protocol, writer_hostgroup, proposed_at_unix_ms, max(seq) \
         FROM main.failover_decisions WHERE writers_before != writers_after GROUP BY 1, 2";
-    let (mut statement, mut ages) = (connection.prepare(sql)?, HashMap::new());
+    let mut statement = connection.prepare(sql)?;
+    let mut ages = HashMap::new();
     for row in statement.query_map([], |row| <(String, u32, i64)>::try_from(row))? {
         let (protocol, writer, changed_ms) = row?;
         let age = now_ms.checked_sub(changed_ms.cast_unsigned());
@@ -65,10 +66,8 @@ fn since_writer_changes(
 /// The part of each running window that has passed under earlier leaders. Without a readable
 /// history, the windows start again.
 pub(super) async fn window_ages(node: &LocalNode) -> HashMap<DomainId, Duration> {
-    let (states, consensus) = (
-        node.runtime.effective().states.clone(),
-        node.consensus.clone(),
-    );
+    let states = node.runtime.effective().states.clone();
+    let consensus = node.consensus.clone();
     if !states.records().any(has_window) {
         return HashMap::new();
     }
@@ -200,7 +199,8 @@ mod tests {
 
     #[test]
     fn each_timer_runs_from_when_the_holder_saw_it_and_a_repeated_freeze_starts_again() {
-        let (mut timers, start) = (Timers::default(), Instant::now());
+        let mut timers = Timers::default();
+        let start = Instant::now();
         let mut at = |s, record: &DomainRecord| {
             timers.expired(
                 record,

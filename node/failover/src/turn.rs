@@ -126,7 +126,8 @@ impl DecisionTurn<'_> {
 
     /// Keeps the progress that the host of `server` reports, if that server has an order.
     pub(crate) fn note_progress(&self, server: &str, report: &crate::rebuild::HostReport) {
-        let (orders, mut reports) = (&self.view.state.rebuilds, self.held.host_reports.lock());
+        let orders = &self.view.state.rebuilds;
+        let mut reports = self.held.host_reports.lock();
         reports.retain(|server, _| orders.contains_key(server));
         if let Some(server) = orders.keys().find(|it| it.to_string() == server) {
             reports.insert(server.clone(), (report.clone(), Instant::now()));
@@ -221,7 +222,8 @@ impl DecisionTurn<'_> {
         author: &Author,
         request: Option<&str>,
     ) -> Result<CommittedDecision, CommitError> {
-        let (node, domain) = (&self.holder.node, self.view.domain.id);
+        let node = &self.holder.node;
+        let domain = self.view.domain.id;
         let number = node.proposals.fetch_add(1, Ordering::Relaxed);
         let id = decision_id(
             domain,
@@ -254,8 +256,9 @@ impl DecisionTurn<'_> {
                 &node.consensus.identity().cluster_id,
             )
         };
-        let (action, reason, started) =
-            (entry.action.clone(), entry.reason.clone(), Instant::now());
+        let action = entry.action.clone();
+        let reason = entry.reason.clone();
+        let started = Instant::now();
         let place = self.holder.proposal_places.acquire().await;
         self.progress.unsure = true;
         let outcome = node

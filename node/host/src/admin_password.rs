@@ -106,7 +106,8 @@ mod tests {
     fn a_new_password_is_random_and_kept_for_its_owner_alone() {
         let directory = tempfile::tempdir().unwrap();
         assert_eq!(kept(directory.path()).unwrap(), None);
-        let (password, other) = (choose(None).unwrap(), choose(None).unwrap());
+        let password = choose(None).unwrap();
+        let other = choose(None).unwrap();
         assert!(password.len() == 24 && password != other);
         for password in [&other, &password] {
             keep(directory.path(), password).unwrap();

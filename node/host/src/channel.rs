@@ -76,7 +76,8 @@ impl Channel {
         &self,
         limit: Duration,
     ) -> anyhow::Result<(T, Vec<OwnedFd>)> {
-        let (mut bytes, mut descriptors) = (vec![0; MAX_MESSAGE], Vec::new());
+        let mut bytes = vec![0; MAX_MESSAGE];
+        let mut descriptors = Vec::new();
         let read = self.0.async_io(Interest::READABLE, || {
             let mut space = [MaybeUninit::uninit(); DESCRIPTOR_SPACE];
             let mut control = RecvAncillaryBuffer::new(&mut space);

@@ -52,7 +52,8 @@ impl Dumps {
             .try_lock()
             .ok_or("another core file is being written")?;
         let name = name.map_or_else(|| stamped("core"), |name| name.0);
-        let (file, compressed) = (self.place(&name)?, self.place(&format!("{name}.gz"))?);
+        let file = self.place(&name)?;
+        let compressed = self.place(&format!("{name}.gz"))?;
         self.check_room()?;
         // Create the file first with a private mode, which gdb keeps. `dumps` may be a link to a
         // directory that others can read.
@@ -89,10 +90,8 @@ impl Dumps {
     fn check_room(&self) -> Result<(), String> {
         let disk = rustix::fs::statvfs(&self.0)
             .map_err(|error| format!("{}: {error}", self.0.display()))?;
-        let (free, needed) = (
-            disk.f_bavail * disk.f_frsize,
-            memory_bytes("VmSize").unwrap_or_default() + SPARE_BYTES,
-        );
+        let free = disk.f_bavail * disk.f_frsize;
+        let needed = memory_bytes("VmSize").unwrap_or_default() + SPARE_BYTES;
         if free < needed {
             return Err(format!(
                 "a core file needs {} MiB in {}, and {} are free",
@@ -128,7 +127,8 @@ impl Dumps {
     /// nobody could empty a pipe while this process is stopped.
     fn run(&self, program: &str, arguments: &[&str]) -> Result<(), String> {
         let complaint = || -> io::Result<Option<String>> {
-            let (mut errors, mut text) = (tempfile::tempfile_in(&self.0)?, String::new());
+            let mut errors = tempfile::tempfile_in(&self.0)?;
+            let mut text = String::new();
             let mut command = Command::new(program);
             command
                 .args(arguments)

@@ -77,7 +77,8 @@ impl Programs {
         limit: Duration,
     ) -> Result<Output, RunError> {
         let mut program = self.start_with(name, arguments, Stdio::piped)?;
-        let (stdout, stderr) = (program.child.stdout.take(), program.child.stderr.take());
+        let stdout = program.child.stdout.take();
+        let stderr = program.child.stderr.take();
         let finished = async {
             let (stdout, stderr) = tokio::try_join!(read_output(stdout), read_output(stderr))?;
             let status = program.wait().await.map_err(ProgramError::from)?;
@@ -127,7 +128,8 @@ impl Programs {
 }
 
 async fn read_output(pipe: Option<impl AsyncRead + Unpin>) -> Result<Vec<u8>, RunError> {
-    let (mut bytes, max_bytes) = (Vec::new(), MAX_OUTPUT_MIB << 20);
+    let mut bytes = Vec::new();
+    let max_bytes = MAX_OUTPUT_MIB << 20;
     if let Some(pipe) = pipe {
         let read = pipe.take(max_bytes + 1).read_to_end(&mut bytes).await;
         read.map_err(ProgramError::from)?;

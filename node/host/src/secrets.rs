@@ -111,7 +111,8 @@ impl SecretReader {
         let opened = rustix::fs::open(path, flags, Mode::empty()).map_err(io::Error::from)?;
         let real = fs::read_link(format!("/proc/self/fd/{}", opened.as_raw_fd()))?;
         let file = fs::File::from(opened);
-        let (metadata, data_dir) = (file.metadata()?, self.data_dir.metadata()?);
+        let metadata = file.metadata()?;
+        let data_dir = self.data_dir.metadata()?;
         if !metadata.is_file() {
             return Err(SecretError::NotRegular);
         }
@@ -224,7 +225,8 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let path = |name: &str| root.path().join(name);
         fs::create_dir_all(path("data/tls")).unwrap();
-        let (longest, too_long) = ("x".repeat(MAX_BYTES), "x".repeat(MAX_BYTES + 1));
+        let longest = "x".repeat(MAX_BYTES);
+        let too_long = "x".repeat(MAX_BYTES + 1);
         for (name, text) in [
             ("data/tls/key", "own"),
             ("data-2", "\u{feff} a b \r\n\r\n"),

@@ -38,7 +38,8 @@ pub(super) async fn instances(
 }
 
 fn read(list: &QueryRows, host: &str, suffix: &str) -> CheckAnswer {
-    let (mut names, mut lag_ms) = (Vec::new(), None);
+    let mut names = Vec::new();
+    let mut lag_ms = None;
     for row in ProbeRow::all(list) {
         let Some(name) = row.text("server_id").filter(|name| is_host_name(name)) else {
             continue;

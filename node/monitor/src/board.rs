@@ -138,7 +138,8 @@ impl Board {
     /// Records the result of a probe. A result for a target that has been replaced changes nothing.
     pub(super) fn record(&self, target: &Arc<Target>, mut result: ProbeResult) -> FollowUp {
         let state = &mut *self.state.lock();
-        let (servers, now) = (state.servers.len(), result.started + result.took);
+        let servers = state.servers.len();
+        let now = result.started + result.took;
         let is_overloaded = state.is_overloaded_since(result.started);
         if is_overloaded && result.sign() == Some(Sign::Silent) {
             let text = "this node cannot keep up with its health checks";
@@ -157,21 +158,18 @@ impl Board {
         if is_overloaded && let Ok(answer @ CheckAnswer::Ping(_)) = &mut result.answer {
             *answer = CheckAnswer::Connected;
         }
-        let (is_role, cause, sign) = (
-            matches!(result.check, Check::Role(_)),
-            result.cause,
-            result.sign(),
-        );
+        let is_role = matches!(result.check, Check::Role(_));
+        let cause = result.cause;
+        let sign = result.sign();
         let is_main = result.check == Check::main(target);
         let record = &mut entry.record;
-        let (old_vote, was_silent, was_writable) =
-            (record.vote(), record.is_silent(), record.is_writable());
+        let old_vote = record.vote();
+        let was_silent = record.is_silent();
+        let was_writable = record.is_writable();
         let change = record.on_probe(target, result, state.is_supervised);
-        let (vote, is_silent, is_writable) = (
-            record.vote().unwrap_or_default(),
-            record.is_silent(),
-            record.is_writable(),
-        );
+        let vote = record.vote().unwrap_or_default();
+        let is_silent = record.is_silent();
+        let is_writable = record.is_writable();
         let reconnect = is_role && record.is_unconfirmed();
 
         if was_silent != is_silent {
@@ -289,7 +287,8 @@ impl Board {
 
     /// The observations to publish, and whether they are those of all servers.
     fn take_due(&self) -> (Observations, bool) {
-        let (state, now) = (&mut *self.state.lock(), Instant::now());
+        let state = &mut *self.state.lock();
+        let now = Instant::now();
         let changed = std::mem::take(&mut state.changed);
         state.publish_at = None;
         let is_all = state.publish_all_at.take_if(|at| *at <= now).is_some();

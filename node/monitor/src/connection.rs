@@ -65,7 +65,8 @@ impl Probe for MonitorConnection {
                 Err(failure) => self.sighting.shut_down |= failure.is_shutdown,
             }
         }
-        let (connector, target) = (&self.connector, &self.target);
+        let connector = &self.connector;
+        let target = &self.target;
         let login = self
             .logins
             .outcome(|| Box::pin(Self::connect(connector.clone(), Arc::clone(target))));

@@ -34,7 +34,8 @@ pub(super) async fn run(connector: ProbeConnector, target: &Target) {
     let mut open: HashMap<IpAddr, Option<ProbeConnection>> = HashMap::new();
     loop {
         sleep(PAUSE).await;
-        let (connector, server) = (&connector, &server);
+        let connector = &connector;
+        let server = &server;
         let probes = connector.former_addresses(server).into_iter().map(|ip| {
             let connection = open.remove(&ip).flatten();
             async move {

@@ -32,7 +32,8 @@ pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failur
 }
 
 async fn ask(server: &mut Querier<'_>) -> Result<QueryRows, Failure> {
-    let (status, variables) = (server.query(STATUS).await?, server.query(VARIABLES).await?);
+    let status = server.query(STATUS).await?;
+    let variables = server.query(VARIABLES).await?;
     Ok(pivot(status.rows.into_iter().chain(variables.rows)))
 }
 

@@ -41,10 +41,8 @@ pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failur
 
 fn facts(answer: &QueryRows) -> Result<GroupFacts, Failure> {
     let first = ProbeRow::first(answer)?;
-    let (id, read_only) = (
-        first.required("server_uuid", ProbeRow::text)?,
-        first.required("read_only", ProbeRow::flag)?,
-    );
+    let id = first.required("server_uuid", ProbeRow::text)?;
+    let read_only = first.required("read_only", ProbeRow::flag)?;
     let own = ProbeRow::all(answer).find(|row| row.text("MEMBER_ID") == Some(id));
     let view = |row: ProbeRow<'_>| {
         let (incarnation, counter) = row.text("VIEW_ID")?.split_once(':')?;

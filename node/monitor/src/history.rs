@@ -117,7 +117,8 @@ impl History {
 }
 
 fn log(target: &Target, result: &ProbeResult) {
-    let (server, check) = (&target.server.1, result.check.name());
+    let server = &target.server.1;
+    let check = result.check.name();
     let Err(failure) = &result.answer else {
         return tracing::info!(%server, check, "check succeeds again");
     };

@@ -96,8 +96,8 @@ impl Monitor {
             Phase::of_wall_clock(),
             move |rounds| {
                 AbortOnDrop::spawn_on(&prober, |connector| async move {
-                    let (connector, target) =
-                        (connector.for_health_checks(), Arc::clone(&rounds.target));
+                    let connector = connector.for_health_checks();
+                    let target = Arc::clone(&rounds.target);
                     let new_connection =
                         || MonitorConnection::new(connector.clone(), Arc::clone(&target));
                     join(

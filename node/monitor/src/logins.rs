@@ -80,7 +80,8 @@ mod tests {
     /// Probes until a login ends, and returns the seconds that it took and whether it succeeded.
     /// `script` has the seconds and the success of a login, by the second at which it begins.
     async fn first_outcome(script: fn(u64) -> (u64, bool)) -> (u64, bool) {
-        let (began, mut logins) = (Instant::now(), Logins::default());
+        let began = Instant::now();
+        let mut logins = Logins::default();
         let begin = || -> Attempt<()> {
             let (seconds, succeeds) = script(began.elapsed().as_secs());
             Box::pin(async move {

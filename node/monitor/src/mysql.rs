@@ -114,7 +114,8 @@ impl Replication {
         let answer = parts
             .query(server, |parts| role_statement(check, parts))
             .await?;
-        let (error, has_gtid_list) = (position_error(parts), parts.has(GTID_LIST));
+        let error = position_error(parts);
+        let has_gtid_list = parts.has(GTID_LIST);
         let row = ProbeRow::first(&answer)?;
         let mut facts = facts(row, check);
         server.machine = machine(row);
@@ -314,7 +315,8 @@ fn position_error(parts: &Parts) -> Option<String> {
 /// The machine's identity, from several variables: copies of a server may share the id and the
 /// UUID, and containers may share a host name.
 fn machine(row: ProbeRow<'_>) -> Option<String> {
-    let (host, port) = (row.text("hostname")?, row.text("port")?);
+    let host = row.text("hostname")?;
+    let port = row.text("port")?;
     let uuid = row.text("server_uuid").map(|uuid| format!(" {uuid}"));
     let id = row.text("server_id")?;
     Some(format!(

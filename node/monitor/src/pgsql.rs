@@ -241,7 +241,8 @@ mod tests {
 
     #[test]
     fn lag_is_the_age_of_what_a_standby_lacks() {
-        let (mut recovery, start) = (Recovery::default(), Instant::now());
+        let mut recovery = Recovery::default();
+        let start = Instant::now();
         for (second, answer, lag, case) in [
             (
                 0,

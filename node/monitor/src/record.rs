@@ -129,7 +129,8 @@ impl Record {
         result: &ProbeResult,
         is_supervised: bool,
     ) -> ObservedChange {
-        let (last, seen) = (&mut self.machine.last, &result.sighting);
+        let last = &mut self.machine.last;
+        let seen = &result.sighting;
         let Ok(CheckAnswer::Role(facts, _)) = &result.answer else {
             last.shut_down |= seen.shut_down;
             return ObservedChange::Nothing;
@@ -183,11 +184,9 @@ impl Record {
     }
 
     fn update_shun(&mut self, target: &Target, result: &ProbeResult) {
-        let (server, check, now) = (
-            &target.server.1,
-            result.check.name(),
-            result.started + result.took,
-        );
+        let server = &target.server.1;
+        let check = result.check.name();
+        let now = result.started + result.took;
         let is_main = result.check == Check::main(target);
         if !is_main && result.check != Check::Ping {
             return;
@@ -255,7 +254,8 @@ impl Record {
         error: Option<String>,
         asked: Instant,
     ) -> ObservedChange {
-        let (server, check) = (&target.server.1, Check::main(target).name());
+        let server = &target.server.1;
+        let check = Check::main(target).name();
         // Unconfirmed facts make the task reconnect, so an equal answer is from a second connection.
         let old = self.facts.take().map(|(old, _)| old);
         let is_same = old.as_deref() == Some(&facts);

@@ -118,7 +118,8 @@ async fn run_checks(
         if check == Check::Connect || is_round && rounds == 0 {
             probe.close();
         }
-        let (started, time) = (Instant::now(), SystemTime::now());
+        let started = Instant::now();
+        let time = SystemTime::now();
         let deadline = agenda.deadline(check, started);
         let asked = probe
             .ask(check, cause, deadline)

@@ -96,7 +96,8 @@ mod tests {
             ));
             semi_sync.on_status(&mut at(sequence), ProbeRow::first(&status).unwrap());
         }
-        let (mut same, mut later) = (at(16), at(17));
+        let mut same = at(16);
+        let mut later = at(17);
         semi_sync.on_silence(&mut same);
         semi_sync.on_silence(&mut later);
         assert!(same.commits_wait);

@@ -82,7 +82,8 @@ struct Script {
 impl Probe for Arc<Mutex<Script>> {
     async fn ask(&mut self, check: Check, _: Cause, _: Instant) -> Result<CheckAnswer, Failure> {
         let (reply, lag) = {
-            let (mut script, is_role) = (self.lock(), matches!(check, Check::Role(_)));
+            let mut script = self.lock();
+            let is_role = matches!(check, Check::Role(_));
             script.role_checks += usize::from(is_role);
             (
                 if is_role && script.replies.len() > 1 {
@@ -328,7 +329,8 @@ async fn read_only_max_timeout_count_says_when_a_silent_server_is_down() {
         sleep(SECOND * 100).await;
         node.script(0, [Reply::Silence]);
         let asked = || node.servers[0].1.lock().role_checks;
-        let (before, mut unanswered) = (asked(), 0);
+        let before = asked();
+        let mut unanswered = 0;
         while !node.sees(0).vote.is_down() {
             unanswered = asked() - before;
             sleep(SECOND / 10).await;
@@ -423,14 +425,16 @@ async fn the_first_of_three_nodes_sees_a_change_within_a_third_of_the_interval()
         tokio::select! { _ = nodes[0].report() => {} _ = nodes[1].report() => {} _ = nodes[2].report() => {} }
         times.push(flipped.elapsed().as_millis());
     }
-    let (mean, longest) = (times.iter().sum::<u128>() / 1000, times.into_iter().max());
+    let mean = times.iter().sum::<u128>() / 1000;
+    let longest = times.into_iter().max();
     assert!(mean < 200 && longest < Some(350), "{mean} {longest:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn new_facts_are_confirmed_on_a_second_connection_and_the_next_writer_is_searched_for() {
     let node = Node::start(&["a", "b"], &[("read_only_interval", "3600000")]).await;
-    let (round, closes) = (node.sees(0).round, node.servers[0].1.lock().closes);
+    let round = node.sees(0).round;
+    let closes = node.servers[0].1.lock().closes;
     node.script(0, [read_only(true)]);
     node.monitor.probe_now(&node.servers[0].0);
     assert!(!node.report().await.confirmed && node.servers[0].1.lock().closes == closes + 1);
@@ -504,7 +508,8 @@ async fn a_shunned_server_has_its_current_reason() {
 #[tokio::test(start_paused = true)]
 async fn missed_pings_shun_a_server_for_the_recovery_time() {
     let node = Node::with_role(&["a"], &[("ping_interval", "1000")], None);
-    let (up, down) = (read_only(true), socket(ErrorKind::ConnectionRefused));
+    let up = read_only(true);
+    let down = socket(ErrorKind::ConnectionRefused);
     node.script(0, [down.clone()]);
     sleep(SECOND / 20).await;
     assert!(

@@ -79,7 +79,8 @@ impl Archive<'_> {
     /// The files that await the archive. Segments from the fork on are left out: the new timeline
     /// begins with a copy of the fork's segment, and the old one could lead a standby past the fork.
     pub(super) fn awaited(&self, control: &Control, fork: Lsn) -> anyhow::Result<Vec<PathBuf>> {
-        let (pg_wal, size) = (self.data.pg_wal(), control.segment_size);
+        let pg_wal = self.data.pg_wal();
+        let size = control.segment_size;
         let mode = self.settings.archive_mode.as_deref();
         if mode == Some("off") {
             return Ok(Vec::new());
@@ -143,7 +144,8 @@ impl Archive<'_> {
     }
 
     fn keep(&self, names: &[PathBuf]) -> anyhow::Result<()> {
-        let (pg_wal, mut room) = (self.data.pg_wal(), Room::default());
+        let pg_wal = self.data.pg_wal();
+        let mut room = Room::default();
         room.add(&self.kept, files::bytes_of(names, &pg_wal));
         room.require()?;
         files::create_private(&self.kept.join(STATUS))?;

@@ -33,7 +33,8 @@ pub(super) struct DataDirectory {
 impl DataDirectory {
     /// Checks that this process's user owns the directory, and locks the directory.
     pub(super) fn lock(path: &Path) -> anyhow::Result<Self> {
-        let (shown, user) = (path.display(), rustix::process::geteuid());
+        let shown = path.display();
+        let user = rustix::process::geteuid();
         ensure!(
             !user.is_root(),
             "PostgreSQL's programs do not run as root: run the command as the owner of {shown}, \

@@ -25,7 +25,8 @@ pub(super) type Sizes = BTreeMap<PathBuf, u64>;
 /// Lists a data directory as pg_rewind does, which follows only the links to the WAL and to
 /// tablespaces. Does not look into `lost+found`.
 pub(super) fn tree(root: &Path) -> anyhow::Result<Tree> {
-    let (mut tree, mut directories) = (Tree::new(), vec![PathBuf::new()]);
+    let mut tree = Tree::new();
+    let mut directories = vec![PathBuf::new()];
     while let Some(directory) = directories.pop() {
         for name in names_in(&root.join(&directory))? {
             let name = directory.join(name);
@@ -129,7 +130,8 @@ fn place_all(
     place: fn(&Path, &Path) -> io::Result<()>,
 ) -> anyhow::Result<()> {
     names.iter().try_for_each(|name| {
-        let (from, to) = (from.join(name), to.join(name));
+        let from = from.join(name);
+        let to = to.join(name);
         remove(&to)?;
         (to.parent().map_or(Ok(()), create_private))
             .and_then(|()| place(&from, &to))

@@ -97,7 +97,8 @@ pub fn run(args: &RejoinArgs, output: Format) -> anyhow::Result<()> {
     if args.check_only {
         return Ok(());
     }
-    let (saved, is_repeated) = (&rewind.saved, rewind.data.is_rewinding());
+    let saved = &rewind.saved;
+    let is_repeated = rewind.data.is_rewinding();
     let plan = if is_repeated {
         saved.resume()?
     } else {
@@ -184,10 +185,8 @@ fn archive_kept(args: &RejoinArgs, programs: &Programs, output: Format) -> anyho
         Some(kept) => kept,
         None => Saved::new(data, args.save_in.as_deref())?.unarchived(data),
     };
-    let (count, settings) = (
-        archive::ready_in(&kept)?.len(),
-        &Settings::read(programs, data)?,
-    );
+    let count = archive::ready_in(&kept)?.len();
+    let settings = &Settings::read(programs, data)?;
     Archive {
         data,
         settings,
@@ -206,8 +205,11 @@ fn report(
     args: &RejoinArgs,
     output: Format,
 ) -> anyhow::Result<()> {
-    let (fork, end, timeline) = (plan.fork, plan.end, plan.timeline);
-    let (source, unarchived) = (&rewind.primary.address, archive::noticed(&rewind.data));
+    let fork = plan.fork;
+    let end = plan.end;
+    let timeline = plan.timeline;
+    let source = &rewind.primary.address;
+    let unarchived = archive::noticed(&rewind.data);
     let has_discarded = end > fork;
     let answer = json!({
         "source": source.to_string(),

@@ -96,10 +96,8 @@ impl Room {
     pub(super) fn require(&self) -> anyhow::Result<()> {
         for (directory, bytes) in self.0.values() {
             let disk = statvfs(directory)?;
-            let (free, needed) = (
-                disk.f_bavail.saturating_mul(disk.f_frsize),
-                bytes + SPARE_BYTES,
-            );
+            let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+            let needed = bytes + SPARE_BYTES;
             ensure!(
                 free >= needed,
                 "the disk of {} has {} MiB of free space, and the rejoin needs {} MiB: make room there",

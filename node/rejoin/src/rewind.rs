@@ -55,8 +55,10 @@ impl Rewind<'_> {
 
     /// Does everything that leaves the server's data as it is, and saves what the rewind overwrites.
     pub(super) fn prepare(&self) -> anyhow::Result<Plan> {
-        let (programs, data) = (self.programs, &self.data);
-        let (settings, mut control) = (Settings::read(programs, data)?, programs.control(data)?);
+        let programs = self.programs;
+        let data = &self.data;
+        let settings = Settings::read(programs, data)?;
+        let mut control = programs.control(data)?;
         let archive = Archive {
             data,
             settings: &settings,
@@ -88,7 +90,9 @@ impl Rewind<'_> {
 
     fn plan(&self, settings: &Settings, control: &Control, source: &Sizes) -> anyhow::Result<Plan> {
         const REMEDY: &str = "set restore_command, or rebuild the server with pg_basebackup";
-        let (programs, data, fork) = (self.programs, &self.data, self.fork(control)?);
+        let programs = self.programs;
+        let data = &self.data;
+        let fork = self.fork(control)?;
         let restore_command = settings.restore_command.as_deref();
         let wal = source
             .keys()
@@ -126,7 +130,9 @@ impl Rewind<'_> {
 
     /// Saves the server's own files and the WAL, if the rewind still has room afterwards.
     fn save(&self, plan: &Plan, source: &Sizes) -> anyhow::Result<()> {
-        let (root, pg_wal, size) = (self.data.path(), self.data.pg_wal(), self.segment_size);
+        let root = self.data.path();
+        let pg_wal = self.data.pg_wal();
+        let size = self.segment_size;
         self.saved.remove()?;
         let mut tree = files::tree(root)?;
         let own = own_files::among(&tree, plan.log_directory.as_deref());
@@ -152,7 +158,9 @@ impl Rewind<'_> {
 
     /// Runs pg_rewind, and makes the server a standby. Can be repeated after a failure at any point.
     pub(super) fn complete(&self, plan: &Plan, is_repeated: bool) -> anyhow::Result<()> {
-        let (programs, data, saved) = (self.programs, &self.data, &self.saved);
+        let programs = self.programs;
+        let data = &self.data;
+        let saved = &self.saved;
         let control = programs.control(data)?;
         // pg_rewind's last change writes the new timeline to the control file.
         if control.timeline == plan.timeline {

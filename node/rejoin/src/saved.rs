@@ -140,7 +140,8 @@ impl Saved {
         let keep = || {
             let incident = format!("timeline-{}-from-{}", plan.timeline, plan.fork);
             let kept = discarded.create(&incident.replace('/', "-"))?;
-            let (mut bytes, mut names) = (0, names_in(&self.wal())?);
+            let mut bytes = 0;
+            let mut names = names_in(&self.wal())?;
             names.retain(|name| plan.discards(name, segment_size));
             for segment in wal::of_last_timelines(names) {
                 bytes += fs::metadata(self.wal().join(&segment))?.len();
@@ -190,7 +191,8 @@ impl Saved {
         plan: &Plan,
         size: u64,
     ) -> anyhow::Result<()> {
-        let (pg_wal, mut names) = (data.pg_wal(), names_in(&self.wal())?);
+        let pg_wal = data.pg_wal();
+        let mut names = names_in(&self.wal())?;
         names.retain(|name| {
             Segment::of(name, size).is_some_and(|it| it.number < plan.fork.segment(size))
                 && !pg_wal

@@ -40,7 +40,8 @@ pub(super) struct Primary {
 pub(super) fn parse_address(text: &str) -> Result<ServerAddress, &'static str> {
     let parse = || {
         let (host, port) = text.rsplit_once(':')?;
-        let (host, port) = (host.trim_matches(['[', ']']), port.parse().ok()?);
+        let host = host.trim_matches(['[', ']']);
+        let port = port.parse().ok()?;
         // libpq would take a comma for a list of hosts.
         let is_valid = !host.is_empty() && !host.contains(',') && port != 0;
         is_valid.then(|| ServerAddress {
@@ -80,16 +81,15 @@ impl<'a> Source<'a> {
         let password = password
             .filter(|_| options.iter().all(|option| option.name != "passfile"))
             .map(|password| format!(" password={}", quote(password)));
-        let (settings, password) = (self.settings(), password.unwrap_or_default());
+        let settings = self.settings();
+        let password = password.unwrap_or_default();
         format!("{settings}{password} application_name=rejoined")
     }
 
     fn settings(&self) -> String {
-        let (host, port, user) = (
-            quote(&self.address.host),
-            self.address.port,
-            quote(self.user),
-        );
+        let host = quote(&self.address.host);
+        let port = self.address.port;
+        let user = quote(self.user);
         let options = parse_conninfo(self.options).unwrap_or_default();
         let options: String = (options.iter())
             .map(|option| format!("{}={} ", option.name, quote(&option.value)))

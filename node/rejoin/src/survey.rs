@@ -44,7 +44,8 @@ pub(super) fn run(
         .stderr(Stdio::piped())
         .spawn()?;
     let pipe = child.stderr.take().context("pg_rewind has no pipe")?;
-    let (mut messages, mut is_ready) = (String::new(), false);
+    let mut messages = String::new();
+    let mut is_ready = false;
     for line in BufReader::new(pipe.take(MAX_MESSAGE_BYTES))
         .split(b'\n')
         .map_while(Result::ok)

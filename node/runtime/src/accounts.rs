@@ -83,7 +83,8 @@ fn add_database(accounts: &mut Accounts, row: &Row<'_>) -> Result<(), String> {
 }
 
 fn add_pool(accounts: &mut Accounts, row: &Row<'_>) -> Result<(), String> {
-    let (user, database) = (row.text("username")?, row.text("database")?);
+    let user = row.text("username")?;
+    let database = row.text("database")?;
     let settings = PoolSettings {
         multiplex: row
             .optional_text("pool_mode")?

@@ -71,7 +71,8 @@ fn zones(json: Value) -> Result<Vec<ZoneMember>, String> {
         {
             return Err(format!("key zones names {server} twice"));
         }
-        let (zone, host) = (zone.clone(), host.to_owned());
+        let zone = zone.clone();
+        let host = host.to_owned();
         members.push(ZoneMember { zone, host, port });
     }
     Ok(members)

@@ -125,7 +125,9 @@ fn check_hostgroups(domains: &[Domain]) -> Result<(), String> {
     for domain in domains {
         for hostgroup in domain.hostgroups() {
             if let Some(other) = owners.insert(hostgroup, domain) {
-                let (row, other, number) = (row_name(domain), row_name(other), hostgroup.0);
+                let row = row_name(domain);
+                let other = row_name(other);
+                let number = hostgroup.0;
                 return Err(format!(
                     "{row}: hostgroup {number} also belongs to {other}; change or delete one of the two rows"
                 ));
@@ -185,10 +187,8 @@ impl Policies {
                     .domains
                     .extend(each(table, |row| policy(&row, &policies.default))?),
                 "failover_servers" => policies.servers.extend(each(table, |row| {
-                    let (weight, segment) = (
-                        row.optional_number("promotion_weight")?,
-                        row.optional_number("segment")?,
-                    );
+                    let weight = row.optional_number("promotion_weight")?;
+                    let segment = row.optional_number("segment")?;
                     Ok((
                         (protocol(&row)?, row.address()?),
                         Promotion {

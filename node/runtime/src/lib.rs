@@ -249,10 +249,13 @@ impl Runtime {
     /// the future is polled.
     pub async fn follow(&self, dataplane: &DataPlane, mut observed: watch::Receiver<Published>) {
         let mut applied = self.consensus.watch();
-        let (mut certificates, mut overrides) =
-            (self.certificates.watch(), self.overrides.list.subscribe());
-        let (mut failed_at, mut serial, mut observed_anew) = (None::<Instant>, 0, true);
-        let (mut config, mut live_nodes) = (dataplane.config(), self.live_nodes.subscribe());
+        let mut certificates = self.certificates.watch();
+        let mut overrides = self.overrides.list.subscribe();
+        let mut failed_at = None::<Instant>;
+        let mut serial = 0;
+        let mut observed_anew = true;
+        let mut config = dataplane.config();
+        let mut live_nodes = self.live_nodes.subscribe();
         let mut is_cut_off = self.is_cut_off.subscribe();
         let mut phase_ends = self.phase_ends.subscribe();
         let mut reread_at = Instant::now() + RETRY_INTERVAL;
@@ -405,7 +408,8 @@ impl Runtime {
     }
 
     fn declare_live(&self) {
-        let (mcp_live, effective) = (self.mcp_live.lock(), self.effective.load());
+        let mcp_live = self.mcp_live.lock();
+        let effective = self.effective.load();
         let unbuilt = effective
             .committed
             .faults
@@ -530,7 +534,8 @@ impl Runtime {
     /// Like [`Self::effective`], but first waits briefly until everything that Raft has applied is
     /// in force.
     pub async fn current(&self) -> Arc<Effective> {
-        let (applied, mut changes) = (*self.consensus.watch().borrow(), self.watch());
+        let applied = *self.consensus.watch().borrow();
+        let mut changes = self.watch();
         let in_force = changes.wait_for(|now| {
             now.committed.index >= applied.runtime_index
                 && now.states.index >= applied.failover_index

@@ -67,7 +67,8 @@ impl Rules {
         variables: &VariableMap,
     ) -> Result<(), String> {
         if self.options.iterations != iterations(protocol, variables) {
-            let (rows, routes) = (self.rows.to_vec(), Arc::clone(&self.options.fast_routes));
+            let rows = self.rows.to_vec();
+            let routes = Arc::clone(&self.options.fast_routes);
             *self = Self::compile(rows, routes, protocol, variables, &mut Vec::new())?;
         }
         Ok(())
@@ -81,7 +82,8 @@ impl Rules {
     ) -> Option<String> {
         let (id, column) = (self.compiled.first_backtracking())
             .filter(|_| forbids_backtracking(protocol, variables))?;
-        let (name, id) = (prefix(protocol), id.0);
+        let name = prefix(protocol);
+        let id = id.0;
         Some(format!(
             "{name}_query_rules rule_id {id}, column {column}: the pattern needs the backtracking \
              engine, which is forbidden by {name}-query_processor_regex = 2"

@@ -54,7 +54,8 @@ impl Scope {
         if !now.overrides.is_empty() || !now.states.continues(&before.states) {
             return None;
         }
-        let (mut scope, committed) = (Self::default(), &now.committed);
+        let mut scope = Self::default();
+        let committed = &now.committed;
         let mut domains = Vec::from_iter(now.states.changed_since(&before.states));
         domains.extend(before.first_phases.keys().chain(now.first_phases.keys()));
         for (protocol, address) in servers {

@@ -225,7 +225,8 @@ impl Committed {
         module: &ModuleDescription,
         has_served: bool,
     ) -> Result<(), SourceError> {
-        let (name, mut tables) = (module.name, existing_tables(connection, module.tables)?);
+        let name = module.name;
+        let mut tables = existing_tables(connection, module.tables)?;
         for table in &mut tables {
             table.rows.retain(|row| module.owns(row.first()));
             // Older members ignore these rows, and all nodes must place the servers alike.
@@ -293,8 +294,9 @@ impl Committed {
 
     fn parse_small_modules(&mut self, connection: &Connection) -> Result<(), SourceError> {
         let tables = |module: &str| self.small.get(module).cloned().unwrap_or_default();
-        let (failover, scheduler, restapi) =
-            (tables("FAILOVER"), tables("SCHEDULER"), tables("RESTAPI"));
+        let failover = tables("FAILOVER");
+        let scheduler = tables("SCHEDULER");
+        let restapi = tables("RESTAPI");
         let sources = discovery::parse(&tables(DISCOVERY)).map_err(SourceError::Row)?;
         let of_mcp = [MCP_PROFILES, "MCP USERS", "MCP QUERY RULES", "RAG"].map(tables);
         let of_mcp: Vec<_> = of_mcp.iter().flat_map(|tables| tables.to_vec()).collect();
@@ -331,10 +333,8 @@ impl Committed {
         &self,
         local: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Arc<VariableMap>, SourceError> {
-        let (tables, mut cluster) = (
-            self.small.values().flat_map(|tables| tables.iter()),
-            Vec::new(),
-        );
+        let tables = self.small.values().flat_map(|tables| tables.iter());
+        let mut cluster = Vec::new();
         for table in tables.filter(|table| table.table == "global_variables") {
             cluster.extend(rows::variables(table).map_err(SourceError::Row)?);
         }

@@ -99,7 +99,8 @@ pub(crate) fn check(
     let former: HashMap<_, _> = former.into_iter().collect();
     let mut warnings = Vec::new();
     each(after, |row| {
-        let ((name, is_frontend), new) = (identity(&row), Protections::of(&row));
+        let (name, is_frontend) = identity(&row);
+        let new = Protections::of(&row);
         let find = |is_frontend| former.get(&(name.clone(), is_frontend));
         // A new row for servers takes nothing from the row for clients.
         let Some(old) = find(is_frontend).or_else(|| find(false)) else {
@@ -155,8 +156,10 @@ mod tests {
                 format!("username=ann;frontend=1;password={password};attributes={attributes}");
             table("mysql_users", &[&row])
         };
-        let (reference, open) = (("NULL", r#"{"password_ref": "env:A"}"#), ("NULL", "{}"));
-        let (certificate, stored) = (("", r#"{"spiffe_id": "spiffe://a"}"#), ("own", ""));
+        let reference = ("NULL", r#"{"password_ref": "env:A"}"#);
+        let open = ("NULL", "{}");
+        let certificate = ("", r#"{"spiffe_id": "spiffe://a"}"#);
+        let stored = ("own", "");
         let x509 = r#"{"require_x509": true}"#;
         for (before, after, needs_force, warning) in [
             (reference, open, true, "its password_ref"),

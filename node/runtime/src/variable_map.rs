@@ -100,7 +100,8 @@ impl VariableMap {
     }
 
     fn parse_failover(&self) -> FailoverVariables {
-        let (from, d) = (self.of_failover(), FailoverVariables::default());
+        let from = self.of_failover();
+        let d = FailoverVariables::default();
         FailoverVariables {
             observation_interval: from.millis("observation_interval_ms", d.observation_interval),
             burst_min: from.millis("burst_min_ms", d.burst_min),
@@ -112,7 +113,8 @@ impl VariableMap {
 
     /// The policy of a domain without a row in `failover_domains`.
     pub(super) fn default_policy(&self) -> Policy {
-        let (from, d) = (self.of_failover(), Policy::default());
+        let from = self.of_failover();
+        let d = Policy::default();
         Policy {
             active: from.flag("enabled", d.active),
             writers: from

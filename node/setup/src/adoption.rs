@@ -29,7 +29,8 @@ pub(crate) fn adopt(
     home: Option<u32>,
 ) -> Option<Group> {
     let primary = layout.writer.filter(|_| group.kind == Kind::Unknown)?;
-    let (mut of_primary, mut of_replicas) = (Vec::new(), Vec::new());
+    let mut of_primary = Vec::new();
+    let mut of_replicas = Vec::new();
     for (index, server) in group.servers.iter().enumerate() {
         let ids = if index == primary {
             &mut of_primary
@@ -79,7 +80,8 @@ pub(crate) fn plan(
     group: &Group,
     findings: &mut Findings,
 ) {
-    let (writer, reader) = (group.hostgroups[0], group.reader());
+    let writer = group.hostgroups[0];
+    let reader = group.reader();
     if servers(before, reader).is_empty() {
         if let Some(mut attributes) = before.hostgroup(writer).cloned() {
             attributes.extend(row([("hostgroup_id", &reader)]));
@@ -200,7 +202,8 @@ fn keep_pool_modes(before: Tables<'_>, pools: &mut Vec<Row>) {
         let Some(hostgroup) = number(database, "hostgroup") else {
             continue;
         };
-        let (name, mode) = (text(database, "name"), pool_mode(before, hostgroup));
+        let name = text(database, "name");
+        let mode = pool_mode(before, hostgroup);
         match pools.iter_mut().find(|pool| is_for(pool, name)) {
             Some(pool) if has_mode(pool) => {}
             Some(pool) => pool.extend(row([("pool_mode", &mode)])),

@@ -167,7 +167,8 @@ fn connection(
     database: &str,
 ) -> Option<(String, String)> {
     let Endpoint { host, port, .. } = endpoints.first()?;
-    let (account, path) = (percent_encoded(user), percent_encoded(database));
+    let account = percent_encoded(user);
+    let path = percent_encoded(database);
     Some(match protocol {
         // libpq and pgjdbc try the hosts in turn.
         Protocol::Pgsql => {
@@ -180,7 +181,8 @@ fn connection(
             (uri, client)
         }
         Protocol::Mysql => {
-            let (bare, user) = (shell_word(host.trim_matches(['[', ']'])), shell_word(user));
+            let bare = shell_word(host.trim_matches(['[', ']']));
+            let user = shell_word(user);
             let mut client = format!("mysql -h {bare} -P {port} -u {user} -p");
             if !database.is_empty() {
                 client += &format!(" -D {}", shell_word(database));

@@ -241,7 +241,8 @@ impl Group {
         monitor: &Account,
         executor: Option<&Account>,
     ) -> Vec<Self> {
-        let (protocol, rows) = (tables.protocol, tables.rows("servers"));
+        let protocol = tables.protocol;
+        let rows = tables.rows("servers");
         let domains = effective.committed.domains.iter();
         let mut groups: Vec<_> = domains
             .filter(|domain| domain.id.protocol == protocol)

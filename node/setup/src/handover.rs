@@ -25,7 +25,8 @@ impl Handover {
     /// The handover of the survey's first group, if that has an executor.
     pub(crate) fn new(survey: &Survey) -> Option<Self> {
         let group = &survey.groups[0];
-        let (protocol, executor) = (group.protocol, group.executor.as_ref()?);
+        let protocol = group.protocol;
+        let executor = group.executor.as_ref()?;
         let addresses = addresses(survey)
             .into_iter()
             .filter(|_| protocol == Protocol::Pgsql);

@@ -139,11 +139,12 @@ impl Checker {
         Box::pin(async move {
             let _call = self.calls.try_acquire().map_err(|_| SetupError::Busy)?;
             let effective = self.surveyor.runtime.current().await;
-            let (mut groups, mut findings) = (Vec::new(), Findings::default());
+            let mut groups = Vec::new();
+            let mut findings = Findings::default();
             for protocol in [Protocol::Mysql, Protocol::Pgsql] {
                 let tables = Tables::new(&in_force, protocol);
-                let (monitor, executor) =
-                    (self.stored_monitor(tables), self.stored_executor(tables));
+                let monitor = self.stored_monitor(tables);
+                let executor = self.stored_executor(tables);
                 for mut group in Group::all(tables, &effective, &monitor, executor.as_ref()) {
                     group.needs_no_monitor =
                         group.kind == Kind::Hostgroup && tables.names_no_monitor();
@@ -173,7 +174,8 @@ impl Checker {
             let mut topologies = Vec::new();
             let mut targets = Vec::new();
             for (index, (layout, topology)) in judged.into_iter().enumerate() {
-                let (group, states) = (&survey.groups[index], survey.states(index));
+                let group = &survey.groups[index];
+                let states = survey.states(index);
                 let tables = Tables::new(&in_force, group.protocol);
                 tls::check(group, |server| survey.has_tls(index, server), &mut findings);
                 split::check(tables, group, &layout, &mut findings);
@@ -192,10 +194,8 @@ impl Checker {
             }
             stored_code::check(&self.surveyor, targets, &mut findings).await;
             for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-                let (tables, router) = (
-                    Tables::new(&in_force, protocol),
-                    self.surveyor.router(protocol),
-                );
+                let tables = Tables::new(&in_force, protocol);
+                let router = self.surveyor.router(protocol);
                 routing::check(tables, router, &survey, &mut findings).await;
                 traffic::report(&survey, protocol, &mut findings);
             }
@@ -257,10 +257,8 @@ impl Checker {
                 .filter(|_| wish.managed)
                 .map(|planned| self.plan_hosts(tables, planned, &survey, &layout, &mut findings));
             if let Some(planned) = &planned {
-                let (tables, router) = (
-                    Tables::new(planned, wish.protocol),
-                    self.surveyor.router(wish.protocol),
-                );
+                let tables = Tables::new(planned, wish.protocol);
+                let router = self.surveyor.router(wish.protocol);
                 routing::check(tables, router, &survey, &mut findings).await;
                 long_reads::check(tables, group, &layout, &survey.states(0), &mut findings);
                 let effective = self.surveyor.runtime.effective();
@@ -371,7 +369,8 @@ impl Checker {
         findings: &mut Findings,
     ) -> Result<(Survey, String), SetupError> {
         let effective = self.surveyor.runtime.current().await;
-        let (stored, executor) = (self.stored_monitor(tables), self.stored_executor(tables));
+        let stored = self.stored_monitor(tables);
+        let executor = self.stored_executor(tables);
         let mut configured = Group::all(tables, &effective, &stored, executor.as_ref());
         self.omit_following_sides(&mut configured, findings).await;
         let (mut group, others) = wish.group(tables, configured, &stored)?;
@@ -427,7 +426,8 @@ impl Checker {
         tables: Tables<'_>,
         findings: &mut Findings,
     ) -> Survey {
-        let (stored, stored_executor) = (self.stored_monitor(tables), self.stored_executor(tables));
+        let stored = self.stored_monitor(tables);
+        let stored_executor = self.stored_executor(tables);
         let mut others = others.to_vec();
         others.retain(|other| {
             other.kind != Kind::Hostgroup

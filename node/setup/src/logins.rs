@@ -51,7 +51,8 @@ pub(crate) fn judge(
             .map(|account| Executor::new(account, product, has_failover_slots));
         (subject(&group.monitor, true), users, executor)
     };
-    let (mut subjects, mut own) = (BTreeMap::new(), Findings::default());
+    let mut subjects = BTreeMap::new();
+    let mut own = Findings::default();
     for (index, (server, visits_of_server)) in group.servers.iter().zip(visits).enumerate() {
         let product = product_for(group, layout, visits, index);
         let dialect = (product, has_partial_revokes(group, layout, visits, index));
@@ -219,7 +220,8 @@ impl Subject<'_> {
     }
 
     fn creation(&self) -> Vec<String> {
-        let (product, credential) = (self.product, self.credential());
+        let product = self.product;
+        let credential = self.credential();
         if self.is_monitor {
             product.create_monitor(&self.account.name, credential)
         } else {
@@ -233,7 +235,9 @@ impl Subject<'_> {
     }
 
     fn refused(&self, refusal: &Refusal) -> Finding {
-        let (who, name, database) = (self.name(), &self.account.name, &refusal.database);
+        let who = self.name();
+        let name = &self.account.name;
+        let database = &refusal.database;
         if let Some(host) = &refusal.passwordless_host {
             let with = self.product.describe_credential(self.account.origin);
             let statement = self.product.set_password(name, host, self.credential());
@@ -348,10 +352,8 @@ impl Subject<'_> {
         layout: &Layout,
         (monitor, monitor_account): (&Self, &str),
     ) -> Option<Finding> {
-        let (who, has_replicas) = (
-            self.name(),
-            group.servers.len() > 1 && group.kind != Kind::Hostgroup,
-        );
+        let who = self.name();
+        let has_replicas = group.servers.len() > 1 && group.kind != Kind::Hostgroup;
         let grant = |severity, message: String, statements: Vec<String>| {
             Finding::new(severity, Check::Grant, message)
                 .action(RUN_THE_SQL)

@@ -50,7 +50,8 @@ pub(crate) fn check(
         let Some((replica, writer)) = states[index].zip(states[writer]) else {
             continue;
         };
-        let (replica, writer) = (&replica.traits.read_limits, &writer.traits.read_limits);
+        let replica = &replica.traits.read_limits;
+        let writer = &writer.traits.read_limits;
         let limits = LIMITS
             .iter()
             .filter_map(|name| time_limit(group.protocol, name, replica, writer));
@@ -100,7 +101,8 @@ fn time_limit(
     replica: &Settings,
     writer: &Settings,
 ) -> Option<Obstacle> {
-    let (own, writers) = (number(replica, name)?, number(writer, name)?);
+    let own = number(replica, name)?;
+    let writers = number(writer, name)?;
     let fix = match protocol {
         Protocol::Mysql => format!("SET GLOBAL {name} = {writers}, also in its configuration file"),
         Protocol::Pgsql => format!("ALTER SYSTEM SET {name} = {writers}; SELECT pg_reload_conf()"),

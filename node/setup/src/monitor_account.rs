@@ -87,8 +87,10 @@ impl Creation {
     /// Blocks.
     pub(crate) fn run(self, dataplane: &DataPlane, is_dry_run: bool) -> Result<String, Failure> {
         let verb = if is_dry_run { "would be" } else { "was" };
-        let (name, dba) = (self.monitor.name.clone(), self.dba.user.clone());
-        let (prober, (sender, receiver)) = (dataplane.start_prober()?, oneshot::channel());
+        let name = self.monitor.name.clone();
+        let dba = self.dba.user.clone();
+        let prober = dataplane.start_prober()?;
+        let (sender, receiver) = oneshot::channel();
         prober.spawn(move |connector| async move {
             let outcome = timeout(TIME, self.create(&connector, is_dry_run)).await;
             let outcome = outcome.unwrap_or(Err(Failure::Unknown));

@@ -252,10 +252,8 @@ impl Planner<'_> {
 
     /// Returns whether the user's statements go to this domain, and reports it if they do not.
     fn check_home(&self, findings: &mut Findings) -> bool {
-        let (planned, name) = (
-            Tables::new(&self.after, self.wish.protocol),
-            &self.wish.user,
-        );
+        let planned = Tables::new(&self.after, self.wish.protocol);
+        let name = &self.wish.user;
         let Some(old) = self
             .wish
             .home(planned)
@@ -263,7 +261,8 @@ impl Planner<'_> {
         else {
             return true;
         };
-        let (table, new) = (prefix(self.wish.protocol), self.group.hostgroups[0]);
+        let table = prefix(self.wish.protocol);
+        let new = self.group.hostgroups[0];
         let mapped = planned
             .database(self.wish.database(planned))
             .filter(|row| number(row, "hostgroup") == Some(old));
@@ -293,8 +292,10 @@ impl Planner<'_> {
     }
 
     fn update_user(&mut self, user: &Row, findings: &mut Findings) {
-        let (protocol, name) = (self.wish.protocol, &self.wish.user);
-        let (table, literal) = (prefix(protocol), quote::string(name));
+        let protocol = self.wish.protocol;
+        let name = &self.wish.user;
+        let table = prefix(protocol);
+        let literal = quote::string(name);
         let mut report = |finding: Finding, change: String| {
             let statement = format!("UPDATE {table}_users SET {change} WHERE username = {literal}");
             findings.add(
@@ -351,7 +352,8 @@ impl Planner<'_> {
 
     /// Adds the rule for `database`, or for all databases.
     fn add_split(&mut self, layout: &Layout, database: Option<String>) {
-        let (before, name) = (self.before, &self.wish.user);
+        let before = self.before;
+        let name = &self.wish.user;
         let rules = before.rows("query_rules");
         let planned = self.table("query_rules");
         // The placeholder would end the evaluation before this rule.

@@ -111,7 +111,8 @@ fn clients<'a>(tables: Tables<'a>, findings: &mut Findings) -> Vec<Client<'a>> {
     }
     let client = |index: usize| {
         // Diagonals, so that many users do not use up the cap on one database.
-        let (round, place) = (index / users.len(), index % users.len());
+        let round = index / users.len();
+        let place = index % users.len();
         let database = match names[(round + place) % names.len()] {
             "" => tables.database_of(users[place]),
             name => name,
@@ -199,7 +200,8 @@ impl Judge<'_> {
         let domain = self
             .domain(write.hostgroup)
             .filter(|it| it.kind != Kind::Unknown)?;
-        let (id, writer) = (write.hostgroup, domain.hostgroups[0]);
+        let id = write.hostgroup;
+        let writer = domain.hostgroups[0];
         // A user whose default is the readers' hostgroup is meant only to read.
         if id == writer || id == domain.reader() && write.chooser() == Chooser::Default {
             return None;
@@ -216,7 +218,8 @@ impl Judge<'_> {
 
     /// Names what has chosen the hostgroup of `route`, with the way to make it choose `new`.
     fn redirection(&self, route: &Route, new: u32) -> Obstacle {
-        let (name, old) = (prefix(self.tables.protocol), route.hostgroup);
+        let name = prefix(self.tables.protocol);
+        let old = route.hostgroup;
         let update = |table: &str, column: &str| {
             format!("UPDATE {name}_{table} SET {column} = {new} WHERE {column} = {old}")
         };

@@ -17,7 +17,8 @@ pub(crate) fn check(tables: Tables<'_>, group: &Group, layout: &Layout, findings
     let Some(pair) = pairs.find(|pair| group.has(pair, "writer_hostgroup")) else {
         return;
     };
-    let (hostgroup, check_type) = (group.hostgroups[0], text(pair, "check_type"));
+    let hostgroup = group.hostgroups[0];
+    let check_type = text(pair, "check_type");
     // A row of `mysql_aws_aurora_hostgroups` overrides the pair's `check_type`.
     let is_declared = check_type == CHECK_TYPE || group.check_type == CHECK_TYPE;
     if group.protocol != Protocol::Mysql || !layout.shares_storage || is_declared {

@@ -66,7 +66,8 @@ impl Surveyor {
         all.sort_by(|one, other| one.name.cmp(&other.name));
         let question = serde_json::json!(groups).to_string();
         let answers = join_all(all.iter().map(|member| self.ask(member, &question))).await;
-        let (mut members, mut silent) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut silent = Vec::new();
         for (member, answer) in all.into_iter().zip(answers) {
             match answer {
                 Ok(answer) => members.push(Member {
@@ -135,7 +136,8 @@ impl Surveyor {
         question: &str,
     ) -> Result<Answer, String> {
         let answer = if member.node_id == self.consensus.identity().node_id {
-            let (own, question) = (Arc::clone(self), question.to_owned());
+            let own = Arc::clone(self);
+            let question = question.to_owned();
             let answer = quorumsql_tasks::spawn_blocking(move || own.answer(&question));
             answer.await.map_err(|error| error.to_string())??
         } else if member.role == "unreachable" {

@@ -56,7 +56,8 @@ pub struct Trial {
 impl Trial {
     /// Prepares the read; `None` if the first group of `survey` has no writer or no replica.
     pub(crate) fn new(survey: &Survey, layout: &Layout, client: Account) -> Option<Self> {
-        let (group, writer) = (&survey.groups[0], layout.writer?);
+        let group = &survey.groups[0];
+        let writer = layout.writer?;
         let node = survey.members.iter().find(|member| member.is_asked)?;
         let identities = |server| {
             let visits = survey.at(0, server);

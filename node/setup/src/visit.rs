@@ -184,7 +184,8 @@ impl Visitor<'_> {
             }
             Protocol::Pgsql => {
                 let mut session = self.log_in_to_any(user, first.as_mut()).await?;
-                let (monitor, database) = (&self.group.monitor, &session.access.database);
+                let monitor = &self.group.monitor;
+                let database = &session.access.database;
                 if has_monitor
                     && *database != monitor.database
                     && let Err(refusal) = self.log_in(monitor, database).await

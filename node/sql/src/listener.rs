@@ -105,7 +105,8 @@ pub async fn serve<D: Database>(
                     logins: Arc::clone(&logins),
                     is_surplus: place.is_err(),
                 };
-                let (database, options) = (Arc::clone(&database), options.clone());
+                let database = Arc::clone(&database);
+                let options = options.clone();
                 let crowded = pending_logins.admit(position, |pending_login| {
                     sessions.spawn(async move {
                         converse(face, socket, client, pending_login, database, options).await;

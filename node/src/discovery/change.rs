@@ -147,7 +147,8 @@ impl Difference {
         };
         let mark = Value::Text(comment(&self.source.name));
         let is_own = |row: &&Row| table.position("comment").is_some_and(|at| row[at] == mark);
-        let (mut changes, mut words) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut words = Vec::new();
         for server in self
             .added
             .iter()
@@ -173,10 +174,8 @@ impl Difference {
     }
 
     fn new_row(&self, table: &TableDescription, server: &ServerAddress) -> Row {
-        let (source, new) = (
-            &self.source,
-            self.effective.committed.new_server(&self.source),
-        );
+        let source = &self.source;
+        let new = self.effective.committed.new_server(&self.source);
         let number = |number: u32| Value::Integer(number.into());
         let given = |column: &str| match column {
             "hostgroup_id" => Some(number(source.hostgroup.0)),

@@ -37,7 +37,8 @@ impl Predecessor {
         interfaces: &Interfaces,
         sockets: &mut Sockets,
     ) -> anyhow::Result<Arc<Self>> {
-        let (channel, pid) = (Channel::from_stdin()?, getppid());
+        let channel = Channel::from_stdin()?;
+        let pid = getppid();
         channel
             .send(
                 &Hello {
@@ -139,10 +140,8 @@ impl Predecessor {
             ..
         }: Applied,
     ) -> anyhow::Result<InForce> {
-        let (serving, overrides) = (
-            self.relieved.load(Ordering::Acquire),
-            node.runtime.overrides.list(),
-        );
+        let serving = self.relieved.load(Ordering::Acquire);
+        let overrides = node.runtime.overrides.list();
         self.channel.send(
             &Update {
                 serving,

@@ -70,7 +70,8 @@ impl Audit {
     pub fn record(&self, event: AuditEvent, origin: &Origin, statement: &str, result: &str) {
         let [actor, statement, result] = [&origin.actor, statement, result]
             .map(|text| text.chars().take(MAX_TEXT_CHARS).collect::<String>());
-        let (client, channel) = (origin.client_addr.clone(), origin.channel.as_str());
+        let client = origin.client_addr.clone();
+        let channel = origin.channel.as_str();
         // Unauthenticated clients must not be able to fill the log. The SQL ports log refused
         // logins separately, at a limited rate.
         if event != AuditEvent::LoginRefused {

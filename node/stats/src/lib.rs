@@ -99,10 +99,8 @@ impl Statistics {
         life: Arc<Lifecycle>,
         data_dir: &Path,
     ) -> Arc<Self> {
-        let (control, history) = (
-            Handle::current(),
-            HistoryFile::new(data_dir.join("stats.db"), tables::history_tables()),
-        );
+        let control = Handle::current();
+        let history = HistoryFile::new(data_dir.join("stats.db"), tables::history_tables());
         let statistics = Arc::new(Self {
             consensus,
             dataplane,

@@ -65,11 +65,9 @@ fn holder(session: &SessionRow) -> Option<Vec<Value>> {
 }
 
 fn row(protocol: Protocol, settings: StatsSettings, session: &SessionRow) -> Vec<Value> {
-    let (origin, server, summary) = (
-        session.origin.as_deref(),
-        session.server.as_ref(),
-        session.summary,
-    );
+    let origin = session.origin.as_deref();
+    let server = session.server.as_ref();
+    let summary = session.summary;
     let mut row = vec![
         json!(session.worker),
         json!(session.id),

@@ -121,7 +121,8 @@ impl ServerState {
 
     /// Adds the member's role. `observed` has the observations of all members.
     fn take_role(&mut self, domain: &Domain, effective: &Effective, observed: &Observed) {
-        let (state, seen) = (effective.states.of(domain), observed.get(&self.address));
+        let state = effective.states.of(domain);
+        let seen = observed.get(&self.address);
         let Some(member) = domain.member(&self.address) else {
             return;
         };
@@ -215,7 +216,8 @@ impl Statistics {
             role.is_some_and(|assignment| assignment.role == Role::Backup)
         };
         for placed in self.dataplane.placement().servers(protocol) {
-            let (hostgroup, address) = (placed.hostgroup, &placed.address);
+            let hostgroup = placed.hostgroup;
+            let address = &placed.address;
             let Some(server) = servers.get_mut(address) else {
                 continue;
             };

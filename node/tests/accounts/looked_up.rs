@@ -150,12 +150,14 @@ async fn has_a_firewall(lab: &Lab) {
 
 /// The bound grows with the time that has passed, so it holds on any machine.
 async fn is_not_flooded(lab: &Lab, asked: impl Fn() -> u64) {
-    let (began, before) = (Instant::now(), asked());
+    let began = Instant::now();
+    let before = asked();
     let stranger =
         async |number| seen(lab, 2, (&format!("stranger{number}"), "guess"), "demo").await;
     let (answers, carol) =
         tokio::join!(join_all((0..90).map(stranger)), seen(lab, 2, CAROL, "demo"));
-    let (count, seconds) = (asked() - before, began.elapsed().as_secs_f64());
+    let count = asked() - before;
+    let seconds = began.elapsed().as_secs_f64();
     assert!(
         answers.iter().all(|answer| answer == denied(lab)),
         "{answers:?}"

@@ -116,7 +116,8 @@ pub(crate) async fn sessions_follow_the_default_hostgroup(lab: &Lab) {
     let write = "INSERT INTO followed (n) VALUES (1)";
     session("CREATE TABLE followed (id SERIAL, n INT)").await;
     let mut pinned = session("CREATE TEMPORARY TABLE own (n INT)").await;
-    let (mut open, mut recent) = (session("BEGIN").await, session(write).await);
+    let mut open = session("BEGIN").await;
+    let mut recent = session(write).await;
     move_to(OTHER).await;
     open.query(write).await.unwrap();
     open.query("COMMIT").await.unwrap();

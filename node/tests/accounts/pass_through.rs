@@ -74,7 +74,8 @@ async fn needs_no_spare_connection(lab: &Lab) {
     let ivy = ("ivy", "hers");
     lab.root("CREATE USER ivy IDENTIFIED BY 'hers' WITH MAX_USER_CONNECTIONS 1");
     lab.set("auth_cache_ttl_ms", "0").await;
-    let (node, server) = (lab.demo.host(1), ("127.0.0.1", lab.server.port()));
+    let node = lab.demo.host(1);
+    let server = ("127.0.0.1", lab.server.port());
     let log_in = async |account| {
         Client::mysql((&node, 6033), account, None)
             .await

@@ -24,7 +24,8 @@ pub(crate) fn challenge_in(lab: &Lab, node: usize, user: &str, database: &str) -
         assert_eq!(tag, b'R', "{}", String::from_utf8_lossy(&body));
         body
     };
-    let (mut start, mut first) = (Vec::new(), Vec::new());
+    let mut start = Vec::new();
+    let mut first = Vec::new();
     startup::startup_message(&mut start, [("user", user), ("database", database)]);
     let code = exchange(&start)[3];
     if code != 10 {

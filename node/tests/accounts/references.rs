@@ -33,7 +33,8 @@ fn secret(name: &str) -> String {
 impl Site {
     pub(crate) async fn start(server: Server) -> Self {
         let dir = TempDir::new().unwrap();
-        let (programs, password) = (dir.path().display().to_string(), secret("env"));
+        let programs = dir.path().display().to_string();
+        let password = secret("env");
         let own = [
             ("QUORUMSQL_NODE__PROGRAMS_DIR", programs.as_str()),
             ("EVE_PASSWORD", password.as_str()),
@@ -171,7 +172,8 @@ async fn load_refuses_what_is_in_doubt(lab: &Lab) {
 }
 
 async fn a_rotation_fails_no_session(site: &Site) {
-    let (lab, [first, second, third]) = (&site.lab, ["1", "2", "3"].map(secret));
+    let lab = &site.lab;
+    let [first, second, third] = ["1", "2", "3"].map(secret);
     create(lab, "shop", &first);
     site.write("shop", &first);
     site.add_user("shop", &format!("file:{}", site.path("shop")))
@@ -179,7 +181,8 @@ async fn a_rotation_fails_no_session(site: &Site) {
     assert_eq!(site.login("shop", &first).await, "shop/demo");
     assert_eq!(site.login("shop", "").await, denied(lab));
     let open = async |_| lab.login(1, ("shop", &first), "demo").await.unwrap();
-    let (mut own, others) = (open(0).await, join_all((0..3).map(open)).await);
+    let mut own = open(0).await;
+    let others = join_all((0..3).map(open)).await;
     let is_over = Cell::new(false);
     let work = async |mut client: Client| {
         while !is_over.get() {
@@ -215,7 +218,8 @@ async fn a_rotation_fails_no_session(site: &Site) {
 }
 
 async fn what_cannot_be_read_admits_nobody(site: &Site) {
-    let (lab, password) = (&site.lab, secret("3"));
+    let lab = &site.lab;
+    let password = secret("3");
     let mapped = format!(
         "INSERT INTO {{p}}_users (username, password, backend, default_hostgroup, attributes) \
          VALUES ('ann', 'hers', 0, {HOME}, '{{\"backend_user\": \"shop\"}}')"
@@ -303,7 +307,8 @@ async fn a_stored_password_ends_with_its_sessions(site: &Site) {
 }
 
 async fn a_program_serves_logins_to_servers(site: &Site) {
-    let (lab, [first, second]) = (&site.lab, ["token1", "token2"].map(secret));
+    let lab = &site.lab;
+    let [first, second] = ["token1", "token2"].map(secret);
     create(lab, "iam", &first);
     site.write("token", &first);
     site.write(

@@ -86,7 +86,8 @@ impl Rotation<'_> {
     }
 
     async fn by_the_recipe(&self) {
-        let (lab, before) = (self.lab, failed_logins(self.lab));
+        let lab = self.lab;
+        let before = failed_logins(self.lab);
         let (first, last) = match lab.server {
             Server::Mysql9(_) => (
                 Some("IDENTIFIED BY 'new' RETAIN CURRENT PASSWORD"),
@@ -116,7 +117,8 @@ impl Rotation<'_> {
     }
 
     async fn with_the_server_first(&self) {
-        let (lab, before) = (self.lab, failed_logins(self.lab));
+        let lab = self.lab;
+        let before = failed_logins(self.lab);
         lab.set("connection_max_age_ms", depth("1000", "60000"))
             .await;
         alter(lab, USER, "last");

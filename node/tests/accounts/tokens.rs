@@ -43,10 +43,8 @@ pub(crate) async fn on_postgresql(lab: &Lab) {
     let mut directory = Slapd::start("lea", "of-ldap");
     lab.root("CREATE ROLE lea LOGIN; CREATE ROLE trusted LOGIN PASSWORD 'unused'");
     let hba = lab.root("SHOW hba_file");
-    let (ldap, rest) = (
-        directory.hba_method(),
-        own_file::read_to_string(&hba).unwrap(),
-    );
+    let ldap = directory.hba_method();
+    let rest = own_file::read_to_string(&hba).unwrap();
     let rules = format!(
         "host all lea 127.0.0.0/8 {ldap}\nhost all trusted 127.0.0.0/8 trust\n\
          host sbtest una 127.0.0.0/8 trust\n{rest}"
@@ -136,7 +134,8 @@ pub(crate) async fn on_mariadb(lab: &Lab) {
     create(lab, "bearer", &token);
     pass_through(lab).await;
     assert!(log_in(&token[1..]).await.is_err());
-    let (mut pinging, mut working) = (log_in(&token).await.unwrap(), log_in(&token).await.unwrap());
+    let mut pinging = log_in(&token).await.unwrap();
+    let mut working = log_in(&token).await.unwrap();
     pinging.ping().await.unwrap();
     alter(lab, "bearer", "next");
     let mut renewed = log_in("next").await.unwrap();

@@ -286,10 +286,8 @@ impl Lab {
             Some(result) => result.take(),
             None => return Err(format!("HTTP {status}: {body}")),
         };
-        let (content, error) = (
-            &result["structuredContent"],
-            &result["structuredContent"]["error"],
-        );
+        let content = &result["structuredContent"];
+        let error = &result["structuredContent"]["error"];
         let text = |key: &str| error[key].as_str().unwrap_or_default();
         if result["isError"] == true {
             return Err(format!("{}: {}", text("code"), text("message")));

@@ -56,7 +56,8 @@ async fn garbage_on_every_port_ends_that_connection_only() {
 async fn clients_in_masses_that_never_speak_keep_nobody_out() {
     raise_descriptor_limit();
     let demo = Demo::start(1, &[]);
-    let (host, pid) = (demo.host(1), demo.pid(1));
+    let host = demo.host(1);
+    let pid = demo.pid(1);
     execute(
         &mut admin(&host).await,
         &[

@@ -69,7 +69,8 @@ fn check_config_refuses_what_run_would() {
 fn start(demo: &Demo, port: u16, flags: &[&str]) -> Process {
     let config = demo.node_dir(1).join("quorumsql.toml");
     let listen = format!("QUORUMSQL_LISTEN__MYSQL={}:{port}", demo.host(1));
-    let (binary, config) = (binary().display().to_string(), config.display().to_string());
+    let binary = binary().display().to_string();
+    let config = config.display().to_string();
     let argv = [
         "env",
         &listen,
@@ -91,7 +92,8 @@ fn start(demo: &Demo, port: u16, flags: &[&str]) -> Process {
 #[test]
 fn the_later_of_listen_and_interfaces_wins_and_only_the_file_can_stop_a_start() {
     let mut demo = Demo::start(1, &[]);
-    let (host, record) = (demo.host(1), demo.node_dir(1).join("data/listen-mysql"));
+    let host = demo.host(1);
+    let record = demo.node_dir(1).join("data/listen-mysql");
     let serves = |node: &mut Process, port: u16| {
         let ports = [port, ADMIN_MYSQL].map(|port| format!("{host}:{port}"));
         node.wait_ready(PATIENCE, || ports.iter().all(|address| connects(address)));
@@ -155,10 +157,8 @@ fn the_later_of_listen_and_interfaces_wins_and_only_the_file_can_stop_a_start() 
     let _taken = TcpListener::bind(format!("{host}:7004")).expect("the port is free");
     let mut refused = start(&demo, 7004, &[]);
     assert_eq!(refused.wait_exit(PATIENCE), Some(1));
-    let (said, error) = (
-        refused.output(),
-        format!("error: cannot listen for clients on {host}:7004"),
-    );
+    let said = refused.output();
+    let error = format!("error: cannot listen for clients on {host}:7004");
     assert!(said.contains(&error), "{said}");
     let mut reset = start(&demo, 7001, &["--reset-interfaces"]);
     serves(&mut reset, 6133);
@@ -181,7 +181,8 @@ fn a_restart_tells_an_abstract_notify_socket_and_the_clients() {
     ];
     let mut demo = Demo::start_with(1, &[], &environment);
     run(async {
-        let (mut busy, mut cut) = (mysql(&demo.host(1)).await, mysql(&demo.host(1)).await);
+        let mut busy = mysql(&demo.host(1)).await;
+        let mut cut = mysql(&demo.host(1)).await;
         execute(&mut cut, &["BEGIN", "SELECT 1"]).await;
         let old = demo.pid(1);
         demo.signal(1, Signal::USR2);
@@ -201,7 +202,8 @@ fn a_restart_tells_an_abstract_notify_socket_and_the_clients() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spans_reach_a_collector_over_https() {
-    let (authority, files) = (Authority::new("collectors"), Files::default());
+    let authority = Authority::new("collectors");
+    let files = Files::default();
     let certified = authority.issue(&["127.0.0.1"], Validity::Long);
     let chain = CertificateDer::from_pem_slice(certified.certificate.as_bytes());
     let key = PrivateKeyDer::from_pem_slice(certified.key.as_bytes());

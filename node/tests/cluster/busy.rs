@@ -36,11 +36,14 @@ async fn a_saturated_data_plane_changes_no_term() {
     )
     .await;
     let stop = Arc::new(AtomicBool::new(false));
-    let (done, refused) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let done = Arc::new(AtomicU64::new(0));
+    let refused = Arc::new(AtomicU64::new(0));
     let mut clients = Vec::new();
     for number in 0..3 * CLIENTS {
-        let (host, stop) = (demo.host(number % 3 + 1), stop.clone());
-        let (done, refused) = (done.clone(), refused.clone());
+        let host = demo.host(number % 3 + 1);
+        let stop = stop.clone();
+        let done = done.clone();
+        let refused = refused.clone();
         clients.push(tokio::spawn(async move {
             let mut conn = mysql(&host).await;
             while !stop.load(Ordering::Relaxed) {

@@ -88,10 +88,8 @@ async fn an_error_aborts_a_postgresql_transaction(demo: &Demo) {
     let mut client = try_pgsql(&demo.host(2), ADMIN_PGSQL, "admin", "admin")
         .await
         .expect("a login");
-    let (insert, count) = (
-        "INSERT INTO pgsql_users (username) VALUES ($1)",
-        "SELECT count(*) FROM pgsql_users WHERE username = 'ann'",
-    );
+    let insert = "INSERT INTO pgsql_users (username) VALUES ($1)";
+    let count = "SELECT count(*) FROM pgsql_users WHERE username = 'ann'";
     for (fails, expected) in [(true, "0"), (false, "1")] {
         let transaction = client.transaction().await.expect("begins");
         assert_eq!(
@@ -227,8 +225,10 @@ async fn a_large_transaction_is_whole_although_the_leader_dies(demo: &mut Demo) 
     })
     .await;
     let old = found.expect("a leader");
-    let (here, there) = (old % 3 + 1, (old + 1) % 3 + 1);
-    let (mut writer, mut watcher) = (connect(demo, here).await, connect(demo, here).await);
+    let here = old % 3 + 1;
+    let there = (old + 1) % 3 + 1;
+    let mut writer = connect(demo, here).await;
+    let mut watcher = connect(demo, here).await;
     let revision: u64 = one(&mut writer, "SHOW CONFIG HISTORY LIMIT 1")
         .await
         .parse()

@@ -165,10 +165,8 @@ fn sysbench_works(host: &str, mode: &str) {
             .arg(step)
             .output()
             .expect("sysbench runs");
-        let (stdout, stderr) = (
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr),
-        );
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(
             output.status.success(),
             "sysbench {step}, prepared statements {mode}: {stdout}{stderr}"
@@ -269,10 +267,8 @@ fn pgbench_works(host: &str) {
             .arg("demo")
             .output();
         let output = output.expect("pgbench runs");
-        let (stdout, stderr) = (
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr),
-        );
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(
             output.status.success() && !stderr.contains("aborted"),
             "pgbench {arguments:?}: {stdout}{stderr}"

@@ -191,7 +191,8 @@ fn the_printed_mcp_settings_work(demo: &Demo) {
 
 async fn sessions_return_to_the_replicas(demo: &Demo) {
     const WRITE: &str = "UPDATE visits SET who = who";
-    let (mut my, pg) = (mysql(&demo.host(1)).await, pgsql(&demo.host(1)).await);
+    let mut my = mysql(&demo.host(1)).await;
+    let pg = pgsql(&demo.host(1)).await;
     execute(&mut my, &[WRITE]).await;
     pg.batch_execute(WRITE).await.expect("a write");
     let on_writer = |sql| format!("/* hostgroup=10 */ {sql}");
@@ -265,7 +266,8 @@ fn the_advice_shows_a_rewritten_and_a_cached_statement(demo: &Demo) {
 /// The embedded writer becomes read-only and another server writable: every node's routing follows.
 async fn the_writer_is_followed(demo: &Demo) {
     let servers = backends(demo);
-    let (old, new) = (&servers[0], &servers[1]);
+    let old = &servers[0];
+    let new = &servers[1];
     for (server, value) in [(old, 1), (new, 0)] {
         let (host, port) = server.rsplit_once(':').expect("host:port");
         let mut direct = try_mysql(host, port.parse().expect("a port"), "demo", "demo", None)
@@ -351,10 +353,8 @@ fn grpc_answers(demo: &Demo) {
                 .args(&arguments)
                 .output()
                 .expect("grpcurl runs");
-            let (stdout, stderr) = (
-                String::from_utf8_lossy(&output.stdout),
-                String::from_utf8_lossy(&output.stderr),
-            );
+            let stdout = String::from_utf8_lossy(&output.stdout);
+            let stderr = String::from_utf8_lossy(&output.stderr);
             assert!(
                 output.status.success() && stdout.contains(expected),
                 "grpcurl {arguments:?}: {stdout}{stderr}"

@@ -21,7 +21,8 @@ const OPEN_FILES: usize = 512;
 async fn clients_that_take_all_descriptors_stop_neither_raft_nor_ctl() {
     raise_descriptor_limit();
     let mut demo = Demo::start_with(3, &[], &PATIENT);
-    let (host, pid) = (demo.host(1), demo.pid(1).to_string());
+    let host = demo.host(1);
+    let pid = demo.pid(1).to_string();
     let limit =
         |files: usize| process::run(&["prlimit", "--pid", &pid, &format!("--nofile={files}:")]);
     let config = demo

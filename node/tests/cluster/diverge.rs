@@ -48,10 +48,8 @@ async fn a_node_that_differs_exits_with_79_and_the_others_stay_equal() {
         &["INSERT INTO mysql_query_rules (rule_id, active) VALUES (803, 1)"],
     )
     .await;
-    let (mut first, mut second) = (
-        admin(&demo.host(others[0])).await,
-        admin(&demo.host(others[1])).await,
-    );
+    let mut first = admin(&demo.host(others[0])).await;
+    let mut second = admin(&demo.host(others[1])).await;
     for conn in [&mut first, &mut second] {
         let rules = text(
             conn,

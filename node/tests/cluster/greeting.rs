@@ -68,15 +68,11 @@ async fn a_first_statement_is_read_in_the_default_mode(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
-    let (mariadb, mysql9) = (
-        MariaDb::start(1, &["--sql-mode=NO_BACKSLASH_ESCAPES"]),
-        Mysql9::start(2, &["--sql-mode=ANSI_QUOTES"]),
-    );
+    let mariadb = MariaDb::start(1, &["--sql-mode=NO_BACKSLASH_ESCAPES"]);
+    let mysql9 = Mysql9::start(2, &["--sql-mode=ANSI_QUOTES"]);
     let demo = Demo::bare(1, &[("mysql", &mariadb.address())], &[]);
-    let (node, mut operator) = (
-        format!("{}:{MYSQL}", demo.host(1)),
-        admin(&demo.host(1)).await,
-    );
+    let node = format!("{}:{MYSQL}", demo.host(1));
+    let mut operator = admin(&demo.host(1)).await;
     let (version, collation, _) = greeting(&mariadb.address()).await;
     assert_eq!(greeting(&node).await, (version.clone(), collation, true));
     a_driver_escapes_as_the_servers_read(&demo.host(1));

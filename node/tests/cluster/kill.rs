@@ -47,10 +47,8 @@ async fn a_kill_finds_its_session_on_every_node() {
     let guest = "INSERT INTO mysql_users (username, password, default_hostgroup) VALUES ('guest', 'guest', 10)";
     execute(&mut operator, &[guest, "LOAD MYSQL USERS TO RUNTIME"]).await;
     for (owner, other) in pairs() {
-        let (mut victim, mut killer) = (
-            mysql(&demo.host(owner)).await,
-            mysql(&demo.host(other)).await,
-        );
+        let mut victim = mysql(&demo.host(owner)).await;
+        let mut killer = mysql(&demo.host(other)).await;
         let id = victim.id();
         let sleeping = tokio::spawn(async move {
             let ended = victim.query_drop(format!("SELECT SLEEP({LONG})")).await;
@@ -176,10 +174,8 @@ async fn a_cancel_request_finds_its_session_on_every_node() {
             .await
             .expect("the session goes on");
 
-        let (mut operator, killer) = (
-            admin(&demo.host(owner)).await,
-            pgsql(&demo.host(other)).await,
-        );
+        let mut operator = admin(&demo.host(owner)).await;
+        let killer = pgsql(&demo.host(other)).await;
         let victim = try_pgsql(&demo.host(owner), PGSQL, "demo", "sbtest")
             .await
             .expect("a login");

@@ -23,7 +23,8 @@ async fn is_pinned(client: &mut Conn) -> bool {
 
 /// The checks of gh-ost's cut-over, from another node.
 pub(super) async fn ids_agree_and_kill_takes_them(demo: &Demo) {
-    let (mut holder, mut other) = (mysql(&demo.host(1)).await, mysql(&demo.host(2)).await);
+    let mut holder = mysql(&demo.host(1)).await;
+    let mut other = mysql(&demo.host(2)).await;
     execute(&mut holder, &["START TRANSACTION"]).await;
     let former = one(&mut holder, OWN_ID).await;
     execute(&mut holder, &["COMMIT"]).await;
@@ -56,16 +57,15 @@ pub(super) async fn ids_agree_and_kill_takes_them(demo: &Demo) {
 }
 
 pub(super) async fn only_a_lock_keeps_the_connection(demo: &Demo) {
-    let (mut holder, mut other) = (mysql(&demo.host(1)).await, mysql(&demo.host(1)).await);
+    let mut holder = mysql(&demo.host(1)).await;
+    let mut other = mysql(&demo.host(1)).await;
     for (name, value) in [
         ("?", Value::from("job")),
         ("?", Value::from(r"App\Jobs\Zoë's")),
         ("MD5(CONCAT(DATABASE(), ?))", Value::from(-7)),
     ] {
-        let (take, release) = (
-            format!("DO GET_LOCK({name}, 0)"),
-            format!("DO RELEASE_LOCK({name})"),
-        );
+        let take = format!("DO GET_LOCK({name}, 0)");
+        let release = format!("DO RELEASE_LOCK({name})");
         for sql in [&take, &take, &release] {
             for client in [&mut holder, &mut other] {
                 client.exec_drop(sql, (&value,)).await.expect(sql);

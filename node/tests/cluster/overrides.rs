@@ -28,7 +28,8 @@ async fn overrides_hold_on_a_node_without_quorum_until_it_returns() {
     .expect("JSON");
     let server = |id: usize| backends["mysql"][id - 1].as_str().expect("an address");
     let host = demo.host(3);
-    let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
+    let mut operator = admin(&host).await;
+    let mut client = mysql(&host).await;
     let fence = "INSERT INTO failover_domains (protocol, writer_hostgroup, minority_policy) VALUES ('mysql', 10, 'fence_writes')";
     execute(&mut operator, &[fence, "LOAD FAILOVER TO RUNTIME"]).await;
     let writer = format!("SET LOCAL OVERRIDE WRITER OF HOSTGROUP 10 '{}'", server(2));
@@ -86,7 +87,8 @@ async fn overrides_hold_on_a_node_without_quorum_until_it_returns() {
         demo.http(3, "/readyz") == degraded
     })
     .await;
-    let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
+    let mut operator = admin(&host).await;
+    let mut client = mysql(&host).await;
     assert_eq!(one(&mut client, WRITER).await, "2");
     assert!(
         demo.http(3, "/metrics")

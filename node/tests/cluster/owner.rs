@@ -31,7 +31,8 @@ impl Host {
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let path = |name| directory.path().join(name).display().to_string();
-        let (home, program) = (path("home"), path("quorumsql"));
+        let home = path("home");
+        let program = path("quorumsql");
         fs::set_permissions(directory.path(), Permissions::from_mode(0o755)).unwrap();
         // Not `fs::copy`: a child of another thread would inherit the open file, and make it busy.
         let _copied = run(&["cp", &binary().display().to_string(), &program]);

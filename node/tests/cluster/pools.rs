@@ -14,7 +14,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drivers_keep_no_connection_and_one_command_empties_all_pools() {
-    let ([writer, reader], postgres) = (MariaDb::replicated(), Postgres::start(&[]));
+    let [writer, reader] = MariaDb::replicated();
+    let postgres = Postgres::start(&[]);
     let servers = format!("{},{}", writer.address(), reader.address());
     let mut demo = Demo::bare(
         3,
@@ -77,9 +78,7 @@ async fn opening_statements_leave_no_pin(host: &str) {
         .args(["-e", PERL, host, &MYSQL.to_string()])
         .output()
         .expect("perl is installed");
-    let (seen, errors) = (
-        String::from_utf8_lossy(&perl.stdout),
-        String::from_utf8_lossy(&perl.stderr),
-    );
+    let seen = String::from_utf8_lossy(&perl.stdout);
+    let errors = String::from_utf8_lossy(&perl.stderr);
     assert_eq!(seen, "2 utf8mb4_unicode_ci", "{errors}");
 }

@@ -11,7 +11,8 @@ use quorumsql_harness::wait::PATIENCE;
 use super::support::{SeededRandom, admin, eventually, fingerprint, seed, text};
 
 fn statement(random: &mut SeededRandom) -> String {
-    let (n, m) = (random.below(6), random.below(6));
+    let n = random.below(6);
+    let m = random.below(6);
     let layer = ["", "main.", "disk."][random.below(3)];
     let module = [
         "MYSQL SERVERS",
@@ -88,12 +89,14 @@ async fn decide(demo: &Demo, node: usize, sql: &str) -> Result<(), String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_statements_through_random_nodes_leave_equal_tables() {
-    let (seed, count) = (seed(), depth(40, 120));
+    let seed = seed();
+    let count = depth(40, 120);
     let mut cluster = Demo::start(3, &[]);
     let single = Demo::start(1, &[]);
     let mut dice = SeededRandom(seed);
     let mut nodes = vec![1, 2, 3];
-    let (mut down, mut accepted) = (None, 0);
+    let mut down = None;
+    let mut accepted = 0;
     let statements = EMPTY.into_iter().chain(EMPTY_DISK).map(str::to_owned);
     let statements: Vec<String> = statements
         .chain((0..count).map(|_| statement(&mut dice)))
@@ -130,10 +133,8 @@ async fn random_statements_through_random_nodes_leave_equal_tables() {
         "seed {seed}: only {accepted} statements were accepted"
     );
     assert_equal_tables(&cluster).await;
-    let (together, alone) = (
-        fingerprint(&cluster.host(1)).await,
-        fingerprint(&single.host(1)).await,
-    );
+    let together = fingerprint(&cluster.host(1)).await;
+    let alone = fingerprint(&single.host(1)).await;
     // The members are the one thing in which the two differ.
     let [together, alone] = [together, alone].map(|rows| {
         rows.into_iter()

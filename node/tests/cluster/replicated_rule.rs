@@ -22,7 +22,8 @@ async fn a_mysql_rule_loaded_on_one_node_is_obeyed_by_all() {
         .collect::<Vec<_>>()
         .join(",");
     let demo = Demo::bare(3, &[("mysql", &addresses)], &PATIENT);
-    let (mut admins, mut clients) = (Vec::new(), Vec::new());
+    let mut admins = Vec::new();
+    let mut clients = Vec::new();
     for node in 1..=3 {
         admins.push(admin(&demo.host(node)).await);
         clients.push(mysql(&demo.host(node)).await);
@@ -89,7 +90,8 @@ async fn a_pgsql_rule_loaded_on_one_node_is_obeyed_by_all() {
         )],
         &PATIENT,
     );
-    let (mut admins, mut clients) = (Vec::new(), Vec::new());
+    let mut admins = Vec::new();
+    let mut clients = Vec::new();
     for node in 1..=3 {
         admins.push(admin(&demo.host(node)).await);
         clients.push(pgsql(&demo.host(node)).await);
@@ -154,11 +156,9 @@ async fn a_pgsql_rule_loaded_on_one_node_is_obeyed_by_all() {
 
 fn print(protocol: &str, mut live: Vec<f64>) {
     live.sort_by(f64::total_cmp);
-    let (p50, p99, max) = (
-        percentile(&live, 0.5),
-        percentile(&live, 0.99),
-        percentile(&live, 1.0),
-    );
+    let p50 = percentile(&live, 0.5);
+    let p99 = percentile(&live, 0.99);
+    let max = percentile(&live, 1.0);
     println!(
         "{protocol}: LOAD acknowledged to obeyed on all three nodes, queries included: p50 {p50:.1} ms, p99 {p99:.1} ms, max {max:.1} ms"
     );

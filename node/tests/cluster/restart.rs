@@ -41,15 +41,14 @@ async fn writes_to(conn: &mut Conn, server: u32) {
 async fn a_restart_refuses_nobody_and_the_old_process_follows_the_cluster() {
     let mut demo = Demo::start_with(3, &[], &[SLOW_DRAIN]);
     let node = leader(&demo, &[1]).await.expect("a leader");
-    let (host, old, mut other) = (
-        demo.host(node),
-        demo.pid(node),
-        admin(&demo.host(node % 3 + 1)).await,
-    );
+    let host = demo.host(node);
+    let old = demo.pid(node);
+    let mut other = admin(&demo.host(node % 3 + 1)).await;
     let fence = "INSERT INTO failover_domains (protocol, writer_hostgroup, minority_policy) VALUES ('mysql', 10, 'fence_writes')";
     execute(&mut other, &[fence, "LOAD FAILOVER TO RUNTIME"]).await;
     let mut staying = mysql(&host).await;
-    let (rounds, done) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let rounds = AtomicUsize::new(0);
+    let done = AtomicBool::new(false);
     let newcomers = async {
         while !done.load(Relaxed) {
             assert_eq!(one(&mut mysql(&host).await, "SELECT 1").await, "1");
@@ -113,7 +112,9 @@ fn restart_fully(demo: &Demo) {
 #[test]
 fn a_restart_moves_all_listeners_or_changes_nothing() {
     let demo = Demo::start_with(1, &[], &[("QUORUMSQL_DRAIN__INITIAL_WAIT", "0s")]);
-    let (host, old, directory) = (demo.host(1), demo.pid(1), demo.node_dir(1));
+    let host = demo.host(1);
+    let old = demo.pid(1);
+    let directory = demo.node_dir(1);
     let file = directory.join("quorumsql.toml");
     let first = own_file::read_to_string(&file).expect("the file is ours");
     let edit = |section: &str, values: &[(&str, String)]| {
@@ -183,10 +184,8 @@ async fn a_new_binary_that_fails_costs_no_session() {
     let mut demo = Demo::start(1, &[]);
     demo.kill(1);
     let directory = demo.node_dir(1);
-    let (program, systemd) = (
-        directory.join("program"),
-        UnixDatagram::bind(directory.join("notify")).expect("a socket"),
-    );
+    let program = directory.join("program");
+    let systemd = UnixDatagram::bind(directory.join("notify")).expect("a socket");
     let start = format!(
         "cd {}; NOTIFY_SOCKET=notify QUORUMSQL_DRAIN__TRANSACTIONS=90s exec -a ./program {} run --config quorumsql.toml --pid-file quorumsql.pid",
         directory.display(),
@@ -203,7 +202,8 @@ async fn a_new_binary_that_fails_costs_no_session() {
         demo.http(1, "/readyz").is_some_and(|(code, _)| code == 200)
     });
     let host = demo.host(1);
-    let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
+    let mut operator = admin(&host).await;
+    let mut client = mysql(&host).await;
     execute(
         &mut client,
         &[
@@ -248,7 +248,8 @@ async fn a_new_binary_that_fails_costs_no_session() {
 async fn a_paused_node_keeps_its_sessions_and_takes_no_others() {
     let demo = Demo::start(1, &[]);
     let host = demo.host(1);
-    let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
+    let mut operator = admin(&host).await;
+    let mut client = mysql(&host).await;
     execute(&mut operator, &["proxysql  pause;"]).await;
     assert!(!connects(&format!("{host}:6033")) && !connects(&format!("{host}:6133")));
     assert_eq!(demo.http(1, "/readyz"), Some((503, "paused\n".into())));

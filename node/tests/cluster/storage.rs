@@ -105,7 +105,8 @@ async fn a_leader_whose_disk_hangs_or_is_full_steps_down_and_serves_on() {
 /// Adds a row through `node`, with retries: while the leader changes, the write may be refused or
 /// have an unknown outcome.
 async fn add(demo: &Demo, node: usize, name: &str, comment: usize) -> String {
-    let (mut attempt, mut added) = (0, String::new());
+    let mut attempt = 0;
+    let mut added = String::new();
     eventually(&format!("a change to be accepted: {name}"), LIMIT, async || {
         attempt += 1;
         added = format!("{name} {attempt}");

@@ -63,7 +63,8 @@ fn mysql_clients(
     look: Look,
 ) -> Vec<(&'static str, Result<String, String>)> {
     let Port { host, port, user } = *at;
-    let (port, password) = (port.to_string(), format!("-p{user}"));
+    let port = port.to_string();
+    let password = format!("-p{user}");
     let account = format!("-u{user}");
     let common = [
         "--no-defaults",
@@ -75,7 +76,8 @@ fn mysql_clients(
         &password,
         "-N",
     ];
-    let (file, inside) = (format!("--ssl-ca={}", ca.0), format!("--ssl-ca={}", ca.1));
+    let file = format!("--ssl-ca={}", ca.0);
+    let inside = format!("--ssl-ca={}", ca.1);
     let mode = if look == Look::Name {
         "--ssl-mode=VERIFY_IDENTITY"
     } else {
@@ -293,19 +295,19 @@ impl Shown {
 
 #[test]
 fn a_certificate_is_exchanged_while_the_node_runs() {
-    let (first, second) = (Authority::new("first"), Authority::new("second"));
-    let (authorities, shown) = (
-        Authorities::new(),
-        Shown {
-            files: Files::default(),
-        },
-    );
+    let first = Authority::new("first");
+    let second = Authority::new("second");
+    let authorities = Authorities::new();
+    let shown = Shown {
+        files: Files::default(),
+    };
     authorities.write("first.pem", &first.pem);
     authorities.write("second.pem", &second.pem);
     // The certificate has another host's name, so only clients that verify names refuse it.
     shown.put(&first, &["elsewhere"]);
     let grpc = format!("0.0.0.0:{}", free_port());
-    let (cert, key) = (shown.path("cert.pem"), shown.path("key.pem"));
+    let cert = shown.path("cert.pem");
+    let key = shown.path("key.pem");
     let environment = [
         ("QUORUMSQL_TLS__SERVER_CERT", &*cert),
         ("QUORUMSQL_TLS__SERVER_KEY", &key),
@@ -437,11 +439,9 @@ async fn variables_switch_tls_off_and_write_its_secrets() {
     let told = |mysql_mode: &str, psql_mode: &str| {
         let ports = [(MYSQL, PGSQL, "demo"), (ADMIN_MYSQL, ADMIN_PGSQL, "admin")];
         let ask_both = |(mysql_port, pgsql_port, user): (u16, u16, &str)| {
-            let (port, account, password) = (
-                mysql_port.to_string(),
-                format!("-u{user}"),
-                format!("-p{user}"),
-            );
+            let port = mysql_port.to_string();
+            let account = format!("-u{user}");
+            let password = format!("-p{user}");
             let options = [
                 "--no-defaults",
                 "-h",
@@ -466,10 +466,8 @@ async fn variables_switch_tls_off_and_write_its_secrets() {
     };
     let mut admin = admin(&host).await;
     let mut switch = async |value: &str| {
-        let (mysql, pgsql) = (
-            format!("SET mysql-have_ssl='{value}'"),
-            format!("SET pgsql-have_ssl='{value}'"),
-        );
+        let mysql = format!("SET mysql-have_ssl='{value}'");
+        let pgsql = format!("SET pgsql-have_ssl='{value}'");
         execute(
             &mut admin,
             &[
@@ -544,14 +542,10 @@ async fn a_server_without_tls_is_an_error_with_its_cause() {
     let host = demo.host(1);
     let mut admin = admin(&host).await;
     for protocol in ["mysql", "pgsql"] {
-        let (limit, row) = (
-            format!("SET {protocol}-connect_timeout_server_max=2000"),
-            format!("UPDATE {protocol}_servers SET use_ssl=1"),
-        );
-        let (variables, servers) = (
-            format!("LOAD {protocol} VARIABLES TO RUNTIME"),
-            format!("LOAD {protocol} SERVERS TO RUNTIME"),
-        );
+        let limit = format!("SET {protocol}-connect_timeout_server_max=2000");
+        let row = format!("UPDATE {protocol}_servers SET use_ssl=1");
+        let variables = format!("LOAD {protocol} VARIABLES TO RUNTIME");
+        let servers = format!("LOAD {protocol} SERVERS TO RUNTIME");
         execute(&mut admin, &[&limit, &variables, &row, &servers]).await;
     }
     let cause = "the server does not offer it";

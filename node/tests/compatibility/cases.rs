@@ -65,8 +65,8 @@ impl Parameter {
         let text = self.1.as_str().context("a text")?;
         let (date, time) = text.split_once('T').unwrap_or((text, "00:00:00"));
         let date: Vec<u32> = date.split('-').map(str::parse).collect::<Result<_, _>>()?;
-        let ([year, month, day], [hour, minute, second, micros]) =
-            (date.try_into().ok().context("a date")?, clock(time)?);
+        let [year, month, day] = date.try_into().ok().context("a date")?;
+        let [hour, minute, second, micros] = clock(time)?;
         Ok([year, month, day, hour, minute, second, micros])
     }
 

@@ -117,7 +117,8 @@ impl Driver {
                     .collect()
             }
         };
-        let (first, second) = (middle - start, middle.elapsed());
+        let first = middle - start;
+        let second = middle.elapsed();
         println!(
             "{} on {}: {} cases in {first:.1?} and {second:.1?}, {} differences",
             self.name,
@@ -147,7 +148,9 @@ impl Driver {
 
 /// Runs a driver on a thread, which is abandoned in case of a hang.
 fn run_here(driver: InProcess, target: &Target, cases: &[Case]) -> Result<Vec<Value>, String> {
-    let ((sender, result), target, cases) = (mpsc::sync_channel(1), target.clone(), cases.to_vec());
+    let (sender, result) = mpsc::sync_channel(1);
+    let target = target.clone();
+    let cases = cases.to_vec();
     thread::spawn(move || {
         sender.send(driver(&target, &cases).map_err(|error| format!("{error:#}")))
     });

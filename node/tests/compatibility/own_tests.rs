@@ -44,7 +44,9 @@ fn listed() -> impl Iterator<Item = Listed> {
                 .next()
                 .unwrap_or_else(|| panic!("package, test, `fails` or `skipped`, reason: {line}"))
         };
-        let (package, name, is_run) = (word(), word(), word() == "fails");
+        let package = word();
+        let name = word();
+        let is_run = word() == "fails";
         let _reason = word();
         Listed {
             package,

@@ -246,10 +246,8 @@ impl Lab {
     /// Thread ids of different servers overlap, so a KILL on the wrong one may end any session.
     async fn a_kill_goes_to_the_machine_of_its_statement(&self) {
         const SLOW: &str = "SELECT COUNT(*) FROM counter WHERE SLEEP(600)";
-        let (mut victim, mut killer) = (
-            self.client("eventual").await,
-            Client::of(&self.cluster).await,
-        );
+        let mut victim = self.client("eventual").await;
+        let mut killer = Client::of(&self.cluster).await;
         let Client::Mysql(conn) = &victim else {
             return;
         };
@@ -282,7 +280,9 @@ impl Lab {
 
     async fn work_ends_on_a_former_address_that_falls_silent(&mut self) {
         const READ: &str = "SELECT COUNT(*) FROM counter";
-        let (cluster, server, port) = (&mut self.cluster, &self.first, free_port());
+        let cluster = &mut self.cluster;
+        let server = &self.first;
+        let port = free_port();
         let [old, new] = [21, 22].map(|host| {
             Relay::start(
                 &format!("{}.{host}", cluster.demo.net),
@@ -307,7 +307,8 @@ impl Lab {
             &format!("SET {p}-monitor_ping_interval = 200"),
             "LOAD ALL TO RUNTIME FORCE",
         ]).await;
-        let (mut writes, mut reads) = (Client::of(cluster).await, Client::of(cluster).await);
+        let mut writes = Client::of(cluster).await;
+        let mut reads = Client::of(cluster).await;
         let mut locks = Client::connect(p, &server.address()).await;
         for sql in ["BEGIN", "INSERT INTO notes VALUES (1)"] {
             writes.ask(sql).await;

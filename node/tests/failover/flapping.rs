@@ -103,7 +103,8 @@ async fn an_operator_ends_a_block(cluster: &Cluster, ports: &[u16]) {
 }
 
 async fn nodes_that_never_probe_by_themselves_see_the_change(cluster: &Cluster, ports: &[u16]) {
-    let (name, week) = ("mysql-monitor_read_only_interval", "604800000");
+    let name = "mysql-monitor_read_only_interval";
+    let week = "604800000";
     for node in [2, 3] {
         let id = cluster
             .ask(&format!(

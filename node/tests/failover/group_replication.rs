@@ -96,7 +96,8 @@ impl Setup {
 }
 
 async fn the_primary_is_the_writer_and_the_others_read(setup: &Setup) {
-    let (cluster, [a, b, c]) = (&setup.cluster, setup.ports());
+    let cluster = &setup.cluster;
+    let [a, b, c] = setup.ports();
     cluster
         .set(&[
             "monitor_groupreplication_healthcheck_interval = 500",
@@ -160,7 +161,8 @@ async fn a_member_in_offline_mode_is_not_used(setup: &Setup) {
 
 /// Only secondaries have a queue in a single-primary group; the writer's is a case of the placement's table.
 async fn long_applier_queues_leave_the_writer(setup: &Setup) {
-    let (cluster, [a, b, c]) = (&setup.cluster, setup.ports());
+    let cluster = &setup.cluster;
+    let [a, b, c] = setup.ports();
     let limit = |queue| {
         format!("UPDATE mysql_group_replication_hostgroups SET max_transactions_behind = {queue}")
     };
@@ -227,7 +229,8 @@ async fn a_writable_server_outside_the_group_gets_nothing(setup: &mut Setup) {
 }
 
 async fn a_primary_that_wakes_up_with_an_old_view_gets_nothing(setup: &Setup) {
-    let ([a, _, c], zombie) = (setup.ports(), &setup.group.servers[2]);
+    let [a, _, c] = setup.ports();
+    let zombie = &setup.group.servers[2];
     setup.prefer(0, 70);
     let _stays_out = zombie.root("SET GLOBAL group_replication_autorejoin_tries = 0");
     let inserts = setup.inserts(2);

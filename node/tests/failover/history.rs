@@ -6,10 +6,8 @@ use crate::support::Cluster;
 /// and the writers of the previous decision, unless the domain is new, and leaves at most one
 /// writer. Tokens never fall.
 pub(crate) async fn assert_one_history(cluster: &Cluster) {
-    let (protocol, last) = (
-        cluster.protocol,
-        cluster.ask("SELECT MAX(seq) FROM failover_decisions").await,
-    );
+    let protocol = cluster.protocol;
+    let last = cluster.ask("SELECT MAX(seq) FROM failover_decisions").await;
     let applied = format!(
         "FROM failover_decisions WHERE protocol = '{protocol}' AND role_version_after > role_version_before AND seq <= {last}"
     );

@@ -26,7 +26,8 @@ async fn a_decision_is_made_once_whatever_happens_to_the_leader() {
 }
 
 async fn new_leaders_change_no_role(Pair { cluster, .. }: &Pair) {
-    let (ledger, version) = (Ledger::start(cluster), cluster.role_version().await);
+    let ledger = Ledger::start(cluster);
+    let version = cluster.role_version().await;
     let goes_on = full_length(60);
     for _ in (0..).take_while(|round| *round < 10 || goes_on()) {
         let token = cluster.ask("SELECT MAX(token) FROM failover_locks").await;
@@ -54,7 +55,8 @@ async fn new_leaders_change_no_role(Pair { cluster, .. }: &Pair) {
 }
 
 async fn the_leader_is_lost_at_a_promotion(pair: &mut Pair, signal: Signal) {
-    let (leader, openings) = (pair.cluster.leader().await, pair.openings().await);
+    let leader = pair.cluster.leader().await;
+    let openings = pair.openings().await;
     // Writes that wait make all nodes probe at once, so the signal comes while the decision is under way.
     let ledger = Ledger::start(&pair.cluster);
     ledger.wait_acknowledged(&pair.cluster.nodes).await;
@@ -134,7 +136,8 @@ enum DatabaseFault {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_faults_never_give_two_writers() {
     let length = minutes("QUORUMSQL_MINUTES").unwrap_or(Duration::from_secs(depth(15, 120)));
-    let (mut dice, end) = (SeededRandom(seed()), Instant::now() + length);
+    let mut dice = SeededRandom(seed());
+    let end = Instant::now() + length;
     let mut pair = Pair::start(3).await;
     let network = Network::of(&mut pair.cluster.demo, 3);
     (1..=3).for_each(|node| restart_with_own_clock(&mut pair.cluster, node));
@@ -157,7 +160,8 @@ async fn random_faults_never_give_two_writers() {
             DatabaseFault::Failover,
         ][dice.below(3)];
         println!("node {node} {fault:?}, {database:?}");
-        let (ledger, mut expected) = (Ledger::start(&pair.cluster), vec![pair.writer.port]);
+        let ledger = Ledger::start(&pair.cluster);
+        let mut expected = vec![pair.writer.port];
         ledger.wait_acknowledged(&[1, 2, 3]).await;
 
         pair.cluster.nodes.retain(|&other| other != node);
@@ -248,10 +252,8 @@ fn restart_with_own_clock(cluster: &mut Cluster, node: usize) {
 }
 
 fn set_clock(cluster: &Cluster, node: usize, offset: &str) {
-    let (next, clock) = (
-        cluster.demo.node_dir(node).join("clock.next"),
-        cluster.demo.node_dir(node).join("clock"),
-    );
+    let next = cluster.demo.node_dir(node).join("clock.next");
+    let clock = cluster.demo.node_dir(node).join("clock");
     fs::write(&next, offset)
         .and_then(|()| fs::rename(next, clock))
         .expect("a node's directory can be written");

@@ -41,7 +41,8 @@ impl Ledger {
             clients: JoinSet::new(),
         };
         for &node in &cluster.nodes {
-            let (writes, stop) = (Arc::clone(&ledger.writes), Arc::clone(&ledger.stop));
+            let writes = Arc::clone(&ledger.writes);
+            let stop = Arc::clone(&ledger.stop);
             let mut client = Client {
                 host: cluster.demo.host(node),
                 protocol: cluster.protocol,
@@ -49,7 +50,8 @@ impl Ledger {
             };
             ledger.clients.spawn(async move {
                 while !stop.load(Ordering::Relaxed) {
-                    let (id, sent) = (NEXT_ID.fetch_add(1, Ordering::Relaxed), Instant::now());
+                    let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+                    let sent = Instant::now();
                     let error = client
                         .insert(id)
                         .await

@@ -19,10 +19,8 @@ async fn load_warns_of_rows_that_cannot_have_their_effect() {
         )
         .await;
     let writer = "SELECT hostname, port FROM runtime_mysql_servers WHERE hostgroup_id = 10 AND status = 'ONLINE'";
-    let (first, mut session) = (
-        cluster.ask(writer).await,
-        admin(&cluster.demo.host(1)).await,
-    );
+    let first = cluster.ask(writer).await;
+    let mut session = admin(&cluster.demo.host(1)).await;
     for (change, module, expected) in [
         ("UPDATE mysql_servers SET weight = 5", "MYSQL SERVERS", ""),
         (

@@ -89,7 +89,8 @@ async fn commits_that_wait_for_the_replica_are_not_missed(pair: &mut Pair) {
 async fn the_quorum_returns_to_two_writable_servers(pair: &mut Pair) {
     (2..=3).for_each(|node| pair.cluster.demo.kill(node));
     pair.replica.promote();
-    let (cluster, named) = (&pair.cluster, pair.replica.address());
+    let cluster = &pair.cluster;
+    let named = pair.replica.address();
     let promote = format!("FAILOVER PROMOTE '{named}' IN HOSTGROUP 10 FORCE");
     let advises = |answer: &str| answer.contains("SET LOCAL OVERRIDE WRITER");
     cluster.wait_node(1, &promote, "the way out", advises).await;

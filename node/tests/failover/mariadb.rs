@@ -58,7 +58,8 @@ impl Pair {
     pub(crate) async fn fail_over(&mut self) {
         self.replica.promote();
         self.swap();
-        let (cluster, address) = (&self.cluster, self.writer.address());
+        let cluster = &self.cluster;
+        let address = self.writer.address();
         let decided = |status: &str| {
             status.contains(&format!("open {address}")) || status.contains("stale_data")
         };
@@ -192,7 +193,8 @@ async fn writers_die_and_come_back() {
 }
 
 async fn a_switchover_opens_one_writer_and_no_client_notices(pair: &mut Pair) {
-    let (ledger, openings) = (Ledger::start(&pair.cluster), pair.openings().await);
+    let ledger = Ledger::start(&pair.cluster);
+    let openings = pair.openings().await;
     ledger.wait_acknowledged(&pair.cluster.nodes).await;
     pair.switch_over();
     pair.wait_settled().await;
@@ -219,7 +221,8 @@ async fn the_audit_row_has_the_evidence(pair: &Pair) {
 
 async fn load_and_save_move_no_writer(pair: &Pair) {
     let cluster = &pair.cluster;
-    let (ledger, version) = (Ledger::start(cluster), cluster.role_version().await);
+    let ledger = Ledger::start(cluster);
+    let version = cluster.role_version().await;
     cluster.execute(&["SAVE MYSQL SERVERS FROM RUNTIME"]).await;
     assert_eq!(
         cluster
@@ -348,7 +351,8 @@ async fn unknown_lag_removes_no_writer(
 async fn a_writer_that_comes_back_costs_no_decision(pair: &mut Pair) {
     // No ping comes in time to find the fault.
     pair.cluster.set(&["monitor_ping_interval = 600000"]).await;
-    let (version, port) = (pair.cluster.role_version().await, pair.writer.port);
+    let version = pair.cluster.role_version().await;
+    let port = pair.writer.port;
     pair.writer.process.signal(Signal::STOP);
     pair.wait_verdict(port, "down").await;
     pair.writer.process.signal(Signal::CONT);

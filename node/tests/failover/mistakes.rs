@@ -25,7 +25,8 @@ async fn a_writer_that_refuses_the_monitor_stays(pair: &Pair) {
     let Pair {
         cluster, writer, ..
     } = pair;
-    let (ledger, version) = (Ledger::start(cluster), cluster.role_version().await);
+    let ledger = Ledger::start(cluster);
+    let version = cluster.role_version().await;
     for (change, error) in [
         ("IDENTIFIED BY 'rotated'", "Access denied"),
         (

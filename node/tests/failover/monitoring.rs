@@ -253,7 +253,8 @@ async fn lag_that_flaps_makes_no_log_entry(cluster: &Cluster, writer: &MariaDb, 
     // The log's index moves without any change, too: the leader adds empty entries. Every entry of failover leaves a decision.
     let entries = "SELECT COUNT(*) FROM failover_decisions";
     let mut conn = admin(&cluster.demo.host(1)).await;
-    let (version, before) = (cluster.role_version().await, text(&mut conn, entries).await);
+    let version = cluster.role_version().await;
+    let before = text(&mut conn, entries).await;
     let goes_on = full_length(60);
     for _ in (0..).take_while(|round| *round < 10 || goes_on()) {
         for (seconds_ago, status) in [(3, "SHUNNED_REPLICATION_LAG"), (-3600, "ONLINE")] {
@@ -407,7 +408,8 @@ async fn a_writer_whose_commits_hang_has_one_monitor_connection(
             .await
             .expect("the writer runs")
     };
-    let (mut client, mut observer) = (connect().await, connect().await);
+    let mut client = connect().await;
+    let mut observer = connect().await;
     // The commit that hangs holds the heartbeat table, so that every lag check hangs, too.
     execute(&mut client, &["LOCK TABLES beat WRITE"]).await;
     let write =

@@ -40,7 +40,8 @@ async fn a_minority_that_sees_no_database_decides_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_writer_that_only_some_nodes_reach() {
     let (mut pair, network) = start(3).await;
-    let (version, old) = (pair.cluster.role_version().await, pair.writer.port);
+    let version = pair.cluster.role_version().await;
+    let old = pair.writer.port;
     let status = format!(
         "SELECT status FROM runtime_mysql_servers WHERE hostgroup_id = 10 AND port = {old}"
     );
@@ -83,10 +84,12 @@ async fn a_writer_that_only_some_nodes_reach() {
 async fn without_a_quorum_the_minority_policy_holds() {
     const INSERT: &str = "INSERT INTO fenced VALUES (1)";
     let (pair, network) = start(3).await;
-    let (cluster, host) = (&pair.cluster, pair.cluster.demo.host(1));
+    let cluster = &pair.cluster;
+    let host = pair.cluster.demo.host(1);
     let postgres = Postgres::start(&[]);
     cluster.demo.add_domain("pgsql", &postgres.address());
-    let (mut client, pg_client) = (mysql(&host).await, pgsql(&host).await);
+    let mut client = mysql(&host).await;
+    let pg_client = pgsql(&host).await;
     pg_one(&pg_client, "CREATE TABLE fenced (n INT)").await;
     // Each on a new connection: a write that is under way when the lease ends loses its own.
     let pg_write = async || pgsql(&host).await.batch_execute(INSERT).await;
@@ -154,7 +157,8 @@ async fn without_a_quorum_the_minority_policy_holds() {
 async fn a_node_that_is_cut_off_with_the_old_writer_stops_before_the_new_one_opens() {
     let (mut pair, network) = start(3).await;
     pair.cluster.set_policy(FENCE_WRITES).await;
-    let (inside, old) = (pair.cluster.leader().await, pair.writer.port);
+    let inside = pair.cluster.leader().await;
+    let old = pair.writer.port;
     let ledger = Ledger::start(&pair.cluster);
     ledger.wait_acknowledged(&[1, 2, 3]).await;
     let mut transaction = mysql(&pair.cluster.demo.host(inside)).await;

@@ -29,7 +29,8 @@ async fn commits_that_wait_on_one_node_raise_acks_missing(
             "LOAD FAILOVER VARIABLES TO RUNTIME",
         ])
         .await;
-    let (version, follower) = (cluster.role_version().await, cluster.leader().await % 3 + 1);
+    let version = cluster.role_version().await;
+    let follower = cluster.leader().await % 3 + 1;
     let _set = writer.root("SET GLOBAL rpl_semi_sync_master_timeout = 1000000, GLOBAL rpl_semi_sync_master_enabled = 1");
     let mut client = mysql(&cluster.demo.host(follower)).await;
     tokio::join!(
@@ -52,10 +53,8 @@ async fn a_refusal_starts_a_probe_and_is_no_vote(
         cluster, writer, ..
     }: &Pair,
 ) {
-    let (version, mut client) = (
-        cluster.role_version().await,
-        mysql(&cluster.demo.host(1)).await,
-    );
+    let version = cluster.role_version().await;
+    let mut client = mysql(&cluster.demo.host(1)).await;
     let now = std::time::UNIX_EPOCH
         .elapsed()
         .expect("it is after 1970")
@@ -86,10 +85,8 @@ async fn a_refusal_starts_a_probe_and_is_no_vote(
 
 async fn a_refused_write_finds_the_new_writer(pair: &mut Pair) {
     // Node 1 has just asked for probes, and drops a further request that follows too soon.
-    let (mut client, mut pinned) = (
-        mysql(&pair.cluster.demo.host(3)).await,
-        mysql(&pair.cluster.demo.host(2)).await,
-    );
+    let mut client = mysql(&pair.cluster.demo.host(3)).await;
+    let mut pinned = mysql(&pair.cluster.demo.host(2)).await;
     execute(&mut pinned, &["SET @mine = 1 + 0"]).await;
     pair.switch_over();
     assert_eq!(

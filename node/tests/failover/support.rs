@@ -77,10 +77,8 @@ impl Cluster {
 
     pub(crate) async fn remove_servers(&self) {
         let p = self.protocol;
-        let (servers, pairs) = (
-            format!("DELETE FROM {p}_servers"),
-            format!("DELETE FROM {p}_replication_hostgroups"),
-        );
+        let servers = format!("DELETE FROM {p}_servers");
+        let pairs = format!("DELETE FROM {p}_replication_hostgroups");
         self.execute(&[
             &servers,
             &pairs,

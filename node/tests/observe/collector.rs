@@ -24,7 +24,9 @@ pub(crate) struct Traced {
 
 impl Collector {
     pub(crate) fn start() -> Self {
-        let (files, authority, port) = (Files::default(), Authority::new("ca"), free_port());
+        let files = Files::default();
+        let authority = Authority::new("ca");
+        let port = free_port();
         let write = |name: &str, text: &str| files.write(name, text).display().to_string();
         let [own, node] = ["127.0.0.1", "node"].map(|it| authority.issue(&[it], Validity::Long));
         write("node.pem", &node.certificate);

@@ -35,7 +35,8 @@ async fn the_troubles_of_one_node_are_listed_in_time_and_as_its_own() {
     restart_on_own_machine(&mut lab);
     // A user's hostgroup outside the domains, whose only server has a name.
     let writer = "SELECT hostname || ':' || port FROM mysql_servers WHERE hostgroup_id = 10";
-    let (writer, port) = (lab.sql(writer).await[0].concat(), free_port());
+    let writer = lab.sql(writer).await[0].concat();
+    let port = free_port();
     let _relay = Relay::start("127.0.0.1", port, &writer);
     lab.sql(&format!(
         "SET mysql-monitor_ping_interval = 500; LOAD MYSQL VARIABLES TO RUNTIME; \
@@ -196,7 +197,8 @@ async fn decay(lab: &Lab) {
 async fn full_disk(lab: &Lab) {
     let mut filler = fs::File::create(path(lab, "data/filler")).unwrap();
     while filler.write_all(&vec![0; 1 << 20]).is_ok() {}
-    let (mut admin, mut number) = (Client::Mysql(admin(&lab.demo.host(1)).await), 0);
+    let mut admin = Client::Mysql(admin(&lab.demo.host(1)).await);
+    let mut number = 0;
     eventually("node 3 to leave consensus", POLLING, async || {
         number += 1;
         let comment = "x".repeat(60_000);

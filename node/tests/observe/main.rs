@@ -24,7 +24,8 @@ use quorumsql_harness::client::Protocol;
 
 #[tokio::test]
 async fn statements_are_traced_and_counted_as_configured() {
-    let (mariadb, postgres) = (MariaDb::start(1, &[]), Postgres::start(&[]));
+    let mariadb = MariaDb::start(1, &[]);
+    let postgres = Postgres::start(&[]);
     let [mysql, pgsql] = [mariadb.port, postgres.port].map(|port| format!("127.0.0.1:{port}"));
     let collector = Collector::start();
     let servers = ["--mysql", &mysql, "--pgsql", &pgsql];

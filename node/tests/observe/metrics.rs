@@ -168,7 +168,8 @@ async fn expect_alerts(prometheus: &Prometheus, expected: &[&str]) {
 }
 
 fn only_a_stats_account_scrapes_from_elsewhere(remote: &str, authority: &str) {
-    let (good, route) = (format!("prometheus:{PASSWORD}"), format!("::{remote}"));
+    let good = format!("prometheus:{PASSWORD}");
+    let route = format!("::{remote}");
     for (scheme, path, account, expected) in [
         ("http", "readyz", "", 200),
         ("https", "readyz", "", 200),
@@ -194,7 +195,8 @@ fn only_a_stats_account_scrapes_from_elsewhere(remote: &str, authority: &str) {
 
 /// Adds a replica that is down, for which the node has a client certificate that has expired.
 async fn make_trouble(lab: &Lab) -> Files {
-    let (files, port) = (Files::default(), free_port());
+    let files = Files::default();
+    let port = free_port();
     let expired = Authority::new("ca").issue(&["node"], Validity::Expired);
     let certificate = files.write("cert.pem", &expired.certificate);
     let key = files.write("key.pem", &expired.key);

@@ -67,7 +67,8 @@ async fn both(lab: &Lab, statements: &str) {
 /// Severity, kind and protocol of each problem, and kind and protocol of each consequence behind the
 /// kind of its problem.
 fn problems(lab: &Lab) -> Vec<String> {
-    let (answer, mut all) = (rest(lab, "problems"), Vec::new());
+    let answer = rest(lab, "problems");
+    let mut all = Vec::new();
     let words = |values: [&Value; 3]| values.map(|it| it.as_str().unwrap()).join(" ");
     for problem in list(&answer["problems"]) {
         all.push(words(
@@ -169,7 +170,8 @@ async fn own_errors(lab: &Lab, servers: &Servers) {
     ];
     for protocol in Protocol::BOTH {
         for statements in protocol.pick(&mysql[..], &pgsql) {
-            let (mut client, mut failed) = (lab.client(2, protocol).await, false);
+            let mut client = lab.client(2, protocol).await;
+            let mut failed = false;
             for sql in statements.split("; ") {
                 failed = client.query(sql).await.is_err();
             }
@@ -183,7 +185,8 @@ async fn own_errors(lab: &Lab, servers: &Servers) {
 }
 
 async fn replicas(lab: &Lab, servers: &Servers) {
-    let ([_, mariadb], [_, postgres]) = (&servers.mariadb, &servers.postgres);
+    let [_, mariadb] = &servers.mariadb;
+    let [_, postgres] = &servers.postgres;
     let pairs = [
         servers.mariadb.each_ref().map(MariaDb::address),
         servers.postgres.each_ref().map(Postgres::address),
@@ -227,7 +230,8 @@ async fn full_pools(lab: &Lab) {
         "UPDATE {p}_servers SET max_connections = 1; LOAD {p} SERVERS TO RUNTIME",
     )
     .await;
-    let (mut holders, mut waiters) = (Vec::new(), Vec::new());
+    let mut holders = Vec::new();
+    let mut waiters = Vec::new();
     for protocol in Protocol::BOTH {
         let mut holder = lab.client(2, protocol).await;
         holder.query("BEGIN").await.unwrap();

@@ -37,7 +37,8 @@ pub(crate) fn curl(args: &[&str]) -> (u16, String) {
 
 impl Prometheus {
     pub(crate) fn start(targets: &[String], authority: &Path, password: &str) -> Self {
-        let (files, address) = (Files::default(), format!("127.0.0.1:{}", free_port()));
+        let files = Files::default();
+        let address = format!("127.0.0.1:{}", free_port());
         let write = |name: &str, text: &str| files.write(name, text).display().to_string();
         write("rules.yml", &read(&shipped("deploy/prometheus/rules.yml")));
         write("quorumsql-ca.pem", &read(authority));

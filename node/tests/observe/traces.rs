@@ -73,7 +73,8 @@ async fn a_select_is_a_child_of_its_caller(
     protocol: Protocol,
     form: Form,
 ) {
-    let (caller, sleep) = (Caller::new(), protocol.pick("SLEEP", "pg_sleep"));
+    let caller = Caller::new();
+    let sleep = protocol.pick("SLEEP", "pg_sleep");
     let sql = format!("SELECT 'hunter2' AS a FROM (SELECT {sleep}(0.05)) AS t");
     let sql = caller.tag(&format!("/* create_new_connection=1 */ {sql}"));
     assert_eq!(client.values(form, &sql).await, "hunter2");
@@ -113,7 +114,8 @@ async fn an_error_shows_its_code(
     form: Form,
 ) {
     // Each server quotes the value in the error message.
-    let (caller, sql) = (Caller::new(), "SELECT 1 1 'hunter2'");
+    let caller = Caller::new();
+    let sql = "SELECT 1 1 'hunter2'";
     let sql = caller.tag(protocol.pick(sql, "SELECT 'hunter2'::int"));
     let error = client.run(form, &sql).await.unwrap_err();
     assert!(error.message.contains("hunter2"), "{error:?}");
@@ -141,7 +143,8 @@ async fn a_wait_for_the_pool_is_queue(lab: &Lab, collector: &Collector, protocol
         lab.sql(&protocol.expand(sql)).await == [["1"]]
     })
     .await;
-    let (mut holder, mut waiter) = (lab.client(1, protocol).await, lab.client(1, protocol).await);
+    let mut holder = lab.client(1, protocol).await;
+    let mut waiter = lab.client(1, protocol).await;
     for sql in ["BEGIN", "SELECT 1"] {
         holder.query(sql).await.unwrap();
     }
@@ -248,7 +251,8 @@ pub(crate) async fn other_settings(lab: &mut Lab, collector: &Collector) {
         .files
         .write("other.pem", &Authority::new("other").pem);
     let distrust = [("OTEL_EXPORTER_OTLP_CERTIFICATE", other.to_str().unwrap())];
-    let (mut client, caller) = (restart(lab, &distrust).await, Caller::new());
+    let mut client = restart(lab, &distrust).await;
+    let caller = Caller::new();
     client.query(&caller.tag("SELECT 1")).await.unwrap();
     eventually("the reason in the log", POLLING, async || {
         let log = lab.demo.logs(1);

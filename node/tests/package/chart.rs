@@ -156,7 +156,8 @@ impl Release {
             .environment
             .push(format!("PATH={target}:/usr/bin"));
         for variable in items(&spec["env"]) {
-            let (key, value) = (text(&variable["name"]), text(&variable["value"]));
+            let key = text(&variable["name"]);
+            let value = text(&variable["value"]);
             container.environment.push(format!("{key}={value}"));
         }
         container.mounts.push(Mount {
@@ -197,7 +198,8 @@ impl Release {
         );
         for variable in others {
             let reference = format!("$({})", text(&own_name["name"]));
-            let (key, value) = (text(&variable["name"]), text(&variable["value"]));
+            let key = text(&variable["name"]);
+            let value = text(&variable["value"]);
             container
                 .environment
                 .push(format!("{key}={}", value.replace(&reference, name)));
@@ -218,7 +220,8 @@ impl Release {
         let port = items(&spec["ports"])
             .iter()
             .find(|port| port["name"] == get["port"]);
-        let (port, path) = (&port.expect("a port")["containerPort"], text(&get["path"]));
+        let port = &port.expect("a port")["containerPort"];
+        let path = text(&get["path"]);
         let url = format!("http://10.0.0.{}:{port}{path}", pod.number);
         let curl = Command::new("curl").args(["-sf", "-m", "5", &url]).output();
         curl.expect("curl").status.success()
@@ -232,7 +235,8 @@ impl Release {
             });
         }
         let probe = words(&self.pod()["containers"][1]["startupProbe"]["exec"]["command"]);
-        let (probe, (container, process)) = (probe.expect("a command"), &mut pod.configure);
+        let probe = probe.expect("a command");
+        let (container, process) = &mut pod.configure;
         wait_for("the configuration", LIMIT, || {
             assert!(process.running(), "{}", process.output());
             container.exec(workspace, process, &probe).ok()

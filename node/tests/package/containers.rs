@@ -135,7 +135,8 @@ impl Container {
             for name in usr etc var proc sys dev; do mkdir $name; mount --rbind /$name $name; done
             mount -t tmpfs tmpfs dev/shm\n";
         for mount in &self.mounts {
-            let (source, target) = (quote(&mount.source), &mount.target);
+            let source = quote(&mount.source);
+            let target = &mount.target;
             let mode = if mount.read_only { "ro" } else { "rw" };
             script += &format!("mkdir -p .{target}; mount --bind -o {mode} {source} .{target}\n");
         }
@@ -146,7 +147,8 @@ impl Container {
         let enter: Vec<_> = enter.split(' ').map(String::from).collect();
         let mut process = workspace.start(&enter, &script);
         wait_for(&self.name, LIMIT, || {
-            let (is_running, output) = (process.running(), process.output());
+            let is_running = process.running();
+            let output = process.output();
             let has_started = output.contains("+ exec chroot");
             assert!(is_running || has_started, "{output}");
             has_started
@@ -161,7 +163,8 @@ impl Container {
         process: &Process,
         command: &[String],
     ) -> Result<(), String> {
-        let (pid, command) = (process.pid(), self.as_its_user(command));
+        let pid = process.pid();
+        let command = self.as_its_user(command);
         let script =
             format!("nsenter --net --mount --uts --target {pid} chroot /run/root {command}");
         workspace.run(&[], &script)

@@ -68,7 +68,9 @@ impl Ledger {
         let stored: BTreeSet<u64> = rows.lines().filter_map(|id| id.parse().ok()).collect();
         let acknowledged = self.acknowledged.lock();
         let lost: Vec<_> = acknowledged.difference(&stored).collect();
-        let (name, count, errors) = (self.name, acknowledged.len(), self.errors.lock());
+        let name = self.name;
+        let count = acknowledged.len();
+        let errors = self.errors.lock();
         println!("{name}: {count} writes acknowledged; errors: {errors:#?}");
         assert!(lost.is_empty(), "{name} has lost {lost:?}");
     }

@@ -38,7 +38,8 @@ impl Nodes {
 
     /// Each node lists the seeds in a different order.
     fn configure(&self, node: usize, seeds: usize, secret: &str) {
-        let (net, root) = (&self.net, self.workspace.path().display());
+        let net = &self.net;
+        let root = self.workspace.path().display();
         let seeds = (0..seeds).map(|at| format!("{net}.{}:6035", (at + node) % seeds + 1));
         let seeds = seeds.collect::<Vec<_>>().join(";");
         let host = format!("{net}.{node}");

@@ -29,11 +29,9 @@ pub(crate) fn others_are_refused_by_name(lab: &Lab) {
 }
 
 pub(crate) async fn reconnect_replaces_the_connections_of_one_database(lab: &Lab) {
-    let (idle, busy, other) = (
-        lab.client(2, "demo").await,
-        lab.client(3, "demo").await,
-        lab.client(2, "sbtest").await,
-    );
+    let idle = lab.client(2, "demo").await;
+    let busy = lab.client(3, "demo").await;
+    let other = lab.client(2, "sbtest").await;
     busy.batch_execute("BEGIN").await.unwrap();
     let before = [pid(&idle).await, pid(&busy).await, pid(&other).await];
     lab.console(1, "RECONNECT demo");
@@ -88,11 +86,9 @@ pub(crate) async fn wait_close_waits_for_a_server_that_is_replaced(lab: &Lab) {
 }
 
 pub(crate) async fn pause_waits_for_transactions_and_clients_wait_for_resume(lab: &Lab) {
-    let (busy, late, other) = (
-        lab.client(3, "demo").await,
-        lab.client(2, "demo").await,
-        lab.client(2, "sbtest").await,
-    );
+    let busy = lab.client(3, "demo").await;
+    let late = lab.client(2, "demo").await;
+    let other = lab.client(2, "sbtest").await;
     busy.batch_execute("BEGIN").await.unwrap();
     let held = pid(&busy).await;
 

@@ -67,10 +67,8 @@ pub(crate) async fn the_import_serves_clients_as_its_pgbouncer_does(lab: &Lab) {
     };
     theirs.serve_all().await;
 
-    let (directory, ini) = (
-        lab.demo.node_dir(1).join("data/import"),
-        ini.replace("{dir}/", ""),
-    );
+    let directory = lab.demo.node_dir(1).join("data/import");
+    let ini = ini.replace("{dir}/", "");
     for (name, text) in files.into_iter().chain([("pgbouncer.ini", &*ini)]) {
         fs::write(directory.join(name), text).unwrap();
     }
@@ -149,7 +147,8 @@ impl Pooler {
         }
         let mut full = Vec::new();
         for (mut clients, database) in pools {
-            let (last, mut pids) = (clients.pop().unwrap(), Vec::new());
+            let last = clients.pop().unwrap();
+            let mut pids = Vec::new();
             for client in &clients {
                 client.batch_execute("BEGIN").await.unwrap();
                 pids.push(pid(client).await);

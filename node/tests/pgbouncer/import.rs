@@ -12,7 +12,8 @@ pub(crate) async fn aliases_forced_users_and_lookups_work(lab: &Lab) {
         "CREATE ROLE reader LOGIN PASSWORD 'r'; CREATE ROLE lookup LOGIN SUPERUSER PASSWORD 'l';
          CREATE ROLE ann LOGIN PASSWORD 'a'; CREATE ROLE far LOGIN PASSWORD 'f'",
     );
-    let (directory, port) = (lab.demo.node_dir(1).join("data/import"), lab.server.port);
+    let directory = lab.demo.node_dir(1).join("data/import");
+    let port = lab.server.port;
     let ini = format!(
         "[databases]
          shop = host=127.0.0.1 port={port} dbname=demo

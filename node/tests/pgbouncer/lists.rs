@@ -201,7 +201,8 @@ pub(crate) fn the_queries_of_prometheus_communitys_exporter_are_answered(lab: &L
              client_parse_count server_parse_count bind_count server_assignment_count",
         ),
     ] {
-        let (rows, mut series) = (show(list), BTreeSet::new());
+        let rows = show(list);
+        let mut series = BTreeSet::new();
         assert!(!rows.is_empty(), "{list}");
         for row in &rows {
             let labels: Vec<_> = labels.split(' ').map(|label| &row[label]).collect();
@@ -220,7 +221,8 @@ pub(crate) fn the_queries_of_prometheus_communitys_exporter_are_answered(lab: &L
 
 pub(crate) async fn debians_exporter_works(lab: &Lab) {
     let _clients = [lab.client(1, "demo").await, lab.client(3, "demo").await];
-    let (directory, port) = (tempfile::tempdir().unwrap(), free_port());
+    let directory = tempfile::tempdir().unwrap();
+    let port = free_port();
     let modules = debian_path("/usr/lib/python3/dist-packages");
     let command = format!(
         "env PGPASSWORD=stats PYTHONPATH={modules} \

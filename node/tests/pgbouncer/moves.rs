@@ -20,13 +20,15 @@ fn load(lab: &Lab, change: &str) {
 }
 
 pub(crate) async fn no_write_goes_to_the_old_place(lab: &Lab) {
-    let (nodes, second) = (&Nodes::of(&lab.demo, Protocol::Pgsql), Postgres::start(&[]));
+    let nodes = &Nodes::of(&lab.demo, Protocol::Pgsql);
+    let second = Postgres::start(&[]);
     for server in [&lab.server, &second] {
         for database in ["demo", "sbtest"] {
             let _ = server.root(database, "CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE moved (n int); GRANT ALL ON moved TO demo");
         }
     }
-    let (one, two) = (lab.server.port, second.port);
+    let one = lab.server.port;
+    let two = second.port;
     load(lab, &format!(
         "INSERT INTO pgsql_servers (hostgroup_id, hostname, port) VALUES (40, '127.0.0.1', {one}), (41, '127.0.0.1', {two}), (42, '127.0.0.1', {one});
          INSERT INTO pgsql_databases (name, dbname, hostgroup) VALUES ('moving', 'demo', 40);
@@ -83,8 +85,9 @@ async fn clients_follow(lab: &Lab, nodes: &Nodes, change: &str, place: &str, has
         }
         (client, write)
     };
-    let ((mut idle, _), (mut text, _), (mut bound, write)) =
-        (open(1).await, open(2).await, open(3).await);
+    let (mut idle, _) = open(1).await;
+    let (mut text, _) = open(2).await;
+    let (mut bound, write) = open(3).await;
     lab.console(1, "PAUSE moving");
     let waiting = [
         tokio::spawn(async move { (text.query(WRITE).await, text) }),

@@ -83,7 +83,8 @@ impl Lab {
     }
 
     fn target(&self, host: String, port: u16) -> Target {
-        let (user, password) = (self.user, PASSWORD);
+        let user = self.user;
+        let password = PASSWORD;
         Target {
             host,
             port,
@@ -155,7 +156,8 @@ impl Target {
 
     /// Runs one of `programs/`, whose first arguments say where to connect.
     pub(crate) fn script(&self, interpreter: &[&str], name: &str, arguments: &[&str]) -> String {
-        let (path, port) = (program(name), self.port.to_string());
+        let path = program(name);
+        let port = self.port.to_string();
         let first = [&*path, &self.host, &port, self.user, self.password];
         run(&[interpreter, &first, arguments].concat())
     }

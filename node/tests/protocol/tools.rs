@@ -57,10 +57,8 @@ pub(crate) fn flush_logs(lab: &Lab) {
 }
 
 pub(crate) fn admin_port(lab: &Lab) {
-    let (admin, sql) = (
-        lab.admin_port(),
-        "SELECT * FROM global_variables ORDER BY 1",
-    );
+    let admin = lab.admin_port();
+    let sql = "SELECT * FROM global_variables ORDER BY 1";
     let expected = admin.run(&["mariadb"], &["-Ne", sql]).unwrap();
     assert!(expected.contains("mysql-enable_load_data_local_infile\ttrue"));
     for (program, option) in [

@@ -64,7 +64,8 @@ pub(crate) async fn check_reader(lab: &Lab, server: &MariaDb) {
 /// A semi-synchronous replica of node 1, whose acknowledgements reach the server.
 pub(crate) fn start_replica(lab: &Lab, source: &MariaDb) -> MariaDb {
     let options = ["--rpl-semi-sync-slave-enabled=1", "--relay-log=relay"];
-    let (replica, (host, port)) = (MariaDb::start(7, &options), lab.address(1));
+    let replica = MariaDb::start(7, &options);
+    let (host, port) = lab.address(1);
     let _done = source
         .root("SET GLOBAL rpl_semi_sync_master_timeout = 600000, rpl_semi_sync_master_enabled = 1");
     let _done = replica.root(&format!(
@@ -114,7 +115,8 @@ pub(crate) fn check_refusal((host, port): &Address, reason: &str) {
     let mut socket = TcpStream::connect((&**host, *port)).unwrap();
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut ask = |sequence, payload: &[u8]| {
-        let (mut bytes, mut header) = (Vec::new(), [0; 4]);
+        let mut bytes = Vec::new();
+        let mut header = [0; 4];
         if !payload.is_empty() {
             PacketWriter::new(&mut bytes, sequence).payload(payload);
         }

@@ -102,7 +102,8 @@ pub(crate) async fn check_mysql(lab: &Lab, server: &MariaDb) {
     let Client::Mysql(mut conn) = lab.client(1).await else {
         unreachable!()
     };
-    let (mut killer, kill) = (lab.client(2).await, format!("KILL QUERY {}", conn.id()));
+    let mut killer = lab.client(2).await;
+    let kill = format!("KILL QUERY {}", conn.id());
     let (slept, ()) = tokio::join!(conn.query_drop("SELECT SLEEP(600)"), async {
         let sleeps =
             "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User sleep'";
@@ -156,10 +157,8 @@ pub(crate) async fn check_pgsql(lab: &Lab, server: &Postgres) {
     let mut psql = Command::new(Postgres::client_program("psql"));
     let psql = psql.args([&login, "-Xc", endless]).stdout(Stdio::piped());
     let mut psql = psql.spawn().unwrap();
-    let (received, mut before) = (
-        "SELECT SUM(Bytes_data_recv) FROM stats_{p}_connection_pool",
-        0,
-    );
+    let received = "SELECT SUM(Bytes_data_recv) FROM stats_{p}_connection_pool";
+    let mut before = 0;
     let bytes = eventually("the server to be stopped", PATIENCE, async || {
         let is_waiting = waits(server, "ClientWrite");
         let bytes: u64 = lab.admin(3, received).await[0][0].parse().unwrap();

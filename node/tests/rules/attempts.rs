@@ -43,10 +43,8 @@ impl Cutter {
 }
 
 async fn reads_run_again_and_writes_never(lab: &Lab) {
-    let (cutter, listener) = (
-        Arc::new(Cutter::default()),
-        TcpListener::bind("127.0.0.1:0").await.unwrap(),
-    );
+    let cutter = Arc::new(Cutter::default());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     lab.add_server(CUT, listener.local_addr().unwrap().port())
         .await;
     let serving = tokio::spawn(Arc::clone(&cutter).serve(listener, lab.server.port()));

@@ -29,7 +29,8 @@ pub(crate) async fn check(lab: &Lab) {
 }
 
 async fn direct(lab: &Lab) -> Client {
-    let (address, account) = (("127.0.0.1", lab.server.port()), ("demo", "demo"));
+    let address = ("127.0.0.1", lab.server.port());
+    let account = ("demo", "demo");
     let client = if lab.is_pgsql() {
         Client::pgsql(address, account, "demo").await
     } else {
@@ -90,7 +91,8 @@ async fn results_last_until_a_flush_or_an_own_write(lab: &Lab) {
             .unwrap();
         lab.admin(3, "PROXYSQL FLUSH {p} QUERY CACHE").await;
     }
-    let (mut client, hits) = (lab.client(1).await, figure(lab, "count_GET_OK").await);
+    let mut client = lab.client(1).await;
+    let hits = figure(lab, "count_GET_OK").await;
     let statement = client
         .prepare("SELECT id FROM cached WHERE id = ?")
         .await
@@ -122,7 +124,8 @@ async fn what_is_not_a_plain_read_is_not_cached(lab: &Lab) {
             lab.client(1).await.values(form, sql).await;
             let mut client = lab.client(1).await;
             client.query(before).await.unwrap();
-            let (lookups, newest) = (figure(lab, "count_GET").await, change(lab).await);
+            let lookups = figure(lab, "count_GET").await;
+            let newest = change(lab).await;
             assert_eq!(client.values(form, sql).await, newest, "{before}; {sql}");
             assert_eq!(figure(lab, "count_GET").await, lookups, "{before}; {sql}");
         }
@@ -167,14 +170,16 @@ async fn what_is_not_a_plain_read_is_not_cached(lab: &Lab) {
 
 async fn equal_statements_run_once(lab: &Lab) {
     lab.admin(1, "PROXYSQL FLUSH QUERY CACHE").await;
-    let (newest, mut blocker) = (change(lab).await, direct(lab).await);
+    let newest = change(lab).await;
+    let mut blocker = direct(lab).await;
     let mut clients = Vec::new();
     for _ in 0..6 {
         clients.push(lab.client(1).await);
     }
     let lock = lab.pick("LOCK TABLES cached WRITE", "BEGIN; LOCK TABLE cached");
     blocker.query(lock).await.unwrap();
-    let (misses, mut readers) = (figure(lab, "count_GET_missed").await, Vec::new());
+    let misses = figure(lab, "count_GET_missed").await;
+    let mut readers = Vec::new();
     for client in clients {
         readers.push(look_up(lab, client).await);
     }
@@ -276,7 +281,8 @@ async fn a_wait_counts_toward_the_timeout(lab: &Lab) {
         ])
         .await;
         lab.admin(1, "PROXYSQL FLUSH QUERY CACHE").await;
-        let (mut first, mut second) = (lab.client(1).await, lab.client(1).await);
+        let mut first = lab.client(1).await;
+        let mut second = lab.client(1).await;
         for client in [&mut first, &mut second] {
             client.query(setting).await.unwrap();
         }

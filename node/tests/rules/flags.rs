@@ -22,7 +22,8 @@ async fn a_flag_holds_for_the_next_statement(lab: &Lab) {
         ),
     ])
     .await;
-    let (mut client, mut other) = (lab.client(1).await, lab.client(1).await);
+    let mut client = lab.client(1).await;
+    let mut other = lab.client(1).await;
     for form in FORMS {
         for sets in ["SELECT 1 AS marks", "DELETE FROM marker"] {
             client.values(Form::Text, sets).await;

@@ -92,7 +92,8 @@ async fn what_needs_its_session_or_would_write_twice_is_skipped(lab: &Lab) {
         &format!("match_digest = '^(BEGIN|COMMIT|CREATE|DELETE)', mirror_hostgroup = {OTHER}"),
     ])
     .await;
-    let (mut client, skipped) = (lab.client(1).await, counter(lab, "skipped").await);
+    let mut client = lab.client(1).await;
+    let skipped = counter(lab, "skipped").await;
     for form in FORMS {
         client.values(form, "UPDATE shadow SET a = a + 1").await;
     }
@@ -253,7 +254,8 @@ async fn answers_are_compared(lab: &Lab) {
         "flagIN = 9, match_pattern = 'before_t', replace_pattern = 'after_t', apply = 1",
     ])
     .await;
-    let (mut client, before) = (lab.client(1).await, counter(lab, "mismatches").await);
+    let mut client = lab.client(1).await;
+    let before = counter(lab, "mismatches").await;
     for form in FORMS {
         for sql in [
             "SELECT b AS a_same, repeat(b, 300000) FROM before_t WHERE a = 1",
@@ -290,7 +292,8 @@ async fn answers_are_compared(lab: &Lab) {
 async fn copies_have_the_settings_and_connections_of_their_own(lab: &Lab) {
     let rule = format!("match_digest = 'AS (zone|id)', mirror_hostgroup = {HOME}");
     lab.rules(&[&rule]).await;
-    let (mut east, mut plain) = (lab.client(1).await, lab.client(1).await);
+    let mut east = lab.client(1).await;
+    let mut plain = lab.client(1).await;
     let set = lab.pick("SET time_zone = '+09:00'", "SET TIME ZONE 'Asia/Tokyo'");
     east.query(set).await.unwrap();
     let zone = lab.pick(

@@ -51,8 +51,8 @@ async fn relay<F: Future<Output = bool>>(
     mut far: TcpStream,
     passes: impl Fn(&[u8]) -> F,
 ) {
-    let ((mut from_node, mut to_node), (mut from_server, mut to_server)) =
-        (near.split(), far.split());
+    let (mut from_node, mut to_node) = near.split();
+    let (mut from_server, mut to_server) = far.split();
     let answers = async {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(length @ 1..) = from_server.read(&mut buffer).await {

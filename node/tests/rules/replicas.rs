@@ -67,7 +67,8 @@ impl Servers<'_> {
 
     /// How many of eight statements each server gets.
     async fn shares(&self) -> [u64; 2] {
-        let (mut client, before) = (self.lab.client(1).await, self.pools("Queries").await);
+        let mut client = self.lab.client(1).await;
+        let before = self.pools("Queries").await;
         for _ in 0..8 {
             client.values(Form::Text, "SELECT 1").await;
         }

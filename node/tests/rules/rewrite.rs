@@ -103,7 +103,8 @@ async fn later_steps_judge_the_text_that_is_sent(lab: &Lab) {
     ])
     .await;
     for (form, expected) in FORMS.into_iter().zip(["11", "12"]) {
-        let (mut client, mut other) = (lab.client(1).await, lab.client(1).await);
+        let mut client = lab.client(1).await;
+        let mut other = lab.client(1).await;
         client.values(form, "SELECT 1 AS bump").await;
         assert_eq!(lab.root("SELECT v FROM old_notes"), expected);
         client.values(form, "SELECT 1 AS keep").await;
@@ -142,7 +143,8 @@ async fn bad_input_is_bounded(lab: &Lab) {
     let odd = r"match_pattern = 'odd', replace_pattern = '\2'";
     let warnings = lab.rules(&[doubles, doubles, explodes, odd]).await;
     assert!(warnings.contains("rule_id 4, column replace_pattern: match_pattern has no group 2"));
-    let (mut client, many) = (lab.client(1).await, "a".repeat(60));
+    let mut client = lab.client(1).await;
+    let many = "a".repeat(60);
     for form in FORMS {
         let length = |count| format!("SELECT length('{}')", "x".repeat(count));
         assert_eq!(client.values(form, &length(10_000)).await, "640000");

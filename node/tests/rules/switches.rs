@@ -79,7 +79,8 @@ async fn a_statement_may_outlive_its_client(lab: &Lab) {
     }
     lab.set(VARIABLE, "false").await;
     let mut client = tokio::process::Command::new(lab.pick("mariadb", "psql"));
-    let (host, sql) = (lab.demo.host(1), "UPDATE outlived SET a = a + 10");
+    let host = lab.demo.host(1);
+    let sql = "UPDATE outlived SET a = a + 10";
     client
         .args(["-h", &host])
         .env("PGPASSWORD", "demo")

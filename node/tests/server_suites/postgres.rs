@@ -29,7 +29,8 @@ struct Run {
 impl Run {
     /// Expects the results of `earlier` if that is given, and else the suite's.
     fn at(host: &str, port: u16, tests: &[String], earlier: Option<&Self>) -> Self {
-        let (suite, output) = (suite(), TempDir::new().expect("a temporary directory"));
+        let suite = suite();
+        let output = TempDir::new().expect("a temporary directory");
         // The server writes files there too.
         let results = output.path().join("results");
         fs::create_dir(&results).expect("the directory is ours");

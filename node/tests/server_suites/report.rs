@@ -87,7 +87,9 @@ impl Report {
 
     /// Fails at a new difference, or if a broken set-up has excluded most tests.
     pub(crate) fn finish(self) {
-        let (equal, known, excluded) = (self.equal, self.known, self.excluded);
+        let equal = self.equal;
+        let known = self.known;
+        let excluded = self.excluded;
         println!("{equal} pass, {known} differ as listed, {excluded} do not pass directly");
         assert!(
             self.new.is_empty(),

@@ -37,7 +37,8 @@ pub(crate) fn check(demo: &Demo) {
          INSERT INTO pgsql_users (username, password) VALUES ('staged', '{PASSWORD}')"
     );
     demo.admin(1, &secrets);
-    let (as_admin, as_stats) = (Rest::new(demo, 1, "admin"), Rest::new(demo, 1, "stats"));
+    let as_admin = Rest::new(demo, 1, "admin");
+    let as_stats = Rest::new(demo, 1, "stats");
     wait_for("a point of the graphs", PATIENCE, || {
         as_stats.get("/overview").ok()["traffic"]["points"]
             .get(0)
@@ -62,10 +63,8 @@ pub(crate) fn check(demo: &Demo) {
     let mut called = 0;
     for (template, methods) in description["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
-            let (method, id) = (
-                method.to_uppercase(),
-                operation["operationId"].as_str().unwrap(),
-            );
+            let method = method.to_uppercase();
+            let id = operation["operationId"].as_str().unwrap();
             for path in examples(template, operation) {
                 let anonymous = curl(&format!("{}{path}", api(demo, 1)), &["-X", &method], "");
                 fits(operation, &anonymous);

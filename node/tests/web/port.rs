@@ -26,7 +26,8 @@ fn set(demo: &Demo, assignment: &str) {
 }
 
 fn variables_move_and_close_it(demo: &Demo) {
-    let (usual, port) = (format!("{}:6080", demo.host(1)), free_port());
+    let usual = format!("{}:6080", demo.host(1));
+    let port = free_port();
     let moved = format!("{}:{port}", demo.host(1));
     let taken = TcpListener::bind(&moved).unwrap();
     set(demo, &format!("admin-web_port = {port}"));

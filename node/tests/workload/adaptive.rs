@@ -29,10 +29,8 @@ pub(crate) async fn check(lab: &Lab<'_>) {
         );
     }
     lab.await_on_server("UPDATE accounts", WAITERS).await;
-    let (short, mut other) = (
-        "SELECT balance FROM accounts WHERE id = 5",
-        lab.client(1).await,
-    );
+    let short = "SELECT balance FROM accounts WHERE id = 5";
+    let mut other = lab.client(1).await;
     assert_eq!(
         other.values(Form::Text, short).await,
         "100",

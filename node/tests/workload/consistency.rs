@@ -98,7 +98,8 @@ async fn a_route_is_taken_once_its_replica_has_the_write(lab: &Lab<'_>) {
         "match_digest = 'balance FROM', cache_ttl = 3600000",
     ])
     .await;
-    let (mut writer, mut other) = (write_ahead(lab, 2).await, lab.client(1).await);
+    let mut writer = write_ahead(lab, 2).await;
+    let mut other = lab.client(1).await;
     for form in FORMS {
         assert_eq!(other.values(form, BALANCE).await, "1");
         assert_eq!(writer.values(form, BALANCE).await, "2");
@@ -116,7 +117,8 @@ async fn a_read_is_diverted_once_the_replica_has_the_write(lab: &Lab<'_>) {
          divert_hostgroup) VALUES ('{{p}}', 'analytic', {WRITER}, 1, 20, 'divert', {VECTOR})"
     );
     lab.workload(&[&limit]).await;
-    let (mut writer, lock) = (write_ahead(lab, 3).await, lab.lock("turns").await);
+    let mut writer = write_ahead(lab, 3).await;
+    let lock = lab.lock("turns").await;
     let running = lab
         .send(1, "demo", "SELECT balance, who FROM accounts, turns")
         .await;

@@ -56,7 +56,8 @@ pub(crate) struct Lab<'a> {
 
 impl Cluster {
     pub(crate) async fn start(nodes: usize) -> Self {
-        let (mariadb, postgres) = (start_mariadb(), start_postgres());
+        let mariadb = start_mariadb();
+        let postgres = start_postgres();
         let mysql = mariadb.each_ref().map(MariaDb::address).join(",");
         let pgsql = postgres.each_ref().map(Postgres::address).join(",");
         let servers = [("mysql", &*mysql), ("pgsql", &pgsql)];
@@ -223,7 +224,8 @@ impl Lab<'_> {
         user: &str,
         sql: &str,
     ) -> JoinHandle<Result<Rows, Error>> {
-        let (mut client, sql) = (self.client_as(node, user).await, sql.to_owned());
+        let mut client = self.client_as(node, user).await;
+        let sql = sql.to_owned();
         tokio::spawn(async move { client.query(&sql).await })
     }
 

@@ -19,16 +19,15 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     lab.await_admin(1, holders, "ann,idle in,0,node3,bob,pinned:,1,node2")
         .await;
 
-    let (sleep, mut sleeper) = (
-        lab.pick("SELECT SLEEP(600)", "SELECT pg_sleep(600)"),
-        lab.client(3).await,
-    );
+    let sleep = lab.pick("SELECT SLEEP(600)", "SELECT pg_sleep(600)");
+    let mut sleeper = lab.client(3).await;
     sleeper.query("BEGIN").await.unwrap();
     let sleeping = tokio::spawn(async move { sleeper.query(sleep).await });
     lab.await_on_server(sleep, 1).await;
     lab.set("max_transaction_time", "3000").await;
     // The first would be ended before the second if a chain were one transaction.
-    let (mut chained, mut busy) = (lab.client(3).await, lab.client(3).await);
+    let mut chained = lab.client(3).await;
+    let mut busy = lab.client(3).await;
     chained.query("BEGIN").await.unwrap();
     busy.query("BEGIN").await.unwrap();
     eventually("the end of a busy transaction", PATIENCE, async || {

@@ -29,7 +29,8 @@ async fn statements_wait_without_a_connection(lab: &Lab<'_>) {
         "2, 3, 60000",
     )
     .await;
-    let (lock, mut sent) = (lab.lock("items").await, Vec::new());
+    let lock = lab.lock("items").await;
+    let mut sent = Vec::new();
     for _ in 0..5 {
         sent.push(lab.send(1, "demo", lab.nearest()).await);
     }
@@ -116,7 +117,8 @@ async fn each_action_has_its_effect(lab: &Lab<'_>) {
 }
 
 async fn a_rate_holds_for_a_digest(lab: &Lab<'_>) {
-    let (sql, mut client) = ("SELECT min(balance) FROM accounts", lab.client(1).await);
+    let sql = "SELECT min(balance) FROM accounts";
+    let mut client = lab.client(1).await;
     client.query(sql).await.unwrap();
     let digest = "SELECT digest FROM stats_{p}_query_digest WHERE digest_text LIKE 'SELECT min(%'";
     let digest = lab.admin(1, digest).await.remove(0).remove(0);
@@ -145,7 +147,8 @@ async fn a_rate_holds_for_a_digest(lab: &Lab<'_>) {
 
 /// Two searches on each node, of which the server gets three. `full` holds on a node that has both.
 async fn three_of_six_run(lab: &Lab<'_>, full: (&str, &str)) {
-    let (lock, mut sent) = (lab.lock("items").await, Vec::new());
+    let lock = lab.lock("items").await;
+    let mut sent = Vec::new();
     for node in NODES {
         for _ in 0..2 {
             sent.push(lab.send(node, "demo", lab.nearest()).await);

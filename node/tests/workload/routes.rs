@@ -106,7 +106,8 @@ async fn fallbacks_hold_without_a_server(lab: &Lab<'_>) {
             format!("UPDATE {{p}}_servers SET status = '{status}' WHERE hostgroup_id = {VECTOR}");
         lab.load("SERVERS", &[&sql]).await
     };
-    let (sql, mut client) = (whereabouts(lab), lab.client(1).await);
+    let sql = whereabouts(lab);
+    let mut client = lab.client(1).await;
     status("OFFLINE_HARD").await;
     assert_eq!(
         client.values(Form::Text, &sql).await,

@@ -77,7 +77,8 @@ async fn only_locks_exempt_a_search(lab: &Lab<'_>) {
 /// slot. No server can see that cycle.
 async fn a_search_gives_way_to_ddl(lab: &Lab<'_>) {
     limit(lab, "max_concurrency, queue_timeout_ms", "1, 3600000").await;
-    let (mut client, mut direct) = (reader(lab, "demo").await, lab.direct(Role::Primary).await);
+    let mut client = reader(lab, "demo").await;
+    let mut direct = lab.direct(Role::Primary).await;
     let alter = "ALTER TABLE items ALTER id SET DEFAULT 0";
     let altering = tokio::spawn(async move { direct.query(alter).await });
     let blocked = lab.pick(

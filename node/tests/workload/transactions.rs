@@ -25,7 +25,8 @@ async fn first_statements_wait(lab: &Lab<'_>, form: Form) {
         clients.push(client);
     }
     lab.await_admin(1, USED, "0").await;
-    let (lock, sql) = (lab.lock("items").await, lab.nearest());
+    let lock = lab.lock("items").await;
+    let sql = lab.nearest();
     let search = |mut client: quorumsql_harness::client::Client| {
         tokio::spawn(async move { (client.values(form, sql).await, client) })
     };
@@ -53,7 +54,8 @@ async fn a_deferred_transaction_is_a_transaction(lab: &Lab<'_>) {
     const INSERT: &str = "INSERT INTO turns (who) VALUES ('deferred')";
     const COUNT: &str = "SELECT count(*) FROM turns WHERE who = 'deferred'";
     lab.rules(SPLIT).await;
-    let (mut client, mut direct) = (lab.client(1).await, lab.direct(Role::Primary).await);
+    let mut client = lab.client(1).await;
+    let mut direct = lab.direct(Role::Primary).await;
     client.query("BEGIN").await.unwrap();
     let port = lab.pick("SELECT @@port", "SELECT inet_server_port()");
     let primary = lab.port(Role::Primary).to_string();

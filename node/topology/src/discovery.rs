@@ -158,7 +158,8 @@ mod tests {
             max_replication_lag: 0,
         };
         let servers = |names: &str| -> BTreeSet<_> { names.chars().map(server).collect() };
-        let (mut absences, start) = (Absences::default(), Instant::now());
+        let mut absences = Absences::default();
+        let start = Instant::now();
         for (second, listed, expected) in [
             (0, "a", ""),
             (29, "ac", ""),

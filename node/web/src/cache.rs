@@ -36,7 +36,8 @@ impl<T: Send + Sync + 'static> Cache<T> {
         max_age: Duration,
         make: impl Future<Output = Result<T, ApiError>> + Send + 'static,
     ) -> Result<Arc<T>, ApiError> {
-        let (turn, kept) = (self.renewal.clone().lock_owned().await, self.kept.clone());
+        let turn = self.renewal.clone().lock_owned().await;
+        let kept = self.kept.clone();
         if let Some(value) = self.younger_than(max_age) {
             return Ok(value);
         }
@@ -80,7 +81,8 @@ mod tests {
 
     #[tokio::test]
     async fn callers_share_one_value_until_it_is_too_old() {
-        let (cache, long) = (Cache::default(), Duration::from_secs(3600));
+        let cache = Cache::default();
+        let long = Duration::from_secs(3600);
         let calls = (1..=10).map(|number| cache.get(long, async move { Ok(number) }));
         let values = futures::future::try_join_all(calls).await.unwrap();
         assert!(values.iter().all(|value| **value == 1));

@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn a_session_needs_both_keys_and_ends_when_idle_or_old() {
-        let (mut logins, start) = (Logins::default(), Instant::now());
+        let mut logins = Logins::default();
+        let start = Instant::now();
         let [busy, idle] = ["a", "b"].map(|user| open(&mut logins, user, start));
         assert!(logins.resume(&busy.cookie, &idle.token, start).is_none());
         assert!(logins.resume(&busy.cookie, "", start).is_none());
@@ -161,7 +162,8 @@ mod tests {
 
     #[test]
     fn an_account_pushes_out_only_its_own_sessions() {
-        let (mut logins, mut now) = (Logins::default(), Instant::now());
+        let mut logins = Logins::default();
+        let mut now = Instant::now();
         let [admin, first] = ["admin", "stats"].map(|user| open(&mut logins, user, now));
         for _ in 0..MAX_SESSIONS {
             now += SECOND;
@@ -173,7 +175,8 @@ mod tests {
 
     #[test]
     fn an_address_that_fails_waits_for_the_end_of_the_minute() {
-        let (mut logins, now) = (Logins::default(), Instant::now());
+        let mut logins = Logins::default();
+        let now = Instant::now();
         let [one, other] = [1, 2].map(|last| IpAddr::from([10, 0, 0, last]));
         for _ in 0..MAX_FAILURES {
             assert_eq!(logins.wait(one, now), None);

@@ -185,10 +185,12 @@ fn comment(file: &FileDescriptor, path: &[i32]) -> String {
 fn own_schemas() -> Value {
     let object = |properties: Value| json!({ "type": "object", "properties": properties });
     let list = |items: Value| json!({ "type": "array", "items": items });
-    let (text, number) = (json!({ "type": "string" }), json!({ "type": "number" }));
+    let text = json!({ "type": "string" });
+    let number = json!({ "type": "number" });
     let integer = json!({ "type": "integer", "format": "int64" });
     let optional = json!({ "type": "integer", "format": "int64", "nullable": true });
-    let (texts, figures) = (list(text.clone()), reference("Figures"));
+    let texts = list(text.clone());
+    let figures = reference("Figures");
     let node = object(json!({
         "node_id": integer, "stage": text, "uptime_s": integer, "troubles": texts, "figures": figures,
         "refused_logins": integer, "cpu_percent": optional, "memory_bytes": optional,

@@ -41,7 +41,8 @@ struct Counters {
 
 impl Counters {
     fn take(node: &Operator, stats: &Stats, protocol: Protocol) -> Self {
-        let (sessions, commands) = (stats.sessions(protocol), node.dataplane.commands(protocol));
+        let sessions = stats.sessions(protocol);
+        let commands = node.dataplane.commands(protocol);
         let errors = node.dataplane.client_errors(protocol);
         let waits = node.dataplane.connection_waits(protocol);
         let pools = stats.pool.iter().filter(|row| row.protocol == protocol);
@@ -128,7 +129,8 @@ impl Activity {
     /// The 99th percentile, interpolated within its bucket as Prometheus does.
     fn p99_micros(&self) -> Option<u64> {
         let rank = self.buckets.iter().sum::<u64>() as f64 * 0.99;
-        let (mut below, mut lower) = (0.0, 0);
+        let mut below = 0.0;
+        let mut lower = 0;
         for (count, upper) in self.buckets.into_iter().zip(CommandRow::BOUNDS) {
             let count = count as f64;
             if count > 0.0 && below + count >= rank {
@@ -248,7 +250,9 @@ pub(crate) async fn sample(port: &Port) {
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         timer.tick().await;
-        let (at, time_ms, statistics) = (Instant::now(), now_ms(), port.web.statistics.clone());
+        let at = Instant::now();
+        let time_ms = now_ms();
+        let statistics = port.web.statistics.clone();
         let asking = quorumsql_tasks::spawn_blocking(move || {
             let mut warnings = Vec::new();
             (statistics.view(View::Traffic, &mut warnings), warnings)
@@ -272,7 +276,8 @@ mod tests {
 
     #[test]
     fn a_member_that_restarts_or_returns_makes_no_spike() {
-        let (mut traffic, start) = (Traffic::default(), Instant::now());
+        let mut traffic = Traffic::default();
+        let start = Instant::now();
         let rounds: [&[(u64, u64)]; 5] = [
             &[(1, 1000), (2, 5000)],
             &[(1, 1020), (2, 5040)],

@@ -50,7 +50,8 @@ impl Core {
     ) -> Vec<u64> {
         let mut waits = Vec::new();
         for node in self.status().members {
-            let (id, is_absent) = (node.node_id, node.is_absent());
+            let id = node.node_id;
+            let is_absent = node.is_absent();
             let live = async move {
                 while self.live_index_of(id, &node.raft_addr, modules).await < Some(index) {
                     tokio::time::sleep(POLL_INTERVAL).await;
@@ -89,7 +90,9 @@ impl Core {
             .nodes()
             .filter(|(id, _)| **id != self.identity.node_id)
         {
-            let (core, id, address) = (self.clone(), *id, node.raft_addr.clone());
+            let core = self.clone();
+            let id = *id;
+            let address = node.raft_addr.clone();
             calls.spawn(boxed(async move {
                 let mut client = core.peers.internal(id, &address).ok()?;
                 let answer = tokio::time::timeout(

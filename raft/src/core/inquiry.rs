@@ -88,7 +88,8 @@ async fn judge(core: &Arc<Core>, at: u64, reason: &str) -> Result<(), String> {
 /// to the voter.
 async fn ask_voters(core: &Arc<Core>, own: &OwnHashes) -> (Verdict, Contradictions) {
     let end = Instant::now() + VERDICT_TIMEOUT;
-    let (mut roots, mut contradictions) = (BTreeMap::new(), Contradictions::new());
+    let mut roots = BTreeMap::new();
+    let mut contradictions = Contradictions::new();
     loop {
         let membership = core.metrics().membership_config;
         let configurations: Vec<BTreeSet<u64>> = membership.get_joint_config().clone();
@@ -101,13 +102,11 @@ async fn ask_voters(core: &Arc<Core>, own: &OwnHashes) -> (Verdict, Contradictio
             let Some(address) = membership.get_node(&id).map(|node| node.raft_addr.clone()) else {
                 continue;
             };
-            let (core, question) = (
-                core.clone(),
-                pb::TablesAt {
-                    index: own.index,
-                    root: own.root.to_be_bytes().to_vec().into(),
-                },
-            );
+            let core = core.clone();
+            let question = pb::TablesAt {
+                index: own.index,
+                root: own.root.to_be_bytes().to_vec().into(),
+            };
             calls.spawn(boxed(async move {
                 (id, ask_voter(&core, id, &address, question).await)
             }));
@@ -220,7 +219,8 @@ fn stop(core: &Core, reason: &str) -> Result<(), String> {
 
 /// Saves the diverged tables for diagnosis. While the copy exists, this node refuses to start.
 async fn keep_copy(core: &Arc<Core>, index: u64) {
-    let (state, file) = (core.state.clone(), copy_name(core.state.path(), index));
+    let state = core.state.clone();
+    let file = copy_name(core.state.path(), index);
     let copied = quorumsql_tasks::spawn_blocking(move || state.copy_to(&file).map(|()| file)).await;
     match copied {
         Ok(Ok(file)) => {

@@ -141,7 +141,8 @@ async fn lost_file(layout: &Layout) -> io::Error {
 /// Syncs the WAL of `state.db` in small steps. Otherwise a checkpoint, which runs inside a commit, would wait 20 ms for
 /// the whole WAL.
 pub(crate) async fn flush_ahead(core: Arc<Core>) {
-    let (mut applied, mut flushed) = (core.state.watch(), 0);
+    let mut applied = core.state.watch();
+    let mut flushed = 0;
     while let Ok(index) = applied
         .wait_for(|applied| applied.index >= flushed + FLUSH_ENTRIES)
         .await

@@ -342,7 +342,8 @@ pub(super) async fn run(core: Arc<Core>) {
     let busy: Arc<Mutex<BTreeSet<u64>>> = Arc::default();
     let mut tick = tokio::time::interval(INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut just_sent, mut has_warned) = (None, false);
+    let mut just_sent = None;
+    let mut has_warned = false;
     loop {
         tick.tick().await;
         if core.expelled.load(Ordering::Relaxed) {
@@ -393,7 +394,8 @@ pub(super) async fn run(core: Arc<Core>) {
                 continue;
             };
             if busy.lock().insert(id) {
-                let (core, busy) = (core.clone(), busy.clone());
+                let core = core.clone();
+                let busy = busy.clone();
                 quorumsql_tasks::spawn(async move {
                     core.call(id, &address).await;
                     busy.lock().remove(&id);

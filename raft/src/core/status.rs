@@ -318,7 +318,9 @@ mod tests {
 
     #[test]
     fn a_leader_with_a_quorum_tries_however_long_ago_it_was_answered() {
-        let (fresh, while_ago, silent) = (Duration::ZERO, LEADER_FRESH, LEADER_SILENCE);
+        let fresh = Duration::ZERO;
+        let while_ago = LEADER_FRESH;
+        let silent = LEADER_SILENCE;
         for (leads, quorate, age, expected) in [
             (true, true, silent, true),
             (true, false, silent, false),
@@ -343,7 +345,8 @@ mod tests {
             role: pb::Role::Candidate.into(),
             ..Default::default()
         };
-        let (now, long_ago) = (Some(Duration::ZERO), Some(LEADER_SILENCE));
+        let now = Some(Duration::ZERO);
+        let long_ago = Some(LEADER_SILENCE);
         for (leads, voter, contact, report, expected) in [
             (true, true, now, Some(&candidate), "leader"),
             (false, true, now, Some(&candidate), "candidate"),

@@ -33,10 +33,12 @@ pub(super) async fn open_storage(
     identity: &Identity,
 ) -> Result<Storage, StartError> {
     layout.create().map_err(StartError::storage)?;
-    let (layout, kind) = (layout.clone(), options.log_store);
+    let layout = layout.clone();
+    let kind = options.log_store;
     let raft = layout.raft();
     let owner = owner(identity);
-    let (cluster_id, node_id) = (identity.cluster_id.clone(), identity.node_id);
+    let cluster_id = identity.cluster_id.clone();
+    let node_id = identity.node_id;
     let open = move || {
         divergence::refuse_contradicted(layout.root(), node_id)?;
         let lost = || StartError::Removed(roster::lost_log_text(&cluster_id, node_id));
@@ -72,7 +74,8 @@ pub(crate) async fn create_log(
     kind: LogStoreKind,
     identity: &Identity,
 ) -> Result<(), StartError> {
-    let (directory, owner) = (layout.raft(), owner(identity));
+    let directory = layout.raft();
+    let owner = owner(identity);
     let open = quorumsql_tasks::spawn_blocking(move || LogStore::open(&directory, kind, &owner));
     let log = open.await.map_err(StartError::storage)??;
     log.close().await.map_err(StartError::storage)

@@ -94,7 +94,8 @@ impl Core {
         let started = Instant::now();
         let deadline = started + request.timeout;
         // `ask`: whether to ask for the request's outcome before sending the request again.
-        let (mut known, mut ask) = (RequestHistory::default(), false);
+        let mut known = RequestHistory::default();
+        let mut ask = false;
         let mut back_off = FIRST_BACK_OFF;
         loop {
             if let Some(reason) = self.read_only_reason(&self.metrics()) {

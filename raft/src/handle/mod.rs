@@ -124,7 +124,8 @@ impl Consensus {
     /// Dropping the future does not undo the write.
     pub fn submit(&self, request: Request) -> BoxFuture<'_, Outcome> {
         Box::pin(async move {
-            let (id, started) = (request.id, Instant::now());
+            let id = request.id;
+            let started = Instant::now();
             let outcome = self.spawn(|core| async move { core.submit(request).await });
             outcome.await.unwrap_or_else(|_| {
                 Outcome::Unknown(Rejection::no_answer(

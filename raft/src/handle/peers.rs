@@ -30,7 +30,8 @@ impl Consensus {
         limit: Duration,
     ) -> BoxFuture<'a, Result<String, tonic::Status>> {
         Box::pin(async move {
-            let (node_id, address) = (member.node_id, member.raft_addr.clone());
+            let node_id = member.node_id;
+            let address = member.raft_addr.clone();
             self.call_within(limit, |core| async move {
                 core.stats_of(node_id, &address, question).await
             })

@@ -189,7 +189,8 @@ pub(crate) fn files(directory: &Path) -> [PathBuf; 3] {
 
 /// The path of a log of this kind under `raft/`.
 fn place(directory: &Path, kind: LogStoreKind) -> Result<PathBuf, StartError> {
-    let (sled, sqlite) = (directory.join("log"), directory.join("log.sqlite"));
+    let sled = directory.join("log");
+    let sqlite = directory.join("log.sqlite");
     let (path, other, name) = match kind {
         LogStoreKind::Sled => (sled, sqlite, "sqlite"),
         LogStoreKind::Sqlite => (sqlite, sled, "sled"),

@@ -96,7 +96,9 @@ fn read_older(
     max_bytes: usize,
 ) -> io::Result<(Vec<Entry>, bool)> {
     const STEP: u64 = 256;
-    let (mut entries, mut size, mut from) = (Vec::new(), 0, range.start);
+    let mut entries = Vec::new();
+    let mut size = 0;
+    let mut from = range.start;
     while from < range.end {
         let to = range.end.min(from + STEP);
         for (index, bytes) in reader.read(from..to)? {

@@ -102,7 +102,8 @@ impl LogTail {
 
     pub(super) fn purge(&mut self, purged: LogId) {
         let tail_start = self.tail_start();
-        let (first, next) = (self.first(), purged.index + 1);
+        let first = self.first();
+        let next = purged.index + 1;
         self.older_bytes = match tail_start.saturating_sub(first) {
             older if next < tail_start && older > 0 => {
                 self.older_bytes / older as usize * (tail_start - next) as usize
@@ -118,7 +119,8 @@ impl LogTail {
 
     /// The entries of `range` that are in memory, up to `max_bytes`, but at least one entry.
     pub(super) fn take(&self, range: Range<u64>, max_bytes: usize) -> Vec<Entry> {
-        let (mut taken, mut size) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut size = 0;
         if range.is_empty() {
             return taken;
         }

@@ -58,7 +58,8 @@ fn copy(from: &Path, to: &Path) {
 #[tokio::test]
 async fn what_was_acknowledged_is_there_after_an_unclean_end() {
     for kind in KINDS {
-        let (live, cut) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let live = tempfile::tempdir().unwrap();
+        let cut = tempfile::tempdir().unwrap();
         let mut log = open(live.path(), kind).unwrap();
         append(&mut log, (0..=90).map(|index| entry(1, index)).collect()).await;
         log.save_vote(&Vote::new_committed(2, 7)).await.unwrap();
@@ -253,10 +254,8 @@ async fn a_damaged_mark_is_refused() {
             other => Ok(other),
         });
         let refused = refused.err().unwrap();
-        let (text, place) = (
-            refused.to_string(),
-            directory.path().join("log").display().to_string(),
-        );
+        let text = refused.to_string();
+        let place = directory.path().join("log").display().to_string();
         assert_eq!(refused.exit_code(), 74, "{kind:?}");
         for told in [
             &*place,
@@ -396,7 +395,8 @@ fn a_blank_log_stays_lost() {
 #[tokio::test]
 async fn a_log_that_has_lost_its_end_stays_lost() {
     for kind in KINDS {
-        let (live, cut) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let live = tempfile::tempdir().unwrap();
+        let cut = tempfile::tempdir().unwrap();
         let entry = |index| Entry {
             log_id: log_id(1, index),
             payload: EntryPayload::Blank,
@@ -444,7 +444,8 @@ fn the_sqlite_log_keeps_its_lock() {
 
 #[tokio::test]
 async fn a_start_that_found_the_disk_full_does_not_hinder_the_next() {
-    let (live, copied) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let live = tempfile::tempdir().unwrap();
+    let copied = tempfile::tempdir().unwrap();
     let mut log = open(live.path(), LogStoreKind::Sled).unwrap();
     append(
         &mut log,
@@ -469,7 +470,8 @@ async fn a_start_that_found_the_disk_full_does_not_hinder_the_next() {
 #[tokio::test]
 async fn a_log_belongs_to_one_node() {
     for kind in KINDS {
-        let (live, cut) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let live = tempfile::tempdir().unwrap();
+        let cut = tempfile::tempdir().unwrap();
         let log = open(live.path(), kind).unwrap();
         copy(live.path(), cut.path());
         assert!(

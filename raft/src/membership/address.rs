@@ -40,7 +40,8 @@ pub fn is_alone(options: &RaftOptions, identity: &Identity) -> Result<bool, Star
 
 /// Records the advertised address in the leader's row and in the membership, if the leader is alone.
 pub(super) async fn adopt(core: &Core, rows: &Rows) -> Result<(), String> {
-    let (node_id, advertise) = (core.identity.node_id, &core.options.advertise);
+    let node_id = core.identity.node_id;
+    let advertise = &core.options.advertise;
     let Some(row) = only_member(rows, node_id) else {
         return Ok(());
     };

@@ -118,7 +118,8 @@ async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinRes
     refuse_expired(core, &token_sha256)?;
     let level = core.state.watch().borrow().feature_level;
     if request.feature_level < level {
-        let (build, known) = (&request.build, request.feature_level);
+        let build = &request.build;
+        let known = request.feature_level;
         let reason = format!(
             "this cluster has feature level {level}, build {build} knows {known}: join with a newer one"
         );
@@ -140,7 +141,8 @@ async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinRes
     let deadline = Instant::now() + DEADLINE;
     let given = allocate(core, request, token_sha256, key, deadline).await?;
     refuse_replay(core, given.node_id, key)?;
-    let (node_id, role) = (given.node_id, given.allocated_role());
+    let node_id = given.node_id;
+    let role = given.allocated_role();
     let voter = role == MemberRole::Voter;
     let failed = |e: rcgen::Error| Status::internal(format!("certificate: {e}"));
     let cluster_id = &core.identity.cluster_id;
@@ -193,7 +195,8 @@ async fn call_back(core: &Core, request: &pb::JoinRequest) -> Result<(), Status>
     if request.callback_nonce.is_empty() {
         return Ok(());
     }
-    let (address, leader) = (&request.raft_addr, &core.identity.name);
+    let address = &request.raft_addr;
+    let leader = &core.identity.name;
     let called = super::callback::call(address, &request.callback_nonce).await;
     called.map_err(|reason| {
         Status::failed_precondition(format!(

@@ -30,7 +30,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers the leader's callback on the joining node.
 pub(super) async fn answer(listener: &TcpListener, nonce: Nonce) -> Infallible {
-    let (mut tasks, pending) = (JoinSet::new(), PendingLogins::new(CONNECTIONS));
+    let mut tasks = JoinSet::new();
+    let pending = PendingLogins::new(CONNECTIONS);
     loop {
         let Ok((mut socket, _)) = listener.accept().await else {
             tokio::time::sleep(PAUSE).await;

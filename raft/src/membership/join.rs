@@ -97,7 +97,8 @@ pub(super) async fn join_on(
 ) -> Result<JoinReport, StartError> {
     let token =
         JoinToken::decode(token).ok_or_else(|| StartError::Join("this is no join token".into()))?;
-    let (options, peer) = (options.clone(), peer.to_owned());
+    let options = options.clone();
+    let peer = peer.to_owned();
     let nonce = random_id().map_err(StartError::Storage)?;
     let entering = on_own_runtime(enter(
         options,
@@ -123,10 +124,8 @@ async fn enter(
     nonce: Option<Nonce>,
 ) -> Result<JoinReport, StartError> {
     let layout = Layout::new(&options.data_dir);
-    let (peer_key, server_key) = (
-        KeyRequest::new().map_err(certificate)?,
-        KeyRequest::new().map_err(certificate)?,
-    );
+    let peer_key = KeyRequest::new().map_err(certificate)?;
+    let server_key = KeyRequest::new().map_err(certificate)?;
     let incarnation = new_uuid().map_err(StartError::storage)?;
     let request = pb::JoinRequest {
         secret: token.secret.to_vec().into(),

@@ -46,7 +46,9 @@ async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
     let layout = Layout::new(&options.data_dir);
     let identity = Identity::read(&layout)?;
     let _peer_port = options.reserve_peer_port()?;
-    let (directory, kind, owned_by) = (layout.raft(), options.log_store, owner(&identity));
+    let directory = layout.raft();
+    let kind = options.log_store;
+    let owned_by = owner(&identity);
     match quorumsql_tasks::spawn_blocking(move || {
         LogStore::reopen(&directory, kind, &owned_by).map(|log| log.map(drop))
     })

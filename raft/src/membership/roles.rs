@@ -27,7 +27,8 @@ pub(crate) async fn change(core: &Core, request: Request) -> ProposerAnswer {
     if core.metrics().current_leader != Some(core.identity.node_id) {
         return ProposerAnswer::NotLeader;
     }
-    let (members, rows) = (core.status().members, core.roster.rows());
+    let members = core.status().members;
+    let rows = core.roster.rows();
     let voters = rows
         .iter()
         .filter(|(_, row)| row.voter && row.is_member())
@@ -72,10 +73,8 @@ fn refusal(
     answering: &BTreeSet<u64>,
 ) -> Option<String> {
     let others = voters.iter().filter(|voter| **voter != id);
-    let (remaining, reachable) = (
-        others.clone().count(),
-        others.filter(|voter| answering.contains(voter)).count(),
-    );
+    let remaining = others.clone().count();
+    let reachable = others.filter(|voter| answering.contains(voter)).count();
     Some(match change {
         NodeChange::Promote | NodeChange::Replace(_) if !answering.contains(&id) => {
             format!("node {id} does not answer: start it first")

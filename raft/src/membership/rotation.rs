@@ -114,7 +114,8 @@ async fn confirmed_by(
     member: pb::KnownMember,
     next: KeyHash,
 ) -> Result<(), Rejection> {
-    let (deadline, id) = (Instant::now() + TIMEOUT, member.node_id);
+    let deadline = Instant::now() + TIMEOUT;
+    let id = member.node_id;
     let mut client = core.peers.internal(id, &member.raft_addr).map_err(failed)?;
     let mut reason = "no answer".to_owned();
     while !left(deadline).is_zero() {

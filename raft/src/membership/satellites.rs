@@ -168,7 +168,8 @@ pub(super) async fn make_room(
 ) -> Result<(), String> {
     let rows = core.roster.rows();
     for (id, row) in rows.iter() {
-        let (name, address) = (&row.member.name, &row.member.raft_addr);
+        let name = &row.member.name;
+        let address = &row.member.raft_addr;
         let collides = *name == joiner.name || *address == joiner.raft_addr;
         // A repeated request finds its own row.
         let is_other = row.key != Some(key) && *id != joiner.replaces;
@@ -200,7 +201,8 @@ mod tests {
 
     #[test]
     fn only_the_time_in_which_the_leader_listens_counts_as_absence() {
-        let (absences, hour) = (Absences::default(), 3600 * TICK);
+        let absences = Absences::default();
+        let hour = 3600 * TICK;
         for (what, silence, passed, ticks) in [
             ("a new leader", Some(hour), TICK, 0),
             ("silence", Some(hour), TICK, 1),

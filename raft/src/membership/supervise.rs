@@ -37,7 +37,9 @@ const STEADY: Duration = Duration::from_secs(1);
 pub(crate) async fn supervise(core: Arc<Core>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut ready_since, mut applied, mut may_rest) = (BTreeMap::new(), core.state.watch(), false);
+    let mut ready_since = BTreeMap::new();
+    let mut applied = core.state.watch();
+    let mut may_rest = false;
     loop {
         if std::mem::take(&mut may_rest) {
             drop(tokio::time::timeout(REST, applied.changed()).await);

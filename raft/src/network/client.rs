@@ -407,7 +407,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<AppendResult<TypeConfig>, Rpc> {
         let participation = self.peers.shared.participation.clone();
         let request = participation.append_request(self.target, &rpc);
-        let (bytes, began) = (request.encoded_len(), Instant::now());
+        let bytes = request.encoded_len();
+        let began = Instant::now();
         let (mut client, option) = match self.patience.extended(bytes) {
             Some(time) => (self.bulk_client()?, RPCOption::new(time)),
             None => (self.client()?, patience(&rpc, option)),
@@ -485,7 +486,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let (client, beside) = (self.bulk_client()?, self.bulk_client()?);
+        let client = self.bulk_client()?;
+        let beside = self.bulk_client()?;
         let call = async {
             let _turn = self.peers.shared.snapshots.acquire().await;
             snapshot_sender::send(client, beside, vote, snapshot).await

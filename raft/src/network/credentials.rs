@@ -131,7 +131,8 @@ impl PeerTls {
         id: u64,
         roster: Arc<Roster>,
     ) -> Result<Endpoint, tonic::transport::Error> {
-        let (own, cluster_id) = (self.current.load_full(), self.cluster_id.clone());
+        let own = self.current.load_full();
+        let cluster_id = self.cluster_id.clone();
         let identity = Identity::from_pem(&own.files.cert_pem, &own.files.key_pem);
         let config = ClientTlsConfig::new()
             .identity(identity)

@@ -341,11 +341,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn connections_and_bytes_are_counted_until_the_peer_is_known() {
         let limiter = StreamLimiter::new(LIMITS);
-        let ((mut first, _one), (mut second, mut two), (third, _three)) = (
-            connect(&limiter, 1),
-            connect(&limiter, 2),
-            connect(&limiter, 3),
-        );
+        let (mut first, _one) = connect(&limiter, 1);
+        let (mut second, mut two) = connect(&limiter, 2);
+        let (third, _three) = connect(&limiter, 3);
         assert_eq!(end(&mut first).await, (io::ErrorKind::ConnectionAborted, 0));
         drop(third);
         let (_fourth, _four) = connect(&limiter, 4);

@@ -326,7 +326,8 @@ mod tests {
 
     #[test]
     fn addresses_reach_other_members_and_the_next_start() {
-        let (voter, moved) = (told("0.0.0.0:6035"), address("10.0.0.7:6035"));
+        let voter = told("0.0.0.0:6035");
+        let moved = address("10.0.0.7:6035");
         voter.adopt(2, moved);
         let mut answer = MetadataMap::new();
         voter.relay(&[1, 2, 3], &mut answer);

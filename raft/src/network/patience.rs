@@ -39,7 +39,9 @@ mod tests {
 
     #[test]
     fn the_wait_doubles_until_it_is_enough_and_shrinks_with_a_quick_answer() {
-        let (mut patience, large, seconds) = (Patience::default(), 1 << 20, Duration::from_secs);
+        let mut patience = Patience::default();
+        let large = 1 << 20;
+        let seconds = Duration::from_secs;
         patience.learn(large, Duration::from_millis(500), false);
         patience.learn(100, seconds(2), false);
         assert_eq!(patience.extended(large), None);

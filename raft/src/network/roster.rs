@@ -457,11 +457,9 @@ mod tests {
 
     #[test]
     fn the_authority_counts_only_for_members_without_a_key() {
-        let (new, upgraded, old) = (
-            roster(1, [(1, Some(1)), (2, Some(2))]),
-            roster(1, [(1, Some(1)), (2, None)]),
-            roster(1, [(1, None)]),
-        );
+        let new = roster(1, [(1, Some(1)), (2, Some(2))]);
+        let upgraded = roster(1, [(1, Some(1)), (2, None)]);
+        let old = roster(1, [(1, None)]);
         for (roster, id, key, certified, expected) in [
             (&new, 2, 2, false, Ok(())),
             (&new, 2, 9, true, Err(Unrecognised::OtherKey(2))),

@@ -115,7 +115,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_transfer_goes_on_while_either_end_sees_progress() {
-        let (day, has_moved) = (Duration::from_secs(86_400), AtomicBool::new(false));
+        let day = Duration::from_secs(86_400);
+        let has_moved = AtomicBool::new(false);
         let stalls = async |receiver_is_busy: bool| {
             let stall = stall(&has_moved, || ready(receiver_is_busy));
             tokio::time::timeout(day, stall).await.is_ok()

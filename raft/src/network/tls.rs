@@ -242,15 +242,11 @@ mod tests {
 
     #[test]
     fn a_joiner_trusts_whom_its_token_names_and_not_what_the_authority_signed() {
-        let (authority, other) = (
-            Authority::for_members(CLUSTER).unwrap(),
-            Authority::for_members(CLUSTER).unwrap(),
-        );
-        let (member, forged, foreign) = (
-            issued(&authority, 1),
-            issued(&authority, 1),
-            issued(&other, 1),
-        );
+        let authority = Authority::for_members(CLUSTER).unwrap();
+        let other = Authority::for_members(CLUSTER).unwrap();
+        let member = issued(&authority, 1);
+        let forged = issued(&authority, 1);
+        let foreign = issued(&other, 1);
         let host = ServerName::try_from("10.0.0.7").unwrap();
         let verify = |pin: [u8; 32], chain: &[CertificateDer<'_>]| {
             joining(vec![[0; 32], pin], CLUSTER)

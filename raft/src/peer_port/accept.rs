@@ -61,7 +61,9 @@ async fn accept(
             }
         };
         let log = &core.refusals;
-        let (core, limiter, ready) = (core.clone(), limiter.clone(), ready.clone());
+        let core = core.clone();
+        let limiter = limiter.clone();
+        let ready = ready.clone();
         let position = Position::of(&socket);
         let crowded = handshakes.admit(position, |place| {
             let task = async move {

@@ -51,7 +51,8 @@ pub(crate) fn serve(core: Arc<Core>, listener: TcpListener) -> JoinHandle<()> {
         ..
     } = core.identity.clone();
     let limiter = StreamLimiter::new(STREAM_LIMITS);
-    let (roster, refusals) = (core.roster.clone(), core.refusals.clone());
+    let roster = core.roster.clone();
+    let refusals = core.refusals.clone();
     let incoming = accept::incoming(listener, core.clone(), limiter.clone());
     let admission = Arc::new(Admission {
         cluster_id,

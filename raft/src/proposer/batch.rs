@@ -350,19 +350,18 @@ impl Batch<'_> {
         }
         // Only one lane sends parts, so the parts of two entries never interleave.
         let divisible = based && meta.schema_version >= transaction::LEVEL;
-        let (size, limit) = (
-            entry.encoded_len(),
-            if divisible {
-                MAX_CHANGE_BYTES
-            } else {
-                MAX_BATCH_BYTES
-            },
-        );
+        let size = entry.encoded_len();
+        let limit = if divisible {
+            MAX_CHANGE_BYTES
+        } else {
+            MAX_BATCH_BYTES
+        };
         if size > limit {
             return Ok(rejected(Rejection::too_large(size, limit)));
         }
         let connection = self.speculation.connection();
-        let (term, index) = (meta.last_term, meta.last_index + 1);
+        let term = meta.last_term;
+        let index = meta.last_index + 1;
         let before = meta.clone();
         let schema = self.speculation.schema();
         let answer = savepoint(connection, || {
@@ -383,7 +382,8 @@ impl Batch<'_> {
             // Validation may still refuse the entry, so no later task may build on the entry.
             self.closed |= self.publication.is_some();
             let answer = matches!(&task.what, What::LayerCopy(copy) if copy.dry_run).then(|| {
-                let (info, warnings) = (format!("dry run: {}", result.message), result.warnings);
+                let info = format!("dry run: {}", result.message);
+                let warnings = result.warnings;
                 RequestResult::Unchanged(Committed {
                     index: index - 1,
                     info,

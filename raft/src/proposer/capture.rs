@@ -162,10 +162,8 @@ pub(super) fn capture_ddl(schema: &Schema) -> String {
 
 fn trigger(table: &TableDescription, layer: Layer, event: &str, op: char) -> String {
     let physical = table.physical(layer);
-    let (mut names, mut values) = (
-        vec!["phys".to_string(), "op".to_string()],
-        vec![format!("'{physical}'"), format!("'{op}'")],
-    );
+    let mut names = vec!["phys".to_string(), "op".to_string()];
+    let mut values = vec![format!("'{physical}'"), format!("'{op}'")];
     for (side, source) in [("o", "OLD"), ("n", "NEW")] {
         if (op == 'i' && side == "o") || (op == 'd' && side == "n") {
             continue;

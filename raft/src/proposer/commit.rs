@@ -70,7 +70,8 @@ pub(super) fn conflict(
         let Some(table) = Schema::at(meta.schema_version).table(&change.table) else {
             continue;
         };
-        let (name, base) = (table.name, commit.base_index);
+        let name = table.name;
+        let base = commit.base_index;
         let read = commit.reads.get(name).copied().unwrap_or(pb::TableRead {
             index: base,
             shown_index: base,
@@ -95,10 +96,8 @@ pub(super) fn conflict(
             if let Some(RowVersion { index, author, .. }) =
                 version.filter(|version| is_unseen(version, read, now_ms))
             {
-                let (key, author) = (
-                    row::key_text(&key),
-                    author.unwrap_or_else(|| "another connection".into()),
-                );
+                let key = row::key_text(&key);
+                let author = author.unwrap_or_else(|| "another connection".into());
                 return Ok(Some(format!(
                     "row {key} of {name} was changed by {author} at index {index}, which this connection has not seen; read {name} again and retry"
                 )));

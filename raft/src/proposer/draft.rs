@@ -141,11 +141,9 @@ impl Draft {
         });
         let change = captured.map_err(failed)??.change;
         let warnings = blanked_columns(&change, tables.schema());
-        let (index, affected, last_insert_id) = (
-            self.commit.base_index,
-            change.affected,
-            change.last_insert_id,
-        );
+        let index = self.commit.base_index;
+        let affected = change.affected;
+        let last_insert_id = change.last_insert_id;
         self.change_rows(change.tables)?;
         Ok(Committed {
             index,

@@ -147,8 +147,8 @@ impl Proposer {
                 worker::run(worker, waiting),
             )
         };
-        let ((decisions, deciding), (statements, executing)) =
-            (start(Lane::Decisions), start(Lane::Statements));
+        let (decisions, deciding) = start(Lane::Decisions);
+        let (statements, executing) = start(Lane::Statements);
         let lanes = async {
             tokio::join!(deciding, executing);
         };
@@ -256,7 +256,8 @@ impl Proposer {
             None => return (RequestResult::Rejected(Rejection::queue_full()), Vec::new()),
         };
         let (task, reply) = QueuedRequest::new(id, origin, what, timeout);
-        let (progress, deadline) = (task.progress.clone(), task.deadline);
+        let progress = task.progress.clone();
+        let deadline = task.deadline;
         match queue.tasks.try_send(task) {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(_)) => {

@@ -226,7 +226,8 @@ impl ModuleRows {
         let read = || -> rusqlite::Result<Option<Self>> {
             let connection = Connection::open_with_flags(state, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
             let transaction = connection.unchecked_transaction()?;
-            let (schema, refers) = (Schema::of(&transaction)?, !self.referred.is_empty());
+            let schema = Schema::of(&transaction)?;
+            let refers = !self.referred.is_empty();
             let module = schema.module(self.module.name);
             module
                 .map(|module| Self::read(&transaction, schema, module, refers))

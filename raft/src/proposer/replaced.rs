@@ -25,7 +25,8 @@ pub(super) fn blanked_columns(change: &pb::Change, schema: &Schema) -> Vec<Strin
     let replaced =
         pairs.filter(|(_, deleted, inserted)| deleted.new.is_empty() && inserted.old.is_empty());
     let warnings = replaced.filter_map(|(table, deleted, inserted)| {
-        let (old, new) = (row::from_proto(&deleted.old), row::from_proto(&inserted.new));
+        let old = row::from_proto(&deleted.old);
+        let new = row::from_proto(&inserted.new);
         let cells = schema.table(table)?.columns.iter().zip(old.iter().zip(&new));
         let lost: Vec<_> =
             cells.filter(|(column, (old, new))| old != new && **new == column.default_value()).map(|(column, _)| column.name).collect();

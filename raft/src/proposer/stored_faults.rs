@@ -76,7 +76,8 @@ mod tests {
             ("cat dog a", "cat dog b", true),
             ("cat dog a", "cat dog a!", false),
         ] {
-            let (before, after) = (table(stored), table(next));
+            let before = table(stored);
+            let after = table(next);
             let reason = check(&after).unwrap_err();
             let judged = accept_if_not_worse(reason, (&before, check), (&after, check));
             assert_eq!(

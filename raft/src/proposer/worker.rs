@@ -180,11 +180,9 @@ impl<L: Log> Worker<L> {
         if taken.is_empty() {
             return;
         }
-        let (state, speculation, validator) = (
-            self.state.clone(),
-            self.speculation.clone(),
-            self.validator.clone(),
-        );
+        let state = self.state.clone();
+        let speculation = self.speculation.clone();
+        let validator = self.validator.clone();
         let work = blocking::run(move || {
             let computed = batch::compute(&state, &speculation, &*validator, &taken);
             (taken, computed)
@@ -275,11 +273,9 @@ impl<L: Log> Worker<L> {
 
     /// Computes a statement on a private copy of the tables, while the lane goes on.
     fn set_aside(&self, task: QueuedRequest) {
-        let (state, validator, copies) = (
-            self.state.clone(),
-            self.validator.clone(),
-            self.copies.clone(),
-        );
+        let state = self.state.clone();
+        let validator = self.validator.clone();
+        let copies = self.copies.clone();
         self.aside.push(Box::pin(async move {
             match timeout_at(task.statement_deadline, copies.acquire_owned()).await {
                 Ok(Ok(turn)) => compute_aside(state, validator, task, Some(turn)).await,

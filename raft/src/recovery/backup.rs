@@ -145,7 +145,9 @@ fn read_trust(path: &Path, start: u64) -> io::Result<ClientTrust> {
 fn check_seal(path: &Path) -> io::Result<i64> {
     let file = own_file::open(path)?;
     let size = file.metadata()?.len();
-    let (mut magic, mut created, mut hash) = ([0; 16], [0; 8], [0; 32]);
+    let mut magic = [0; 16];
+    let mut created = [0; 8];
+    let mut hash = [0; 32];
     if let Some(trailer) = size.checked_sub(TRAILER_BYTES) {
         file.read_exact_at(&mut magic, trailer)?;
         file.read_exact_at(&mut created, trailer + 16)?;
@@ -206,7 +208,8 @@ pub(super) fn unpack(backup: &Path, contents: &Contents, target: &Path) -> io::R
 /// The SHA-256 of the first `length` bytes.
 fn digest(file: &File, length: u64) -> io::Result<[u8; 32]> {
     const STEP: usize = 1 << 18;
-    let (mut hash, mut buffer) = (Sha256::new(), vec![0; STEP]);
+    let mut hash = Sha256::new();
+    let mut buffer = vec![0; STEP];
     for at in (0..length).step_by(STEP) {
         let part = &mut buffer[..(length - at).min(STEP as u64) as usize];
         file.read_exact_at(part, at)?;

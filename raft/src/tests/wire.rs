@@ -16,10 +16,8 @@ fn the_vote_of_a_transfer_keeps_its_bytes() {
     let ordinary = [0x0a, 4, 0x08, 8, 0x10, 2, 0x12, 4, 0x08, 7, 0x10, 40];
     let of_transfer = [&ordinary[..], &[0x18, 1]].concat();
     for (bytes, is_transfer) in [(&ordinary[..], false), (&of_transfer, true)] {
-        let (decoded, leader) = (
-            pb::VoteRequest::decode(bytes).unwrap(),
-            Vote::new_committed(7, 1),
-        );
+        let decoded = pb::VoteRequest::decode(bytes).unwrap();
+        let leader = Vote::new_committed(7, 1);
         let request = convert::vote_request_from(&decoded, leader).unwrap();
         assert_eq!(
             (

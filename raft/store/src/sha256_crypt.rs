@@ -80,7 +80,9 @@ fn encode(digest: &[u8]) -> String {
             value >>= 6;
         }
     };
-    let (mut a, mut b, mut c) = (0, 10, 20);
+    let mut a = 0;
+    let mut b = 10;
+    let mut c = 20;
     for _ in 0..10 {
         push(
             u32::from(digest[a]) << 16 | u32::from(digest[b]) << 8 | u32::from(digest[c]),

@@ -57,7 +57,8 @@ pub fn utc_text(seconds: i64) -> Option<String> {
     const CYCLE: i64 = 146_097 * 86_400;
     let time = DateTime::from_timestamp_secs(seconds.rem_euclid(CYCLE))?;
     let year = i64::from(time.year()) + 400 * seconds.div_euclid(CYCLE);
-    let (month, day) = (time.month(), time.day());
+    let month = time.month();
+    let day = time.day();
     Some(format!("{year:04}-{month:02}-{day:02} {}", time.time()))
 }
 

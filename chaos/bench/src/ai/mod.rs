@@ -158,7 +158,8 @@ fn latencies(servers: &[Server], seconds: u64) -> anyhow::Result<Table> {
         }
         let ours = median(samples[0].clone());
         for (server, times) in servers.iter().zip(samples) {
-            let (p50, p99) = (median(times.clone()), percentile(times, 0.99));
+            let p50 = median(times.clone());
+            let p99 = percentile(times, 0.99);
             let names = [label, server.name].map(str::to_owned);
             table.row([&names[..], &[p50, p99, ours / p50].map(fine)].concat());
         }
@@ -168,8 +169,10 @@ fn latencies(servers: &[Server], seconds: u64) -> anyhow::Result<Table> {
 
 /// The milliseconds of each call within `seconds`.
 fn time_calls(server: &Server, sql: &str, seconds: u64) -> anyhow::Result<Vec<f64>> {
-    let (mut client, call) = (Client::initialize(&server.endpoint)?, server.query(sql));
-    let (started, mut times) = (Instant::now(), Vec::new());
+    let mut client = Client::initialize(&server.endpoint)?;
+    let call = server.query(sql);
+    let started = Instant::now();
+    let mut times = Vec::new();
     while started.elapsed().as_secs() < seconds {
         let sent = Instant::now();
         client.request("tools/call", &call).context(server.name)?;
@@ -239,7 +242,9 @@ fn flooded(
     endpoint: Option<&Endpoint>,
     call: &Value,
 ) -> anyhow::Result<Pass> {
-    let (stop, calls, served) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
+    let stop = AtomicBool::new(false);
+    let calls = AtomicU64::new(0);
+    let served = AtomicU64::new(0);
     let flood = |endpoint| {
         // A server may close the connection after refusing a request.
         while let (false, Ok(mut client)) =

@@ -42,7 +42,8 @@ impl Domain {
     }
 
     fn start_ledger(&self, nodes: &Nodes) -> Ledger {
-        let (mut ledger, protocol) = (Ledger::default(), Protocol::Pgsql);
+        let mut ledger = Ledger::default();
+        let protocol = Protocol::Pgsql;
         let pace = Pace {
             after_success: PAUSE,
             after_error: PAUSE,
@@ -101,7 +102,8 @@ async fn manage(nodes: &Nodes, domains: &[Domain]) -> anyhow::Result<()> {
     nodes.add_pairs(Protocol::Pgsql, pairs).await?;
     let mut statements = Product::Postgres.account_statements().to_vec();
     for domain in domains {
-        let (user, writer) = (domain.user(), hostgroup(domain.number));
+        let user = domain.user();
+        let writer = hostgroup(domain.number);
         statements.extend([
             format!(
                 "REPLACE INTO pgsql_users (username, password, default_hostgroup) VALUES ('{user}', '{user}', {writer})"

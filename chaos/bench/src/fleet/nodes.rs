@@ -44,7 +44,8 @@ impl Nodes {
     pub(super) async fn start(patience: Duration) -> anyhow::Result<Self> {
         let demo = Demo::bare(NODES.len(), &[], &[]);
         let admin = AdminPort::new(demo.host(1));
-        let (nodes, timeout) = (Self { admin, demo }, patience.as_millis());
+        let nodes = Self { admin, demo };
+        let timeout = patience.as_millis();
         for prefix in Protocol::BOTH.map(Protocol::name) {
             for (check, interval) in [("read_only", 1000), ("ping", 8000), ("connect", 120_000)] {
                 let set = format!("SET {prefix}-monitor_{check}");
@@ -81,7 +82,8 @@ impl Nodes {
         protocol: Protocol,
         pairs: impl Iterator<Item = PairAddresses>,
     ) -> anyhow::Result<()> {
-        let (mut servers, mut domains) = (Vec::new(), Vec::new());
+        let mut servers = Vec::new();
+        let mut domains = Vec::new();
         for (pair, addresses) in pairs {
             let writer = hostgroup(pair);
             domains.push(format!("({writer}, {})", writer + 1));
@@ -89,7 +91,9 @@ impl Nodes {
                 servers.push(format!("({}, '{host}', {port})", writer + side));
             }
         }
-        let (prefix, servers, domains) = (protocol.name(), servers.join(","), domains.join(","));
+        let prefix = protocol.name();
+        let servers = servers.join(",");
+        let domains = domains.join(",");
         let statements = [
             format!(
                 "REPLACE INTO {prefix}_servers (hostgroup_id, hostname, port) VALUES {servers}"

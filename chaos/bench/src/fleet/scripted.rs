@@ -109,7 +109,9 @@ impl Fleet {
 
     /// Swaps the roles in `pairs`. Returns the seconds until every node routes to the new writers.
     async fn fail_over(&self, pairs: Range<usize>) -> anyhow::Result<f64> {
-        let (first, end, count) = (hostgroup(pairs.start), hostgroup(pairs.end), pairs.len());
+        let first = hostgroup(pairs.start);
+        let end = hostgroup(pairs.end);
+        let count = pairs.len();
         let began = unix_ms();
         // Only pairs that have failed over before return to side 0, so this list is short. No
         // hostgroup is -1, which keeps the list from being empty.

@@ -174,7 +174,8 @@ impl<'a> Dialogue<'a> {
     }
 
     async fn query_pgsql(&mut self, sql: &str) -> anyhow::Result<Answer> {
-        let (mut out, mut answer) = (Vec::new(), Ok(()));
+        let mut out = Vec::new();
+        let mut answer = Ok(());
         frontend::query(&mut out, sql.as_bytes());
         self.socket.write_all(&out).await?;
         loop {

@@ -109,7 +109,8 @@ async fn retry<T, F: Future<Output = anyhow::Result<T>>>(
     limit: Duration,
     attempt: impl Fn() -> F,
 ) -> anyhow::Result<T> {
-    let (end, mut last) = (Instant::now() + limit, anyhow!("no answer"));
+    let end = Instant::now() + limit;
+    let mut last = anyhow!("no answer");
     while Instant::now() < end {
         let began = Instant::now();
         match timeout_at(end.into(), attempt()).await {
@@ -215,7 +216,8 @@ impl Run {
 
     async fn log_in(&mut self, protocol: Protocol) -> anyhow::Result<()> {
         let nodes = *self.site.nodes.end();
-        let (count, memory) = (self.share * nodes, self.site.memory()?);
+        let count = self.share * nodes;
+        let memory = self.site.memory()?;
         for first in (0..count).step_by(PROCESS_CLIENTS) {
             self.processes.push(ClientProcess::start(&ClientsArgs {
                 protocol,
@@ -342,7 +344,8 @@ impl Run {
 
     /// Adds the phase to the tables, checks the phase's conditions, and begins the next phase.
     async fn end_phase(&mut self, name: &str, disturbs: Disturbs) -> anyhow::Result<()> {
-        let (seconds, cpu) = (self.start.time.elapsed().as_secs_f64(), self.site.cpu()?);
+        let seconds = self.start.time.elapsed().as_secs_f64();
+        let cpu = self.site.cpu()?;
         // All processor time of a new process belongs to this phase.
         let used = |(now, before): (&(u32, f64), &(u32, f64))| {
             now.1 - if now.0 == before.0 { before.1 } else { 0.0 }

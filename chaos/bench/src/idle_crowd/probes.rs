@@ -123,7 +123,8 @@ struct Target {
 
 impl Target {
     async fn probe(self: Arc<Self>, probe: Probe) {
-        let (epoch, began) = (self.epoch.load(SeqCst), Instant::now());
+        let epoch = self.epoch.load(SeqCst);
+        let began = Instant::now();
         if epoch % 2 == 1 {
             return;
         }
@@ -150,7 +151,8 @@ impl Probes {
                 answers: Arc::clone(&answers),
             })
         };
-        let (targets, mut tasks): (Vec<_>, _) = (hosts.map(target).collect(), JoinSet::new());
+        let targets: Vec<_> = hosts.map(target).collect();
+        let mut tasks = JoinSet::new();
         for (target, probe) in pairs(&targets) {
             tasks.spawn(async move {
                 loop {

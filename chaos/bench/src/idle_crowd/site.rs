@@ -50,7 +50,8 @@ impl Site {
             dead: Vec::new(),
         };
         for product in PRODUCTS {
-            let (prefix, timeout) = (product.protocol(), patience.as_millis());
+            let prefix = product.protocol();
+            let timeout = patience.as_millis();
             let statements = [
                 format!("SET {prefix}-max_connections = 1000000"),
                 format!("SET {prefix}-monitor_connect_timeout = {timeout}"),

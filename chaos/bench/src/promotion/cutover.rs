@@ -63,7 +63,8 @@ async fn measure(tables: usize, runs: usize) -> anyhow::Result<[Vec<Sample>; 2]>
         "LOAD PGSQL SERVERS TO RUNTIME".into(),
     ];
     execute(&mut nodes.admin, &rows).await?;
-    let (mut there, mut back) = (Vec::new(), Vec::new());
+    let mut there = Vec::new();
+    let mut back = Vec::new();
     for _ in 0..runs {
         there.push(nodes.cut_over(&old, &new).await?);
         back.push(nodes.cut_over(&new, &old).await?);

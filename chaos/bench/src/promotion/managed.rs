@@ -127,7 +127,8 @@ async fn managed(
             let ledger = nodes.start_ledger().await?;
             match event {
                 Event::Switchover => {
-                    let (prefix, target) = (nodes.prefix, &addresses[(old + 1) % 3]);
+                    let prefix = nodes.prefix;
+                    let target = &addresses[(old + 1) % 3];
                     let sql = format!("FAILOVER SWITCHOVER {prefix} HOSTGROUP 10 TO '{target}'");
                     nodes.admin.query_drop(sql).await?;
                 }
@@ -231,7 +232,8 @@ impl Nodes {
 
     /// Waits until `select` is true of the domain's row of `failover_state`.
     async fn wait_true(&mut self, select: &str) -> anyhow::Result<()> {
-        let (select, since) = (format!("{select} FROM failover_state"), Instant::now());
+        let select = format!("{select} FROM failover_state");
+        let since = Instant::now();
         while self.number(&select, "1").await? == 0.0 {
             ensure!(since.elapsed() < HANG, "not true in time: {select}");
             sleep(PAUSE * 10).await;

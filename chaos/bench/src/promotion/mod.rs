@@ -78,10 +78,8 @@ fn print(event: &str, samples: &[Sample]) {
 async fn mariadb(runs: usize) -> anyhow::Result<Vec<Sample>> {
     let [mut writer, mut replica] = MariaDb::replicated();
     let _created = writer.root(&format!("USE demo; {CREATE}"));
-    let (mut nodes, mut samples) = (
-        Nodes::start(Protocol::Mysql, &[writer.address(), replica.address()]).await?,
-        Vec::new(),
-    );
+    let mut nodes = Nodes::start(Protocol::Mysql, &[writer.address(), replica.address()]).await?;
+    let mut samples = Vec::new();
     for _ in 0..runs {
         nodes.wait_settled().await?;
         let _demoted = writer.root("SET GLOBAL read_only = 1");
@@ -97,10 +95,8 @@ async fn postgres(runs: usize) -> anyhow::Result<Vec<Sample>> {
     let mut primary = Postgres::start(&["wal_keep_size=256MB"]);
     let _created = primary.root("demo", CREATE);
     let mut standby = primary.standby();
-    let (mut nodes, mut samples) = (
-        Nodes::start(Protocol::Pgsql, &[primary.address(), standby.address()]).await?,
-        Vec::new(),
-    );
+    let mut nodes = Nodes::start(Protocol::Pgsql, &[primary.address(), standby.address()]).await?;
+    let mut samples = Vec::new();
     for _ in 0..runs {
         nodes.wait_settled().await?;
         primary.shut_down(Signal::INT);
@@ -119,14 +115,12 @@ async fn postgres(runs: usize) -> anyhow::Result<Vec<Sample>> {
 async fn galera(runs: usize) -> anyhow::Result<Vec<Sample>> {
     let mut galera = Galera::start();
     let _created = galera.servers[0].root(&format!("USE demo; {CREATE}"));
-    let (mut nodes, mut samples) = (
-        Nodes::start(
-            Protocol::Mysql,
-            &galera.servers.each_ref().map(MariaDb::address),
-        )
-        .await?,
-        Vec::new(),
-    );
+    let mut nodes = Nodes::start(
+        Protocol::Mysql,
+        &galera.servers.each_ref().map(MariaDb::address),
+    )
+    .await?;
+    let mut samples = Vec::new();
     let domain = [
         "DELETE FROM mysql_replication_hostgroups",
         "INSERT INTO mysql_galera_hostgroups (writer_hostgroup, backup_writer_hostgroup, reader_hostgroup, offline_hostgroup) \
@@ -228,7 +222,9 @@ impl Nodes {
             .map(|node| first_write(self.protocol, self.demo.host(node), self.port))
             .collect();
         promote().await;
-        let (writable, mut last, mut errors) = (unix_ms(), 0.0_f64, 0);
+        let writable = unix_ms();
+        let mut last = 0.0_f64;
+        let mut errors = 0;
         for client in clients.join_all().await {
             let (acknowledged, failed) = client?;
             (last, errors) = (last.max(acknowledged), errors + failed);
@@ -270,7 +266,8 @@ impl Nodes {
 
 /// Writes until it is acknowledged; returns when that was, and how many attempts failed before.
 async fn first_write(protocol: Protocol, host: String, port: u16) -> anyhow::Result<(f64, usize)> {
-    let (end, mut errors) = (Instant::now() + HANG, 0);
+    let end = Instant::now() + HANG;
+    let mut errors = 0;
     while let Err(error) = async {
         DemoClient::connect(protocol, &host, port)
             .await?

@@ -188,10 +188,13 @@ impl<'a> Case<'a> {
         thread::sleep(lead_in(load.clients, false));
         // Pgpool-II has a process for each client.
         let proxy_seconds = || self.way.pid.map_or(Ok(f64::NAN), family_seconds);
-        let (probes, used) = (self.staleness.writes, proxy_seconds()?);
-        let (before, start) = (site.server_seconds()?, now());
+        let probes = self.staleness.writes;
+        let used = proxy_seconds()?;
+        let before = site.server_seconds()?;
+        let start = now();
         runtime.block_on(probe.run(Duration::from_secs_f64(load.seconds), &mut self.staleness))?;
-        let (after, end) = (site.server_seconds()?, now());
+        let after = site.server_seconds()?;
+        let end = now();
         let used = proxy_seconds()? - used;
         site.cap(None)?;
         let done = generator.stop()?.ended_in(start..end)?;

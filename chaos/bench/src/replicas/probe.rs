@@ -37,7 +37,8 @@ pub(super) struct Probe {
 
 impl Probe {
     pub(super) async fn connect(protocol: Protocol, way: &Way) -> anyhow::Result<Self> {
-        let (address, account) = ((&*way.host, way.port), ("demo", "demo"));
+        let address = (&*way.host, way.port);
+        let account = ("demo", "demo");
         let connect = async || match protocol {
             Protocol::Mysql => Client::mysql(address, account, Some("sbtest")).await,
             Protocol::Pgsql => Client::pgsql(address, account, "demo").await,

@@ -24,7 +24,8 @@ pub(super) fn run(
     (args, field): (&ShapeArgs, &Field),
     source: Source,
 ) -> anyhow::Result<()> {
-    let (protocol, direct) = (rig.protocol, &rig.ways[0]);
+    let protocol = rig.protocol;
+    let direct = &rig.ways[0];
     let read = |file: &PathBuf| {
         let text = own_file::read_to_string(file).map_err(anyhow::Error::from);
         let counts = text.and_then(|text| StoredCounts::parse(&text));

@@ -113,7 +113,8 @@ impl CountedProxy {
             let count = || self.counter.count(|| sender.send(&self.way, requests));
             anyhow::Ok(count()?.min(count()?))
         };
-        let (long, short) = (least(WARM_UP + requests)?, least(WARM_UP)?);
+        let long = least(WARM_UP + requests)?;
+        let short = least(WARM_UP)?;
         Ok((long as f64 - short as f64) / requests as f64)
     }
 }

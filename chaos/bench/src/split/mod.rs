@@ -88,7 +88,8 @@ impl Bench<'_> {
             let title = || format!("{} clients, delay {}", load.clients, site.delay_name());
             counts.push(compared.with_context(title)?.to_string());
         }
-        let (delay, counts) = (site.delay_name(), counts.join(", "));
+        let delay = site.delay_name();
+        let counts = counts.join(", ");
         self.notes.push(format!(
             "Delay {delay}: {counts} rounds of {} s a turn.",
             self.limits.seconds
@@ -130,11 +131,14 @@ impl Bench<'_> {
     ) -> anyhow::Result<(Pass, Details)> {
         let generator = load.start(way)?;
         thread::sleep(lead_in(load.clients, false));
-        let (counted, before) = (self.writer.read()?, Reading::of(way)?);
+        let counted = self.writer.read()?;
+        let before = Reading::of(way)?;
         thread::sleep(Duration::from_secs_f64(load.seconds));
-        let (on_writer, after) = (self.writer.read()?.since(&counted), Reading::of(way)?);
+        let on_writer = self.writer.read()?.since(&counted);
+        let after = Reading::of(way)?;
         let count = way.pid.filter(|_| is_first).and_then(perf::syscalls);
-        let (log, period) = (generator.stop()?, before.time..after.time);
+        let log = generator.stop()?;
+        let period = before.time..after.time;
         let details = Details {
             reads_ms: log.latencies_ms(READ_SCRIPT, &period),
             on_writer,

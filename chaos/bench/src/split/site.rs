@@ -37,7 +37,8 @@ impl Pair {
                 let [primary, replica] = MariaDb::replicated();
                 prepare(primary.port)?;
                 replica.catch_up(&primary);
-                let (ports, pid) = ([primary.port, replica.port], primary.process.pid());
+                let ports = [primary.port, replica.port];
+                let pid = primary.process.pid();
                 (ports, pid, Box::new([replica, primary]))
             }
             Protocol::Pgsql => {
@@ -48,7 +49,8 @@ impl Pair {
                 let _created = primary.root("demo", "CREATE EXTENSION pg_stat_statements");
                 prepare(primary.port)?;
                 let replica = primary.standby();
-                let (ports, pid) = ([primary.port, replica.port], primary.process.pid());
+                let ports = [primary.port, replica.port];
+                let pid = primary.process.pid();
                 (ports, pid, Box::new([replica, primary]))
             }
         };
@@ -74,11 +76,13 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn start(runtime: &Runtime, pair: &Pair, delay: Duration) -> anyhow::Result<Self> {
-        let (protocol, net) = (pair.protocol, own_net());
+        let protocol = pair.protocol;
+        let net = own_net();
         let (servers_host, peer_target, relay) = if delay.is_zero() {
             (LOOPBACK.to_owned(), pair.ports[0], None)
         } else {
-            let (host, port) = (format!("{net}.2"), free_port());
+            let host = format!("{net}.2");
+            let port = free_port();
             let relay = runtime.block_on(start_relay(pair, &host, port, delay))?;
             (host, port, Some(relay))
         };
@@ -166,10 +170,8 @@ async fn start_relay(
 }
 
 async fn round_trip(protocol: Protocol, port: u16) -> anyhow::Result<Duration> {
-    let (mut client, mut seconds) = (
-        DemoClient::connect(protocol, LOOPBACK, port).await?,
-        Vec::new(),
-    );
+    let mut client = DemoClient::connect(protocol, LOOPBACK, port).await?;
+    let mut seconds = Vec::new();
     for _ in 0..PINGS {
         let sent = Instant::now();
         client.read("SELECT 1").await?;

@@ -90,7 +90,8 @@ mod tests {
     fn a_level_is_compared_with_the_peer_and_its_reads_with_eventual() {
         let node = Role::Subject(None);
         let ways = [("peer", Role::Peer), ("strong", node), ("eventual", node)];
-        let (cpu, per_second) = ([20.0, 30.0, 18.0], [2050.0, 1025.0, 820.0]);
+        let cpu = [20.0, 30.0, 18.0];
+        let per_second = [2050.0, 1025.0, 820.0];
         let rounds = simulate(LIMITS, &ways, |way, _| (cpu[way], per_second[way]));
         // Each simulated turn has one statement.
         let details = [(1.0, 4.0, 0.0), (3.0, 1.0, 0.5), (2.0, 0.0, 0.0)];

@@ -320,10 +320,8 @@ impl Demo {
     /// # Panics
     /// When the disk cannot be mounted, or is too small.
     pub fn move_to_small_disk(&mut self, node: usize, mebibytes: u32) {
-        let (data, aside) = (
-            self.node_dir(node).join("data"),
-            self.node_dir(node).join("data-before"),
-        );
+        let data = self.node_dir(node).join("data");
+        let aside = self.node_dir(node).join("data-before");
         std::fs::rename(&data, &aside).expect("the data is moved aside");
         self.disks.push(SmallDisk::mount(data.clone(), mebibytes));
         let _quiet = run(&[

@@ -300,7 +300,8 @@ impl ManagedServer {
         );
         let group = |replica: &Self| own_group(&replica.data()).to_string();
         let groups = Vec::from_iter(replicas.into_iter().map(group)).join(", ");
-        let (port, table) = (self.port(), block_table(self.port()));
+        let port = self.port();
+        let table = block_table(self.port());
         let rules = format!(
             "add table ip {table}; add chain ip {table} block {{ type filter hook output priority 0; }}; \
              add rule ip {table} block meta skgid {{ {groups} }} ip daddr 127.0.0.1 tcp dport {port} \

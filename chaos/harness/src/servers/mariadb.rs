@@ -258,7 +258,8 @@ impl MariaDb {
 
     /// Starts MariaDB 11.8 on the data of a stopped server, and upgrades the system tables.
     pub(super) fn upgrade(&mut self) {
-        let (root, port) = (newer_root(), format!("--port={}", self.port));
+        let root = newer_root();
+        let port = format!("--port={}", self.port);
         let options = self.argv.split_off(command(other_root().as_deref()).len());
         self.argv = [command(Some(&root)), options].concat();
         self.restart();

@@ -152,7 +152,8 @@ impl Mysql9 {
 
     /// Starts a server on the data in `dir`.
     fn boot(program: &Path, dir: TempDir, server_id: u32, extra: &[&str]) -> Self {
-        let (port, inside) = (free_port(), inside(&dir));
+        let port = free_port();
+        let inside = inside(&dir);
         let mut argv = Self::command(program, &dir);
         argv.extend([
             format!("--port={port}"),

@@ -24,7 +24,8 @@ impl MysqlRouter {
     /// When MySQL Router is not installed.
     #[must_use]
     pub fn start(options: PeerOptions<'_>) -> Self {
-        let (dir, port) = (directory("mysqlrouter"), free_port());
+        let dir = directory("mysqlrouter");
+        let port = free_port();
         let client_tls = options.write_certificate(dir.path()).map_or_else(
             || "client_ssl_mode = DISABLED".to_owned(),
             |[cert, key]| {

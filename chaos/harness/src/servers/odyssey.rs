@@ -24,8 +24,10 @@ impl Odyssey {
     /// When Odyssey is not installed.
     #[must_use]
     pub fn start(options: PeerOptions<'_>) -> Self {
-        let (dir, port) = (directory("odyssey"), free_port());
-        let (server, connections) = (options.server, options.connections);
+        let dir = directory("odyssey");
+        let port = free_port();
+        let server = options.server;
+        let connections = options.connections;
         let client_tls = options.write_certificate(dir.path()).map_or_else(
             || "tls \"disable\"".to_owned(),
             |[cert, key]| {

@@ -27,7 +27,8 @@ impl OlderMysql {
     #[must_use]
     pub fn start(release: &str) -> Self {
         let programs = conda_prefix(&format!("mysql-{release}")) + "/bin";
-        let (dir, port) = (directory("mysql"), free_port());
+        let dir = directory("mysql");
+        let port = free_port();
         let base = dir.path().display();
         let command = [
             &format!("{programs}/mysqld"),

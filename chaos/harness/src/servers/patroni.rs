@@ -180,7 +180,9 @@ impl Member {
         members: usize,
         timings: &[&str],
     ) -> Self {
-        let (port, rest_port, base) = (free_port(), free_port(), dir.display());
+        let port = free_port();
+        let rest_port = free_port();
+        let base = dir.display();
         let programs = postgres_programs();
         let config = format!(
             "scope: lab
@@ -277,10 +279,8 @@ impl Drop for Member {
 
 fn spawn(dir: &Path) -> Process {
     let environment = env::var("QUORUMSQL_PATRONI").expect("deploy/test sets QUORUMSQL_PATRONI");
-    let (program, base) = (
-        format!("{environment}/bin/patroni"),
-        dir.display().to_string(),
-    );
+    let program = format!("{environment}/bin/patroni");
+    let base = dir.display().to_string();
     // The servers' account may not be able to enter the working and home directories of the tests.
     let home = format!("HOME={base}");
     let argv = words(&["env", "--chdir", &base, &home, &program, "patroni.yml"]);

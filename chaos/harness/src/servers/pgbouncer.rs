@@ -34,9 +34,11 @@ impl PgBouncer {
     /// When PgBouncer does not start.
     #[must_use]
     pub fn start_with(options: PeerOptions<'_>) -> Self {
-        let (server, connections) = (options.server, options.connections);
+        let server = options.server;
+        let connections = options.connections;
         let dir = directory("pgbouncer");
-        let (base, port) = (dir.path().display().to_string(), free_port());
+        let base = dir.path().display().to_string();
+        let port = free_port();
         let prepared = if Self::keeps_prepared_statements() {
             "max_prepared_statements = 1000\n"
         } else {
@@ -67,7 +69,8 @@ impl PgBouncer {
     /// When PgBouncer does not start.
     #[must_use]
     pub fn start_from(ini: &str, files: &[(&str, &str)]) -> Self {
-        let (dir, port) = (directory("pgbouncer"), free_port());
+        let dir = directory("pgbouncer");
+        let port = free_port();
         for (name, text) in files {
             fs::write(dir.path().join(name), text).expect("the directory is ours");
         }

@@ -26,7 +26,9 @@ impl Pgpool {
     /// When Pgpool-II is not installed.
     #[must_use]
     pub fn start(servers: &[u16], clients: usize) -> Self {
-        let (dir, port, control_port) = (directory("pgpool"), free_port(), free_port());
+        let dir = directory("pgpool");
+        let port = free_port();
+        let control_port = free_port();
         let base = dir.path().display().to_string();
         let mut config = format!(
             "backend_clustering_mode = 'streaming_replication'

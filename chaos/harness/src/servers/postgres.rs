@@ -64,7 +64,8 @@ impl Postgres {
 
     fn start_from(programs: &str, extra: &[&str]) -> Self {
         let dir = directory("postgres");
-        let (server, data) = (format!("{programs}/postgres"), dir.path().join("data"));
+        let server = format!("{programs}/postgres");
+        let data = dir.path().join("data");
         copy_data(&temp_dir(), server.as_ref(), &[ACCOUNTS], &data, || {
             Self::initialise(programs)
         });
@@ -140,7 +141,8 @@ impl Postgres {
         let dir = directory("standby");
         let base = dir.path().display().to_string();
         give_to_server(&base);
-        let (data, backup) = (format!("{base}/data"), self.program("pg_basebackup"));
+        let data = format!("{base}/data");
+        let backup = self.program("pg_basebackup");
         let _copied = run(&[
             "runuser",
             "-u",
@@ -193,10 +195,8 @@ impl Postgres {
 
     /// Ends a standby's recovery, and waits until the server takes writes.
     pub fn promote(&self) {
-        let (control, data) = (
-            self.program("pg_ctl"),
-            self.dir.path().join("data").display().to_string(),
-        );
+        let control = self.program("pg_ctl");
+        let data = self.dir.path().join("data").display().to_string();
         let _promoted = run(&[
             "runuser",
             "-u",
@@ -290,7 +290,8 @@ impl Postgres {
     /// Runs statements as superuser through the Unix socket and returns what psql prints (tuples only, unaligned).
     #[must_use]
     pub fn root(&self, database: &str, sql: &str) -> String {
-        let (dir, port) = (self.dir.path().display().to_string(), self.port.to_string());
+        let dir = self.dir.path().display().to_string();
+        let port = self.port.to_string();
         run(&[
             // The `psql` on Debian's PATH is a Perl script, which takes longer than most statements.
             &self.program("psql"),
@@ -392,11 +393,9 @@ impl Postgres {
     }
 
     fn wait_ready(&mut self) {
-        let (address, socket, port) = (
-            self.address(),
-            self.dir.path().display().to_string(),
-            self.port.to_string(),
-        );
+        let address = self.address();
+        let socket = self.dir.path().display().to_string();
+        let port = self.port.to_string();
         let ready = self.program("pg_isready");
         let answers = || {
             Command::new(&ready)
@@ -416,7 +415,8 @@ pub(super) fn initdb(programs: &str, extra: &[&str]) -> TempDir {
     let password = format!("{base}/password");
     fs::write(&password, "postgres\n").expect("the directory is ours");
     give_to_server(&base);
-    let (data, initdb) = (format!("{base}/data"), format!("{programs}/initdb"));
+    let data = format!("{base}/data");
+    let initdb = format!("{programs}/initdb");
     let pwfile = format!("--pwfile={password}");
     let as_server = ["runuser", "-u", SERVER_ACCOUNT, "--", &initdb, "-D", &data];
     let options = [

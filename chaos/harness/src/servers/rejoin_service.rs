@@ -34,9 +34,11 @@ impl RejoinService {
     /// When the service's files cannot be written.
     #[must_use]
     pub fn start(server: &ManagedServer, address: &str, nodes: &[String], options: &str) -> Self {
-        let (dir, data) = (directory("rejoin"), server.data());
+        let dir = directory("rejoin");
+        let data = server.data();
         let base = data.parent().expect("a server has a directory");
-        let (own, base_text) = (dir.path().display(), base.display());
+        let own = dir.path().display();
+        let base_text = base.display();
         let mysql = format!(
             "binlog_index = '{base_text}/data/binlog.index'\nsocket = '{base_text}/s'\n\
              user = 'root'"
@@ -70,7 +72,8 @@ impl RejoinService {
         ] {
             fs::write(dir.path().join(name), text).expect("the directory is ours");
         }
-        let (program, config) = (binary().display().to_string(), format!("{own}/rejoin.toml"));
+        let program = binary().display().to_string();
+        let config = format!("{own}/rejoin.toml");
         let argv = words(&[&program, "rejoin-service", "--config", &config]);
         Self {
             process: spawn(&argv, &dir),

@@ -95,7 +95,9 @@ impl State {
         self.accepted.fetch_add(1, Ordering::SeqCst);
         for (from, to) in [(client, &server), (&server, client)] {
             to.set_nodelay(true)?;
-            let (state, from, to) = (Arc::clone(self), from.try_clone()?, to.try_clone()?);
+            let state = Arc::clone(self);
+            let from = from.try_clone()?;
+            let to = to.try_clone()?;
             thread::spawn(move || state.carry(from, to));
         }
         Ok(())

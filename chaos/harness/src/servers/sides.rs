@@ -146,7 +146,8 @@ impl Sides {
 /// A directory with the result of `initdb`. Each `side` has its own system identifier.
 fn empty_data(programs: &str, side: &str, options: SideOptions<'_>) -> TempDir {
     let dir = directory("postgres");
-    let (server, data) = (format!("{programs}/postgres"), dir.path().join("data"));
+    let server = format!("{programs}/postgres");
+    let data = dir.path().join("data");
     copy_data(&temp_dir(), server.as_ref(), &[side], &data, || {
         initdb(programs, &["--data-checksums"])
     });

@@ -24,9 +24,11 @@ impl Slapd {
     /// When slapd is not installed.
     #[must_use]
     pub fn start(user: &str, password: &str) -> Self {
-        let (dir, port) = (directory("slapd"), free_port());
+        let dir = directory("slapd");
+        let port = free_port();
         let base = dir.path().display();
-        let (config, entries) = (format!("{base}/slapd.conf"), format!("{base}/entries"));
+        let config = format!("{base}/slapd.conf");
+        let entries = format!("{base}/entries");
         let schemas = debian_path("/etc/ldap/schema");
         let settings = format!(
             "include {schemas}/core.schema\ninclude {schemas}/cosine.schema\n\

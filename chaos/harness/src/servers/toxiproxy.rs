@@ -30,7 +30,8 @@ impl ToxiproxyServer {
     pub fn start() -> Self {
         let program = std::env::var("QUORUMSQL_TOXIPROXY")
             .unwrap_or_else(|_| "target/deploy/toxiproxy/server".into());
-        let (dir, api) = (directory("toxiproxy"), free_port());
+        let dir = directory("toxiproxy");
+        let api = free_port();
         let argv = words(&[
             "env",
             "LOG_LEVEL=fatal",
@@ -54,7 +55,8 @@ impl ToxiproxyServer {
     /// # Errors
     /// When toxiproxy refuses the call, or does not answer.
     pub fn call(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<()> {
-        let (body, mut answer) = (body.to_string(), String::new());
+        let body = body.to_string();
+        let mut answer = String::new();
         let mut socket =
             TcpStream::connect(("127.0.0.1", self.api)).context("toxiproxy has ended")?;
         socket.set_read_timeout(Some(LIMIT))?;

@@ -80,7 +80,8 @@ impl Brake {
     }
 
     async fn move_to(&mut self, step: Step) -> anyhow::Result<()> {
-        let (node, next) = (self.node, block(step, self.node, self.primaries).await?);
+        let node = self.node;
+        let next = block(step, self.node, self.primaries).await?;
         if step == Step::Undo {
             // The answer may come only after the step.
             tokio::spawn(admin(node, "FAILOVER ABORT HOSTGROUP 10"));

@@ -91,7 +91,8 @@ impl Scenario {
     }
 
     async fn require_status(&self, primaries: Primaries) -> anyhow::Result<()> {
-        let (writer, status) = (self.site.writer().await?, self.site.status().await?);
+        let writer = self.site.writer().await?;
+        let status = self.site.status().await?;
         ensure!(writer == primaries.source, "the primary is {writer}");
         let is_listed =
             |server: &Host| *server == writer || status.text("ackers").contains(server.0);
@@ -158,7 +159,8 @@ impl Scenario {
 
     /// The new side's first backup and its archive have every acknowledged write.
     pub(super) async fn check_restore(&self, primaries: Primaries) -> anyhow::Result<()> {
-        let (Primaries { source, target }, writes) = (primaries, self.ledger.writes());
+        let Primaries { source, target } = primaries;
+        let writes = self.ledger.writes();
         let primary = if NEW_SERVERS.contains(&source) {
             source
         } else {

@@ -155,7 +155,8 @@ impl Scenario {
         for _ in 0..MAX_ATTEMPTS {
             let leader = self.wait_leader(None).await?;
             let others = nodes_besides(leader);
-            let (node, bystander) = (others[0], others[1]);
+            let node = others[0];
+            let bystander = others[1];
             let brake = Brake::new(node, primaries).await?;
             // The direct clients are to be ended.
             let sql = format!("FAILOVER CUTOVER HOSTGROUP 10 TO '{target}' ACCEPT 'sessions'");
@@ -183,7 +184,9 @@ impl Scenario {
         cutover: &StoppedCutover,
         primaries: Primaries,
     ) -> anyhow::Result<Option<Host>> {
-        let (site, leader, bystander) = (&mut self.site, cutover.leader, cutover.bystander);
+        let site = &mut self.site;
+        let leader = cutover.leader;
+        let bystander = cutover.bystander;
         match fault {
             Fault::None => {}
             Fault::KillLeader => site.cluster.kill(leader)?,

@@ -80,7 +80,8 @@ impl Call {
             }
         };
         let answer = request.send().await?;
-        let (status, text) = (answer.status(), answer.text().await?);
+        let status = answer.status();
+        let text = answer.text().await?;
         ensure!(
             status.is_success() && text.contains(self.expected),
             "{status}: {text:.500}"

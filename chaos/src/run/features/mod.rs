@@ -49,14 +49,15 @@ pub(super) struct Access {
 impl Features {
     /// Also returns the primaries. `net` is that of the nodes' addresses.
     pub(super) fn start(net: &str) -> anyhow::Result<(MariaDb, Postgres, Self)> {
-        let (authority, files) = (Authority::new("chaos"), Files::default());
+        let authority = Authority::new("chaos");
+        let files = Files::default();
         certify(&authority, &files, net);
         let job = files.write("job", "#!/bin/sh\necho >>job-runs\n");
         fs::set_permissions(job, Permissions::from_mode(0o755))?;
         files.write("job-runs", "");
         let directory = files.path().display().to_string();
-        let ([mariadb, replica], [postgres, standby]) =
-            (start_mariadb(&directory), start_postgres(&directory));
+        let [mariadb, replica] = start_mariadb(&directory);
+        let [postgres, standby] = start_postgres(&directory);
         let collector_port = free_port();
         let features = Self {
             replicas: (replica, standby),
@@ -76,7 +77,8 @@ impl Features {
 
     /// The nodes' further bootstrap settings, as environment variables.
     pub(super) fn environment(&self) -> Vec<String> {
-        let (directory, port) = (self.files.path().display(), self.collector_port);
+        let directory = self.files.path().display();
+        let port = self.collector_port;
         vec![
             format!("QUORUMSQL_NODE__PROGRAMS_DIR={directory}"),
             format!("QUORUMSQL_TLS__SERVER_CERT={directory}/cert.pem"),

@@ -29,7 +29,8 @@ pub(super) fn check(history: &History) -> anyhow::Result<usize> {
 
 /// By how much each counter has risen in each third. A restart sets a counter back.
 pub(in crate::run) fn uses(history: &History) -> BTreeMap<&str, [u64; 3]> {
-    let (mut uses, mut last) = (BTreeMap::<&str, [u64; 3]>::new(), BTreeMap::new());
+    let mut uses = BTreeMap::<&str, [u64; 3]>::new();
+    let mut last = BTreeMap::new();
     for (third, samples) in history.thirds().into_iter().enumerate() {
         for (feature, count) in samples.iter().flat_map(|sample| &sample.counters) {
             let before = last.insert(feature, *count).unwrap_or(0);

@@ -69,7 +69,8 @@ fn of_node(thirds: [&[Sample]; 3], node: usize, rows: u64) -> [Series; 5] {
         thirds.map(|samples| Vec::from_iter(samples.iter().map(|it| it.footprints[node - 1])));
     let later = thirds[1..].concat();
     let lasts = |pid: fn(&Footprint) -> u32| later.iter().all(|it| pid(it) == pid(&later[0]));
-    let (node_lasts, worker_lasts) = (lasts(|it| it.node.pid), lasts(|it| it.worker.pid));
+    let node_lasts = lasts(|it| it.node.pid);
+    let worker_lasts = lasts(|it| it.worker.pid);
     let series = |name, is_judged: bool, spare: u64, value: fn(&Footprint) -> u64| {
         let levels = thirds
             .each_ref()

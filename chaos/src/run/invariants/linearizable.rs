@@ -98,7 +98,8 @@ fn writes(
     history: &[AdminOperation],
     keys: &BTreeMap<&str, u64>,
 ) -> Result<Vec<OrderedOperation>, Violation> {
-    let (mut placed, mut asked) = (Vec::new(), BTreeSet::new());
+    let mut placed = Vec::new();
+    let mut asked = BTreeSet::new();
     for AdminOperation {
         invoked,
         returned,
@@ -191,7 +192,8 @@ fn states(mut reads: Vec<&TableView>, table: &[(u64, String)]) -> Result<(), Vio
     }
     reads.sort_by_key(|seen| (seen.index, seen.last.0));
     for pair in reads.windows(2) {
-        let (first, second) = (pair[0], pair[1]);
+        let first = pair[0];
+        let second = pair[1];
         if second.last.0 < first.last.0
             || (second.index == first.index && second.last.0 != first.last.0)
         {
@@ -339,7 +341,8 @@ mod tests {
             second: second.into(),
         };
         let name = |seen: TableView| format!("{seen:?}");
-        let (a, b) = ((4, "a"), (5, "b"));
+        let a = (4, "a");
+        let b = (5, "b");
         let cases: [(&str, Vec<AdminOperation>, Table, Violation); 15] = [
             (
                 "lost",

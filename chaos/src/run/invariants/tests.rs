@@ -180,11 +180,9 @@ fn the_history_of_an_hour_is_checked_and_drawn() {
         ..good()
     };
     for number in 400..144_000 {
-        let (now, node, row) = (
-            Duration::from_millis(25 * number),
-            1 + number as usize % 3,
-            number as i64,
-        );
+        let now = Duration::from_millis(25 * number);
+        let node = 1 + number as usize % 3;
+        let row = number as i64;
         history.traffic.push(Transaction {
             node,
             protocol: Protocol::Pgsql,

@@ -112,7 +112,8 @@ impl Action {
     /// A procedure and a fault for each round. The first round is always the same, and no procedure
     /// is drawn twice before all were drawn.
     pub(super) fn draw(seed: u64, rounds: usize) -> Vec<Self> {
-        let (mut dice, mut procedures) = (SeededRandom(seed), Self::value_variants().to_vec());
+        let mut dice = SeededRandom(seed);
+        let mut procedures = Self::value_variants().to_vec();
         procedures.retain(|action| !FAULTS.contains(action));
         // Rebuilds change the layout of their hosts, and are played only by name.
         // So are broken replicas, which may end in a rebuild.
@@ -141,7 +142,8 @@ impl Scenario {
     pub(super) async fn perform(&mut self, action: Action, writer: Host) -> anyhow::Result<()> {
         let mut replicas = servers_besides(writer);
         self.dice.shuffle(&mut replicas);
-        let (replica, other) = (replicas[0], replicas[1]);
+        let replica = replicas[0];
+        let other = replicas[1];
         match action {
             Action::Crash => self.crash_when_ready(writer).await,
             Action::StalledCrash => self.play_round(Round::stalled_crash(), writer).await,

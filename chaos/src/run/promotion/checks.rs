@@ -111,7 +111,8 @@ impl Scenario {
             ensure!(changes.is_empty(), "{server} has run {changes}");
         }
         let after = self.site.cluster.row(sql).await?;
-        let (before, after) = (before.text("entry"), after.text("entry"));
+        let before = before.text("entry");
+        let after = after.text("entry");
         ensure!(
             before == after,
             "the history has grown from entry {before} to {after}"

@@ -35,7 +35,8 @@ pub(super) struct Consumer {
 impl Consumer {
     /// `copied` are the rows that the writer had just after the slot was made.
     fn start(host: String, copied: BTreeSet<u64>) -> Self {
-        let (ids, mut task) = (Arc::new(Mutex::new(copied)), JoinSet::new());
+        let ids = Arc::new(Mutex::new(copied));
+        let mut task = JoinSet::new();
         let received = Arc::clone(&ids);
         task.spawn(async move {
             loop {
@@ -71,7 +72,8 @@ impl Scenario {
         let Some(consumer) = &self.consumer else {
             return Ok(());
         };
-        let (received, rows) = (consumer.ids(), rows_of(writer).await?);
+        let received = consumer.ids();
+        let rows = rows_of(writer).await?;
         try_eventually("the slot's consumer", POLLING, async || {
             // A commit can be decoded a moment before queries see the rows.
             if let Some(id) = received.difference(&rows_of(writer).await?).next() {

@@ -105,7 +105,8 @@ impl Round {
 
     /// Whether the writer is lost while both replicas and a majority of the nodes are left.
     fn loses_only_the_writer(&self) -> bool {
-        let (mut writers, mut nodes) = (0, 0);
+        let mut writers = 0;
+        let mut nodes = 0;
         for (_, fault) in &self.faults {
             match *fault {
                 Fault::KillServer(WRITER)
@@ -192,7 +193,8 @@ impl Fault {
             Self::StallReplication => format!("no replica reaches {}", server(WRITER)),
             Self::Partition(role, replica) => {
                 let replica = replica.map(|role| format!(" and {}", server(role)));
-                let (writer, replica) = (server(WRITER), replica.unwrap_or_default());
+                let writer = server(WRITER);
+                let replica = replica.unwrap_or_default();
                 format!("{} is cut off with {writer}{replica}", node(role))
             }
             Self::KillNode(role) => format!("kill -9 of {}", node(role)),

@@ -60,7 +60,8 @@ impl ImpatientClient {
 
 impl Writer for ImpatientClient {
     async fn write(&mut self, sql: &str) -> anyhow::Result<()> {
-        let (host, port) = (self.host.as_str(), self.port);
+        let host = self.host.as_str();
+        let port = self.port;
         let mut session = match self.session.take() {
             Some(session) => session,
             None => Session::open(self.protocol, host, port).await?,

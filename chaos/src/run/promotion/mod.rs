@@ -112,7 +112,9 @@ impl Scenario {
     }
 
     async fn play(&mut self, actions: &[Action]) -> anyhow::Result<()> {
-        let (began, mut writer, mut changes) = (Instant::now(), SERVERS[0], 0);
+        let began = Instant::now();
+        let mut writer = SERVERS[0];
+        let mut changes = 0;
         println!("== handover");
         self.site.hand_over().await?;
         self.wait_until_whole(false).await?;
@@ -139,7 +141,9 @@ impl Scenario {
     /// impatient one on each node.
     async fn start_clients(&mut self) -> anyhow::Result<()> {
         let product = self.site.product();
-        let (protocol, module, port) = (product.protocol(), product.module(), product.node_port());
+        let protocol = product.protocol();
+        let module = product.module();
+        let port = product.node_port();
         let rule = format!(
             "REPLACE INTO {module}_query_rules (rule_id, active, match_pattern, timeout) \
              VALUES (1, 1, '{HURRIED}', {}); LOAD {module} QUERY RULES TO RUNTIME",

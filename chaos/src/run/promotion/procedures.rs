@@ -107,7 +107,8 @@ impl Scenario {
 
     /// Undoes a mistake by the manual's runbook.
     pub(super) async fn restore_domain(&mut self, writer: Host) -> anyhow::Result<()> {
-        let (point, name) = (Instant::now(), format!("point{}", self.discarded.len()));
+        let point = Instant::now();
+        let name = format!("point{}", self.discarded.len());
         writer.call(&["mark", &name]).await?;
         writer
             .query(&format!("INSERT INTO ledger VALUES ({MISTAKE})"))

@@ -58,7 +58,8 @@ impl Scenario {
     /// all problems. No remedy is followed twice.
     pub(super) async fn drift(&self, replica: Host, function: &str) -> anyhow::Result<()> {
         replica.call(&[function]).await?;
-        let (writer, mut followed) = (self.site.wait_writer().await?, Vec::new());
+        let writer = self.site.wait_writer().await?;
+        let mut followed = Vec::new();
         while let Some((row, remedy)) = self.next_remedy(&followed).await? {
             let server = server_named(row.text("server")).context("the remedy names no server")?;
             println!(

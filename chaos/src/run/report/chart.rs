@@ -108,7 +108,8 @@ impl Panel<'_> {
             .iter()
             .filter(|episode| self.seconds.contains(&episode.time.start.as_secs()))
         {
-            let (x, y) = (self.x(episode.time.start) + 4.0, TOP - 3);
+            let x = self.x(episode.time.start) + 4.0;
+            let y = TOP - 3;
             self.svg += &format!(
                 "<text transform='translate({x:.1} {y}) rotate(-45)'>{}</text>",
                 episode.scenario
@@ -155,10 +156,8 @@ impl Panel<'_> {
         let columns: Vec<(f64, usize)> = seconds
             .map(|time| (self.x(time.end), count(&time)))
             .collect();
-        let (most, base) = (
-            columns.iter().map(|(_, count)| *count).max().unwrap_or(0),
-            self.y + GRAPH,
-        );
+        let most = columns.iter().map(|(_, count)| *count).max().unwrap_or(0);
+        let base = self.y + GRAPH;
         self.svg += &format!("<path class='{class}' d='M{LEFT} {base}");
         for (x, count) in columns {
             self.svg += &format!(
@@ -186,7 +185,8 @@ impl Panel<'_> {
             5
         };
         for second in self.seconds.clone().filter(|second| second % step == 0) {
-            let (x, y) = (self.x(Duration::from_secs(second)), self.y + 4);
+            let x = self.x(Duration::from_secs(second));
+            let y = self.y + 4;
             self.svg += &format!("<line x1='{x:.1}' x2='{x:.1}' y1='{TOP}' y2='{y}'/>");
             self.svg += &format!(
                 "<text x='{x:.1}' y='{}' text-anchor='middle'>{:02}:{:02}</text>",
@@ -198,7 +198,8 @@ impl Panel<'_> {
     }
 
     fn bar(&mut self, class: &str, time: &Range<Duration>, y: Range<usize>, text: &str) {
-        let (x, width) = (self.x(time.start), self.x(time.end) - self.x(time.start));
+        let x = self.x(time.start);
+        let width = self.x(time.end) - self.x(time.start);
         if width > 0.0 {
             self.svg += &format!(
                 "<rect class='{class}' x='{x:.1}' y='{}' width='{width:.1}' height='{}'>",

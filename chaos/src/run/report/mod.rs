@@ -70,12 +70,10 @@ impl<'a> Report<'a> {
         let (verdict, figures) = self.tables.split_at(2);
         let [verdict, figures] =
             [verdict, figures].map(|tables| tables.iter().map(html_table).collect::<String>());
-        let (title, style, chart, events) = (
-            &self.title,
-            include_str!("style.css"),
-            chart::draw(self.history),
-            escape(&self.events()),
-        );
+        let title = &self.title;
+        let style = include_str!("style.css");
+        let chart = chart::draw(self.history);
+        let events = escape(&self.events());
         format!(
             "<!doctype html>\n<html lang=en><meta charset=utf-8><title>quorumsql chaos: {title}</title><style>{style}</style>\n\
              <h1>{title}</h1>{verdict}<h2>Timeline</h2>{chart}<details><summary>All events</summary><pre>{events}</pre></details>\n\

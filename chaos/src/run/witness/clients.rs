@@ -130,12 +130,14 @@ impl Shared {
         pause: Duration,
     ) {
         sleep(delay).await;
-        let (mut kept, mut primary) = (None, SERVERS[0]);
+        let mut kept = None;
+        let mut primary = SERVERS[0];
         loop {
             let turn = self.turns.try_read();
             if node.is_none() || turn.is_ok() {
                 let _turn = turn.ok().filter(|_| node.is_some());
-                let (id, sent) = (self.next_id.fetch_add(1, Ordering::Relaxed), Instant::now());
+                let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+                let sent = Instant::now();
                 let former = std::mem::replace(&mut primary, *self.primary.lock());
                 let error = match timeout(GIVE_UP, self.request(node, habit, id, kept.take())).await
                 {

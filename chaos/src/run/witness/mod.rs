@@ -104,10 +104,8 @@ pub(crate) fn run(args: &WitnessArgs) -> anyhow::Result<ExitCode> {
 fn rounds(args: &WitnessArgs, seed: u64) -> Box<dyn Iterator<Item = Faults>> {
     match args.minutes {
         Some(minutes) => {
-            let (mut dice, end) = (
-                SeededRandom(seed),
-                Instant::now() + Duration::from_secs(60) * minutes,
-            );
+            let mut dice = SeededRandom(seed);
+            let end = Instant::now() + Duration::from_secs(60) * minutes;
             Box::new(std::iter::from_fn(move || {
                 (Instant::now() < end).then(|| Faults::pair(&mut dice))
             }))

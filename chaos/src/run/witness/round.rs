@@ -37,7 +37,8 @@ impl Scenario {
             replica: servers_besides(primary)[0],
         };
         let revocation = self.site.cluster.ask(LAST_REVOCATION).await?;
-        let (began, mut running) = (Instant::now(), Running::default());
+        let began = Instant::now();
+        let mut running = Running::default();
         for &fault in &faults.0 {
             self.begin(fault, victims, &mut running).await?;
         }
@@ -88,10 +89,8 @@ impl Scenario {
 
     /// Puts a change in force on all nodes.
     pub(super) async fn change_configuration(&self) -> anyhow::Result<()> {
-        let (module, now) = (
-            self.site.product().module(),
-            UNIX_EPOCH.elapsed()?.as_millis(),
-        );
+        let module = self.site.product().module();
+        let now = UNIX_EPOCH.elapsed()?.as_millis();
         let script = format!(
             "UPDATE {module}_users SET comment = '{now}'; LOAD {module} USERS TO RUNTIME WAIT ALL 10000"
         );
@@ -158,7 +157,9 @@ async fn problems(node: Host) -> anyhow::Result<Vec<Record>> {
 
 /// Prints each kind of problem that `node` lists, and returns the times at which it has listed any.
 async fn watch(node: Host, length: Duration) -> Vec<Instant> {
-    let (began, mut kinds, mut alarms) = (Instant::now(), BTreeSet::new(), Vec::new());
+    let began = Instant::now();
+    let mut kinds = BTreeSet::new();
+    let mut alarms = Vec::new();
     while began.elapsed() < length {
         for problem in problems(node).await.unwrap_or_default() {
             alarms.push(Instant::now());

@@ -15,7 +15,8 @@ const UNKNOWN: u16 = 1105;
 const READ: &str = "/* linearizable */ SELECT @@quorumsql_applied_index, count(*), ifnull(max(rule_id), 0), ifnull(comment, '') FROM mysql_query_rules";
 
 pub(super) async fn run(context: Arc<WorkloadContext>, node: usize, mut random: SeededRandom) {
-    let (recorder, mut connection) = (&context.recorder, None);
+    let recorder = &context.recorder;
+    let mut connection = None;
     for number in (0_u64..).take_while(|_| context.running()) {
         context.pause(&mut random).await;
         let Some(conn) = connection
@@ -25,7 +26,8 @@ pub(super) async fn run(context: Arc<WorkloadContext>, node: usize, mut random: 
             connection = admin::connect(&context.layout.host(node)).await.ok();
             continue;
         };
-        let (invoked, row) = (recorder.now(), format!("n{node}-{number}"));
+        let invoked = recorder.now();
+        let row = format!("n{node}-{number}");
         let answer = match random.below(20) {
             0..6 => read(conn).await,
             // The value 2 breaks a CHECK, so the leader must refuse the write.

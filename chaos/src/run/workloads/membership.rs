@@ -43,10 +43,8 @@ async fn visit(
         layout, recorder, ..
     } = context;
     let mut guest = template.create(layout.guest(), name)?;
-    let (peer, role) = (
-        1 + random.below(layout.nodes),
-        [Role::Voter, Role::Voter, Role::Learner][random.below(3)],
-    );
+    let peer = 1 + random.below(layout.nodes);
+    let role = [Role::Voter, Role::Voter, Role::Learner][random.below(3)];
     let admission = admit(context, &mut guest, peer, role).await;
     match &admission {
         Ok(()) => {

@@ -52,7 +52,9 @@ impl Workloads {
         seed: u64,
         pause: Duration,
     ) -> Self {
-        let (running, guests_wanted, saturated) = (true.into(), true.into(), false.into());
+        let running = true.into();
+        let guests_wanted = true.into();
+        let saturated = false.into();
         let context = Arc::new(WorkloadContext {
             layout: layout.clone(),
             recorder,
@@ -62,7 +64,8 @@ impl Workloads {
             saturated,
             slowdown: Slowdown::default(),
         });
-        let (mut clients, mut seeds) = (JoinSet::new(), SeededRandom(seed));
+        let mut clients = JoinSet::new();
+        let mut seeds = SeededRandom(seed);
         let mut random = || SeededRandom(seeds.below(1 << 31) as u64);
         for node in 1..=layout.nodes {
             for protocol in PROTOCOLS {

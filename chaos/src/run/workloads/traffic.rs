@@ -23,13 +23,13 @@ pub(super) async fn run(
     mut random: SeededRandom,
 ) {
     let (host, port) = context.layout.entrance(Link::Client(node, protocol));
-    let (recorder, mut connection) = (&context.recorder, None);
+    let recorder = &context.recorder;
+    let mut connection = None;
     let first_row = (10 * node as i64 + protocol as i64) * 1_000_000_000;
     for row in (first_row..).take_while(|_| context.running()) {
-        let (start, ending) = (
-            recorder.now(),
-            [None, None, Some("COMMIT"), Some("COMMIT"), Some("ROLLBACK")][random.below(5)],
-        );
+        let start = recorder.now();
+        let ending =
+            [None, None, Some("COMMIT"), Some("COMMIT"), Some("ROLLBACK")][random.below(5)];
         let attempt = async {
             let mut client = match connection
                 .take()
@@ -42,12 +42,10 @@ pub(super) async fn run(
             connection = Some(client);
             anyhow::Ok(rows)
         };
-        let (result, rolled_back) = (
-            attempt
-                .await
-                .map_err(|error| error.root_cause().to_string()),
-            ending == Some("ROLLBACK"),
-        );
+        let result = attempt
+            .await
+            .map_err(|error| error.root_cause().to_string());
+        let rolled_back = ending == Some("ROLLBACK");
         recorder.history().traffic.push(Transaction {
             node,
             protocol,

@@ -119,7 +119,8 @@ impl RuleCache {
             known.digest == digest && *known.text == *digest_text && known.fits_origin(origin)
         };
         self.known.get(hash, is_for).unwrap_or_else(|| {
-            let (text, candidates) = (Box::from(digest_text), find());
+            let text = Box::from(digest_text);
+            let candidates = find();
             let bytes =
                 size_of::<CandidateRules>() + digest_text.len() + 4 * candidates.positions.len();
             let found = Rc::new(CandidateRules {

@@ -128,7 +128,8 @@ impl RuleSet {
             has_delay: any(|row| row.actions.delay.is_some()),
             hits: OnceLock::new(),
         };
-        let (mut warnings, of_rows) = (Vec::new(), warnings::of_rows(&rows, &options.fast_routes));
+        let mut warnings = Vec::new();
+        let of_rows = warnings::of_rows(&rows, &options.fast_routes);
         for row in rows {
             set.rules.push(compile_row(row, &mut warnings)?);
         }

@@ -208,7 +208,9 @@ impl RuleSet {
         let is_open = |criterion: &Criterion| {
             criterion.is_of_client() || !criterion.is_static() && !candidates.match_text
         };
-        let (mut state, mut merged, mut at) = (Evaluation::new(input), with_indexed(input.sql), 0);
+        let mut state = Evaluation::new(input);
+        let mut merged = with_indexed(input.sql);
+        let mut at = 0;
         while let Some(&position) = merged.as_deref().unwrap_or(&candidates.positions).get(at) {
             let rule = &self.rules[position as usize];
             at += 1;
@@ -251,7 +253,8 @@ impl RuleSet {
         input: &RuleInput<'_>,
         state: &mut Evaluation,
     ) -> Next {
-        let (outcome, flag) = (&mut state.outcome, rule.flag_in);
+        let outcome = &mut state.outcome;
+        let flag = rule.flag_in;
         rule.write(position, outcome);
         if rule.has_rare_columns && rule.write_rare(position, input, outcome).is_err() {
             return Next::End;

@@ -24,7 +24,9 @@ impl RuleSet {
     /// restart, skipped rules are omitted. Counts no hits.
     #[must_use]
     pub fn explain(&self, input: &RuleInput<'_>) -> (Vec<RuleStep>, RuleOutcome) {
-        let (mut tried, mut state, mut position) = (Vec::new(), Evaluation::new(input), 0);
+        let mut tried = Vec::new();
+        let mut state = Evaluation::new(input);
+        let mut position = 0;
         while let Some(rule) = self.rules.get(position) {
             let (step, next) = self.try_rule(rule, position, input, &mut state);
             if step.result != "skipped" || state.restarts == 0 {
@@ -39,7 +41,8 @@ impl RuleSet {
         let flag = state.outcome.flag;
         if let Some(route) = self.fast_route(input.origin, flag) {
             state.outcome.set_fast_route(route.destination);
-            let (user, schema) = (&route.user, &input.origin.schema);
+            let user = &route.user;
+            let schema = &input.origin.schema;
             tried.push(RuleStep {
                 rule_id: None,
                 result: "applied",
@@ -63,7 +66,8 @@ impl RuleSet {
             detail,
             effect,
         };
-        let (flag, current) = (state.outcome.flag, state.current(input));
+        let flag = state.outcome.flag;
+        let current = state.current(input);
         if rule.flag_in != flag {
             let detail = format!("flagIN {}, current {flag}", rule.flag_in);
             return (tried("skipped", detail, String::new()), Next::Rule);

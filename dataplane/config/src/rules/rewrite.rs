@@ -39,7 +39,8 @@ impl Replacement {
         groups: usize,
         mut warn: impl FnMut(String),
     ) -> Self {
-        let (mut parts, mut plain) = (Vec::new(), String::new());
+        let mut parts = Vec::new();
+        let mut plain = String::new();
         let mut chars = text.chars().peekable();
         while let Some(char) = chars.next() {
             let escaped = chars.next_if(|next| char == '\\' && matches!(next, '\\' | '0'..='9'));
@@ -74,7 +75,9 @@ impl Replacement {
         sql: &[u8],
         limit: usize,
     ) -> Result<Vec<u8>, RewriteError> {
-        let (mut out, mut copied, mut fits) = (Vec::with_capacity(sql.len()), 0, true);
+        let mut out = Vec::with_capacity(sql.len());
+        let mut copied = 0;
+        let mut fits = true;
         let is_searched = pattern.for_each_match(sql, |groups| {
             let whole = groups[0].clone().unwrap_or(copied..copied);
             out.extend_from_slice(sql.get(copied..whole.start).unwrap_or_default());
@@ -117,7 +120,8 @@ mod tests {
     use super::*;
 
     fn rewrite(pattern: &str, with: &str, is_global: bool, sql: &[u8]) -> (Vec<u8>, usize) {
-        let (pattern, mut warnings) = (Pattern::compile(pattern, true).unwrap(), 0);
+        let pattern = Pattern::compile(pattern, true).unwrap();
+        let mut warnings = 0;
         let replacement = Replacement::parse(with, is_global, pattern.groups(), |_| warnings += 1);
         let text = replacement.apply(&pattern, sql, 4000);
         let text = text.unwrap_or_else(|error| format!("{error:?}").into_bytes());

@@ -74,7 +74,8 @@ fn evaluate(
     if let Some(matched) = rules.match_text(input) {
         // An evaluation from flag 0 does not read the text again.
         let sql = if input.flag == 0 { b"" } else { input.sql };
-        let (later, mut hits) = (RuleInput { sql, ..*input }, Vec::new());
+        let later = RuleInput { sql, ..*input };
+        let mut hits = Vec::new();
         let outcome = rules.evaluate(&later, &matched.into_cache(), cache, |at| hits.push(at));
         assert_eq!((&outcome, &hits), (&plain, &told), "matched, {input:?}");
     }

@@ -24,7 +24,8 @@ impl Tenant {
     fn specificity(&self) -> impl Ord + '_ {
         let is_exact = |pattern: &str| !pattern.is_empty() && !pattern.contains(['*', '?']);
         let literals = |pattern: &str| pattern.chars().filter(|c| !"*?".contains(*c)).count();
-        let (user, schema) = (&self.username, &self.schemaname);
+        let user = &self.username;
+        let schema = &self.schemaname;
         let length = literals(user) + literals(schema);
         (is_exact(user), is_exact(schema), length, user, schema)
     }
@@ -36,7 +37,8 @@ fn matches(pattern: &str, text: &str) -> bool {
     if pattern.is_empty() {
         return true;
     }
-    let (mut pattern, mut text) = (pattern.chars(), text.chars());
+    let mut pattern = pattern.chars();
+    let mut text = text.chars();
     let mut star = None;
     loop {
         let wanted = pattern.next();

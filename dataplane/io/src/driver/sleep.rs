@@ -26,7 +26,8 @@ impl Sleepers {
         if self.waiting.borrow().is_empty() {
             return None;
         }
-        let (now, mut waiting) = (Instant::now(), self.waiting.borrow_mut());
+        let now = Instant::now();
+        let mut waiting = self.waiting.borrow_mut();
         while let Some(first) = waiting.first_entry() {
             if first.key().0 > now {
                 return Some(first.key().0 - now);

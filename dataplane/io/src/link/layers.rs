@@ -172,7 +172,9 @@ impl Coded {
 
     /// Decodes some complete frames. A bad frame stays in the buffer, and fails every later read.
     fn decode(&mut self, below: &mut Below<'_>) -> io::Result<Vec<u8>> {
-        let (mut plain, mut last_words, mut used) = (Vec::new(), Vec::new(), 0);
+        let mut plain = Vec::new();
+        let mut last_words = Vec::new();
+        let mut used = 0;
         self.has_frame = true;
         while self.has_frame && plain.len() < DECODED_AT_ONCE {
             let arrived = &self.arrived[used..];

@@ -463,7 +463,8 @@ impl Link {
         if self.layers.is_some() {
             return Err(io::Error::other("TLS has been started already"));
         }
-        let (socket, session) = (&self.socket, TlsSession::new(role)?);
+        let socket = &self.socket;
+        let session = TlsSession::new(role)?;
         let tls = self.layers.get_or_insert_default().tls.insert(session);
         let mut plain = self.chunks.take();
         if let Some(mut early) = self.early.take() {

@@ -456,7 +456,9 @@ fn what_was_changed_on_the_way_ends_the_connection() {
 
 #[test]
 fn a_certificate_that_is_not_good_ends_the_handshake_of_both() {
-    let (setup, other, expired) = (Setup::new(), Setup::new(), Setup::with(Validity::Expired));
+    let setup = Setup::new();
+    let other = Setup::new();
+    let expired = Setup::with(Validity::Expired);
     run(async {
         let pool = ChunkPool::new();
         for (setup, believed, host) in [

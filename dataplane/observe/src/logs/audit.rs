@@ -76,7 +76,8 @@ impl AuditRecord<'_> {
 
     /// Appends the record to `out` as a JSON line, with the current time.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        let (now, mut line) = (unix_micros(), Line::begin(out));
+        let now = unix_micros();
+        let mut line = Line::begin(out);
         line.plain("timestamp", now / 1000);
         line.text("time", &in_milliseconds(now));
         line.plain("thread_id", self.session);

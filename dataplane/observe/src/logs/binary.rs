@@ -146,7 +146,8 @@ fn number(file: &mut impl Read) -> io::Result<u64> {
 /// Reads a length-encoded string. The buffer grows with the bytes read, so a corrupt length cannot
 /// exhaust memory.
 fn bytes(file: &mut impl Read) -> io::Result<Vec<u8>> {
-    let (length, mut bytes) = (number(file)?, Vec::new());
+    let length = number(file)?;
+    let mut bytes = Vec::new();
     if file.take(length).read_to_end(&mut bytes)? as u64 == length {
         Ok(bytes)
     } else {

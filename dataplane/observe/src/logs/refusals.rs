@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn a_flood_is_counted_instead_of_written() {
-        let (start, mut minute) = (Instant::now(), CurrentMinute::default());
+        let start = Instant::now();
+        let mut minute = CurrentMinute::default();
         let mut lines = |client: &str, times: usize, at: Duration| {
             (0..times)
                 .filter(|number| minute.take(client, &format!("user {number}"), start + at).0)

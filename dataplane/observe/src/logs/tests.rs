@@ -138,7 +138,8 @@ fn batch(bytes: usize) -> Batch {
 #[test]
 fn a_disk_that_hangs_costs_records_and_no_wait() {
     for (places, bytes) in [(2, 1), (100, MAX_QUEUED_BYTES / 2)] {
-        let (writer, (queue, _never_read)) = (LogWriter::default(), sync_channel(places));
+        let writer = LogWriter::default();
+        let (queue, _never_read) = sync_channel(places);
         writer.queue.set(queue).unwrap();
         (0..5).for_each(|_| writer.send(&Arc::default(), batch(bytes)));
         assert_eq!(writer.counts().dropped, 6);

@@ -61,7 +61,8 @@ impl LogWriter {
     /// Queues a batch, or drops it if the queue is full. Never blocks.
     pub(super) fn send(&self, directory: &Arc<OnceLock<PathBuf>>, batch: Batch) {
         let queue = self.queue.get_or_init(|| self.start(directory));
-        let (bytes, records) = (batch.bytes.len(), batch.records);
+        let bytes = batch.bytes.len();
+        let records = batch.records;
         let queued = &self.counters.queued_bytes;
         let fits = queued.fetch_add(bytes, Ordering::Relaxed) + bytes <= MAX_QUEUED_BYTES;
         if !fits || queue.try_send(Job::Write(batch)).is_err() {
@@ -143,7 +144,8 @@ impl WriterThread {
                     .is_none_or(|at| at.elapsed() >= ERROR_INTERVAL)
                 {
                     self.last_error = Some(Instant::now());
-                    let (name, directory) = (&batch.file.name, self.directory.get());
+                    let name = &batch.file.name;
+                    let directory = self.directory.get();
                     tracing::error!(name, ?directory, %error, "a log cannot be written; its records are dropped");
                 }
                 &self.counters.dropped

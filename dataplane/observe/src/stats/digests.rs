@@ -501,10 +501,8 @@ mod tests {
 
     #[test]
     fn workers_are_summed_by_key() {
-        let (mut one, mut two) = (
-            Digests::new(Budget::new(2), Budget::new(2)),
-            Digests::new(Budget::new(2), Budget::new(2)),
-        );
+        let mut one = Digests::new(Budget::new(2), Budget::new(2));
+        let mut two = Digests::new(Budget::new(2), Budget::new(2));
         one.entry(&key(7, b"SELECT ?"), 10)
             .record(20, 300, rows_of(0, 1));
         one.entry(&key(7, b"SELECT ?"), 30)
@@ -649,7 +647,8 @@ mod tests {
     #[test]
     fn keys_with_one_hash_are_two_entries() {
         let mut digests = Digests::new(Budget::new(1), Budget::new(1));
-        let (first, second) = (key(1, b"a"), key(1, b"b"));
+        let first = key(1, b"a");
+        let second = key(1, b"b");
         digests.entry(&first, 1).record(1, 1, rows_of(0, 0));
         digests.entry(&second, 1).record(1, 1, rows_of(0, 0));
         digests.entry(&second, 1).record(1, 1, rows_of(0, 0));

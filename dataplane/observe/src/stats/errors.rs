@@ -84,9 +84,8 @@ impl ServerErrors {
         message: &str,
     ) {
         count(&mut self.totals, source.clone());
-        let (now, cut) = (SystemTime::now(), |text: &str| {
-            text.chars().take(MAX_TEXT).collect()
-        });
+        let now = SystemTime::now();
+        let cut = |text: &str| text.chars().take(MAX_TEXT).collect();
         let row = ErrorRow {
             count: 1,
             first_seen: now,

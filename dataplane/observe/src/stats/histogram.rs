@@ -165,7 +165,8 @@ fn middle_of(bucket: usize) -> u64 {
     if bucket < 8 {
         return bucket as u64;
     }
-    let (power, quarter) = (bucket / 4 + 1, (bucket % 4) as u64);
+    let power = bucket / 4 + 1;
+    let quarter = (bucket % 4) as u64;
     let width = 1_u64 << (power - 2);
     (4 + quarter) * width + width / 2
 }

@@ -184,7 +184,8 @@ impl CachedRead {
         let State::Waiting(flight) = &self.state else {
             return None;
         };
-        let (mut flight, ticker) = (flight.clone(), ticker.clone());
+        let mut flight = flight.clone();
+        let ticker = ticker.clone();
         let now = micros();
         let max_wait = Duration::from_micros(self.deadline.saturating_sub(now));
         let left = self
@@ -288,7 +289,8 @@ impl CachedRead {
         let Some(rows) = rows.filter(|rows| *rows > 0 || settings.stores_empty_result) else {
             return claim.notify_waiters(Outcome::Private);
         };
-        let (now, length) = (micros(), bytes.len() as u64);
+        let now = micros();
+        let length = bytes.len() as u64;
         let result = CachedResult {
             bytes: bytes.into(),
             rows,

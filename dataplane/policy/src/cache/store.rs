@@ -179,7 +179,8 @@ impl QueryCache {
             Some(_) => None,
             None => {
                 let (sender, outcome) = watch::channel(None);
-                let (key, started) = (key.bytes().into(), now);
+                let key = key.bytes().into();
+                let started = now;
                 let flight = Flight {
                     key,
                     started,
@@ -274,7 +275,8 @@ impl Claim {
     /// Passes the result to the waiters, and stores it if the cache can stay within `limit` bytes.
     /// Returns whether the result was stored.
     pub(super) fn store(self, result: CachedResult, limit: usize) -> bool {
-        let (cache, result) = (&self.cache, Arc::new(result));
+        let cache = &self.cache;
+        let result = Arc::new(result);
         self.notify_waiters(Outcome::Result(Arc::clone(&result)));
         if !cache.reserve(result.size(), limit) {
             return false;

@@ -110,7 +110,8 @@ fn of_stored_code(
     writer: HostgroupId,
     facts: &StatementFacts,
 ) -> Option<(CodeEffects, Option<String>)> {
-    let (protocol, origin) = (session.query.protocol, &session.origin);
+    let protocol = session.query.protocol;
+    let origin = &session.origin;
     let (scope, schema) = match protocol {
         Protocol::Mysql => (
             session

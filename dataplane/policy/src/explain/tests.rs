@@ -21,7 +21,8 @@ fn server(hostgroup: HostgroupId, host: &str, weight: u32, status: ServerStatus)
 }
 
 fn state(mode: GuardMode) -> RuntimeState {
-    let (writer, reader) = (HostgroupId(10), HostgroupId(20));
+    let writer = HostgroupId(10);
+    let reader = HostgroupId(20);
     let to = |rule_id, pattern: &str, hostgroup| RuleRow {
         rule_id,
         match_digest: Some(pattern.into()),

@@ -38,7 +38,8 @@ pub(super) fn class(
 }
 
 pub(super) fn route(row: Route, result: RouteResult) -> ExplainStep {
-    let (source, destination) = (row.source.0, row.destination.0);
+    let source = row.source.0;
+    let destination = row.destination.0;
     let name = format!("{} from hostgroup {source} to {destination}", row.class);
     let (result, detail, effect) = match (result, row.fallback) {
         (RouteResult::Taken, _) => ("applied", name, format!("hostgroup {destination}")),
@@ -66,10 +67,13 @@ pub(super) fn admission(
     let Some(config) = &side.workload else {
         return Vec::new();
     };
-    let (account, class) = (config.account(origin), ticket.class());
+    let account = config.account(origin);
+    let class = ticket.class();
     let mut steps = Vec::new();
     if let Some(tenant) = account.tenant(config, class) {
-        let (name, weight, priority) = (&tenant.name, tenant.weight, tenant.priority);
+        let name = &tenant.name;
+        let weight = tenant.weight;
+        let priority = tenant.priority;
         let detail = format!("tenant '{name}', weight {weight}, priority {priority}");
         steps.push(match ticket.prohibition(config, &account) {
             Some(text) => ExplainStep::new("tenant", "refused", detail, format!("error: {text}")),
@@ -96,10 +100,8 @@ pub(super) fn admission(
     }
     let breakers = config.breakers.iter();
     for breaker in breakers.filter(|breaker| breaker.classes.contains(&class)) {
-        let (detail, effect) = (
-            format!("breaker '{}'", breaker.id),
-            format!("may shed {class}"),
-        );
+        let detail = format!("breaker '{}'", breaker.id);
+        let effect = format!("may shed {class}");
         steps.push(ExplainStep::new("breaker", "matched", detail, effect));
     }
     steps
@@ -123,7 +125,8 @@ fn allowance(allowance: Allowance, others: Vec<String>, over_action: OverAction)
         Scope::Node => "on each node",
         Scope::Cluster => "in the cluster",
     };
-    let (most, millis) = (allowance.max_queue, allowance.queue_timeout.as_millis());
+    let most = allowance.max_queue;
+    let millis = allowance.queue_timeout.as_millis();
     let beyond = match over_action {
         OverAction::Queue => format!("{most} wait for up to {millis} ms"),
         OverAction::Reject => "statements are rejected".into(),

@@ -34,8 +34,10 @@ pub(super) fn apply(
     (actions, read): (&RuleActions, ReadRoute),
 ) -> Option<CacheDecision> {
     let ttl = Duration::from_millis(actions.cache_ttl.filter(|ttl| *ttl > 0)?);
-    let (own, hostgroup) = (session.reader_facts(), input.wanted());
-    let (rules, settings) = (input.rules, side.variables.cache);
+    let own = session.reader_facts();
+    let hostgroup = input.wanted();
+    let rules = input.rules;
+    let settings = side.variables.cache;
     let level = own.level(side, rules);
     let is_plain_read = input.class == StatementClass::Read
         && input.effects.without(HARMLESS).is_empty()

@@ -41,7 +41,8 @@ pub(super) fn apply(
     route: &RouteInput<'_>,
     destination: HostgroupId,
 ) -> Option<Rc<MirrorPlan>> {
-    let (protocol, actions) = (session.protocol(), route.rules.actions.as_ref()?);
+    let protocol = session.protocol();
+    let actions = route.rules.actions.as_ref()?;
     let mut own = match actions.mirror_flag_out {
         Some(flag) => {
             let input = RuleInput {
@@ -67,10 +68,8 @@ pub(super) fn apply(
         skipped: None,
     };
     let copied = plan.facts_or(facts);
-    let (is_session_independent, may_write) = (
-        is_session_independent(facts) && is_session_independent(copied),
-        writes(copied),
-    );
+    let is_session_independent = is_session_independent(facts) && is_session_independent(copied);
+    let may_write = writes(copied);
     plan.may_write = may_write;
     plan.repeats_write =
         may_write && side.variables.routing_guard != GuardMode::Off && plan.sql_or(sql) == sql;
@@ -144,7 +143,8 @@ mod tests {
             ("SELECT LAST_INSERT_ID(), lastval()", "--"),
             ("", "--"),
         ] {
-            let (mut mysql, mut pgsql) = (StatementFacts::new(), StatementFacts::new());
+            let mut mysql = StatementFacts::new();
+            let mut pgsql = StatementFacts::new();
             scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut mysql);
             scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut pgsql);
             let kinds = [mysql, pgsql].map(|facts| {

@@ -287,7 +287,8 @@ pub fn plan<S: SessionFacts>(
     session: &S,
     Text { sql, scanned }: Text<'_>,
 ) -> Plan<S::Local> {
-    let (protocol, is_prepared) = (session.protocol(), scanned.is_some());
+    let protocol = session.protocol();
+    let is_prepared = scanned.is_some();
     let side = config.side(protocol);
     let mut facts = scanned.unwrap_or_else(|| scan::scan_in_session(context, side, session, sql));
     if let Some(local) = session.answer_before_rules(&facts) {

@@ -110,10 +110,12 @@ pub(super) fn apply(
     let Some(pair) = pair.filter(|_| !is_tied) else {
         return ReadRoute::default();
     };
-    let (protocol, own) = (session.protocol(), session.reader_facts());
+    let protocol = session.protocol();
+    let own = session.reader_facts();
     let may_rerun = input.guard != GuardMode::Off;
     if may_rerun {
-        let (refusals, origin) = (context.refusals(protocol), session.origin());
+        let refusals = context.refusals(protocol);
+        let origin = session.origin();
         let may_write = refusals.has_statement(origin, facts.digest);
         let is_serializable = own.is_serializable || refusals.has_account(origin);
         destination.guarded = if may_write {
@@ -179,7 +181,8 @@ pub(super) fn reason_not_to_move(
     if input.class != StatementClass::Read {
         return Some("a statement that is no plain read");
     }
-    let (own, origin) = (session.reader_facts(), session.origin());
+    let own = session.reader_facts();
+    let origin = session.origin();
     let refusals = context.refusals(session.protocol());
     if refusals.has_statement(origin, facts.digest) {
         return Some("a read that a reader has refused");
@@ -220,7 +223,8 @@ pub(super) fn choose_follower(
     input: &RouteInput<'_>,
     pair: ReplicationPair,
 ) -> ReaderChoice {
-    let (protocol, (level, since)) = (session.protocol(), requirement(side, session, input));
+    let protocol = session.protocol();
+    let (level, since) = requirement(side, session, input);
     if since == 0 || pair.reader == pair.writer || side.pairs.has(pair) {
         ReaderChoice::Ready(0)
     } else if context.is_followed(protocol, pair) {
@@ -239,10 +243,8 @@ pub(super) fn since_if_confined(
     input: &RouteInput<'_>,
     pair: ReplicationPair,
 ) -> Option<u64> {
-    let (actions, (_, since)) = (
-        input.rules.actions.as_deref(),
-        requirement(side, session, input),
-    );
+    let actions = input.rules.actions.as_deref();
+    let (_, since) = requirement(side, session, input);
     let since = match actions.and_then(|actions| actions.gtid_from_hostgroup) {
         None => since,
         Some(source) if source == pair.writer => since.max(session.reader_facts().wrote),
@@ -261,7 +263,8 @@ pub(super) fn since_if_diverted(
     input: &RouteInput<'_>,
     mut targets: impl Iterator<Item = ReplicationPair>,
 ) -> Option<u64> {
-    let (protocol, (_, since)) = (session.protocol(), requirement(side, session, input));
+    let protocol = session.protocol();
+    let (_, since) = requirement(side, session, input);
     let is_followed = |pair| side.pairs.has(pair) || context.is_followed(protocol, pair);
     let is_current = |pair: ReplicationPair| {
         pair.reader == pair.writer

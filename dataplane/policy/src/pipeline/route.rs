@@ -387,7 +387,8 @@ mod tests {
     }
 
     fn scans(sql: &str) -> [StatementFacts; 2] {
-        let (mut mysql, mut pgsql) = (StatementFacts::new(), StatementFacts::new());
+        let mut mysql = StatementFacts::new();
+        let mut pgsql = StatementFacts::new();
         scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut mysql);
         scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut pgsql);
         [mysql, pgsql]
@@ -401,7 +402,9 @@ mod tests {
                 "ProxySQL Error: connection is locked to hostgroup {here} but trying to reach hostgroup {wanted}"
             )
         };
-        let (to_other, to_home, to_writer) = (locked(10, 30), locked(30, 10), locked(20, 10));
+        let to_other = locked(10, 30);
+        let to_home = locked(30, 10);
+        let to_writer = locked(20, 10);
         let read_only = "Cannot execute statement in a READ ONLY transaction.";
         // statement, hostgroup of the rules, held connection, expected route
         let table = [

@@ -97,7 +97,9 @@ fn follow(
     row: config::Route,
     to: &mut Destination,
 ) -> Result<ReadRoute, RouteError> {
-    let (class, hostgroup, writer) = (row.class, row.destination, side.writer_of(row.source));
+    let class = row.class;
+    let hostgroup = row.destination;
+    let writer = side.writer_of(row.source);
     let pair = ReplicationPair {
         writer,
         reader: hostgroup,

@@ -26,10 +26,8 @@ impl IndexedColumn {
         let table = self.path();
         let column = |name: &String| format!(", {table}.{}", mysql_identifier(name));
         let names = [&self.key].into_iter().chain(&self.columns);
-        let (key, columns) = (
-            mysql_identifier(&self.key),
-            names.map(column).collect::<String>(),
-        );
+        let key = mysql_identifier(&self.key);
+        let columns = names.map(column).collect::<String>();
         format!(
             "SELECT CAST(CHARSET({table}.{key}) AS BINARY){columns} \
              FROM (SELECT 1) AS one_row_to_join LEFT JOIN {table} ON 0 = 1 LIMIT 1"
@@ -100,8 +98,10 @@ impl<'a> Rewriter<'a> {
     /// The client's statement, restricted to `rows`. It orders by rank instead of distance, so that
     /// pagination is stable for rows at equal distance.
     pub fn answering(&self, rows: &[Neighbor]) -> Vec<u8> {
-        let (sql, shape) = (self.sql, self.shape);
-        let (mut text, mut copied) = (Vec::new(), 0);
+        let sql = self.sql;
+        let shape = self.shape;
+        let mut text = Vec::new();
+        let mut copied = 0;
         if let Some((first, others)) = shape.selected.split_first() {
             let distances = self.case(rows, |_, row| format!("{:e}", row.distance));
             for call in [first].into_iter().chain(others) {

@@ -448,7 +448,8 @@ impl Ticket {
         match wait.answer().await {
             Some(Ok(grant)) => {
                 wait.cells.record_wait(grant.waited);
-                let (handle, grant) = (wait.handle.clone(), Some(grant));
+                let handle = wait.handle.clone();
+                let grant = Some(grant);
                 self.state = State::Admitted(Some(Slot { handle, grant }));
                 Ok(())
             }

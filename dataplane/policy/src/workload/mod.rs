@@ -128,7 +128,8 @@ impl Workload {
     /// rows that remain.
     pub fn follow(&self, state: &RuntimeState) {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            let (side, config) = (self.side(protocol), state.config.side(protocol));
+            let side = self.side(protocol);
+            let config = state.config.side(protocol);
             let rows = config.workload.clone().unwrap_or_default();
             let mut gate = side.gate.lock();
             if side.policy.load().config != rows {
@@ -144,7 +145,8 @@ impl Workload {
     pub fn steer(&self, scene: &BreakerInputs<'_>) {
         let side = self.side(scene.protocol);
         let open = (side.breakers.lock()).advance(scene, || side.classes.rows(), micros());
-        let (mut governors, mut gate) = (side.governors.lock(), side.gate.lock());
+        let mut governors = side.governors.lock();
+        let mut gate = side.gate.lock();
         gate.set_shedding(open, micros());
         let earlier = std::mem::take(&mut *governors);
         for sample in gate.take_samples(micros()) {

@@ -118,7 +118,8 @@ impl Watched {
     fn has_used_share(&mut self, tenant: TenantId, most: u32, shares: &Shares, now: u64) -> bool {
         let own = self.tenants.entry(tenant).or_default();
         own.1 = now;
-        let (running, share) = (u64::from(own.0), shares.get(tenant));
+        let running = u64::from(own.0);
+        let share = shares.get(tenant);
         self.tenants
             .retain(|_, (running, last)| *running > 0 || *last + ACTIVE_MICROS >= now);
         let weights = self

@@ -34,7 +34,8 @@ fn a_higher_number_on_another_branch_reaches_nothing() {
         ("8", "9", false, None),
         ("10", "9", true, Some(Doubt::Ahead)),
     ] {
-        let (replica, writer) = (at(replica), at(writer));
+        let replica = at(replica);
+        let writer = at(writer);
         let found = (replica.has_reached(&writer), excess(&writer, &replica));
         assert_eq!(found, (has_reached, expected), "{replica:?}");
     }

@@ -152,7 +152,8 @@ pub fn stop_in_background<E: Display>(
     request: String,
     work: impl Future<Output = Result<(), E>> + 'static,
 ) -> oneshot::Receiver<()> {
-    let ((done, over), ticker) = (oneshot::channel(), ticker.clone());
+    let (done, over) = oneshot::channel();
+    let ticker = ticker.clone();
     driver::spawn(async move {
         match ticker.guard(STOP_LIMIT, Box::pin(work)).await {
             // The caller may have dropped the receiver.

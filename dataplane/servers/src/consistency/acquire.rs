@@ -120,12 +120,10 @@ impl Readers {
         }
         // Without other traffic, every read would get this connection until it is too old. The
         // next login may reach a better machine.
-        let (is_late, now) = (
-            progress
-                .as_ref()
-                .is_some_and(|own| own.is_late.load(Ordering::Relaxed)),
-            micros(),
-        );
+        let is_late = progress
+            .as_ref()
+            .is_some_and(|own| own.is_late.load(Ordering::Relaxed));
+        let now = micros();
         let claim = |last: u64| (now >= last + REPLACE_INTERVAL).then_some(now);
         let replaced = &row.progress.replaced;
         if is_late

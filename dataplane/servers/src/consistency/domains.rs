@@ -243,7 +243,8 @@ impl Domains {
 
     /// Requests a survey of the servers' identities if the last one is old, or if a row `is_new`.
     pub(super) fn demand_survey(&self, protocol: Protocol, is_new: bool) {
-        let (due, now) = (&self.survey_due[protocol.index()], micros());
+        let due = &self.survey_due[protocol.index()];
+        let now = micros();
         if is_new || now >= due.load(Ordering::Relaxed) {
             due.store(now + survey::INTERVAL, Ordering::Relaxed);
             self.survey_demands[protocol.index()].notify_one();
@@ -351,14 +352,16 @@ impl Domain {
         (hostgroup, followers): (HostgroupId, BTreeSet<HostgroupId>),
         readers_on_writer: &mut HashMap<u64, Option<Machine>>,
     ) -> Self {
-        let (state, side) = (&inputs.state, inputs.state.config.side(protocol));
+        let state = &inputs.state;
+        let side = inputs.state.config.side(protocol);
         let probed = |server: &Server| ProbedServer::of(protocol, server);
         let writers: Vec<_> = state
             .placement
             .online(protocol, hostgroup)
             .map(probed)
             .collect();
-        let (mut readers, mut readers_rows) = (Vec::new(), Vec::new());
+        let mut readers = Vec::new();
+        let mut readers_rows = Vec::new();
         let mut vouched = BTreeSet::new();
         let hostgroups = (side.pair_of_writer(hostgroup).into_iter())
             .map(|pair| pair.reader)

@@ -141,7 +141,8 @@ impl Readers {
 
     /// Waits for the writer's position, and returns whether the answer of `early` may be relayed.
     pub async fn confirm(&self, protocol: Protocol, early: EarlyRead) -> bool {
-        let (machine, domains) = (&early.machine, &self.domains);
+        let machine = &early.machine;
+        let domains = &self.domains;
         let is_awaited = || !machine.has(early.since) && !machine.is_late.load(Ordering::Relaxed);
         if !self.wait_while(protocol, early.writer, is_awaited).await {
             self.give_up_waiting(protocol, early.writer);
@@ -185,7 +186,8 @@ mod tests {
 
     #[test]
     fn only_commits_that_nobody_has_announced_stop_early_reads() {
-        let (mut forecast, mut time) = (Forecast::default(), 0);
+        let mut forecast = Forecast::default();
+        let mut time = 0;
         let mut learn = |lsn, has_write, has_discard| {
             time += 1;
             let reports = Rc::from([Report {

@@ -110,7 +110,8 @@ impl Inquiry {
         };
         self.kind = kind;
         let variables = connection.query(VARIABLES).await?;
-        let (settings, variable) = (&mut self.settings, |name: &str| named(&variables, name));
+        let settings = &mut self.settings;
+        let variable = |name: &str| named(&variables, name);
         settings.server_id = number(variable("server_id")).unwrap_or(0);
         settings.server_uuid = variable("server_uuid").map(String::from);
         settings.log_filter = match first_allowed(connection, log).await? {
@@ -193,7 +194,8 @@ impl Inquiry {
             (ServerKind::Mysql, _) => Position::GtidSet(gtids()?.into()),
             (ServerKind::Mariadb, Role::Reader) => Position::GtidList(gtids()?.into()),
             (ServerKind::Mariadb, Role::Writer) => {
-                let (logged, replicated) = (value(answer, "logged")?, value(answer, "replicated")?);
+                let logged = value(answer, "logged")?;
+                let replicated = value(answer, "replicated")?;
                 report.history = Some(Position::GtidList([logged, replicated].join(",")));
                 mariadb_commits(gtids()?, logged, replicated)
             }

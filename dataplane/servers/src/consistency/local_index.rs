@@ -52,7 +52,8 @@ impl Readers {
         if since == 0 || is_ready() {
             return Ok(());
         }
-        let (domains, began) = (&self.domains, micros());
+        let domains = &self.domains;
+        let began = micros();
         domains.demand(protocol, pair.writer, Demand::Now);
         while !is_ready() {
             let waited = Duration::from_micros(micros().saturating_sub(began));

@@ -140,7 +140,9 @@ impl Readers {
         (row, machine): (&ServerRow, Option<Machine>),
         needed: u64,
     ) -> u64 {
-        let (hostgroup, progress, domains) = (row.hostgroup(), &row.progress, &*self.domains);
+        let hostgroup = row.hostgroup();
+        let progress = &row.progress;
+        let domains = &*self.domains;
         if !side.is_in_domain(hostgroup) {
             let is_new = !progress.fills_cache.swap(true, Ordering::Relaxed);
             if is_new || needed > 0 {
@@ -306,7 +308,9 @@ impl Readers {
     ) -> ReaderChoice {
         let candidates = self.worker.candidates();
         let readers = candidates.of(protocol, hostgroup);
-        let (mut has_writer, mut has_replica, mut has_prompt) = (false, false, false);
+        let mut has_writer = false;
+        let mut has_replica = false;
+        let mut has_prompt = false;
         for reader in readers.iter().filter(|reader| reader.takes_work()) {
             let progress = &reader.row.progress;
             if is_writer(reader) {

@@ -89,10 +89,12 @@ mod tests {
 
     #[test]
     fn a_refusal_holds_in_its_schema_and_memory_is_bounded() {
-        let (refusals, ann) = (Refusals::default(), origin("ann", "shop"));
+        let refusals = Refusals::default();
+        let ann = origin("ann", "shop");
         refusals.add_statement(&ann, 7);
         refusals.add_account(&ann);
-        let (bob, elsewhere) = (origin("bob", "shop"), origin("ann", "blog"));
+        let bob = origin("bob", "shop");
+        let elsewhere = origin("ann", "blog");
         assert!(refusals.has_statement(&bob, 7) && !refusals.has_statement(&bob, 8));
         assert!(refusals.has_account(&ann) && !refusals.has_account(&bob));
         assert!(!refusals.has_statement(&elsewhere, 7) && !refusals.has_account(&elsewhere));

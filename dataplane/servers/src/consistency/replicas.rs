@@ -120,7 +120,8 @@ impl Replicas {
 
     /// Whether there is no poller yet, or a machine without one is worth looking for.
     fn needs_poller(&self) -> bool {
-        let (pollers, paused) = (self.pollers.borrow(), self.last_start.get().elapsed());
+        let pollers = self.pollers.borrow();
+        let paused = self.last_start.get().elapsed();
         let may_search = pollers.len() < MAX_POLLERS
             && pollers.iter().all(|poller| poller.machine.get().is_some())
             && paused >= RETRY_PAUSE;
@@ -151,8 +152,10 @@ impl Replicas {
 
     /// Polls a machine while it has a backlog. Returns when the other pollers suffice.
     async fn poll(&self, poller: &Poller, mut source: PositionSource) {
-        let (mut report, mut answered) = (Rc::<Report>::default(), 0);
-        let (mut branch, mut branch_machine) = (Branch::default(), None);
+        let mut report = Rc::<Report>::default();
+        let mut answered = 0;
+        let mut branch = Branch::default();
+        let mut branch_machine = None;
         let mut review = Instant::now() + IDLE_TIME;
         // The machine's position at the start of its epoch.
         let mut epoch_start = Rc::<Report>::default();
@@ -236,7 +239,8 @@ impl Replicas {
         sample: &WriterSample,
         (report, answered): (&Rc<Report>, u64),
     ) -> Result<(Verdict, Vec<Rc<Report>>), Doubt> {
-        let (writers, relays) = (&*sample.reports, self.relays.borrow());
+        let writers = &*sample.reports;
+        let relays = self.relays.borrow();
         let passed = RefCell::new(Vec::new());
         let relay = |id| {
             let writer = || writers.iter().find(|writer| writer.server_id == id);

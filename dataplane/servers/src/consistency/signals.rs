@@ -203,7 +203,8 @@ mod tests {
 
     #[test]
     fn only_a_write_that_reads_may_follow_is_sampled_promptly_and_only_once() {
-        let (signals, now) = (Signals::default(), 10 * READS_EXPECTED);
+        let signals = Signals::default();
+        let now = 10 * READS_EXPECTED;
         let take = || signals.demand.swap(0, Ordering::SeqCst);
         signals.note_write(now, true);
         assert_eq!(take(), Demand::Soon as u8);

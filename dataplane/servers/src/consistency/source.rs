@@ -67,8 +67,10 @@ impl PositionSource {
 
     /// Another source for the same address, without a connection yet.
     pub(super) fn sibling(&self) -> Self {
-        let (connector, worker) = (Rc::clone(&self.connector), Rc::clone(&self.worker));
-        let (server, account) = (self.server.clone(), self.account.clone());
+        let connector = Rc::clone(&self.connector);
+        let worker = Rc::clone(&self.worker);
+        let server = self.server.clone();
+        let account = self.account.clone();
         Self::new(connector, worker, server, account, self.role)
     }
 

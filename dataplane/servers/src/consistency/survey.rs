@@ -45,7 +45,8 @@ pub(super) async fn run(
         let servers = servers(&state, protocol);
         survey.retain(|address, _| servers.contains_key(address));
         for (address, server) in servers {
-            let (last, time) = (survey.get(&address), micros());
+            let last = survey.get(&address);
+            let time = micros();
             if last.is_some_and(|last| time - last.time < INTERVAL) {
                 continue;
             }

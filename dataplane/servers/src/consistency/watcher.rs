@@ -36,13 +36,15 @@ impl Readers {
     /// Runs the watcher on this worker's thread, and starts the tasks of each new domain. Only one
     /// worker may call this.
     pub async fn watch(&self) {
-        let (worker, domains) = (&self.worker, &self.domains);
+        let worker = &self.worker;
+        let domains = &self.domains;
         while !domains.is_watched.load(Ordering::Acquire) {
             domains.changed.notified().await;
         }
         let connector = Rc::new(ProbeConnector::of_worker(worker).with_node_share());
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            let (domains, worker) = (Arc::clone(domains), Rc::clone(worker));
+            let domains = Arc::clone(domains);
+            let worker = Rc::clone(worker);
             let connector = Rc::clone(&connector);
             driver::spawn(restart_on_panic(move || {
                 let of_node = (Arc::clone(&domains), Rc::clone(&worker));
@@ -70,7 +72,8 @@ fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>, worker: &Rc
         return domain.give_up_waiting();
     }
     let source = |server: &ProbedServer, role| {
-        let (connector, account) = (Rc::clone(connector), members.account.clone());
+        let connector = Rc::clone(connector);
+        let account = members.account.clone();
         PositionSource::new(connector, Rc::clone(worker), server.clone(), account, role)
     };
     let relays = Rc::default();
@@ -103,7 +106,9 @@ async fn watch_writers(
     readers: Vec<Rc<Replicas>>,
 ) {
     let mut reached = vec![0; writers.len()];
-    let (signals, mut forecast, mut round_trip) = (&domain.signals, Forecast::default(), 0);
+    let signals = &domain.signals;
+    let mut forecast = Forecast::default();
+    let mut round_trip = 0;
     loop {
         idle_until(&mut writers, signals.sample_due()).await;
         let (time, hints) = signals.begin_sample();

@@ -228,7 +228,8 @@ impl Passwords {
 
     /// The password for a single attempt, unless the server has refused it.
     pub(crate) fn current(&self, reference: &PasswordRef, to: &ServerUser) -> Option<Arc<str>> {
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         let Account { source, record, .. } =
             state.account(&PasswordKey::new(reference, Some(to)), to)?;
         let (first, _) = record.follow(&source.current(now).ok()?, source.previous(now), now);
@@ -250,7 +251,8 @@ impl Passwords {
     /// Keeps the password from being forgotten. A program is also run for a server that has no
     /// place in a hostgroup, such as one that `ctl setup` checks, but only on demand.
     fn note_use(&self, key: &PasswordKey) {
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         let may_run = key.login.is_some() && state.is_in_force(&key.reference);
         if may_run && !state.sources.contains_key(key) {
             state.sources.insert(key.clone(), Source::new(true, now));
@@ -306,7 +308,8 @@ impl Passwords {
                 (outcome, _) => break outcome,
             }
         };
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         let Some(mut account) = state.account(key, to) else {
             return outcome;
         };

@@ -111,7 +111,8 @@ impl State {
 impl Passwords {
     /// Takes the references of a configuration that is about to take effect.
     pub fn follow(&self, next: &RuntimeState) {
-        let (state, now) = (&mut *self.state.lock(), Instant::now());
+        let state = &mut *self.state.lock();
+        let now = Instant::now();
         if !(state.config.as_ref()).is_some_and(|known| Arc::ptr_eq(known, &next.config)) {
             state.accounts =
                 [Protocol::Mysql, Protocol::Pgsql].map(|it| accounts(&next.config, it));
@@ -132,7 +133,8 @@ impl Passwords {
                 }
                 for server in next.placement.servers(protocol) {
                     wanted.extend(users.iter().map(|user| {
-                        let (address, user) = (server.address.clone(), user.clone());
+                        let address = server.address.clone();
+                        let user = user.clone();
                         PasswordKey::new(reference, Some(&ServerUser { address, user }))
                     }));
                 }
@@ -167,9 +169,11 @@ impl Passwords {
     /// The passwords to read now; `None` if there is no reference at all. The caller asks again
     /// within [`POLL_INTERVAL`], and answers each key with [`Self::put`] and [`Self::finish`].
     pub fn due(&self) -> Option<Vec<PasswordKey>> {
-        let (state, now) = (&mut *self.state.lock(), Instant::now());
+        let state = &mut *self.state.lock();
+        let now = Instant::now();
         let sources = &mut state.sources;
-        let (count, mut due) = (sources.len(), Vec::new());
+        let count = sources.len();
+        let mut due = Vec::new();
         sources.retain(|_, source| source.is_wanted || now < source.used + KEPT);
         if sources.len() < count {
             (state.logins)
@@ -191,7 +195,8 @@ impl Passwords {
         let Some(source) = state.sources.get_mut(key) else {
             return;
         };
-        let (error, changed) = (source.error.clone(), source.changed);
+        let error = source.error.clone();
+        let changed = source.changed;
         source.on_read(outcome, began, Instant::now());
         source.due = source.due.filter(|_| source.is_wanted);
         let is_news = error != source.error || key.login.is_none() && changed != source.changed;
@@ -236,7 +241,8 @@ impl Passwords {
 
     /// The references in force that cannot be read.
     pub fn unreadable(&self) -> Vec<UnreadablePassword> {
-        let (state, mut errors) = (self.state.lock(), BTreeMap::new());
+        let state = self.state.lock();
+        let mut errors = BTreeMap::new();
         for (key, source) in state.sources.iter().filter(|(_, it)| it.is_wanted) {
             let Some(error) = &source.error else { continue };
             let text = match &key.login {

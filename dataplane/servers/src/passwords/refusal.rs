@@ -240,7 +240,8 @@ mod tests {
             (Credential::Fixed, 30, &[0, 1, 3, 7, 15, 23]),
         ] {
             let start = Instant::now();
-            let (mut record, mut tries) = (working(start), Vec::new());
+            let mut record = working(start);
+            let mut tries = Vec::new();
             for second in 0..seconds {
                 let now = start + Duration::from_secs(second);
                 if record.admit(credential, now).is_ok() {

@@ -179,7 +179,8 @@ mod tests {
     #[test]
     fn a_flood_of_refusals_runs_a_program_ever_more_rarely() {
         let start = Instant::now();
-        let (mut program, mut runs) = (Source::new(true, start), Vec::new());
+        let mut program = Source::new(true, start);
+        let mut runs = Vec::new();
         for tenth in 0..300 {
             let now = start + Duration::from_millis(100 * tenth);
             if program.due.is_some_and(|due| due <= now) {

@@ -143,7 +143,9 @@ mod tests {
     #[test]
     fn the_commonest_object_is_named_to_those_who_may_see_it() {
         let causes = PinCauses::default();
-        let (protocol, hostgroup, ann) = (Protocol::Pgsql, HostgroupId(1), origin("ann", "shop"));
+        let protocol = Protocol::Pgsql;
+        let hostgroup = HostgroupId(1);
+        let ann = origin("ann", "shop");
         let key = PoolKey::new(KeyParts {
             user: "ann".into(),
             database: "shop".into(),

@@ -133,7 +133,8 @@ const BY_EFFECT: [(Effects, Pin); 12] = [
 
 /// The effects in [`BY_EFFECT`], so that the usual statement needs one test.
 const STATE_EFFECTS: Effects = {
-    let (mut all, mut rows) = (Effects::NONE, BY_EFFECT.as_slice());
+    let mut all = Effects::NONE;
+    let mut rows = BY_EFFECT.as_slice();
     while let [(effects, _), rest @ ..] = rows {
         (all, rows) = (all.with(*effects), rest);
     }
@@ -360,7 +361,8 @@ impl ConnectionAffinity {
     /// statements.
     pub fn after(&mut self, sent: StatementTraits, failed: Failed, autocommit: bool) {
         let StatementTraits { class, effects, .. } = sent;
-        let (pins, ends) = (&mut self.pins, sent.ends_transaction());
+        let pins = &mut self.pins;
+        let ends = sent.ends_transaction();
         if autocommit || ends && failed == Failed::No {
             pins.remove(Pin::Uncommitted);
         } else if !ends && class != StatementClass::Set && !sent.is_single_plain() {
@@ -382,7 +384,8 @@ impl ConnectionAffinity {
     }
 
     fn follow_effects(&mut self, sent: StatementTraits, failed: Failed) {
-        let (pins, effects) = (&mut self.pins, sent.effects);
+        let pins = &mut self.pins;
+        let effects = sent.effects;
         // The rule declares this statement's user variables, SETs, sequences and ids harmless.
         let is_vouched = is_declared_stateless(sent.multiplex)
             && (sent.class == StatementClass::Set

@@ -144,7 +144,8 @@ impl PinSet {
     }
 
     const fn ended_by(event: PinEnd) -> Self {
-        let (mut bits, mut rows) = (0, PINS);
+        let mut bits = 0;
+        let mut rows = PINS;
         while let [(pin, end, _), rest @ ..] = rows {
             if *end as u8 == event as u8 {
                 bits |= pin.bit();

@@ -63,7 +63,8 @@ impl WorkerResources {
         rows: Arc<ServerRows>,
         dialer: Arc<Dialer>,
     ) -> Self {
-        let (newest, state) = (Cache::new(Arc::clone(state)), state.load_full());
+        let newest = Cache::new(Arc::clone(state));
+        let state = state.load_full();
         let config = Rc::new(Snapshot::new(Arc::clone(&state.config)));
         let candidates = Rc::new(Candidates::new(
             &state.placement,
@@ -159,7 +160,8 @@ impl WorkerResources {
     /// writer again. A hostgroup without multiplexing is never returned, because the session would
     /// keep its connection there.
     pub fn stand_in(&self, protocol: Protocol, wanted: HostgroupId) -> Option<HostgroupId> {
-        let (config, candidates) = (self.config(), self.candidates());
+        let config = self.config();
+        let candidates = self.candidates();
         let reader = config.side(protocol).pair_of_writer(wanted)?.reader;
         let open = |hostgroup| {
             candidates

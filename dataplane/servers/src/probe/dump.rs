@@ -91,11 +91,13 @@ fn command(server_id: u32, start: DumpStart<'_>) -> Vec<u8> {
     let server_id = server_id.to_le_bytes();
     match start {
         DumpStart::ConnectState => {
-            let (offset, flags) = (FIRST_EVENT.to_le_bytes(), [0; 2]);
+            let offset = FIRST_EVENT.to_le_bytes();
+            let flags = [0; 2];
             [&[COM_BINLOG_DUMP][..], &offset, &flags, &server_id].concat()
         }
         DumpStart::GtidSet(set) => {
-            let (name_length, offset) = ([0; 4], u64::from(FIRST_EVENT).to_le_bytes());
+            let name_length = [0; 4];
+            let offset = u64::from(FIRST_EVENT).to_le_bytes();
             let length = u32::try_from(set.len()).unwrap_or(u32::MAX).to_le_bytes();
             let head = [&[COM_BINLOG_DUMP_GTID][..], &THROUGH_GTID.to_le_bytes()].concat();
             [&head[..], &server_id, &name_length, &offset, &length, set].concat()
@@ -170,7 +172,8 @@ mod tests {
         }
         // The single-byte pieces split a header.
         let (head, rest) = stream.split_at(12);
-        let (mut assembler, mut kept) = (PacketAssembler::default(), Vec::new());
+        let mut assembler = PacketAssembler::default();
+        let mut kept = Vec::new();
         for mut piece in head.chunks(1).chain(rest.chunks(16_381)) {
             while let Some(payload) = assembler.take(&mut piece) {
                 assert!(payload.iter().all(|byte| *byte == 7));

@@ -126,7 +126,8 @@ impl Prober {
         // Probes run one at a time, so io_uring would have nothing to batch.
         let thread =
             driver::start_thread(name.into(), driver::DriverKind::Epoll, async move || {
-                let (_timers, chunks) = (timers.enter(), ChunkPool::new());
+                let _timers = timers.enter();
+                let chunks = ChunkPool::new();
                 while let Some(Some(start)) = waiting.recv().await {
                     start(ProbeConnector {
                         share: Share::Node,
@@ -343,7 +344,8 @@ impl ProbeConnector {
         if self.is_looking_up.replace(true) {
             return;
         }
-        let (dialer, server) = (Arc::clone(&self.dialer), server.clone());
+        let dialer = Arc::clone(&self.dialer);
+        let server = server.clone();
         let is_looking_up = Rc::clone(&self.is_looking_up);
         driver::spawn(async move {
             dialer.names[protocol.index()]

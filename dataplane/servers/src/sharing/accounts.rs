@@ -351,7 +351,8 @@ impl Account {
         };
         let has_new_password = |since| {
             login.password.reference().is_some_and(|reference| {
-                let (address, user) = (server.address.clone(), login.user.clone());
+                let address = server.address.clone();
+                let user = login.user.clone();
                 let passwords = &worker.dialer.passwords;
                 passwords.has_changed(reference, &ServerUser { address, user }, since)
             })

@@ -175,7 +175,8 @@ impl Databases {
 
     /// The turns at the catalog connections to a server.
     pub(super) fn quota(&self, protocol: Protocol, address: &ServerAddress) -> Arc<Quota> {
-        let (mut quotas, key) = (self.quotas.lock(), (protocol, address.clone()));
+        let mut quotas = self.quotas.lock();
+        let key = (protocol, address.clone());
         if !quotas.contains_key(&key) {
             quotas.retain(|_, quota| Arc::strong_count(quota) > 1);
         }

@@ -81,7 +81,8 @@ pub(super) fn look_in_pool(catalogs: &Rc<Catalogs>, database: &Arc<Database>, st
     };
     errand.workers.push(worker);
     let lender = Arc::clone(&errand.lender);
-    let (catalogs, database) = (Rc::clone(catalogs), Arc::clone(database));
+    let catalogs = Rc::clone(catalogs);
+    let database = Arc::clone(database);
     driver::spawn(async move {
         let ticker = catalogs.worker.ticker();
         match database.key.protocol {

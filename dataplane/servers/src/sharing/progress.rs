@@ -79,7 +79,8 @@ impl Progress {
     /// the server, and must be repeated.
     pub(super) fn note(&mut self, row: &[String]) -> bool {
         let field = |index: usize| row.get(index).map_or("", String::as_str);
-        let (instance, horizon) = (field(0), field(1).parse().unwrap_or(0_u64));
+        let instance = field(0);
+        let horizon = field(1).parse().unwrap_or(0_u64);
         let continues = instance == self.instance
             && (horizon.checked_sub(self.horizon)).is_some_and(|gap| gap < MAX_TRANSACTIONS);
         if self.horizon != 0 && !continues {

@@ -161,7 +161,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_vouches_for_a_catalog_until_something_commits() {
-        let (quota, start) = (Arc::default(), Instant::now());
+        let quota = Arc::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let mine = Snapshot::new(&quota, at(0), "7:7:".into());
         Snapshot::new(&quota, at(2), "7:7:".into());

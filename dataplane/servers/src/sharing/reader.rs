@@ -172,7 +172,8 @@ pub(super) fn ensure(catalogs: &Rc<Catalogs>, database: &Arc<Database>, state: &
 /// Whether the database is paused or in a cutover, and no transaction is left that could need its
 /// catalog.
 fn is_drained(catalogs: &Catalogs, database: &Database, used: &DatabaseUse) -> bool {
-    let (rows, key) = (&catalogs.worker.rows, &database.key);
+    let rows = &catalogs.worker.rows;
+    let key = &database.key;
     used.is_paused() && rows.ledger(Protocol::Pgsql).count(Some(used.database())) == 0
         || rows.cutovers(key.protocol).is_closing(key.hostgroup)
 }
@@ -344,8 +345,10 @@ impl Reader {
     /// The reader also leaves a server that it cannot reach. Clients keep their connections until
     /// there is a verdict, so they may never try that server and shun it.
     fn server(&self) -> Option<ProbedServer> {
-        let (worker, key) = (&self.catalogs.worker, &self.database.key);
-        let (config, candidates) = (worker.config(), worker.candidates());
+        let worker = &self.catalogs.worker;
+        let key = &self.database.key;
+        let config = worker.config();
+        let candidates = worker.candidates();
         let pair = config.side(key.protocol).pair_of_writer(key.hostgroup);
         let online = std::iter::once(key.hostgroup)
             .chain(pair.map(|pair| pair.reader))

@@ -155,7 +155,8 @@ mod tests {
 
     #[test]
     fn only_a_verdict_from_after_the_ddl_ends_the_doubt() {
-        let (mut requests, now) = (Requests::default(), Instant::now());
+        let mut requests = Requests::default();
+        let now = Instant::now();
         assert!(requests.is_in_doubt() && requests.needs_writer(0));
         requests.note_attempt(requests.issued, true, now);
         let earlier = requests.issue(now);
@@ -172,7 +173,8 @@ mod tests {
 
     #[test]
     fn a_hanging_reader_delays_statements_once() {
-        let (mut requests, now) = (Requests::default(), Instant::now());
+        let mut requests = Requests::default();
+        let now = Instant::now();
         let first = requests.issue(now);
         assert_eq!(requests.wait(first, now), Some(MAX_WAIT));
         let later = now + 2 * MAX_WAIT;

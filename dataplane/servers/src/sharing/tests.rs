@@ -276,10 +276,8 @@ fn a_trigger_that_reads_an_earlier_statements_result_pins_every_write() {
 #[test]
 fn a_new_way_to_the_same_code_is_stricter() {
     let trigger = |table| behind(table, Runs::OnWrite, "SET NEW.id = NEXTVAL(s)");
-    let (one, two) = (
-        catalog(&[trigger("orders")]),
-        catalog(&[trigger("orders"), trigger("carts")]),
-    );
+    let one = catalog(&[trigger("orders")]);
+    let two = catalog(&[trigger("orders"), trigger("carts")]);
     assert!(
         two.is_stricter_than(&one, &Names::default())
             && !one.is_stricter_than(&two, &Names::default())

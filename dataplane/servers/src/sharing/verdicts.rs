@@ -57,7 +57,8 @@ pub(super) fn publish(reader: &Reader, attempt: Attempt, outcome: Result<ReadRes
     let Reader { catalogs, database } = reader;
     let mut guard = database.state.lock();
     let state = &mut *guard;
-    let (catalog, was_in_doubt) = (Arc::clone(&state.catalog), state.requests.is_in_doubt());
+    let catalog = Arc::clone(&state.catalog);
+    let was_in_doubt = state.requests.is_in_doubt();
     let outcome = outcome.or_else(|failure| match failure {
         Failure::NotGranted(text) => Ok(ReadResult {
             refusal: Some(text),

@@ -206,10 +206,8 @@ fn sessions_that_do_not_drain_in_time_are_killed() {
 #[test]
 fn a_panic_ends_one_session_and_is_counted() {
     let (plane, address) = start(1);
-    let (mut bad, mut good) = (
-        TcpStream::connect(&address).unwrap(),
-        TcpStream::connect(&address).unwrap(),
-    );
+    let mut bad = TcpStream::connect(&address).unwrap();
+    let mut good = TcpStream::connect(&address).unwrap();
     bad.write_all(b"panic").unwrap();
     assert_eq!(bad.read(&mut [0; 8]).unwrap(), 0);
     assert_eq!(ask(&mut good, "fine"), "fine");

@@ -175,8 +175,10 @@ impl Drop for Lab {
 #[tokio::test]
 async fn a_worker_serves_others_and_never_scans_a_long_text() {
     for protocol in PROTOCOLS {
-        let (lab, sql) = (Lab::start(protocol).await, long("DELETE FROM t"));
-        let (mut client, mut other) = (lab.client(lab.port).await, lab.client(lab.port).await);
+        let lab = Lab::start(protocol).await;
+        let sql = long("DELETE FROM t");
+        let mut client = lab.client(lab.port).await;
+        let mut other = lab.client(lab.port).await;
         let meanwhile = async {
             assert!(other.query("DELETE FROM t").await.contains(BY_RULE));
             // Any later scan on the worker panics, because its cache stays borrowed.
@@ -213,7 +215,8 @@ async fn a_pattern_judges_each_of_the_texts_that_share_a_digest() {
 #[tokio::test]
 async fn a_waiting_text_can_be_cancelled_and_its_session_killed() {
     for (protocol, cancelled) in PROTOCOLS.into_iter().zip(["code: 1317", "57014"]) {
-        let (lab, sql) = (Lab::start(protocol).await, long("UPDATE t SET a = 1"));
+        let lab = Lab::start(protocol).await;
+        let sql = long("UPDATE t SET a = 1");
         let mut client = lab.client(lab.port).await;
         let error = lab
             .during(client.query(&sql), lab.signal(Signal::KillQuery))
@@ -240,7 +243,8 @@ async fn a_client_that_disconnects_gives_up_its_turn() {
     for protocol in PROTOCOLS {
         let lab = Lab::start(protocol).await;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (port, target) = (listener.local_addr().unwrap().port(), lab.port);
+        let port = listener.local_addr().unwrap().port();
+        let target = lab.port;
         let cable = tokio::spawn(async move {
             let mut near = listener.accept().await.unwrap().0;
             let mut far = TcpStream::connect(("127.0.0.1", target)).await.unwrap();
@@ -259,7 +263,8 @@ async fn a_client_that_disconnects_gives_up_its_turn() {
 #[tokio::test]
 async fn a_firewall_that_is_loaded_during_the_wait_judges_the_whole_text() {
     let sql = long("UPDATE t SET a = 1");
-    let (text, mut facts) = (sql.as_bytes(), StatementFacts::new());
+    let text = sql.as_bytes();
+    let mut facts = StatementFacts::new();
     scan_mysql(text, &ScanOptions::MYSQL, &mut facts);
     let mysql = strict_digest(text, Dialect::Mysql, &ScanOptions::MYSQL, &facts);
     scan_pgsql(text, &ScanOptions::PGSQL, &mut facts);

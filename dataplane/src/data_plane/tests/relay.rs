@@ -96,13 +96,11 @@ thread_local! {
 fn spawn(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>, _: Option<Resume>) {
     // Sessions of odd and even ids are of two users that cannot share connections.
     let user = (session.id() % 2).to_string();
-    let (pool, key) = (
-        POOL.with(|pool| Rc::clone(pool.get_or_init(|| ctx.upkeep.add_pool()))),
-        PoolKey::new(KeyParts {
-            user,
-            ..KeyParts::default()
-        }),
-    );
+    let pool = POOL.with(|pool| Rc::clone(pool.get_or_init(|| ctx.upkeep.add_pool())));
+    let key = PoolKey::new(KeyParts {
+        user,
+        ..KeyParts::default()
+    });
     driver::spawn(serve(Box::new(Session {
         link,
         session,

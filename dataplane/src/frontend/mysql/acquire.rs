@@ -57,7 +57,8 @@ impl SessionState {
 
     /// The session's `LAST_INSERT_ID()`, if the request may need it and `server` may not have it.
     fn insert_id_to_restore(&self, server: &Backend, request: &Request) -> Option<u64> {
-        let (id, sent) = (self.last_insert_id, &request.traits);
+        let id = self.last_insert_id;
+        let sent = &request.traits;
         let names_id = sent.effects.contains(Effects::LAST_INSERT_ID);
         let needs_it = names_id
             || sent.effects.contains(Effects::EXECUTE_TEXT)
@@ -371,7 +372,8 @@ impl MysqlSession {
             }
             Ok(())
         });
-        let (ticker, limit) = (self.core.ctx.ticker(), request.time_limit());
+        let ticker = self.core.ctx.ticker();
+        let limit = request.time_limit();
         let mut is_stopped = false;
         let watched = loop {
             match ticker
@@ -406,7 +408,8 @@ impl MysqlCore {
         entry: &SessionEntry,
         request: &Request,
     ) -> Option<PooledConnection<Mysql>> {
-        let (route, attempts) = (&request.route, &request.attempts);
+        let route = &request.route;
+        let attempts = &request.attempts;
         if !self.hold.is_active() || !may_take_idle(route, attempts) {
             return None;
         }

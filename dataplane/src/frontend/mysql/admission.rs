@@ -92,7 +92,8 @@ impl SessionState {
         }
         let standing = slot.standing(admission.class(), locks);
         admission.take_over(slot);
-        let (scope, side) = (core.scope(), &request.config.mysql);
+        let scope = core.scope();
+        let side = &request.config.mysql;
         admission.enter(scope, side, &mut request.route, standing, may_divert)
     }
 }

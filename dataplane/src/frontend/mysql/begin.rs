@@ -70,7 +70,8 @@ impl SessionState {
         request.on_held = held.is_some_and(|held| {
             self.affinity.pins.is_hard() || begin.is_on_held() && held.may_be_kept()
         });
-        let (runs, only_ends) = (request.command.runs(), request.traits.ends_transaction());
+        let runs = request.command.runs();
+        let only_ends = request.traits.ends_transaction();
         let Request {
             route,
             attempts,

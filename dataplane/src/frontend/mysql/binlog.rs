@@ -38,7 +38,8 @@ impl MysqlSession {
         if let Some(refusal) =
             ending::refusal::<Mysql>(&self.core.ctx, &self.core.origin, hostgroup)
         {
-            let (host, text) = (self.link.peer_addr().host(), refusal.to_string());
+            let host = self.link.peer_addr().host();
+            let text = refusal.to_string();
             self.core.ctx.logins.refusals.log(&host, &text);
             return self.reply().error(sequence, error_of(&refusal));
         }
@@ -203,7 +204,8 @@ impl Stream for BinlogStream {
     }
 
     fn farewell(&self, ending: &Ending) -> Vec<u8> {
-        let (error, mut bytes) = (ErrPacket::new(error_of(ending)), Vec::new());
+        let error = ErrPacket::new(error_of(ending));
+        let mut bytes = Vec::new();
         PacketWriter::new(&mut bytes, self.dump.next_sequence()).packet(|out| error.encode(out));
         bytes
     }

@@ -79,7 +79,8 @@ impl SessionState {
             return None;
         }
         let session = (&self.settings, capabilities.0);
-        let (scope, account) = (core.scope(), core.account.key.parts());
+        let scope = core.scope();
+        let account = core.account.key.parts();
         match request.command {
             ServerCommand::Query => {
                 let timeout = server_timeout(self, payload);

@@ -83,7 +83,8 @@ impl SessionState {
 /// How a request has changed `FOUND_ROWS()` on this product, given its response.
 #[inline]
 fn effect(product: Product, request: &Request, answer: &ServerResponse) -> FoundRows {
-    let (of_text, statements) = (request.facts.found_rows, request.facts.statements);
+    let of_text = request.facts.found_rows;
+    let statements = request.facts.statements;
     let effect = match (of_text, product) {
         (FoundRows::Do | FoundRows::Update, Product::Mariadb) => FoundRows::Unchanged,
         (FoundRows::Do, Product::Mysql) => FoundRows::Unreported,

@@ -67,7 +67,8 @@ impl MysqlSession {
             Idle::InTransaction => "of (possible) transaction idle",
             Idle::Plain => "inactive",
         };
-        let (pins, checks) = (self.state.affinity.pins, self.state.may_check());
+        let pins = self.state.affinity.pins;
+        let checks = self.state.may_check();
         let may_release = checks || !pins.is_hard() && self.held.is_some();
         if !may_release || self.idle_time_left().is_none() {
             tracing::warn!(

@@ -90,7 +90,8 @@ impl MysqlSession {
             scanner,
             ..
         } = *running;
-        let (ctx, account) = (Rc::clone(&self.core.ctx), self.core.account.clone());
+        let ctx = Rc::clone(&self.core.ctx);
+        let account = self.core.account.clone();
         let stop = move |server: &PooledConnection<Mysql>| {
             drop(account.kill(&ctx, server, KillTarget::Connection, None));
         };

@@ -83,7 +83,9 @@ fn own_version(
 impl VersionSummary {
     /// Updates the summary. Returns `false` if no version is known yet but one may be soon.
     fn refresh(&mut self, ctx: &WorkerContext) -> bool {
-        let (config, versions, now) = (ctx.config(), &ctx.dialer.versions, ctx.ticker().now());
+        let config = ctx.config();
+        let versions = &ctx.dialer.versions;
+        let now = ctx.ticker().now();
         if std::mem::replace(&mut self.index, config.index) != config.index {
             self.defaults = config
                 .mysql
@@ -258,10 +260,8 @@ mod tests {
     #[test]
     fn the_greeting_follows_the_servers_unless_a_version_is_set() {
         let mysql = &ServerVersion::new("9.1.0", 255, false);
-        let (old, new) = (
-            &ServerVersion::new("5.5.5-10.4.9-MariaDB", 8, false),
-            &ServerVersion::new("11.4.2-MariaDB", 45, true),
-        );
+        let old = &ServerVersion::new("5.5.5-10.4.9-MariaDB", 8, false);
+        let new = &ServerVersion::new("11.4.2-MariaDB", 45, true);
         assert!(mysql.numbers() < old.numbers() && old.numbers() < new.numbers());
         // Each case has the servers (the first is the lowest of the default hostgroups), the
         // variable, and the listener's version.

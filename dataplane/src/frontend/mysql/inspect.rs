@@ -37,10 +37,8 @@ impl Inspect for MysqlSession {
                 .or(self.held.as_ref())
                 .map(PooledConnection::hostgroup)
         };
-        let (affinity, statements) = (
-            &self.state.affinity,
-            self.state.statements.iter().len() as u32,
-        );
+        let affinity = &self.state.affinity;
+        let statements = self.state.statements.iter().len() as u32;
         SessionSummary {
             hostgroup,
             running: match &self.phase {

@@ -70,7 +70,8 @@ impl ServerAccount<Mysql> {
         if !stalled.claim_stall_inquiry() {
             return;
         }
-        let (thread, row) = (stalled.state.thread_id, Arc::clone(stalled.row()));
+        let thread = stalled.state.thread_id;
+        let row = Arc::clone(stalled.row());
         drop(self.beside(
             ctx,
             stalled,
@@ -99,7 +100,8 @@ impl ServerAccount<Mysql> {
         if !refused.claim_table_inquiry() {
             return;
         }
-        let (table, row) = (table.to_owned(), Arc::clone(refused.row()));
+        let table = table.to_owned();
+        let row = Arc::clone(refused.row());
         drop(self.beside(
             ctx,
             refused,
@@ -124,7 +126,8 @@ impl ServerAccount<Mysql> {
         request: String,
         work: impl AsyncFnOnce(&mut Backend) -> Result<(), BrokenBackend> + 'static,
     ) -> oneshot::Receiver<()> {
-        let (worker, account) = (Rc::clone(ctx), self.clone());
+        let worker = Rc::clone(ctx);
+        let account = self.clone();
         let machine = SameMachine::of(busy.server(), busy);
         let borrowed = may_borrow.then(|| busy.borrow_second());
         stop_in_background(ctx.ticker(), request, async move {

@@ -202,7 +202,8 @@ impl MysqlSession {
         sequence: u8,
         rest: Option<CommandPacket>,
     ) -> Next {
-        let (shared, user) = (self.core.ctx.shared(), &self.identity.user.name);
+        let shared = self.core.ctx.shared();
+        let user = &self.identity.user.name;
         let (session, outcome) = match Box::pin(shared.kill_by_id(id, user, query_only)).await {
             Ok(done) => done,
             Err(ambiguous) => {

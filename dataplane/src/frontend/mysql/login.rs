@@ -31,7 +31,8 @@ use crate::session::parts::ServerAccount;
 
 /// Runs the handshake with a client. Returns the new session, or `None` if the login has failed.
 pub(super) async fn log_in(pending: PendingLogin<MysqlWorker>) -> Option<Box<MysqlSession>> {
-    let (address, entry) = (*pending.link.peer_addr(), pending.session.entry());
+    let address = *pending.link.peer_addr();
+    let entry = pending.session.entry();
     let ctx = Rc::clone(&pending.ctx);
     login_with_timeout(&ctx, &entry, address, pending.run(ctx.config())).await
 }

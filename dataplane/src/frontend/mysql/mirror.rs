@@ -158,7 +158,8 @@ async fn read_answer(
 ) -> Result<(), BrokenBackend> {
     let capabilities = server.state.capabilities;
     let mut scanner = ResponseScanner::new(ResponseKind::Results, capabilities, capabilities);
-    let (mut rows, mut bytes) = (RowFinder::new(capabilities), Vec::new());
+    let mut rows = RowFinder::new(capabilities);
+    let mut bytes = Vec::new();
     PacketWriter::new(&mut bytes, 0).payload(command);
     tally.start_clock();
     server.send(&bytes);
@@ -343,7 +344,8 @@ mod tests {
         for payload in packets {
             writer.payload(payload);
         }
-        let (mut rows, mut tally) = (RowFinder::new(capabilities), SummaryBuilder::new(true));
+        let mut rows = RowFinder::new(capabilities);
+        let mut tally = SummaryBuilder::new(true);
         for part in bytes.chunks(piece) {
             rows.feed(part, &mut tally);
         }
@@ -353,7 +355,8 @@ mod tests {
     #[test]
     fn only_rows_count_however_the_answer_is_framed_and_cut() {
         let long = vec![0xfe; RowFinder::FULL_PACKET + 2];
-        let (eof, ok): (&[u8], &[u8]) = (b"\xfe\0\0\x02\0", b"\0\0\0\x02\0\0\0");
+        let eof: &[u8] = b"\xfe\0\0\x02\0";
+        let ok: &[u8] = b"\0\0\0\x02\0\0\0";
         for row in [&b"\x01a"[..], b"\0", &long] {
             let mut rows = SummaryBuilder::new(true);
             for bytes in [row, b"\x05other"] {

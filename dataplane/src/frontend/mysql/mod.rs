@@ -365,7 +365,8 @@ impl Session for MysqlSession {
             transaction_slot: _,
             phase: _,
         } = self;
-        let (core, state) = (core.detach(), state.detach());
+        let core = core.detach();
+        let state = state.detach();
         let resume: Resume = Box::new(move |link, entry, ctx, worker| {
             let worker: Rc<MysqlWorker> = worker.downcast().expect("the handler is MySQL's");
             let state = state(&ctx, &mut worker.texts.borrow_mut());

@@ -176,7 +176,8 @@ impl NearestSearch<'_> {
             return Ok(Rewrite::Unchanged(Unsupported::Unindexed));
         };
         let schema = shape.schema.as_deref().unwrap_or(schema);
-        let (table, column) = (shape.table.clone(), shape.call.column.clone());
+        let table = shape.table.clone();
+        let column = shape.call.column.clone();
         let described = index.describe(schema.to_owned(), table, column);
         let Some(indexed) = self.await_index(described).await? else {
             return Ok(Rewrite::Unchanged(Unsupported::Unindexed));
@@ -298,7 +299,8 @@ impl NearestSearch<'_> {
             &of_client.schema,
             &of_client.variables,
         ));
-        let (state, mut is_stopped) = (self.state, false);
+        let state = self.state;
+        let mut is_stopped = false;
         let mut steps = Box::pin(prepare_again(server, &state.settings, &text));
         let prepared = loop {
             match self.await_step(steps.as_mut()).await {
@@ -414,7 +416,8 @@ impl NearestSearch<'_> {
 
     /// Waits for `step` until the session is interrupted, or the statement's time is over.
     async fn await_step<T>(&mut self, step: impl Future<Output = T>) -> Result<T, LossCause> {
-        let (mut step, timer) = (pin!(step), &self.entry.timer);
+        let mut step = pin!(step);
+        let timer = &self.entry.timer;
         let timed = poll_fn(|cx| match step.as_mut().poll(cx) {
             Poll::Ready(done) => Poll::Ready(Ok(done)),
             Poll::Pending => timer.poll_expired(cx).map(|()| Err(LossCause::TimedOut)),

@@ -51,7 +51,8 @@ impl CommandPacket {
     /// Replaces the text of a COM_QUERY or COM_STMT_PREPARE with `sql`.
     #[cold]
     pub(super) fn set_text(&mut self, sql: &[u8]) {
-        let (payload, mut raw) = ([&self.payload()[..1], sql].concat(), Vec::new());
+        let payload = [&self.payload()[..1], sql].concat();
+        let mut raw = Vec::new();
         let mut packets = PacketWriter::new(&mut raw, 0);
         packets.payload(&payload);
         self.server_sequence = packets.sequence();
@@ -144,7 +145,8 @@ impl ClientInput {
             self.bytes = Some(chunk);
             return Ok(None);
         };
-        let (consumed, sequence) = (packet.consumed, packet.sequence.wrapping_add(1));
+        let consumed = packet.consumed;
+        let sequence = packet.sequence.wrapping_add(1);
         let joined = if let Cow::Owned(payload) = packet.payload {
             Some(Box::new(Chunk::from_vec(payload)))
         } else {

@@ -66,7 +66,8 @@ impl SessionState {
         let Some(bound) = request.command.statement(self) else {
             return lock_names(request.sql()?, &options, |_| None);
         };
-        let (values, settings) = (self.values(&request.packet, bound.id)?, &self.settings);
+        let values = self.values(&request.packet, bound.id)?;
+        let settings = &self.settings;
         let names = lock_names(&bound.text.sql, &options, |at| {
             literal(
                 *values.get(at)?,
@@ -92,7 +93,8 @@ impl SessionState {
         failed: Failed,
         is_unknown: bool,
     ) {
-        let (affinity, schema) = (&mut self.affinity, self.settings.schema.as_bytes());
+        let affinity = &mut self.affinity;
+        let schema = self.settings.schema.as_bytes();
         let effects = request.traits.effects;
         let known = &mut affinity.tables;
         let full = |(own_schema, table): TableName| {

@@ -225,7 +225,8 @@ impl MysqlSession {
         command: ServerCommand,
         facts: StatementFacts,
     ) -> Next {
-        let (config, facts) = (self.core.ctx.config(), KnownStatement::new(facts));
+        let config = self.core.ctx.config();
+        let facts = KnownStatement::new(facts);
         let held = self.held.as_ref().map(|held| held.hostgroup());
         let hostgroup = match facts.command.as_deref() {
             Some(MysqlCommand::Use(schema))
@@ -243,7 +244,8 @@ impl MysqlSession {
             _ => held,
         };
         let hostgroup = hostgroup.unwrap_or_else(|| self.core.default_hostgroup.get());
-        let (traits, on_held) = (StatementTraits::new(&facts, None), held == Some(hostgroup));
+        let traits = StatementTraits::new(&facts, None);
+        let on_held = held == Some(hostgroup);
         let mut request = Request {
             command,
             packet,

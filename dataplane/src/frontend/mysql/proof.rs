@@ -149,7 +149,8 @@ impl LoginWire<'_> {
         {
             (account.user, account.lookup, first.secure) = (user, None, false);
         }
-        let (user, first) = (&account.user, &first);
+        let user = &account.user;
+        let first = &first;
         let known = match &account.lookup {
             Some(key) => pass_through::last_password(&ctx.logins, key),
             None => ctx.shared().logins.known.of(&user.password),
@@ -202,7 +203,8 @@ impl LoginWire<'_> {
 
     /// Takes a permit under the user's `max_connections`.
     pub(super) fn user_permit(&mut self, user: &User) -> Option<Permit> {
-        let (name, max) = (&user.name, user.max_connections);
+        let name = &user.name;
+        let max = user.max_connections;
         let ledger = self.ctx.shared().rows.ledger(Protocol::Mysql);
         ledger.turnovers.add_client(name);
         self.ctx.shared().limits.user(Protocol::Mysql, name, max).or_else(|| {
@@ -231,7 +233,8 @@ async fn judge(
 ) -> Option<(ServerAuth, AuthStep)> {
     let logins = &ctx.shared().logins;
     let is_dear = auth.is_dear();
-    let (known, stored) = (Arc::clone(&logins.known), account.user.password.clone());
+    let known = Arc::clone(&logins.known);
+    let stored = account.user.password.clone();
     let is_looked_up = account.lookup.is_some();
     let work = move || {
         // All looked-up users have the same placeholder hash, so no password may be cached under
@@ -265,10 +268,8 @@ async fn judge(
 
 /// The text of error 1045.
 fn denied(user: &str, link: &Link, with_password: bool, denial: Denial) -> String {
-    let (client, using) = (
-        link.peer_addr().host(),
-        if with_password { "YES" } else { "NO" },
-    );
+    let client = link.peer_addr().host();
+    let using = if with_password { "YES" } else { "NO" };
     match denial {
         Denial::WrongPassword => format!(
             "ProxySQL Error: Access denied for user '{user}'@'{client}' (using password: {using})"

@@ -111,7 +111,8 @@ impl MysqlSession {
         let Some(sql) = self.state.text_with_default_quotes(request) else {
             return Ok(());
         };
-        let (ctx, side) = (&*self.core.ctx, &request.config.mysql);
+        let ctx = &*self.core.ctx;
+        let side = &request.config.mysql;
         let facts = scan(ctx, Protocol::Mysql, side, sql, |options| {
             let encoding = self.state.text_mode(sql, options);
             options.ansi_quotes = is_ansi;

@@ -61,7 +61,8 @@ impl MysqlSession {
         };
         let scope = self.core.scope();
         if let Some(error) = &running.scanner.answer().error {
-            let (log, request) = (Log::new(scope, &self.entry), &running.request);
+            let log = Log::new(scope, &self.entry);
+            let request = &running.request;
             log.note_error(running.server.row(), &error.code, &error.message);
             if request.started.is_some() {
                 log.count_failure(

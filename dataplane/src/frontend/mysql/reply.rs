@@ -99,7 +99,8 @@ impl Reply<'_> {
     /// Sends EOF, or OK with 0xFE to a client with DEPRECATE_EOF.
     pub(super) fn eof(&mut self, sequence: u8) -> Next {
         self.state.row_count = -1;
-        let (capabilities, status) = (self.capabilities, self.state.status());
+        let capabilities = self.capabilities;
+        let status = self.state.status();
         self.send(sequence, |packets| {
             End {
                 status,
@@ -159,7 +160,8 @@ impl Reply<'_> {
         columns: &[Column; N],
         rows: &[[Option<String>; N]],
     ) -> Next {
-        let (capabilities, status) = (self.capabilities, self.state.status());
+        let capabilities = self.capabilities;
+        let status = self.state.status();
         self.state.row_count = -1;
         let counts = RowCounts {
             affected: 0,

@@ -105,7 +105,9 @@ impl RunningRequest {
             scanner,
             ..
         } = self;
-        let (answer, sent, affinity) = (scanner.answer(), request.traits, &session.affinity);
+        let answer = scanner.answer();
+        let sent = request.traits;
+        let affinity = &session.affinity;
         let may_have_succeeded = if sent.is_single_plain() {
             scanner.is_done() && answer.error.is_none()
         } else {

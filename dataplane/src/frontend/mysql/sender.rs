@@ -292,7 +292,8 @@ impl SessionFacts for Sender<'_> {
         facts: &KnownStatement,
         rules: &'a RuleOutcome,
     ) -> RouteInput<'a> {
-        let (session, side) = (self.session, config.side(Protocol::Mysql));
+        let session = self.session;
+        let side = config.side(Protocol::Mysql);
         let traits = StatementTraits::new(facts, rules.multiplex);
         let can_follow = |changes| {
             let sql = self.command.text(&session.state, self.packet);

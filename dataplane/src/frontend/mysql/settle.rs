@@ -240,7 +240,8 @@ impl SessionState {
         answer: &ServerResponse,
         failed: Failed,
     ) {
-        let (sent, affinity) = (request.traits, &mut self.affinity);
+        let sent = request.traits;
+        let affinity = &mut self.affinity;
         // The response reports no id for `INSERT … RETURNING` or for an INSERT inside a procedure.
         let returned = sent.class == StatementClass::Write && answer.rows > 0;
         let hides_id = returned || sent.hides_insert_id();
@@ -318,7 +319,8 @@ impl SessionState {
 
     /// Updates whether the open transaction has written, after a request that may have written.
     fn note_write(&mut self, request: &Request) {
-        let (affinity, sent) = (&mut self.affinity, request.traits);
+        let affinity = &mut self.affinity;
+        let sent = request.traits;
         if request.command.runs() {
             let has_written = affinity.writes == Writes::Certain && !sent.ends_transaction()
                 || request.facts.writes
@@ -366,7 +368,8 @@ impl MysqlSession {
         let server = &mut running.server;
         let request = &mut running.request;
         let answer = running.scanner.answer();
-        let (has_failed, is_set) = (answer.error.is_some(), request.has_open_settings(answer));
+        let has_failed = answer.error.is_some();
+        let is_set = request.has_open_settings(answer);
         let pings = needs_status_query(&server.state, self.state.modes, request.traits, answer);
         let asked = Box::pin(async {
             let mut told = SessionChanges::default();

@@ -25,10 +25,8 @@ impl Reply<'_> {
     /// Lists the user's sessions on this node, under the ids that KILL accepts. Statements appear
     /// as digests, without their values.
     pub(super) async fn show_processes(&mut self, full: bool, sequence: u8) -> Next {
-        let (origin, length) = (
-            Arc::clone(&self.core.origin),
-            if full { FULL_INFO } else { INFO },
-        );
+        let origin = Arc::clone(&self.core.origin);
+        let length = if full { FULL_INFO } else { INFO };
         let shared = Arc::clone(self.core.ctx.shared());
         let mut answers = shared
             .ask(move |ctx| {
@@ -128,11 +126,9 @@ impl MysqlCore {
 
 /// The answer to `PROXYSQL INTERNAL SESSION`, with the keys that tools read. It has no passwords.
 pub(super) fn internal_session(session: &MysqlSession) -> String {
-    let (state, user, client) = (
-        &session.state,
-        &session.identity.user,
-        &session.core.origin.client_addr,
-    );
+    let state = &session.state;
+    let user = &session.identity.user;
+    let client = &session.core.origin.client_addr;
     let affinity = &state.affinity;
     let variables = state
         .settings

@@ -44,7 +44,9 @@ impl PgsqlSession {
         if request.has_pinged {
             self.resume_after_ping(request);
         }
-        let (account, route, attempts) = (&self.core.account, &request.route, &request.attempts);
+        let account = &self.core.account;
+        let route = &request.route;
+        let attempts = &request.attempts;
         if self.server.is_none()
             && may_take_idle(route, attempts)
             && let wanted = account.wanted(&self.entry, route, attempts)
@@ -85,7 +87,8 @@ impl PgsqlSession {
     /// Waits for a connection from the pool. If none comes, the waiting request fails with the
     /// cause.
     pub(super) async fn await_connection(&mut self) -> Result<(), End> {
-        let (config, has_said_goodbye) = (self.config(), self.input.has_said_goodbye());
+        let config = self.config();
+        let has_said_goodbye = self.input.has_said_goodbye();
         let Phase::Waiting(request) = &mut self.phase else {
             return Ok(());
         };
@@ -138,7 +141,8 @@ impl PgsqlSession {
 
     /// Swaps `conn` for the idle connection that has the session's sequence state, if there is one.
     fn prefer_own_numbers(&self, conn: &mut PooledConnection<Pgsql>) {
-        let (sequences, login) = (self.state.sequences, &self.core.account.login);
+        let sequences = self.state.sequences;
+        let login = &self.core.account.login;
         conn.prefer(|other| sequences.are_at(other.state.sequences) && Pgsql::fits(other, login));
     }
 
@@ -148,7 +152,8 @@ impl PgsqlSession {
         if let Phase::Waiting(request) = &mut self.phase {
             request.route.follow_connection(conn.hostgroup());
         }
-        let (sequences, login) = (self.state.sequences, &self.core.account.login);
+        let sequences = self.state.sequences;
+        let login = &self.core.account.login;
         if effects.contains(Effects::LAST_INSERT_ID) && !sequences.are_at(conn.state.sequences) {
             self.prefer_own_numbers(&mut conn);
         }
@@ -210,7 +215,8 @@ impl AttachedServer {
     /// Sends the commands that give the connection the session's settings and custom setting names.
     #[cold]
     fn align(&mut self, session: &SessionState) {
-        let (settings, state) = (session.settings.clone(), &mut self.conn.state);
+        let settings = session.settings.clone();
+        let state = &mut self.conn.state;
         let unknown = session
             .made_names
             .iter()

@@ -91,7 +91,8 @@ impl PgsqlSession {
     /// A request for the slot of `portal`, if that is a search and its batch has none for it.
     fn late_search(&mut self, config: &Snapshot, portal: &[u8]) -> Option<Request> {
         let portal = self.state.portals.iter().find(|it| *it.name == *portal)?;
-        let (server, rows) = (self.server.as_deref_mut()?, config.pgsql.workload.as_ref()?);
+        let server = self.server.as_deref_mut()?;
+        let rows = config.pgsql.workload.as_ref()?;
         if !portal.workload.may_be_shed() {
             return None;
         }
@@ -135,7 +136,8 @@ impl PgsqlSession {
                 server.standing(class)
             });
         let may_divert = !request.verdict.may_leave_state() && self.server.is_none();
-        let (admission, route) = (&mut request.admission, &mut request.route);
+        let admission = &mut request.admission;
+        let route = &mut request.route;
         match admission.enter(
             self.core.scope(),
             &config.pgsql,

@@ -305,7 +305,8 @@ impl Planner<'_> {
         let Self { session, .. } = self;
         let mut facts = BatchFacts::default();
         let mut parsed: Vec<(&[u8], Rc<StatementText>)> = Vec::new();
-        let (mut at, mut has_bound) = (0, false);
+        let mut at = 0;
+        let mut has_bound = false;
         while let Ok(header) = Header::decode(&input[at..], LONGEST) {
             let tag = header.map_or(0, |header| header.tag);
             let named = match header.map_or(Break(MessageStep::More(HEADER_LENGTH)), |header| {

@@ -72,7 +72,8 @@ impl Planner<'_> {
         if is_tied && request.route.read().writer.is_none() {
             return;
         }
-        let (side, default) = (&config.pgsql, session.core.default_hostgroup.get());
+        let side = &config.pgsql;
+        let default = session.core.default_hostgroup.get();
 
         // Skip statements that are refused or answered by a rule: they are handled in their turn.
         let plans: Vec<(&StatementFacts, Run)> = (others.iter())

@@ -116,7 +116,8 @@ pub(super) fn timeout_error(kind: TimeoutKind) -> NodeError {
 /// The row count of an answer that holds only one result and ends outside a transaction. Returns
 /// `None` for any other answer.
 fn rows_of(mut answer: &[u8]) -> Option<u64> {
-    let (mut rows, mut has_ended) = (0, false);
+    let mut rows = 0;
+    let mut has_ended = false;
     loop {
         let header = Header::decode(answer, LONGEST).ok()??;
         match header.tag {
@@ -211,7 +212,8 @@ impl Planner<'_> {
             session.link.unsent() + session.output.as_ref().map_or(0, |output| output.len());
         (session.server.is_none() && !session.core.parking.is_used() && unread <= BACKLOG).then(
             || {
-                let (origin, state) = (&session.core.origin, &session.state);
+                let origin = &session.core.origin;
+                let state = &session.state;
                 let account = session.core.account.key.parts();
                 let settings = (
                     &origin.schema,
@@ -262,7 +264,8 @@ mod tests {
     #[test]
     fn only_one_whole_execution_is_cached() {
         for messages in ["PBDES", "PBES", "bES", "bDES", "BES"] {
-            let (own, more) = (batch(messages), batch(&format!("{messages}PB")));
+            let own = batch(messages);
+            let more = batch(&format!("{messages}PB"));
             let length = Execution::read(&more).map(|batch| batch.length);
             assert_eq!(length, Some(own.len()), "{messages}");
             assert_eq!(Execution::read(&own[..own.len() - 1]), None, "{messages}");

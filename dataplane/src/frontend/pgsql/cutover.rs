@@ -122,10 +122,8 @@ impl PgsqlSession {
     /// Gives up the connections that a cutover closes. The session must end if one has state, or if
     /// its client may know the types behind `hostgroup` by their former OIDs.
     pub(super) fn follow_cutovers(&mut self, hostgroup: HostgroupId) -> Result<(), CannotFollow> {
-        let (cutovers, opened) = (
-            self.core.ctx.rows.cutovers(Protocol::Pgsql),
-            self.entry.log.opened(),
-        );
+        let cutovers = self.core.ctx.rows.cutovers(Protocol::Pgsql);
+        let opened = self.entry.log.opened();
         let is_busy = self.server.as_ref().is_some_and(|server| !server.is_idle());
         if is_busy || !cutovers.may_concern(opened) {
             return Ok(());

@@ -51,7 +51,8 @@ impl PgsqlSession {
         if self.server.is_some() || self.begin.is_some() || !request.may_run_early(source) {
             return;
         }
-        let (plan, basis) = ((&request.route, &request.attempts), request.verdict.basis);
+        let plan = (&request.route, &request.attempts);
+        let basis = request.verdict.basis;
         let Some((conn, early)) = self.core.acquire_early(&self.entry, config, plan, basis) else {
             return;
         };
@@ -111,7 +112,8 @@ impl PgsqlSession {
 
 /// Reads and drops all responses that are due. `None` if the connection must be closed.
 async fn skip_answer(conn: &mut PooledConnection<Pgsql>) -> Option<()> {
-    let (mut unread, mut at) = (Vec::new(), 0);
+    let mut unread = Vec::new();
+    let mut at = 0;
     conn.state.prepared.unnamed = 0;
     while !conn.due.is_empty() {
         let (message, body, size) = match conn.scanner.next(&unread[at..]).ok()? {

@@ -287,8 +287,12 @@ impl PgsqlSession {
             }
             return self.expect(PendingResponse::new(Expects::Execute));
         };
-        let (text, changes, multiplex) = (Rc::clone(text), changes.clone(), *multiplex);
-        let (mirrored, workload, timeout) = (mirrored.take(), *workload, *timeout);
+        let text = Rc::clone(text);
+        let changes = changes.clone();
+        let multiplex = *multiplex;
+        let mirrored = mirrored.take();
+        let workload = *workload;
+        let timeout = *timeout;
         let is_logged = (self.server.as_ref())
             .is_some_and(|server| server.log_execute(&self.core, &self.entry, logged.as_deref()));
         let config = self.config();
@@ -368,10 +372,8 @@ impl PgsqlSession {
         server.request.ends |= facts.ends;
         // A batch may stay open for ever, so each new statement is planned under the newest rules.
         server.request.config = Some(Rc::clone(config));
-        let (sent_as, runs) = (
-            SentAs::Batch(facts.class, facts.effects),
-            !server.request.only_prepares,
-        );
+        let sent_as = SentAs::Batch(facts.class, facts.effects);
+        let runs = !server.request.only_prepares;
         let action = self.plan_prepared(config, text, sent_as, runs);
         let mut run = run_or_error(action, facts)?;
         if let Some(server) = &mut self.server {
@@ -417,7 +419,8 @@ impl PgsqlSession {
             return Break(MessageStep::Hold);
         };
         let key = server.key_for(&statement);
-        let (due, held) = (&server.conn.due, &server.conn.state.prepared);
+        let due = &server.conn.due;
+        let held = &server.conn.state.prepared;
         if name.is_empty() && due.unnamed().unwrap_or(held.unnamed) == statement.id() {
             return Continue((None, Some(text)));
         }

@@ -131,7 +131,9 @@ impl AttachedServer {
         if self.conn.claim_stall_inquiry()
             && let Some(key) = &self.conn.state.key
         {
-            let (ctx, key, account) = (Rc::clone(&core.ctx), key.clone(), core.account.clone());
+            let ctx = Rc::clone(&core.ctx);
+            let key = key.clone();
+            let account = core.account.clone();
             let row = Arc::clone(self.conn.row());
             driver::spawn(async move {
                 let wait =
@@ -159,7 +161,8 @@ impl PgsqlCore {
         key: CancelKey,
         in_pool: P,
     ) -> impl Future<Output = AckWait> + use<P> {
-        let (ctx, account) = (Rc::clone(&self.ctx), self.account.clone());
+        let ctx = Rc::clone(&self.ctx);
+        let account = self.account.clone();
         async move { ask_before_cancel(&ctx, &key, account.credentials(), in_pool).await }
     }
 }

@@ -101,7 +101,8 @@ impl Inspect for PgsqlSession {
     }
 
     fn add_prepared(&self, handles: &mut PreparedHandles) {
-        let (pool, origin) = (self.core.account.key.hash(), &self.core.origin);
+        let pool = self.core.account.key.hash();
+        let origin = &self.core.origin;
         for statement in self.state.statements.values() {
             handles.add_client(pool, statement.key(), || PreparedRow {
                 user: origin.user.to_string(),

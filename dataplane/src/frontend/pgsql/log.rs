@@ -50,7 +50,8 @@ pub(super) fn log_failure(
 
 /// Formats the values of a Bind. Returns `None` also if only the start of a long Bind has arrived.
 fn parameters(bind: &Bind<'_>) -> Option<String> {
-    let (arguments, mut parameters) = (bind.arguments().ok()?, Parameters::default());
+    let arguments = bind.arguments().ok()?;
+    let mut parameters = Parameters::default();
     for (index, value) in arguments.values.iter().enumerate() {
         match (value, arguments.formats.of(index)) {
             (None, _) => parameters.null(),

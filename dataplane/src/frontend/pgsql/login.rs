@@ -112,10 +112,8 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
         ctx.stats(Protocol::Pgsql)
             .denied_password
             .add(u64::from(fields.kind() == ServerErrorKind::WrongPassword));
-        let (event, names) = (
-            AuditEvent::ConnectRefused,
-            names.each_ref().map(String::as_str),
-        );
+        let event = AuditEvent::ConnectRefused;
+        let names = names.each_ref().map(String::as_str);
         ctx.audit_as(&session, &link, event, names, &fields.message);
         link.send_bytes(&fields.to_bytes());
         None
@@ -348,7 +346,8 @@ fn take_permits(
     user: &User,
     name: &str,
 ) -> Result<(Permit, Permit), ErrorFields> {
-    let (max, stats) = (variables(ctx).max_connections, ctx.stats(Protocol::Pgsql));
+    let max = variables(ctx).max_connections;
+    let stats = ctx.stats(Protocol::Pgsql);
     let place = ctx
         .shared()
         .limits
@@ -395,7 +394,9 @@ async fn first_packets(
     ctx: &Rc<WorkerContext>,
 ) -> Result<Option<(StartupPacket, Option<Arc<ClientTls>>)>, Refused> {
     let offered = ctx.config().side(Protocol::Pgsql).client_tls.clone();
-    let (mut tls_asked, mut gss_asked, mut buffer) = (false, false, Vec::new());
+    let mut tls_asked = false;
+    let mut gss_asked = false;
+    let mut buffer = Vec::new();
     loop {
         let Some((packet, size)) = startup::decode_first_packet(&buffer)? else {
             let chunk = link.recv().await?;

@@ -82,10 +82,8 @@ impl AttachedServer {
     /// Describes the loss of this connection. `may_resend` is true if a request that is not sent
     /// yet has a retry left.
     fn loss(&self, may_resend: bool, has_deferred_begin: bool, variables: &Variables) -> Loss {
-        let (is_due, may_repeat) = (
-            self.conn.due.unfinished().is_some(),
-            self.may_retry(Failure::Lost),
-        );
+        let is_due = self.conn.due.unfinished().is_some();
+        let may_repeat = self.may_retry(Failure::Lost);
         let stake = match self.conn.status {
             // A repeatable request found nothing to lose, and its repeat makes the same pins.
             _ if may_repeat => Stake::Nothing,
@@ -425,7 +423,8 @@ impl PgsqlSession {
             return false;
         };
         let scope = self.core.scope();
-        let (refusals, origin) = (scope.refusals(), scope.origin);
+        let refusals = scope.refusals();
+        let origin = scope.origin;
         match refusal {
             Refusal::Statement if !is_sent => {}
             Refusal::Statement => refusals.add_statement(origin, running.unwrap_or(request.digest)),

@@ -418,11 +418,9 @@ pub(super) fn decode(
         if let Some(end) = cut(body)
             && let Some(length) = cut(&body[end + 1..])
         {
-            let (portal, statement, rest) = (
-                &body[..end],
-                &body[end + 1..][..length],
-                &body[end + length + 2..],
-            );
+            let portal = &body[..end];
+            let statement = &body[end + 1..][..length];
+            let rest = &body[end + length + 2..];
             return Continue(FrontendMessage::Bind(Bind {
                 portal,
                 statement,

@@ -485,7 +485,8 @@ impl Session for PgsqlSession {
             _permits,
             worker: _,
         } = identity;
-        let (core, state) = (core.detach(), state.detach());
+        let core = core.detach();
+        let state = state.detach();
         let resume: Resume = Box::new(move |link, entry, ctx, worker| {
             let worker: Rc<PgsqlWorker> = worker.downcast().expect("the handler is PostgreSQL's");
             let state = state(&ctx, &worker);

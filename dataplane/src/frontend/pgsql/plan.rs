@@ -331,7 +331,8 @@ impl Planner<'_> {
     pub(super) fn plan_statement(self, text: Text<'_>, sent_as: SentAs) -> Plan<LocalAnswer> {
         let Self { session, config } = self;
         let sender = Sender { session, sent_as };
-        let (sql, variables) = (text.sql, config.variables(Protocol::Pgsql));
+        let sql = text.sql;
+        let variables = config.variables(Protocol::Pgsql);
         let plan = pipeline::plan(&*session.core.ctx, config, &sender, text);
         if session.log().is_on(variables) || session.entry.log.is_tracing() {
             let sql = plan.rewritten.as_deref().unwrap_or(sql);

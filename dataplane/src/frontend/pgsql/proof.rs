@@ -44,7 +44,9 @@ pub(super) async fn authenticate(
         return Err(ErrorFields::fatal(NodeError::HostBlocked.with(text)).into());
     }
     let logins = &ctx.shared().logins;
-    let (name, database, began) = (&parameters.user, &parameters.database, Instant::now());
+    let name = &parameters.user;
+    let database = &parameters.database;
+    let began = Instant::now();
     let mut account = auth_query::account(&ctx.logins, config, link, name, database).await?;
     if let Some(key) = account.lookup.as_ref().filter(|key| key.passes_through()) {
         return Box::pin(confirm_by_server(link, ctx, account.user, key, out)).await;
@@ -106,7 +108,8 @@ pub(super) async fn authenticate(
                 return Ok((account.user, password));
             }
             ServerStep::Done | ServerStep::Failed(_) => {
-                let (side, link) = (&*config.pgsql, &*messages.link);
+                let side = &*config.pgsql;
+                let link = &*messages.link;
                 if auth_query::has_changed(&ctx.logins, side, link, &account, database, began).await
                 {
                     return Err(Unavailable.into());
@@ -150,7 +153,8 @@ async fn confirm_by_server(
     let answer = Zeroizing::new(ask(&mut messages, out).await?);
     messages.unread();
     out.clear();
-    let (heard, client) = (ctx.ticker().now(), link.peer_addr().host());
+    let heard = ctx.ticker().now();
+    let client = link.peer_addr().host();
     let given = frontend::decode_password(&answer).unwrap_or_default();
     let given = Zeroizing::new(given.to_vec());
     if !pass_through::confirms(&ctx.logins, key, &given, &client).await? {

@@ -87,7 +87,8 @@ impl PgsqlSession {
         let Some(text) = server.request.text.clone() else {
             return Break(MessageStep::Hold);
         };
-        let (multiplex, rewritten) = (server.request.multiplex, server.request.rewritten.clone());
+        let multiplex = server.request.multiplex;
+        let rewritten = server.request.rewritten.clone();
         let sent = rewritten.as_ref().map_or(sql, |sql| sql);
         let mirrored = (server.request.mirror.is_some())
             .then(|| server.capture_query(self.core.scope(), &text, sent))

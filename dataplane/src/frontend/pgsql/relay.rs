@@ -57,8 +57,11 @@ impl PgsqlSession {
     /// at the end of the read.
     #[inline]
     pub(super) fn relay(&mut self, answer: &mut Relay) -> bool {
-        let (chunk, edited) = (&answer.chunk[..], &mut answer.edited);
-        let (mut done, mut at, mut is_answered) = (answer.done, answer.at, false);
+        let chunk = &answer.chunk[..];
+        let edited = &mut answer.edited;
+        let mut done = answer.done;
+        let mut at = answer.at;
+        let mut is_answered = false;
         answer.lost = loop {
             let Some(server) = self.server.as_mut().filter(|server| !server.is_killing()) else {
                 break None;

@@ -131,7 +131,8 @@ impl AttachedServer {
         }
         match fields.kind() {
             ServerErrorKind::Terminated => {
-                let (server, message) = (self.conn.server(), fields.message.clone());
+                let server = self.conn.server();
+                let message = fields.message.clone();
                 self.request.terminated = Some(Box::new(Terminated { server, message }));
             }
             // Retry after a crash, a timeout before the statement, or a standby's recovery

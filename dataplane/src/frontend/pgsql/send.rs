@@ -135,7 +135,8 @@ impl PgsqlSession {
         let Some(begin) = &self.begin else {
             return;
         };
-        let (mut sql, facts) = (begin.sql().to_string(), Rc::clone(begin.facts()));
+        let mut sql = begin.sql().to_string();
+        let facts = Rc::clone(begin.facts());
         if begin.has_failed() {
             // The line break ends a trailing `--` comment. The EXECUTE fails, which puts the
             // server's transaction in the failed state too.

@@ -498,7 +498,8 @@ impl AttachedServer {
         self.transaction.has_local_settings |= changes.iter().any(is_local);
         // Noted before the answer, because a change that fails or is rolled back counts too.
         self.conn.state.has_other_literals |= changes.iter().any(changes_literals);
-        let (account, seen) = (&mut core.account, &mut self.conn.state.names);
+        let account = &mut core.account;
+        let seen = &mut self.conn.state.names;
         let known = seen.len();
         note_sent(&mut account.login, seen, changes);
         if judgement.names_settings {

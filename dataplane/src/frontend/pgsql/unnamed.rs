@@ -86,7 +86,8 @@ impl PgsqlSession {
         let Some(portal) = self.repeated_portal(config, input) else {
             return 0;
         };
-        let (text, workload) = (Rc::clone(&portal.text), portal.workload);
+        let text = Rc::clone(&portal.text);
+        let workload = portal.workload;
         let Some(server) = &mut self.server else {
             return 0;
         };
@@ -120,7 +121,8 @@ impl PgsqlSession {
     /// The unnamed portal, if `input` repeats its statement and would leave the session as it is.
     fn repeated_portal(&self, config: &Snapshot, input: &[u8]) -> Option<&Portal> {
         let server = self.server.as_deref()?;
-        let (request, text) = (&server.request, &server.conn.due.newly_unnamed()?.text);
+        let request = &server.request;
+        let text = &server.conn.due.newly_unnamed()?.text;
         executions(text, input).next()?;
         let portal = self.state.portals.last().filter(|it| it.name.is_empty())?;
         let has_same_plan = Rc::ptr_eq(&portal.text, text)

@@ -36,7 +36,9 @@ pub(super) async fn welcome(
     out: &mut Vec<u8>,
 ) -> Result<bool, Refused> {
     let ctx = &core.ctx;
-    let (config, worker, start) = (ctx.config(), &identity.worker, &identity.start);
+    let config = ctx.config();
+    let worker = &identity.worker;
+    let start = &identity.start;
     let ServerAccount { pool, key, login } = &core.account;
     if let Some(text) = ctx.fenced(Protocol::Pgsql, hostgroup, false) {
         return Err(ErrorFields::fatal(NodeError::LoginFenced.with(text)).into());
@@ -160,7 +162,8 @@ impl PgsqlSession {
     /// store other characters than the client has meant, and could end strings elsewhere.
     #[cold]
     pub(super) fn keep_encoding(&mut self, told: ClientEncoding) {
-        let (identity, account) = (&mut self.identity, &mut self.core.account);
+        let identity = &mut self.identity;
+        let account = &mut self.core.account;
         let known = &mut *identity.worker.parameters.borrow_mut();
         identity.default_encoding = None;
         identity.start = identity.start.or_encoding(told.name()).shared(known);

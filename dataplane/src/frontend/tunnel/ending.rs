@@ -79,7 +79,8 @@ pub(crate) fn review<D: Dialect>(
     // Check the fence first: a lease is renewed only after the placement that closes a former
     // writer has taken effect.
     refusal::<D>(ctx, origin, server.hostgroup()).or_else(|| {
-        let (is_cut, is_demoted) = (server.is_cut(), server.row().is_demoted());
+        let is_cut = server.is_cut();
+        let is_demoted = server.row().is_demoted();
         of_server(server.hostgroup(), is_cut, is_demoted, activity)
     })
 }
@@ -111,7 +112,8 @@ mod tests {
 
     #[test]
     fn only_open_work_outlasts_the_writer_role_and_only_until_the_cut() {
-        let (writer, all) = (HostgroupId(10), [Idle, InTransaction, Running, Replicating]);
+        let writer = HostgroupId(10);
+        let all = [Idle, InTransaction, Running, Replicating];
         let changed = Some(Ending::WriterChanged(writer));
         let of = |is_cut, is_demoted| all.map(|it| of_server(writer, is_cut, is_demoted, it));
         assert_eq!(of(false, false), [const { None }; 4]);

@@ -132,7 +132,8 @@ pub(super) async fn run<S: Stream>(
     mut server: PooledConnection<S::Dialect>,
     stream: S,
 ) -> Ending {
-    let (ticker, entry) = (client.ctx.ticker(), client.entry);
+    let ticker = client.ctx.ticker();
+    let entry = client.entry;
     let status = Rc::new(RefCell::new(Status {
         command: stream.command(),
         hostgroup: server.hostgroup(),
@@ -187,7 +188,8 @@ impl<S: Stream> Tunnel<'_, S> {
     /// Polls for the next event. The server comes last, so that a continuous stream cannot starve
     /// the other sources.
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
-        let (entry, activity) = (self.client.entry, self.stream.activity());
+        let entry = self.client.entry;
+        let activity = self.stream.activity();
         if let Some(signal) = entry.interrupt() {
             return Poll::Ready(Event::Signal(signal));
         }
@@ -201,7 +203,8 @@ impl<S: Stream> Tunnel<'_, S> {
             }));
         }
         let is_held = self.cutover_hold().is_some();
-        let (client, server) = (&mut *self.client.link, self.server.link());
+        let client = &mut *self.client.link;
+        let server = self.server.link();
         // The next read reports a failed write.
         let client_is_slow = client.poll_sent(cx).is_pending();
         let server_is_slow = server.poll_sent(cx).is_pending();

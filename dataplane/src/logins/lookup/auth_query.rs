@@ -42,7 +42,8 @@ pub(crate) async fn account(
     name: &str,
     database: &str,
 ) -> Result<Account, Unavailable> {
-    let (side, secret) = (&*config.pgsql, &logins.secret);
+    let side = &*config.pgsql;
+    let secret = &logins.secret;
     let admits = |user: &User| access::admits(logins, Protocol::Pgsql, link, name, user);
     let stand_in = || logins.stand_in(config, Protocol::Pgsql, link, name);
     let asked = match logins.listed(config, Protocol::Pgsql, link, name).await? {
@@ -187,7 +188,8 @@ fn pass_through_key(
 
 /// Adds the `auth_user` and the query for the client's `database`; `None` if there are none.
 fn with_query(mut key: Key, side: &ProtocolConfig, database: &str) -> Option<Key> {
-    let (settings, row) = (&side.accounts.settings, side.accounts.database(database));
+    let settings = &side.accounts.settings;
+    let row = side.accounts.database(database);
     key.question[0] = first(&[row.map(|row| &*row.auth_user), Some(&settings.auth_user)])?;
     key.question[2] = first(&[row.map(|row| &*row.auth_query), Some(&settings.auth_query)])?;
     Some(key)
@@ -288,16 +290,15 @@ impl Question {
             return;
         }
         connection.uses = databases.into();
-        let (spare, ticker, uses) = (
-            Rc::clone(&self.spare),
-            self.ticker.clone(),
-            self.spare.uses.get() + 1,
-        );
+        let spare = Rc::clone(&self.spare);
+        let ticker = self.ticker.clone();
+        let uses = self.spare.uses.get() + 1;
         spare
             .connection
             .replace(Some((server.clone(), account, connection)));
         spare.uses.set(uses);
-        let (gate, hostgroup) = (Arc::clone(&self.gate), self.key.hostgroup);
+        let gate = Arc::clone(&self.gate);
+        let hostgroup = self.key.hostgroup;
         driver::spawn(async move {
             let until = ticker.now() + KEPT;
             while ticker.now() < until

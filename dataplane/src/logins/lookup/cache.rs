@@ -186,7 +186,8 @@ mod tests {
 
     #[test]
     fn answers_age_and_doubted_ones_age_sooner() {
-        let (mut cache, start) = (Cache::default(), Instant::now());
+        let mut cache = Cache::default();
+        let start = Instant::now();
         let at = |millis| start + Duration::from_millis(millis);
         let get = |cache: &Cache, millis| cache.get(&key("ann"), None, TTL, at(millis));
         assert_eq!(get(&cache, 0), Known::Nothing);
@@ -204,8 +205,10 @@ mod tests {
 
     #[test]
     fn a_wrong_password_neither_passes_nor_displaces_the_right_one() {
-        let (mut cache, now) = (Cache::default(), Instant::now());
-        let (right, wrong) = (password("right"), password("wrong"));
+        let mut cache = Cache::default();
+        let now = Instant::now();
+        let right = password("right");
+        let wrong = password("wrong");
         cache.put(key("ann"), right.as_ref(), account("right"), now);
         cache.put(key("ann"), wrong.as_ref(), Answer::Refused, now);
         assert_eq!(
@@ -222,7 +225,8 @@ mod tests {
 
     #[test]
     fn it_is_bounded_and_unknown_names_displace_no_account() {
-        let (mut cache, start) = (Cache::default(), Instant::now());
+        let mut cache = Cache::default();
+        let start = Instant::now();
         let at = |number: usize| start + Duration::from_micros(number as u64);
         for number in 0..=MAX_ACCOUNTS {
             cache.put(key(number), None, account("a"), at(number));

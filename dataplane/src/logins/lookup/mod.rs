@@ -108,7 +108,8 @@ impl Lookup<'_> {
             Answer::Broken => Err(Unavailable),
             answer => Ok(answer),
         };
-        let (logins, key) = (self.logins, self.key);
+        let logins = self.logins;
+        let key = self.key;
         let is_confirmed = match self.known() {
             Known::Fresh(answer) => return usable(answer),
             Known::Stale => true,
@@ -130,14 +131,18 @@ impl Lookup<'_> {
         } else {
             connector.for_clients()
         };
-        let (shared, worker) = (Arc::clone(&logins.shared), Rc::clone(&logins.worker));
-        let (key, given, client) = (key.clone(), self.given.cloned(), self.client.to_owned());
+        let shared = Arc::clone(&logins.shared);
+        let worker = Rc::clone(&logins.worker);
+        let key = key.clone();
+        let given = self.given.cloned();
+        let client = self.client.to_owned();
         let is_free_if_found = !is_confirmed && self.failed_login.is_none();
         let (tell, told) = oneshot::channel();
         // Use a separate task, which outlives the client: MySQL blocks a host that leaves many
         // logins unfinished.
         driver::spawn(async move {
-            let (began, hostgroup) = (Instant::now(), key.hostgroup.0);
+            let began = Instant::now();
+            let hostgroup = key.hostgroup.0;
             let answer = ask_servers(&worker, &key, &connector, ask).await;
             if let Err(Failure::Refused(why) | Failure::Broken(why) | Failure::Unreachable(why)) =
                 &answer
@@ -207,7 +212,9 @@ async fn ask_servers(
 /// The servers to ask, in order: the writers, which know of a change first, then their readers.
 /// Shunned servers come last.
 fn servers(worker: &WorkerResources, key: &Key) -> Vec<ProbedServer> {
-    let (config, candidates, protocol) = (worker.config(), worker.candidates(), key.protocol);
+    let config = worker.config();
+    let candidates = worker.candidates();
+    let protocol = key.protocol;
     let pair = config.side(protocol).pair_of_writer(key.hostgroup);
     let readers = pair.map(|pair| pair.reader);
     let mut open: Vec<_> = std::iter::once(key.hostgroup)

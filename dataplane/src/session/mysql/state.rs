@@ -89,7 +89,8 @@ impl SessionState {
     /// Handles COM_RESET_CONNECTION: restores the state after login, except for the schema and, as
     /// on a server, `FOUND_ROWS()`.
     pub(crate) fn reset(&mut self, schema: &str) {
-        let (statements, found_rows) = (self.statements.forgotten(), self.found_rows);
+        let statements = self.statements.forgotten();
+        let found_rows = self.found_rows;
         let of_reset = Settings::of_reset(self.login_charset, self.settings.multi_statements);
         let settings = Settings {
             schema: schema.to_owned(),

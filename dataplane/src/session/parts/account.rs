@@ -124,10 +124,8 @@ impl<D: Dialect> ServerAccount<D> {
         unfit: Option<PooledConnection<D>>,
     ) -> Result<PooledConnection<D>, AcquireError> {
         let pool = &self.pool;
-        let (wanted, is_new) = (
-            self.wanted(session, route, attempts),
-            attempts.needs_new_connection(),
-        );
+        let wanted = self.wanted(session, route, attempts);
+        let is_new = attempts.needs_new_connection();
         let mut acquire =
             pin!(
                 ctx.readers
@@ -292,7 +290,8 @@ pub(super) mod tests {
     #[test]
     fn the_pool_is_asked_for_a_server_that_is_current_enough_for_the_route() {
         let fixture = Fixture::new();
-        let (account, session) = (account(&fixture), fixture.session());
+        let account = account(&fixture);
+        let session = fixture.session();
         let (route, attempts) = planned_read(false, false);
         let wanted = account.wanted(&session, &route, &attempts);
         assert_eq!((wanted.hostgroup, wanted.since), (READER, 5));

@@ -265,7 +265,8 @@ mod tests {
     #[test]
     fn an_execution_takes_over_the_slot_of_its_own_prepare() {
         let admission = |sql| Admission::with_ticket(ticket(sql, Class::Analytic));
-        let (mut prepare, mut slot) = (admission("SELECT a FROM t"), TransactionSlot::default());
+        let mut prepare = admission("SELECT a FROM t");
+        let mut slot = TransactionSlot::default();
         prepare.keep_for_execution();
         prepare.finish(&mut slot, true);
         admission("SELECT b FROM u").take_over(&mut slot);

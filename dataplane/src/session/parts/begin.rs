@@ -63,7 +63,8 @@ impl DeferredBegin {
         if user.is_fixed() || is_tied && !run.destination.on_held {
             return None;
         }
-        let (sql, actions) = (str::from_utf8(sql).ok()?, run.actions.as_deref());
+        let sql = str::from_utf8(sql).ok()?;
+        let actions = run.actions.as_deref();
         if !is_plain_begin(dialect, sql) || attempts::needs_new_connection(actions) {
             return None;
         }

@@ -200,7 +200,9 @@ mod tests {
     }
 
     fn look_up(fixture: &Fixture, cache: &mut Cache, may_have_effects: bool) -> CacheLookup {
-        let (scope, side, route) = (fixture.scope(), &fixture.side, Route::to(WRITER));
+        let scope = fixture.scope();
+        let side = &fixture.side;
+        let route = Route::to(WRITER);
         let attempts = &mut Attempts::default();
         cache.look_up(scope, side, &route, attempts, may_have_effects)
     }

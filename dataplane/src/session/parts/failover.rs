@@ -133,7 +133,8 @@ mod tests {
     #[test]
     fn a_commit_that_waits_for_its_replica_is_not_cancelled() {
         let fixture = Fixture::new();
-        let (session, watch) = (fixture.session(), CommitWatch::default());
+        let session = fixture.session();
+        let watch = CommitWatch::default();
         assert!(watch.gate(session.entry())(AckWait::Others));
         assert_eq!((watch.is_waiting(), session.take_signal()), (false, None));
         assert!(!watch.gate(session.entry())(AckWait::Own));

@@ -145,7 +145,8 @@ mod tests {
         let fixture = Fixture::new();
         let session = fixture.session();
         session.set_origin(fixture.scope().origin);
-        let (log, mut variables) = (Log::new(fixture.scope(), &session), Variables::default());
+        let log = Log::new(fixture.scope(), &session);
+        let mut variables = Variables::default();
         assert!(!log.is_on(&variables));
         let text = (&b"SELECT 1"[..], &Rc::default());
         let statement = log.statement(&variables, EventKind::Query, text, Some(true));

@@ -83,8 +83,10 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         config: &RuntimeConfig,
         held: Option<HostgroupId>,
     ) -> Result<Followed, CannotFollow> {
-        let (side, current) = (config.side(D::PROTOCOL), self.default_hostgroup);
-        let (pool, key) = (&self.account.pool, &self.account.key);
+        let side = config.side(D::PROTOCOL);
+        let current = self.default_hostgroup;
+        let pool = &self.account.pool;
+        let key = &self.account.key;
         let (next, database) = if entry.is_private.get() {
             (current, &*key.parts().database)
         } else {

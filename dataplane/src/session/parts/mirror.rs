@@ -163,7 +163,8 @@ mod tests {
             if has_failed {
                 capture.tally.note_error(&1213, "deadlock");
             }
-            let (scope, original) = (fixture.scope(), (capture, server(WRITER.0, "db", 1)));
+            let scope = fixture.scope();
+            let original = (capture, server(WRITER.0, "db", 1));
             Mirror::default().submit(scope, &account(&fixture), original, Unsent, false);
             let stats = scope.stats();
             let counts = (stats.mirror_queued.get(), stats.mirror_skipped.get());

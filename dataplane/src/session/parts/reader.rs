@@ -190,7 +190,8 @@ mod tests {
 
     #[test]
     fn a_refused_read_is_counted_and_goes_to_the_writer_once() {
-        let (fixture, mut route) = (Fixture::new(), on_reader());
+        let fixture = Fixture::new();
+        let mut route = on_reader();
         route.on_refusal(fixture.scope(), WRITER);
         assert_eq!(route.hostgroup(), WRITER);
         assert_eq!(route.read().after_refusal(), None);
@@ -212,8 +213,10 @@ mod tests {
 
     #[test]
     fn own_writes_ignore_readers_and_name_a_hostgroup_only_if_it_got_them_all() {
-        let (fixture, writes) = (Fixture::new(), OwnWrites::default());
-        let (user, shard) = (DefaultHostgroup::new(&user(WRITER.0)), HostgroupId(40));
+        let fixture = Fixture::new();
+        let writes = OwnWrites::default();
+        let user = DefaultHostgroup::new(&user(WRITER.0));
+        let shard = HostgroupId(40);
         for (hostgroup, expected) in [
             (READER, (false, None)),
             (WRITER, (true, Some(WRITER))),

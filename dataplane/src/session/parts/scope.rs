@@ -46,7 +46,8 @@ pub(super) mod testing {
 
     impl Fixture {
         pub(crate) fn new() -> Self {
-            let (writer, reader) = (WRITER, READER);
+            let writer = WRITER;
+            let reader = READER;
             Self {
                 workers: Workers::new(1, config(1, &[])),
                 origin: Arc::default(),

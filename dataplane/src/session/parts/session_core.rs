@@ -160,7 +160,8 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
     /// Whether only a server can answer the session's ping. A looked-up user's password may be a
     /// token that expires, and a row's password may have been replaced since the login.
     pub(crate) fn has_doubtful_password(&self) -> bool {
-        let (key, config) = (self.account.key.parts(), self.ctx.config());
+        let key = self.account.key.parts();
+        let config = self.ctx.config();
         let rows = &config.side(D::PROTOCOL).accounts.backends;
         self.origin.is_looked_up && key.user == *self.origin.user
             || key.stored.is_some() && key.stored.as_ref() != rows.get(&key.user)

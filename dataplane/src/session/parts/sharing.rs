@@ -221,7 +221,8 @@ mod tests {
 
     #[test]
     fn a_parked_connection_serves_its_whole_domain_and_no_other() {
-        let (side, shard) = (Fixture::new().side, HostgroupId(30));
+        let side = Fixture::new().side;
+        let shard = HostgroupId(30);
         let mut parking = Parking::EMPTY;
         parking.park(WRITER, "pair");
         parking.park(shard, "shard");

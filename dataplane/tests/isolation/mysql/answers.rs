@@ -288,10 +288,8 @@ impl MysqlDialogue {
 
     /// The server's word on the transaction is what a direct connection would say.
     fn check_status(&self, said: &Said, status: Status, ledger: &Ledger) -> Result<(), String> {
-        let (is_open, autocommit) = (
-            status.contains(Status::IN_TRANS),
-            status.contains(Status::AUTOCOMMIT),
-        );
+        let is_open = status.contains(Status::IN_TRANS);
+        let autocommit = status.contains(Status::AUTOCOMMIT);
         let text = &said.text;
         if self.is_excused(Trouble::Lost) {
             Ok(())

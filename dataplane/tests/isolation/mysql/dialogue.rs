@@ -213,7 +213,8 @@ impl Dialogue for MysqlDialogue {
         let Some(packet) = decode_packet(bytes, LONGEST).map_err(|error| error.to_string())? else {
             return Ok(None);
         };
-        let (size, next) = (packet.consumed, packet.sequence.wrapping_add(1));
+        let size = packet.consumed;
+        let next = packet.sequence.wrapping_add(1);
         let note = match &mut self.login {
             Login::Done => self.on_packet(&packet.payload, packet.sequence, ledger)?,
             Login::Greeting => {
@@ -317,7 +318,9 @@ impl Prepared {
     fn bind(&mut self, values: &str) -> (String, Vec<u8>) {
         const LONGLONG: u8 = 8;
         const VAR_STRING: u8 = 253;
-        let (mut text, mut types, mut data) = (self.sql.clone(), Vec::new(), Vec::new());
+        let mut text = self.sql.clone();
+        let mut types = Vec::new();
+        let mut data = Vec::new();
         let values: Vec<_> = values
             .split('|')
             .filter(|value| !value.is_empty())

@@ -134,7 +134,8 @@ fn prepared(author: &mut Author<'_>) {
         parametrised(statement.text, |_| "?".into())
     ));
     for _ in 0..=author.dice.below(2) {
-        let (row, value) = (author.row(statement), author.value(statement));
+        let row = author.row(statement);
+        let value = author.value(statement);
         let places: Vec<_> = statement
             .text
             .chars()

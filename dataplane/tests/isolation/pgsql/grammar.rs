@@ -205,7 +205,8 @@ fn values(author: &mut Author<'_>, text: &str, statement: &Statement) -> String 
     if !text.contains('$') {
         return String::new();
     }
-    let (row, value) = (author.row(statement).to_string(), author.value(statement));
+    let row = author.row(statement).to_string();
+    let value = author.value(statement);
     let places = statement
         .text
         .chars()

@@ -61,13 +61,16 @@ impl<T: Twins> Client<T> {
 }
 
 pub(super) async fn play<T: Twins>(twins: &T, seed: u64) {
-    let (plane, mut dice) = (twins.begin(true), dice(seed));
+    let plane = twins.begin(true);
+    let mut dice = dice(seed);
     let mut clients = vec![Client::log_in(twins, &plane, "app").await];
     for sql in T::COUNTER {
         clients[0].run(sql).await;
     }
     twins.catch_up();
-    let (mut newest, mut flushed, mut old_answers) = (0, 0, 0);
+    let mut newest = 0;
+    let mut flushed = 0;
+    let mut old_answers = 0;
     for turn in 0..TURNS {
         if clients.len() < CLIENTS {
             clients.push(Client::log_in(twins, &plane, dice.of(&["app", "guest"])).await);

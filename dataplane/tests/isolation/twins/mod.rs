@@ -175,16 +175,15 @@ impl<T: Twins> Run<'_, T> {
 async fn hunt<T: Twins>(twins: T) {
     let number =
         |name: &str, otherwise: u64| variable(name).map_or(otherwise, |text| text.parse().unwrap());
-    let (first, end) = (
-        number("SEED", 1),
-        Instant::now() + Duration::from_secs(number("SECONDS", depth(0, 30))),
-    );
+    let first = number("SEED", 1);
+    let end = Instant::now() + Duration::from_secs(number("SECONDS", depth(0, 30)));
     // Six seeds cover every kind of code, however slow the machine is.
     for seed in (first..).take_while(|seed| *seed < first + 6 || Instant::now() < end) {
         if seed == first || seed >= first + 6 {
             cache::play(&twins, seed).await;
         }
-        let (plane, dice) = (twins.begin(seed.is_multiple_of(2)), dice(seed));
+        let plane = twins.begin(seed.is_multiple_of(2));
+        let dice = dice(seed);
         Run {
             twins: &twins,
             plane,

@@ -27,7 +27,8 @@ type Cut = Arc<Mutex<Option<(Direction, usize)>>>;
 /// Starts a relay to a server that can be cut, and returns the relay's port.
 fn line(server: u16, cut: &Cut) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (port, cut) = (listener.local_addr().unwrap().port(), Arc::clone(cut));
+    let port = listener.local_addr().unwrap().port();
+    let cut = Arc::clone(cut);
     thread::spawn(move || {
         for near in listener.incoming().map_while(Result::ok) {
             let far = TcpStream::connect(("127.0.0.1", server)).unwrap();

@@ -351,7 +351,8 @@ impl Connection {
     fn packet(&mut self) -> Result<Vec<u8>, Over> {
         loop {
             if let Some(packet) = decode_packet(&self.bytes, 1 << 24).map_err(|_| Over)? {
-                let (payload, consumed) = (packet.payload.to_vec(), packet.consumed);
+                let payload = packet.payload.to_vec();
+                let consumed = packet.consumed;
                 self.sequence = packet.sequence.wrapping_add(1);
                 self.bytes.drain(..consumed);
                 return Ok(payload);

@@ -36,7 +36,8 @@ fn what_a_hostile_server_says_reaches_nobody_else() {
         for &(name, act) in HOSTILE {
             let fake = Fake::start();
             let proxy = in_front_of(&fake, 1);
-            let (mut victim, mut other) = (client_of(&proxy).await, client_of(&proxy).await);
+            let mut victim = client_of(&proxy).await;
+            let mut other = client_of(&proxy).await;
             fake.script(At::Command("Q:SELECT 1"), act, 1);
             let answer: Result<Option<u32>, _> = victim.query_first("SELECT 1").await;
             assert!(!matches!(answer, Ok(Some(_))), "{name}: {answer:?}");

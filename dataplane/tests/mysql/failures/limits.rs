@@ -67,7 +67,8 @@ fn a_queue_at_the_limit_is_fair_and_has_a_deadline() {
     let fake = Fake::start();
     let proxy = in_front_of(&fake, 1);
     block_on(async {
-        let (mut holder, mut other) = (client_of(&proxy).await, client_of(&proxy).await);
+        let mut holder = client_of(&proxy).await;
+        let mut other = client_of(&proxy).await;
         run(&mut holder, &["BEGIN"]).await;
         let Err(Error::Server(error)) = other.query_drop("SELECT 1").await else {
             panic!("no error")

@@ -180,7 +180,8 @@ fn a_user_whom_its_server_refuses_stays_outside() {
     let fake = Fake::start();
     let proxy = in_front_of(&fake, 2);
     block_on(async {
-        let (mut first, mut second) = (client_of(&proxy).await, client_of(&proxy).await);
+        let mut first = client_of(&proxy).await;
+        let mut second = client_of(&proxy).await;
         run(&mut first, &["BEGIN"]).await;
         fake.script(At::Login, Act::Error(1045, "28000", "Access denied"), 99);
         assert_eq!(

@@ -51,11 +51,9 @@ fn a_transaction_ends_with_the_service_of_its_server() {
     let fake = Fake::start();
     let proxy = in_front_of(&fake, 2);
     block_on(async {
-        let (mut commits, mut rolls_back, mut pinned) = (
-            client_of(&proxy).await,
-            client_of(&proxy).await,
-            client_of(&proxy).await,
-        );
+        let mut commits = client_of(&proxy).await;
+        let mut rolls_back = client_of(&proxy).await;
+        let mut pinned = client_of(&proxy).await;
         run(&mut commits, &["BEGIN", "INSERT INTO t VALUES (1)"]).await;
         run(&mut rolls_back, &["BEGIN"]).await;
         switch(&proxy, ServerStatus::OfflineHard);

@@ -117,7 +117,9 @@ pub(super) async fn all(server: u16) {
 
 async fn observe(admin: &mut Conn, port: u16) -> Vec<String> {
     run(admin, &ANEW).await;
-    let (mut own, mut other, mut seen) = (direct(port).await, direct(port).await, Vec::new());
+    let mut own = direct(port).await;
+    let mut other = direct(port).await;
+    let mut seen = Vec::new();
     for sql in STATEMENTS {
         for (is_prepared, count) in [
             (false, "FOUND_ROWS()"),

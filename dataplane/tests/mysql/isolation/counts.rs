@@ -21,7 +21,8 @@ pub(crate) async fn all(proxy: &Proxy, server: u16) {
     )
     .await;
     close(admin).await;
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     run(&mut a, &["UPDATE ten SET a = a + 1 LIMIT 4"]).await;
     run(&mut b, &["UPDATE ten SET a = a + 1 LIMIT 2"]).await;
     assert_eq!(error(&mut a, ASK).await, 1235);

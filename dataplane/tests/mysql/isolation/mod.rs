@@ -129,7 +129,8 @@ async fn one(
     set: &[&str],
     read: (&str, Read),
 ) -> Result<(), String> {
-    let (mut with, mut without) = (direct(server).await, direct(server).await);
+    let mut with = direct(server).await;
+    let mut without = direct(server).await;
     let others = read_state(&mut without, read).await;
     let said = outcomes(&mut with, set).await;
     let mine = read_state(&mut with, read).await;
@@ -144,7 +145,8 @@ async fn one(
     };
 
     // First the one with the state, then the other.
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     expect("said", outcomes(&mut a, set).await, &said)?;
     expect("own", read_state(&mut a, read).await, &mine)?;
     if kept == Pinned {
@@ -166,7 +168,8 @@ async fn one(
     close(b).await;
 
     // First the other, then the one with the state, then both again.
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     expect("other, before", read_state(&mut b, read).await, &others)?;
     // The check's own query may have pinned the other client.
     b.reset().await.map_err(|error| error.to_string())?;

@@ -32,7 +32,8 @@ pub(crate) async fn definitions_are_fresh(proxy: &Proxy, server: u16) {
         .await
         .expect("a row goes in");
     let options = proxy.login_options("demo", "demo");
-    let (mut a, mut b) = (uncached(options.clone()).await, uncached(options).await);
+    let mut a = uncached(options.clone()).await;
+    let mut b = uncached(options).await;
     let prepared = [
         prepare(&mut admin).await,
         prepare(&mut a).await,
@@ -47,7 +48,8 @@ pub(crate) async fn definitions_are_fresh(proxy: &Proxy, server: u16) {
             assert_eq!(execute(client, statement).await, expected, "{change}");
         }
         for client in [&mut b, &mut a] {
-            let (direct, through) = (prepare(&mut admin).await, prepare(client).await);
+            let direct = prepare(&mut admin).await;
+            let through = prepare(client).await;
             assert_eq!(
                 through.as_ref().map(definitions),
                 direct.as_ref().map(definitions),
@@ -92,12 +94,11 @@ fn definitions(statement: &Statement) -> Vec<String> {
 }
 
 fn definition(column: &Column) -> String {
-    let (kind, flags) = (column.column_type(), column.flags());
-    let (table, name, charset) = (
-        column.org_table_str(),
-        column.name_str(),
-        column.character_set(),
-    );
+    let kind = column.column_type();
+    let flags = column.flags();
+    let table = column.org_table_str();
+    let name = column.name_str();
+    let charset = column.character_set();
     format!(
         "{table}.{name} {kind:?} {flags:?} {charset} {} {}",
         column.column_length(),
@@ -220,10 +221,8 @@ impl Bound {
 pub(crate) async fn types_are_ones_own(proxy: &Proxy, server: u16) {
     let mut wrong = Vec::new();
     let through = || async { uncached(proxy.login_options("demo", "demo")).await };
-    let (mut clients, mut direct) = (
-        [through().await, through().await],
-        uncached(direct_options(server)).await,
-    );
+    let mut clients = [through().await, through().await];
+    let mut direct = uncached(direct_options(server)).await;
     for sql in TYPED {
         for executions in EXECUTIONS {
             let mut statements = Vec::new();
@@ -374,10 +373,8 @@ const fn second_sets(set: &str) -> [(usize, &str); 6] {
 pub(crate) async fn settings_are_ones_own(proxy: &Proxy, server: u16) {
     let mut wrong = Vec::new();
     for turns in SETTINGS {
-        let (through, direct) = (
-            in_turns(|| proxy.login_options("demo", "demo"), turns).await,
-            in_turns(|| direct_options(server), turns).await,
-        );
+        let through = in_turns(|| proxy.login_options("demo", "demo"), turns).await;
+        let direct = in_turns(|| direct_options(server), turns).await;
         if through != direct {
             wrong.push(format!(
                 "{turns:?}\n    through {through:?}\n    direct  {direct:?}"

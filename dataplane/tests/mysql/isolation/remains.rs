@@ -63,11 +63,9 @@ pub(crate) async fn all(proxy: &Proxy, server: u16) {
         let expected = outcomes(&mut fresh, seen).await;
         close(fresh).await;
         for left in LEFT {
-            let (mut a, mut b, mut c) = (
-                proxy.client().await,
-                proxy.client().await,
-                proxy.client().await,
-            );
+            let mut a = proxy.client().await;
+            let mut b = proxy.client().await;
+            let mut c = proxy.client().await;
             outcomes(&mut a, left).await;
             let got = outcomes(&mut b, seen).await;
             if got != expected {
@@ -200,7 +198,8 @@ pub(crate) async fn sequences_are_ones_own(proxy: &Proxy) {
         "INSERT INTO numbered (b) VALUES (1)",
         "INSERT INTO numbered VALUES (NEXTVAL(sq), 2)",
     ] {
-        let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+        let mut a = proxy.client().await;
+        let mut b = proxy.client().await;
         outcomes(&mut a, &[take]).await;
         assert_ne!(outcomes(&mut a, LAST).await, none, "{take}: its own");
         close(a).await;

@@ -58,7 +58,8 @@ async fn who_waits_gets_the_connection(server: u16) {
     setup.variables.auto_increment_delay_multiplex_timeout = Duration::ZERO;
     setup.variables.connect_timeout_server_max = Duration::from_secs(60);
     let proxy = setup.start();
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     for call in ["CALL adds()", ADD] {
         run(&mut a, &[call]).await;
         run(&mut b, &[call]).await;
@@ -77,7 +78,8 @@ async fn count(client: &mut Conn, who: &str) -> String {
 
 async fn transactions_of_failed_procedures(proxy: &Proxy, admin: &mut Conn) {
     for (call, number) in [("CALL begins()", 1), ("CALL stops_autocommit()", 2)] {
-        let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+        let mut a = proxy.client().await;
+        let mut b = proxy.client().await;
         assert_eq!(error(&mut a, call).await, 1644);
         run(
             &mut b,
@@ -102,7 +104,8 @@ async fn transactions_of_failed_procedures(proxy: &Proxy, admin: &mut Conn) {
 
 async fn temporary_tables_of_failed_procedures(proxy: &Proxy) {
     const ROWS: &str = "SELECT GROUP_CONCAT(a) FROM numbers";
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     assert_eq!(error(&mut a, "CALL report(1)").await, 1644);
     assert_eq!(error(&mut b, "CALL report(2)").await, 1644);
     assert_eq!(
@@ -125,7 +128,8 @@ async fn multiplex_1_does_not_vouch_for_a_routine(server: u16) {
 
 /// With autocommit off a savepoint is there before the transaction is.
 async fn savepoints_are_kept(proxy: &Proxy) {
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     run(&mut a, &["SET autocommit = 0", "SAVEPOINT s"]).await;
     run(&mut b, &[PLAIN, "BEGIN", "COMMIT"]).await;
     run(&mut a, &["ROLLBACK TO s", "COMMIT"]).await;
@@ -134,7 +138,8 @@ async fn savepoints_are_kept(proxy: &Proxy) {
 }
 
 async fn a_rollback_behind_a_failed_procedure(proxy: &Proxy, admin: &mut Conn) {
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     assert_eq!(error(&mut a, "CALL transfer()").await, 1644);
     run(&mut a, &["ROLLBACK"]).await;
     run(&mut b, &["BEGIN", "COMMIT"]).await;
@@ -145,12 +150,14 @@ async fn a_rollback_behind_a_failed_procedure(proxy: &Proxy, admin: &mut Conn) {
 
 /// The connection is reused after the client leaves, and has no state left.
 async fn nothing_is_left_to_the_next(proxy: &Proxy) {
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     assert_eq!(error(&mut a, "CALL report(1)").await, 1644);
     close(a).await;
     assert_eq!(error(&mut b, "CALL report(2)").await, 1644);
     close(b).await;
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     assert_eq!(error(&mut a, "SELECT * FROM numbers").await, 1146);
     run(&mut a, &["CALL adds()"]).await;
     run(&mut b, &[PLAIN]).await;
@@ -160,7 +167,8 @@ async fn nothing_is_left_to_the_next(proxy: &Proxy) {
 
 async fn insert_ids(proxy: &Proxy, admin: &mut Conn) {
     const LAST: &str = "SELECT LAST_INSERT_ID()";
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
     let has_returning = text(admin, "SELECT VERSION() LIKE '%MariaDB%'").await == "1";
     let returning = has_returning.then_some("INSERT INTO entries (who) VALUES ('r') RETURNING id");
     for add in ["CALL adds()", ADD].into_iter().chain(returning) {

@@ -17,10 +17,8 @@ pub(crate) const USERS: [&str; 2] = ["plain", "starter"];
 pub(crate) async fn all(proxy: &Proxy, server: u16) {
     let mut admin = direct(server).await;
     for user in USERS {
-        let (create, grant) = (
-            format!("CREATE USER {user}@'%' IDENTIFIED BY '{user}'"),
-            format!("GRANT SELECT, INSERT, DELETE, EXECUTE ON demo.* TO {user}@'%'"),
-        );
+        let create = format!("CREATE USER {user}@'%' IDENTIFIED BY '{user}'");
+        let grant = format!("GRANT SELECT, INSERT, DELETE, EXECUTE ON demo.* TO {user}@'%'");
         run(&mut admin, &[&create, &grant]).await;
     }
     run(

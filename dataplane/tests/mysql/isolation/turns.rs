@@ -295,10 +295,8 @@ pub(crate) async fn all(server: u16) {
             ..Setup::sharing(server)
         }
         .start();
-        let (wanted, seen) = (
-            play(&mut admin, server, script).await,
-            play(&mut admin, proxy.port, script).await,
-        );
+        let wanted = play(&mut admin, server, script).await;
+        let seen = play(&mut admin, proxy.port, script).await;
         wrong.extend(
             wanted
                 .iter()
@@ -433,7 +431,8 @@ async fn error_in_a_deadlock(admin: &mut Conn, client: &mut Conn, sql: &str) -> 
 /// Servers keep the level for the next transaction of the connection.
 async fn the_isolation_level_of_a_deadlock_s_victim_is_its_own(admin: &mut Conn, server: u16) {
     let proxy = Setup::pool(server, 2).start();
-    let (mut victim, mut other) = (proxy.client().await, proxy.client().await);
+    let mut victim = proxy.client().await;
+    let mut other = proxy.client().await;
     run(
         &mut victim,
         &[
@@ -478,7 +477,8 @@ async fn the_login_of_mariadbs_java_driver_keeps_no_connection(server: u16) {
     const LOGIN: &str = "set sql_mode=CONCAT(@@sql_mode,',PIPES_AS_CONCAT'),\
         session_track_system_variables = CONCAT(@@global.session_track_system_variables,',wait_timeout'),NAMES utf8mb4";
     let proxy = Setup::sharing(server).start();
-    let (mut java, mut other) = (proxy.client().await, proxy.client().await);
+    let mut java = proxy.client().await;
+    let mut other = proxy.client().await;
     run(&mut java, &[LOGIN]).await;
     assert_eq!(text(&mut other, "SELECT 1 || 2").await, "1");
     assert_eq!(text(&mut java, "SELECT 1 || 2").await, "12");

@@ -23,7 +23,8 @@ use crate::support::{Setup, end_connections, error, is_blocked_writing, run, tex
 #[test]
 fn cursors_types_and_long_data_pass_through() {
     const SMALL: &[&str] = &["--max-allowed-packet=1M"];
-    let (mariadb, mysql) = (MariaDb::start(1, SMALL), Mysql9::start(2, SMALL));
+    let mariadb = MariaDb::start(1, SMALL);
+    let mysql = Mysql9::start(2, SMALL);
     for port in [mariadb.port, mysql.port] {
         prepared::all(Setup::sharing(port).start().port);
     }
@@ -231,10 +232,8 @@ fn ids_and_idle_times_are_the_client_s() {
     setup.variables.auto_increment_delay_multiplex_timeout = Duration::from_secs(3600);
     let proxy = setup.start();
     let several = PLAIN | Capabilities::MULTI_STATEMENTS;
-    let (mut one, mut two) = (
-        Raw::log_in(proxy.port, several),
-        Raw::log_in(proxy.port, several),
-    );
+    let mut one = Raw::log_in(proxy.port, several);
+    let mut two = Raw::log_in(proxy.port, several);
     let mut ids = Vec::new();
     for sql in [
         "SELECT CONNECTION_ID()",

@@ -46,7 +46,8 @@ fn cursor(raw: &mut Raw) {
 /// The second client executes between the first's executions, with other types on the same connection.
 fn types_are_remembered(one: &mut Raw, two: &mut Raw) {
     let sql = "SELECT CAST(? AS CHAR)";
-    let (first, second) = (one.prepare(sql), two.prepare(sql));
+    let first = one.prepare(sql);
+    let second = two.prepare(sql);
     one.execute(first.statement, 0, &[0, 0, 7, 0, 0, 0]);
     assert_eq!(one.error(), 1210, "no types yet");
     one.execute(first.statement, 0, &[0, 1, kind::LONG, 0, 7, 0, 0, 0]);
@@ -98,7 +99,8 @@ fn long_data(raw: &mut Raw) {
 /// A cursor stays open while its text is prepared again, executed by another statement, and many others are prepared.
 fn cursors_are_ones_own(raw: &mut Raw) {
     const SQL: &str = "SELECT 1 AS a UNION ALL SELECT 2 UNION ALL SELECT 3";
-    let (first, second) = (raw.prepare(SQL).statement, raw.prepare(SQL).statement);
+    let first = raw.prepare(SQL).statement;
+    let second = raw.prepare(SQL).statement;
     let fetch = |raw: &mut Raw, id: u32| {
         raw.fetch(id, 1);
         raw.until_eof().0
@@ -123,10 +125,8 @@ fn cursors_are_ones_own(raw: &mut Raw) {
 
 /// Long data that the server refuses spoil one execution, and nobody else's statement.
 fn wrong_long_data(one: &mut Raw, two: &mut Raw) {
-    let (first, second) = (
-        one.prepare("SELECT LENGTH(?)").statement,
-        two.prepare("SELECT LENGTH(?)").statement,
-    );
+    let first = one.prepare("SELECT LENGTH(?)").statement;
+    let second = two.prepare("SELECT LENGTH(?)").statement;
     let text = &[0, 1, kind::BLOB, 0, 2, b'h', b'i'];
     let length = |raw: &mut Raw, id: u32| {
         raw.execute(id, 0, text);

@@ -29,11 +29,9 @@ fn the_process_list_has_the_ids_that_kill_takes() {
     }
     .start();
     block_on(async {
-        let (mut own, mut busy, mut idle) = (
-            proxy.client().await,
-            proxy.client().await,
-            proxy.client().await,
-        );
+        let mut own = proxy.client().await;
+        let mut busy = proxy.client().await;
+        let mut idle = proxy.client().await;
         let guest = proxy.login("guest", "guest").await.unwrap();
         let ids = [own.id(), busy.id(), idle.id()];
         assert_eq!(

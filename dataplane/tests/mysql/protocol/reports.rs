@@ -33,10 +33,8 @@ const KEPT: &[&str] = &[
 /// Compares the proxy's answers with the server's.
 pub(crate) fn all(server: u16, proxy: u16) {
     let mut direct = Raw::log_in(server, READS_STATE);
-    let (mut one, mut other) = (
-        Raw::log_in(proxy, READS_STATE),
-        Raw::log_in(proxy, READS_STATE),
-    );
+    let mut one = Raw::log_in(proxy, READS_STATE);
+    let mut other = Raw::log_in(proxy, READS_STATE);
     for sql in SHARED {
         let directly = told(&mut direct, sql);
         let expected = without_echo(sql, directly);
@@ -60,7 +58,8 @@ pub(crate) fn all(server: u16, proxy: u16) {
 
 /// MariaDB 11.8 reports the unchanged `autocommit` behind this SET, which the session answers itself.
 fn without_echo(sql: &str, told: (bool, Vec<String>)) -> (bool, Vec<String>) {
-    let (name, value) = (&b"autocommit"[..], &b"ON"[..]);
+    let name = &b"autocommit"[..];
+    let value = &b"ON"[..];
     let is_echo = told.1 == [format!("{:?}", Change::Variable { name, value })];
     if is_echo && sql.contains("foreign_key_checks") {
         (false, Vec::new())

@@ -142,8 +142,11 @@ mod tests {
         bolero::check!()
             .with_type::<(Vec<Vec<u8>>, u8)>()
             .for_each(|(payloads, piece)| {
-                let (bytes, piece) = (packets(payloads), usize::from(*piece) + 1);
-                let (mut whole, mut cut, mut at) = (Dump::new(1), Dump::new(1), 0);
+                let bytes = packets(payloads);
+                let piece = usize::from(*piece) + 1;
+                let mut whole = Dump::new(1);
+                let mut cut = Dump::new(1);
+                let mut at = 0;
                 assert_eq!(whole.on_server(&bytes), bytes.len());
                 for end in (piece..bytes.len()).step_by(piece).chain([bytes.len()]) {
                     at += cut.on_server(&bytes[at..end]);

@@ -79,7 +79,8 @@ mod tests {
     #[test]
     fn types_that_are_put_in_are_read_again() {
         bolero::check!().with_type::<Vec<u8>>().for_each(|rows| {
-            let (body, mut out) = ([&[0, 0], &rows[..]].concat(), Vec::new());
+            let body = [&[0, 0], &rows[..]].concat();
+            let mut out = Vec::new();
             put_with_types(&body, TYPES, &mut out);
             let [without, with] = [&body, &out].map(|body| BulkBody::decode(body, 2).unwrap());
             assert_eq!((with.types, with.rows), (Some(TYPES), &rows[..]));

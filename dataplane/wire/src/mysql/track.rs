@@ -121,11 +121,9 @@ mod tests {
 
     #[test]
     fn clients_are_told_what_is_theirs() {
-        let (schema, mode, state) = (
-            &b"\x01\x05\x04shop"[..],
-            &b"\x00\x0a\x08sql_mode\x00"[..],
-            &b"\x02\x011"[..],
-        );
+        let schema = &b"\x01\x05\x04shop"[..];
+        let mode = &b"\x00\x0a\x08sql_mode\x00"[..];
+        let state = &b"\x02\x011"[..];
         let zone = b"\x00\x11\x09time_zone\x06SYSTEM";
         let all = [schema, mode, zone, state].concat();
         assert_eq!(told(&all), [schema, zone].concat());

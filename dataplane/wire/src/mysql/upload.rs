@@ -92,7 +92,8 @@ mod tests {
             let first = request.wrapping_add(1);
             let sent = [&file(first, &sizes)[..], b"\x01\0\0\0\x0e"].concat();
             let mut scanner = UploadScanner::new(*request, *shift);
-            let (mut kept, mut passed) = (Vec::new(), Vec::new());
+            let mut kept = Vec::new();
+            let mut passed = Vec::new();
             for piece in sent.chunks(usize::from(*step) + 1) {
                 kept.extend_from_slice(piece);
                 let count = scanner.scan(&mut kept).unwrap();

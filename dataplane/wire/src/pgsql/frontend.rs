@@ -178,7 +178,8 @@ impl<'a> FrontendMessage<'a> {
         let message = match frame.tag {
             b'Q' => Self::Query(reader.text()?),
             b'P' => {
-                let (name, sql) = (reader.text()?, reader.text()?);
+                let name = reader.text()?;
+                let sql = reader.text()?;
                 let count = reader.u16()?;
                 Self::Parse(Parse {
                     name,

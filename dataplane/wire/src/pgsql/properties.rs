@@ -80,7 +80,9 @@ fn server_messages_never_panic() {
 /// Relays a server's stream in pieces of `size` bytes. Returns the types of its messages, and
 /// whether the stream was malformed.
 fn seen(stream: &[u8], size: usize) -> (Vec<u8>, bool) {
-    let (mut scanner, mut held, mut tags) = (Scanner::default(), Vec::new(), Vec::new());
+    let mut scanner = Scanner::default();
+    let mut held = Vec::new();
+    let mut tags = Vec::new();
     for piece in stream.chunks(size) {
         held.extend_from_slice(piece);
         let mut at = 0;

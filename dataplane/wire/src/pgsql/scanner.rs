@@ -128,7 +128,8 @@ mod tests {
     /// Tags of messages in order, however the stream is cut.
     pub(crate) fn tags(stream: &[u8], cut: usize) -> Result<Vec<u8>, WireError> {
         let mut scanner = Scanner::default();
-        let (mut held, mut tags) = (Vec::new(), Vec::new());
+        let mut held = Vec::new();
+        let mut tags = Vec::new();
         for part in stream.chunks(cut.max(1)) {
             held.extend_from_slice(part);
             let mut at = 0;

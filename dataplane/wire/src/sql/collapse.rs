@@ -76,7 +76,8 @@ impl Collapse<'_> {
     }
 
     fn drops_blank(&self, text: &[u8], at: usize) -> bool {
-        let (before, after) = (left(text, at, 1), right(text, at));
+        let before = left(text, at, 1);
+        let after = right(text, at);
         if before == b'(' || after == b')' {
             return true;
         }
@@ -93,7 +94,8 @@ impl Collapse<'_> {
     /// more.
     fn value_lists(&self, text: &mut [u8]) -> usize {
         let limit = self.options.grouping_limit;
-        let (mut read, mut write) = (0, 0);
+        let mut read = 0;
+        let mut write = 0;
         let mut inside = false;
         while read < text.len() {
             let byte = text[read];
@@ -142,12 +144,11 @@ impl Collapse<'_> {
 
     /// Pass 4: shortens lists of the tuples that pass 3 has cut.
     fn tuple_lists(&self, text: &mut [u8]) -> usize {
-        let (limit, groups) = (
-            self.options.grouping_limit,
-            self.options.groups_grouping_limit,
-        );
+        let limit = self.options.grouping_limit;
+        let groups = self.options.groups_grouping_limit;
         let tuple = 2 * limit + 5;
-        let (mut read, mut write) = (0, 0);
+        let mut read = 0;
+        let mut write = 0;
         while read < text.len() {
             if !is_cut_tuple(&text[read..], limit) {
                 text[write] = text[read];
@@ -213,7 +214,8 @@ fn is_operator(byte: u8) -> bool {
 
 /// Whether the sign at `at` belongs to the following number.
 fn drops_sign(text: &[u8], at: usize) -> bool {
-    let (before, after) = (left(text, at, 1), right(text, at));
+    let before = left(text, at, 1);
+    let after = right(text, at);
     let starts_number = after == b'?' || after == b' ';
     if before == b' ' {
         let further = left(text, at, 2);

@@ -19,7 +19,10 @@ pub fn fold(sql: &str, dialect: Dialect) -> Folded {
     let bytes = sql.as_bytes();
     let mut mysql = mysql::lexer::Lexer::new(bytes, true, false);
     let mut pgsql = pgsql::lexer::Lexer::new(bytes, false);
-    let (mut text, mut end, mut kept, mut has_where) = (Vec::new(), 0, 0, false);
+    let mut text = Vec::new();
+    let mut end = 0;
+    let mut kept = 0;
+    let mut has_where = false;
     loop {
         let (token, span) = match dialect {
             Dialect::Mysql => (mysql.next(), mysql.span()),

@@ -74,7 +74,8 @@ impl Hints {
 
     /// Applies one pair; `None` if the key is unknown or the value invalid.
     fn set(&mut self, key: &[u8], value: &str) -> Option<()> {
-        let (large, small) = (value.parse::<u64>().ok(), value.parse::<u32>().ok());
+        let large = value.parse::<u64>().ok();
+        let small = value.parse::<u32>().ok();
         match key {
             b"hostgroup" => self.hostgroup = Some(small?),
             b"cache_ttl" => self.cache_ttl = Some(large?),

@@ -56,7 +56,8 @@ impl NameKey {
     /// FNV-1a, ignoring the bit that separates the cases of a letter.
     #[inline]
     fn of_word(word: &[u8]) -> Self {
-        let (mut hash, mut bits) = (0x811c_9dc5_u32, 0);
+        let mut hash = 0x811c_9dc5_u32;
+        let mut bits = 0;
         for byte in &word[..word.len().min(SIGNIFICANT)] {
             hash = (hash ^ u32::from(byte | 0x20)).wrapping_mul(0x0100_0193);
             bits |= byte;

@@ -185,7 +185,8 @@ fn no_value_is_shown_and_no_code_is_hidden() {
                 let facts = scan(dialect, sql, &writer.options);
                 let text = &facts.digest_text;
                 let case = || {
-                    let (sql, text) = (sql.escape_ascii(), text.escape_ascii());
+                    let sql = sql.escape_ascii();
+                    let text = text.escape_ascii();
                     format!("{dialect:?}, seed {seed}\n{sql}\n{text}")
                 };
                 assert!(SECRETS.iter().all(|it| count(text, it) == 0), "{}", case());

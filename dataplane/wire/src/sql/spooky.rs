@@ -60,7 +60,9 @@ fn short_mix(h: &mut [u64; 4]) {
         .into_iter()
         .enumerate()
     {
-        let (a, b, c) = ((i + 2) % 4, (i + 3) % 4, i % 4);
+        let a = (i + 2) % 4;
+        let b = (i + 3) % 4;
+        let c = i % 4;
         h[a] = h[a].rotate_left(rotation).wrapping_add(h[b]);
         h[c] ^= h[a];
     }
@@ -71,7 +73,8 @@ fn short_end(h: &mut [u64; 4]) {
         .into_iter()
         .enumerate()
     {
-        let (a, b) = ((i + 3) % 4, (i + 2) % 4);
+        let a = (i + 3) % 4;
+        let b = (i + 2) % 4;
         h[a] ^= h[b];
         h[b] = h[b].rotate_left(rotation);
         h[a] = h[a].wrapping_add(h[b]);
@@ -111,7 +114,9 @@ fn mix(h: &mut [u64; WORDS], block: &[u8]) {
 fn end_partial(h: &mut [u64; WORDS]) {
     const ROTATIONS: [u32; WORDS] = [44, 15, 34, 21, 38, 33, 10, 13, 38, 53, 42, 54];
     for (i, rotation) in ROTATIONS.into_iter().enumerate() {
-        let (a, b, c) = ((i + 11) % WORDS, (i + 1) % WORDS, (i + 2) % WORDS);
+        let a = (i + 11) % WORDS;
+        let b = (i + 1) % WORDS;
+        let c = (i + 2) % WORDS;
         h[a] = h[a].wrapping_add(h[b]);
         h[c] ^= h[a];
         h[b] = h[b].rotate_left(rotation);

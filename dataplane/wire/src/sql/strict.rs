@@ -43,9 +43,11 @@ pub fn strict_digest(
 
 fn mysql_identity(sql: &[u8], options: &ScanOptions, facts: &StatementFacts) -> Identity {
     let mut lexer = mysql::lexer::Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
-    let (mut end, mut is_plain) = (0, true);
+    let mut end = 0;
+    let mut is_plain = true;
     loop {
-        let (token, span) = (lexer.next(), lexer.span());
+        let token = lexer.next();
+        let span = lexer.span();
         is_plain &= is_plain_gap(sql, end, span.start);
         end = span.end;
         is_plain &= match token {
@@ -203,8 +205,10 @@ mod tests {
     #[test]
     fn texts_that_do_different_things_are_told_apart() {
         let long = |columns: usize, end: &str| format!("SELECT {}b{end}", "a, ".repeat(columns));
-        let (listed, other) = (long(2000, ""), long(2000, "; DELETE FROM t"));
-        let (cut, other_cut) = (long(40_000, ""), long(40_000, "; DELETE FROM t"));
+        let listed = long(2000, "");
+        let other = long(2000, "; DELETE FROM t");
+        let cut = long(40_000, "");
+        let other_cut = long(40_000, "; DELETE FROM t");
         let ansi = (Dialect::Mysql, ANSI);
         let filtered = "SELECT a FROM t WHERE b = 1";
         for (how, listed, other) in [
@@ -247,7 +251,8 @@ mod tests {
             ),
             (PGSQL, "COPY t TO PROGRAM 'a'", "COPY t TO PROGRAM 'b'"),
         ] {
-            let (one, two) = (digests(how, listed), digests(how, other));
+            let one = digests(how, listed);
+            let two = digests(how, other);
             assert_eq!(one.0, two.0, "one digest: {other:.100}");
             assert!(two.1 != one.1 && two.1 != one.0, "{other:.100}");
         }

@@ -71,10 +71,8 @@ fn import(cursor: &mut Cursor<'_>) -> Option<ImportCommand> {
         .next()
         .filter(|token| matches!(token.kind, Kind::String | Kind::DoubleQuoted))?
         .unquoted();
-    let (dry_run, ignore_warnings) = (
-        cursor.accept_all(&["DRY", "RUN"]),
-        cursor.accept_all(&["IGNORE", "WARNINGS"]),
-    );
+    let dry_run = cursor.accept_all(&["DRY", "RUN"]);
+    let ignore_warnings = cursor.accept_all(&["IGNORE", "WARNINGS"]);
     cursor.at_end().then_some(ImportCommand {
         file,
         dry_run,
@@ -89,13 +87,12 @@ fn loaded_modules(tokens: &[Token<'_>]) -> Option<Vec<&'static ModuleDescription
     if !(load.is("LOAD") && from.is("FROM") && config.is("CONFIG")) {
         return None;
     }
-    let (name, schema) = (
-        name.iter()
-            .map(|word| word.text)
-            .collect::<Vec<_>>()
-            .join(" "),
-        Schema::newest(),
-    );
+    let name = name
+        .iter()
+        .map(|word| word.text)
+        .collect::<Vec<_>>()
+        .join(" ");
+    let schema = Schema::newest();
     if name.eq_ignore_ascii_case("ALL") {
         Some(schema.modules.iter().collect())
     } else {

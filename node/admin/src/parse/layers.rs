@@ -44,7 +44,8 @@ pub(crate) struct CopyCommand {
 impl CopyCommand {
     /// `LOAD modules TO RUNTIME`, without options.
     pub(crate) fn load(modules: Vec<&'static str>) -> Self {
-        let (from, to) = (Layer::Memory, Layer::Runtime);
+        let from = Layer::Memory;
+        let to = Layer::Runtime;
         Self {
             modules,
             only: None,

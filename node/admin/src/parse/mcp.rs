@@ -52,7 +52,9 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
 }
 
 fn create_token(cursor: &mut Cursor<'_>) -> Option<McpCommand> {
-    let (user, mut lifetime, mut comment) = (text(cursor)?, None, String::new());
+    let user = text(cursor)?;
+    let mut lifetime = None;
+    let mut comment = String::new();
     if cursor.accept_all(&["EXPIRES", "IN"]) {
         let count: u32 = cursor
             .next()?

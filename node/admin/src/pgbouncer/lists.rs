@@ -109,10 +109,8 @@ fn names<'a>(pools: &'a Pools, settings: &'a Settings) -> BTreeMap<&'a str, Usag
 
 pub(super) fn databases(pools: &Pools, settings: &Settings) -> Vec<Row> {
     let row = |(name, usage): (&str, Usage)| {
-        let (to, entry) = (
-            settings.destination(name, usage.hostgroup),
-            settings.database(name),
-        );
+        let to = settings.destination(name, usage.hostgroup);
+        let entry = settings.database(name);
         let set = |text: &'_ str| (!text.is_empty()).then(|| text.to_owned());
         row![
             name,
@@ -159,7 +157,8 @@ pub(super) fn users(pools: &Pools, settings: &Settings) -> Vec<Row> {
         let user = listed.or_else(|| settings.side.template_for(name));
         let is_pinned = user.is_some_and(|user| user.sharing == UserSharing::Never);
         let max_clients = user.map_or(0, |user| u64::from(user.max_connections));
-        let (sizes, mode) = (&settings.side.accounts.pools, is_pinned.then_some(false));
+        let sizes = &settings.side.accounts.pools;
+        let mode = is_pinned.then_some(false);
         let own = sizes.row(name, ANY);
         let text = |size: Option<u32>| {
             size.map_or_else(String::new, |size| settings.of_nodes(size).to_string())

@@ -361,7 +361,8 @@ fn predecessors(context: &Context) -> usize {
 }
 
 pub(super) fn drain(context: &Context, database: Option<&str>) -> Drain {
-    let (plane, predecessors) = (&context.dataplane, predecessors(context));
+    let plane = &context.dataplane;
+    let predecessors = predecessors(context);
     // The pause is read before the count, because a count of 0 is final only if the pause was
     // already in force.
     let paused = plane.paused();

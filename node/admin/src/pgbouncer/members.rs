@@ -70,7 +70,8 @@ fn answer(context: &Context, request: &Request, max_bytes: usize) -> Result<Stri
         serde_json::to_string(&Excerpt::whole(rows).cut(max_bytes))
             .map_err(|error| error.to_string())
     }
-    let (plane, done) = (&context.dataplane, || json(Vec::<()>::new(), 0));
+    let plane = &context.dataplane;
+    let done = || json(Vec::<()>::new(), 0);
     let answer = async {
         match request {
             Request::Pools => json(local::Census::take(plane).await.pools(plane), max_bytes),
@@ -143,7 +144,8 @@ pub(crate) async fn ask_all<Row: DeserializeOwned + Send + 'static>(
 ) -> Vec<(String, Result<Excerpt<Row>, Silence>)> {
     let mut calls = JoinSet::new();
     for member in context.consensus.status().expected_members() {
-        let (context, request) = (Arc::clone(context), request.clone());
+        let context = Arc::clone(context);
+        let request = request.clone();
         calls.spawn(boxed(async move {
             let read = |text: String| {
                 serde_json::from_str(&text).map_err(|error| Silence::Failed(error.to_string()))

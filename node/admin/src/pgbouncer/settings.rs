@@ -164,10 +164,8 @@ impl Settings {
             let value = value_or_default(&self.variables, name).to_owned();
             all.insert(key, (value, Some(default(name).to_owned()), "yes"));
         }
-        let (usual, common) = (
-            self.destination(ANY, None),
-            self.side.accounts.pools.row(ANY, ANY),
-        );
+        let usual = self.destination(ANY, None);
+        let common = self.side.accounts.pools.row(ANY, ANY);
         let limit = |limit: Option<u32>| self.of_nodes(limit.unwrap_or(0)).to_string();
         for (key, value) in [
             ("max_db_connections", limit(common.database_limit)),

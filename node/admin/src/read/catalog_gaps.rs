@@ -82,8 +82,10 @@ fn replace(
     stand_in: &str,
     extent: impl Fn(&[Token<'_>]) -> Option<usize>,
 ) -> Option<String> {
-    let (found, name) = (tokens(sql), tokens(name));
-    let (mut out, mut copied) = (String::new(), 0);
+    let found = tokens(sql);
+    let name = tokens(name);
+    let mut out = String::new();
+    let mut copied = 0;
     for (at, first) in found.iter().enumerate() {
         let Some((written, rest)) = found[at..].split_at_checked(name.len()) else {
             break;

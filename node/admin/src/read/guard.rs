@@ -87,7 +87,8 @@ impl ReadGuard {
             hides_literals: self.hides_literals,
             ..Noted::default()
         }));
-        let (hidden, shared) = (Arc::clone(&self.hidden), Arc::clone(&noted));
+        let hidden = Arc::clone(&self.hidden);
+        let shared = Arc::clone(&noted);
         connection.authorizer(Some(move |context: AuthContext<'_>| {
             shared.lock().judge(&context, &hidden)
         }))?;

@@ -11,12 +11,14 @@ pub(crate) fn opened_tables(
     sql: &str,
 ) -> rusqlite::Result<Vec<(String, String)>> {
     let mut program = connection.prepare(&format!("EXPLAIN {sql}"))?;
-    let (mut steps, mut tables) = (program.raw_query(), Vec::new());
+    let mut steps = program.raw_query();
+    let mut tables = Vec::new();
     while let Some(step) = steps.next()? {
         if !matches!(step.get::<_, String>(1)?.as_str(), "OpenRead" | "ReopenIdx") {
             continue;
         }
-        let (root_page, schema): (i64, i64) = (step.get("p2")?, step.get("p3")?);
+        let root_page: i64 = step.get("p2")?;
+        let schema: i64 = step.get("p3")?;
         let schema: String = connection.query_row(
             "SELECT name FROM pragma_database_list WHERE seq = ?1",
             [schema],

@@ -71,7 +71,8 @@ pub(super) fn execute(
         params: Some(cells(query.params.clone())),
         ..Job::new(context, query, prepared)
     })?;
-    let (touched, mut notices): (Vec<String>, _) = (sandbox.receive(connection)?, Vec::new());
+    let touched: Vec<String> = sandbox.receive(connection)?;
+    let mut notices = Vec::new();
     for table in prepared
         .made
         .iter()
@@ -159,7 +160,8 @@ impl Sandbox {
 
     /// Waits for the next message, until `connection` is interrupted or reaches its deadline.
     fn receive<T: DeserializeOwned>(&mut self, connection: &Connection) -> Result<T, EngineError> {
-        let (mut line, mut limited) = (Vec::new(), (&mut self.socket).take(MAX_ANSWER_MIB << 20));
+        let mut line = Vec::new();
+        let mut limited = (&mut self.socket).take(MAX_ANSWER_MIB << 20);
         while limited
             .read_until(b'\n', &mut line)
             .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)

@@ -172,7 +172,8 @@ impl AdminSession {
             if_revision: None,
             ..load
         };
-        let (modules, dry_run) = (load.modules.clone(), load.dry_run);
+        let modules = load.modules.clone();
+        let dry_run = load.dry_run;
         let changes = match modules.is_empty() {
             true => Vec::new(),
             false => {

@@ -195,7 +195,8 @@ impl AdminSession {
                     committed: false,
                 });
             }
-            let (load, dry_run) = (goal == Goal::Apply, options.dry_run);
+            let load = goal == Goal::Apply;
+            let dry_run = options.dry_run;
             if !dry_run {
                 self.check_writable().await?;
             }

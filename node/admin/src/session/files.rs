@@ -48,7 +48,8 @@ impl AdminSession {
         modules: &[&'static ModuleDescription],
         sql: &str,
     ) -> Result<Done, SqlError> {
-        let (path, directory) = (self.path(CONFIG_FILE)?, self.context.import_dir.clone());
+        let path = self.path(CONFIG_FILE)?;
+        let directory = self.context.import_dir.clone();
         let unreadable = format!("Unable to open or parse config file {}", path.display());
         let read =
             blocking(move || proxysql::file::read(&path, FileScope::Below(&directory))).await;
@@ -97,7 +98,8 @@ impl AdminSession {
     }
 
     async fn save(&mut self, name: &str) -> Result<Done, SqlError> {
-        let (path, directory) = (self.path(name)?, self.context.import_dir.clone());
+        let path = self.path(name)?;
+        let directory = self.context.import_dir.clone();
         let text = self.export(Secrets::Shown).await?;
         let done = Done {
             affected: text.len() as u64,
@@ -116,7 +118,8 @@ impl AdminSession {
         command: ImportCommand,
         sql: &str,
     ) -> Result<Vec<Vec<Value>>, SqlError> {
-        let (path, directory) = (self.path(&command.file)?, self.context.import_dir.clone());
+        let path = self.path(&command.file)?;
+        let directory = self.context.import_dir.clone();
         let import = blocking(move || pgbouncer::read(&path, None, FileScope::Below(&directory)))
             .await
             .map_err(handler_error)?;

@@ -45,14 +45,14 @@ impl AdminSession {
     }
 
     async fn try_valid_rows(&mut self, load: CopyCommand) -> Result<Committed, SqlError> {
-        let (draft, modules, dry_run) = (self.draft().await?, load.modules.clone(), load.dry_run);
+        let draft = self.draft().await?;
+        let modules = load.modules.clone();
+        let dry_run = load.dry_run;
         let skipped = self
             .read_tables(move |_, connection| invalid_rows(connection, &modules))
             .await?;
-        let (withdraw, restore) = (
-            replacing(&skipped, |row| &row.runtime),
-            replacing(&skipped, |row| &row.memory),
-        );
+        let withdraw = replacing(&skipped, |row| &row.runtime);
+        let restore = replacing(&skipped, |row| &row.memory);
         draft
             .run(move |draft| {
                 withdraw
@@ -94,7 +94,8 @@ fn replacing(
         masked: String::new(),
     };
     let marks = |values: &[Value]| vec!["?"; values.len()].join(", ");
-    let (mut deletes, mut inserts) = (Vec::new(), Vec::new());
+    let mut deletes = Vec::new();
+    let mut inserts = Vec::new();
     for (
         row @ StagedRow {
             table,
@@ -138,22 +139,22 @@ fn invalid_rows(
     connection: &Connection,
     modules: &[&str],
 ) -> Result<Vec<(StagedRow, String)>, EngineError> {
-    let (schema, mut skipped) = (Schema::of(connection)?, Vec::new());
+    let schema = Schema::of(connection)?;
+    let mut skipped = Vec::new();
     for module in modules.iter().filter_map(|name| schema.module(name)) {
-        let (mut search, mut staged) = (
-            Search {
-                schema,
-                module,
-                tables: Vec::new(),
-                skipped: Vec::new(),
-            },
-            Vec::new(),
-        );
+        let mut search = Search {
+            schema,
+            module,
+            tables: Vec::new(),
+            skipped: Vec::new(),
+        };
+        let mut staged = Vec::new();
         for table in module.tables.iter().filter_map(|name| schema.table(name)) {
             let read = |layer| {
                 stored::rows(connection, table, layer).map(|rows| by_key(module, table, rows))
             };
-            let (runtime, memory) = (read(Layer::Runtime)?, read(Layer::Memory)?);
+            let runtime = read(Layer::Runtime)?;
+            let memory = read(Layer::Memory)?;
             // Rows that an operator relies on for protection are never skipped.
             RowValidator::check_protections(&table_rows(table, &memory))
                 .map_err(|why| search.refused(&why))?;

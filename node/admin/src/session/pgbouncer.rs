@@ -93,11 +93,14 @@ impl AdminSession {
         }
         self.submit(pauses::op(database.as_deref(), true)).await?;
         let waiting = self.context.running.wait(self.owner());
-        let (request, mut confirmed) = (Request::Drain(database.clone()), HashMap::new());
+        let request = Request::Drain(database.clone());
+        let mut confirmed = HashMap::new();
         loop {
             // `lost`: members that have not confirmed in time. `is_awaited`: another member may
             // still confirm.
-            let (mut lost, mut is_awaited, mut in_use) = (Vec::new(), false, 0);
+            let mut lost = Vec::new();
+            let mut is_awaited = false;
+            let mut in_use = 0;
             for (member, answer) in ask_all::<Drain>(&self.context, &request).await {
                 let last = confirmed.entry(member.clone()).or_insert_with(Instant::now);
                 let why = match answer.map(|mut answer| answer.rows.pop()) {
@@ -141,11 +144,14 @@ impl AdminSession {
     async fn wait_close(&mut self, database: Option<String>) -> Result<(), SqlError> {
         self.check_database(database.as_deref()).await?;
         let waiting = self.context.running.wait(self.owner());
-        let (request, mut answered) = (Request::Closing(database), HashMap::new());
+        let request = Request::Closing(database);
+        let mut answered = HashMap::new();
         loop {
             // `lost`: members that have been silent too long. `is_awaited`: another member may
             // still answer.
-            let (mut lost, mut is_awaited, mut open) = (Vec::new(), false, 0);
+            let mut lost = Vec::new();
+            let mut is_awaited = false;
+            let mut open = 0;
             for (member, answer) in ask_all::<usize>(&self.context, &request).await {
                 let last = answered.entry(member.clone()).or_insert_with(Instant::now);
                 match answer {

@@ -183,12 +183,10 @@ fn variables(
     filter: &ShowFilter,
     query: &Query,
 ) -> Result<Rows, EngineError> {
-    let (audience, all) = (
-        query.audience,
-        query
-            .secrets
-            .of_variables(effective(context, connection, Layered::Memory)?),
-    );
+    let audience = query.audience;
+    let all = query
+        .secrets
+        .of_variables(effective(context, connection, Layered::Memory)?);
     let mut rows: Vec<Vec<Value>> = Vec::new();
     if audience == Audience::Admin {
         rows.extend(

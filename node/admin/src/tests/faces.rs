@@ -149,7 +149,8 @@ async fn pgsql_driver() {
     );
     let endless =
         "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c";
-    let (token, running) = (client.cancel_token(), client.simple_query(endless));
+    let token = client.cancel_token();
+    let running = client.simple_query(endless);
     tokio::pin!(running);
     // A cancel request that arrives before the statement starts has no effect, so the request is
     // repeated.
@@ -304,8 +305,9 @@ async fn a_stats_account_can_cancel_its_statement_and_cannot_fill_the_node() {
 
     let (mut client, connection) = config.connect(tokio_postgres::NoTls).await.unwrap();
     tokio::spawn(connection);
-    let (transaction, mut portals, mut read) =
-        (client.transaction().await.unwrap(), Vec::new(), Vec::new());
+    let transaction = client.transaction().await.unwrap();
+    let mut portals = Vec::new();
+    let mut read = Vec::new();
     // Portals that were read to their end do not count.
     for max_rows in [0, 0, 1, 1, 1, 1, 1] {
         portals.push(

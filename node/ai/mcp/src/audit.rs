@@ -134,7 +134,9 @@ impl Audit {
     /// Sends reports, one at a time, for as long as the worker runs.
     pub(crate) async fn report(&self, server: &Server, mut queue: mpsc::Receiver<ai::Record>) {
         let services = &server.services;
-        let (mut node, mut reported, mut first) = (services.node.clone(), Vec::new(), None);
+        let mut node = services.node.clone();
+        let mut reported = Vec::new();
+        let mut first = None;
         loop {
             let mut records = Vec::from_iter(first.take());
             while records.len() < BATCH

@@ -88,10 +88,8 @@ fn curated_tool(row: ai::CuratedTool) -> Option<CuratedTool> {
 
 /// The TLS settings of the port, with the node's certificate.
 fn server_tls(chain: Vec<Vec<u8>>, key: Vec<u8>) -> Result<Arc<ServerConfig>, String> {
-    let (chain, key) = (
-        chain.into_iter().map(Into::into).collect(),
-        PrivateKeyDer::try_from(key)?,
-    );
+    let chain = chain.into_iter().map(Into::into).collect();
+    let key = PrivateKeyDer::try_from(key)?;
     let mut tls = ServerConfig::builder_with_provider(quorumsql_trust::ring_provider().into())
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))

@@ -79,7 +79,8 @@ pub(crate) async fn run(
     given: Map<String, Value>,
     disconnected: &CancellationToken,
 ) -> Reply {
-    let (started, id) = (Instant::now(), call_id());
+    let started = Instant::now();
+    let id = call_id();
     let cancellations = request.server.admission.cancellations.subscribe();
     let Some(reservation) = request.server.audit.reserve().await else {
         return reply(
@@ -508,8 +509,11 @@ fn reply(call_id: String, outcome: Result<Output, ToolError>) -> Reply {
 /// A UUID of version 7, so ids sort by time.
 fn call_id() -> String {
     let random = || getrandom::u64().unwrap_or_else(|_| now_us());
-    let (ms, high, low) = (now_us() / 1_000, random(), random());
-    let (variant, node) = (0x8000 | (high >> 50), low >> 16);
+    let ms = now_us() / 1_000;
+    let high = random();
+    let low = random();
+    let variant = 0x8000 | (high >> 50);
+    let node = low >> 16;
     format!(
         "{:08x}-{:04x}-7{:03x}-{variant:04x}-{node:012x}",
         ms >> 16,

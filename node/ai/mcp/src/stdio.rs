@@ -59,7 +59,8 @@ pub fn run(args: &StdioArgs) -> LocalBoxFuture<'_, anyhow::Result<()>> {
             tokio::io::stdin(),
             LinesCodec::new_with_max_length(MAX_LINE_BYTES),
         );
-        let (mut bridge, mut output) = (Bridge::default(), tokio::io::stdout());
+        let mut bridge = Bridge::default();
+        let mut output = tokio::io::stdout();
         let mut is_open = true;
         loop {
             let answer = tokio::select! {
@@ -119,11 +120,9 @@ impl Bridge {
         if let Some(version) = params["_meta"]["io.modelcontextprotocol/protocolVersion"].as_str() {
             self.version = Some(version.into());
         }
-        let (server, version, id) = (
-            server.clone(),
-            self.version.clone(),
-            message["id"].to_string(),
-        );
+        let server = server.clone();
+        let version = self.version.clone();
+        let id = message["id"].to_string();
         let task = self.tasks.spawn(boxed(async move {
             server.answer(&message, version, line).await
         }));

@@ -126,7 +126,8 @@ impl Resource {
 
     /// The values of the URI's variables, if `uri` matches this resource.
     pub(crate) fn arguments(&self, uri: &str) -> Option<Map<String, Value>> {
-        let (mut arguments, mut given) = (Map::new(), uri.split('/'));
+        let mut arguments = Map::new();
+        let mut given = uri.split('/');
         for segment in self.uri.split('/') {
             let given = given.next()?;
             match segment

@@ -191,7 +191,8 @@ fn make(store: &Path, path: &Path, min_index: u64) -> FinishedCopy {
 }
 
 fn describe(mut file: &File) -> io::Result<Offer> {
-    let (mut hash, mut size) = (Sha256::new(), 0);
+    let mut hash = Sha256::new();
+    let mut size = 0;
     let mut buffer = vec![0; PIECE_BYTES as usize];
     while let count @ 1.. = file.read(&mut buffer)? {
         hash.update(&buffer[..count]);
@@ -279,7 +280,8 @@ async fn receive<F: Future<Output = Result<Vec<u8>, Status>>>(
     let file = Arc::new(File::create(path).map_err(unavailable)?);
     let mut hash = Sha256::new();
     for offset in (0..offer.size).step_by(PIECE_BYTES as usize) {
-        let (file, piece) = (file.clone(), ask(Step::Piece { offset }).await?);
+        let file = file.clone();
+        let piece = ask(Step::Piece { offset }).await?;
         hash.update(&piece);
         blocking(move || file.write_all_at(&piece, offset)).await?;
     }
@@ -320,7 +322,8 @@ mod tests {
     #[tokio::test]
     async fn a_copy_is_whole_or_absent() {
         let (root, copies) = sender();
-        let (copies, path) = (&copies, root.path().join("taken"));
+        let copies = &copies;
+        let path = root.path().join("taken");
         let ask = |body: Vec<u8>| copies.answer(serde_json::from_slice(&body).unwrap());
         for (source_id, min_index) in [(2, 1), (1, 8)] {
             let refusal = take(ask, source_id, min_index, &path).await.unwrap_err();

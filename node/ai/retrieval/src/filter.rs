@@ -287,7 +287,8 @@ fn decimal(text: &str) -> Option<Decimal> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let (digits, exponent) = (format!("{whole}{fraction}"), exponent.parse::<i32>().ok()?);
+    let digits = format!("{whole}{fraction}");
+    let exponent = exponent.parse::<i32>().ok()?;
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }

@@ -149,8 +149,10 @@ impl Column {
     /// one. The added bounds in local time let the server use an index, and are wider near a change
     /// of the clock.
     pub fn compare_moment(&self, operator: &str, microseconds: i64) -> String {
-        let (column, microseconds) = (&self.sql, microseconds.max(0));
-        let (seconds, fraction) = (microseconds / 1_000_000, microseconds % 1_000_000);
+        let column = &self.sql;
+        let microseconds = microseconds.max(0);
+        let seconds = microseconds / 1_000_000;
+        let fraction = microseconds % 1_000_000;
         let exact = format!("{} {operator} {seconds}.{fraction:06}", self.operand());
         // Beyond this range FROM_UNIXTIME may give NULL.
         if !(MAX_CLOCK_SHIFT..i64::from(i32::MAX) - MAX_CLOCK_SHIFT).contains(&seconds) {

@@ -63,7 +63,8 @@ pub fn mysql_timestamp(seconds: u32) -> String {
 /// Appends the offset to `local`, which is `seconds` after 1970. In UTC none is appended.
 pub(crate) fn with_offset(local: &str, seconds: i64) -> String {
     let east = parse_time(local).map_or(0, |time| time.div_euclid(1_000_000) - seconds);
-    let (sign, size) = (if east < 0 { '-' } else { '+' }, east.abs());
+    let sign = if east < 0 { '-' } else { '+' };
+    let size = east.abs();
     match (size / 3600, size / 60 % 60, size % 60) {
         (0, 0, 0) => local.into(),
         (hours, minutes, 0) => format!("{local}{sign}{hours:02}:{minutes:02}"),

@@ -105,7 +105,8 @@ impl Binlog for Service {
         &self,
         request: Request<DumpRequest>,
     ) -> Result<Response<Self::DumpStream>, Status> {
-        let (request, (sender, mut receiver)) = (request.into_inner(), mpsc::channel(2));
+        let request = request.into_inner();
+        let (sender, mut receiver) = mpsc::channel(2);
         self.spawn(&request.target_id.clone(), async move |reader| {
             tokio::select! {
                 () = sender.closed() => {}
@@ -149,7 +150,9 @@ impl Reader {
     /// The server with the `preferred` id if its log is suitable, or else the first server with a
     /// suitable log.
     async fn choose(&self, schema: Option<&str>, preferred: u32) -> Result<Found, Status> {
-        let (mut servers, mut first, mut failure) = (self.servers(), None, None);
+        let mut servers = self.servers();
+        let mut first = None;
+        let mut failure = None;
         for _ in 0..ROUNDS {
             for server in std::mem::take(&mut servers) {
                 match self.examine(server.clone(), schema).await {
@@ -233,7 +236,8 @@ impl Reader {
                     return Err(Status::unavailable("the target has changed"));
                 }
                 if connection.has_stale_address() || !self.servers().contains(server) {
-                    let (address, hostgroup) = (&server.address, self.target.hostgroup.0);
+                    let address = &server.address;
+                    let hostgroup = self.target.hostgroup.0;
                     let text = format!("{address} is not online in hostgroup {hostgroup} any more");
                     return Err(Status::unavailable(text));
                 }
@@ -245,7 +249,8 @@ impl Reader {
     }
 
     fn dump_failure(&self, server: &ProbedServer, error: &ConnectError) -> Status {
-        let (address, user) = (&server.address, &self.target.username);
+        let address = &server.address;
+        let user = &self.target.username;
         match error {
             // A server may deny a dump with the error of a wrong password.
             ConnectError::Server { error, .. }

@@ -24,7 +24,9 @@ const PIECE_TIME: Duration = Duration::from_secs(10);
 pub(super) fn handler(files: Arc<Files>, link: Weak<Link>) -> BatchHandler {
     let runtime = tokio::runtime::Handle::current();
     Box::new(move |sender, call| {
-        let (files, link, runtime) = (files.clone(), link.upgrade(), runtime.clone());
+        let files = files.clone();
+        let link = link.upgrade();
+        let runtime = runtime.clone();
         Box::pin(async move {
             if let Some(topic) = call.topic {
                 let link = link.ok_or_else(|| Status::unavailable("it is ending"))?;

@@ -2,7 +2,8 @@
 
 /// Whether `name` fits `pattern`, in which `*` is any text and `?` one character.
 pub fn glob(pattern: &str, name: &str) -> bool {
-    let (mut pattern, mut name) = (pattern.chars(), name.chars());
+    let mut pattern = pattern.chars();
+    let mut name = name.chars();
     // After a mismatch only the last star needs to match more text, so the time is at most the
     // product of the two lengths.
     let mut star = None;

@@ -140,10 +140,8 @@ impl Failover for FailoverService {
             limit,
             decision_id,
         } = request.into_inner();
-        let (selector, id) = (
-            Selector::new(&protocol, hostgroup).map_err(IntoStatus::into_status)?,
-            Some(decision_id).filter(|id| !id.is_empty()),
-        );
+        let selector = Selector::new(&protocol, hostgroup).map_err(IntoStatus::into_status)?;
+        let id = Some(decision_id).filter(|id| !id.is_empty());
         let warnings = self.barrier().await?;
         Ok(Response::new(DecisionList {
             decisions: self

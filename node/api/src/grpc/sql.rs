@@ -62,7 +62,8 @@ impl Sql for SqlService {
         let sql = lexer::without_hash_comments(&sql);
         let statements = lexer::statements(&sql);
         let mut values = distribute(&statements, parameters)?.into_iter();
-        let (mut results, mut bytes) = (Vec::new(), 0);
+        let mut results = Vec::new();
+        let mut bytes = 0;
         for (statement, number) in statements.iter().zip(1..) {
             let place = if statements.len() > 1 {
                 format!("statement {number} of {}: ", statements.len())

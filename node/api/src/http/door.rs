@@ -54,7 +54,8 @@ impl Door {
         facts: &HealthFacts,
         hosts: HostSender,
     ) -> io::Result<Self> {
-        let (local, life) = (listener.local_addr()?, facts.life.clone());
+        let local = listener.local_addr()?;
+        let life = facts.life.clone();
         let end = async move { life.handed_over().await };
         let certificates = facts.certificates.clone();
         Ok(Self {

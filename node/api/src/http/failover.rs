@@ -171,11 +171,10 @@ fn replacements(out: &mut Exposition, totals: &DecisionTotals) {
 }
 
 fn domains(out: &mut Exposition, facts: &HealthFacts) {
-    let (effective, holder) = (facts.runtime.effective(), facts.failover.holder());
-    let (domains, placement) = (
-        effective.committed.domains.iter(),
-        facts.dataplane.placement(),
-    );
+    let effective = facts.runtime.effective();
+    let holder = facts.failover.holder();
+    let domains = effective.committed.domains.iter();
+    let placement = facts.dataplane.placement();
     let records: Vec<_> = domains
         .clone()
         .filter_map(|domain| Some((label(domain.id), effective.states.record(domain.id)?)))

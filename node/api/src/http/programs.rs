@@ -48,7 +48,8 @@ impl Failure {
 pub fn warnings(routes: &[ProgramRoute], programs: &Programs) -> Vec<String> {
     let warning = |route: &ProgramRoute| {
         let why = programs.resolve(&route.program).err()?;
-        let (id, program) = (route.id, route.program.display());
+        let id = route.id;
+        let program = route.program.display();
         Some(format!(
             "restapi_routes ({id}): {program} will not be started on this node: {why}"
         ))

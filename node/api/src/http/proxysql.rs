@@ -70,7 +70,9 @@ pub(super) async fn render(facts: &HealthFacts, pools: &[PoolRow]) -> String {
         of.global(Protocol::Pgsql),
         of.memory()
     );
-    let (mut out, mut errors, uptime) = (Families::default(), Exposition::default(), of.uptime());
+    let mut out = Families::default();
+    let mut errors = Exposition::default();
+    let uptime = of.uptime();
     out.add(&uptime.series, "stats_*_global", &[], uptime.value);
     memory
         .iter()
@@ -78,7 +80,8 @@ pub(super) async fn render(facts: &HealthFacts, pools: &[PoolRow]) -> String {
     for (protocol, figures) in PROTOCOLS.into_iter().zip([mysql, pgsql]) {
         let name = spell("{mysql|pgsql}", protocol);
         for figure in figures {
-            let (series, labels) = (&figure.series, [("protocol", &*name)]);
+            let series = &figure.series;
+            let labels = [("protocol", &*name)];
             if figure.name.ends_with("_nsec") {
                 out.add(series, "stats_*_global", &labels, figure.value as f64 / 1e9);
             } else {
@@ -232,10 +235,8 @@ fn server_errors(out: &mut Exposition, facts: &HealthFacts, protocol: Protocol) 
         let name = spell(name, protocol);
         let mut family = out.family(&name, MetricKind::Counter, help);
         for (source, count) in totals {
-            let (hostgroup, port) = (
-                source.hostgroup.0.to_string(),
-                source.server.port.to_string(),
-            );
+            let hostgroup = source.hostgroup.0.to_string();
+            let port = source.server.port.to_string();
             family.sample(
                 &[
                     ("hostgroup", &hostgroup),

@@ -66,7 +66,8 @@ fn domain(settings: &HandlerSettings) -> String {
         max_writers,
         ..
     } = settings;
-    let (backup, offline) = (maintenance_range + writer, maintenance_range + reader);
+    let backup = maintenance_range + writer;
+    let offline = maintenance_range + reader;
     // The value 2 sends reads to the backup writers but not to the writer.
     let also_reader = if settings.writer_is_also_reader { 1 } else { 2 };
     format!(
@@ -84,7 +85,8 @@ fn policy(settings: &HandlerSettings) -> String {
         main_segment,
         ..
     } = settings;
-    let (retry_down, retry_up) = (settings.retry_down.max(1), settings.retry_up.max(1));
+    let retry_down = settings.retry_down.max(1);
+    let retry_up = settings.retry_up.max(1);
     // The handler never fails back while it persists the primary's settings.
     let fail_back = u8::from(settings.fail_back && settings.persist_primary_settings == 0);
     let attributes = match settings.persist_primary_settings {

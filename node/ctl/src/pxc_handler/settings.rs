@@ -41,7 +41,8 @@ impl HandlerSettings {
             keys.number(key, MAX_HOSTGROUP)?
                 .with_context(|| format!("{key} is missing"))
         };
-        let (writer, reader) = (hostgroup("pxccluster.hgW")?, hostgroup("pxccluster.hgR")?);
+        let writer = hostgroup("pxccluster.hgW")?;
+        let reader = hostgroup("pxccluster.hgR")?;
         let single_primary = keys.flag("pxccluster.singlePrimary")?;
         let settings = Self {
             writer,

@@ -44,7 +44,8 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let names = names(client, &args.sources).await?;
     let mut interrupts = signal(SignalKind::interrupt())?;
-    let (mut failed, mut is_partial) = (Vec::new(), false);
+    let mut failed = Vec::new();
+    let mut is_partial = false;
     for source in names {
         let request = StartIngestRequest {
             source,
@@ -107,7 +108,8 @@ async fn follow(
     mut run: IngestRun,
     interrupts: &mut Signal,
 ) -> Result<IngestRun, ExitError> {
-    let (began, is_terminal) = (Instant::now(), std::io::stderr().is_terminal());
+    let began = Instant::now();
+    let is_terminal = std::io::stderr().is_terminal();
     let mut cancel = false;
     loop {
         let run_id = run.run_id.clone();
@@ -130,8 +132,10 @@ async fn follow(
                 _ => Ok(run),
             };
         }
-        let (rows, seconds) = (count(&run, "rows_read"), began.elapsed().as_secs().max(1));
-        let (rate, embedded) = (rows / seconds, count(&run, "embedded"));
+        let rows = count(&run, "rows_read");
+        let seconds = began.elapsed().as_secs().max(1);
+        let rate = rows / seconds;
+        let embedded = count(&run, "embedded");
         let progress = format!(
             "{}: {rows} rows read, {rate}/s, {embedded} embedded",
             run.source

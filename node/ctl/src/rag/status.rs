@@ -86,7 +86,9 @@ fn notes(source: &SourceStatus) -> Vec<String> {
         ));
     }
     if !source.next_model.is_empty() {
-        let (model, done, all) = (&source.next_model, source.next_embedded, source.chunks);
+        let model = &source.next_model;
+        let done = source.next_embedded;
+        let all = source.chunks;
         notes.push(format!("{model} has embedded {done} of {all} chunks"));
     }
     notes.push(source.last_error.clone());

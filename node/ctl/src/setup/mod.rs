@@ -210,14 +210,12 @@ fn password(file: Option<&Path>, variable: &str) -> anyhow::Result<Option<String
 
 /// Gets the password of a user that the cluster does not know yet.
 fn ask_password(request: &SetupRequest) -> anyhow::Result<String> {
-    let (user, usual) = (
-        &request.user,
-        if request.protocol == "pgsql" {
-            "PGPASSWORD"
-        } else {
-            "MYSQL_PWD"
-        },
-    );
+    let user = &request.user;
+    let usual = if request.protocol == "pgsql" {
+        "PGPASSWORD"
+    } else {
+        "MYSQL_PWD"
+    };
     if let Some(password) = password(None, usual)? {
         eprintln!("The password of {user} is taken from {usual}.");
         return Ok(password);

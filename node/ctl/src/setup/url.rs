@@ -96,7 +96,8 @@ mod tests {
             ),
         ] {
             let it = parse(url).unwrap();
-            let (servers, password) = (it.servers.join(";"), it.password.as_deref().unwrap_or("-"));
+            let servers = it.servers.join(";");
+            let password = it.password.as_deref().unwrap_or("-");
             let found = [&*it.protocol, &servers, &it.user, password, &it.database].join(" ");
             assert_eq!(format!("{found} {}", it.require_tls), expected);
         }

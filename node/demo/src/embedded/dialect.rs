@@ -46,10 +46,8 @@ pub(super) fn casts(sql: &str) -> Casts {
             continue;
         }
         let named = |names: &[&str]| names.iter().any(|name| window[3].is(name));
-        let (narrow, large) = (
-            named(&["int2", "smallint", "int", "int4", "integer"]),
-            named(&["int8", "bigint", "float8", "double", "numeric"]),
-        );
+        let narrow = named(&["int2", "smallint", "int", "int4", "integer"]);
+        let large = named(&["int8", "bigint", "float8", "double", "numeric"]);
         casts.int4 |= narrow;
         wide |= large;
         if let (true, Some(number)) = (

@@ -71,7 +71,9 @@ impl Embedded {
                 .map(|(name, password)| DemoUser::new(name, password))
                 .collect::<Result<_, _>>()?,
         );
-        let (mut listeners, mut mysql, mut pgsql) = (Vec::new(), Vec::new(), Vec::new());
+        let mut listeners = Vec::new();
+        let mut mysql = Vec::new();
+        let mut pgsql = Vec::new();
         for _ in 0..SERVERS {
             let faces = [
                 TcpListener::bind("127.0.0.1:0").await?,
@@ -451,7 +453,8 @@ mod tests {
     async fn read_only_is_one_flag_for_both_faces() {
         let directory = TempDir::new().unwrap();
         let [writer, _] = servers(&directory);
-        let (mut mysql, mut pgsql) = (session(&writer, Face::Mysql), session(&writer, Face::Pgsql));
+        let mut mysql = session(&writer, Face::Mysql);
+        let mut pgsql = session(&writer, Face::Pgsql);
         assert_eq!(ask(&mut mysql, "SET GLOBAL read_only = 1").await, "ok");
         assert_eq!(ask(&mut pgsql, "SELECT pg_is_in_recovery()").await, "t");
         assert_eq!(ask(&mut pgsql, "SET GLOBAL read_only = OFF").await, "ok");
@@ -467,7 +470,8 @@ mod tests {
     async fn transactions_are_seen_by_others_when_they_commit() {
         let directory = TempDir::new().unwrap();
         let [writer, reader] = servers(&directory);
-        let (mut one, mut other) = (session(&writer, Face::Mysql), session(&reader, Face::Pgsql));
+        let mut one = session(&writer, Face::Mysql);
+        let mut other = session(&reader, Face::Pgsql);
         assert_eq!(ask(&mut one, "START TRANSACTION").await, "ok");
         assert_eq!(
             ask(&mut one, "INSERT INTO greetings VALUES (4, 'soon')").await,

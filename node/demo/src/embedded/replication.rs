@@ -132,7 +132,8 @@ impl Replication {
 
     /// Answers the monitor's query for PostgreSQL's role and positions, which SQLite cannot run.
     pub(super) fn recovery_status(&self, id: u8) -> Rows {
-        let (own, source) = (self.member(id), self.source(id));
+        let own = self.member(id);
+        let source = self.source(id);
         let lsn = format!("0/{:X}", self.position());
         one_row(&[
             (

@@ -151,8 +151,10 @@ impl EmbeddedSession {
 
     /// Runs `sql` on a blocking thread, and interrupts the statement if the client disconnects.
     async fn run(&mut self, sql: &str, params: &[Value]) -> Result<StatementResult, SqlError> {
-        let (face, server) = (self.login.face, self.server.clone());
-        let (sql, params) = (sql.to_owned(), params.to_vec());
+        let face = self.login.face;
+        let server = self.server.clone();
+        let sql = sql.to_owned();
+        let params = params.to_vec();
         self.blocking(move |connection| {
             if server.is_read_only()
                 && !connection
@@ -173,7 +175,9 @@ impl EmbeddedSession {
         work: impl FnOnce(&Connection) -> Result<T, SqlError> + Send + 'static,
     ) -> Result<T, SqlError> {
         let cancel = Cancel::default();
-        let (connection, flag, face) = (self.connection.clone(), cancel.flag(), self.login.face);
+        let connection = self.connection.clone();
+        let flag = cancel.flag();
+        let face = self.login.face;
         let (result, in_transaction) = quorumsql_tasks::spawn_blocking(move || {
             let mut connection = connection.lock();
             let result = engine::limit(&mut connection, STATEMENT_TIME, flag)
@@ -205,11 +209,9 @@ impl Session for EmbeddedSession {
         if let Ok(StatementResult::Done(done)) = &answer
             && done.last_insert_id > 0
         {
-            let (server, login, id) = (
-                self.server.clone(),
-                self.login.clone(),
-                i64::try_from(done.last_insert_id).unwrap_or(0),
-            );
+            let server = self.server.clone();
+            let login = self.login.clone();
+            let id = i64::try_from(done.last_insert_id).unwrap_or(0);
             self.blocking(move |connection| {
                 register(connection, &server, &login, id)
                     .map_err(|error| errors::from_engine(login.face, &EngineError::from(error)))
@@ -255,7 +257,8 @@ impl Session for EmbeddedSession {
 
     fn use_database(&mut self, name: &str) -> Result<(), SqlError> {
         self.database = name.to_owned();
-        let (mut login, server) = (self.login.clone(), self.server.clone());
+        let mut login = self.login.clone();
+        let server = self.server.clone();
         login.database = name.to_owned();
         register(&self.connection.lock(), &server, &login, 0)
             .map_err(|error| errors::from_engine(login.face, &error.into()))?;

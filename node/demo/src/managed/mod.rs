@@ -51,7 +51,8 @@ impl Servers {
         (user, password): &(String, String),
     ) -> anyhow::Result<Self> {
         let directory = TempDir::with_prefix("quorumsql-postgres-")?;
-        let (root, readable) = (directory.path(), Permissions::from_mode(0o755));
+        let root = directory.path();
+        let readable = Permissions::from_mode(0o755);
         let settings = format!(
             "quorumsql='{}' host={} ports=({})\n",
             program.display().to_string().replace('\'', r"'\''"),
@@ -166,7 +167,8 @@ pub(super) fn tour(program: &Path, script: &Path, layout: &Layout) -> String {
         program.display(),
         layout.address(*layout.nodes().end(), layout::GRPC)
     );
-    let (first, second) = (PORTS[0], layout.address(1, PORTS[1]));
+    let first = PORTS[0];
+    let second = layout.address(1, PORTS[1]);
     format!(
         "the primary, and whether the domain is protected:
   {failover} status

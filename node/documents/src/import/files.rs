@@ -54,7 +54,8 @@ impl SourceText {
         directive: &str,
         scope: FileScope<'_>,
     ) -> Result<Self, ImportError> {
-        let (mut source, text) = (Self::default(), read(path, scope)?);
+        let mut source = Self::default();
+        let text = read(path, scope)?;
         source.bytes_read = text.len();
         source.append(path, &text, directive, scope, 0)?;
         Ok(source)
@@ -181,10 +182,8 @@ mod tests {
     #[test]
     fn errors_name_the_included_file_and_circles_end() {
         let directory = tempfile::tempdir().unwrap();
-        let (outer, inner) = (
-            directory.path().join("outer"),
-            directory.path().join("inner"),
-        );
+        let outer = directory.path().join("outer");
+        let inner = directory.path().join("inner");
         std::fs::write(&outer, "a\n @include \"inner\"\nd").unwrap();
         std::fs::write(&inner, "b\nc\n").unwrap();
         let source = SourceText::read(&outer, "@include", FileScope::Anywhere).unwrap();

@@ -130,7 +130,8 @@ impl DocumentPlan {
         memory: &RowsByKey,
         wanted: &RowsByKey,
     ) {
-        let (mut deleted, mut written) = (Vec::new(), Vec::new());
+        let mut deleted = Vec::new();
+        let mut written = Vec::new();
         let positions = table.key_positions();
         for key in base
             .keys()
@@ -155,7 +156,8 @@ impl DocumentPlan {
                 })),
             }
         }
-        let (name, key) = (table.name, table.primary_key.join(", "));
+        let name = table.name;
+        let key = table.primary_key.join(", ");
         self.batch(&deleted, |values| {
             format!("DELETE FROM main.{name} WHERE ({key}) IN (SELECT * FROM (VALUES {values}))")
         });

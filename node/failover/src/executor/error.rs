@@ -60,7 +60,8 @@ impl ExecutorError {
     }
 
     pub(super) fn in_database(self, database: &str) -> Self {
-        let (database, error) = (database.into(), Box::new(self));
+        let database = database.into();
+        let error = Box::new(self);
         Self::InDatabase { database, error }
     }
 

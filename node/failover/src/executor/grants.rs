@@ -34,7 +34,8 @@ pub fn grants(protocol: Protocol, is_mariadb: bool, user: &str) -> Vec<String> {
         return vec![format!("GRANT {privileges} ON *.* TO {user}@`%`")];
     }
     let role = pgsql_identifier(user);
-    let (roles, parameters) = (PGSQL_ROLES.join(", "), PGSQL_PARAMETERS.join(", "));
+    let roles = PGSQL_ROLES.join(", ");
+    let parameters = PGSQL_PARAMETERS.join(", ");
     let functions = [PGSQL_FUNCTIONS, PGSQL_REWIND_FUNCTIONS].concat();
     let functions = functions.join(", ");
     vec![

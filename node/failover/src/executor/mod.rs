@@ -116,7 +116,8 @@ enum Due {
 impl<S: Server> Executor<'_, S> {
     /// Runs one round, and commits the round's entry if there is one.
     async fn step(&mut self) {
-        let (holder, held) = (self.holder, self.held);
+        let holder = self.holder;
+        let held = self.held;
         let is_confirmed = holder
             .node
             .consensus
@@ -172,7 +173,8 @@ impl<S: Server> Executor<'_, S> {
 
     /// Inspects the servers and asks the rules. Runs a promotion's stages, or pauses without work.
     async fn round(&mut self, view: &DomainView, timeout: Duration) -> Option<Due> {
-        let (sightings, record) = (view.sightings(), view.state.cutover.as_ref());
+        let sightings = view.sightings();
+        let record = view.state.cutover.as_ref();
         if record.is_some() {
             self.held.follower.lock().clone_from(&view.follower);
         }

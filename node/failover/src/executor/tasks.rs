@@ -50,7 +50,8 @@ impl Executors {
             .iter()
             .filter_map(|id| effective.committed.domain(*id))
         {
-            let (id, is_managed) = (domain.id, domain.is_managed());
+            let id = domain.id;
+            let is_managed = domain.is_managed();
             let before = self.running.remove(&id);
             if !is_managed && !follower::has_second_side(effective, domain) {
                 continue;
@@ -78,7 +79,8 @@ impl Executors {
             self.thread = thread.inspect_err(|error| tracing::error!(%error, domain = %id, "the executor's thread did not start")).ok();
         }
         let (stop, stopped) = oneshot::channel();
-        let (holder, own) = (Arc::clone(holder), Arc::clone(&held));
+        let holder = Arc::clone(holder);
+        let own = Arc::clone(&held);
         self.thread.as_ref()?.spawn(async move |connector| {
             let run = async {
                 match id.protocol {

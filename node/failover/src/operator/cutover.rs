@@ -88,7 +88,8 @@ impl Operator {
             if check.compares {
                 self.consensus.refuse_on_satellite().map_err(rejected)?;
             }
-            let (effective, began) = (self.current().await?, Instant::now());
+            let effective = self.current().await?;
+            let began = Instant::now();
             let selector = check.selector.preferring_pgsql();
             let domains = selector.select(&effective.committed.domains)?;
             let domain = domains[0];

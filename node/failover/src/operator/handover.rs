@@ -20,7 +20,8 @@ impl Operator {
     pub fn await_handover(&self, id: DomainId) -> BoxFuture<'_, Result<Vec<Alert>, CommandError>> {
         Box::pin(async move {
             let selector = Selector::new(id.protocol_name(), Some(id.writer.0))?;
-            let (began, mut is_first) = (Instant::now(), true);
+            let began = Instant::now();
+            let mut is_first = true;
             loop {
                 let status = self.status(selector).await?.pop().unwrap_or_default();
                 let effective = self.current().await?;
@@ -87,7 +88,8 @@ fn alerts(status: &DomainStatus, kind: AlertKind) -> impl Iterator<Item = &Alert
 /// Whether each replica that could be synchronous is so, or has an alert that says why not.
 fn is_settled(domain: &Domain, state: &DomainState, status: &DomainStatus) -> bool {
     domain.members.iter().all(|member| {
-        let (server, name) = (&member.address, member.address.to_string());
+        let server = &member.address;
+        let name = member.address.to_string();
         let has = |kind| alerts(status, kind).any(|alert| alert.server == name);
         member.disabled
             || member.rule == PromotionRule::MustNot

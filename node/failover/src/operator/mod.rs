@@ -139,7 +139,8 @@ impl Operator {
             // A request needs an id even if the operator gave none, because the request is sent again
             // when the leader changes.
             let request_id = command.request_id.clone().unwrap_or(random_key()?);
-            let (action, options) = (action.clone(), command.options.clone());
+            let action = action.clone();
+            let options = command.options.clone();
             let order = ChangeOrder {
                 action,
                 options,

@@ -30,10 +30,8 @@ impl Operator {
                 text: format!("{} has no primary to save", domain.id),
             });
         }
-        let (table, module) = (
-            &placed.table,
-            domain.id.protocol_name().to_ascii_uppercase(),
-        );
+        let table = &placed.table;
+        let module = domain.id.protocol_name().to_ascii_uppercase();
         let summary = format!(
             "{table} gets the hostgroups of runtime_{table}; LOAD {module} SERVERS TO RUNTIME puts these rows in force"
         );
@@ -46,7 +44,8 @@ impl Operator {
         if options.dry_run {
             return Ok(plan);
         }
-        let (client, mut affected) = (random_id().map_err(CommandError::Unavailable)?, 0);
+        let client = random_id().map_err(CommandError::Unavailable)?;
+        let mut affected = 0;
         for (seq, text) in (1..).zip(statements(&placed, domain)) {
             let op = Op::Sql {
                 text,
@@ -114,7 +113,8 @@ fn placed(effective: &Effective, domain: &Domain, state: &DomainState) -> TableR
 /// The INSERT and the DELETE, which both take the values of `placed` as parameters. Rows that are
 /// in the right hostgroup stay unchanged.
 fn statements(placed: &TableRows, domain: &Domain) -> [String; 2] {
-    let (table, columns) = (&placed.table, placed.columns.join(", "));
+    let table = &placed.table;
+    let columns = placed.columns.join(", ");
     let row = format!("({})", vec!["?"; placed.columns.len()].join(", "));
     let with = format!(
         "WITH placed ({columns}) AS (VALUES {})",

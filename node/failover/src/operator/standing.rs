@@ -128,7 +128,9 @@ impl Operator {
         is_refused: bool,
         index: u64,
     ) -> Result<ServerStanding, CommandError> {
-        let (domain, state, server) = (domain.clone(), state.clone(), server.clone());
+        let domain = domain.clone();
+        let state = state.clone();
+        let server = server.clone();
         self.read(move |connection| {
             let (standing, why, writer, timelines) =
                 with_history(connection, &domain, &server, index, |history| {

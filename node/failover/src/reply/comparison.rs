@@ -68,7 +68,8 @@ impl Comparison {
 /// Asks for the comparison with this `key`, and starts it unless it has begun.
 pub(super) async fn poll(holder: &Arc<Holder>, id: DomainId, server: String, key: String) -> Reply {
     let held = holder.domains.borrow().get(&id).cloned();
-    let (held, holder) = (held.ok_or(CommitError::NotHolder)?, holder.clone());
+    let held = held.ok_or(CommitError::NotHolder)?;
+    let holder = holder.clone();
     let comparison = match &mut *held.comparison.lock() {
         Some(own) if own.key == key => own.clone(),
         Some(other) if other.is_running() => {

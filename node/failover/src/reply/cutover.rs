@@ -81,7 +81,8 @@ pub(super) async fn begin(
         if let Some(outcome) = earlier(&turn, order) {
             return Ok(outcome);
         }
-        let (state, target) = (&turn.view().state, member(turn.view(), server)?);
+        let state = &turn.view().state;
+        let target = member(turn.view(), server)?;
         order.options.check_version(state.role_version)?;
         if state.cutover.is_none() && state.writers().eq([&target]) {
             return Ok(unchanged(turn.view(), order, server));

@@ -120,10 +120,8 @@ fn describe(pause: &Pause) -> String {
 /// `missing`.
 pub(super) fn verdicts(view: &DomainView, cluster: &ClusterStatus) -> Vec<ServerVerdict> {
     let verdict = |candidate: &WriterCandidate| {
-        let (ballot, Assignment { role, reason, .. }) = (
-            view.survey.ballot(&candidate.server),
-            assignment(view, &candidate.server),
-        );
+        let ballot = view.survey.ballot(&candidate.server);
+        let Assignment { role, reason, .. } = assignment(view, &candidate.server);
         let votes = cluster
             .members
             .iter()
@@ -215,7 +213,8 @@ pub(super) fn left_behind(view: &DomainView) -> String {
 
 /// The answer of a dry run that would do nothing.
 pub(crate) fn plan_header(domain: DomainId, role_version: u64) -> Plan {
-    let (protocol, writer_hostgroup) = (domain.protocol_name().into(), domain.writer.0);
+    let protocol = domain.protocol_name().into();
+    let writer_hostgroup = domain.writer.0;
     Plan {
         protocol,
         writer_hostgroup,

@@ -220,7 +220,8 @@ fn with_key(text: &str, section: &str, key: &str, value: &str) -> Option<String>
             .is_some_and(|name| name.eq_ignore_ascii_case(section))
     };
     let mut lines = text.split_inclusive('\n');
-    let (mut edited, mut has_header) = (String::new(), false);
+    let mut edited = String::new();
+    let mut has_header = false;
     while !has_header && let Some(line) = lines.next() {
         edited += line;
         has_header = is_header(line);

@@ -32,7 +32,8 @@ pub(super) fn overlay(
         else {
             continue;
         };
-        let (section, key) = (section.to_ascii_lowercase(), key.to_ascii_lowercase());
+        let section = section.to_ascii_lowercase();
+        let key = key.to_ascii_lowercase();
         let error = |message: &str| ConfigError::Environment {
             name: name.clone(),
             message: message.into(),

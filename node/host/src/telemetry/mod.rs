@@ -238,7 +238,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Counted {
         if let (Some(file), Some(line), level @ (Level::ERROR | Level::WARN)) =
             (source.file(), source.line(), *source.level())
         {
-            let (mut sites, now) = (SITES.lock(), SystemTime::now());
+            let mut sites = SITES.lock();
+            let now = SystemTime::now();
             let site = sites
                 .entry((file, line, source.target()))
                 .or_insert(MessageSite {

@@ -259,7 +259,8 @@ impl Job {
     fn run_command(&self) -> anyhow::Result<()> {
         let words = self.command.as_deref().unwrap_or_default();
         let (program, arguments) = words.split_first().context("[rebuild] has no `command`")?;
-        let (mut command, source) = (Command::new(program), self.source()?);
+        let mut command = Command::new(program);
+        let source = self.source()?;
         command
             .args(arguments)
             .stdin(Stdio::null())

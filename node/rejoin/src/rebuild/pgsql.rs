@@ -50,7 +50,8 @@ impl<'a> Server<'a> {
         }
         let places = self.places()?;
         let root = &places[0].path;
-        let (data, mut log_directory) = (DataDirectory::lock(root), None);
+        let data = DataDirectory::lock(root);
+        let mut log_directory = None;
         if let Ok(data) = &data {
             self.require_not_source(data)?;
             let saved = Saved::new(data, Some(&self.job.work))?;
@@ -111,7 +112,8 @@ impl<'a> Server<'a> {
     }
 
     fn doubt(&self, data: &DataDirectory) -> anyhow::Result<Option<&'static str>> {
-        let (control, primary) = (self.programs.control(data)?, &self.primary);
+        let control = self.programs.control(data)?;
+        let primary = &self.primary;
         if control.system_identifier != primary.system_identifier {
             return Ok(Some("it has another system identifier than the primary"));
         }
@@ -152,7 +154,8 @@ impl<'a> Server<'a> {
     }
 
     fn places(&self) -> anyhow::Result<Vec<Place>> {
-        let (root, id) = (&self.job.data_dir, self.job.id);
+        let root = &self.job.data_dir;
+        let id = self.job.id;
         let sql = "SELECT current_setting('server_version_num')::int / 10000";
         let version = self.programs.query(&self.source.conninfo(), sql)?;
         let linked = |link: PathBuf, path: &Path| {

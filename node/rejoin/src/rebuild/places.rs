@@ -215,7 +215,8 @@ impl Plan {
                 .push(place);
         }
         for places in disks.values() {
-            let (path, mut needed) = (&places[0].path, SPARE_BYTES);
+            let path = &places[0].path;
+            let mut needed = SPARE_BYTES;
             let disk = rustix::fs::statvfs(path)?;
             let mut room = disk.f_bavail.saturating_mul(disk.f_frsize);
             for place in places {
@@ -268,7 +269,8 @@ impl Plan {
             place.fill_from(&place.aside)?;
             place.remove_empty_aside();
         }
-        let (data, mut names) = (&self.data()?.path, self.own_files.clone());
+        let data = &self.data()?.path;
+        let mut names = self.own_files.clone();
         names.retain(|name| exists(&saved.join(name)) && !exists(&data.join(name)));
         files::link_all(&names, saved, data)?;
         self.flush()?;
@@ -355,7 +357,8 @@ fn rename(from: &Path, to: &Path) -> anyhow::Result<()> {
 /// The files and links at and below `root`, without a rebuild's directories and those relative paths
 /// that fail `enters`. Files may vanish meanwhile, because the server may run.
 pub(super) fn walk(root: &Path, enters: fn(&Path) -> bool) -> Vec<PathBuf> {
-    let (mut found, mut paths) = (Vec::new(), vec![root.to_owned()]);
+    let mut found = Vec::new();
+    let mut paths = vec![root.to_owned()];
     while let Some(path) = paths.pop() {
         if !path.symlink_metadata().is_ok_and(|it| it.is_dir()) {
             found.push(path);

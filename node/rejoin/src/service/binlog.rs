@@ -111,7 +111,8 @@ impl<'a> Copies<'a> {
             // The recovery removes all later files, so their copies stay whole.
             punch_hole(&copy, left)?;
             let time = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-            let (name, incident) = (name.display(), format!("{time}-from-{left}"));
+            let name = name.display();
+            let incident = format!("{time}-from-{left}");
             let kept = self.discarded.path(&incident);
             fs::rename(&pending, &kept)?;
             self.discarded.prune(&kept)?;
@@ -159,7 +160,8 @@ mod tests {
     #[test]
     fn a_log_beyond_the_cap_keeps_its_head_and_its_end_at_their_positions() {
         let root = tempfile::tempdir().unwrap();
-        let (log, copy) = (root.path().join("log"), root.path().join("copy"));
+        let log = root.path().join("log");
+        let copy = root.path().join("copy");
         fs::write(&log, vec![7; 20_000]).unwrap();
         let taken = copy_end(&own_file::open(&log).unwrap(), &copy, 5000).unwrap();
         let expected = [vec![7; 4096], vec![0; 10_904], vec![7; 5000]].concat();

@@ -144,7 +144,8 @@ impl<'a> Cluster<'a> {
     /// Sends a report about this host's server to the node that has answered last.
     pub(super) async fn report(&self, report: RebuildReport) -> anyhow::Result<()> {
         let mut client = self.connect(&self.config.cluster.nodes[self.first]).await?;
-        let (protocol, server) = (self.protocol().into(), self.config.server.to_string());
+        let protocol = self.protocol().into();
+        let server = self.config.server.to_string();
         client
             .report(RebuildReport {
                 protocol,
@@ -169,7 +170,8 @@ impl<'a> Cluster<'a> {
     }
 
     async fn ask_node(&self, node: &str) -> anyhow::Result<Answer> {
-        let (mut client, protocol) = (self.connect(node).await?, self.protocol());
+        let mut client = self.connect(node).await?;
+        let protocol = self.protocol();
         let filter = StandingFilter {
             protocol: protocol.into(),
             server: self.config.server.to_string(),

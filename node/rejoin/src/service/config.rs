@@ -156,7 +156,8 @@ impl Config {
     pub(super) fn load(path: &Path, unit: Option<&str>) -> anyhow::Result<Self> {
         let load = || {
             let file = own_file::open(path)?;
-            let (metadata, user) = (file.metadata()?, rustix::process::geteuid().as_raw());
+            let metadata = file.metadata()?;
+            let user = rustix::process::geteuid().as_raw();
             ensure!(
                 [0, user].contains(&metadata.uid()) && metadata.mode() & WRITABLE_BY_OTHERS == 0,
                 "the file names commands, so only root or the agent's user may be able to write it"

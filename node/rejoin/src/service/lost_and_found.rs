@@ -62,7 +62,8 @@ pub(super) fn move_files(host: &Host<'_>, state: &State) -> anyhow::Result<()> {
 /// Opens the directories of the data, the WAL and the tablespaces. The server's owner controls the
 /// links, so each parent must be the owner's, and only root may be able to change the directory.
 fn find(host: &Host<'_>) -> impl Iterator<Item = (PathBuf, File)> {
-    let (data, user) = (&host.config.data_dir, host.user);
+    let data = &host.config.data_dir;
+    let user = host.user;
     let tablespaces = fs::read_dir(data.join("pg_tblspc"))
         .into_iter()
         .flatten()

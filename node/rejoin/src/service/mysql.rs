@@ -124,7 +124,8 @@ pub(super) fn recover(
     state: &State,
 ) -> anyhow::Result<String> {
     let (program, options) = (settings.mariadbd.split_first()).context("`mariadbd` is empty")?;
-    let (work, script) = (state.owners_directory("work", host)?, state.path("end.sql"));
+    let work = state.owners_directory("work", host)?;
+    let script = state.path("end.sql");
     fs::write(&script, "SHUTDOWN;\n")?;
     fs::set_permissions(&script, Permissions::from_mode(0o644))?;
     let mut command = host.as_owner(program);

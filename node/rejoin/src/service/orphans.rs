@@ -22,7 +22,8 @@ pub(super) fn is_orphan(pid: i32) -> bool {
         let stat = own_file::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
         let field = |index| fields.split_whitespace().nth(index);
-        let (parent, leader) = (field(1)?, field(3)?);
+        let parent = field(1)?;
+        let leader = field(3)?;
         if SERVER_NAMES.contains(&name) {
             // Neither a postmaster nor a server in single-user mode has such a title.
             let title = own_file::read(format!("/proc/{pid}/cmdline")).ok()?;

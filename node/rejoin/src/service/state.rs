@@ -70,7 +70,8 @@ impl State {
 
     /// Replaces a record atomically and durably.
     pub(super) fn write(&self, name: &str, record: &impl Serialize) -> anyhow::Result<()> {
-        let (path, new) = (self.path(name), self.path("record.new"));
+        let path = self.path(name);
+        let new = self.path("record.new");
         let write = || {
             files::remove(&new)?;
             write_private(&new, &serde_json::to_vec(record)?)?;
@@ -95,7 +96,8 @@ impl State {
     }
 
     fn create(&self, name: &str) -> anyhow::Result<File> {
-        let (path, mut options) = (self.path(name), OpenOptions::new());
+        let path = self.path(name);
+        let mut options = OpenOptions::new();
         let file = options.append(true).create(true).mode(0o600).open(&path);
         file.with_context(|| format!("cannot write {}", path.display()))
     }

@@ -73,7 +73,8 @@ fn globs(row: &Row<'_>, column: &str) -> Result<Vec<String>, String> {
 /// The first row that is not valid.
 pub fn users(tables: &[TableRows]) -> Result<Vec<ai::User>, String> {
     let mut users = parse(tables, "mcp_users", |row| {
-        let (name, scopes) = (name(&row, "name")?, list(&row.text("scopes")?));
+        let name = name(&row, "name")?;
+        let scopes = list(&row.text("scopes")?);
         if name.starts_with("endpoint:") {
             return Err(row.error("name", "is reserved for the tokens mcp-*_endpoint_auth"));
         }

@@ -142,7 +142,8 @@ pub(crate) fn check<'a>(
 ) -> Result<(), (&'static str, String)> {
     networks(value("mcp-client_cidrs").unwrap_or_default())
         .map_err(|why| ("mcp-client_cidrs", why))?;
-    let (issuer, resource) = ("mcp-oauth_issuer", "mcp-oauth_resource");
+    let issuer = "mcp-oauth_issuer";
+    let resource = "mcp-oauth_resource";
     let is_set = |name: &str| value(name).is_some_and(|text| !text.is_empty());
     for name in [issuer, resource].into_iter().filter(|name| is_set(name)) {
         check_oauth_url(value(name).unwrap_or_default()).map_err(|why| (name, why))?;

@@ -74,7 +74,8 @@ impl LocalOverrides {
     /// Adds an override, which replaces an earlier override of the same subject. Returns a warning
     /// if the file could not be saved.
     pub fn set(&self, new: LocalOverride) -> Result<Option<String>, String> {
-        let (file, mut list) = (self.file.lock(), self.list());
+        let file = self.file.lock();
+        let mut list = self.list();
         list.retain(|old| old.change.subject() != new.change.subject());
         list.push(new.clone());
         if serde_json::to_vec(&list).map_or(true, |bytes| bytes.len() > MAX_BYTES) {
@@ -132,7 +133,8 @@ impl LocalOverrides {
         consensus: &Consensus,
         is_needed: impl Fn(&LocalOverride, Duration) -> bool,
     ) {
-        let (mut list, mut reminded) = (self.list.subscribe(), None::<Instant>);
+        let mut list = self.list.subscribe();
+        let mut reminded = None::<Instant>;
         let mut back_since = None::<Instant>;
         while list.wait_for(|list| !list.is_empty()).await.is_ok() {
             if reminded.is_none_or(|at| at.elapsed() >= REMIND_AFTER) {

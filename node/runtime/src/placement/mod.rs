@@ -169,7 +169,8 @@ impl Conditions<'_> {
         assignment: Assignment,
     ) -> Vec<(HostgroupId, ServerStatus)> {
         use ServerStatus::{OfflineHard, Online, Shunned, Unreachable};
-        let (writer, reader) = (domain.id.writer, domain.reader);
+        let writer = domain.id.writer;
+        let reader = domain.reader;
         let reading = |reads: bool| reads.then_some((reader, Online));
         let writer_is_also_reader = (domain.aurora.as_ref())
             .map_or(self.writer_is_also_reader, |it| it.writer_is_also_reader);
@@ -248,10 +249,8 @@ impl<'a> Placer<'a, '_> {
                 .observed(writer)
                 .is_some_and(|seen| narrowing::keeps_up(domain, seen))
         };
-        let (relieved, mut writers) = (
-            state.is_some_and(|state| state.writers().any(keeps_up)),
-            Vec::new(),
-        );
+        let relieved = state.is_some_and(|state| state.writers().any(keeps_up));
+        let mut writers = Vec::new();
         for member in &domain.members {
             let assignment = self.conditions.assignment(domain, state, member);
             let writes = assignment.map_or(member.hostgroup == domain.id.writer, |assignment| {
@@ -288,8 +287,9 @@ impl<'a> Placer<'a, '_> {
             } else {
                 let drain =
                     assignment.map_or(domain.policy.drain, |assignment| drain(domain, assignment));
-                let (protocol, hostgroup, address) =
-                    (domain.id.protocol, domain.id.writer, member.address.clone());
+                let protocol = domain.id.protocol;
+                let hostgroup = domain.id.writer;
+                let address = member.address.clone();
                 self.layout.demotions.push(Demotion {
                     protocol,
                     hostgroup,

@@ -65,11 +65,9 @@ fn place_side(
     inputs: &Inputs<'_>,
 ) -> (Vec<Server>, Vec<Demotion>, Vec<PlacedHostgroup>) {
     let committed = &*effective.committed;
-    let (servers, from, prefix) = (
-        &committed.side(protocol).servers,
-        committed.variables.of(protocol),
-        prefix(protocol),
-    );
+    let servers = &committed.side(protocol).servers;
+    let from = committed.variables.of(protocol);
+    let prefix = prefix(protocol);
     let conditions = Conditions {
         protocol,
         observations: from
@@ -141,7 +139,8 @@ fn close_overfull(
     attributes: &AttributeRows,
     prefix: &str,
 ) -> Vec<(HostgroupId, String)> {
-    let (mut overfull, mut online) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut overfull = Vec::new();
+    let mut online = BTreeMap::<_, Vec<_>>::new();
     for one in layout.servers.values_mut() {
         if one.status == ServerStatus::Online && attributes.contains_key(&one.hostgroup) {
             online.entry(one.hostgroup).or_default().push(one);

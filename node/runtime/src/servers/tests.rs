@@ -25,10 +25,12 @@ impl Fleet {
     /// Pair `n` has the servers `a{n}` and `b{n}`, and the hostgroups from `10 + 2n`. `b0` is also in
     /// the hostgroup 1.
     fn new(pairs: u32) -> Self {
-        let (mut servers, mut hostgroups) = (vec![server(1, "b0", "ONLINE")], Vec::new());
+        let mut servers = vec![server(1, "b0", "ONLINE")];
+        let mut hostgroups = Vec::new();
         let mut observations = Observations::new();
         for n in 0..pairs {
-            let (writer, reader) = (10 + 2 * n, 11 + 2 * n);
+            let writer = 10 + 2 * n;
+            let reader = 11 + 2 * n;
             for host in [format!("a{n}"), format!("b{n}")] {
                 servers.push(server(writer, &host, "ONLINE"));
                 let up = Observation {

@@ -195,7 +195,8 @@ mod tests {
 
     #[test]
     fn nothing_is_written_outside_the_data_directory_nor_to_its_other_files() {
-        let (outside, directory) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let outside = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let inside = |name: &str| directory.path().join(name);
         fs::write(inside("identity"), "cluster_id = c").unwrap();
         fs::create_dir(inside("logs")).unwrap();

@@ -214,7 +214,8 @@ fn read(chain: &Path, key: &Path, key_log: &Arc<KeyLogFile>) -> anyhow::Result<S
             .map(Arc::new)
             .map_err(|error| anyhow::anyhow!("{}: {error}", pair()))
     };
-    let (mysql, pgsql) = (tls(Protocol::Mysql)?, tls(Protocol::Pgsql)?);
+    let mysql = tls(Protocol::Mysql)?;
+    let pgsql = tls(Protocol::Pgsql)?;
     let mut grpc = ServerConfig::clone(mysql.config());
     grpc.alpn_protocols = vec![ALPN_HTTP2.to_vec()];
     Ok(Shown {

@@ -268,7 +268,9 @@ mod tests {
             tls.refresh(&from, &rows.into(), generation, &key_log);
             servers.each_ref().map(|server| tls.of(server))
         };
-        let (first, second, reloaded) = (load("ann", 0), load("bob", 0), load("bob", 1));
+        let first = load("ann", 0);
+        let second = load("bob", 0);
+        let reloaded = load("bob", 1);
         assert!(first[0] != second[0] && first[1..] == second[1..]);
         assert!(second.iter().all(|old| !reloaded.contains(old)));
     }

@@ -135,7 +135,8 @@ impl ServerFiles {
 
     /// Reads the files, and checks that a connector can be built from them.
     fn read(&self) -> anyhow::Result<Material> {
-        let (mut trust, prefix) = (Trust::default(), self.prefix);
+        let mut trust = Trust::default();
+        let prefix = self.prefix;
         if self.verifies() {
             trust.roots = CertificateDer::pem_slice_iter(&self.roots()?)
                 .collect::<Result<_, _>>()
@@ -233,15 +234,14 @@ mod tests {
 
     #[test]
     fn what_can_be_used_and_what_fails_with_its_reason() {
-        let (dir, authority) = (Files::default(), Authority::new("ca"));
+        let dir = Files::default();
+        let authority = Authority::new("ca");
         let client = authority.issue(&["client"], Validity::Long);
         let other = authority.issue(&["other"], Validity::Long);
         let ca = dir.write("ca.pem", &authority.pem);
         let empty = dir.write("empty.pem", "");
-        let (cert, key) = (
-            dir.write("cert.pem", &client.certificate),
-            dir.write("key.pem", &client.key),
-        );
+        let cert = dir.write("cert.pem", &client.certificate);
+        let key = dir.write("key.pem", &client.key);
         let other_key = dir.write("other.pem", &other.key);
         let crl = dir.write("crl.pem", &authority.revoke(&other));
         let mut authorities = dir.path().to_owned();

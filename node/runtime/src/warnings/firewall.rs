@@ -15,7 +15,8 @@ pub(super) fn warning(
     protocol: Protocol,
     loaded: impl Fn(&str) -> bool,
 ) -> Option<String> {
-    let (name, side) = (prefix(protocol), committed.side(protocol));
+    let name = prefix(protocol);
+    let side = committed.side(protocol);
     let loaded = |module: &str| loaded(&format!("{name} {module}"));
     let variables = committed.variables.of(protocol);
     if !variables.flag("firewall_whitelist_enabled", false) {

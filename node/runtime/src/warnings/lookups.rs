@@ -13,7 +13,8 @@ pub(super) fn warning(
     protocol: Protocol,
     loaded: impl Fn(&str) -> bool,
 ) -> Option<String> {
-    let (name, side) = (prefix(protocol), committed.side(protocol));
+    let name = prefix(protocol);
+    let side = committed.side(protocol);
     if !loaded(&format!("{name} USERS")) && !loaded(&format!("{name} VARIABLES")) {
         return None;
     }

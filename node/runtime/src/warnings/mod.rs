@@ -35,11 +35,9 @@ pub(super) fn after_load(
     };
     let mut warnings = Vec::new();
     for domain in committed.domains.iter() {
-        let (protocol, variables, state) = (
-            domain.id.protocol_name(),
-            committed.variables.of(domain.id.protocol),
-            states.of(domain),
-        );
+        let protocol = domain.id.protocol_name();
+        let variables = committed.variables.of(domain.id.protocol);
+        let state = states.of(domain);
         let servers = loaded(&format!("{protocol} SERVERS"));
         if servers {
             warnings.extend(writer_not_moved(domain, state));
@@ -104,7 +102,8 @@ fn writer_not_moved(domain: &Domain, state: &DomainState) -> Option<String> {
     let named = domain.members.iter().find(|one| {
         one.hostgroup == domain.id.writer && state.writers().all(|writer| *writer != one.address)
     })?;
-    let (id, hostgroup) = (domain.id, domain.id.in_sql());
+    let id = domain.id;
+    let hostgroup = domain.id.in_sql();
     // Outside managed domains, `FAILOVER SWITCHOVER` accepts only a member that is already
     // writable.
     let can_write =
@@ -149,10 +148,8 @@ fn outage_too_long(domain: &Domain, variables: &Prefixed<'_>) -> Option<String> 
     } else {
         domain.policy.route_lease
     };
-    let (outage, patience) = (
-        detection.max(database) + fence,
-        variables.millis("connect_timeout_server_max", Duration::MAX),
-    );
+    let outage = detection.max(database) + fence;
+    let patience = variables.millis("connect_timeout_server_max", Duration::MAX);
     (domain.members.len() > 1 && outage > patience).then(|| {
         format!(
             "{}: replacing a silent primary can take {} ms, but statements wait only {} ms for it; raise {}-connect_timeout_server_max",
@@ -167,7 +164,8 @@ fn outage_too_long(domain: &Domain, variables: &Prefixed<'_>) -> Option<String> 
 /// Warns of rows of the module `FAILOVER` that match no domain or server, most likely because of a
 /// typing error.
 fn unused_policies(committed: &Committed) -> impl Iterator<Item = String> {
-    let (policies, domains) = (&committed.policies, &committed.domains);
+    let policies = &committed.policies;
+    let domains = &committed.domains;
     let of_domains = policies.domains.keys().filter(|id| domains.iter().all(|domain| domain.id != **id)).map(|id| {
         format!(
             "failover_domains ({}, {}) has no effect yet: no active row in RUNTIME has this writer_hostgroup",

@@ -41,7 +41,8 @@ pub(crate) fn keepalive_off(committed: &Committed, protocol: Protocol) -> Option
 }
 
 fn limit_without_cache(committed: &Committed, protocol: Protocol) -> Option<String> {
-    let (from, name) = (committed.variables.of(protocol), prefix(protocol));
+    let from = committed.variables.of(protocol);
+    let name = prefix(protocol);
     let is_set = |variable| from.number(variable, 0_u32) > 0;
     (is_set("client_host_error_counts") && !is_set("client_host_cache_size")).then(|| {
         format!(
@@ -51,7 +52,8 @@ fn limit_without_cache(committed: &Committed, protocol: Protocol) -> Option<Stri
 }
 
 fn identity_without_authority(committed: &Committed, protocol: Protocol) -> Option<String> {
-    let (from, name) = (committed.variables.of(protocol), prefix(protocol));
+    let from = committed.variables.of(protocol);
+    let name = prefix(protocol);
     if variables::offers_tls(&from) && crate::tls::clients::files(&from).is_some() {
         return None;
     }
@@ -65,7 +67,8 @@ fn identity_without_authority(committed: &Committed, protocol: Protocol) -> Opti
 }
 
 fn weak_params(committed: &Committed, protocol: Protocol) -> Vec<String> {
-    let (from, name) = (committed.variables.of(protocol), prefix(protocol));
+    let from = committed.variables.of(protocol);
+    let name = prefix(protocol);
     let servers = &committed.side(protocol).servers;
     let mode = variables::explicit_mode(&from);
     let has_common_authority = variables::server_files(&from).names_authority();

@@ -154,7 +154,8 @@ fn check_breaker(row: &Row<'_>) -> Result<(), String> {
 /// Refuses a row that names a hostgroup that no table in `servers` has.
 pub(crate) fn check_hostgroups(tables: &[TableRows], servers: &[TableRows]) -> Result<(), String> {
     for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-        let (known, name) = (hostgroups(servers, protocol), prefix(protocol));
+        let known = hostgroups(servers, protocol);
+        let name = prefix(protocol);
         let exists = |row: &Row<'_>, column, id: HostgroupId| {
             if known.contains(&i64::from(id.0)) {
                 return Ok(());

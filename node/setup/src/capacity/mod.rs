@@ -174,7 +174,8 @@ fn sized_comment(size: u32) -> String {
 
 /// Whether setup created the row, and the row's size is still setup's choice.
 fn is_sized_by_setup(row: &Row) -> bool {
-    let (comment, size) = (text(row, "comment"), size_of_row(row));
+    let comment = text(row, "comment");
+    let size = size_of_row(row);
     comment == sized_comment(size) || comment == COMMENT && size == DEFAULT_POOL
 }
 
@@ -237,7 +238,8 @@ pub(crate) fn check(
             continue;
         };
         let demand = Demand::new(tables, server, capacity, nodes);
-        let (total, budget) = (demand.total(|_| None), demand.budget());
+        let total = demand.total(|_| None);
+        let budget = demand.budget();
         if total <= budget {
             continue;
         }

@@ -393,7 +393,8 @@ impl<'a> Judge<'a> {
         let Some((likeness, source)) = matches.max_by_key(|(likeness, _)| *likeness) else {
             return;
         };
-        let (source, writer) = (format!("{}:{}", source.host, source.port), writer.server);
+        let source = format!("{}:{}", source.host, source.port);
+        let writer = writer.server;
         match likeness {
             Some(Likeness::Same) => {}
             Some(Likeness::Possible) => self.warn(
@@ -411,7 +412,8 @@ impl<'a> Judge<'a> {
 
     /// Checks a Galera cluster or a replication group. Returns the writer.
     fn members(&mut self) -> Option<usize> {
-        let (mut candidates, seen) = (Vec::new(), self.seen.clone());
+        let mut candidates = Vec::new();
+        let seen = self.seen.clone();
         let cluster = seen.iter().find(|it| it.facts.cluster_identity().is_some());
         for member in &seen {
             let (is_in_service, may_write, size) = match member.facts {

@@ -149,7 +149,8 @@ fn a_managed_domain_knows_which_of_two_primaries_is_the_former() {
         is_new: false,
     }));
     (group.executor, group.decided_writer) = (Some(account), Some("new:3306".into()));
-    let (old, new) = (mysql(1, false, None), mysql(2, false, None));
+    let old = mysql(1, false, None);
+    let new = mysql(2, false, None);
     let mut findings = Findings::default();
     let layout = judge(&group, &[Some(&old), Some(&new)], &mut findings);
     assert_eq!(layout.writer, Some(1));

@@ -334,11 +334,9 @@ async fn read_packet(socket: &mut Socket, limit: usize) -> io::Result<(Vec<u8>, 
         let decoded = decode_packet(&socket.arrived, limit)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
         if let Some(packet) = decoded {
-            let (payload, consumed, sequence) = (
-                packet.payload.into_owned(),
-                packet.consumed,
-                packet.sequence,
-            );
+            let payload = packet.payload.into_owned();
+            let consumed = packet.consumed;
+            let sequence = packet.sequence;
             bytes::Buf::advance(&mut socket.arrived, consumed);
             return Ok((payload, sequence));
         }

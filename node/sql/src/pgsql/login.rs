@@ -279,7 +279,8 @@ async fn read_password(socket: &mut Socket) -> io::Result<Vec<u8>> {
                     "a password was expected",
                 ));
             }
-            let (body, size) = (found.body.to_vec(), found.size());
+            let body = found.body.to_vec();
+            let size = found.size();
             bytes::Buf::advance(&mut socket.arrived, size);
             return Ok(body);
         }

@@ -120,12 +120,14 @@ fn binary(value: &Value, kind: ColumnKind) -> Option<Vec<u8>> {
 /// The binary form of `numeric`: count of digits, weight of the first, sign, scale, and the digits
 /// to the base 10,000.
 fn numeric(number: i64) -> Vec<u8> {
-    let (mut digits, mut rest) = (Vec::new(), number.unsigned_abs());
+    let mut digits = Vec::new();
+    let mut rest = number.unsigned_abs();
     while rest > 0 {
         digits.push((rest % 10_000) as u16);
         rest /= 10_000;
     }
-    let (count, sign) = (digits.len() as u16, if number < 0 { 0x4000 } else { 0 });
+    let count = digits.len() as u16;
+    let sign = if number < 0 { 0x4000 } else { 0 };
     let head = [count, count.saturating_sub(1), sign, 0];
     let words = head.into_iter().chain(digits.into_iter().rev());
     words.flat_map(u16::to_be_bytes).collect()

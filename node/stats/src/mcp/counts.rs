@@ -121,7 +121,8 @@ impl Counts {
 
 impl Tally {
     fn add(&mut self, call: &Record) {
-        let (seconds, time) = (call.time_us / 1_000_000, call.duration_us);
+        let seconds = call.time_us / 1_000_000;
+        let time = call.duration_us;
         if self.calls == 0 {
             (self.first_seen, self.min_us) = (seconds, time);
         }

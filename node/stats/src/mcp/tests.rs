@@ -23,10 +23,8 @@ fn add(stats: &McpStats, records: Vec<Record>) -> Vec<Record> {
 
 #[test]
 fn no_record_keeps_a_token_or_grows_without_bound() {
-    let (stats, token) = (
-        McpStats::default(),
-        NewToken::new("ann".into(), 0, String::new()),
-    );
+    let stats = McpStats::default();
+    let token = NewToken::new("ann".into(), 0, String::new());
     let token = token.unwrap().text;
     let careless = Record {
         client_name: token.clone(),
@@ -58,7 +56,8 @@ fn the_calls_of_a_worker_that_has_ended_end_too() {
 #[test]
 fn files_rotate_and_lines_wait_for_one_that_can_be_written() {
     let root = tempfile::tempdir().unwrap();
-    let (directory, mut file) = (root.path().join("logs"), AuditFile::default());
+    let directory = root.path().join("logs");
+    let mut file = AuditFile::default();
     file.configure(Some(directory.join("audit")), 1);
     file.push(&[record(Phase::End, "first")], "node1");
     assert!(file.flush().unwrap_err().contains("logs/audit"));

@@ -19,7 +19,8 @@ pub(super) fn fold(problems: Vec<Reported>) -> Vec<Reported> {
     let group_of: BTreeMap<_, _> = (alike.iter())
         .flat_map(|(group, members)| members.iter().map(move |member| (member, group)))
         .collect();
-    let (mut listed, mut places) = (Vec::<Reported>::new(), BTreeMap::new());
+    let mut listed = Vec::<Reported>::new();
+    let mut places = BTreeMap::new();
     for mut reported in problems {
         for cause in &mut reported.causes {
             if let Some(group) = group_of.get(cause) {

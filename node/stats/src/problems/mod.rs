@@ -94,7 +94,8 @@ impl Statistics {
     /// The problems on any node that warn of future harm, such as a filling disk. A problem is
     /// included even if another problem explains it.
     pub fn decay(&self) -> Vec<Problem> {
-        let (own, peers) = (self.problems.own(), self.problems.peers.lock().clone());
+        let own = self.problems.own();
+        let peers = self.problems.peers.lock().clone();
         let all = own.iter().chain(peers.problems.iter().flatten());
         let is_decay = |problem: &&Problem| problem.kind.parse().is_ok_and(Kind::is_decay);
         merge::combine(all.map(|it| &it.problem).filter(is_decay).collect())
@@ -138,7 +139,8 @@ fn timer(period: Duration) -> Interval {
 }
 
 async fn judge(statistics: &Statistics, observer: Observer) {
-    let (mut timer, mut tracker) = (timer(INTERVAL), Tracker::default());
+    let mut timer = timer(INTERVAL);
+    let mut tracker = Tracker::default();
     let observer = Arc::new(Mutex::new(observer));
     loop {
         timer.tick().await;
@@ -148,7 +150,8 @@ async fn judge(statistics: &Statistics, observer: Observer) {
         let Ok(findings) = spawn_blocking(look).await else {
             continue;
         };
-        let (node, time_ms) = (&statistics.consensus.identity().name, now_ms());
+        let node = &statistics.consensus.identity().name;
+        let time_ms = now_ms();
         let problems = tracker.update(findings, node, Instant::now(), time_ms);
         *statistics.problems.own.lock() = (problems, time_ms);
     }
@@ -165,15 +168,14 @@ async fn gather(statistics: &Statistics) {
 }
 
 async fn measure(statistics: &Statistics, certificates: &Certificates) {
-    let (mut timer, meter) = (
-        timer(RESOURCES_INTERVAL),
-        Arc::new(Mutex::new(Meter::default())),
-    );
+    let mut timer = timer(RESOURCES_INTERVAL);
+    let meter = Arc::new(Mutex::new(Meter::default()));
     loop {
         timer.tick().await;
         *statistics.problems.expiries.lock() = statistics.certificate_expiries(certificates);
         *statistics.problems.tls_faults.lock() = certificates.faults();
-        let (meter, data_dir) = (meter.clone(), statistics.data_dir.clone());
+        let meter = meter.clone();
+        let data_dir = statistics.data_dir.clone();
         let needed_fds = statistics.dataplane.descriptors_needed();
         if let Ok(read) = spawn_blocking(move || meter.lock().read(&data_dir, needed_fds)).await {
             *statistics.problems.resources.lock() = read;
@@ -183,7 +185,8 @@ async fn measure(statistics: &Statistics, certificates: &Certificates) {
 
 /// The hosts of the other members, and of the servers that this node may connect to.
 fn hosts(statistics: &Statistics, runtime: &Runtime) -> BTreeSet<String> {
-    let (effective, cluster) = (runtime.effective(), statistics.consensus.status());
+    let effective = runtime.effective();
+    let cluster = statistics.consensus.status();
     let rows = (PROTOCOLS.iter()).flat_map(|it| &effective.committed.side(*it).servers.rows);
     let rows = rows.filter(|row| row.status != ServerStatus::OfflineHard && row.address.port != 0);
     let others = (cluster.members.iter())

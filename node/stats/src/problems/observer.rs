@@ -113,7 +113,8 @@ impl Observer {
 
     /// Blocks while it reads new failover decisions.
     pub(super) fn observe(&mut self) -> Observations {
-        let (effective, now) = (self.runtime.effective(), self.sample());
+        let effective = self.runtime.effective();
+        let now = self.sample();
         self.read_changes(&effective);
         // The newest expired sample stays, so that a late check still has a sample to compare with.
         while (self.samples.get(1)).is_some_and(|second| now.at - second.at >= WINDOW) {
@@ -221,10 +222,8 @@ impl Observer {
     }
 
     fn node(&self, effective: &Effective) -> NodeState {
-        let (cluster, stage) = (
-            self.statistics.consensus.status(),
-            self.statistics.life.stage(),
-        );
+        let cluster = self.statistics.consensus.status();
+        let stage = self.statistics.life.stage();
         let authors = effective.overrides.iter().map(|it| it.author.clone());
         let members = cluster.expected_members();
         NodeState {
@@ -255,7 +254,8 @@ impl Observer {
         let unproven =
             BTreeSet::from_iter(proofs.ended().map(|proof| (proof.protocol, proof.writer)));
         let describe = |domain: &Domain| {
-            let (id, state) = (domain.id, effective.states.of(domain));
+            let id = domain.id;
+            let state = effective.states.of(domain);
             DomainState {
                 id,
                 kind: domain.kind,
@@ -274,7 +274,8 @@ impl Observer {
     }
 
     fn pools(&self, window: Window<'_>) -> Vec<PoolState> {
-        let (placement, mut pools) = (self.statistics.dataplane.placement(), Vec::new());
+        let placement = self.statistics.dataplane.placement();
+        let mut pools = Vec::new();
         for protocol in PROTOCOLS {
             for server in placement.servers(protocol) {
                 let key = (protocol, server.hostgroup, server.address.clone());
@@ -307,10 +308,8 @@ impl Observer {
         seen: &Observations,
         window: Window<'_>,
     ) -> Vec<EmptyHostgroup> {
-        let (side, placement) = (
-            effective.committed.side(protocol),
-            self.statistics.dataplane.placement(),
-        );
+        let side = effective.committed.side(protocol);
+        let placement = self.statistics.dataplane.placement();
         let mut candidates = BTreeMap::<HostgroupId, BTreeSet<&ServerAddress>>::new();
         for row in &side.servers.rows {
             let servers = candidates.entry(row.hostgroup).or_default();
@@ -374,7 +373,8 @@ impl Observer {
     /// The clients' recent activity. Stats accounts see the texts, so the values that clients have
     /// sent are masked.
     fn clients(&self, protocol: Protocol, window: Window<'_>) -> ClientActivity {
-        let (at, config) = (protocol.index(), self.statistics.dataplane.config());
+        let at = protocol.index();
+        let config = self.statistics.dataplane.config();
         let errors = &window.now.errors[at];
         let last_error = |tally: &Tally<StatementError>| match &tally.last {
             Some((_, error)) if error.message.is_empty() => format!("error {}", error.code),
@@ -389,7 +389,8 @@ impl Observer {
         // An unknown user name is not shown: it may be a password that was typed into the wrong
         // field.
         let last_login = |login: &RefusedLogin| {
-            let (client, message) = (&login.client, mask_quoted(&login.message));
+            let client = &login.client;
+            let message = mask_quoted(&login.message);
             match &refused_user {
                 Some(user) => format!("user {user} from {client}: {message}"),
                 _ if login.user.is_empty() => format!("from {client}: {message}"),

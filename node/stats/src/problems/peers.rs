@@ -52,7 +52,8 @@ impl Statistics {
     /// Answers another node, which cannot reach the `doubted` servers.
     pub(crate) fn report(&self, doubted: &[DoubtedServer]) -> Report {
         let is_reached = |(protocol, host, port): &DoubtedServer| {
-            let (host, port) = (host.as_str().into(), *port);
+            let host = host.as_str().into();
+            let port = *port;
             let server = (*PROTOCOLS.get(*protocol)?, ServerAddress { host, port });
             let seen = self.monitor.observation(&server)?;
             let answers = matches!(seen.vote, Vote::Up | Vote::UpUnknown);
@@ -74,7 +75,8 @@ impl Statistics {
 
     /// Asks all other nodes at once.
     pub(super) async fn ask_peers(&self, silent: &[(Protocol, ServerAddress)]) -> Answers {
-        let (cluster, mut answers) = (self.consensus.status(), Answers::default());
+        let cluster = self.consensus.status();
+        let mut answers = Answers::default();
         let others = (cluster.members.iter())
             .filter(|member| member.node_id != cluster.node_id && !member.is_absent());
         let (lost, others): (Vec<_>, Vec<_>) = others.partition(|it| it.role == "unreachable");
@@ -93,7 +95,8 @@ impl Statistics {
                     continue;
                 }
             };
-            let (views, name) = (&mut answers.views, &member.name);
+            let views = &mut answers.views;
+            let name = &member.name;
             if report.has_quorum {
                 views.quorum_on = Some(name.clone());
             }

@@ -63,7 +63,8 @@ impl Tracker {
     ) -> Vec<Reported> {
         findings.sort_by_key(|finding| (finding.severity, finding.kind));
         let key = |finding: &Finding| (finding.kind, finding.subject.clone(), finding.name.clone());
-        let (mut earlier, mut problems) = (std::mem::take(&mut self.0), Vec::new());
+        let mut earlier = std::mem::take(&mut self.0);
+        let mut problems = Vec::new();
         let mut current = Vec::new();
         for finding in findings {
             let episode = earlier.remove(&key(&finding)).unwrap_or(Episode {
@@ -77,7 +78,8 @@ impl Tracker {
         }
         let ripe = ripe(&current, now);
         for (finding, mut episode) in current {
-            let (key, severity) = (key(&finding), finding.severity);
+            let key = key(&finding);
+            let severity = finding.severity;
             let has_cause = finding.causes.iter().any(|cause| ripe.contains(cause));
             let is_over = episode.is_over(&finding, has_cause, now);
             if ripe.contains(&finding.as_cause()) && !is_over {
@@ -92,7 +94,8 @@ impl Tracker {
         }
         for ((kind, subject, _), episode) in earlier {
             if episode.logged.is_some() {
-                let (subject, lasted_s) = (subject.to_string(), (now - episode.began).as_secs());
+                let subject = subject.to_string();
+                let lasted_s = (now - episode.began).as_secs();
                 tracing::info!(%kind, subject, lasted_s, "problem ends");
             }
         }
@@ -186,7 +189,8 @@ mod tests {
 
     #[test]
     fn a_finding_is_a_problem_once_it_has_lasted_and_dates_from_its_begin() {
-        let (mut tracker, start) = (Tracker::default(), Instant::now());
+        let mut tracker = Tracker::default();
+        let start = Instant::now();
         let finding = Finding::new(Kind::NoQuorum, Severity::Critical, Subject::Cluster);
         let since = (0..).zip("xx.xxxxx.x".chars()).map(|(second, sign)| {
             let findings = Vec::from_iter((sign == 'x').then(|| finding.clone()));
@@ -201,7 +205,9 @@ mod tests {
 
     #[test]
     fn errors_are_listed_neither_before_nor_after_their_cause_unless_they_go_on() {
-        let (mut tracker, start, mut errors) = (Tracker::default(), Instant::now(), 0);
+        let mut tracker = Tracker::default();
+        let start = Instant::now();
+        let mut errors = 0;
         let cause = Finding::new(Kind::PoolFull, Severity::Critical, Subject::Cluster);
         // Each second: the (c)ause holds and statements fail, or they only (f)ail.
         let counts = (0..).zip("cccccf...f.".chars()).map(|(second, sign)| {

@@ -45,7 +45,8 @@ pub(crate) struct Meter(Option<(Instant, Duration)>);
 impl Meter {
     /// Reads the resources. Blocks if the disk hangs.
     pub(crate) fn read(&mut self, data_dir: &Path, needed_fds: u64) -> Resources {
-        let (now, used) = (Instant::now(), cpu_time());
+        let now = Instant::now();
+        let used = cpu_time();
         let percent = |(before, used_before): (Instant, Duration)| {
             let busy = 100 * used.saturating_sub(used_before).as_micros();
             u64::try_from(busy.checked_div((now - before).as_micros())?).ok()

@@ -132,11 +132,9 @@ fn config(read: &mut TableReading<'_>) -> RowsResult {
 
 /// `diff_check` is 1 where a member differs from this node.
 fn checksums(read: &mut TableReading<'_>) -> RowsResult {
-    let (ports, own, now) = (
-        admin_ports(read.state)?,
-        ModuleChecksum::all(read.state)?,
-        unix_seconds(SystemTime::now()),
-    );
+    let ports = admin_ports(read.state)?;
+    let own = ModuleChecksum::all(read.state)?;
+    let now = unix_seconds(SystemTime::now());
     let mut rows = Vec::new();
     for (member, modules, _) in read.ask_members::<Vec<_>>(StatsRequest::Checksums) {
         let Some(admin) = ports.iter().find(|admin| admin.node_id == member.node_id) else {
@@ -170,7 +168,8 @@ fn checksums(read: &mut TableReading<'_>) -> RowsResult {
 
 /// The members are asked now, so `last_check_ms` is 0.
 fn metrics(read: &mut TableReading<'_>) -> RowsResult {
-    let (ports, mut rows) = (admin_ports(read.state)?, Vec::new());
+    let ports = admin_ports(read.state)?;
+    let mut rows = Vec::new();
     for (
         member,
         NodeTotals {

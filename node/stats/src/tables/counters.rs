@@ -39,10 +39,8 @@ fn variables(read: &mut TableReading<'_>) -> RowsResult {
 }
 
 fn global(read: &mut TableReading<'_>) -> RowsResult {
-    let (sql, module) = (
-        "SELECT runtime_revision FROM main.module_state WHERE module = ?1",
-        spell("{MYSQL|PGSQL} SERVERS", read.protocol),
-    );
+    let sql = "SELECT runtime_revision FROM main.module_state WHERE module = ?1";
+    let module = spell("{MYSQL|PGSQL} SERVERS", read.protocol);
     let revision: i64 = read.state.query_row(sql, [module], |row| row.get(0))?;
     let counted = read
         .wait(read.of.global(read.protocol))

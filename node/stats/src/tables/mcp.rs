@@ -114,7 +114,8 @@ fn calls(read: &mut TableReading<'_>) -> RowsResult {
 
 fn global(read: &mut TableReading<'_>) -> RowsResult {
     let state = read.of.mcp.state();
-    let (counts, total) = (&state.counts, &state.counts.total);
+    let counts = &state.counts;
+    let total = &state.counts.total;
     let requests = |least: u32| {
         let counted = counts.requests.iter().filter(|(key, _)| key.2 >= least);
         counted.map(|(_, count)| count).sum::<u64>()

@@ -58,9 +58,8 @@ pub(super) static TABLES: &[TableTemplate] = &[
 
 fn pool(read: &mut TableReading<'_>) -> RowsResult {
     let mut at_reset = read.of.pools_at_reset[read.protocol.index()].lock();
-    let (stats, key) = (read.of.dataplane.stats(), |row: &PoolRow| {
-        (row.hostgroup, row.address.clone())
-    });
+    let stats = read.of.dataplane.stats();
+    let key = |row: &PoolRow| (row.hostgroup, row.address.clone());
     let rows = stats
         .pool
         .iter()
@@ -157,7 +156,8 @@ fn waits(read: &mut TableReading<'_>) -> RowsResult {
 
 fn free_connections(read: &mut TableReading<'_>) -> RowsResult {
     let row = |idle: IdleRow| {
-        let (host, port) = (&*idle.ends.address.host, idle.ends.address.port);
+        let host = &*idle.ends.address.host;
+        let port = idle.ends.address.port;
         let info = json!({ spell("{thread_id|backend_pid}", read.protocol): idle.ends.id, "local_address": idle.ends.local.to_string() });
         let mut values = row![
             idle.descriptor,
@@ -187,11 +187,9 @@ fn free_connections(read: &mut TableReading<'_>) -> RowsResult {
 
 fn errors(read: &mut TableReading<'_>) -> RowsResult {
     let row = |((source, user, schema), error): (ErrorKey, ErrorRow)| {
-        let (server, first, last) = (
-            source.server,
-            unix_seconds(error.first_seen),
-            unix_seconds(error.last_seen),
-        );
+        let server = source.server;
+        let first = unix_seconds(error.first_seen);
+        let last = unix_seconds(error.last_seen);
         row![
             source.hostgroup.0,
             &*server.host,

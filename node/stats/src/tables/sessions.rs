@@ -103,10 +103,8 @@ fn of_all_members(read: &mut TableReading<'_>, request: StatsRequest) -> Vec<Vec
 }
 
 fn users(read: &mut TableReading<'_>) -> RowsResult {
-    let (config, clients) = (
-        read.of.dataplane.config(),
-        read.of.dataplane.clients_by_user(read.protocol),
-    );
+    let config = read.of.dataplane.config();
+    let clients = read.of.dataplane.clients_by_user(read.protocol);
     let side = config.side(read.protocol);
     // Looked-up users are listed while they have sessions. A name with a NUL belongs to an MCP
     // target.
@@ -121,7 +119,8 @@ fn users(read: &mut TableReading<'_>) -> RowsResult {
     Ok(names
         .into_iter()
         .filter_map(|name| {
-            let (user, count) = (side.user(name)?, clients.get(name).copied().unwrap_or(0));
+            let user = side.user(name)?;
+            let count = clients.get(name).copied().unwrap_or(0);
             Some(row![name.as_str(), count, user.max_connections])
         })
         .collect())

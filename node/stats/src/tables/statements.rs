@@ -67,10 +67,8 @@ fn digests(read: &mut TableReading<'_>) -> RowsResult {
 pub(crate) fn digest_rows(digests: Vec<DigestRow>) -> Vec<Vec<Value>> {
     let now = unix_seconds(SystemTime::now());
     let row = |row: DigestRow| {
-        let (hostgroup, text) = (
-            row.hostgroup.map_or(-1, |hostgroup| i64::from(hostgroup.0)),
-            String::from_utf8_lossy(&row.text),
-        );
+        let hostgroup = row.hostgroup.map_or(-1, |hostgroup| i64::from(hostgroup.0));
+        let text = String::from_utf8_lossy(&row.text);
         let mut values = row![
             hostgroup,
             row.schema,
@@ -108,7 +106,8 @@ pub(crate) fn digest_rows(digests: Vec<DigestRow>) -> Vec<Vec<Value>> {
 
 /// The row in the columns of `*_query_events`. Without an `id`, SQLite assigns one.
 pub(crate) fn event_row(id: Option<i64>, event: &QueryEvent) -> Vec<Value> {
-    let (server, error) = (event.server.as_ref(), event.error.as_ref());
+    let server = event.server.as_ref();
+    let error = event.error.as_ref();
     // PostgreSQL has no error numbers, so the message begins with the SQLSTATE.
     let message = error.map(|error| match error.number {
         0 => format!("{} {}", error.sqlstate, error.message),

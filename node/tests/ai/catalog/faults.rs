@@ -30,7 +30,8 @@ fn switch_on(lab: &Lab) {
 pub(crate) fn check(lab: &mut Lab) {
     switch_on(lab);
     let leader = lab.leader(1);
-    let (absent, survivor) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let absent = leader % 3 + 1;
+    let survivor = (leader + 1) % 3 + 1;
     Agent::ann(lab, "pg").alter(WIDE_TABLES);
     lab.demo.kill(absent);
     let run = Agent::ann(lab, "pg").harvest(leader);

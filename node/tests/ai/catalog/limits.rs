@@ -102,10 +102,8 @@ fn an_agent_run_keeps_to_its_budget(ann: Agent<'_>, scribe: Agent<'_>) {
     let id = &scribe.call(1, "agent.run_start", start)["agent_run_id"];
     let domain =
         |key: &str, title: &str| json!({"domain_key": key, "title": title, "agent_run_id": id});
-    let (tool, spent) = (
-        "llm.domain_upsert",
-        "LIMIT_EXCEEDED: the agent run has used up its",
-    );
+    let tool = "llm.domain_upsert";
+    let spent = "LIMIT_EXCEEDED: the agent run has used up its";
     ann.refused(2, tool, domain("a", "1"), "NOT_FOUND");
     scribe.call(2, tool, domain("a", "1"));
     scribe.refused(3, tool, domain("b", "1"), &format!("{spent} max_objects"));
@@ -158,7 +156,8 @@ fn a_full_catalog_refuses_entries_but_not_harvests(ann: Agent<'_>) {
         large,
         "LIMIT_EXCEEDED: there would be",
     );
-    let (mut ids, mut is_full) = (Vec::new(), false);
+    let mut ids = Vec::new();
+    let mut is_full = false;
     let most = quorumsql_harness::depth(3, 2000);
     while ids.len() < most && !is_full {
         match ann.note(

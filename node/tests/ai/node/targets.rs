@@ -134,10 +134,8 @@ async fn pgsql_stays_within_its_target(lab: &Lab) {
         let refusal = format!("{:?}", session.simple_query(sql).await.unwrap_err());
         assert!(refusal.contains(why), "{sql}: {refusal}");
     }
-    let (token, mut asleep) = (
-        session.cancel_token(),
-        Box::pin(session.simple_query("SELECT pg_sleep(600)")),
-    );
+    let token = session.cancel_token();
+    let mut asleep = Box::pin(session.simple_query("SELECT pg_sleep(600)"));
     let cancel = async {
         loop {
             let socket = UnixStream::connect(lab.data_dir(1).join("ai/pgsql.sock")).await;
@@ -179,7 +177,8 @@ fn a_target_that_cannot_be_used_says_why(lab: &Lab) {
     let file = lab.demo.node_dir(1).join("password");
     fs::write(&file, "\u{feff}agent\r\n \r\n").unwrap();
     let key = lab.data_dir(1).join("tls/server-key.pem");
-    let (file, key) = (file.display(), key.display());
+    let file = file.display();
+    let key = key.display();
     let warnings = lab.admin(
         1,
         &format!(

@@ -23,7 +23,9 @@ pub(crate) fn check(lab: &mut Lab) {
         "{refusal}"
     );
     lab.admin(1, "LOAD MCP USERS TO RUNTIME; SAVE MCP USERS TO DISK");
-    let (revoked, kept, before) = (lab.token("cem"), lab.token("cem"), revision(lab));
+    let revoked = lab.token("cem");
+    let kept = lab.token("cem");
+    let before = revision(lab);
     assert_eq!(statuses(lab, &revoked), [200; 3]);
 
     lab.admin(

@@ -58,7 +58,8 @@ fn its_faults_touch_no_client(lab: &Lab) {
 /// Such a node cannot learn of a revocation, and after a start cannot know which revocations were
 /// missed.
 fn a_node_without_a_quorum_stops_taking_tokens(lab: &mut Lab) {
-    let (token, follower) = (lab.token("bob"), lab.leader(1) % 3 + 1);
+    let token = lab.token("bob");
+    let follower = lab.leader(1) % 3 + 1;
     let others = NODES.into_iter().filter(|node| *node != follower);
     let others: Vec<_> = others.collect();
     let worker = lab.worker(follower).expect("a worker");
@@ -110,7 +111,8 @@ fn the_port_stays_open_through_a_restart(lab: &Lab) {
         .into_iter()
         .find(is_first)
         .expect("a node that was never killed");
-    let (old, worker) = (lab.demo.pid(node), lab.worker(node).expect("a worker"));
+    let old = lab.demo.pid(node);
+    let worker = lab.worker(node).expect("a worker");
     lab.admin(node, "PROXYSQL RESTART");
     wait_for("the successor's worker", PATIENCE, || {
         assert!(lab.listens(node));

@@ -52,10 +52,8 @@ fn rows(lab: &Lab, token: &str, tool: &str, arguments: Value) -> Result<Value, S
 }
 
 fn load_refuses_wrong_rows(lab: &Lab) {
-    let (none, one) = (
-        json!([]),
-        json!([{"name": "a", "type": "string", "claim": "sub"}]),
-    );
+    let none = json!([]);
+    let one = json!([{"name": "a", "type": "string", "claim": "sub"}]);
     let misspelt = json!([{"name": "a", "type": "string", "claims": "sub"}]);
     let nested = "WITH d AS (DELETE FROM orders RETURNING id) SELECT id FROM d";
     for (name, target, statement, parameters, expected) in [

@@ -54,7 +54,8 @@ pub(super) fn check(lab: &Lab, issuer: &Issuer) {
 /// One person has both slots. The other's call outwaits a further call of the first.
 fn a_limit_is_shared(lab: &Lab, one: &str, other: &str) {
     let start = |token: &str| lab.send(1, token, "tools/call", &json!({"name": "endless"}));
-    let (first, second) = (start(one), start(one));
+    let first = start(one);
+    let second = start(one);
     lab.await_rows(1, RUNNING, &[&["one"], &["one"]]);
     let waiting = start(other);
     let refusal = lab.call(1, one, "endless", json!({})).unwrap_err();

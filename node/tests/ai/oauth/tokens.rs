@@ -68,7 +68,8 @@ fn list(lab: &Lab, token: &str) -> Answer {
 
 /// The head and the body of the answer to a method and a path.
 fn without_token(lab: &Lab, request: &str) -> String {
-    let (mut stream, mut answer) = (lab.tls(1), Vec::new());
+    let mut stream = lab.tls(1);
+    let mut answer = Vec::new();
     let request = format!("{request} HTTP/1.1\r\nHost: mcp.test\r\nContent-Length: 0\r\n\r\n");
     stream.write_all(request.as_bytes()).unwrap();
     let _cut = stream.read_to_end(&mut answer);
@@ -202,11 +203,13 @@ fn the_first_matching_user_is_taken(lab: &Lab, issuer: &Issuer) {
 
 fn unknown_keys_cause_few_fetches(lab: &Lab, issuer: &Issuer) {
     let token = issuer.token_by(&Key::new("unknown"), json!({}));
-    let (started, before) = (Instant::now(), issuer.fetches());
+    let started = Instant::now();
+    let before = issuer.fetches();
     for _ in 0..30 {
         assert_eq!(list(lab, &token).status, 401);
     }
-    let (fetches, seconds) = (issuer.fetches() - before, started.elapsed().as_secs());
+    let fetches = issuer.fetches() - before;
+    let seconds = started.elapsed().as_secs();
     // The burst, what the budget has earned, and the scheduled fetches of three nodes.
     let allowed = 3 + (1 + seconds / 10) + 3 * (1 + seconds / 60);
     assert!(fetches <= allowed, "{fetches} fetches in {seconds} s");

@@ -85,7 +85,8 @@ impl<'a> Pair<'a> {
              CREATE TABLE other (id INT PRIMARY KEY, body TEXT); INSERT INTO other VALUES (1, 'one')"
         ));
         replica.catch_up(&writer);
-        let (readers, ports) = (id + 1, [&writer, &replica].map(Server::port));
+        let readers = id + 1;
+        let ports = [&writer, &replica].map(Server::port);
         let pair = Self {
             lab,
             name,
@@ -201,7 +202,8 @@ impl<'a> Pair<'a> {
     }
 
     fn a_missing_privilege_is_named(&self) {
-        let (lab, source) = (self.lab, self.plain());
+        let lab = self.lab;
+        let source = self.plain();
         let lack = "account 'plain' lacks REPLICATION SLAVE";
         lab.await_error(&source, lack);
         self.write("UPDATE other SET body = 'polled'");
@@ -316,7 +318,8 @@ impl<'a> Pair<'a> {
             self.write(&format!("INSERT INTO $ (id, body) VALUES ({id}, 'new')"));
         }
         // If the monitor has seen the lost transactions, an operator has to accept the loss.
-        let (port, id) = (self.writer.port(), self.id);
+        let port = self.writer.port();
+        let id = self.id;
         let accept = format!("FAILOVER PROMOTE '127.0.0.1:{port}' IN MYSQL HOSTGROUP {id} FORCE");
         self.await_writer(|| drop(self.lab.try_admin(1, &accept)));
         self.await_index();
@@ -327,7 +330,8 @@ impl<'a> Pair<'a> {
 
     /// Waits until the nodes have the new writer in the writer hostgroup.
     fn await_writer(&self, urge: impl Fn()) {
-        let (port, id) = (self.writer.port().to_string(), self.id);
+        let port = self.writer.port().to_string();
+        let id = self.id;
         let sql = format!(
             "SELECT port FROM runtime_mysql_servers WHERE hostgroup_id = {id} AND status = 'ONLINE'"
         );

@@ -116,10 +116,8 @@ fn the_shell_searches(lab: &Lab, node: usize) {
 
     let link = lab.demo.node_dir(node).join("rag_ingest");
     symlink(binary(), &link).unwrap();
-    let (link, endpoint) = (
-        link.to_str().unwrap(),
-        format!("--endpoint={}:6034", lab.demo.host(node)),
-    );
+    let link = link.to_str().unwrap();
+    let endpoint = format!("--endpoint={}:6034", lab.demo.host(node));
     let hits = run(&[
         link,
         "query",

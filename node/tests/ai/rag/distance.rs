@@ -364,7 +364,8 @@ fn keys_are_safe_in_any_session(lab: &Lab) {
 }
 
 fn distances_need_the_right_to_the_text(lab: &Lab) {
-    let (mut nosy, sql) = (Client::new(lab, 1, "nosy"), nearest("points", "1"));
+    let mut nosy = Client::new(lab, 1, "nosy");
+    let sql = nearest("points", "1");
     nosy.gives("SELECT MIN(n) FROM points", "1");
     nosy.fails(&sql, 1143, "body");
     let own = "CREATE TEMPORARY TABLE points (id BIGINT UNSIGNED, n INT, body TEXT, v TEXT)";
@@ -380,8 +381,10 @@ fn distances_need_the_right_to_the_text(lab: &Lab) {
 }
 
 fn a_transaction_goes_on(lab: &Lab) {
-    let (mut client, mut other) = (Client::new(lab, 1, "demo"), Client::new(lab, 1, "demo"));
-    let (id, sql) = (client.connection.id(), nearest("points WHERE n > 250", "2"));
+    let mut client = Client::new(lab, 1, "demo");
+    let mut other = Client::new(lab, 1, "demo");
+    let id = client.connection.id();
+    let sql = nearest("points WHERE n > 250", "2");
     client.gives("BEGIN", "");
     other.gives("LOCK TABLES points WRITE", "");
     let waiting = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
@@ -415,7 +418,8 @@ fn a_worker_that_hangs_fails_only_searches(lab: &Lab, client: &mut Client<'_>) {
         let load = "LOAD GENAI VARIABLES TO RUNTIME WAIT ALL";
         lab.admin(1, &format!("SET genai-rag_timeout_ms = {millis}; {load}"));
     };
-    let (worker, sql) = (lab.worker(lab.last).unwrap(), nearest("points", "1"));
+    let worker = lab.worker(lab.last).unwrap();
+    let sql = nearest("points", "1");
     signal_pid(worker, Signal::STOP);
     client.fails(&format!("/* query_timeout=100 */ {sql}"), 1907, "exceeded");
     signal_pid(worker, Signal::CONT);

@@ -187,7 +187,8 @@ fn the_memory_limit_is_named(lab: &Lab, leader: usize) {
     // A worker that has freed much memory could do the run without mapping more.
     replace_worker(lab, leader);
     await_docs(lab, leader, "alerts", 2);
-    let (current, maximum) = (Some(1 << 20), Some(1 << 20));
+    let current = Some(1 << 20);
+    let maximum = Some(1 << 20);
     let limited = wait_for("the worker's end", PATIENCE, || {
         let worker = lab.worker(leader)?;
         let pid = Pid::from_raw(worker.cast_signed());

@@ -26,7 +26,8 @@ async fn embed(embedder: &Embedder, url: &str, texts: &[String]) -> Result<Vecto
         endpoints: vec![endpoint],
         ..ai::Rag::default()
     };
-    let (config, model) = (RagConfig::new(&rag, &[]), Model::default());
+    let config = RagConfig::new(&rag, &[]);
+    let model = Model::default();
     let (model, _) = embedder.describe(&config.endpoints[0], model).await?;
     let counters = Counters::default();
     embedder
@@ -122,8 +123,10 @@ async fn a_multilingual_model_is_used_as_its_files_say() {
 
 #[tokio::test]
 async fn a_missing_or_damaged_file_is_named() {
-    let (folder, embedder) = (tempfile::tempdir().unwrap(), Embedder::default());
-    let (url, texts) = (url(folder.path()), ["text".to_owned()]);
+    let folder = tempfile::tempdir().unwrap();
+    let embedder = Embedder::default();
+    let url = url(folder.path());
+    let texts = ["text".to_owned()];
     let refuses = async |expected: &str| {
         let error = embed(&embedder, &url, &texts)
             .await
@@ -137,7 +140,8 @@ async fn a_missing_or_damaged_file_is_named() {
     };
     let real = |name| own_file::read(Embeddings::folder().join(name)).unwrap();
     let write = |name, bytes: &[u8]| fs::write(folder.path().join(name), bytes).unwrap();
-    let (network, tokens) = (real("model.onnx"), real("tokenizer.json"));
+    let network = real("model.onnx");
+    let tokens = real("tokenizer.json");
 
     refuses("model.onnx cannot be read: No such file").await;
     write("model.onnx", b"");

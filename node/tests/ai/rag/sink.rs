@@ -260,7 +260,8 @@ impl<'a> Sinks<'a> {
 
     /// Also a source of words only, whose table has no vectors.
     fn chunks_wait_for_their_model(&self) {
-        let (lab, model) = (self.lab, Embeddings::start());
+        let lab = self.lab;
+        let model = Embeddings::start();
         let endpoint = json!({
             "endpoint_id": "sink", "base_url": model.base_url(), "model": Embeddings::MODEL,
             "is_cloud": 0, "active": 0,

@@ -175,7 +175,8 @@ fn rules_on_a_target_hold_for_its_sources(lab: &Lab) {
     let call = |tool: &str, arguments| lab.call(2, &lab.ann, tool, arguments);
     let only = |source: &str| json!({"query": "disk", "filters": {"source_names": [source]}});
     let hits = |arguments| call("rag.search_fts", arguments).unwrap()["results"].take();
-    let (disk, both) = (json!({"query": "disk"}), [DISK_FULL, "payroll:o'hara"]);
+    let disk = json!({"query": "disk"});
+    let both = [DISK_FULL, "payroll:o'hara"];
     for (column, value, closed, open) in [
         ("target_id", "pg", "payroll", "guides"),
         ("target_id", "my", "guides", "payroll"),
@@ -333,7 +334,8 @@ fn an_8_bit_copy_gives_the_same_scores(lab: &Lab, expected: &[Value]) {
 fn a_node_without_its_index_answers_the_same(lab: &Lab, expected: &[Value]) {
     let node = lab.leader(1) % NODES.len() + 1;
     let store = lab.data_dir(node).join("ai/rag/21.db");
-    let (old, aside) = (lab.worker(node).unwrap(), store.with_extension("aside"));
+    let old = lab.worker(node).unwrap();
+    let aside = store.with_extension("aside");
     for suffix in ["db", "db-wal", "db-shm"] {
         fs::remove_file(store.with_extension(suffix)).unwrap();
     }

@@ -28,7 +28,8 @@ impl Lab {
     pub(super) fn await_documents(&self, source: &str, expected: &str) {
         let ids: Vec<_> = (1..=20).map(|id| format!("{source}:{id}")).collect();
         let line = |doc: &Value| {
-            let (id, body) = (doc["doc_id"].as_str().unwrap(), doc["body"].as_str());
+            let id = doc["doc_id"].as_str().unwrap();
+            let body = doc["body"].as_str();
             format!("{}\t{}\n", &id[source.len() + 1..], body.unwrap())
         };
         for node in self.nodes() {

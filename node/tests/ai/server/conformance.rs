@@ -32,10 +32,8 @@ require('http').createServer((request, response) => {
 });";
 
 pub(crate) fn check(lab: &mut Lab) {
-    let (programs, port) = (
-        variable("QUORUMSQL_MCP"),
-        quorumsql_harness::process::free_port(),
-    );
+    let programs = variable("QUORUMSQL_MCP");
+    let port = quorumsql_harness::process::free_port();
     let origin = format!("http://127.0.0.1:{port}");
     let variables = [
         ("allowed_hosts", "127.0.0.1", ""),

@@ -19,7 +19,8 @@ type Headers<'a> = &'a [(&'a str, &'a str)];
 
 /// Sends `ann`'s request to node 1. `headers` replace the usual ones; an empty value removes one.
 fn send(lab: &Lab, line: &str, headers: Headers<'_>, body: &str) -> Answer {
-    let (authorization, length) = (format!("Bearer {}", lab.ann), body.len().to_string());
+    let authorization = format!("Bearer {}", lab.ann);
+    let length = body.len().to_string();
     let usual = [
         ("Host", "proxy.test:6071"),
         ("Authorization", &authorization),

@@ -148,10 +148,8 @@ fn steps([target, schema, db_type]: [&str; 3]) -> Vec<(Value, String)> {
 fn use_everything(lab: &Lab, client: &mut Command, names: [&str; 3]) {
     let token_file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&token_file, format!("\u{feff}{}\r\n", lab.ann)).expect("a file");
-    let (url, ca) = (
-        format!("https://{}/mcp", lab.address(lab.last)),
-        lab.ca_file(),
-    );
+    let url = format!("https://{}/mcp", lab.address(lab.last));
+    let ca = lab.ca_file();
     let marked_ca = tempfile::NamedTempFile::new().expect("a file");
     let pem = own_file::read_to_string(&ca).expect("the authority");
     std::fs::write(&marked_ca, format!("\u{feff}{pem}")).expect("a file");

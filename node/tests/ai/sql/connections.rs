@@ -23,7 +23,8 @@ pub(super) fn check(servers: &Servers<'_>, target: &str) {
         ),
     };
     // The call before may still be rolling back, so a few connections take turns.
-    let (mut seen, mut calls) = (HashSet::new(), 0);
+    let mut seen = HashSet::new();
+    let mut calls = 0;
     while seen.insert(servers.rows(target, connection).to_string()) {
         calls += 1;
         assert!(calls < 30, "each call has opened a server connection");

@@ -261,7 +261,8 @@ fn enums_and_partitions(servers: &Servers<'_>) {
             json!({"schema": "bank", "table": table}),
         )
     };
-    let (paid, labels) = (describe("paid"), ["open", "won't"]);
+    let paid = describe("paid");
+    let labels = ["open", "won't"];
     assert_eq!(
         each(&paid["columns"], "/enum_labels"),
         json!([null, labels, labels])

@@ -23,7 +23,8 @@ mysql_hostgroup_attributes:
 ";
 
 pub(super) fn a_document_is_one_revision_and_can_be_undone(cluster: &Cluster) {
-    let (before, original) = (cluster.revision(), cluster.json(1, "config get"));
+    let before = cluster.revision();
+    let original = cluster.json(1, "config get");
     let after = before + 1;
     cluster.write("a.yaml", DOCUMENT);
     let dry = cluster.ctl(1, "apply -f a.yaml --dry-run");

@@ -102,10 +102,8 @@ pub(super) async fn users_of_pgbouncer_reach_their_database(cluster: &Cluster, s
         &format!("\"demo\" \"{}\"", verifier.trim()),
     );
 
-    let (before, statement) = (
-        cluster.revision(),
-        "IMPORT PGBOUNCER CONFIG FROM 'pgbouncer.ini'",
-    );
+    let before = cluster.revision();
+    let statement = "IMPORT PGBOUNCER CONFIG FROM 'pgbouncer.ini'";
     assert_has(
         &output(cluster.command(2, "sql -e").arg(statement), 1),
         "IGNORE WARNINGS",

@@ -25,10 +25,8 @@ pub(super) fn a_document_is_read_as_people_save_it(cluster: &Cluster) {
     ] {
         assert_eq!(plan(&saved, 0), expected, "{}", saved.escape_ascii());
     }
-    let (load, respell) = (
-        "LOAD MYSQL SERVERS TO RUNTIME",
-        "UPDATE mysql_servers SET status",
-    );
+    let load = "LOAD MYSQL SERVERS TO RUNTIME";
+    let respell = "UPDATE mysql_servers SET status";
     cluster.sql(1, &format!("{respell} = lower(status); {load}"));
     let exported = cluster.ctl(1, "config get");
     assert_has(&plan(exported.as_bytes(), 0), "no differences");

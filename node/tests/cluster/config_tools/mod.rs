@@ -63,7 +63,8 @@ fn python(script: &str, arguments: &[&str]) {
 
 /// The kinds of statements of `--enable`, `--syncusers`, `--is-enabled` and `--disable`, each on a new connection as the script sends them.
 async fn proxysql_admin(demo: &Demo) {
-    let (host, mut other) = (demo.host(3), admin(&demo.host(1)).await);
+    let host = demo.host(3);
+    let mut other = admin(&demo.host(1)).await;
     let send = |sql: &str| {
         output(&[
             "mariadb",
@@ -147,7 +148,8 @@ async fn proxysql_admin(demo: &Demo) {
 
 /// Without rules, the user's statements would go to hostgroup 10.
 async fn fast_routes_are_in_force(demo: &Demo) {
-    let (mut conn, mut other) = (admin(&demo.host(1)).await, admin(&demo.host(2)).await);
+    let mut conn = admin(&demo.host(1)).await;
+    let mut other = admin(&demo.host(2)).await;
     for protocol in ["mysql", "pgsql"] {
         let route = format!(
             "INSERT INTO {protocol}_query_rules_fast_routing VALUES ('demo', 'demo', 0, 20, '')"

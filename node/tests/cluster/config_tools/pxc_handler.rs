@@ -83,7 +83,8 @@ pub(super) async fn one_of_three_takes_the_lock(demo: &Demo) {
 }
 
 pub(super) async fn moves_a_writer(demo: &Demo) {
-    let (mut conn, mut other) = (admin(&demo.host(2)).await, admin(&demo.host(3)).await);
+    let mut conn = admin(&demo.host(2)).await;
+    let mut other = admin(&demo.host(3)).await;
     let publish = ["LOAD mysql servers to RUN ", "SAVE mysql servers to DISK "];
     let setup = "INSERT INTO mysql_servers (hostgroup_id, hostname, port) \
                  SELECT iif(hostgroup_id = 10, 100, 8100), hostname, port FROM mysql_servers WHERE hostgroup_id IN (10, 20)";
@@ -102,10 +103,8 @@ pub(super) async fn moves_a_writer(demo: &Demo) {
         [13; 3],
         "it scans the columns by position"
     );
-    let (port, state) = (
-        &servers[1][2],
-        "100_W_101_R_retry_up=0;100_W_101_R_retry_down=1;",
-    );
+    let port = &servers[1][2];
+    let state = "100_W_101_R_retry_up=0;100_W_101_R_retry_down=1;";
     let insert = format!(
         "INSERT INTO mysql_servers VALUES(100,'{}',{port},0,'ONLINE',999,0,2000,0,0,0,'{state}')",
         servers[1][1]

@@ -48,10 +48,8 @@ impl Node {
     }
 
     async fn add_hostgroup(&mut self, hostgroup: u32, connections: u32) {
-        let (table, columns) = (
-            format!("{}_servers", self.protocol),
-            "hostgroup_id, hostname, port, max_connections",
-        );
+        let table = format!("{}_servers", self.protocol);
+        let columns = "hostgroup_id, hostname, port, max_connections";
         self.load(
             "SERVERS",
             &format!(

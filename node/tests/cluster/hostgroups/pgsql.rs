@@ -14,10 +14,8 @@ async fn hints_and_attributes_are_in_force_on_postgresql() {
         "CREATE VIEW here AS SELECT pid AS id FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%FROM here'; GRANT SELECT ON here TO demo",
     );
     let mut node = Node::start("pgsql", &server.address()).await;
-    let (a, b) = (
-        pgsql(&node.demo.host(1)).await,
-        pgsql(&node.demo.host(1)).await,
-    );
+    let a = pgsql(&node.demo.host(1)).await;
+    let b = pgsql(&node.demo.host(1)).await;
     node.hints_choose_the_hostgroup(async |sql| drop(a.query(sql, &[]).await.expect(sql)))
         .await;
     init_connect_holds_for_every_connection(&mut node, &a, &b).await;

@@ -139,7 +139,8 @@ impl Workspace {
 #[test]
 fn three_nodes_and_the_example_files_work_on_separate_hosts() {
     sandboxed(|| {
-        let ([source, replica], primary) = (MariaDb::replicated(), Postgres::start(&[]));
+        let [source, replica] = MariaDb::replicated();
+        let primary = Postgres::start(&[]);
         let _created = source.root(
             "CREATE USER app@'%' IDENTIFIED BY 'app-password'; \
              GRANT ALL ON *.* TO dba@'%' IDENTIFIED BY 'dba-password' WITH GRANT OPTION",

@@ -37,7 +37,8 @@ fn is_generated(name: &str) -> bool {
 
 /// The paths of the repository's files, relative to the root.
 pub(super) fn files() -> Vec<String> {
-    let (mut found, mut folders) = (Vec::new(), vec![PathBuf::new()]);
+    let mut found = Vec::new();
+    let mut folders = vec![PathBuf::new()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(repository().join(&folder)).expect("a folder") {
             let entry = entry.expect("an entry");

@@ -37,13 +37,15 @@ async fn a_backup_becomes_a_new_cluster_and_a_damaged_one_is_refused() {
     let mut demo = Demo::start(1, &[]);
     let [file, damaged] =
         ["backup", "damaged"].map(|name| demo.node_dir(1).join(name).display().to_string());
-    let (first, config) = (grpc(&demo, 1), config(&demo, 1));
+    let first = grpc(&demo, 1);
+    let config = config(&demo, 1);
     execute(
         &mut admin(&demo.host(1)).await,
         &["UPDATE mysql_servers SET comment = 'not loaded'"],
     )
     .await;
-    let (tables, mut highest) = (hashes(&demo, 1).await, token(&demo, 1).await);
+    let tables = hashes(&demo, 1).await;
+    let mut highest = token(&demo, 1).await;
     fs::write(&damaged, "stats").expect("a password file");
     assert!(
         refused(&ctl(
@@ -129,10 +131,8 @@ fn refuse_damaged(backup: &[u8], file: &str, config: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_survivor_becomes_a_new_cluster_that_old_members_never_mix_with() {
     let mut demo = Demo::start(3, &[]);
-    let (own, comment) = (
-        config(&demo, 1),
-        "SELECT DISTINCT comment FROM mysql_servers",
-    );
+    let own = config(&demo, 1);
+    let comment = "SELECT DISTINCT comment FROM mysql_servers";
     let force = ["force-new-cluster", "--config", &own, "--yes-i-understand"];
     let [backup, client_ca] = ["backup", "data/tls/client-ca.pem"]
         .map(|name| demo.node_dir(1).join(name).display().to_string());
@@ -166,7 +166,8 @@ async fn the_survivor_becomes_a_new_cluster_that_old_members_never_mix_with() {
         ready(&demo, node).await;
     }
     assert!(token(&demo, 1).await > token(&demo, 2).await);
-    let (mut new, mut old) = (admin(&demo.host(1)).await, admin(&demo.host(2)).await);
+    let mut new = admin(&demo.host(1)).await;
+    let mut old = admin(&demo.host(2)).await;
     execute(
         &mut new,
         &["UPDATE mysql_servers SET comment = comment || ', new'"],
@@ -204,7 +205,8 @@ async fn the_survivor_becomes_a_new_cluster_that_old_members_never_mix_with() {
 
 /// A node that has lost any part of the data directory must not take part under the old id.
 async fn wiped_node_is_told_to_join(demo: &mut Demo, node: usize) {
-    let (id, data) = (id(demo, 1, node).await, demo.node_dir(node).join("data"));
+    let id = id(demo, 1, node).await;
+    let data = demo.node_dir(node).join("data");
     demo.kill(node);
     for (lost, named) in [("raft", id.as_str()), ("identity", "ID"), ("", "ID")] {
         fs::remove_dir_all(data.join(lost))

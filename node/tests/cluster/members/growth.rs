@@ -19,7 +19,8 @@ use crate::support::{
 async fn one_three_five_three_nodes_fail_no_statement() {
     let mut demo = Demo::start_with(1, &[], SLOW_TIMINGS);
     allow_for_a_busy_machine(&demo).await;
-    let (first, second) = (grpc(&demo, 1), grpc(&demo, 2));
+    let first = grpc(&demo, 1);
+    let second = grpc(&demo, 2);
     assert!(refused(&ctl(&first, &["demote", "node1"])).contains("is the last voter"));
     assert!(refused(&ctl(&first, &["promote", "99"])).contains("node 99 is not a member"));
     let mut traffic = vec![Traffic::start(&demo, 1, Statements::QueriesAndChanges).await];

@@ -199,7 +199,8 @@ async fn logged(demo: &Demo, node: usize, words: &str) {
 
 /// Bootstrap file of a node 4 that has node 3's name.
 fn fourth(demo: &Demo) -> String {
-    let (old, new) = (demo.node_dir(3), demo.node_dir(4));
+    let old = demo.node_dir(3);
+    let new = demo.node_dir(4);
     let config =
         own_file::read_to_string(old.join("quorumsql.toml")).expect("node 3's bootstrap file");
     let config = config.replace(&format!("{}:", demo.host(3)), &format!("{}:", demo.host(4)));
@@ -212,10 +213,8 @@ fn fourth(demo: &Demo) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
     let mut demo = Demo::start(3, &[]);
-    let (first, peer) = (
-        format!("{}:6034", demo.host(1)),
-        format!("{}:6035", demo.host(1)),
-    );
+    let first = format!("{}:6034", demo.host(1));
+    let peer = format!("{}:6035", demo.host(1));
     let old = id(&demo, 1, 3).await;
     demo.kill(3);
 
@@ -283,10 +282,8 @@ async fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
     );
     let own = format!("{}:6034", demo.host(2));
     let removed = command(&ctl(&own, &["remove", &second]));
-    let (done, warning) = (
-        String::from_utf8_lossy(&removed.stdout),
-        String::from_utf8_lossy(&removed.stderr),
-    );
+    let done = String::from_utf8_lossy(&removed.stdout);
+    let warning = String::from_utf8_lossy(&removed.stderr);
     assert!(
         done.starts_with(&format!("node {second} removed at index ")),
         "{done}{warning}"
@@ -358,11 +355,10 @@ async fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
     assert_no_way_back(&demo, 2, &second);
 
     // Two are left; one that is dead cannot be missed, the last vote cannot be removed.
-    let (own, other) = (id(&demo, 1, 1).await, id(&demo, 1, 4).await);
-    let (status, fourth) = (
-        printed(&ctl(&first, &["status"])),
-        format!("{}:6034", demo.host(4)),
-    );
+    let own = id(&demo, 1, 1).await;
+    let other = id(&demo, 1, 4).await;
+    let status = printed(&ctl(&first, &["status"]));
+    let fourth = format!("{}:6034", demo.host(4));
     assert!(status.contains("2 of 2 voters reachable"), "{status}");
     printed(&ctl(&fourth, &["remove", &other]));
     eventually("node 1 to be alone", LIMIT, async || {
@@ -379,9 +375,11 @@ async fn a_planned_stop_of_the_leader_fails_no_write_through_the_others() {
     let mut writers = Vec::new();
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     for node in (1..=3).filter(|node| *node != leads) {
-        let (stop, mut conn) = (stop.clone(), admin(&demo.host(node)).await);
+        let stop = stop.clone();
+        let mut conn = admin(&demo.host(node)).await;
         writers.push(tokio::spawn(async move {
-            let (mut count, mut longest) = (0_u32, Duration::ZERO);
+            let mut count = 0_u32;
+            let mut longest = Duration::ZERO;
             while !stop.load(std::sync::atomic::Ordering::Relaxed) {
                 count += 1;
                 let begin = std::time::Instant::now();

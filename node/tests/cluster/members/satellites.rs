@@ -24,7 +24,8 @@ async fn a_satellite_only_follows_and_may_come_and_go() {
     let environment = [SLOW_TIMINGS, &[("QUORUMSQL_DEMO_NO_MCP", "false")]].concat();
     let mut demo = Demo::start_with(1, &[], &environment);
     allow_for_a_busy_machine(&demo).await;
-    let (voter, peer) = (grpc(&demo, 1), demo.host(1));
+    let voter = grpc(&demo, 1);
+    let peer = demo.host(1);
     let token = printed(&[
         "token",
         "create",
@@ -95,7 +96,8 @@ async fn console(demo: &Demo, node: usize) -> tokio_postgres::Client {
 }
 
 async fn sql_ports_refuse(demo: &Demo) {
-    let (mut conn, console) = (admin(&demo.host(2)).await, console(demo, 2).await);
+    let mut conn = admin(&demo.host(2)).await;
+    let console = console(demo, 2).await;
     for sql in [
         "DELETE FROM mysql_servers",
         "SET mysql-max_connections = 7",
@@ -134,7 +136,8 @@ async fn sql_ports_refuse(demo: &Demo) {
 }
 
 fn grpc_refuses(demo: &Demo) {
-    let (voter, satellite) = (grpc(demo, 1), grpc(demo, 2));
+    let voter = grpc(demo, 1);
+    let satellite = grpc(demo, 2);
     for command in [
         ctl(&voter, &["promote", "node2"]),
         ctl(&voter, &["demote", "node2"]),
@@ -189,7 +192,8 @@ async fn http_ports_refuse(demo: &Demo) {
 }
 
 async fn absence_holds_up_nothing(demo: &Demo) {
-    let (mut conn, voter) = (admin(&demo.host(1)).await, grpc(demo, 1));
+    let mut conn = admin(&demo.host(1)).await;
+    let voter = grpc(demo, 1);
     shows(&mut conn, ROLES, "leader,absent").await;
     execute(&mut conn, &["LOAD ALL TO RUNTIME WAIT ALL 3600000"]).await;
     let warnings = joined(&text(&mut conn, "SHOW WARNINGS").await);

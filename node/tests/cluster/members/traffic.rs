@@ -28,14 +28,14 @@ impl Traffic {
     /// Returns when the clients have logged in, which must succeed at the first attempt.
     pub(super) async fn start(demo: &Demo, node: usize, statements: Statements) -> Self {
         let host = demo.host(node);
-        let (mut my, pg, mut admin) = (mysql(&host).await, pgsql(&host).await, admin(&host).await);
+        let mut my = mysql(&host).await;
+        let pg = pgsql(&host).await;
+        let mut admin = admin(&host).await;
         execute(&mut my, &[&format!("CREATE TABLE rounds{node} (n INT)")]).await;
         let (stop, mut stopped) = oneshot::channel();
         let task = tokio::spawn(async move {
-            let (insert, count) = (
-                format!("INSERT INTO rounds{node} VALUES (1)"),
-                format!("SELECT count(*) FROM rounds{node} FOR UPDATE"),
-            );
+            let insert = format!("INSERT INTO rounds{node} VALUES (1)");
+            let count = format!("SELECT count(*) FROM rounds{node} FOR UPDATE");
             for round in 1.. {
                 let last = stopped.try_recv().is_ok();
                 execute(&mut my, &[&insert]).await;

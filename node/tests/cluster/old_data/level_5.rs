@@ -26,7 +26,8 @@ const POSITIONAL_INSERT: &str = "INSERT INTO genai_endpoints \
 
 #[test]
 fn a_data_directory_of_level_5_keeps_its_rows_history_tokens_and_indexes() {
-    let (directory, host) = (unpack(5), format!("{}.1", own_net()));
+    let directory = unpack(5);
+    let host = format!("{}.1", own_net());
     let state = directory.path().join("data/state.db");
     let before = layout(&state);
     let node = start(directory.path(), &host, &[]);
@@ -68,7 +69,8 @@ fn a_data_directory_of_level_5_keeps_its_rows_history_tokens_and_indexes() {
 
 #[test]
 fn the_snapshot_and_the_feeds_of_level_5_restore_a_lost_state_and_lost_indexes() {
-    let (directory, host) = (unpack(5), format!("{}.1", own_net()));
+    let directory = unpack(5);
+    let host = format!("{}.1", own_net());
     // Reading the layout has merged the write-ahead log into this file.
     fs::remove_file(directory.path().join("data/state.db")).expect("it is there");
     fs::remove_dir_all(directory.path().join("data/ai")).expect("it is there");

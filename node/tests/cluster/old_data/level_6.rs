@@ -29,7 +29,8 @@ fn assert_level(host: &str, level: u32) {
 
 #[test]
 fn a_data_directory_of_level_6_keeps_its_rows_promotions_and_indexes() {
-    let (directory, host) = (unpack(6), format!("{}.1", own_net()));
+    let directory = unpack(6);
+    let host = format!("{}.1", own_net());
     let state = directory.path().join("data/state.db");
     let before = layout(&state);
     let _node = start(directory.path(), &host, &[]);
@@ -61,7 +62,8 @@ fn a_data_directory_of_level_6_keeps_its_rows_promotions_and_indexes() {
 
 #[test]
 fn the_snapshot_and_the_feeds_of_level_6_restore_a_lost_state_and_lost_indexes() {
-    let (directory, host) = (unpack(6), format!("{}.1", own_net()));
+    let directory = unpack(6);
+    let host = format!("{}.1", own_net());
     // Reading the layout has merged the write-ahead log into this file.
     fs::remove_file(directory.path().join("data/state.db")).expect("it is there");
     fs::remove_dir_all(directory.path().join("data/ai")).expect("it is there");

@@ -13,7 +13,8 @@ const MCP: &str = include_str!("level-7-mcp.json");
 
 #[test]
 fn a_data_directory_of_level_7_keeps_its_rows_history_and_index() {
-    let (directory, host) = (unpack(7), format!("{}.1", own_net()));
+    let directory = unpack(7);
+    let host = format!("{}.1", own_net());
     let state = directory.path().join("data/state.db");
     let before = layout(&state);
     let _node = start(directory.path(), &host, &[NEXT]);

@@ -152,7 +152,8 @@ fn each_closed_level_has_a_data_directory() {
 
 #[test]
 fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
-    let (directory, host) = (unpack(4), format!("{}.1", own_net()));
+    let directory = unpack(4);
+    let host = format!("{}.1", own_net());
     let state = directory.path().join("data/state.db");
     let before = layout(&state);
     let node = start(directory.path(), &host, &[]);
@@ -197,7 +198,8 @@ fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
 
 #[test]
 fn the_snapshot_of_level_4_restores_a_lost_state() {
-    let (directory, host) = (unpack(4), format!("{}.1", own_net()));
+    let directory = unpack(4);
+    let host = format!("{}.1", own_net());
     // Reading the layout has merged the write-ahead log into this file.
     std::fs::remove_file(directory.path().join("data/state.db")).expect("it is there");
     let _node = start(directory.path(), &host, &[]);
@@ -229,7 +231,8 @@ fn a_data_directory_of_levels_1_to_3_starts_and_goes_on_with_all_it_had() {
 }
 
 fn start_and_upgrade(level: u32) {
-    let (directory, host) = (unpack(level), format!("{}.1", own_net()));
+    let directory = unpack(level);
+    let host = format!("{}.1", own_net());
     let state = directory.path().join("data/state.db");
     let before = layout(&state);
     let _node = start(directory.path(), &host, &[]);

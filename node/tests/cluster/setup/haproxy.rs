@@ -48,7 +48,8 @@ fn start_name_server(host: Arc<AtomicU8>) -> u16 {
 
 /// `output` is that of `ctl setup` in a [`lab`].
 pub(super) fn serves_and_follows_the_name(lab: &Lab, output: &str) {
-    let (file, port) = (lab.directory.path().join("haproxy.cfg"), free_port());
+    let file = lab.directory.path().join("haproxy.cfg");
+    let port = free_port();
     let text = &output[output.find("# haproxy.cfg").unwrap()..];
     let path = file.display().to_string();
     fs::write(&file, text).unwrap();

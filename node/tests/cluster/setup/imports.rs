@@ -141,13 +141,15 @@ fn rules_are_judged(lab: &Lab, protocol: Protocol, writer: u32, primary: u16) {
 
 #[test]
 fn an_import_from_pgbouncer_gets_a_split_and_a_failover() {
-    let (lab, mut primary) = (Lab::start(1), Postgres::start(&["ssl=off"]));
+    let lab = Lab::start(1);
+    let mut primary = Postgres::start(&["ssl=off"]);
     let _made = primary.root("demo",
         "DROP ROLE monitor; CREATE ROLE app LOGIN PASSWORD 'p'; CREATE ROLE member ROLE app;
          CREATE ROLE dba LOGIN SUPERUSER PASSWORD 's3cret'; CREATE ROLE weak LOGIN PASSWORD 's3cret';
          CREATE TABLE orders (id int); CREATE VIEW marked AS SELECT set_config('geqo', 'off', false);
          GRANT ALL ON orders, marked TO app");
-    let (standby, port) = (primary.standby(), primary.port);
+    let standby = primary.standby();
+    let port = primary.port;
     file(&lab, "users.txt", r#""app" "p""#);
     let ini = file(
         &lab,
@@ -212,7 +214,8 @@ fn an_import_from_pgbouncer_gets_a_split_and_a_failover() {
 
 #[test]
 fn an_import_from_proxysql_gets_a_split_and_a_failover() {
-    let (lab, [mut primary, replica]) = (Lab::start(1), MariaDb::replicated::<2>());
+    let lab = Lab::start(1);
+    let [mut primary, replica] = MariaDb::replicated::<2>();
     let _made = primary.root(
         "DROP USER monitor; CREATE USER app IDENTIFIED BY 'p'; GRANT ALL ON demo.* TO app; \
          GRANT ALL ON *.* TO dba IDENTIFIED BY 's3cret' WITH GRANT OPTION; \

@@ -164,7 +164,8 @@ fn doctor_names_the_users_that_opt_out(lab: &Lab, primary: &Postgres) {
 /// Runs `check` while `server` has a session like Patroni's.
 fn beside_patroni(server: &Postgres, check: impl FnOnce()) {
     add_to_hba(server, &["host postgres demo 127.0.0.1/32 trust"]);
-    let (name, port) = ("application_name='Patroni heartbeat'", server.port);
+    let name = "application_name='Patroni heartbeat'";
+    let port = server.port;
     run(async {
         let login = format!("host=127.0.0.1 port={port} user=demo dbname=postgres {name}");
         let _session = pgsql_login(&login).await.unwrap();

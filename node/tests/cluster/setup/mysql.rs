@@ -50,7 +50,8 @@ pub(super) fn set_up(lab: &Lab) -> [MariaDb; 2] {
     lab.await_trial_read(&setup, &replica.address());
 
     run(async {
-        let (mut writer, mut reader) = (connect(lab, 1).await, connect(lab, 3).await);
+        let mut writer = connect(lab, 1).await;
+        let mut reader = connect(lab, 3).await;
         execute(&mut writer, &["CREATE TABLE stock AS SELECT 0 AS n"]).await;
         let read = "SELECT CONCAT(n, ' from ', @@server_id) FROM stock";
         shows(&mut reader, read, "0 from 2").await;
@@ -143,7 +144,8 @@ fn an_operator_vouches_for_a_filtered_replica(lab: &Lab, replica: &MariaDb) {
 
 #[test]
 fn mysql_9_is_served_through_the_printed_haproxy() {
-    let (lab, server) = (haproxy::lab(), Mysql9::start(1, &[]));
+    let lab = haproxy::lab();
+    let server = Mysql9::start(1, &[]);
     let _dropped = server.root("DROP USER monitor@'%'");
     let setup = format!(
         "setup --mysql {} --user app --database demo",

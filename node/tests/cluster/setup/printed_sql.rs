@@ -230,7 +230,8 @@ fn no_postgresql_role_is_left_without_a_password() {
 #[test]
 fn the_manual_and_the_examples_guard_their_mysql_grants() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let (mut paths, mut grants) = (vec![root.join("docs"), root.join("deploy")], 0);
+    let mut paths = vec![root.join("docs"), root.join("deploy")];
+    let mut grants = 0;
     while let Some(path) = paths.pop() {
         if path.is_dir() {
             paths.extend(fs::read_dir(&path).unwrap().map(|it| it.unwrap().path()));

@@ -26,7 +26,8 @@ pub(super) async fn of_mysql(demo: &Demo) {
     let limited =
         "INSERT INTO mysql_users (username, password, max_connections) VALUES ('none', 'none', 0)";
     configure(demo, &[limited, "LOAD MYSQL USERS TO RUNTIME"]).await;
-    let (mut client, stats) = (mysql(&demo.host(2)).await, &mut admin(&demo.host(2)).await);
+    let mut client = mysql(&demo.host(2)).await;
+    let stats = &mut admin(&demo.host(2)).await;
     for user in ["demo", "none"] {
         try_mysql(&demo.host(2), MYSQL, user, "none", None)
             .await
@@ -107,7 +108,8 @@ pub(super) async fn of_mysql(demo: &Demo) {
 
 /// Through node 3, which has had no clients.
 pub(super) async fn of_mysql_by_kind(demo: &Demo) {
-    let (mut client, stats) = (mysql(&demo.host(3)).await, &mut admin(&demo.host(3)).await);
+    let mut client = mysql(&demo.host(3)).await;
+    let stats = &mut admin(&demo.host(3)).await;
     execute(
         &mut client,
         &[
@@ -157,7 +159,8 @@ pub(super) async fn of_mysql_by_kind(demo: &Demo) {
 }
 
 pub(super) async fn of_pgsql(demo: &Demo) {
-    let (client, stats) = (pgsql(&demo.host(2)).await, &mut admin(&demo.host(2)).await);
+    let client = pgsql(&demo.host(2)).await;
+    let stats = &mut admin(&demo.host(2)).await;
     try_pgsql(&demo.host(2), PGSQL, "nobody", "demo")
         .await
         .expect_err("no such user");
@@ -205,11 +208,9 @@ pub(super) async fn of_pgsql(demo: &Demo) {
 
 /// Through node 2, in both protocols: a server is taken out under a statement.
 pub(super) async fn of_lost_servers(demo: &Demo) {
-    let (mut my, pg, stats) = (
-        mysql(&demo.host(2)).await,
-        pgsql(&demo.host(2)).await,
-        &mut admin(&demo.host(2)).await,
-    );
+    let mut my = mysql(&demo.host(2)).await;
+    let pg = pgsql(&demo.host(2)).await;
+    let stats = &mut admin(&demo.host(2)).await;
     let take_out = async {
         for protocol in ["mysql", "pgsql"] {
             shows(
@@ -218,10 +219,8 @@ pub(super) async fn of_lost_servers(demo: &Demo) {
                 "1",
             )
             .await;
-            let (out, load) = (
-                format!("UPDATE {protocol}_servers SET status = 'OFFLINE_HARD'"),
-                format!("LOAD {protocol} SERVERS TO RUNTIME"),
-            );
+            let out = format!("UPDATE {protocol}_servers SET status = 'OFFLINE_HARD'");
+            let load = format!("LOAD {protocol} SERVERS TO RUNTIME");
             configure(
                 demo,
                 &[
@@ -330,10 +329,8 @@ pub(super) async fn resets_leave_metrics_alone(demo: &Demo) {
 }
 
 pub(super) async fn history(demo: &Demo) {
-    let (other, stats) = (
-        &mut admin(&demo.host(1)).await,
-        &mut admin(&demo.host(2)).await,
-    );
+    let other = &mut admin(&demo.host(1)).await;
+    let stats = &mut admin(&demo.host(2)).await;
     let every_second = "UPDATE global_variables SET variable_value = 1 WHERE variable_name GLOB 'admin-stats_[ms]*'";
     execute(other, &[every_second, "LOAD ADMIN VARIABLES TO RUNTIME"]).await;
     for samples in [

@@ -48,10 +48,8 @@ pub(super) async fn a_memory_profile_has_what_was_allocated_meanwhile(demo: &Dem
         profile.starts_with("heap_v2/") && profile.contains("\n@ 0x"),
         "{profile}"
     );
-    let (address, sql) = (
-        demo.host(3),
-        "PROXYSQL MEMPROFILE START; PROXYSQL MEMPROFILE STOP",
-    );
+    let address = demo.host(3);
+    let sql = "PROXYSQL MEMPROFILE START; PROXYSQL MEMPROFILE STOP";
     let told = run(&[
         "sh",
         "-c",
@@ -61,7 +59,8 @@ pub(super) async fn a_memory_profile_has_what_was_allocated_meanwhile(demo: &Dem
 }
 
 pub(super) async fn gdb_reads_the_core_file(demo: &Demo) {
-    let (mut client, operator) = (mysql(&demo.host(3)).await, &mut admin(&demo.host(3)).await);
+    let mut client = mysql(&demo.host(3)).await;
+    let operator = &mut admin(&demo.host(3)).await;
     let directory = demo.node_dir(3).join("data/dumps");
     let small = SmallDisk::mount(directory.clone(), 100);
     let refused = operator

@@ -20,7 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn statistics_tell_what_clients_did() {
-    let (mariadb, postgres) = (MariaDb::start(1, &["--log-bin"]), Postgres::start(&[]));
+    let mariadb = MariaDb::start(1, &["--log-bin"]);
+    let postgres = Postgres::start(&[]);
     // Each arena of the C library would add 64 MiB to the core file.
     let mut demo = Demo::bare(
         3,

@@ -21,7 +21,8 @@ pub(super) async fn of_mysql(demo: &Demo) {
         ],
     )
     .await;
-    let (mut client, operator) = (mysql(&demo.host(2)).await, &mut admin(&demo.host(1)).await);
+    let mut client = mysql(&demo.host(2)).await;
+    let operator = &mut admin(&demo.host(1)).await;
     let id = client.id();
     let row =
         |columns| format!("SELECT {columns} FROM stats_mysql_processlist WHERE SessionID = {id}");
@@ -75,7 +76,8 @@ pub(super) async fn of_mysql(demo: &Demo) {
 }
 
 pub(super) async fn of_pgsql(demo: &Demo) {
-    let (client, watcher) = (pgsql(&demo.host(2)).await, &mut admin(&demo.host(1)).await);
+    let client = pgsql(&demo.host(2)).await;
+    let watcher = &mut admin(&demo.host(1)).await;
     let operator = try_pgsql(&demo.host(3), ADMIN_PGSQL, "admin", "admin")
         .await
         .expect("a login");
@@ -124,10 +126,8 @@ pub(super) async fn a_silent_member_is_named(demo: &mut Demo) {
         mysql(&demo.host(2)).await,
         mysql(&demo.host(3)).await,
     ];
-    let (operator, nodes) = (
-        &mut admin(&demo.host(1)).await,
-        "SELECT node FROM stats_mysql_processlist ORDER BY 1",
-    );
+    let operator = &mut admin(&demo.host(1)).await;
+    let nodes = "SELECT node FROM stats_mysql_processlist ORDER BY 1";
     shows(operator, nodes, "node1; node2; node3").await;
     let totals = "SELECT count(DISTINCT hostname), min(port), sum(Client_Connections_connected) FROM stats_proxysql_servers_metrics";
     shows(operator, totals, "3 6032 3").await;

@@ -11,7 +11,8 @@ use super::shows;
 use crate::support::{ADMIN_MYSQL, MYSQL, admin, mysql, one, text, try_mysql};
 
 pub(super) async fn dolphie(demo: &Demo) {
-    let (mut near, mut far) = (mysql(&demo.host(1)).await, mysql(&demo.host(3)).await);
+    let mut near = mysql(&demo.host(1)).await;
+    let mut far = mysql(&demo.host(3)).await;
     near.query_drop("SELECT * FROM missing")
         .await
         .expect_err("an error for its panel");

@@ -22,7 +22,8 @@ static CLI: LazyLock<Command> = LazyLock::new(|| {
 
 pub(super) fn mentions(text: &str, is_code: bool) -> Vec<Mention> {
     let mention = |start: regex::Captures<'_>| {
-        let (program, mut words) = (start.get(1)?, vec!["quorumsql"]);
+        let program = start.get(1)?;
+        let mut words = vec!["quorumsql"];
         words.extend(program.as_str().contains("ctl").then_some("ctl"));
         words.extend(sentence(&text[program.end()..], is_code));
         // Otherwise "quorumsql" may mean the product, the service or the service's user.
@@ -61,7 +62,8 @@ fn sentence(text: &str, is_code: bool) -> Vec<&str> {
 /// The number of words that belong to a command in prose: the verbs, then only options with their
 /// values, and placeholders.
 fn length_in_prose(words: &[&str]) -> usize {
-    let (mut command, mut length) = (&*CLI, 1);
+    let mut command = &*CLI;
+    let mut length = 1;
     while let Some(word) = words.get(length) {
         if let Some(name) = word.strip_prefix("--") {
             let option = command

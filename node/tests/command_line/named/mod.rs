@@ -33,7 +33,8 @@ fn every_command_and_statement_that_is_named_is_parsed() {
         list.lines()
             .filter(|it| !it.is_empty() && !it.starts_with('#')),
     );
-    let (mut count, mut wrong) = (0, BTreeSet::new());
+    let mut count = 0;
+    let mut wrong = BTreeSet::new();
     for (file, passage) in passages::all() {
         for (named, verdict) in mentions(&passage) {
             count += 1;

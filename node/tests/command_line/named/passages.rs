@@ -42,7 +42,8 @@ pub(super) fn read(file: &str) -> String {
 
 /// All passages, each with the name of its file.
 pub(super) fn all() -> Vec<(String, Passage)> {
-    let (mut pending, mut all) = (SOURCES.map(String::from).to_vec(), Vec::new());
+    let mut pending = SOURCES.map(String::from).to_vec();
+    let mut all = Vec::new();
     while let Some(path) = pending.pop() {
         let name = path.rsplit('/').next().unwrap_or_default();
         if ["tests", "tests.rs", "node_modules"].contains(&name) {
@@ -151,14 +152,16 @@ pub(super) fn variants(text: &str) -> Vec<String> {
     let Some(choice) = CHOICE.captures(text) else {
         return vec![text.into()];
     };
-    let (whole, is_optional) = (choice.get(0).expect("the match"), choice.get(1).is_some());
+    let whole = choice.get(0).expect("the match");
+    let is_optional = choice.get(1).is_some();
     let inside = choice
         .get(1)
         .or_else(|| choice.get(2))
         .expect("one of the groups");
     let options = inside.as_str().split('|').chain(is_optional.then_some(""));
     let is_long = CHOICE.find_iter(text).count() > MAX_CHOICES;
-    let (before, after) = (&text[..whole.start()], &text[whole.end()..]);
+    let before = &text[..whole.start()];
+    let after = &text[whole.end()..];
     (options.take(if is_long { 1 } else { usize::MAX }))
         .flat_map(|option| variants(&format!("{before} {}{after}", option.trim())))
         .collect()

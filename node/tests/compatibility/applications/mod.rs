@@ -99,7 +99,8 @@ fn applications_run_unchanged_behind_the_split() {
 
 fn django_migrates_a_new_database(site: &Site) {
     let migrate = |engine, node, port| {
-        let (python, host) = (variable("QUORUMSQL_PYTHON"), site.demo.host(node));
+        let python = variable("QUORUMSQL_PYTHON");
+        let host = site.demo.host(node);
         let user = program(&[
             &python,
             &script("migrate_django.py"),

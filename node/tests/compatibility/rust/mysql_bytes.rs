@@ -233,7 +233,9 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
 
     /// Reads all rows of a result.
     fn rows(&mut self, results: &mut Vec<Value>) -> anyhow::Result<Status> {
-        let (mut shown, mut others, mut count) = (Vec::new(), Vec::new(), 0);
+        let mut shown = Vec::new();
+        let mut others = Vec::new();
+        let mut count = 0;
         let end = loop {
             let packet = self.packet()?;
             if packet.is_error() || packet.ends_rows() {
@@ -337,8 +339,9 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
                 self.long_data(prepared, set, step.size as usize)?;
             }
             let is_long = |parameter: &Parameter| step.kind == "long_data" && is_text(parameter);
-            let (mut nulls, mut types, mut values) =
-                (vec![0; set.len().div_ceil(8)], Vec::new(), Vec::new());
+            let mut nulls = vec![0; set.len().div_ceil(8)];
+            let mut types = Vec::new();
+            let mut values = Vec::new();
             for (at, parameter) in set.iter().enumerate() {
                 if parameter.0 == "null" {
                     nulls[at / 8] |= 1 << (at % 8);
@@ -423,11 +426,9 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
     fn packet(&mut self) -> anyhow::Result<Packet> {
         loop {
             if let Some(packet) = decode_packet(&self.buffer, LONGEST)? {
-                let (consumed, sequence, payload) = (
-                    packet.consumed,
-                    packet.sequence,
-                    packet.payload.into_owned(),
-                );
+                let consumed = packet.consumed;
+                let sequence = packet.sequence;
+                let payload = packet.payload.into_owned();
                 self.buffer.drain(..consumed);
                 return Ok(Packet { sequence, payload });
             }

@@ -88,7 +88,8 @@ impl<const FORMAT: u16> super::Client for Client<FORMAT> {
     }
 
     fn step(&mut self, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<()> {
-        let (mut out, text) = (Vec::new(), step.sql.as_bytes());
+        let mut out = Vec::new();
+        let text = step.sql.as_bytes();
         let mut batches = 1;
         match step.kind.as_str() {
             "query" | "copy_in" | "copy_out" => frontend::query(&mut out, text),
@@ -269,7 +270,8 @@ impl<const FORMAT: u16> Client<FORMAT> {
         results: &mut Vec<Value>,
         last: impl Fn(u8) -> bool,
     ) -> anyhow::Result<u8> {
-        let (mut others, mut count) = (Vec::new(), 0);
+        let mut others = Vec::new();
+        let mut count = 0;
         loop {
             let (kind, body) = self.message()?;
             let many = matches!(kind, tag::DATA_ROW | tag::COPY_DATA);
@@ -296,7 +298,8 @@ impl<const FORMAT: u16> Client<FORMAT> {
     fn message(&mut self) -> anyhow::Result<(u8, Vec<u8>)> {
         loop {
             if let Some(frame) = frame::decode(&self.buffer, LONGEST)? {
-                let (size, message) = (frame.size(), (frame.tag, frame.body.to_vec()));
+                let size = frame.size();
+                let message = (frame.tag, frame.body.to_vec());
                 self.buffer.drain(..size);
                 return Ok(message);
             }

@@ -89,7 +89,8 @@ fn failover(lab: &Lab, arguments: &str) -> Result<String, String> {
 }
 
 async fn only_a_broken_follower_raises_an_alarm(lab: &Lab) {
-    let (cluster, target) = (&lab.cluster, lab.new.primary.address());
+    let cluster = &lab.cluster;
+    let target = lab.new.primary.address();
     let problems = "SELECT 'problems', group_concat(summary) FROM stats_problems";
     let alter = |verb| {
         lab.new
@@ -198,7 +199,8 @@ async fn checks_need_an_admin_and_are_audited(lab: &Lab) {
 }
 
 async fn a_repeated_call_runs_once_across_a_change_of_the_leader(lab: &Lab) {
-    let (cluster, target) = (&lab.cluster, lab.new.primary.address());
+    let cluster = &lab.cluster;
+    let target = lab.new.primary.address();
     let request = ChangeRequest {
         hostgroup: Some(10),
         server: target.clone(),

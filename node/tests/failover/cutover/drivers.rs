@@ -31,7 +31,8 @@ impl Drivers {
             let argv: Vec<_> = words.chain([host]).collect();
             Process::start(name, None, &argv, &logs.join(name))
         };
-        let (python, script) = (python_program(), format!("{PROGRAMS}/clients.py"));
+        let python = python_program();
+        let script = format!("{PROGRAMS}/clients.py");
         let classes = std::env::var("QUORUMSQL_CORPUS_JAVA").expect("deploy/test sets it");
         let source = format!("{PROGRAMS}/Client.java");
         // Without performance data, since process ids repeat among sandboxes.

@@ -57,7 +57,9 @@ async fn a_step_that_cannot_finish_is_undone() {
         },
     )
     .await;
-    let (old, new, ledger) = (&lab.old, &lab.new, lab.start_ledger().await);
+    let old = &lab.old;
+    let new = &lab.new;
+    let ledger = lab.start_ledger().await;
     let abort = ["FAILOVER ABORT PGSQL HOSTGROUP 10"];
 
     // The fence waits for a lock. Its statement must not outlive the undo.
@@ -150,7 +152,8 @@ async fn sequences_move_and_the_other_side_follows() {
     // A slot of an earlier attempt would send the old side its own rows.
     lab.new
         .query("SELECT pg_create_logical_replication_slot('cutover_0', 'pgoutput')");
-    let (odd, all) = (r#"'"it''s"."a\""B"'"#, "FROM generate_series(1, 120) AS n");
+    let odd = r#"'"it''s"."a\""B"'"#;
+    let all = "FROM generate_series(1, 120) AS n";
     for (from, to, k) in [(&lab.old, &lab.new, 1), (&lab.new, &lab.old, 2)] {
         from.query(&format!(
             "INSERT INTO bag VALUES (0); SELECT setval({odd}, -{k}0, false); \

@@ -44,10 +44,8 @@ async fn a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(site: &
     site.configure("writer_is_also_reader = 1").await;
     // The guard would send the question for a member's view to the writer.
     site.cluster.set(&["routing_guard = 'off'"]).await;
-    let (ledger, old_view) = (
-        site.start_writes().await,
-        site.galera.status(A, "cluster_conf_id"),
-    );
+    let ledger = site.start_writes().await;
+    let old_view = site.galera.status(A, "cluster_conf_id");
     site.galera.servers[A].process.signal(Signal::STOP);
     site.wait_writer(B).await;
     let closed = format!(
@@ -91,12 +89,11 @@ async fn a_killed_writer_is_replaced(site: &mut Site) {
 }
 
 async fn a_writer_that_becomes_a_donor_stays(site: &mut Site) {
-    let (last, since) = (
-        site.last_move("seq").await,
-        site.cluster
-            .ask("SELECT MAX(time_start_us) FROM monitor.mysql_server_galera_log")
-            .await,
-    );
+    let last = site.last_move("seq").await;
+    let since = site
+        .cluster
+        .ask("SELECT MAX(time_start_us) FROM monitor.mysql_server_galera_log")
+        .await;
     site.cluster
         .set(&["monitor_galera_healthcheck_interval = 100"])
         .await;

@@ -19,7 +19,8 @@ pub(super) async fn all(site: &mut Site) {
 }
 
 async fn members_that_lock_the_monitor_out_keep_their_roles(site: &Site) {
-    let (ledger, last) = (site.start_writes().await, site.last_move("seq").await);
+    let ledger = site.start_writes().await;
+    let last = site.last_move("seq").await;
     site.root(A, "ALTER USER monitor IDENTIFIED BY 'rotated'");
     for member in [A, B, C] {
         site.root(
@@ -42,10 +43,8 @@ async fn members_that_lock_the_monitor_out_keep_their_roles(site: &Site) {
 }
 
 async fn behind_a_fence_nothing_commits_on_the_old_writer(site: &Site) {
-    let (mut open, mut pinned) = (
-        mysql(&site.cluster.demo.host(1)).await,
-        mysql(&site.cluster.demo.host(2)).await,
-    );
+    let mut open = mysql(&site.cluster.demo.host(1)).await;
+    let mut pinned = mysql(&site.cluster.demo.host(2)).await;
     execute(
         &mut open,
         &["BEGIN", "INSERT INTO ledger VALUES (-10, @@port)"],
@@ -76,7 +75,8 @@ async fn behind_a_fence_nothing_commits_on_the_old_writer(site: &Site) {
 
 /// The freeze makes the holder find both faults in one judgement.
 async fn neither_load_nor_a_failover_opens_a_desynced_backup(site: &Site) {
-    let (cluster, ledger) = (&site.cluster, site.start_writes().await);
+    let cluster = &site.cluster;
+    let ledger = site.start_writes().await;
     cluster.execute(&["FAILOVER FREEZE HOSTGROUP 10"]).await;
     site.set_global(&[B], "wsrep_desync = ON");
     site.set_global(&[A], "wsrep_reject_queries = ALL");
@@ -112,10 +112,8 @@ async fn a_node_that_is_cut_off_with_the_writer_stops_using_it(site: &mut Site) 
     let network = Network::of(&mut site.cluster.demo, 3);
     site.restore().await;
     site.wait_online(20, &[A, B, C]).await;
-    let (ledger, mut reader) = (
-        site.start_writes().await,
-        mysql(&site.cluster.demo.host(3)).await,
-    );
+    let ledger = site.start_writes().await;
+    let mut reader = mysql(&site.cluster.demo.host(3)).await;
     network.isolate(&[3]);
     site.cluster.nodes.pop();
     site.set_global(&[A], "wsrep_provider_options = 'gmcast.isolate=1'");

@@ -32,10 +32,8 @@ async fn equal_weights_are_ordered_by_address(site: &Site) {
     site.wait_online(20, &[A, B, C]).await;
     site.wait_online(10, &[]).await;
 
-    let (ledger, last) = (
-        Ledger::start(&site.cluster),
-        site.ports.into_iter().max().expect("there are three"),
-    );
+    let ledger = Ledger::start(&site.cluster);
+    let last = site.ports.into_iter().max().expect("there are three");
     site.cluster
         .execute(&["FAILOVER UNFREEZE HOSTGROUP 10"])
         .await;

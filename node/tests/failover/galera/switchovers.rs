@@ -18,10 +18,8 @@ pub(super) async fn all(site: &Site) {
 
 async fn a_transaction_may_end_within_the_drain_and_no_write_fails(site: &Site) {
     site.cluster.set_policy("drain_ms = 600000").await;
-    let (ledger, mut client) = (
-        site.start_writes().await,
-        mysql(&site.cluster.demo.host(2)).await,
-    );
+    let ledger = site.start_writes().await;
+    let mut client = mysql(&site.cluster.demo.host(2)).await;
     execute(
         &mut client,
         &["BEGIN", "INSERT INTO ledger VALUES (-1, @@port)"],

@@ -113,7 +113,8 @@ pub(super) async fn reports_on_standbys_are_ended(lab: &mut Lab) {
 /// Each replica has a locked table and a backup. Leaves a former primary of MySQL down.
 pub(super) async fn locks_on_replicas_are_ended(lab: &mut Lab) {
     const LOCK: [&str; 1] = ["LOCK TABLES ledger READ"];
-    let (old, replicas) = (lab.writer, lab.replicas());
+    let old = lab.writer;
+    let replicas = lab.replicas();
     let (backup, to_back_up, to_kill) = match lab.product {
         Product::Mysql => (
             "LOCK INSTANCE FOR BACKUP",
@@ -166,7 +167,8 @@ pub(super) async fn locks_on_replicas_are_ended(lab: &mut Lab) {
 
 /// MySQL has no backlog, so the lock holds up nothing but the clients of the new writer. Ends the test.
 pub(super) async fn a_read_lock_on_the_target_is_ended(lab: &mut Lab) {
-    let (old, replicas) = (lab.writer, lab.replicas());
+    let old = lab.writer;
+    let replicas = lab.replicas();
     let setup = "CREATE USER report IDENTIFIED BY 'report'; GRANT SELECT, RELOAD ON *.* TO report; \
         GRANT PROCESS, CONNECTION_ADMIN ON *.* TO executor";
     replicate(lab, setup).await;
@@ -189,7 +191,8 @@ pub(super) async fn a_read_lock_on_the_target_is_ended(lab: &mut Lab) {
 
 /// The archive takes longer than `wal_retrieve_retry_interval`, so the standbys never sleep.
 pub(super) async fn a_slow_archive_holds_up_no_failover(lab: &mut Lab) {
-    let (old, standbys) = (lab.writer, lab.replicas());
+    let old = lab.writer;
+    let standbys = lab.replicas();
     let ledger = lab.start_ledger().await;
     set_on_standbys(lab, &standbys, "wal_retrieve_retry_interval", "100ms");
     set_on_standbys(lab, &standbys, "restore_command", "sleep 0.3; exit 1");

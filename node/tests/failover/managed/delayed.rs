@@ -53,7 +53,8 @@ async fn the_delay_needs_must_not(lab: &Lab) {
             rows.contains("must_not")
         })
         .await;
-    let (protocol, port) = (lab.cluster.protocol, lab[DELAYED].port());
+    let protocol = lab.cluster.protocol;
+    let port = lab[DELAYED].port();
     let row = format!(
         "INSERT INTO failover_servers (protocol, hostname, port, promotion_rule) VALUES ('{protocol}', '127.0.0.1', {port}, 'must_not')"
     );
@@ -77,7 +78,8 @@ async fn begin_downtime(lab: &Lab) {
 }
 
 fn set_delay(replica: &ManagedServer, hours: u32) {
-    let (text, seconds) = (format!("{hours}h"), hours * 3600);
+    let text = format!("{hours}h");
+    let seconds = hours * 3600;
     let change = match replica {
         ManagedServer::Postgres(server) => {
             return server.set(

@@ -64,7 +64,8 @@ async fn list_setting(lab: &Lab) {
 
 /// Once `replication_options` has the setting, the former primary gets the setting too.
 pub(super) async fn connection_settings_are_named_until_they_are_kept(lab: &mut Lab) {
-    let ([old, target, other], setting) = (lab.roles(), setting(lab.product));
+    let [old, target, other] = lab.roles();
+    let setting = setting(lab.product);
     // The executor must not attach the replica halfway through the change.
     lab.set_policy("active = 0").await;
     add_setting(lab, other);
@@ -119,7 +120,8 @@ pub(super) async fn a_running_event_scheduler_is_named(lab: &mut Lab) {
     lab.wait_writer(&[target]).await;
     if lab.product == Product::MariaDb {
         // Whether the event commits before the server is attached or afterwards, an alert tells.
-        let (sql, address) = ("SHOW FAILOVER STATUS", lab[old].address());
+        let sql = "SHOW FAILOVER STATUS";
+        let address = lab[old].address();
         let is_told = |status: &str| {
             status.contains(&format!("{address}: it has errant transactions"))
                 || status.contains("needs_rejoin") && status.contains("the event scheduler runs")

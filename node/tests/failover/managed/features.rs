@@ -14,7 +14,8 @@ const CACHED: &str = "SELECT note FROM notes";
 /// After a switchover, the former primary of PostgreSQL still runs, with its old roles and rows.
 pub(super) async fn features_go_on_after_a_switchover(lab: &mut Lab) {
     configure(lab).await;
-    let (mut author, mut other) = (lab.client(2).await, lab.client(2).await);
+    let mut author = lab.client(2).await;
+    let mut other = lab.client(2).await;
     author.query("CREATE TABLE notes (note VARCHAR(9))").await;
     author.query("INSERT INTO notes VALUES ('before')").await;
     assert_eq!(author.query(CACHED).await, "before");
@@ -48,7 +49,8 @@ pub(super) async fn features_go_on_after_a_switchover(lab: &mut Lab) {
 }
 
 async fn configure(lab: &Lab) {
-    let (cluster, p) = (&lab.cluster, lab.cluster.protocol);
+    let cluster = &lab.cluster;
+    let p = lab.cluster.protocol;
     let lookup = match lab.product {
         Product::Postgres => "auth_user = 'demo'",
         _ => "passthrough_auth_enabled = 'true'",

@@ -33,14 +33,16 @@ pub(super) async fn all(lab: &mut Lab) {
 
 pub(super) async fn the_holder_is_lost(lab: &mut Lab, step: Step, signal: Signal) {
     println!("{signal:?} in step {step:?}");
-    let ([old, target, _], name) = (lab.roles(), format!("{step:?}").to_lowercase());
+    let [old, target, _] = lab.roles();
+    let name = format!("{step:?}").to_lowercase();
     lab.set_policy("drain_ms = 120000").await;
     // Read before the holder is chosen: on a busy machine, the lock can move by itself meanwhile.
     let token = lab
         .cluster
         .ask("SELECT MAX(token) FROM failover_locks")
         .await;
-    let (ledger, holder) = (lab.start_ledger().await, lab.cluster.leader().await);
+    let ledger = lab.start_ledger().await;
+    let holder = lab.cluster.leader().await;
     lab.cluster.nodes.retain(|node| *node != holder);
     let hold = match step {
         Step::Drain => {

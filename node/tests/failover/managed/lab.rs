@@ -149,12 +149,14 @@ impl Lab {
     }
 
     pub(super) fn switchover_to(&self, target: usize) -> String {
-        let (domain, target) = (self.domain(), self[target].address());
+        let domain = self.domain();
+        let target = self[target].address();
         format!("FAILOVER SWITCHOVER {domain} TO '{target}'")
     }
 
     pub(super) fn promote(&self, target: usize) -> String {
-        let (domain, target) = (self.domain(), self[target].address());
+        let domain = self.domain();
+        let target = self[target].address();
         format!("FAILOVER PROMOTE '{target}' IN {domain}")
     }
 
@@ -200,7 +202,8 @@ impl Lab {
             let mut candidates = candidates.iter().copied();
             candidates.find(|server| port == self[*server].port().to_string())
         };
-        let (first, ports) = (self.cluster.nodes[0], candidates.iter());
+        let first = self.cluster.nodes[0];
+        let ports = candidates.iter();
         let expected = format!("{:?}", ports.map(|it| self[*it].port()).collect::<Vec<_>>());
         (self
             .cluster
@@ -217,7 +220,8 @@ impl Lab {
             let rest = texts.try_fold(status, |rest, text| Some(rest.split_once(text)?.1));
             rest.is_some()
         };
-        let (sql, expected) = (self.status(), texts.join(" … "));
+        let sql = self.status();
+        let expected = texts.join(" … ");
         (self
             .cluster
             .wait_node(self.cluster.nodes[0], &sql, &expected, has_all))

@@ -17,7 +17,8 @@ const ROOM: u32 = 128;
 
 /// PostgreSQL's commits have waited all the time, so the standbys have every acknowledged write.
 pub(super) async fn a_stall_before_the_death_needs_no_force(lab: &mut Lab) {
-    let (old, standbys) = (lab.writer, lab.replicas());
+    let old = lab.writer;
+    let standbys = lab.replicas();
     let ledger = lab.start_ledger().await;
     let block = lab.cut_off(&standbys);
     lab.set_timeout(1000).await;
@@ -34,7 +35,8 @@ pub(super) async fn a_stall_before_the_death_needs_no_force(lab: &mut Lab) {
 
 /// PostgreSQL tells its sessions of a shutdown. The grace time is the executor's timeout.
 pub(super) async fn a_restart_is_no_failover(lab: &mut Lab) {
-    let (old, standbys) = (lab.writer, lab.replicas());
+    let old = lab.writer;
+    let standbys = lab.replicas();
     let shut_down = |lab: &mut Lab| match &mut lab.servers[old] {
         ManagedServer::Postgres(server) => server.shut_down(Signal::INT),
         _ => panic!("only PostgreSQL announces its shutdown to idle sessions"),
@@ -57,7 +59,8 @@ pub(super) async fn a_restart_is_no_failover(lab: &mut Lab) {
 
 /// Takes three nodes, and ends the test.
 pub(super) async fn a_writer_that_only_one_node_reaches_is_replaced(lab: &mut Lab) {
-    let (old, replicas) = (lab.writer, lab.replicas());
+    let old = lab.writer;
+    let replicas = lab.replicas();
     let network = Network::of(&mut lab.cluster.demo, 3);
     lab.set_silence(2000).await;
     lab.set_timeout(3000).await;
@@ -79,7 +82,8 @@ pub(super) async fn a_writer_that_only_one_node_reaches_is_replaced(lab: &mut La
 
 /// Takes four servers, and ends the test.
 pub(super) async fn a_target_that_dies_is_replaced(lab: &mut Lab) {
-    let (old, mut replicas) = (lab.writer, lab.replicas());
+    let old = lab.writer;
+    let mut replicas = lab.replicas();
     lab.check(lab.start_ledger().await).await;
     lab.wait_whole().await;
     let blocks: Vec<_> = replicas
@@ -167,7 +171,8 @@ async fn a_clients_error_deposes_no_writer(lab: &Lab) {
 /// PostgreSQL refuses writes, and the others wait for room in the binary log. All answer health
 /// checks. Leaves a former primary of MySQL as it is.
 pub(super) async fn a_writer_with_a_full_disk_is_replaced(lab: &mut Lab, ballast: PathBuf) {
-    let (old, replicas) = (lab.writer, lab.replicas());
+    let old = lab.writer;
+    let replicas = lab.replicas();
     a_clients_error_deposes_no_writer(lab).await;
     let ledger = lab.start_ledger().await;
     let mut file = std::fs::File::create(&ballast).expect("the directory is ours");

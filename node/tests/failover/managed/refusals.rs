@@ -43,7 +43,8 @@ async fn lose_the_last_writes(lab: &mut Lab) -> [usize; 2] {
     lab.check(ledger).await;
     lab.servers[ahead].kill();
     lab.servers[old].kill();
-    let (missing, left) = (lab[ahead].address(), lab[behind].address());
+    let missing = lab[ahead].address();
+    let left = lab[behind].address();
     let alert = [
         "promotion_refused",
         &missing,
@@ -210,7 +211,8 @@ pub(super) async fn a_frozen_domain_promotes_only_for_an_operator(lab: &mut Lab)
 
 /// Leaves two servers with `min_copies` = 1.
 pub(super) async fn a_target_without_an_acker_needs_min_copies_1(lab: &mut Lab) {
-    let (old, replica) = (lab.writer, lab.replicas()[0]);
+    let old = lab.writer;
+    let replica = lab.replicas()[0];
     lab.wait_alert(&["unprepared", "min_copies = 1"]).await;
     let ledger = lab.start_ledger().await;
     lab.servers[old].kill();

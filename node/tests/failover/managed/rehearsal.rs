@@ -150,7 +150,8 @@ async fn an_errant_transaction_hides_no_acknowledged_write(lab: &mut Lab) {
 }
 
 async fn a_whole_writer_is_taken_back_beside_errant_transactions(lab: &mut Lab) {
-    let (old, replicas) = (lab.writer, lab.replicas());
+    let old = lab.writer;
+    let replicas = lab.replicas();
     for &replica in &replicas {
         lab[replica].query(ERRANT);
         let named = format!("{} it has errant transactions", lab[replica].address());

@@ -74,7 +74,8 @@ async fn start_with_outsider(product: Product) -> (Lab, ManagedServer) {
 }
 
 async fn a_writer_reopens_after_a_cold_backup_in_a_downtime(lab: &mut Lab) -> PathBuf {
-    let (address, data) = (lab[0].address(), lab[0].data());
+    let address = lab[0].address();
+    let data = lab[0].data();
     let backup = data.with_file_name("backup");
     lab.command(format!(
         "FAILOVER DOWNTIME '{address}' FOR 600 REASON 'backup'"
@@ -140,10 +141,8 @@ async fn a_restore_outlasts_the_next_failover(lab: &mut Lab, backup: PathBuf) {
 }
 
 fn base_backup(source: &ManagedServer, to: &Path, options: &[&str]) {
-    let (program, to) = (
-        Postgres::client_program("pg_basebackup"),
-        to.to_string_lossy(),
-    );
+    let program = Postgres::client_program("pg_basebackup");
+    let to = to.to_string_lossy();
     let login = format!(
         "host=127.0.0.1 port={} user=executor password=executor",
         source.port()

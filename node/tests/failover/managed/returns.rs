@@ -8,7 +8,8 @@ use crate::support::{LIMIT, eventually};
 
 /// MySQL and MariaDB need no operator if the writer was idle when it died.
 pub(super) async fn a_former_primary_without_extra_commits_is_attached(lab: &mut Lab) {
-    let (old, replicas) = (lab.writer, lab.replicas());
+    let old = lab.writer;
+    let replicas = lab.replicas();
     lab.servers[old].kill();
     lab.wait_writer(&replicas).await;
     lab.wait_alert(&["needs_rejoin", &lab[old].address()]).await;
@@ -20,7 +21,8 @@ pub(super) async fn a_former_primary_without_extra_commits_is_attached(lab: &mut
 /// MariaDB's recovery drops a commit that waited, although the replicas have received it. The
 /// former primary must fetch that commit again, which has its own `server_id`.
 pub(super) async fn a_former_primary_gets_its_own_dropped_commit_back(lab: &mut Lab) {
-    let (old, replicas) = (lab.writer, lab.replicas());
+    let old = lab.writer;
+    let replicas = lab.replicas();
     let signal_replicas =
         |lab: &Lab, signal| replicas.iter().for_each(|it| lab[*it].signal(signal));
     // The sockets of the stopped replicas still take the commit.
@@ -56,7 +58,8 @@ async fn restart_writer(lab: &mut Lab, start: fn(&mut ManagedServer)) {
 
 /// MariaDB starts read-only, and without semi-sync.
 pub(super) async fn a_restarted_writer_goes_back(lab: &mut Lab) {
-    let (old, ledger) = (lab.writer, lab.start_ledger().await);
+    let old = lab.writer;
+    let ledger = lab.start_ledger().await;
     restart_writer(lab, ManagedServer::restart).await;
     lab.cluster
         .wait_role(lab[old].port(), "writer went_back")
@@ -67,7 +70,8 @@ pub(super) async fn a_restarted_writer_goes_back(lab: &mut Lab) {
 
 /// `init_rpl_role=SLAVE` can drop commits that were acknowledged.
 pub(super) async fn a_writer_that_may_have_dropped_commits_is_replaced(lab: &mut Lab) {
-    let (replicas, ledger) = (lab.replicas(), lab.start_ledger().await);
+    let replicas = lab.replicas();
+    let ledger = lab.start_ledger().await;
     restart_writer(lab, |server| server.rejoin("")).await;
     lab.wait_writer(&replicas).await;
     lab.check(ledger).await;
@@ -76,7 +80,8 @@ pub(super) async fn a_writer_that_may_have_dropped_commits_is_replaced(lab: &mut
 
 /// The log says that the domain is unprotected before a commit ends without a replica.
 pub(super) async fn with_min_copies_1_commits_outlast_the_replica(lab: &mut Lab) {
-    let (replica, ledger) = (lab.replicas()[0], lab.start_ledger().await);
+    let replica = lab.replicas()[0];
+    let ledger = lab.start_ledger().await;
     lab.servers[replica].kill();
     lab.set_timeout(1000).await;
     lab.wait_writes(&ledger).await;

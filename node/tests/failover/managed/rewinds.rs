@@ -59,7 +59,8 @@ struct Pair {
 impl Pair {
     fn start(mut servers: Vec<ManagedServer>) -> Self {
         start_archiving(&mut servers[0]);
-        let (old_data, new_data) = (servers[0].data(), servers[1].data());
+        let old_data = servers[0].data();
+        let new_data = servers[1].data();
         let (Some(ManagedServer::Postgres(new)), Some(ManagedServer::Postgres(old))) =
             (servers.pop(), servers.pop())
         else {
@@ -138,7 +139,8 @@ impl Pair {
 
     /// Each obstacle is named before the rewind begins.
     fn meet_obstacles(&self) {
-        let (old, new) = (&self.old_data, &self.new_data);
+        let old = &self.old_data;
+        let new = &self.new_data;
         for (data, cause, text, remedy) in [
             (old, "touch backup_label", "is a backup", "rm backup_label"),
             (
@@ -172,7 +174,8 @@ impl Pair {
             shell("root", data, remedy);
         }
         let _disk = SmallDisk::mount(old.join("../small"), 40);
-        let (bindir, source) = (self.old.program(""), self.new.address());
+        let bindir = self.old.program("");
+        let source = self.new.address();
         let options =
             format!("--bindir {bindir} --source {source} --user executor --save-in ../small");
         let error = self.rejoin_with(&options).expect_err("the rejoin fails");
@@ -181,7 +184,8 @@ impl Pair {
 
     /// pg_rewind dies at its first large file, as on a full disk.
     fn fail_halfway(&self) {
-        let (bindir, source) = (self.old.program(""), self.new.address());
+        let bindir = self.old.program("");
+        let source = self.new.address();
         self.shell(&format!(
             r#"mkdir ../bin; cd ../bin; ln -s {bindir}* .; rm pg_rewind
             printf '%s\n' '#!/bin/sh' 'ulimit -c 0; ulimit -f 8192' 'exec {bindir}pg_rewind "$@"' >pg_rewind

@@ -66,7 +66,8 @@ impl Hosts {
     }
 
     async fn wait_back(&mut self, old: usize) {
-        let (began, address) = (Instant::now(), self.lab[old].address());
+        let began = Instant::now();
+        let address = self.lab[old].address();
         let sql = format!("SELECT instr(ackers, '{address}') > 0 FROM failover_state");
         let is_acker = async |hosts: &Self| hosts.lab.cluster.ask(&sql).await == "1";
         self.serve_until("the old primary to be an acker", is_acker)
@@ -89,7 +90,8 @@ impl Hosts {
     async fn survive(&mut self, incident: Incident, id: i64) {
         println!("{incident:?}");
         let [old, first, second] = self.lab.roles();
-        let (ledger, from) = (self.lab.start_ledger().await, self.log_length(old));
+        let ledger = self.lab.start_ledger().await;
+        let from = self.log_length(old);
         let lab = &mut self.lab;
         match incident {
             Incident::Killed => match &mut lab.servers[old] {
@@ -156,7 +158,8 @@ impl Hosts {
         let (_, position) = kept.split_once("-from-").expect("a position");
         let script = match &self.lab[server] {
             ManagedServer::Postgres(server) => {
-                let (dump, lsn) = (server.program("pg_waldump"), position.replace('-', "/"));
+                let dump = server.program("pg_waldump");
+                let lsn = position.replace('-', "/");
                 format!("{dump} --start={lsn} {file} | grep -c COMMIT")
             }
             _ => format!(
@@ -205,7 +208,8 @@ impl Hosts {
     /// The writer and a synchronous replica crash together, so no other server can be promoted.
     async fn crashed_servers_that_are_needed_are_started(&mut self) {
         let [old, first, _] = self.lab.roles();
-        let (from, address) = (self.log_length(first), self.lab[first].address());
+        let from = self.log_length(first);
+        let address = self.lab[first].address();
         let domain = self.lab.domain();
         self.lab.command(format!("FAILOVER FREEZE {domain}")).await;
         self.lab.servers[old].kill();
@@ -258,7 +262,8 @@ impl Hosts {
         signal_two(&self.lab, Signal::CONT);
         let downtime = format!("FAILOVER DOWNTIME '{address}' FOR 600 REASON 'repair'");
         // The resumed nodes may begin an election, which fails a command.
-        let (cluster, done) = (&self.lab.cluster, "committed");
+        let cluster = &self.lab.cluster;
+        let done = "committed";
         cluster
             .wait_node(1, &downtime, done, |answer| answer.contains(done))
             .await;
@@ -280,7 +285,8 @@ impl Hosts {
 
     async fn nothing_happens_after_force(&mut self) {
         let [old, first, _] = self.lab.roles();
-        let (from, lab) = (self.log_length(old), &mut self.lab);
+        let from = self.log_length(old);
+        let lab = &mut self.lab;
         lab.command(format!("FAILOVER FREEZE {}", lab.domain()))
             .await;
         lab.servers[old].kill();
@@ -315,7 +321,8 @@ impl Hosts {
         }
         let stray = hosts.lab[old].data().join("stray");
         shell(SERVER_ACCOUNT, &hosts.lab[old].data(), "touch stray");
-        let (ledger, address) = (hosts.lab.start_ledger().await, hosts.lab[old].address());
+        let ledger = hosts.lab.start_ledger().await;
+        let address = hosts.lab[old].address();
         let order = format!("FAILOVER REBUILD '{address}' DISCARD");
         if product == Product::MariaDb {
             hosts
@@ -653,7 +660,8 @@ mod long {
             let mut hosts = Hosts::start(Product::Mysql, 1).await;
             hosts.crashed_servers_that_are_needed_are_started().await;
             for _ in 0..3 {
-                let (old, replicas) = (hosts.lab.writer, hosts.lab.replicas());
+                let old = hosts.lab.writer;
+                let replicas = hosts.lab.replicas();
                 hosts.lab.servers[old].kill();
                 hosts.lab.wait_writer(&replicas).await;
                 hosts.wait_back(old).await;

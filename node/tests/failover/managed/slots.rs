@@ -73,7 +73,8 @@ impl Lab {
         let fits = |rows: &str| {
             rows.is_empty() == texts.is_empty() && texts.iter().all(|text| rows.contains(text))
         };
-        let (node, expected) = (self.cluster.nodes[0], texts.join(" … "));
+        let node = self.cluster.nodes[0];
+        let expected = texts.join(" … ");
         self.cluster.wait_node(node, &sql, &expected, fits).await;
     }
 
@@ -210,7 +211,8 @@ async fn no_consumer_gets_a_commit_that_the_failover_loses(
 
 /// The target is the former primary, whose original slots have been replaced by copies.
 async fn a_switchover_names_the_slots_that_it_loses(lab: &mut Lab, consumers: &mut Consumers) {
-    let (old, target) = (lab.writer, 0);
+    let old = lab.writer;
+    let target = 0;
     consumers.wait_copied(lab).await;
     lab[old].query("SELECT pg_create_logical_replication_slot('plain', 'test_decoding')");
     let loss = "would lose the logical slot plain";

@@ -15,7 +15,8 @@ pub(super) async fn no_client_gets_an_error(lab: &mut Lab) {
 pub(super) async fn switch_over(lab: &mut Lab) -> usize {
     let [old, target, _] = lab.roles();
     lab.set_policy("drain_ms = 120000").await;
-    let (ledger, mut client) = (lab.start_ledger().await, lab.client(1).await);
+    let ledger = lab.start_ledger().await;
+    let mut client = lab.client(1).await;
     client.query("BEGIN").await;
     client.query("INSERT INTO ledger VALUES (-1, 0)").await;
     let queue = JobQueue::start(&lab.cluster).await;

@@ -74,7 +74,8 @@ async fn run_block(lab: &Lab, block: Block, server: usize) -> String {
         .expect("the section");
     let block = section.split("```text\n").nth(block as usize + 1);
     let lines = block.expect("the block").lines();
-    let (mut session, mut answer) = (admin(&lab.cluster.demo.host(1)).await, Vec::new());
+    let mut session = admin(&lab.cluster.demo.host(1)).await;
+    let mut answer = Vec::new();
     for line in lines.take_while(|line| *line != "```") {
         answer = text(
             &mut session,

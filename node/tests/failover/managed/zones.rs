@@ -43,7 +43,8 @@ fn rejoin(lab: &mut Lab, old: usize) {
 
 /// Waits until the first zone writes and reads, and the second confirms.
 async fn wait_covered(lab: &Lab) {
-    let (writer, reader) = (&lab[lab.writer], &lab[1 - lab.writer]);
+    let writer = &lab[lab.writer];
+    let reader = &lab[1 - lab.writer];
     lab.cluster.wait_role(reader.port(), "reader").await;
     lab.wait_protected(&[2, 3]).await;
     // A server is a reader before the executor has attached it, which interrupts its replication.
@@ -70,7 +71,9 @@ async fn every_server_needs_a_segment(lab: &Lab) {
     for server in 0..4 {
         lab.assert_refused(load.into(), "needs the segment of every server")
             .await;
-        let (protocol, port, segment) = (lab.cluster.protocol, lab[server].port(), server / 2);
+        let protocol = lab.cluster.protocol;
+        let port = lab[server].port();
+        let segment = server / 2;
         let row = format!(
             "INSERT INTO failover_servers (protocol, hostname, port, segment) VALUES ('{protocol}', '127.0.0.1', {port}, {segment})"
         );

@@ -178,7 +178,8 @@ async fn probe(request: Request, encrypted: bool) -> (Vec<u8>, String) {
     let hears = Arc::clone(&heard);
     thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
-            let (tls, hears) = (encrypted.then(|| shown.clone()), Arc::clone(&hears));
+            let tls = encrypted.then(|| shown.clone());
+            let hears = Arc::clone(&hears);
             // The test expects the client to leave in the middle of the login.
             thread::spawn(move || drop(serve(client, request, tls, &hears)));
         }

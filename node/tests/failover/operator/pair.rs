@@ -111,7 +111,8 @@ async fn a_lagging_or_latched_server_needs_force(
 }
 
 async fn a_repeated_call_is_carried_out_once(cluster: &Cluster, server: &MariaDb) {
-    let (follower, version) = (cluster.leader().await % 3 + 1, cluster.role_version().await);
+    let follower = cluster.leader().await % 3 + 1;
+    let version = cluster.role_version().await;
     let call = ChangeRequest {
         protocol: "mysql".into(),
         hostgroup: Some(10),
@@ -179,7 +180,8 @@ async fn a_repeated_call_is_carried_out_once(cluster: &Cluster, server: &MariaDb
 /// The domain is that of the demo's embedded servers.
 async fn force_does_not_promote_a_server_of_another_cluster(cluster: Cluster) {
     let stranger = Postgres::start(&[]);
-    let (port, load) = (stranger.port, "LOAD PGSQL SERVERS TO RUNTIME");
+    let port = stranger.port;
+    let load = "LOAD PGSQL SERVERS TO RUNTIME";
     cluster.execute(&[&format!("INSERT INTO pgsql_servers (hostgroup_id, hostname, port) VALUES (20, '127.0.0.1', {port})"), load]).await;
     cluster.wait_role(port, "quarantined wrong_cluster").await;
     for command in ["PROMOTE", "PROMOTE FORCE", "SWITCHOVER", "RELEASE"] {

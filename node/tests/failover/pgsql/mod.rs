@@ -22,7 +22,8 @@ struct Lab {
 impl Lab {
     async fn start() -> Self {
         let a = primary();
-        let (b, c) = (a.standby(), a.standby());
+        let b = a.standby();
+        let c = a.standby();
         let cluster = Cluster::start(3, "pgsql", &[a.port, b.port, c.port]);
         cluster.wait_writer(a.port).await;
         cluster.wait_online(20, &[b.port, c.port]).await;

@@ -24,7 +24,8 @@ async fn patroni_switches_over_and_back_and_replaces_killed_and_frozen_primaries
         wait_settled(&cluster, &ports, candidate).await;
     }
 
-    let (ledger, mut primaries) = (Ledger::start(&cluster), vec![first]);
+    let ledger = Ledger::start(&cluster);
+    let mut primaries = vec![first];
     let mut follow = async |primary| {
         cluster.wait_writer(ports[primary]).await;
         ledger.wait_acknowledged(&cluster.nodes).await;

@@ -82,10 +82,8 @@ async fn a_hung_postmaster_is_down_although_old_connections_answer(
 async fn a_full_disk_is_an_alert_and_no_failover(cluster: &Cluster, server: &Postgres) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let _disk = SmallDisk::mount(directory.path().to_owned(), 1);
-    let (path, ballast) = (
-        directory.path().display().to_string(),
-        directory.path().join("ballast"),
-    );
+    let path = directory.path().display().to_string();
+    let ballast = directory.path().join("ballast");
     give_to_server(&path);
     sql(
         server,

@@ -121,7 +121,8 @@ async fn renaming_relay(host: &str, port: u16, target: String) {
 
 async fn pass_on(mut client: TcpStream, target: String) -> std::io::Result<()> {
     let mut server = TcpStream::connect(target).await?;
-    let (mut sent, mut answered) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+    let mut sent = vec![0; 1 << 16];
+    let mut answered = vec![0; 1 << 16];
     loop {
         tokio::select! {
             read = client.read(&mut sent) => {

@@ -87,9 +87,11 @@ async fn move_in_quarantine(
     restart: impl FnOnce(),
 ) {
     let mut site = Site::start(1, protocol).await;
-    let ([writer, old, new], port) = ([1, 2, 3].map(|server| site.address(server)), site.port);
+    let [writer, old, new] = [1, 2, 3].map(|server| site.address(server));
+    let port = site.port;
     let relay = |host: &str, target: u16| Relay::start(host, port, &format!("127.0.0.1:{target}"));
-    let (_primary, first) = (relay(&writer, primary), relay(&old, replica));
+    let _primary = relay(&writer, primary);
+    let first = relay(&old, replica);
     site.publish(&[1, 2], service);
     site.cluster
         .set(&["monitor_writer_is_also_reader = 'false'"])

@@ -44,7 +44,8 @@ async fn faults_of_members_fire_their_rules() {
 
     lab.demo.kill(3);
     (recording.fires(&lab, &["NodeDown", "VoterUnreachable"])).await;
-    let (mut admin, mut entries) = (Client::Mysql(admin::admin(&lab.demo.host(1)).await), 0);
+    let mut admin = Client::Mysql(admin::admin(&lab.demo.host(1)).await);
+    let mut entries = 0;
     while entries <= 1000 {
         let sql = format!(
             "REPLACE INTO scheduler (id, interval_ms, filename, active) VALUES (1, 100, '{entries}', 0)"
@@ -87,7 +88,8 @@ async fn faults_of_members_fire_their_rules() {
 }
 
 async fn lead(lab: &Lab, node: usize) {
-    let (endpoint, name) = (format!("{}:6034", lab.demo.host(1)), format!("node{node}"));
+    let endpoint = format!("{}:6034", lab.demo.host(1));
+    let name = format!("node{node}");
     eventually("a change of leader", POLLING, async || {
         let mut ctl = Command::new(binary());
         ctl.args([
@@ -105,8 +107,10 @@ async fn lead(lab: &Lab, node: usize) {
 
 /// Starts a node from a copy of the binary that names another version.
 fn restart_as_another_build(lab: &mut Lab, node: usize) {
-    let (own, copy) = (binary(), lab.demo.node_dir(node).join("quorumsql"));
-    let (own, copy) = (own.to_str().unwrap(), copy.to_str().unwrap());
+    let own = binary();
+    let copy = lab.demo.node_dir(node).join("quorumsql");
+    let own = own.to_str().unwrap();
+    let copy = copy.to_str().unwrap();
     let version = run(&[own, "--version"]);
     let build = version.split_whitespace().nth(1).unwrap();
     let edit = format!(r"s/\Q{build}\E/{}~/g", &build[..build.len() - 1]);

@@ -105,7 +105,8 @@ async fn limits(lab: &Lab, recording: &mut Recording) {
     lab.set(Mysql, "max_connections", "1").await;
     lab.sql("UPDATE mysql_users SET max_connections = 1; LOAD MYSQL USERS TO RUNTIME")
         .await;
-    let (host, mut clients) = (lab.demo.host(1), Vec::new());
+    let host = lab.demo.host(1);
+    let mut clients = Vec::new();
     let log_in =
         async || clients.extend(Client::mysql((&host, 6033), ("demo", "demo"), None).await);
     let full = ["ClientsNearLimit", "UserNearLimit", "LoginsRefused"];

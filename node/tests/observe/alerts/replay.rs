@@ -123,7 +123,8 @@ impl Recording {
         let wait = rules.iter().map(Rule::wait).max().unwrap();
         // Prometheus forgets a sample after five minutes.
         let step = if wait < 3600 { 30 } else { 240 };
-        let (past, held) = (self.scrapes.len(), wait / step + 2);
+        let past = self.scrapes.len();
+        let held = wait / step + 2;
         let quiet = format!(r#"alertname=~"Quorumsql({})""#, names.join("|"));
         let firing = format!(r#"ALERTS{{{quiet},alertstate="firing",severity!=""}}"#);
         let count = names.len();

@@ -97,7 +97,8 @@ async fn stopped_writes_page_once() {
     let standby = primary.standby();
     let servers = format!("{},{}", primary.address(), standby.address());
     let lab = Lab::start(1, &["--pgsql", &servers], &Vec::new());
-    let (mut client, mut other) = (lab.client(1, Pgsql).await, lab.client(1, Pgsql).await);
+    let mut client = lab.client(1, Pgsql).await;
+    let mut other = lab.client(1, Pgsql).await;
     client.query("CREATE TABLE t (i int)").await.unwrap();
     lab.set(Pgsql, "connect_timeout_server_max", "500").await;
     let mut recording = Recording::start(&lab, 1, &["NoWriter"]).await;

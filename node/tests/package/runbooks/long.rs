@@ -111,7 +111,8 @@ fn runtime() -> Runtime {
 }
 
 fn mysql_client() -> impl FnMut(u64) -> Result<(), String> + Send {
-    let (runtime, mut kept) = (runtime(), None);
+    let runtime = runtime();
+    let mut kept = None;
     move |id| {
         let write = async {
             // By default the driver changes to the server's own Unix socket, which bypasses the nodes.
@@ -131,7 +132,8 @@ fn mysql_client() -> impl FnMut(u64) -> Result<(), String> + Send {
 }
 
 fn pgsql_client() -> impl FnMut(u64) -> Result<(), String> + Send {
-    let (runtime, mut kept) = (runtime(), None);
+    let runtime = runtime();
+    let mut kept = None;
     move |id| {
         let write = async {
             let url = format!("postgres://app:{PASSWORD}@{}:6133/postgres", address(id));

@@ -100,7 +100,8 @@ impl Feature {
             Self::Tenants => {
                 let columns = "username, tenant, weight, max_concurrency, queue_timeout_ms";
                 let tenant = |user| {
-                    let (weight, limit) = (random.of(&[20, 100]), random.below(4));
+                    let weight = random.of(&[20, 100]);
+                    let limit = random.below(4);
                     workload_row(
                         "tenants",
                         columns,

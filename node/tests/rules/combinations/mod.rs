@@ -63,8 +63,10 @@ async fn check(protocol: Protocol) -> Result<()> {
     let first_seed = chosen_seed.unwrap_or(depth(0, UNIX_EPOCH.elapsed()?.as_secs()));
     let seconds = variable("QUORUMSQL_TOGETHER_SECONDS").unwrap_or(depth(3, 3600));
     let (mut lab, mut descriptors) = start(protocol).await?;
-    let (name, started) = (protocol.name(), Instant::now());
-    let (mut steps, mut failed) = (0, Vec::new());
+    let name = protocol.name();
+    let started = Instant::now();
+    let mut steps = 0;
+    let mut failed = Vec::new();
     for (seed, rounds) in (first_seed..).zip(1..) {
         let round = Arc::new(Round::new(&lab, seed));
         let outcome = play(&mut lab, &round, &descriptors).await;

@@ -162,7 +162,8 @@ impl<'a> Operator<'a> {
 
     /// Pauses a database, or all for an empty name. The other database goes on meanwhile.
     async fn pause_database(&self, name: &str) -> Result<()> {
-        let (lab, pause) = (&*self.lab, format!("PAUSE {name}"));
+        let lab = &*self.lab;
+        let pause = format!("PAUSE {name}");
         self.log(&pause);
         let paused = try_eventually(&pause, POLLING, async || lab.console(&pause).await);
         self.watch(paused).await??;
@@ -214,7 +215,8 @@ impl<'a> Operator<'a> {
 
     /// Returns what servers and nodes are doing, when all of them answer probes but no client gets on.
     async fn await_stall(&self) -> Result<String> {
-        let (mut probes, mut state) = (0, String::new());
+        let mut probes = 0;
+        let mut state = String::new();
         while probes < STALL_PROBES {
             let before = self.round.steps();
             sleep(10 * POLL).await;

@@ -145,7 +145,8 @@ impl Servers {
 
     /// Logs in as `demo`, which no client of a node uses.
     pub(super) async fn connect(&self, role: Role, database: &str) -> Result<Client> {
-        let (address, account) = (("127.0.0.1", self.port(role)), ("demo", "demo"));
+        let address = ("127.0.0.1", self.port(role));
+        let account = ("demo", "demo");
         let client = match self {
             Self::MariaDb(_) => Client::mysql(address, account, Some(database)).await,
             Self::Postgres(_) => Client::pgsql(address, account, database).await,

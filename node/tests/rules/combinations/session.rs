@@ -222,10 +222,8 @@ impl<'a> Session<'a> {
         if step.action == Action::Reset {
             return Ok(Some(self.proxied.reset().await));
         }
-        let (key, mut patience) = (
-            self.proxied.key.clone(),
-            Duration::from_millis(step.patience),
-        );
+        let key = self.proxied.key.clone();
+        let mut patience = Duration::from_millis(step.patience);
         let mut answer = pin!(self.proxied.run(step.form, &step.statements));
         match step.action {
             Action::Vanish => {

@@ -77,7 +77,8 @@ async fn every_end_is_logged(lab: &Lab, client: &mut Client) {
         "sqlstate",
         "query",
     ];
-    let (denied, duplicate) = (lab.pick("42000", "42501"), lab.pick("23000", "23505"));
+    let denied = lab.pick("42000", "42501");
+    let duplicate = lab.pick("23000", "23505");
     let cases = [
         ("SELECT 1 UNION SELECT 2", "10 - 2 -".to_owned()),
         ("INSERT INTO logged (b) VALUES (7)", "10 1 0 -".into()),
@@ -122,10 +123,8 @@ async fn every_end_is_logged(lab: &Lab, client: &mut Client) {
         "last_insert_id",
         "params",
     ];
-    let (port, own) = (
-        lab.server.port(),
-        lab.pick(r#"255 ["255"]"#, r#"- ["0x00000000000000ff"]"#),
-    );
+    let port = lab.server.port();
+    let own = lab.pick(r#"255 ["255"]"#, r#"- ["0x00000000000000ff"]"#);
     let last = events(lab, &keys).await.pop().unwrap();
     assert_eq!(last, format!("demo demo 127.0.0.1:{port} {own}"));
 }

@@ -129,7 +129,8 @@ impl<'a> Client<'a> {
     }
 
     fn write_options(&self) {
-        let (dir, Endpoint { port, socket }) = (self.server.dir(), self.endpoint);
+        let dir = self.server.dir();
+        let Endpoint { port, socket } = self.endpoint;
         let defaults =
             read("include/default_client.cnf").replace("@ENV.MYSQL_TEST_DIR", &debian_path(SUITES));
         let options = format!(
@@ -169,8 +170,10 @@ impl<'a> Client<'a> {
     }
 
     fn environment(&self) -> Vec<String> {
-        let (dir, Endpoint { port, socket }) = (self.server.dir(), self.endpoint);
-        let (suites, usr) = (debian_path(SUITES), debian_path("/usr"));
+        let dir = self.server.dir();
+        let Endpoint { port, socket } = self.endpoint;
+        let suites = debian_path(SUITES);
+        let usr = debian_path("/usr");
         let mut variables = vec![
             format!("PATH={usr}/bin:/usr/bin:/bin"),
             "LC_ALL=C".to_owned(),
@@ -201,12 +204,15 @@ fn wait_while_active(client: &mut Process, server: u32) -> Option<i32> {
     /// More than an idle server uses between two looks.
     const IDLE_TICKS: u64 = 3;
     let started = Instant::now();
-    let (mut active, mut last_switches, mut last_ticks) = (started, String::new(), 0);
+    let mut active = started;
+    let mut last_switches = String::new();
+    let mut last_ticks = 0;
     while started.elapsed() < TEST_LIMIT && active.elapsed() < IDLE_LIMIT && !gone(server) {
         if let Some(code) = client.wait_exit(Duration::from_secs(1)) {
             return Some(code);
         }
-        let (switches, ticks) = (context_switches(client.pid()), processor_ticks(server));
+        let switches = context_switches(client.pid());
+        let ticks = processor_ticks(server);
         if switches != last_switches || ticks > last_ticks + IDLE_TICKS {
             active = Instant::now();
         }

@@ -218,7 +218,8 @@ fn login(line: &str) -> Option<(&str, &str)> {
     };
     let fields = arguments.split([',', ')', ';']).skip(skipped);
     let mut fields = fields.map(|field| field.trim_matches([' ', '"', '\'']));
-    let (user, password) = (fields.next()?, fields.next().unwrap_or(""));
+    let user = fields.next()?;
+    let password = fields.next().unwrap_or("");
     let is_plain = |word: &str| word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     (!user.is_empty() && is_plain(user) && is_plain(password)).then_some((user, password))
 }

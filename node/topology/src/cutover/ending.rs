@@ -41,7 +41,8 @@ pub(super) fn advance(
     memory: &Memory,
     record: &Cutover,
 ) -> Option<Work> {
-    let (base, state) = (&situation.base, situation.base.state);
+    let base = &situation.base;
+    let state = situation.base.state;
     if !record.has_fenced() {
         let summary = format!("{} has not been closed", record.source.server);
         return Some(Entry::new(state, Action::Admit, None, summary).into());
@@ -76,7 +77,8 @@ fn admit(
     record: &Cutover,
     writer: &ServerAddress,
 ) -> Option<Work> {
-    let (base, state) = (&situation.base, situation.base.state);
+    let base = &situation.base;
+    let state = situation.base.state;
     let own = situation.inspection(writer).ok()?;
     if !own.is_primary || own.identity != record.sides().0.identity {
         return None;
@@ -106,7 +108,8 @@ fn admit(
 /// Makes the other side follow. Only its logged primary is known to have all that precedes the slots
 /// which it will read, so a successor is left alone.
 fn tidy(situation: &Situation<'_>, record: &Cutover) -> Option<Work> {
-    let (base, follower) = (&situation.base, record.sides().1);
+    let base = &situation.base;
+    let follower = record.sides().1;
     let server = &follower.server;
     let end = |summary| Entry::new(base.state, Action::Tidy, None, summary);
     match situation.inspection(server) {

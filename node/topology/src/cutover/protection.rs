@@ -16,7 +16,8 @@ pub(super) fn shortfall(
     target: &ServerAddress,
     standbys: &Ackers,
 ) -> Option<String> {
-    let (domain, promotion) = (situation.domain, &situation.state.promotion);
+    let domain = situation.domain;
+    let promotion = &situation.state.promotion;
     let leaves_zone = |standbys: &Ackers, primary: &ServerAddress| {
         standbys
             .iter()

@@ -100,7 +100,8 @@ pub fn obstacles(situation: &Situation<'_>, target: &ServerAddress) -> Vec<Obsta
 
 /// The writer of a domain that can begin a cutover.
 fn source(situation: &Situation<'_>) -> Result<Primary, Obstacle> {
-    let (domain, state) = (situation.domain, situation.state);
+    let domain = situation.domain;
+    let state = situation.state;
     if domain.id.protocol != Protocol::Pgsql {
         return Err(setup(
             "a cutover moves only PostgreSQL domains",
@@ -153,7 +154,8 @@ fn unreadable(server: &ServerAddress) -> Obstacle {
 }
 
 fn check_target(situation: &Situation<'_>, target: &ServerAddress) -> Result<(), Obstacle> {
-    let (domain, state) = (situation.domain, situation.state);
+    let domain = situation.domain;
+    let state = situation.state;
     let refuse = |what: &str, remedy: &str| Err(setup(format!("{target} {what}"), remedy));
     let Some(seen) = situation.sightings.get(target) else {
         return refuse(
@@ -231,7 +233,8 @@ pub fn intercept(
         .cutover
         .as_ref()
         .filter(|record| record.stage != Stage::Tidy)?;
-    let (target, is_undecided) = (&record.target.server, record.is_undecided());
+    let target = &record.target.server;
+    let is_undecided = record.is_undecided();
     let has_writer = open_writer(state, sightings)
         .and_then(|writer| sightings.get(writer))
         .is_some_and(Sighting::serves);

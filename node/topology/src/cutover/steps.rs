@@ -35,7 +35,8 @@ pub(super) fn advance(
     memory: &Memory,
     record: &Cutover,
 ) -> Result<Option<Work>, Failure> {
-    let (base, stage) = (&situation.base, record.stage);
+    let base = &situation.base;
+    let stage = record.stage;
     // A lost primary explains a failed operation better than the operation's error does.
     let round = Round::new(situation, record)?;
     let age = memory.age(base.now);
@@ -124,8 +125,10 @@ fn require_closed(
 
 impl<'a> Round<'a> {
     fn new(situation: &'a Situation<'a>, record: &'a Cutover) -> Result<Self, Failure> {
-        let (base, state) = (&situation.base, situation.base.state);
-        let (from, to) = (&record.source.server, &record.target.server);
+        let base = &situation.base;
+        let state = situation.base.state;
+        let from = &record.source.server;
+        let to = &record.target.server;
         if open_writer(state, base.sightings) != Some(from) {
             return Err(Failure::new(
                 Cause::Down,
@@ -194,7 +197,8 @@ impl<'a> Round<'a> {
     }
 
     fn fence(&self) -> Result<Work, Failure> {
-        let (source, mut standbys) = (&self.record.source.server, Vec::new());
+        let source = &self.record.source.server;
+        let mut standbys = Vec::new();
         for (server, own) in self.situation.inspections {
             match own {
                 _ if !is_standby_in_use(self.situation.base.domain, self.state, server) => {}
@@ -226,7 +230,8 @@ impl<'a> Round<'a> {
     }
 
     fn catch_up(&self) -> Work {
-        let (source, target) = (&self.record.source.server, &self.record.target.server);
+        let source = &self.record.source.server;
+        let target = &self.record.target.server;
         let record = Cutover {
             has_turned: true,
             ..self.record.at(Stage::Turn)
@@ -240,7 +245,8 @@ impl<'a> Round<'a> {
     }
 
     fn turn(&self) -> Result<Work, Failure> {
-        let (record, target) = (self.record, &self.record.target.server);
+        let record = self.record;
+        let target = &self.record.target.server;
         let promotion = protection::of_target(&self.situation.base, target)?;
         let standbys = self.situation.standbys_of(self.target);
         let work = Work::default()
@@ -278,7 +284,8 @@ impl<'a> Round<'a> {
     ) -> BTreeMap<ServerAddress, Option<Assignment>> {
         let domain = self.situation.base.domain;
         let changes = domain.members.iter().filter_map(|member| {
-            let (server, before) = (&member.address, self.state.assignment(domain, member));
+            let server = &member.address;
+            let before = self.state.assignment(domain, member);
             let after = if *server == self.record.target.server {
                 Assignment::new(Role::Writer, Reason::Cutover)
             } else if standbys.contains(&server) {

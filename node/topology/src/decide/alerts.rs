@@ -44,12 +44,10 @@ pub(super) fn raise(draft: &mut Draft<'_>) {
 
 fn of_role(draft: &mut Draft<'_>, at: usize) {
     let server = draft.servers[at];
-    let (name, role, reason, hostgroup) = (
-        server.address(),
-        server.after.role,
-        server.after.reason,
-        draft.domain.id.in_sql(),
-    );
+    let name = server.address();
+    let role = server.after.role;
+    let reason = server.after.reason;
+    let hostgroup = draft.domain.id.in_sql();
     let rejoin = "make it a read-only replica of the primary";
     // An alert advises a command only if the command would be accepted.
     let is_rebuilt = reason == Reason::WrongCluster
@@ -122,7 +120,8 @@ fn of_role(draft: &mut Draft<'_>, at: usize) {
 
 fn of_votes(draft: &mut Draft<'_>, at: usize) {
     let server = draft.servers[at];
-    let (name, ballot) = (server.address(), server.ballot);
+    let name = server.address();
+    let ballot = server.ballot;
     let split = server.verdict == Verdict::Partial
         || ballot.count(Vote::is_down) > 0 && ballot.count(Vote::is_reachable) > 0;
     if server.is_writer() && split && draft.note(at, Topic::PartlyVisible).persists() {
@@ -216,7 +215,8 @@ fn of_stopped_replica(draft: &mut Draft<'_>, at: usize) {
 }
 
 fn of_domain(draft: &mut Draft<'_>) {
-    let (domain, hostgroup) = (draft.domain, draft.domain.id.in_sql());
+    let domain = draft.domain;
+    let hostgroup = draft.domain.id.in_sql();
     let cannot_write = |server: &DraftServer<'_>| {
         server.is_down(&domain.policy) || server.is_read_only() || server.member.disabled
     };

@@ -77,7 +77,8 @@ fn unusable(draft: &mut Draft<'_>, at: usize, outdated: &[usize]) -> Option<Cond
 
 /// Checks the soft conditions, to which `retry_down` and `retry_up` apply.
 fn usable(draft: &mut Draft<'_>, at: usize, settings: Group) -> Condition {
-    let (server, policy) = (draft.servers[at], &draft.domain.policy);
+    let server = draft.servers[at];
+    let policy = &draft.domain.policy;
     let was_out = !server.before.role.serves() || server.before.reason == Reason::LastResort;
     let fault = |facts: &ServerFacts| soft_fault(&server, facts, settings);
     if let Some(reason) = server.facts.and_then(fault) {

@@ -201,7 +201,8 @@ impl<'a> Draft<'a> {
 
     /// Like [`Self::fault`], but only once a second observer has found a fault too.
     pub(super) fn confirmed_fault(&mut self, at: usize) -> Option<Reason> {
-        let (identity, timeline) = (self.identity, self.highest_timeline);
+        let identity = self.identity;
+        let timeline = self.highest_timeline;
         self.fault(at).filter(|_| {
             self.confirmed(at, |facts| {
                 crate::fault(facts, identity, timeline).is_some()
@@ -248,7 +249,8 @@ impl<'a> Draft<'a> {
 
     /// Whether a server may become the writer automatically. Records the reason if not.
     pub(super) fn eligible(&mut self, at: usize) -> bool {
-        let (server, policy) = (&self.servers[at], &self.domain.policy);
+        let server = &self.servers[at];
+        let policy = &self.domain.policy;
         let why = match self.obstacle(at) {
             Some((_, text)) => text,
             None if server.after.latched && !self.may_write_again(at) => {

@@ -55,7 +55,8 @@ pub(super) fn follow<'a>(
     state: &'a DomainState,
     servers: &mut [DraftServer<'a>],
 ) -> BTreeMap<&'a ServerAddress, &'a ServerAddress> {
-    let (mut moved, mut inherited) = (BTreeMap::new(), Vec::new());
+    let mut moved = BTreeMap::new();
+    let mut inherited = Vec::new();
     let known = (state.identities.iter())
         .filter(|(_, identity)| domain.is_discovered && !identity.is_empty());
     for (old, identity) in known {

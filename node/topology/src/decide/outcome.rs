@@ -160,7 +160,9 @@ fn close_first(draft: &mut Draft<'_>) -> Option<Decision> {
 
 /// The difference between the draft and the committed state.
 fn entry(draft: &Draft<'_>) -> Option<Decision> {
-    let (state, opened, closed) = (draft.state, opened(draft), closed(draft));
+    let state = draft.state;
+    let opened = opened(draft);
+    let closed = closed(draft);
     let identities = identities::changes(draft);
     let changed = draft.select(|server| {
         state.roles.get(server.address()) != Some(&server.after)

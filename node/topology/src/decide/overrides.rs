@@ -55,7 +55,8 @@ pub(super) fn holds(draft: &mut Draft<'_>, at: usize) -> bool {
     if rivals.is_empty() {
         return false;
     }
-    let (name, rivals) = (draft.servers[at].address(), draft.names(&rivals));
+    let name = draft.servers[at].address();
+    let rivals = draft.names(&rivals);
     let text = format!(
         "{name} took writes by a local override, and {rivals} may take writes too. To do: make \
          {rivals} read-only or stop it, or FAILOVER PROMOTE '{name}' IN {} FORCE",

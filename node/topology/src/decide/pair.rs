@@ -75,7 +75,8 @@ fn follow_each(draft: &mut Draft<'_>) {
 
 /// Decides whether the present writer keeps its role.
 fn review(draft: &mut Draft<'_>, at: usize, candidates: &[usize]) {
-    let (writer, policy) = (draft.servers[at], &draft.domain.policy);
+    let writer = draft.servers[at];
+    let policy = &draft.domain.policy;
     let promoted = |server: &DraftServer<'_>| {
         server
             .timeline()
@@ -126,7 +127,8 @@ fn replace(draft: &mut Draft<'_>, candidates: &[usize]) {
     let Some(at) = successor(draft, candidates) else {
         return;
     };
-    let (name, hostgroup) = (draft.servers[at].address(), draft.domain.id.in_sql());
+    let name = draft.servers[at].address();
+    let hostgroup = draft.domain.id.in_sql();
     if overrides::holds(draft, at) {
         return;
     }

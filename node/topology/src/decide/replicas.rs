@@ -97,10 +97,8 @@ fn assign_writable(draft: &mut Draft<'_>, at: usize) {
         && (just_opened || draft.probed_since(writer, since))
         && draft.confirmed(at, writable)
     {
-        let (streak, promoted) = (
-            draft.note(at, Topic::SecondWriter),
-            draft.servers[at].timeline() > draft.servers[writer].timeline(),
-        );
+        let streak = draft.note(at, Topic::SecondWriter);
+        let promoted = draft.servers[at].timeline() > draft.servers[writer].timeline();
         let latch =
             streak.rounds > ROUNDS_TO_LATCH && (!promoted || streak.duration >= TIME_TO_FOLLOW);
         draft.quarantine(at, Reason::TwoWritable, latch);
@@ -168,7 +166,8 @@ fn follows_second_primary(draft: &Draft<'_>, server: &DraftServer<'_>) -> bool {
 
 /// Whether a server that was writable has shown that it shares the writer's history.
 fn has_rejoined(draft: &mut Draft<'_>, at: usize, writer: usize) -> bool {
-    let (server, writer) = (draft.servers[at], draft.servers[writer]);
+    let server = draft.servers[at];
+    let writer = draft.servers[writer];
     let replicating = replicates(draft, &server, &writer);
     let Some(position) = server.applied() else {
         // Without GTIDs, running replication is the only evidence. If the monitor lacks the

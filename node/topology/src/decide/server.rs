@@ -38,7 +38,8 @@ impl<'a> DraftServer<'a> {
         survey: &'a Survey,
     ) -> Self {
         let address = &member.address;
-        let (ballot, before) = (survey.ballot(address), state.assignment(domain, member));
+        let ballot = survey.ballot(address);
+        let before = state.assignment(domain, member);
         let in_downtime = state.downtimes.contains(address);
         Self {
             member,

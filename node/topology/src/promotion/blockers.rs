@@ -55,7 +55,8 @@ pub(super) fn end(situation: &Situation<'_>, memory: &Memory, waited: Duration) 
     if waited < situation.timeout {
         return None;
     }
-    let (mut operations, mut sentences) = (Vec::new(), Vec::new());
+    let mut operations = Vec::new();
+    let mut sentences = Vec::new();
     for (server, own) in needed(situation) {
         let batch = next_batch(own, memory.ended.get(server));
         let ids: Vec<_> = batch.iter().map(|session| session.id).collect();

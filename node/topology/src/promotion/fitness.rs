@@ -129,7 +129,9 @@ pub(super) struct Damage {
 pub(super) fn damage(situation: &Situation<'_>, target: &ServerAddress) -> Damage {
     let old = situation.promotion().old_writer.as_ref();
     let fatal = fatal_obstacles(situation, target, old);
-    let (mut locked_out, mut stranded, mut endangered) = (0, BTreeSet::new(), BTreeSet::new());
+    let mut locked_out = 0;
+    let mut stranded = BTreeSet::new();
+    let mut endangered = BTreeSet::new();
     let mut differs = false;
     for obstacle in obstacles(situation, target) {
         match &obstacle.harm {

@@ -52,7 +52,8 @@ pub(super) fn of(
     memory: &mut Memory,
     writer: &ServerAddress,
 ) -> Option<Loss> {
-    let (seen, now) = (situation.sightings.get(writer)?, situation.now);
+    let seen = situation.sightings.get(writer)?;
+    let now = situation.now;
     let protected = situation.promotion().protected;
     let absence = (!seen.serves()).then(|| memory.note(writer, Topic::Absent, now));
     let has_grace = absence.is_some_and(|absence| absence < situation.grace);

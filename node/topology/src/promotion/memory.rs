@@ -89,7 +89,8 @@ pub(super) enum Topic {
 impl Memory {
     /// Starts a round.
     pub(super) fn begin(&mut self, situation: &Situation<'_>) {
-        let (promotion, now) = (situation.promotion(), situation.now);
+        let promotion = situation.promotion();
+        let now = situation.now;
         let is_same =
             |(step, target, _): &(_, _, _)| (step, target) == (&promotion.step, &promotion.target);
         if self.identity != situation.state.identity {

@@ -83,7 +83,8 @@ pub use self::{inspection::*, options::*, state::*, work::*};
 
 /// Runs one round of the rules, and returns the executor's next work and the alerts.
 pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
-    let (domain, state) = (situation.domain, situation.state);
+    let domain = situation.domain;
+    let state = situation.state;
     memory.begin(situation);
     memory.faults.update(situation);
     let mut alerts = alerts::of_members(situation, memory);

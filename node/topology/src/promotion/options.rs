@@ -77,7 +77,8 @@ pub fn replication_options(
 
 /// Reads libpq's `keyword=value` form; `None` for anything else, such as a URI.
 pub fn parse_conninfo(text: &str) -> Option<Vec<ReplicationOption>> {
-    let (mut options, mut rest) = (Vec::new(), text.trim_ascii_start());
+    let mut options = Vec::new();
+    let mut rest = text.trim_ascii_start();
     while !rest.is_empty() {
         let (name, after) = split_name(rest)?;
         let is_quoted = after.starts_with('\'');
@@ -106,7 +107,8 @@ pub fn parse_conninfo(text: &str) -> Option<Vec<ReplicationOption>> {
 /// Reads `NAME=1, NAME='text'`. A quote in the text is doubled, and a backslash has no special
 /// meaning.
 fn parse_assignments(text: &str) -> Option<Vec<ReplicationOption>> {
-    let (mut options, mut rest) = (Vec::new(), text.trim());
+    let mut options = Vec::new();
+    let mut rest = text.trim();
     while !rest.is_empty() {
         let (name, after) = split_name(rest)?;
         let is_number = !after.starts_with('\'');

@@ -205,7 +205,8 @@ pub fn report(
 
 /// The next change that the leader makes by itself.
 pub fn next<'a>(situation: &Situation<'a>) -> Option<(&'a ServerAddress, Change)> {
-    let (domain, state) = (situation.domain, situation.state);
+    let domain = situation.domain;
+    let state = situation.state;
     state.rebuilds.iter().find_map(|(server, open)| {
         if !domain.is_managed() || domain.member(server).is_none() {
             return Some((
@@ -334,7 +335,8 @@ fn require_dispensable(
     situation: &Situation<'_>,
     server: &ServerAddress,
 ) -> Result<(), &'static str> {
-    let (state, promotion) = (situation.state, situation.promotion());
+    let state = situation.state;
+    let promotion = situation.promotion();
     if !situation.domain.is_managed() {
         return Err("its domain has no automatic failover");
     }
@@ -519,7 +521,8 @@ fn judge(
     if situation.is(server, |one| one.is_foreign) {
         return Err("it belongs to another cluster");
     }
-    let (own, now) = (situation.answer(server), situation.state.role_version);
+    let own = situation.answer(server);
+    let now = situation.state.role_version;
     if situation.is_pgsql() {
         return if needs_adoption(situation, writer) {
             Err("the primary was restored, and may lack its writes")

@@ -85,7 +85,8 @@ pub fn sightings(
     alerts: &[Alert],
 ) -> Sightings {
     let sighting = |server: &ServerAddress| {
-        let (ballot, verdict) = (survey.ballot(server), survey.verdict(server));
+        let ballot = survey.ballot(server);
+        let verdict = survey.verdict(server);
         let fault = |facts| crate::fault(facts, state.identity.as_deref(), 0);
         let has = |kind| {
             (alerts.iter()).any(|one| one.kind == kind && one.server.as_ref() == Some(server))

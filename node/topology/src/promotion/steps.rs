@@ -174,7 +174,8 @@ pub(super) fn advance(situation: &Situation<'_>, memory: &mut Memory, step: Step
 }
 
 fn drain(situation: &Situation<'_>, memory: &mut Memory, old: &ServerAddress) -> Progress {
-    let (age, limit) = (memory.age(situation.now), situation.domain.policy.drain);
+    let age = memory.age(situation.now);
+    let limit = situation.domain.policy.drain;
     if let Some(end) = end_switchover(
         situation,
         memory,
@@ -426,7 +427,9 @@ fn revoke(situation: &Situation<'_>, memory: &Memory, but: Option<&ServerAddress
 
 /// The entry for step `promote`. After this entry, the promotion cannot go back to the old writer.
 fn begin_promote(situation: &Situation<'_>, choice: &Choice<'_>) -> Entry {
-    let (before, target, position) = (situation.promotion(), choice.target, &choice.position);
+    let before = situation.promotion();
+    let target = choice.target;
+    let position = &choice.position;
     let (reason, proof) = if before.forced {
         (
             Reason::Operator,
@@ -510,7 +513,8 @@ fn promote(situation: &Situation<'_>, memory: &mut Memory, target: &ServerAddres
         );
     }
     let is_late = memory.age(situation.now) > situation.timeout;
-    let (now, timeout) = (situation.now, situation.timeout);
+    let now = situation.now;
+    let timeout = situation.timeout;
     // A synchronous replica whose blocking sessions are being ended will confirm soon.
     let is_hopeless = memory.note(target, Topic::Writable, now) > timeout
         && (memory.ended_at).is_none_or(|ended_at| now - ended_at > timeout)

@@ -29,10 +29,8 @@ pub(super) fn replace(
     if promotion.forced || !situation.is_automatic() || situation.state.downtimes.contains(target) {
         return None;
     }
-    let (position, ackers) = (
-        promotion.position.as_ref()?,
-        choice::ackers(situation).ok()?,
-    );
+    let position = promotion.position.as_ref()?;
+    let ackers = choice::ackers(situation).ok()?;
     let (acker, _) = (ackers.iter()).find(|(_, own)| own.history.includes(position))?;
     let mut entry = steps::fail_over(situation, target, what);
     entry.summary = format!(

@@ -29,7 +29,8 @@ fn is_reader(situation: &Situation<'_>, server: &ServerAddress) -> bool {
 
 /// Whether `server` is a working replica that only its zone keeps from being an acker.
 pub(super) fn is_reserve(situation: &Situation<'_>, server: &ServerAddress) -> bool {
-    let (state, promotion) = (situation.state, situation.promotion());
+    let state = situation.state;
+    let promotion = situation.promotion();
     let primary = (promotion.old_writer.as_ref()).or_else(|| state.writers().next());
     let Some((primary, own)) = primary.zip(situation.answer(server)) else {
         return false;
@@ -66,7 +67,8 @@ pub(super) fn target<'a>(
     acker: Replica<'a>,
     is_late: bool,
 ) -> Result<Replica<'a>, Hindrance> {
-    let (promotion, (_, proven)) = (situation.promotion(), acker);
+    let promotion = situation.promotion();
+    let (_, proven) = acker;
     let named = promotion.target.as_ref();
     let mut candidates = vec![acker];
     for (server, own) in reserves(situation) {

@@ -55,7 +55,8 @@ pub fn standing(
     is_refused: bool,
     history: impl IntoIterator<Item = PastDecision>,
 ) -> (Standing, &'static str) {
-    let (promotion, role) = (&state.promotion, state.roles.get(server));
+    let promotion = &state.promotion;
+    let role = state.roles.get(server);
     let is = |other: &Option<ServerAddress>| other.as_ref() == Some(server);
     if let Some(why) = exemption(domain, state, server) {
         return (Standing::Exempt, why);

@@ -78,7 +78,8 @@ fn check_password(port: &Port, address: SocketAddr, basic: &str) -> Result<Calle
         let advice = "this call needs an admin or stats account: curl -u USER:PASSWORD";
         ApiError::new(Code::Unauthenticated, advice)
     })?;
-    let (ip, now) = (address.ip().to_canonical(), Instant::now());
+    let ip = address.ip().to_canonical();
+    let now = Instant::now();
     let caller = {
         // Hold the lock throughout, so that concurrent attempts are all counted.
         let mut logins = port.logins.lock();
@@ -138,7 +139,8 @@ pub(super) fn log_out(port: &Port, headers: &HeaderMap) -> Response {
 }
 
 fn with_cookie(port: &Port, value: &str, body: &Value) -> Response {
-    let (name, secure) = (cookie_name(port), if port.is_tls { "; Secure" } else { "" });
+    let name = cookie_name(port);
+    let secure = if port.is_tls { "; Secure" } else { "" };
     let cookie = format!("{name}={value}; HttpOnly; SameSite=Strict{secure}");
     ([(header::SET_COOKIE, cookie)], reply::json(body)).into_response()
 }

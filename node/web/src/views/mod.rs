@@ -80,7 +80,9 @@ fn refuses_cache(headers: &HeaderMap) -> bool {
 }
 
 fn collect(statistics: &Statistics, view: View) -> SharedBody {
-    let (time_ms, mut rows, mut warnings) = (now_ms(), Vec::new(), Vec::new());
+    let time_ms = now_ms();
+    let mut rows = Vec::new();
+    let mut warnings = Vec::new();
     for (member, list) in statistics.view(view, &mut warnings) {
         rows.extend(list.into_iter().map(|mut row| {
             row.insert("node".into(), member.name.as_str().into());

@@ -33,7 +33,8 @@ const MAX_ROWS: usize = 2000;
 type Rows = Result<Vec<Row>, String>;
 
 pub(crate) fn register(node: &Operator, statistics: &Arc<Statistics>, life: Arc<Lifecycle>) {
-    let (node, weak) = (node.clone(), Arc::downgrade(statistics));
+    let node = node.clone();
+    let weak = Arc::downgrade(statistics);
     statistics.make_views_by(Arc::new(move |view| {
         let statistics = weak.upgrade().ok_or("it is stopping")?;
         let source = Source {
@@ -103,10 +104,8 @@ impl Source<'_> {
     }
 
     fn servers(&self, protocol: Protocol) -> Vec<Row> {
-        let (effective, pool) = (
-            self.node.runtime.effective(),
-            self.node.dataplane.traffic().pool,
-        );
+        let effective = self.node.runtime.effective();
+        let pool = self.node.dataplane.traffic().pool;
         let states = self.statistics.servers(&effective);
         let states = states.iter().filter(|state| state.protocol == protocol);
         let states: HashMap<_, _> = states.map(|state| (&state.address, state)).collect();

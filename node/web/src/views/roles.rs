@@ -31,7 +31,8 @@ pub(super) fn columns(
         _ => "offline",
     });
     let assignment = domain.and_then(|domain| {
-        let (state, member) = (effective.states.of(domain), domain.member(&row.address)?);
+        let state = effective.states.of(domain);
+        let member = domain.member(&row.address)?;
         (state.is_decided(domain)).then(|| state.assignment(domain, member))
     });
     json!({

@@ -27,7 +27,9 @@ pub(super) fn decide(own: &str, instance: &str, survey: &Survey, before: &Survey
         Some(Err(reason)) => return Step::Wait(format!("its own address {own} {reason}")),
         _ => return Step::Wait(format!("another node answers at its own address {own}")),
     }
-    let (mut members, mut clusters, mut obstacles) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut clusters = BTreeSet::new();
+    let mut obstacles = Vec::new();
     for (address, state) in survey {
         match state {
             Ok(SeedState::Member { cluster_id }) => {

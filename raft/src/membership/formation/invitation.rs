@@ -83,7 +83,8 @@ async fn invite(core: &Core, name: &str, address: &str) -> Result<Invitation, St
 fn former_selves(rows: &Rows, name: &str, address: &str) -> Result<Vec<u64>, String> {
     let mut found = Vec::new();
     for (id, row) in rows.iter().filter(|(_, row)| row.is_member()) {
-        let (its_name, its_address) = (&row.member.name, &row.member.raft_addr);
+        let its_name = &row.member.name;
+        let its_address = &row.member.raft_addr;
         match (its_name == name, its_address == address) {
             (true, true) => found.push(*id),
             (false, false) => {}

@@ -83,7 +83,8 @@ pub async fn form(
     let listener = crate::core::listen(&options.peer_listen).await?;
     settle(&layout).map_err(StartError::storage)?;
     init::refuse_formed(options)?;
-    let (mut stop, mut pause) = (pin!(stop), Duration::ZERO);
+    let mut stop = pin!(stop);
+    let mut pause = Duration::ZERO;
     loop {
         // The node answers no seed while creating or joining, and afterwards has a new instance id.
         let instance = new_uuid().map_err(StartError::storage)?;
@@ -125,7 +126,8 @@ async fn find_way_in(
     newcomer: &impl Newcomer,
     mut pause: Duration,
 ) -> WayIn {
-    let (mut before, mut said) = (Survey::new(), String::new());
+    let mut before = Survey::new();
+    let mut said = String::new();
     loop {
         tokio::time::sleep(pause).await;
         pause = PAUSE;
@@ -190,7 +192,8 @@ async fn answer_as_empty(
     seeds: &Seeds,
     instance: &str,
 ) -> std::convert::Infallible {
-    let (mut tasks, pending) = (JoinSet::new(), PendingLogins::new(CONNECTIONS));
+    let mut tasks = JoinSet::new();
+    let pending = PendingLogins::new(CONNECTIONS);
     loop {
         let Ok((socket, peer)) = listener.accept().await else {
             tokio::time::sleep(PAUSE).await;

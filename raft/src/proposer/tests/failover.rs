@@ -144,7 +144,8 @@ fn downtime() -> Effect {
 async fn one_entry_takes_all_locks_and_tokens_follow_the_log_even_within_a_term() {
     let lab = Lab::with_domains().await;
     let first = lab.domain().lock.unwrap().token;
-    let (winner, loser) = (lab.acquire(2, first), lab.acquire(3, first));
+    let winner = lab.acquire(2, first);
+    let loser = lab.acquire(3, first);
     assert_eq!(
         (winner.outcome, loser.outcome),
         (ApplyOutcome::Ok, ApplyOutcome::Conflict)
@@ -183,10 +184,8 @@ async fn a_decision_with_an_old_token_or_of_a_past_term_is_fenced_and_audited() 
 #[tokio::test]
 async fn a_version_is_made_once_and_a_decision_is_audited_once() {
     let lab = Lab::with_domains().await;
-    let (first, second) = (
-        lab.decision(writer(Some("a"))),
-        lab.decision(writer(Some("b"))),
-    );
+    let first = lab.decision(writer(Some("a")));
+    let second = lab.decision(writer(Some("b")));
     assert_eq!(lab.propose(first.clone()).await, Committed);
     assert_eq!(lab.propose(second).await, VersionConflict);
     assert_eq!(
@@ -252,7 +251,8 @@ async fn no_step_of_a_wall_clock_ends_a_lock_a_freeze_or_a_downtime() {
     let lab = Lab::with_domains().await;
     lab.command(freeze()).await;
     lab.command(downtime()).await;
-    let (before, decision) = (lab.domain(), lab.decision(writer(Some("a"))));
+    let before = lab.domain();
+    let decision = lab.decision(writer(Some("a")));
     let stepped = |step: u64| {
         payload(
             LogOp::Decision(pb::Decision {
@@ -328,7 +328,8 @@ async fn a_domain_whose_kind_changes_starts_anew_and_a_deleted_one_loses_its_sta
     for effect in [writer(Some("a")), freeze(), downtime()] {
         lab.command(effect).await;
     }
-    let (before, late) = (lab.domain(), lab.decision(writer(Some("b"))));
+    let before = lab.domain();
+    let late = lab.decision(writer(Some("b")));
     publish("UPDATE mysql_replication_hostgroups SET reader_hostgroup = 21").await;
     assert_eq!(lab.domain(), before);
 

@@ -37,7 +37,8 @@ async fn an_endless_statement_holds_up_neither_decisions_nor_the_log_nor_others(
         .map(|(n, table)| format!("{table} t{n}"))
         .collect::<Vec<_>>()
         .join(", ");
-    let (recursion, product) = (Hold::new("recursion"), Hold::new("product"));
+    let recursion = Hold::new("recursion");
+    let product = Hold::new("product");
     for (hold, sql) in [
         (
             &recursion,
@@ -154,7 +155,8 @@ async fn long_statements_take_turns_on_few_copies() {
 async fn what_a_load_would_publish_is_checked_while_others_go_on() {
     let lab = Lab::new().await;
     lab.ok(&insert("a")).await;
-    let ((begins, begun), (end, ends)) = (tokio::sync::oneshot::channel(), mpsc::sync_channel(1));
+    let (begins, begun) = tokio::sync::oneshot::channel();
+    let (end, ends) = mpsc::sync_channel(1);
     *lab.validator.pause.lock() = Some((begins, ends));
     let mut loading = pin!(lab.copy(load("MYSQL SERVERS")));
     assert!(poll!(&mut loading).is_pending());

@@ -30,7 +30,9 @@ async fn rows_move_in_all_four_directions() {
             hosts("disk_mysql_servers"),
         ]
     };
-    let (memory, runtime, disk) = (Layer::Memory, Layer::Runtime, Layer::Disk);
+    let memory = Layer::Memory;
+    let runtime = Layer::Runtime;
+    let disk = Layer::Disk;
 
     let loaded = lab.copy(load("MYSQL SERVERS")).await;
     assert_eq!(

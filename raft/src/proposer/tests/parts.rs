@@ -81,10 +81,8 @@ async fn the_parts_of_a_lost_leader_are_dropped() {
         ..pb::LogEntry::default()
     };
     for (term, expected) in [(TERM, "0|1"), (TERM + 1, "0|0")] {
-        let (index, payload) = (
-            follower.applied().index + 1,
-            Payload::Data(tick.encode_to_vec().into()),
-        );
+        let index = follower.applied().index + 1;
+        let payload = Payload::Data(tick.encode_to_vec().into());
         follower
             .apply(vec![ApplyEntry {
                 term,

@@ -259,7 +259,8 @@ async fn random_statements_give_equal_states_everywhere() {
         let mut dice = SeededRandom(seed);
         let lab = Lab::new().await;
         for _ in 0..60 {
-            let (n, m) = (dice.below(6), dice.below(6));
+            let n = dice.below(6);
+            let m = dice.below(6);
             let layer = dice.of(&["", "disk.", "main."]);
             let sql = match dice.below(8) {
                 0 => format!(

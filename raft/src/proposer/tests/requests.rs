@@ -211,7 +211,8 @@ async fn what_does_not_fit_into_the_queue_is_refused_at_once_and_has_no_effect()
             .map(|_| Box::pin(lab.submit(lab.next_id(), Lab::sql_op(sql))))
             .collect();
         // The proposer shares this thread, and so cannot run between the polls.
-        let (mut waiting, mut refused) = (Vec::new(), 0);
+        let mut waiting = Vec::new();
+        let mut refused = 0;
         for mut request in all.drain(..) {
             match futures::poll!(request.as_mut()) {
                 std::task::Poll::Pending => waiting.push(request),

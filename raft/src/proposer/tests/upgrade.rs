@@ -139,7 +139,8 @@ async fn rows_keys_and_counters_outlive_an_upgrade_and_new_columns_have_their_de
     let root = hash(&before);
 
     let upgraded = finalize(&lab).await;
-    let (revision, version) = (upgraded.revision.expect("a revision"), newest_level());
+    let revision = upgraded.revision.expect("a revision");
+    let version = newest_level();
     assert_eq!(
         upgraded.info,
         format!("revision {revision}, schema version {version}")
@@ -173,7 +174,8 @@ async fn rows_keys_and_counters_outlive_an_upgrade_and_new_columns_have_their_de
 
 #[tokio::test]
 async fn a_new_cluster_begins_with_the_tables_that_an_upgraded_one_has() {
-    let (upgraded, new) = (Lab::new().await, tempfile::tempdir().expect("directory"));
+    let upgraded = Lab::new().await;
+    let new = tempfile::tempdir().expect("directory");
     finalize(&upgraded).await;
     let machine = StateMachine::open(&new.path().join("state.db")).expect("opens");
     let mut first = bootstrap();

@@ -131,11 +131,9 @@ async fn remove(through: &Node, node_id: u64) -> Committed {
 async fn a_removed_voter_that_signs_its_own_certificates_controls_nothing() {
     let mut nodes = cluster(3, LogStoreKind::Sqlite).await;
     let lost = nodes.pop().unwrap();
-    let (thief, own, own_incarnation) = (
-        Thief::of(&lost),
-        lost.on().identity().node_id,
-        lost.on().identity().incarnation,
-    );
+    let thief = Thief::of(&lost);
+    let own = lost.on().identity().node_id;
+    let own_incarnation = lost.on().identity().incarnation;
     let present = nodes[1].on().identity();
     let done = remove(&nodes[0], own).await;
     let told = done.warnings.iter().any(|warning| {
@@ -209,7 +207,8 @@ async fn a_join_that_is_repeated_with_another_key_gets_nothing() {
     let nodes = cluster(1, LogStoreKind::Sqlite).await;
     let token = nodes[0].join_token(true).await;
     let secret = JoinToken::decode(&token).unwrap().secret.to_vec();
-    let (first, other) = (KeyRequest::new().unwrap(), KeyRequest::new().unwrap());
+    let first = KeyRequest::new().unwrap();
+    let other = KeyRequest::new().unwrap();
     let request = |key: &KeyRequest| pb::JoinRequest {
         secret: secret.clone().into(),
         request_id: vec![7; 16].into(),

@@ -9,7 +9,8 @@ use crate::{Readiness, Shortfall};
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_join_is_refused_until_the_address_leads_to_the_node() {
     let nodes = cluster(1, LogStoreKind::Sqlite).await;
-    let (token, peer) = (nodes[0].join_token(true).await, &nodes[0].options.advertise);
+    let token = nodes[0].join_token(true).await;
+    let peer = &nodes[0].options.advertise;
     let newcomer = Node::new("n2", LogStoreKind::Sqlite);
     for (advertise, reason) in [
         (format!("127.0.0.1:{}", free_port()), "Connection refused"),
@@ -117,8 +118,8 @@ async fn slow_link(listener: TcpListener, target: String, rate: usize) {
         let Ok(far) = TcpStream::connect(&target).await else {
             continue;
         };
-        let ((mut from_near, mut to_near), (mut from_far, mut to_far)) =
-            (near.into_split(), far.into_split());
+        let (mut from_near, mut to_near) = near.into_split();
+        let (mut from_far, mut to_far) = far.into_split();
         tokio::spawn(async move { tokio::io::copy(&mut from_far, &mut to_near).await });
         tokio::spawn(async move {
             let mut buffer = vec![0; rate / 20];
@@ -153,7 +154,8 @@ async fn a_member_behind_a_slow_link_gets_the_snapshot_and_a_large_entry() {
         .await_status("sent the snapshot", |status| status.applied_index > 0)
         .await;
 
-    let (rows, each) = (10, rate / 4);
+    let rows = 10;
+    let each = rate / 4;
     let large = format!(
         "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {rows}) \
          INSERT INTO mysql_users (username, comment) SELECT 'u' || i, hex(randomblob({each} / 2)) FROM n"

@@ -133,14 +133,13 @@ async fn a_dead_voter_is_replaced_in_one_change_and_does_not_come_back() {
         node.await_status("without the old one", is_gone).await;
     }
 
-    let (three, after): (BTreeSet<u64>, BTreeSet<u64>) = (
-        ids.iter().copied().collect(),
-        ids.iter()
-            .copied()
-            .filter(|id| *id != old)
-            .chain([report.node_id])
-            .collect(),
-    );
+    let three: BTreeSet<u64> = ids.iter().copied().collect();
+    let after: BTreeSet<u64> = ids
+        .iter()
+        .copied()
+        .filter(|id| *id != old)
+        .chain([report.node_id])
+        .collect();
     let seen = memberships(&nodes[0]).await;
     assert!(
         seen.iter().flatten().all(|voters| voters.len() <= 3),
@@ -249,7 +248,8 @@ async fn a_removal_that_would_cost_the_quorum_is_refused() {
     let mut nodes = cluster(3, LogStoreKind::Sqlite).await;
     let survivor = nodes.remove(leader(&nodes).await);
     let mut dead = nodes.remove(0);
-    let (gone, other) = (id(&dead), id(&nodes[0]));
+    let gone = id(&dead);
+    let other = id(&nodes[0]);
     dead.kill();
     survivor
         .await_status("missing it", |status| status.voters_reachable == 2)
@@ -320,7 +320,8 @@ async fn a_change_of_voters_that_was_left_half_done_is_finished() {
 async fn leadership_goes_where_it_is_asked_to() {
     let nodes = cluster(3, LogStoreKind::Sqlite).await;
     let old = leader(&nodes).await;
-    let (to, through) = ((old + 1) % 3, (old + 2) % 3);
+    let to = (old + 1) % 3;
+    let through = (old + 2) % 3;
     for (target, reason) in [
         (99, "node 99 is not a voter of this cluster"),
         (id(&nodes[old]), ""),

@@ -496,10 +496,8 @@ async fn strangers_are_refused() {
     );
 
     // A token admits one node, and a guessed token admits none.
-    let (second, third) = (
-        Node::new("n2", LogStoreKind::Sled),
-        Node::new("n3", LogStoreKind::Sled),
-    );
+    let second = Node::new("n2", LogStoreKind::Sled);
+    let third = Node::new("n3", LogStoreKind::Sled);
     let guessed = JoinToken {
         secret: [0; 32],
         ..token

@@ -123,13 +123,12 @@ async fn only_certificates_of_members_speak_and_each_refusal_is_in_the_log() {
     node.start().await;
     node.await_status("leading", |status| status.leader_id == Some(1))
         .await;
-    let (cluster, incarnation) = (first.cluster_id.clone(), node.on().identity().incarnation);
+    let cluster = first.cluster_id.clone();
+    let incarnation = node.on().identity().incarnation;
     let other_cluster = "0b0e7a52-0000-4000-8000-000000000001";
 
-    let (own, foreign) = (
-        Authority::load(&node.on().core().layout).unwrap(),
-        Authority::for_members(&cluster).unwrap(),
-    );
+    let own = Authority::load(&node.on().core().layout).unwrap();
+    let foreign = Authority::for_members(&cluster).unwrap();
     let peer = |authority: &Authority, id: u64, cluster: &str| {
         let key = KeyRequest::new().unwrap();
         Some((
@@ -228,10 +227,8 @@ async fn only_certificates_of_members_speak_and_each_refusal_is_in_the_log() {
 /// Unknown, expired and used tokens, requests that are too large and too many let nobody in.
 async fn tokens(node: &Node, token: &str, log: &Log) {
     let peer = &node.options.advertise;
-    let (second, third) = (
-        Node::new("n2", LogStoreKind::Sqlite),
-        Node::new("n3", LogStoreKind::Sqlite),
-    );
+    let second = Node::new("n2", LogStoreKind::Sqlite);
+    let third = Node::new("n3", LogStoreKind::Sqlite);
     let guessed = JoinToken {
         secret: [0; 32],
         ..JoinToken::decode(token).unwrap()
@@ -282,7 +279,8 @@ async fn tokens(node: &Node, token: &str, log: &Log) {
         ..Default::default()
     };
     let guesses = (0..40).map(|_| {
-        let (mut client, request) = (client.clone(), request.clone());
+        let mut client = client.clone();
+        let request = request.clone();
         async move { client.join(request).await.unwrap_err() }
     });
     let refused = futures::future::join_all(guesses).await;

@@ -27,11 +27,10 @@ async fn ask(node: &Node, leader: u64, address: &str, id: RequestId) -> RequestH
 async fn the_leader_knows_what_became_of_a_request() {
     let mut nodes = cluster(2, LogStoreKind::Sqlite).await;
     let leader = leader_of(&nodes).await;
-    let (address, follower) = (nodes[leader].options.advertise.clone(), 1 - leader);
-    let (first, second) = (
-        nodes[follower].insert("10.0.0.1").await,
-        nodes[follower].insert("10.0.0.2").await,
-    );
+    let address = nodes[leader].options.advertise.clone();
+    let follower = 1 - leader;
+    let first = nodes[follower].insert("10.0.0.1").await;
+    let second = nodes[follower].insert("10.0.0.2").await;
     assert!(first.index < second.index);
     let client = [nodes[follower].options.name.as_bytes()[1]; 16];
     for (client, seq, expected) in [

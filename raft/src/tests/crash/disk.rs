@@ -86,14 +86,17 @@ impl Recording {
     /// Reads the recorder's log for the directory `root`.
     pub(super) fn read(log: &Path, root: &Path) -> Self {
         let recorded = own_file::read(log).unwrap();
-        let (mut rest, mut events, mut files, mut acks) =
-            (&recorded[..], Vec::new(), HashMap::new(), None);
+        let mut rest = &recorded[..];
+        let mut events = Vec::new();
+        let mut files = HashMap::new();
+        let mut acks = None;
         let mut count = 0;
         while !rest.is_empty() {
             let (head, after) = rest.split_at(21);
             let number =
                 |range: std::ops::Range<usize>| u64::from_ne_bytes(head[range].try_into().unwrap());
-            let (inode, at) = (number(1..9), number(9..17));
+            let inode = number(1..9);
+            let at = number(9..17);
             let length = u32::from_ne_bytes(head[17..21].try_into().unwrap()) as usize;
             let (bytes, after) = after.split_at(length);
             rest = after;
@@ -187,7 +190,8 @@ impl Recording {
         into: &Path,
     ) {
         let events = &self.events[..point];
-        let (mut durable_files, mut durable_names) = (HashMap::new(), HashMap::new());
+        let mut durable_files = HashMap::new();
+        let mut durable_names = HashMap::new();
         for (position, event) in events.iter().enumerate() {
             match event {
                 Event::Durable { file } => drop(durable_files.insert(*file, position)),
@@ -290,8 +294,9 @@ impl Disk {
 
     fn write(&mut self, file: usize, at: u64, bytes: &[u8], kept: Kept, dice: &mut SeededRandom) {
         let content = &mut self.contents[file];
-        let (end, mut from, torn_at) =
-            (at + bytes.len() as u64, at, dice.below(bytes.len() as u64));
+        let end = at + bytes.len() as u64;
+        let mut from = at;
+        let torn_at = dice.below(bytes.len() as u64);
         while from < end {
             let to = end.min(from / SECTOR * SECTOR + SECTOR);
             let here = match kept {

@@ -28,8 +28,11 @@ async fn kill_again_and_again(store: LogStoreKind) {
         .and_then(|rounds| rounds.parse().ok());
     // The duration of the test, unless the number of rounds is given.
     let time = Duration::from_secs(depth(3, 12));
-    let (begin, mut dice, mut model) = (Instant::now(), SeededRandom(1), Model::default());
-    let (mut rounds, mut operations) = (0, 0);
+    let begin = Instant::now();
+    let mut dice = SeededRandom(1);
+    let mut model = Model::default();
+    let mut rounds = 0;
+    let mut operations = 0;
     while wanted.map_or(begin.elapsed() < time || rounds < 3, |wanted| {
         rounds < wanted
     }) {

@@ -88,7 +88,8 @@ impl Model {
             .map(|id| (term_of(&id), id.index));
         let mut entries = BTreeMap::new();
         for entry in reader.try_get_log_entries(0..).await.unwrap() {
-            let (term, index) = (term_of(&entry.log_id), entry.log_id.index);
+            let term = term_of(&entry.log_id);
+            let index = entry.log_id.index;
             assert!(
                 entry == self::entry(term, index),
                 "entry {index} of term {term} holds something else"
@@ -141,14 +142,13 @@ impl Plan {
     }
 
     fn next(&mut self) -> (Operation, Vec<Step>) {
-        let (first, end) = (
-            self.model.purged.map_or(0, |(_, index)| index + 1),
-            self.model.end(),
-        );
+        let first = self.model.purged.map_or(0, |(_, index)| index + 1);
+        let end = self.model.end();
         let (operation, steps) = match self.dice.below(20) {
             0 | 1 => {
                 self.term += 1;
-                let (term, node) = (self.term, self.dice.below(5));
+                let term = self.term;
+                let node = self.dice.below(5);
                 (Operation::Vote { term, node }, vec![Step::Vote(term, node)])
             }
             2 if end > first + 20 => {
@@ -170,7 +170,9 @@ impl Plan {
             }
             4 => (Operation::Committed, Vec::new()),
             _ => {
-                let (term, from, to) = (self.term, end, end + 1 + self.dice.below(6));
+                let term = self.term;
+                let from = end;
+                let to = end + 1 + self.dice.below(6);
                 (
                     Operation::Append { term, from, to },
                     (from..to).map(|index| Step::Put(index, term)).collect(),
@@ -192,8 +194,9 @@ fn open(directory: &Path, store: LogStoreKind) -> Result<LogStore, StartError> {
 pub(super) async fn writer(orders: Orders) -> ! {
     let mut log = open(&orders.directory, orders.store).unwrap();
     let mut plan = Plan::new(Model::read(&mut log).await, orders.seed);
-    let (mut acks, mut acknowledged, mut pending) =
-        (Acks::create(&orders.directory), 0, VecDeque::new());
+    let mut acks = Acks::create(&orders.directory);
+    let mut acknowledged = 0;
+    let mut pending = VecDeque::new();
     acks.say(0);
     for _ in 0..orders.operations {
         let (operation, _) = plan.next();
@@ -262,8 +265,9 @@ pub(super) async fn check(
     let mut log = open(directory, store).map_err(|e| e.to_string())?;
     let found = Model::read(&mut log).await;
     log.close().await.map_err(|e| e.to_string())?;
-    let (mut plan, mut model, mut possible) =
-        (Plan::new(before.clone(), seed), before.clone(), Vec::new());
+    let mut plan = Plan::new(before.clone(), seed);
+    let mut model = before.clone();
+    let mut possible = Vec::new();
     for number in 0..=acknowledged + PENDING as u64 + 2 {
         for step in plan.next().1 {
             if number >= acknowledged {

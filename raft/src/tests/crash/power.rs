@@ -15,7 +15,8 @@ const POINTS: usize = 10;
 /// Runs a child under the recorder, and returns the recording.
 pub(super) fn record(directory: &Path, store: LogStoreKind, operations: u64) -> Recording {
     let directory = fs::canonicalize(directory).unwrap();
-    let (root, log) = (directory.join("data"), directory.join("log"));
+    let root = directory.join("data");
+    let log = directory.join("log");
     fs::create_dir(&root).unwrap();
     let orders = Orders {
         directory: root.clone(),
@@ -23,11 +24,9 @@ pub(super) fn record(directory: &Path, store: LogStoreKind, operations: u64) -> 
         seed: 7,
         operations,
     };
-    let (recorder, root_text, log_text) = (
-        recorder(&directory),
-        root.display().to_string(),
-        log.display().to_string(),
-    );
+    let recorder = recorder(&directory);
+    let root_text = root.display().to_string();
+    let log_text = log.display().to_string();
     let environment = [
         ("LD_PRELOAD", recorder.to_str().unwrap()),
         ("POWER_ROOT", &root_text),

@@ -144,7 +144,9 @@ impl Client {
         patience: Duration,
     ) -> Outcome {
         let deadline = Instant::now() + patience;
-        let (mut back_off, mut known, mut attempts) = (ms(5), RequestHistory::default(), 0);
+        let mut back_off = ms(5);
+        let mut known = RequestHistory::default();
+        let mut attempts = 0;
         loop {
             attempts += 1;
             let door = self.then.filter(|_| attempts > 1).or(door);

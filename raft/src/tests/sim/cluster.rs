@@ -237,7 +237,8 @@ impl Cluster {
                 reason,
             });
         }
-        let (applied, durable_below) = (node.state.applied(), self.disks[&node.id].durable_below());
+        let applied = node.state.applied();
+        let durable_below = self.disks[&node.id].durable_below();
         let in_snapshot = node
             .snapshots
             .current()

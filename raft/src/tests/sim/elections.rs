@@ -23,7 +23,8 @@ fn outage(seed: u64, flush: Range<Duration>, followers: usize) -> Duration {
         for id in others[..followers].iter().chain([&leader.id]) {
             cluster.crash(*id, Tail::Dropped, Rows::All);
         }
-        let (crashed, survivors) = (Instant::now(), &others[followers..]);
+        let crashed = Instant::now();
+        let survivors = &others[followers..];
         cluster.leader_among(survivors).await;
         let mut client = Client::new(1, 1);
         let outcome = client.insert(&cluster, Some(others[3]), ms(60_000)).await;

@@ -57,7 +57,8 @@ fn strike(cluster: &Arc<Cluster>, dice: &SeededRandom) -> Vec<JoinHandle<()>> {
         }
         68..78 => {
             for _ in 0..4 {
-                let (from, to) = (NODES.start + dice.below(5), NODES.start + dice.below(5));
+                let from = NODES.start + dice.below(5);
+                let to = NODES.start + dice.below(5);
                 cluster.journal.note(format!("cut {from} to {to}"));
                 cluster.network.cut(from, to);
             }
@@ -138,7 +139,8 @@ fn pause(cluster: &Cluster, dice: &SeededRandom, ids: &[u64]) -> Vec<JoinHandle<
 }
 
 fn repair_later(cluster: &Arc<Cluster>, dice: &SeededRandom) -> JoinHandle<()> {
-    let (cluster, after) = (cluster.clone(), ms(200 + dice.below(2500)));
+    let cluster = cluster.clone();
+    let after = ms(200 + dice.below(2500));
     tokio::spawn(async move {
         tokio::time::sleep(after).await;
         cluster.journal.note("the network is repaired".into());

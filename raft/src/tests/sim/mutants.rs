@@ -54,7 +54,8 @@ fn leader_that_lost_its_tail_comes_back_at_once() -> Vec<Violation> {
         let mut client = Client::new(1, 1);
         let index = index_of(&client.insert(&cluster, Some(leader.id), ms(5000)).await) + 1;
         cluster.disk(leader.id).flushes_within(ms(300)..ms(301));
-        let (writing, door) = (cluster.clone(), leader.id);
+        let writing = cluster.clone();
+        let door = leader.id;
         let unfinished =
             tokio::spawn(
                 async move { Client::new(1, 2).insert(&writing, Some(door), ms(10)).await },
@@ -262,7 +263,8 @@ fn answer_is_lost_on_its_way(ids: Ids) -> Vec<Violation> {
         client.ids = ids;
         client.insert(&cluster, Some(door), ms(5000)).await;
         cluster.network.cut(leader.id, door);
-        let (repaired, position) = (cluster.clone(), leader.state.applied().index);
+        let repaired = cluster.clone();
+        let position = leader.state.applied().index;
         let repair = tokio::spawn(async move {
             repaired
                 .until("the write", ms(5000), || {

@@ -137,7 +137,9 @@ impl Network {
     async fn travel(&self, from: u64, to: u64) -> bool {
         let (delay, lost) = {
             let mut wires = self.0.lock();
-            let (seed, loss, delay) = (wires.seed, wires.loss_percent, wires.delay.clone());
+            let seed = wires.seed;
+            let loss = wires.loss_percent;
+            let delay = wires.delay.clone();
             let dice = wires
                 .dice
                 .entry((from, to))
@@ -162,7 +164,8 @@ impl Network {
         A: Message + Default + 'static,
         F: Future<Output = Option<A>> + Send + 'static,
     {
-        let (network, bytes) = (self.clone(), request.encode_to_vec());
+        let network = self.clone();
+        let bytes = request.encode_to_vec();
         let (tell, told) = oneshot::channel();
         tokio::spawn(async move {
             let round = async {

@@ -38,8 +38,10 @@ fn nothing_acknowledged_is_lost_under_random_faults() {
         Some(seed) => seed..seed + 1,
         None => 1..number("QUORUMSQL_SIM_SEEDS").unwrap_or(depth(4, 24)) + 1,
     };
-    let (next, last) = (AtomicU64::new(seeds.start), seeds.end);
-    let (total, failed) = (Mutex::new(Counts::default()), Mutex::new(BTreeSet::new()));
+    let next = AtomicU64::new(seeds.start);
+    let last = seeds.end;
+    let total = Mutex::new(Counts::default());
+    let failed = Mutex::new(BTreeSet::new());
     thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
@@ -77,7 +79,8 @@ fn nothing_acknowledged_is_lost_under_random_faults() {
 
 #[test]
 fn one_seed_has_one_history() {
-    let (first, again) = (run(5, ms(5000)), run(5, ms(5000)));
+    let first = run(5, ms(5000));
+    let again = run(5, ms(5000));
     for (line, (first, again)) in first.events().iter().zip(again.events()).enumerate() {
         assert_eq!(*first, again, "event {line}");
     }

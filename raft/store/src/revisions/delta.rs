@@ -34,10 +34,8 @@ pub(super) fn to_memory(
         |found| {
             let pk: Vec<u8> = found.get(0)?;
             let key = decode(&pk)?;
-            let (old, new) = (
-                row::fetch(connection, table, layer, &key)?,
-                row::fetch(connection, table, Layer::Memory, &key)?,
-            );
+            let old = row::fetch(connection, table, layer, &key)?;
+            let new = row::fetch(connection, table, Layer::Memory, &key)?;
             Ok((pk, RowPair { key, old, new }))
         },
     )?;

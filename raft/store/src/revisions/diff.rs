@@ -135,7 +135,8 @@ impl RowDiff {
             (_, None) => '-',
             _ => '~',
         };
-        let (schema, key) = (Schema::newest(), row::key_of(table, new.or(old)?));
+        let schema = Schema::newest();
+        let key = row::key_of(table, new.or(old)?);
         // An unknown name may be a secret variable's name, misspelt.
         let is_secret = |name: &str| is_secret_variable(name) || schema.variable(name).is_none();
         let secret_row = table.name == "global_variables"

@@ -116,10 +116,8 @@ pub fn history(
 /// The revision is not in the history, or SQLite fails.
 pub fn check_known(connection: &Connection, revision: u64) -> Result<(), RevisionError> {
     let sql = "SELECT coalesce(min(revision), 1) - 1 FROM main.config_history";
-    let (oldest, newest) = (
-        unsigned(connection.query_row(sql, [], |row| row.get(0))?),
-        current(connection)?,
-    );
+    let oldest = unsigned(connection.query_row(sql, [], |row| row.get(0))?);
+    let newest = current(connection)?;
     if (oldest..=newest).contains(&revision) {
         Ok(())
     } else {

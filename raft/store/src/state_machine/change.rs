@@ -95,7 +95,8 @@ fn apply_row(
     positions: &[usize],
     change: &pb::RowChange,
 ) -> Result<(), StorageError> {
-    let (old, new) = (row::from_proto(&change.old), row::from_proto(&change.new));
+    let old = row::from_proto(&change.old);
+    let new = row::from_proto(&change.new);
     for values in [&old, &new] {
         if !values.is_empty() && values.len() != positions.len() {
             return Err(context.damaged(format!(

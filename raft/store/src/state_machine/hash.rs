@@ -236,7 +236,8 @@ pub(crate) fn rehash_all(
     connection: &Connection,
     schema: &Schema,
 ) -> rusqlite::Result<Vec<(HashKey, TableHash)>> {
-    let (before, now) = (stored(connection)?, recompute(connection, schema)?);
+    let before = stored(connection)?;
+    let now = recompute(connection, schema)?;
     connection.execute("DELETE FROM table_hash", [])?;
     now.iter()
         .try_for_each(|(key, hash)| write(connection, key, *hash))?;
@@ -250,10 +251,8 @@ pub(crate) fn rehash_all(
 
 /// Returns the stored hashes after checking that the rows match them. Reads every row.
 pub(crate) fn verified(connection: &Connection, index: u64) -> Result<TableHashes, StorageError> {
-    let (stored, rows) = (
-        stored(connection)?,
-        recompute(connection, Schema::of(connection)?)?,
-    );
+    let stored = stored(connection)?;
+    let rows = recompute(connection, Schema::of(connection)?)?;
     if stored == rows {
         return Ok(stored);
     }

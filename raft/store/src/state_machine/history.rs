@@ -59,10 +59,8 @@ fn record_change(
         (Some(_), None) => "-",
         (Some(_), Some(_)) => "~",
     };
-    let (old, new) = (
-        change.old.as_deref().map(row::encode),
-        change.new.as_deref().map(row::encode),
-    );
+    let old = change.old.as_deref().map(row::encode);
+    let new = change.new.as_deref().map(row::encode);
     let size = old.as_ref().map_or(0, Vec::len) + new.as_ref().map_or(0, Vec::len);
     let sql = "INSERT INTO config_changes VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
     let sequence = i64::try_from(position + 1).unwrap_or(i64::MAX);

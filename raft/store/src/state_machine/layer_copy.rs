@@ -64,7 +64,8 @@ pub(super) fn copy(
     op: &pb::LayerCopy,
     report: &mut CopyReport,
 ) -> Result<Option<ApplyResult>, StorageError> {
-    let (from, to) = (layer_of(op.from()), layer_of(op.to()));
+    let from = layer_of(op.from());
+    let to = layer_of(op.to());
     let Some(pair) = pair(from, to) else {
         return Err(context.damaged(format!("no copy from {from:?} to {to:?}")));
     };
@@ -321,7 +322,9 @@ fn candidates(
     let sql = r#"SELECT pk, memory_index, memory_author, memory_node FROM dirty WHERE pair = ?1 AND "table" = ?2 ORDER BY pk"#;
     let mut statement = context.connection.prepare_cached(sql)?;
     let rows = statement.query_map((pair, table.name), |row| {
-        let (index, author, node): (i64, String, i64) = (row.get(1)?, row.get(2)?, row.get(3)?);
+        let index: i64 = row.get(1)?;
+        let author: String = row.get(2)?;
+        let node: i64 = row.get(3)?;
         Ok((
             row.get::<_, Vec<u8>>(0)?,
             unsigned(index),
@@ -377,7 +380,8 @@ fn check_editors(
     differing: &[Difference],
     report: &mut CopyReport,
 ) -> Option<ApplyResult> {
-    let (seen, mode) = (seen?, op.conflicts());
+    let seen = seen?;
+    let mode = op.conflicts();
     // Rows with the index of this entry were staged by the same transaction.
     let unseen: Vec<&ChangedKey> = differing
         .iter()

@@ -38,10 +38,8 @@ fn create(
     id: &str,
     grant: &pb::McpGrant,
 ) -> rusqlite::Result<Option<String>> {
-    let (connection, now) = (
-        context.connection,
-        signed(context.entry.proposed_at_ms / 1000),
-    );
+    let connection = context.connection;
+    let now = signed(context.entry.proposed_at_ms / 1000);
     let mut user = connection.prepare("SELECT 1 FROM base_runtime_mcp_users WHERE name = ?1")?;
     if !user.exists([&grant.user])? {
         return Ok(Some(format!(
@@ -63,7 +61,8 @@ fn create(
         )));
     }
     let sql = "INSERT OR IGNORE INTO mcp_tokens VALUES (?1, ?2, ?3, ?4, ?5, 1, ?6, ?7)";
-    let (sha256, expires_at) = (&grant.sha256[..], signed(grant.expires_at));
+    let sha256 = &grant.sha256[..];
+    let expires_at = signed(grant.expires_at);
     let row = (
         id,
         &grant.user,

@@ -43,7 +43,8 @@ pub fn admin_ports(connection: &Connection) -> rusqlite::Result<Vec<AdminPort>> 
                WHERE n.removed_index IS NULL ORDER BY n.node_id";
     let mut statement = connection.prepare_cached(sql)?;
     let rows = statement.query_map([], |row| {
-        let (advertised, listener): (String, String) = (row.get(2)?, row.get(3)?);
+        let advertised: String = row.get(2)?;
+        let listener: String = row.get(3)?;
         let host = advertised
             .rsplit_once(':')
             .map_or(&*advertised, |(host, _)| host)

@@ -203,11 +203,9 @@ static STATEMENTS: LazyLock<HashMap<Layout, Statements>> = LazyLock::new(|| {
 
 impl Statements {
     fn new(table: &TableDescription, layer: Layer) -> Self {
-        let (name, columns, count) = (
-            table.physical(layer),
-            table.column_list(),
-            table.columns.len(),
-        );
+        let name = table.physical(layer);
+        let columns = table.column_list();
+        let count = table.columns.len();
         let values: Vec<String> = (1..=count).map(|n| format!("?{n}")).collect();
         let assignments: Vec<String> = table
             .columns

@@ -208,11 +208,9 @@ fn recreate_table(
     table: &TableDescription,
     layer: Layer,
 ) -> rusqlite::Result<()> {
-    let (name, columns, ddl) = (
-        table.physical(layer),
-        before.column_list(),
-        table.ddl(layer),
-    );
+    let name = table.physical(layer);
+    let columns = before.column_list();
+    let ddl = table.ddl(layer);
     let counter = autoincrement(connection, &name)?;
     connection.execute_batch(&format!(
         "CREATE TEMP TABLE kept_rows AS SELECT {columns} FROM main.{name}; DROP TABLE main.{name}; {ddl};

@@ -153,7 +153,8 @@ pub(super) fn verify(file: &Path, term: u64, index: u64) -> Result<TableHashes, 
     check_version(&connection)?;
     let meta = Meta::read(&connection)?;
     if (meta.last_term, meta.last_index) != (term, index) {
-        let (found_term, found) = (meta.last_term, meta.last_index);
+        let found_term = meta.last_term;
+        let found = meta.last_index;
         return Err(StorageError::Refused(format!(
             "snapshot holds entry {found} of term {found_term}, not {index} of term {term}"
         )));

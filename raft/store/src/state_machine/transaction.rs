@@ -18,7 +18,8 @@ pub(super) fn apply(
     context: &mut Context<'_>,
     op: &pb::Transaction,
 ) -> Result<ApplyResult, StorageError> {
-    let (mut loads, mut others) = (None, CopyReport::default());
+    let mut loads = None;
+    let mut others = CopyReport::default();
     for step in &op.steps {
         let report = if load_of(step).is_some() {
             loads.get_or_insert_default()
@@ -57,12 +58,11 @@ pub fn table_changes(steps: &[pb::Step]) -> impl Iterator<Item = &pb::TableChang
 /// Applies one step to a private copy of the tables. The copy's applied index and revision do not
 /// advance.
 pub fn try_step(connection: &Connection, step: &pb::Step) -> Result<ApplyResult, StorageError> {
-    let (mut meta, entry, mut report) = (
-        Meta::read(connection)?,
-        pb::LogEntry::default(),
-        CopyReport::default(),
-    );
-    let (term, base) = (meta.last_term, meta.last_index);
+    let mut meta = Meta::read(connection)?;
+    let entry = pb::LogEntry::default();
+    let mut report = CopyReport::default();
+    let term = meta.last_term;
+    let base = meta.last_index;
     let mut context = Context {
         connection,
         term,

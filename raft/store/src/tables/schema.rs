@@ -76,11 +76,9 @@ impl Schema {
     }
 
     fn derive(version: u32) -> Self {
-        let (mut tables, mut modules, mut variables) = (
-            TABLES.iter().map(|table| **table).collect::<Vec<_>>(),
-            MODULES.to_vec(),
-            described(),
-        );
+        let mut tables = TABLES.iter().map(|table| **table).collect::<Vec<_>>();
+        let mut modules = MODULES.to_vec();
+        let mut variables = described();
         #[cfg(debug_assertions)]
         super::next_level::describe(&mut tables, &mut modules, &mut variables);
         tables.retain(|table| table.since <= version);

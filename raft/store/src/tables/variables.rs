@@ -86,16 +86,14 @@ pub(super) fn described() -> Vec<VariableDescription> {
 pub(super) fn parse(line: &'static str) -> Option<VariableDescription> {
     let mut fields = line.split('\t');
     let mut next = || fields.next();
-    let (name, kind, default, min, max_or_allowed, restart, meaning, effect) = (
-        next()?,
-        next()?,
-        next()?,
-        next()?,
-        next()?,
-        next()?,
-        next()?,
-        next()?,
-    );
+    let name = next()?;
+    let kind = next()?;
+    let default = next()?;
+    let min = next()?;
+    let max_or_allowed = next()?;
+    let restart = next()?;
+    let meaning = next()?;
+    let effect = next()?;
     let kind = match kind {
         "bool" => VariableKind::Bool,
         "int" => VariableKind::Int,

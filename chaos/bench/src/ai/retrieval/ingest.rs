@@ -83,7 +83,8 @@ async fn read_all(way: &Way) -> anyhow::Result<f64> {
     let address = format!("postgres://demo:demo@{}:{}/demo", way.host, way.port);
     let client = pgsql_login(&address).await?;
     let sql = format!("SELECT id, title, body FROM notes WHERE id > $1 ORDER BY id LIMIT {PAGE}");
-    let (started, mut after) = (Instant::now(), 0_i32);
+    let started = Instant::now();
+    let mut after = 0_i32;
     while let Some(last) = client.query(&sql, &[&after]).await?.last() {
         after = last.get(0);
     }
@@ -105,7 +106,9 @@ fn point_selects(
         seconds: seconds as f64,
     };
     load.run(way)?;
-    let (mut alone, mut beside, mut indexed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut alone = Vec::new();
+    let mut beside = Vec::new();
+    let mut indexed = Vec::new();
     for id in 2..2 + PASSES {
         alone.push(load.run(way)?);
         stand.add_source(id, "notes", &json!({"enabled": false}), &[])?;

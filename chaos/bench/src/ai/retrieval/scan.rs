@@ -113,8 +113,10 @@ fn index(stand: &mut Stand<'_>, id: usize, size: usize) -> anyhow::Result<Vec<St
     let started = Instant::now();
     stand.add_source(id, &format!("points_{size}"), &embedding, &metadata)?;
     stand.await_index(id, size, true)?;
-    let (indexing, peak) = (started.elapsed(), stand.worker_mebibytes("VmHWM")?);
-    let (old, killed) = (stand.worker()?, Instant::now());
+    let indexing = started.elapsed();
+    let peak = stand.worker_mebibytes("VmHWM")?;
+    let old = stand.worker()?;
+    let killed = Instant::now();
     signal_pid(old, Signal::KILL);
     wait_for("a new worker", Duration::from_secs(300), || {
         stand.worker().ok().filter(|pid| *pid != old)?;
@@ -167,7 +169,9 @@ fn measure(
         let sql = format!(
             "SELECT id FROM points_{size} WHERE {sql} ORDER BY v <=> $1::real[]::vector LIMIT 10"
         );
-        let (mut times, mut found, mut wanted) = (Vec::new(), 0, 0);
+        let mut times = Vec::new();
+        let mut found = 0;
+        let mut wanted = 0;
         for (query, (_, ours)) in (0..CHECKED_QUERIES).map(query).zip(&answers) {
             let sent = Instant::now();
             let theirs = stand.runtime.block_on(client.query(&sql, &[&query]))?;
@@ -180,7 +184,8 @@ fn measure(
             found += theirs.iter().filter(|it| ours.contains(&it.get(0))).count();
             wanted += theirs.len();
         }
-        let (node, pgvector) = (median(answers.iter().map(|(ms, _)| *ms)), median(times));
+        let node = median(answers.iter().map(|(ms, _)| *ms));
+        let pgvector = median(times);
         let recall = found as f64 / wanted as f64;
         let figures = [answers[0].0, node, pgvector, node / pgvector, recall].map(fine);
         rows.push([&[size.to_string(), label.into()][..], &figures].concat());

@@ -79,7 +79,8 @@ fn measure(
     parameter: &str,
     claims: &[Value],
 ) -> anyhow::Result<(f64, f64)> {
-    let (mut sum, mut times) = (0.0, Vec::new());
+    let mut sum = 0.0;
+    let mut times = Vec::new();
     for claim in claims {
         let sent = Instant::now();
         let result = stand.call(tool, json!({parameter: claim["text"], "k": K}))?;

@@ -117,8 +117,9 @@ async fn accept(listener: TcpListener, protocol: Protocol, pairs: Arc<Pairs>) {
 async fn serve(mut socket: TcpStream, protocol: Protocol, pairs: Arc<Pairs>) -> anyhow::Result<()> {
     socket.set_nodelay(true)?;
     let server = Server::at(socket.local_addr()?, pairs).context("no server has this address")?;
-    let (mut input, mut output, mut is_logged_in) =
-        (Vec::<u8>::with_capacity(2048), Vec::<u8>::new(), false);
+    let mut input = Vec::<u8>::with_capacity(2048);
+    let mut output = Vec::<u8>::new();
+    let mut is_logged_in = false;
     if protocol == Protocol::Mysql {
         mysql::greet(&mut output);
     }

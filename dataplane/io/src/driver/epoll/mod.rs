@@ -95,7 +95,8 @@ impl Reactor {
 
     /// Sends the last bytes of sockets that have been closed, and closes their descriptors.
     pub(super) fn finish(&self) {
-        let (end, mut missed) = (Instant::now() + LAST_LINGER, Signals::default());
+        let end = Instant::now() + LAST_LINGER;
+        let mut missed = Signals::default();
         self.send_queued();
         while self.has_lingering()
             && let Some(left) = end.checked_duration_since(Instant::now())

@@ -177,7 +177,8 @@ impl Socket {
         waiting: Option<&Waker>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let (socket, outbox) = (&*self.watched, &self.watched.reactor.outbox);
+        let socket = &*self.watched;
+        let outbox = &self.watched.reactor.outbox;
         if waiting.is_none() && socket.writable.get() && socket.output.error.get().is_none() {
             let mut queued = socket.output.queued.borrow_mut();
             if queued.len() + bytes.len() <= QUEUED {

@@ -237,7 +237,9 @@ fn bytes_keep_their_order_however_writes_reads_and_turns_alternate() {
                 let (writer, other) = pair();
                 other.set_nonblocking(true).unwrap();
                 let reader = Driven::new(other.into()).unwrap();
-                let (mut sent, mut received, mut room) = (0, 0, vec![0; 300_000]);
+                let mut sent = 0;
+                let mut received = 0;
+                let mut room = vec![0; 300_000];
                 let mut check = |bytes: &[u8]| {
                     assert!(bytes == &all[received % 251..][..bytes.len()]);
                     received += bytes.len();

@@ -137,7 +137,8 @@ fn a_task_that_never_waits_lets_others_run() {
 #[test]
 fn a_stream_that_never_waits_lets_other_sockets_be_read_after_a_slice() {
     block_on(async {
-        let ((stream, mut sink), (socket, mut peer)) = (pair(), pair());
+        let (stream, mut sink) = pair();
+        let (socket, mut peer) = pair();
         let moved = Rc::new(Cell::new(0));
         let count = Rc::clone(&moved);
         spawn(async move {

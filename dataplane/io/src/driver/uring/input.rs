@@ -183,7 +183,8 @@ impl Channel {
             return self.cancel_input(reactor);
         }
         if let Ok(Some(buffer)) = received {
-            let (is_full, mut all) = (buffer.len() == BUFFER_SIZE, input.received.borrow_mut());
+            let is_full = buffer.len() == BUFFER_SIZE;
+            let mut all = input.received.borrow_mut();
             all.push_back(buffer);
             if is_full || all.len() >= HELD {
                 input.is_stream.set(is_full);

@@ -75,10 +75,8 @@ pub(super) struct Reactor {
 impl Reactor {
     pub(super) fn new(bell: &OwnedFd, clock: &OwnedFd) -> io::Result<Self> {
         let mut ring = Ring::new()?;
-        let (bell, clock) = (
-            Channel::new(bell.try_clone()?),
-            Channel::new(clock.try_clone()?),
-        );
+        let bell = Channel::new(bell.try_clone()?);
+        let clock = Channel::new(clock.try_clone()?);
         ring.watch(&bell);
         ring.watch(&clock);
         Ok(Self {
@@ -157,7 +155,8 @@ impl Reactor {
     }
 
     fn complete(&self, completion: Completion<Channel>) {
-        let (channel, is_last) = (&completion.socket, completion.is_last);
+        let channel = &completion.socket;
+        let is_last = completion.is_last;
         match completion.outcome {
             Outcome::Received(received) => channel.on_received(self, received, is_last),
             Outcome::Sent(bytes, sent) => channel.on_sent(self, bytes, sent),

@@ -45,7 +45,10 @@ impl TraceParent {
         let (value, rest) = text.split_at_checked(VALUE_LEN)?;
         let mut fields = value.split(|byte| *byte == b'-');
         let mut field = |digits| hex(fields.next().filter(|field| field.len() == digits)?);
-        let (version, trace_id, span_id, flags) = (field(2)?, field(32)?, field(16)?, field(2)?);
+        let version = field(2)?;
+        let trace_id = field(32)?;
+        let span_id = field(16)?;
+        let flags = field(2)?;
         let is_whole = match rest.first() {
             // Later versions may add fields.
             Some(b'-') => version > 0,
@@ -150,7 +153,8 @@ mod tests {
         bolero::check!()
             .with_type::<(Vec<u8>, u128, u64, u8)>()
             .for_each(|(text, trace_id, span_id, flags)| {
-                let (trace_id, span_id) = (*trace_id | 1, *span_id | 1);
+                let trace_id = *trace_id | 1;
+                let span_id = *span_id | 1;
                 let _any = TraceParent::find(&[b"/*traceparent=", &text[..], b"*/"].concat());
                 let comment =
                     format!("/*traceparent='00-{trace_id:032x}-{span_id:016x}-{flags:02x}'*/");

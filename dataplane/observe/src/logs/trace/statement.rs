@@ -72,7 +72,8 @@ impl Statement {
         rule: Option<bool>,
     ) -> Option<Self> {
         static NO_LOGS: LazyLock<Arc<LogSettings>> = LazyLock::new(Arc::default);
-        let (settings, is_tailed) = (variables.logs.as_ref(), logs.is_tailed());
+        let settings = variables.logs.as_ref();
+        let is_tailed = logs.is_tailed();
         let settings = settings.unwrap_or(&NO_LOGS);
         if !settings.traces() && !is_tailed && !logs.exports_spans() {
             return None;
@@ -179,7 +180,8 @@ impl Execution {
     /// Passes the execution to every log, span and tail reader that wants it.
     pub(super) fn log(self, logs: &WorkerLogs, now: Reading, may_be_slow: bool) {
         let statement = &self.statement;
-        let (protocol, settings) = (statement.protocol, &*statement.settings);
+        let protocol = statement.protocol;
+        let settings = &*statement.settings;
         let duration = self.ended.unwrap_or(now).total() - self.began.total();
         if may_be_slow && duration > statement.slow_after {
             logs.log_slow(protocol, settings, || {
@@ -228,7 +230,8 @@ impl Execution {
     /// Builds the log record. Without literals it has the digest text, no parameters and no error
     /// message.
     fn event(&self, now: Reading, with_literals: bool) -> QueryEvent {
-        let (statement, ended) = (&self.statement, self.ended.unwrap_or(now));
+        let statement = &self.statement;
+        let ended = self.ended.unwrap_or(now);
         let text = statement.text.as_deref().filter(|_| with_literals);
         let time_at = {
             let start_of_watch = unix_micros().saturating_sub(now.total());

@@ -147,10 +147,8 @@ pub(super) fn judge(row: &Breaker, reading: &Reading) -> Verdict {
     let times = times.map(|(trigger, name, value, limit)| {
         (trigger, name, value.map(millis), millis(limit), "ms")
     });
-    let (rate, limit) = (
-        reading.error_rate.map(|rate| rate * 100.0),
-        row.error_rate_limit * 100.0,
-    );
+    let rate = reading.error_rate.map(|rate| rate * 100.0);
+    let limit = row.error_rate_limit * 100.0;
     let errors = (Trigger::Errors, "OLTP errors", rate, limit, "%");
     let mut verdict = Verdict::Calm;
     for (trigger, name, value, limit, unit) in times.into_iter().chain([errors]) {
@@ -158,7 +156,8 @@ pub(super) fn judge(row: &Breaker, reading: &Reading) -> Verdict {
             continue;
         };
         if value > limit {
-            let (value, limit) = (value.ceil(), limit.floor());
+            let value = value.ceil();
+            let limit = limit.floor();
             return Verdict::Bad(trigger, format!("{name} {value}{unit} > {limit}{unit}"));
         }
         if value > limit * row.close_ratio {
@@ -258,7 +257,8 @@ mod tests {
                 "011h1111hhhhh0011h",
             ),
         ] {
-            let (row, mut state) = (Breaker { max_level, ..row() }, State::default());
+            let row = Breaker { max_level, ..row() };
+            let mut state = State::default();
             let window = |(sign, second): (char, u64)| {
                 let verdict = match sign {
                     'X' => Verdict::Bad(Trigger::P99, String::new()),

@@ -170,7 +170,9 @@ impl Breakers {
 
 impl BreakerReport {
     fn add(&mut self, protocol: Protocol, event: BreakerEvent) {
-        let (state, level, reason) = (event.to.name(), event.to.level(), &event.reason);
+        let state = event.to.name();
+        let level = event.to.level();
+        let reason = &event.reason;
         let text = format!(
             "breaker '{}' is {state} at level {level}: {reason}",
             event.id
@@ -229,7 +231,8 @@ impl ActiveBreaker {
                 .windows
                 .read(traffic(&protected, classes, scene), row.min_samples)
         };
-        let (from, verdict) = (self.state.position, decide::judge(row, &reading));
+        let from = self.state.position;
+        let verdict = decide::judge(row, &reading);
         self.state = decide::decide(row, self.state, &verdict, now);
         let to = self.state.position;
         (self.status.position, self.status.reading) = (to, reading);

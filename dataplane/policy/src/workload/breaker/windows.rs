@@ -36,10 +36,8 @@ impl Windows {
             ..Reading::default()
         };
         for then in &self.earlier {
-            let (latency, waits) = (
-                now.latency.since(&then.latency),
-                now.waits.since(&then.waits),
-            );
+            let latency = now.latency.since(&then.latency);
+            let waits = now.waits.since(&then.waits);
             reading.samples = latency.count();
             if reading.samples >= min_samples {
                 let errors = now.errors.saturating_sub(then.errors);
@@ -70,7 +68,8 @@ impl Windows {
 /// The 99th percentile of the wait over all `statements`, counting those missing from `waits` as
 /// zero.
 fn p99_among(waits: &Percentiles, statements: u64) -> Duration {
-    let (waited, longest) = (waits.count(), statements.max(waits.count()) / 100);
+    let waited = waits.count();
+    let longest = statements.max(waits.count()) / 100;
     if waited <= longest {
         return Duration::ZERO;
     }
@@ -83,7 +82,8 @@ mod tests {
 
     #[test]
     fn a_thin_window_takes_in_earlier_ones() {
-        let (mut windows, mut traffic) = (Windows::default(), Traffic::default());
+        let mut windows = Windows::default();
+        let mut traffic = Traffic::default();
         let mut window = |count: u64, waits: u64| {
             (0..count).for_each(|_| traffic.latency.record(5));
             (0..waits).for_each(|_| traffic.waits.record(7));

@@ -124,10 +124,8 @@ impl Gate {
             OverAction::Divert(hostgroup) if may_divert => Some(hostgroup),
             _ => None,
         };
-        let (home, other) = (
-            lacking().next().map(|(id, _)| id),
-            lacking().find_map(diverts),
-        );
+        let home = lacking().next().map(|(id, _)| id);
+        let other = lacking().find_map(diverts);
         match (home.filter(|_| needs_room), other) {
             (None, _) => Outcome::Run(self.grant(demand, now, now)),
             (Some(_), Some(hostgroup)) => Outcome::Divert(hostgroup),
@@ -171,7 +169,8 @@ impl Gate {
         now: u64,
     ) -> Outcome {
         let meter = &self.meters[&home];
-        let (most, mut timeout) = (meter.allowance.max_queue, meter.allowance.queue_timeout);
+        let most = meter.allowance.max_queue;
+        let mut timeout = meter.allowance.queue_timeout;
         if standing == SessionHolds::ReadLocks {
             timeout = timeout.min(MAX_WAIT_WITH_LOCKS);
         }
@@ -191,7 +190,8 @@ impl Gate {
                 adaptive.sample.was_full = true;
             }
         }
-        let (number, (sender, answer)) = (self.next_number(), oneshot::channel());
+        let number = self.next_number();
+        let (sender, answer) = oneshot::channel();
         let waiter = Waiter {
             number,
             arrived: now,
@@ -242,7 +242,8 @@ impl Gate {
     }
 
     fn grant(&mut self, demand: Demand, arrived: u64, now: u64) -> Grant {
-        let (number, waited) = (self.next_number(), now.saturating_sub(arrived));
+        let number = self.next_number();
+        let waited = now.saturating_sub(arrived);
         for_each_meter(&mut self.meters, &demand, |meter| meter.take(number, now));
         if let Some(watched) = self.watched_by(&demand) {
             watched.take(demand.tenant, now);

@@ -223,7 +223,8 @@ impl Gate {
     pub(in crate::workload) fn take_samples(&mut self, now: u64) -> Vec<AdaptiveSample> {
         let sample = |meter: &mut Meter| {
             meter.advance(now);
-            let (running, queued) = (meter.running, meter.queued);
+            let running = meter.running;
+            let queued = meter.queued;
             let sample = &mut meter.adaptive.as_mut()?.sample;
             let next = AdaptiveSample {
                 hostgroup: sample.hostgroup,

@@ -104,7 +104,8 @@ impl Bench {
             user: user.into(),
             ..Origin::default()
         };
-        let (policy, hostgroup) = (Arc::clone(&self.gate.policy), HOSTGROUP);
+        let policy = Arc::clone(&self.gate.policy);
+        let hostgroup = HOSTGROUP;
         let statement = Criteria {
             class,
             hostgroup,
@@ -227,7 +228,8 @@ fn some_run_some_wait_and_the_rest_hear_why_not() {
 fn who_leaves_after_its_turn_has_come_passes_it_on() {
     let mut bench = Bench::new(&[limit(None, allowance(1, 9))], &[]);
     bench.send(3, "app", Class::Oltp);
-    let ((_, grant), (_, mut queued)) = (bench.running.remove(0), bench.waiting.remove(0));
+    let (_, grant) = bench.running.remove(0);
+    let (_, mut queued) = bench.waiting.remove(0);
     bench.gate.release(grant, 0);
     bench.gate.leave(&mut queued, 0);
     bench.collect();

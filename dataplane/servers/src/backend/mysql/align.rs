@@ -98,7 +98,8 @@ impl Backend {
             ));
         }
         let (steps, payloads): (Vec<_>, Vec<_>) = steps.into_iter().unzip();
-        let (mut settings, mut refused) = (goal.clone(), None);
+        let mut settings = goal.clone();
+        let mut refused = None;
         if goal.schema.is_empty() {
             // A connection cannot drop its schema, and the USE that should replace it may fail.
             settings.schema.clone_from(&have.schema);

@@ -130,7 +130,8 @@ impl Backend {
                 unread.extend_from_slice(&chunk);
                 continue;
             };
-            let (payload, consumed) = (packet.payload.into_owned(), packet.consumed);
+            let payload = packet.payload.into_owned();
+            let consumed = packet.consumed;
             scanner.scan(&mut unread[at..at + consumed])?;
             at += consumed;
             if kind == ResponseKind::Prepare {
@@ -242,7 +243,8 @@ impl Backend {
         let commands: Vec<_> = queries.iter().map(|sql| query(sql.as_ref())).collect();
         self.send_commands(&commands.iter().map(Vec::as_slice).collect::<Vec<_>>())
             .await?;
-        let (mut unread, mut rows) = (Vec::new(), Vec::new());
+        let mut unread = Vec::new();
+        let mut rows = Vec::new();
         for _ in queries {
             let all = self.read_rows(MAX_CONTROL, &mut unread).await?;
             rows.push(all.map(|all| all.into_iter().next().unwrap_or_default()));

@@ -29,7 +29,8 @@ impl Backend {
         for suspect in suspects {
             match suspect {
                 Suspect::Table { schema, name } => {
-                    let (schema, name) = (mysql_identifier(schema), mysql_identifier(name));
+                    let schema = mysql_identifier(schema);
+                    let name = mysql_identifier(name);
                     queries.push(format!("SHOW CREATE TABLE {schema}.{name}"));
                 }
                 _ => columns.extend(self.columns(suspect)),

@@ -28,7 +28,8 @@ impl Backend {
             self.state.settings.multi_statements,
             self.state.settings.variables,
         ) = (true, Arc::default());
-        let (schema, status) = (self.state.settings.schema.clone(), self.state.status);
+        let schema = self.state.settings.schema.clone();
+        let status = self.state.status;
         Ok(match self.run(&setup.statements).await? {
             Err(payload) => Err(ErrPacket::decode(&payload)?.message),
             Ok(_) if self.state.in_transaction() => Err("it leaves a transaction open".into()),

@@ -64,7 +64,8 @@ pub(crate) async fn log_in(
     client: Capabilities,
     caller: Caller,
 ) -> Result<LoggedIn, ConnectError> {
-    let (passwords, to) = (&target.dialer.passwords, target.server_user(user));
+    let passwords = &target.dialer.passwords;
+    let to = target.server_user(user);
     let Some(reference) = &login.password_ref else {
         let password: &[u8] = match &login.proof {
             Proof::Empty => &[],
@@ -287,7 +288,8 @@ async fn authenticate(
                 _ => refusal(error, fault),
             });
         }
-        let (is_slow, packet) = (auth.is_dear(), payload.clone());
+        let is_slow = auth.is_dear();
+        let packet = payload.clone();
         let work = move || auth.on_packet(&packet).map(|step| (auth, step));
         let step;
         (auth, step) = target

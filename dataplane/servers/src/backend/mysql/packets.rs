@@ -47,7 +47,8 @@ impl<'a> Packets<'a> {
                 return Err(closed());
             }
             if let Some(packet) = decode_packet(&chunk, self.limit).map_err(protocol)? {
-                let (decoded, consumed) = (decode(&packet.payload), packet.consumed);
+                let decoded = decode(&packet.payload);
+                let consumed = packet.consumed;
                 self.sequence = packet.sequence.wrapping_add(1);
                 chunk.advance(consumed);
                 self.limit = self.limit.saturating_sub(consumed);

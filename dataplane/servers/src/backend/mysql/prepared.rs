@@ -299,10 +299,8 @@ mod tests {
 
     #[test]
     fn long_texts_do_not_pile_up() {
-        let (mut prepared, long) = (
-            PreparedStatements::new(Product::Mysql),
-            vec![b' '; MAX_BYTES],
-        );
+        let mut prepared = PreparedStatements::new(Product::Mysql);
+        let long = vec![b' '; MAX_BYTES];
         let texts = [b"short", &long[..], &long[..], b"other", b"third"]
             .into_iter()
             .zip(1..);
@@ -362,7 +360,8 @@ mod tests {
     fn a_cursor_belongs_to_one_statement_and_stays_open() {
         for product in [Product::Mysql, Product::Mariadb] {
             let mut registry = PreparedStatements::new(product);
-            let (mut a, mut b) = (client("q"), client("q"));
+            let mut a = client("q");
+            let mut b = client("q");
             assert_eq!(execute(&mut registry, &mut a, &[Int], 1), 1);
             registry.executed(a.id, true);
             assert_eq!(execute(&mut registry, &mut b, &[Int], 2), 2);
@@ -391,10 +390,8 @@ mod tests {
     #[test]
     fn a_text_under_another_setting_is_another_statement() {
         let variables = |mode: &str| Arc::new(Variables::from([("sql_mode", mode.to_owned())]));
-        let (first, ansi) = (
-            StatementText::new(b"q", "a", &variables("''")),
-            variables("'ANSI'"),
-        );
+        let first = StatementText::new(b"q", "a", &variables("''"));
+        let ansi = variables("'ANSI'");
         assert_eq!(first, StatementText::new(b"q", "a", &variables("''")));
         for (sql, schema, variables) in [
             (b"r", "a", &variables("''")),

@@ -144,7 +144,8 @@ impl Backend {
         if !self.send_reset().await? || self.has_resource_group().await? {
             return Ok(false);
         }
-        let (read, state) = (self.read_state().await?, &mut self.state);
+        let read = self.read_state().await?;
+        let state = &mut self.state;
         if read.fixed != state.login.fixed {
             return Ok(false);
         }

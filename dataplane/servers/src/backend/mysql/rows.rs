@@ -103,7 +103,8 @@ impl Selection {
         self.unread.extend_from_slice(bytes);
         let mut at = 0;
         while let Some(packet) = decode_packet(&self.unread[at..], MAX_PART - 1)? {
-            let (payload, end) = (packet.payload.into_owned(), at + packet.consumed);
+            let payload = packet.payload.into_owned();
+            let end = at + packet.consumed;
             self.scanner.scan(&mut self.unread[at..end])?;
             at = end;
             if !self.scanner.is_done() {
@@ -119,7 +120,8 @@ impl Selection {
     }
 
     fn on_packet(&mut self, payload: &[u8]) -> Result<(), WireError> {
-        let (mut reader, selected) = (Reader::new(payload), &mut self.selected);
+        let mut reader = Reader::new(payload);
+        let selected = &mut self.selected;
         match self.width {
             None => self.width = Some(reader.lenenc("column count")?),
             Some(width) if (selected.types.len() as u64) < width => {

@@ -395,7 +395,8 @@ mod tests {
 
     #[test]
     fn what_only_a_reset_takes_off() {
-        let (plain, zone) = (after(&[]), after(&[("time_zone", "'+01:00'")]));
+        let plain = after(&[]);
+        let zone = after(&[("time_zone", "'+01:00'")]);
         assert!(plain.can_become(&zone) && !zone.can_become(&plain));
         assert!(
             after(&[("character_set_results", "null")]).can_become(&plain),

@@ -41,7 +41,8 @@ pub fn send_cancel(
     key: CancelKey,
     is_wanted: impl Future<Output = bool> + 'static,
 ) -> CancelRequest {
-    let (dialer, chunks) = (Arc::clone(&worker.dialer), worker.chunks().clone());
+    let dialer = Arc::clone(&worker.dialer);
+    let chunks = worker.chunks().clone();
     stop_in_background(
         worker.ticker(),
         format!("a cancel request to {}", key.address),

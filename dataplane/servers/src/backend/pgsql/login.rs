@@ -182,7 +182,9 @@ async fn await_ready(
     credentials: Credentials<'_>,
     mut messages: MessageReader<'_>,
 ) -> Result<(Vec<Vec<u8>>, Option<CancelKey>), BackendError> {
-    let (mut parameters, mut key, mut warnings) = (Vec::new(), None, String::new());
+    let mut parameters = Vec::new();
+    let mut key = None;
+    let mut warnings = String::new();
     loop {
         let (message, body) = messages.next().await?;
         match message {
@@ -238,7 +240,8 @@ async fn authenticate(
             ClientAuth::new(user, &current.unwrap_or_default(), policy)
         }
     };
-    let (mut auth, mut was_asked) = (auth.bound_to(end_point(link)).remembering(keys), false);
+    let mut auth = auth.bound_to(end_point(link)).remembering(keys);
+    let mut was_asked = false;
     loop {
         let (message, body) = messages.next().await?;
         if message == tag::ERROR {
@@ -247,7 +250,8 @@ async fn authenticate(
         if message != tag::AUTHENTICATION {
             return Err(BackendError::Unexpected(message));
         }
-        let (is_slow, random) = (auth.is_dear(), nonce()?);
+        let is_slow = auth.is_dear();
+        let random = nonce()?;
         let work = move || {
             let mut out = Vec::new();
             let step = auth.on_request(&body, &random, &mut out);

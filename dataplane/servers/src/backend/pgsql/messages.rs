@@ -215,7 +215,8 @@ impl PgBackend {
         // The server parses a whole message before it runs any of it. The settings need an earlier
         // message only if they decide what the query's text means, which they do not for a poll.
         let needs_block = !sql.is_ascii() || sql.contains('\\');
-        let (mut request, mut rows) = (Vec::new(), Vec::new());
+        let mut request = Vec::new();
+        let mut rows = Vec::new();
         let mut outcome = Ok(());
         if needs_block {
             outcome = self.query(&format!("BEGIN; {SETTINGS}")).await;

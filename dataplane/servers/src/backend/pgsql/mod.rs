@@ -300,11 +300,9 @@ impl ConnectionState {
 impl PgBackend {
     /// An idle connection.
     pub(crate) fn new(link: Link, state: ConnectionState) -> Self {
-        let (scanner, due, status) = (
-            Scanner::default(),
-            PendingResponses::default(),
-            TransactionStatus::Idle,
-        );
+        let scanner = Scanner::default();
+        let due = PendingResponses::default();
+        let status = TransactionStatus::Idle;
         Self {
             link,
             scanner,

@@ -292,7 +292,8 @@ impl Parameters {
             .map(|(name, value)| (name, Some(value)));
         let mut steps: Vec<_> = gone.chain(new).filter(|(name, _)| *name != ROLE).collect();
         steps.sort_by_key(|(name, _)| *name != ENCODING);
-        let (role, had) = (self.get(ROLE), have.get(ROLE));
+        let role = self.get(ROLE);
+        let had = have.get(ROLE);
         if !steps.is_empty() || role != had {
             if had.is_some() {
                 steps.insert(0, (ROLE, None));

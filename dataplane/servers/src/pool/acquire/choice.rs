@@ -105,7 +105,8 @@ mod tests {
             latency_us,
         };
         let servers: Vec<_> = rows.into_iter().enumerate().map(contender).collect();
-        let (mut counts, rounds) = ([0; N], 4 * WARM);
+        let mut counts = [0; N];
+        let rounds = 4 * WARM;
         for random in 0..rounds {
             counts[choose(&choice, servers.clone(), random).unwrap()] += 1;
         }
@@ -116,7 +117,8 @@ mod tests {
     fn each_step_keeps_the_best_and_weights_divide_the_rest() {
         use Balance::{LeastConnections as Least, Weight};
         let latency = Balance::Latency(Duration::from_micros(500));
-        let (far, near) = ((1, 9, false, 0, 0), (1, 9, true, 0, 0));
+        let far = (1, 9, false, 0, 0);
+        let near = (1, 9, true, 0, 0);
         let cases: [(&str, Balance, [Row; 2], [u64; 2]); 14] = [
             ("weights", Weight, [(3, 9, false, 7, 0), far], [75, 25]),
             ("zone", Weight, [(3, 9, false, 0, 0), near], [0, 100]),

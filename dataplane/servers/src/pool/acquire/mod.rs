@@ -150,11 +150,14 @@ impl<D: Dialect> Pool<D> {
         mut first: Event<D>,
         need: Need,
     ) -> Result<PooledConnection<D>, AcquireError> {
-        let (worker, hostgroup, asked) = (&*self.worker, request.hostgroup, Instant::now());
+        let worker = &*self.worker;
+        let hostgroup = request.hostgroup;
+        let asked = Instant::now();
         let limit = config.variables(D::PROTOCOL).connect_timeout_server_max;
         let waiter =
             (request.log).and_then(|_| WaitingClient::enter(worker, D::PROTOCOL, hostgroup));
-        let (mut search, mut started) = (Search::new(request.avoid, need), asked);
+        let mut search = Search::new(request.avoid, need);
+        let mut started = asked;
         let found = loop {
             let steps = Box::pin(self.search(&request, &mut search, first));
             match worker.ticker().guard(limit, steps).await {
@@ -177,7 +180,8 @@ impl<D: Dialect> Pool<D> {
         let waited = u64::try_from(asked.elapsed().as_micros()).unwrap_or(0);
         found.record.traffic.wait_micros.add(waited);
         worker.stats(D::PROTOCOL).acquired_later.add(1);
-        let (pool, holder) = (Rc::clone(self), Rc::clone(request.holder));
+        let pool = Rc::clone(self);
+        let holder = Rc::clone(request.holder);
         Ok(PooledConnection::new(pool, holder, found))
     }
 

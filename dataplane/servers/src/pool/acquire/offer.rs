@@ -243,7 +243,8 @@ impl WorkerResources {
         weight: &dyn Fn(usize) -> u32,
         random: u64,
     ) -> Option<usize> {
-        let (now, zone) = (micros(), self.rows.zone.get().map(String::as_str));
+        let now = micros();
+        let zone = self.rows.zone.get().map(String::as_str);
         let contender = |(index, Candidate { server, row, .. }): (usize, &Candidate)| {
             Some(Contender {
                 index,

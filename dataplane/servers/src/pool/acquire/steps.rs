@@ -85,7 +85,8 @@ impl<D: Dialect> Pool<D> {
         search: &mut Search,
         event: Event<D>,
     ) -> Step<D> {
-        let (config, key) = (self.worker.config(), request.key);
+        let config = self.worker.config();
+        let key = request.key;
         let slot = match &event {
             Event::Offered(Offer::Slot(slot, _)) => Some(slot),
             _ => None,

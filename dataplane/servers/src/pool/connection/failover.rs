@@ -95,7 +95,8 @@ impl<D: Dialect> PooledConnection<D> {
 
     /// The error message for a transaction that ends with this connection.
     pub fn rollback_text(&self) -> String {
-        let (hostgroup, inner) = (self.hostgroup().0, self.inner());
+        let hostgroup = self.hostgroup().0;
+        let inner = self.inner();
         if self.row().is_demoted() || inner.has_stale_address() && self.is_of_writer() {
             format!("transaction rolled back: the writer of hostgroup {hostgroup} changed")
         } else if inner.was_read_only {

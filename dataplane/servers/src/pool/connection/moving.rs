@@ -61,7 +61,8 @@ impl<D: Dialect> Pool<D> {
             let link = link.attach(self.worker.chunks().clone())?;
             Ok(D::from_parts(link, state, &self.worker))
         });
-        let (mut connection, now) = (attached.ok()?, self.worker.ticker().now());
+        let mut connection = attached.ok()?;
+        let now = self.worker.ticker().now();
         // This worker's clock may be behind that of the previous worker.
         connection.born = connection.born.min(now);
         (connection.last_used, connection.last_heard) = (now, now);

@@ -118,7 +118,8 @@ impl<D: Dialect> Pool<D> {
 
     /// Takes a slot at a server that is below the minimum for this key and has room for one more.
     fn slot_for_missing(&self, demand: &Demand<D>) -> Option<(Slot, Arc<Server>)> {
-        let (candidates, kind) = (self.worker.candidates(), demand.key.hash());
+        let candidates = self.worker.candidates();
+        let kind = demand.key.hash();
         let slot_at = |candidate: &Candidate| {
             let Candidate { server, row, .. } = candidate;
             let is_short = candidate.takes_work()

@@ -56,7 +56,8 @@ impl Upkeep {
     ) -> bool {
         let worker = &self.worker;
         // Asking for the configuration brings the generation up to date.
-        let (_config, tick) = (worker.config(), worker.ticker().now());
+        let _config = worker.config();
+        let tick = worker.ticker().now();
         let names = &worker.dialer.names;
         let down: u64 = names.iter().map(NameCache::times_down).sum();
         let generation = worker.generation() + worker.rows.advance() + down;

@@ -70,7 +70,8 @@ impl Scope {
 
     /// The limits that count a connection, narrowest first.
     fn all_of(key: &PoolKey, hostgroup: HostgroupId) -> [Self; 3] {
-        let (user, database) = (&key.parts().user, key.client().1);
+        let user = &key.parts().user;
+        let database = key.client().1;
         [
             Self::Pair(hostgroup, user.clone(), database.into()),
             Self::Database(hostgroup, database.into()),
@@ -179,9 +180,11 @@ impl Limits {
 
     /// The limits at which sessions wait or have ever timed out.
     pub(crate) fn reached(&self) -> Vec<LimitRow> {
-        let (state, mut rows) = (self.state.lock(), Vec::new());
+        let state = self.state.lock();
+        let mut rows = Vec::new();
         for (scope, limit) in &state.all {
-            let (queued, timeouts) = (limit.queued(), limit.timeouts.load(Ordering::Relaxed));
+            let queued = limit.queued();
+            let timeouts = limit.timeouts.load(Ordering::Relaxed);
             if queued > 0 || timeouts > 0 {
                 rows.push(LimitRow {
                     hostgroup: match scope {

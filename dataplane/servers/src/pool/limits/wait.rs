@@ -125,7 +125,8 @@ impl<D: Dialect> Pool<D> {
         request: &ConnectionRequest<'_, D>,
         avoided: &[AvoidedServer],
     ) -> Event<D> {
-        let (candidates, now) = (self.worker.candidates(), self.worker.ticker().now());
+        let candidates = self.worker.candidates();
+        let now = self.worker.ticker().now();
         let is_avoided = |id| avoided.iter().any(|one| one.row == id && one.until > now);
         let servers = candidates.of(D::PROTOCOL, request.hostgroup).iter();
         let servers = servers
@@ -169,7 +170,8 @@ impl<D: Dialect> Pool<D> {
     }
 
     fn ask_for_idle(&self, has_idle: impl Fn(usize) -> bool) {
-        let (rows, own) = (&self.worker.rows, self.worker.index);
+        let rows = &self.worker.rows;
+        let own = self.worker.index;
         rows.ask_for_idle(D::PROTOCOL, own, &has_idle);
         if has_idle(own) {
             self.offer_idle();
@@ -206,7 +208,8 @@ impl<D: Dialect> Pool<D> {
         limit: &Arc<Limit>,
         request: &ConnectionRequest<'_, D>,
     ) -> Infallible {
-        let (ticker, hostgroup) = (self.worker.ticker(), request.hostgroup);
+        let ticker = self.worker.ticker();
+        let hostgroup = request.hostgroup;
         let timeout = (self.worker.candidates().of(D::PROTOCOL, hostgroup).first())
             .map_or(Duration::ZERO, |first| {
                 first.server.attributes.reserve_pool_timeout
@@ -245,7 +248,8 @@ impl<D: Dialect> Pool<D> {
             grant,
             refusal,
         };
-        let (kind, now) = (request.key.hash(), self.worker.ticker().now());
+        let kind = request.key.hash();
+        let now = self.worker.ticker().now();
         let ticket = limit.with_queue(|queue| queue.join(kind, self.worker.index, now, entry));
         // A permit or a connection may have become free before this waiter joined. The fence pairs
         // with the one in `give_back`.

@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn each_hostgroup_has_so_many_a_second() {
-        let (mut throttle, start) = (Throttle::default(), Instant::now());
+        let mut throttle = Throttle::default();
+        let start = Instant::now();
         for (hostgroup, millis, expected) in [
             (1, 0, true),
             (1, 1, true),

@@ -97,7 +97,8 @@ impl Cutovers {
         now: u64,
         retire: impl Fn(ReplicationPair),
     ) {
-        let (before, mut domains) = (self.domains.load_full(), Vec::new());
+        let before = self.domains.load_full();
+        let mut domains = Vec::new();
         let by_writer: HashMap<_, _> = before.iter().map(|it| (it.pair.writer, it)).collect();
         for side in sides {
             let known = by_writer.get(&side.pair.writer);

@@ -213,7 +213,9 @@ mod tests {
 
     #[test]
     fn a_retirement_concerns_its_database_and_the_connections_from_before() {
-        let (gate, shop, blog) = (Gate::default(), Cell::new(0), Cell::new(0));
+        let gate = Gate::default();
+        let shop = Cell::new(0);
+        let blog = Cell::new(0);
         let has_retired =
             |epoch: &Cell<u64>, name: &str| gate.has_retired(epoch, name, HostgroupId(1));
         gate.retire(Some("shop"));

@@ -163,7 +163,9 @@ mod tests {
 
     #[test]
     fn enough_failures_within_a_second_shun() {
-        let (health, start, variables) = (Health::default(), Instant::now(), Variables::default());
+        let health = Health::default();
+        let start = Instant::now();
+        let variables = Variables::default();
         for millis in [0, 200, 400, 900] {
             assert_eq!(
                 health.on_failure(start + ms(millis), &variables, false),
@@ -211,7 +213,8 @@ mod tests {
             connect_retries_on_failure: 0,
             ..Variables::default()
         };
-        let (health, start) = (Health::default(), Instant::now());
+        let health = Health::default();
+        let start = Instant::now();
         health.on_failure(start, &variables, false);
         assert!(!health.try_recover(start + ms(9000), &variables));
         health.on_failure(start + ms(2000), &variables, false);
@@ -241,7 +244,9 @@ mod tests {
 
     #[test]
     fn the_last_server_is_dialled_at_least_once_a_second_and_never_shunned() {
-        let (health, start, variables) = (Health::default(), Instant::now(), Variables::default());
+        let health = Health::default();
+        let start = Instant::now();
+        let variables = Variables::default();
         let fails =
             |now| health.claim_dial(now) && health.on_failure(now, &variables, true).is_none();
         let attempts: Vec<u64> = (0..4000)

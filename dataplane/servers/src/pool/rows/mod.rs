@@ -222,7 +222,8 @@ impl ServerRows {
 
     /// Applies the statuses and limits of the servers in `hostgroups`.
     pub fn apply_in(&self, state: &RuntimeState, hostgroups: &HostgroupSet) {
-        let (mut all, now) = (self.all.lock(), Instant::now());
+        let mut all = self.all.lock();
+        let now = Instant::now();
         for &(protocol, hostgroup) in hostgroups {
             let side = state.config.side(protocol);
             // Ramp up only after a change of writer: the first writer has no backlog of clients.
@@ -257,7 +258,8 @@ impl ServerRows {
     /// Applies the holds of the cutovers and drains in `state`.
     pub fn follow_cutovers(&self, state: &RuntimeState) {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            let (gate, sides) = (self.gate(protocol), state.placement.sides().iter());
+            let gate = self.gate(protocol);
+            let sides = state.placement.sides().iter();
             let own = sides.filter(|side| side.protocol == protocol);
             let holds = state.placement.transaction_holds().iter();
             let held = holds.filter_map(|(of, hostgroup)| (*of == protocol).then_some(*hostgroup));
@@ -271,7 +273,8 @@ impl ServerRows {
     /// Costs two atomic loads while no handover is in progress.
     pub(crate) fn advance(&self) -> u64 {
         if self.has_handovers.load(Ordering::Relaxed) {
-            let (all, now) = (self.all.lock(), Instant::now());
+            let all = self.all.lock();
+            let now = Instant::now();
             self.has_handovers.store(false, Ordering::Relaxed);
             for row in all.values().filter(|row| row.handover().is_timed()) {
                 row.hand_over(now, |handover| handover.at(now, row.slots.max()));
@@ -332,7 +335,9 @@ impl ServerRows {
         state: &RuntimeState,
         limit: Duration,
     ) -> (Vec<WriteStall>, Vec<u64>) {
-        let (mut stalls, mut unexplained, now) = (Vec::new(), Vec::new(), Instant::now());
+        let mut stalls = Vec::new();
+        let mut unexplained = Vec::new();
+        let now = Instant::now();
         for row in self
             .all
             .lock()
@@ -386,7 +391,8 @@ impl ServerRows {
         hostgroups: Option<&HostgroupSet>,
         mut visit: impl FnMut(&ServerRow),
     ) {
-        let (all, visit) = (self.all.lock(), |row: &Arc<ServerRow>| visit(row));
+        let all = self.all.lock();
+        let visit = |row: &Arc<ServerRow>| visit(row);
         match hostgroups {
             Some(ids) => (ids.iter().flat_map(|id| all.of_hostgroup(*id))).for_each(visit),
             None => all.values().for_each(visit),
@@ -436,7 +442,9 @@ fn follow_demotion(
     siblings: &[Arc<ServerRow>],
     now: Instant,
 ) {
-    let (placement, protocol, hostgroup) = (&state.placement, row.protocol, row.hostgroup());
+    let placement = &state.placement;
+    let protocol = row.protocol;
+    let hostgroup = row.hostgroup();
     let has_left = (placement.server(protocol, hostgroup, row.address())).is_none();
     // Depose a server that has left a writer hostgroup without a drain time, or its open
     // transactions would go on writing to a former writer.

@@ -16,7 +16,9 @@ pub(super) fn status_after_removal(
     siblings: &[Arc<ServerRow>],
     drain: Option<Duration>,
 ) -> ServerStatus {
-    let (placement, protocol, address) = (&state.placement, row.protocol, row.address());
+    let placement = &state.placement;
+    let protocol = row.protocol;
+    let address = row.address();
     let is_somewhere = |status: ServerStatus| {
         let placed = |row: &Arc<ServerRow>| placement.server(protocol, row.hostgroup(), address);
         (siblings.iter().filter_map(placed)).any(|server| server.status == status)

@@ -198,7 +198,8 @@ impl ServerRow {
 
     #[cold]
     fn has_refused_account(&self, key: &PoolKey) -> bool {
-        let (logins, refused) = (key.credentials(), self.refused.lock());
+        let logins = key.credentials();
+        let refused = self.refused.lock();
         logins.iter().any(|login| refused.contains(login))
     }
 

@@ -205,10 +205,8 @@ mod tests {
 
     #[test]
     fn a_limit_of_one_user_or_database_costs_the_others_nothing() {
-        let (user, database) = (
-            ServerLimit::User("u".into()),
-            ServerLimit::Database("d".into()),
-        );
+        let user = ServerLimit::User("u".into());
+        let database = ServerLimit::Database("d".into());
         for (code, message, expected) in [
             (1040, "Too many connections", Some(ServerLimit::Global)),
             (1203, "", Some(user.clone())),

@@ -145,7 +145,8 @@ mod tests {
     fn a_stall_takes_attempts_without_an_answer_for_the_whole_limit() {
         // One sample a second: (1) write or two are (w)aiting, one was (a)nswered while another
         // waits, or found the disk (f)ull. The limit is 3 s.
-        let (lone, late) = ("1".repeat(37), ".".repeat(36) + "S");
+        let lone = "1".repeat(37);
+        let late = ".".repeat(36) + "S";
         for (samples, expected) in [
             ("......", "......"),
             ("aaaaaa", "......"),
@@ -159,11 +160,9 @@ mod tests {
             ("wa11111", "......."),
             (lone.as_str(), late.as_str()),
         ] {
-            let (mut watch, mut counts, mut now) = (
-                StallWatch::default(),
-                WriteCounts::default(),
-                Instant::now(),
-            );
+            let mut watch = StallWatch::default();
+            let mut counts = WriteCounts::default();
+            let mut now = Instant::now();
             let seen = samples.chars().map(|sample| {
                 counts.waiting = u64::from("1wa".contains(sample)) + u64::from(sample == 'w');
                 counts.answered += u64::from(sample == 'a');

@@ -59,7 +59,8 @@ fn a_crowd_on_one_worker_leaves_room_for_the_logins_of_another() {
     block_on(async {
         let workers = Workers::with_limit(2, 1000);
         let _logins = slow_logins(&workers, 100);
-        let (mut crowd, mut other) = (users::<64>(&workers), User::new(&workers, 1, "u"));
+        let mut crowd = users::<64>(&workers);
+        let mut other = User::new(&workers, 1, "u");
         let everybody = crowd.iter_mut().chain([&mut other]);
         let mut requests: Vec<_> = everybody.map(|user| user.acquire(1)).collect();
         requests.iter_mut().for_each(waits);
@@ -70,7 +71,8 @@ fn a_crowd_on_one_worker_leaves_room_for_the_logins_of_another() {
 #[test]
 fn a_crowd_leaves_a_server_that_its_first_logins_have_shunned() {
     block_on(async {
-        let (a, b) = (server(1, "a", 1000), server(1, "b", 1000));
+        let a = server(1, "a", 1000);
+        let b = server(1, "b", 1000);
         let workers = Workers::new(1, config(1, std::slice::from_ref(&a)));
         let logins = slow_logins(&workers, AT_ONCE);
         let mut crowd = users::<64>(&workers);
@@ -221,7 +223,8 @@ fn a_released_connection_goes_to_no_other_user_and_is_not_lost_with_a_request() 
         let mut stranger = User::new(&workers, 0, "v");
         let only = first.take(1);
         let _logins = slow_logins(&workers, 2);
-        let (mut foreign, mut leaving) = (stranger.acquire(1), second.acquire(1));
+        let mut foreign = stranger.acquire(1);
+        let mut leaving = second.acquire(1);
         waits(&mut foreign);
         waits(&mut leaving);
         only.release();
@@ -236,9 +239,11 @@ fn a_request_for_a_new_connection_takes_no_released_one() {
     block_on(async {
         let workers = Workers::with_limit(1, 10);
         let [mut first, mut second] = users(&workers);
-        let (other, unfit) = (first.take(1), second.take(1));
+        let other = first.take(1);
+        let unfit = second.take(1);
         let login = slow_logins(&workers, 1).pop_front().unwrap();
-        let (config, request) = (second.ctx.config(), second.request(1));
+        let config = second.ctx.config();
+        let request = second.request(1);
         let mut new: Acquiring<'_> = Box::pin(second.pool.acquire_instead(&config, request, unfit));
         waits(&mut new);
         other.release();

@@ -31,7 +31,8 @@ fn a_held_request_outlasts_its_timeout_and_a_resume_and_gets_the_new_side() {
     with_runtime(|| {
         let workers = Workers::new(1, state("old", Some(Keeping), 0));
         let [mut writer, mut reader, mut other] = users(&workers);
-        let (mut write, mut read) = (writer.acquire(1), reader.acquire(2));
+        let mut write = writer.acquire(1);
+        let mut read = reader.acquire(2);
         assert_eq!(other.take(3).host, "x");
         let closing = || state("old", Some(Closing), 0);
         for next in [paused(closing()), closing(), paused(state("new", None, 0))] {
@@ -68,7 +69,8 @@ fn no_connection_from_before_a_fence_is_used_even_if_the_node_saw_only_a_part_of
 fn other_types_concern_the_earlier_sessions_of_a_node_that_saw_no_hold() {
     with_runtime(|| {
         let workers = Workers::new(1, state("old", None, 1));
-        let (cutovers, earlier) = (workers.rows.cutovers(Fake::PROTOCOL), micros() - 1);
+        let cutovers = workers.rows.cutovers(Fake::PROTOCOL);
+        let earlier = micros() - 1;
         assert!(!cutovers.may_concern(earlier));
         // The domain has moved there and back.
         workers.swap(state("old", None, 3));

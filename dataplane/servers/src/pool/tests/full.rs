@@ -28,7 +28,8 @@ struct Outcome {
 impl Outcome {
     /// No client gets less than a third of another's turns.
     fn is_fair(&self) -> bool {
-        let (least, most) = (self.turns.iter().min(), self.turns.iter().max());
+        let least = self.turns.iter().min();
+        let most = self.turns.iter().max();
         least
             .zip(most)
             .is_some_and(|(least, most)| 3 * least >= *most)
@@ -53,8 +54,12 @@ fn play(workers: usize, limit: u32, clients: &[Client], haste: usize) -> Outcome
             Step::Waiting(Box::pin(user.pool.acquire(&snapshot, user.request(1))))
         };
         let mut steps: Vec<_> = (0..users.len()).map(ask).collect();
-        let (mut turns, mut asked_at) = (vec![0; users.len()], vec![0; users.len()]);
-        let (mut all_turns, mut longest_wait, mut opened, mut seed) = (0, 0, 0, 1_usize);
+        let mut turns = vec![0; users.len()];
+        let mut asked_at = vec![0; users.len()];
+        let mut all_turns = 0;
+        let mut longest_wait = 0;
+        let mut opened = 0;
+        let mut seed = 1_usize;
         for round in 0..2 * STEPS {
             if round == STEPS {
                 (opened, longest_wait) = (counts(&workers, 0).2, 0);

@@ -32,7 +32,8 @@ fn a_server_out_of_service_loses_its_connections() {
         ] {
             let workers = Workers::with_limit(1, 5);
             let [one, two, three] = &mut users(&workers);
-            let (held, returned) = (one.take(1), two.take(1));
+            let held = one.take(1);
+            let returned = two.take(1);
             returned.release();
             let session = Rc::clone(&one.session);
             // A status change by the monitor keeps the log index.
@@ -316,7 +317,8 @@ fn a_full_server_gets_idle_connections_back_from_every_worker() {
         let servers = [server(1, "a", 100), server(2, "b", 100)];
         let workers = Workers::new(2, config(1, &servers));
         let [one, two, elsewhere] = &mut users(&workers);
-        let (idle, busy) = (one.take(1), two.take(1));
+        let idle = one.take(1);
+        let busy = two.take(1);
         idle.release();
         elsewhere.take(2).release();
         workers.advance(3);
@@ -523,7 +525,8 @@ fn a_busy_pool_lends_its_next_released_connection() {
     with_runtime(|| {
         let workers = Workers::with_limit(1, 1);
         let [first, second] = &mut users(&workers);
-        let (busy, row) = (first.take(1), workers.first_row());
+        let busy = first.take(1);
+        let row = workers.first_row();
         let mut waiting = second.acquire(1);
         waits(&mut waiting);
         let lender = lender(&row);
@@ -544,7 +547,8 @@ fn a_loan_does_not_count_as_a_use() {
         let workers = Workers::with_limit(1, 1);
         let mut user = User::new(&workers, 0, "u");
         user.take(1).release();
-        let (released, row) = (user.ctx.ticker().now(), workers.first_row());
+        let released = user.ctx.ticker().now();
+        let row = workers.first_row();
         let lender = lender(&row);
         for _ in 0..2 {
             workers.advance(5);

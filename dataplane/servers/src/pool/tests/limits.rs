@@ -16,7 +16,8 @@ pub(super) fn limited(
         database_limit: Some(database_limit),
         user_limit: Some(user_limit),
     };
-    let (mut state, mut pools) = (config(1, &[server(1, "a", max)]), Pools::default());
+    let mut state = config(1, &[server(1, "a", max)]);
+    let mut pools = Pools::default();
     pools.insert("*".into(), "*".into(), settings);
     let side = Arc::make_mut(&mut Arc::make_mut(&mut state.config).mysql);
     Arc::make_mut(&mut side.accounts).pools = Arc::new(pools);
@@ -123,7 +124,8 @@ fn new_sizes_apply_to_connections_and_waiters_that_exist() {
         workers.swap(limited([1, 0, 0, 0], 10));
         uncounted.release();
         assert_eq!(counts(&workers, 0), (0, 0, 1));
-        let (first, mut waiting) = (one.take(1), two.acquire(1));
+        let first = one.take(1);
+        let mut waiting = two.acquire(1);
         waits(&mut waiting);
         workers.swap(limited([2, 0, 0, 0], 10));
         let second = ready(&mut waiting).unwrap();
@@ -133,7 +135,8 @@ fn new_sizes_apply_to_connections_and_waiters_that_exist() {
         workers.advance(60);
         assert_eq!(counts(&workers, 0), (0, 1, 3), "an idle reserve is closed");
 
-        let (_held, mut waiting) = (one.take(1), three.acquire(1));
+        let _held = one.take(1);
+        let mut waiting = three.acquire(1);
         for ticks in [49, 2, 0] {
             waits(&mut waiting);
             workers.advance(ticks);
@@ -226,7 +229,8 @@ fn in_session_mode_a_connection_serves_the_next_session_only_after_a_reset() {
 #[test]
 fn a_change_in_one_hostgroup_decides_the_work_on_the_same_server_in_another() {
     with_runtime(|| {
-        let (moved, other) = (server(2, "a", 5), server(3, "b", 5));
+        let moved = server(2, "a", 5);
+        let other = server(3, "b", 5);
         let workers = Workers::new(1, config(1, &[server(1, "a", 5), other.clone()]));
         let mut user = User::new(&workers, 0, "u");
         let held = user.take(1);
@@ -250,7 +254,8 @@ fn a_change_in_one_hostgroup_decides_the_work_on_the_same_server_in_another() {
 fn reads_beyond_the_writers_share_are_made_up_for() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 5), server(1, "b", 5)]));
-        let (mut user, writer) = (User::new(&workers, 0, "u"), workers.first_row());
+        let mut user = User::new(&workers, 0, "u");
+        let writer = workers.first_row();
         let extra = &workers.contexts[0].row_cells(&writer).extra_reads;
         extra.add(20);
         let mut reads = 0;

@@ -190,7 +190,8 @@ impl World {
 
     /// Runs all requests until each taken slot belongs to one connection or one running login.
     async fn settle(&mut self) {
-        let (seed, row) = (self.seed, self.workers.first_row());
+        let seed = self.seed;
+        let row = self.workers.first_row();
         for round in 0.. {
             for (user, activity) in &mut self.clients {
                 if let Activity::Waiting(request) = activity
@@ -210,7 +211,8 @@ impl World {
             let (used, idle, _) = counts(&self.workers, 0);
             let is_holding = |(_, it): &&(_, Activity)| matches!(it, Activity::Holding(_));
             assert_eq!(used, self.clients.iter().filter(is_holding).count() as u64);
-            let (held, owners) = (row.slots.held(), used + idle + self.running_logins() as u64);
+            let held = row.slots.held();
+            let owners = used + idle + self.running_logins() as u64;
             assert!(held <= self.max_connections, "seed {seed}: {held} slots");
             if round > 0 && u64::from(held) == owners {
                 return;

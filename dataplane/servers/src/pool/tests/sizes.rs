@@ -111,7 +111,8 @@ fn the_reserve_is_for_those_who_have_waited_and_goes_when_idle() {
         let workers = Workers::new(1, with(1, attributes));
         let [mut one, mut two, mut three] = users(&workers);
         let _held = one.take(1);
-        let (mut second, mut third) = (two.acquire(1), three.acquire(1));
+        let mut second = two.acquire(1);
+        let mut third = three.acquire(1);
         for ticks in [0, 9, 2] {
             assert_eq!(counts(&workers, 0), (1, 0, 1));
             workers.advance(ticks);

@@ -8,7 +8,8 @@ fn at_the_limit_waiters_are_served_in_their_order() {
         let workers = Workers::with_limit(1, 1);
         let [one, two, three] = &mut users(&workers);
         let first = one.take(1);
-        let (mut second, mut third) = (two.acquire(1), three.acquire(1));
+        let mut second = two.acquire(1);
+        let mut third = three.acquire(1);
         waits(&mut second);
         waits(&mut third);
         first.release();
@@ -130,7 +131,8 @@ fn what_a_waiter_was_given_when_it_gave_up_goes_to_the_next() {
             let workers = Workers::with_limit(1, 1);
             let [one, two, three] = &mut users(&workers);
             let held = one.take(1);
-            let (mut second, mut third) = (two.acquire(1), three.acquire(1));
+            let mut second = two.acquire(1);
+            let mut third = three.acquire(1);
             waits(&mut second);
             waits(&mut third);
             if given == "slot" {

@@ -203,7 +203,8 @@ mod tests {
     /// Each step: seconds since the start, the counter, the running statements, and whether the
     /// catalog is read.
     fn play(steps: &[(u64, u32, Option<&str>, bool)]) {
-        let (mut changes, start) = (ChangeDetector::default(), Instant::now());
+        let mut changes = ChangeDetector::default();
+        let start = Instant::now();
         for step @ (seconds, counter, running, is_due) in steps {
             let now = start + Duration::from_secs(*seconds);
             let due = poll(&mut changes, now, [*counter, 0, 0], *running);
@@ -213,7 +214,8 @@ mod tests {
 
     #[test]
     fn altered_and_dropped_tables_cause_only_checks_and_hide_no_other_ddl() {
-        let (mut changes, now) = (ChangeDetector::default(), Instant::now());
+        let mut changes = ChangeDetector::default();
+        let now = Instant::now();
         for step @ (counters, running, expected) in [
             ([0, 0, 0], Some(""), Due::Read),
             ([0, 0, 1], Some("a"), Due::CheckAfterDrop),

@@ -186,7 +186,8 @@ impl Account {
             if !has_body || !may_be_garbled(body.as_bytes(), sql_mode) {
                 continue;
             }
-            let (schema, name) = (mysql_identifier(schema), mysql_identifier(name));
+            let schema = mysql_identifier(schema);
+            let name = mysql_identifier(name);
             let sql = format!("SHOW CREATE {kind} {schema}.{name}");
             let shown = match accounts.query(self.who, &sql).await {
                 // The object may just have been dropped.

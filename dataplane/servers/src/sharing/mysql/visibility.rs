@@ -97,7 +97,8 @@ pub(super) fn spread_problems(
             let mut named =
                 (object.code.schemas.iter()).filter(|name| !BUILT_IN.contains(&&***name));
             let problem = named.find_map(|name| {
-                let (label, problem) = (&object.label, problem_of(name)?);
+                let label = &object.label;
+                let problem = problem_of(name)?;
                 Some(format!("{label} uses the schema {name}; {problem}"))
             });
             is_changed |= problem.is_some();

@@ -41,7 +41,8 @@ type Carriers = HashMap<u32, Vec<NameKey>>;
 
 pub(super) fn catalog(rows: &Rows, carriers: &Rows, pairs: &Rows, account: String) -> Catalog {
     let carriers = parse_carriers(carriers);
-    let (mut objects, mut has_cached_sequence) = (Vec::new(), false);
+    let mut objects = Vec::new();
+    let mut has_cached_sequence = false;
     for row in rows.iter().filter_map(|row| Row::parse(row)) {
         if row.kind == "cache" {
             has_cached_sequence = true;
@@ -164,7 +165,8 @@ impl<'r> Row<'r> {
     }
 
     fn object(&self, carriers: &Carriers) -> Object {
-        let (code, is_function) = (self.code(), !self.language.is_empty());
+        let code = self.code();
+        let is_function = !self.language.is_empty();
         // A literal or ROW() can pass for any row, so a function is reached by its name. PostGIS's
         // functions of rows are the exception: they share their names with ordinary functions and
         // columns, such as `geometry`, and are known to leave nothing.

@@ -208,7 +208,9 @@ mod tests {
                 let messages = messages.iter().flat_map(|(tag, body)| message(*tag, body));
                 let bytes: Vec<u8> = messages.chain(junk.iter().copied()).collect();
                 let follow = |piece: usize| {
-                    let (mut dialogue, mut at, mut tags) = (Dialogue::default(), 0, Vec::new());
+                    let mut dialogue = Dialogue::default();
+                    let mut at = 0;
+                    let mut tags = Vec::new();
                     for end in (piece..bytes.len()).step_by(piece).chain([bytes.len()]) {
                         let passed = if *is_client {
                             dialogue.on_client(&bytes[at..end], 16, |sent| tags.push(sent.tag))

@@ -86,7 +86,8 @@ pub(super) async fn serve(
     };
     let reason = match opened {
         Ok(server) => {
-            let (config, origin) = (ctx.config(), Arc::clone(&core.origin));
+            let config = ctx.config();
+            let origin = Arc::clone(&core.origin);
             let observed = config.pgsql.variables.options.observed_length;
             let observer = observed
                 .filter(|_| kind == TunnelKind::FastForward)
@@ -150,7 +151,8 @@ async fn open(
 ) -> Result<Option<PooledConnection<Pgsql>>, ErrorFields> {
     let config = core.ctx.config();
     core.follow_mapping(session, &config, None)?;
-    let (ctx, origin) = (&core.ctx, &core.origin);
+    let ctx = &core.ctx;
+    let origin = &core.origin;
     let hostgroup = core.default_hostgroup.get();
     if let Some(refusal) = ending::refusal::<Pgsql>(ctx, origin, hostgroup) {
         let error = match refusal {

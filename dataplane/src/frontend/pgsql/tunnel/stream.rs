@@ -64,7 +64,8 @@ impl Stream for PgsqlStream<'_> {
     }
 
     fn follow_mapping(&mut self, server: &PooledConnection<Pgsql>) -> Result<(), Ending> {
-        let (config, held) = (self.core.ctx.config(), Some(server.hostgroup()));
+        let config = self.core.ctx.config();
+        let held = Some(server.hostgroup());
         if self.core.default_hostgroup.is_behind(&config) {
             self.core.follow_mapping(self.session, &config, held)?;
         }
@@ -86,7 +87,8 @@ impl Stream for PgsqlStream<'_> {
         if self.dialogue.activity() != Activity::Running {
             self.commit = None;
         }
-        let (observer, mut statements) = (&mut self.observer, 0);
+        let observer = &mut self.observer;
+        let mut statements = 0;
         let whole = observer.as_ref().map_or(0, |observer| observer.max_length);
         let passed = self.dialogue.on_client(bytes, whole, |sent| {
             statements += u64::from(matches!(sent.tag, b'Q' | b'E'));

@@ -206,7 +206,8 @@ fn crypt_base64(digest: &[u8; 32]) -> [u8; 43] {
     for group in 0..10 {
         // (0,10,20) (21,1,11) (12,22,2) (3,13,23) …: each group starts 21 further, modulo 30.
         let first = group * 21 % 30;
-        let (second, third) = ((first + 10) % 30, (first + 20) % 30);
+        let second = (first + 10) % 30;
+        let third = (first + 20) % 30;
         put(byte(first) << 16 | byte(second) << 8 | byte(third), 4);
     }
     put(byte(31) << 8 | byte(30), 3);

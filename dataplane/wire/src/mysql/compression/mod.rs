@@ -115,7 +115,8 @@ impl Frames {
     /// Frames requests, and returns how many bytes it has framed. Each request ends its frame,
     /// because a server's response overwrites whatever the server has read after the request.
     fn encode_requests(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> usize {
-        let (mut start, mut at) = (0, 0);
+        let mut start = 0;
+        let mut at = 0;
         loop {
             if self.sent.left > 0 && self.sent.pass(bytes, &mut at) && self.numbering.ends_request()
             {
@@ -135,7 +136,8 @@ impl Frames {
     /// packets are framed: servers spread no packet over more than two frames, and Connector/Python
     /// relies on that.
     fn encode_answers(&mut self, bytes: &mut [u8], out: &mut Vec<u8>) -> usize {
-        let (mut start, mut at) = (0, 0);
+        let mut start = 0;
+        let mut at = 0;
         while Header::read(&bytes[at..])
             .is_some_and(|it| at + HEADER_LEN + it.length <= bytes.len())
             && let Some(head) = self.sent.enter(&bytes[at..])

@@ -140,7 +140,8 @@ impl Numbering {
     }
 
     fn begin_request(&mut self, head: &PacketHead, frame: Option<u8>) {
-        let (sequence, next) = (head.header.sequence, self.next_answer);
+        let sequence = head.header.sequence;
+        let next = self.next_answer;
         let follows = frame.map_or(sequence == next.packet, |frame| frame == next.frame);
         let (request, turn) = if self.answer == Answer::FileRequest && follows {
             self.answer = Answer::Other;

@@ -167,7 +167,8 @@ fn lengths_that_lie_are_refused_and_nothing_of_the_frame_passes() {
     let plain = packets(0, &[&[3; 500]]);
     for algorithm in BOTH {
         let sent = encode(&mut Frames::new(Role::Client, algorithm, 3), &plain, 999);
-        let (body, length) = (&sent[FRAME_HEADER_LEN..], plain.len());
+        let body = &sent[FRAME_HEADER_LEN..];
+        let length = plain.len();
         assert!(body.len() < 50);
         for lie in [
             frame(0, length + 1, body),
@@ -178,7 +179,8 @@ fn lengths_that_lie_are_refused_and_nothing_of_the_frame_passes() {
             frame(0, length, &plain),
             frame(0, length, b""),
         ] {
-            let (mut server, mut out) = (Frames::new(Role::Server, algorithm, 0), Vec::new());
+            let mut server = Frames::new(Role::Server, algorithm, 0);
+            let mut out = Vec::new();
             let error = server.decode(&lie, &mut out).unwrap_err();
             assert!(out.is_empty());
             server.refuse(error, &mut out);
@@ -201,7 +203,8 @@ fn no_frame_gives_more_than_it_declares() {
     check.for_each(|(is_zstd, is_server, frames)| {
         let role = [Role::Client, Role::Server][usize::from(*is_server)];
         let mut end = Frames::new(role, BOTH[usize::from(*is_zstd)], 1);
-        let (mut plain, mut most) = (Vec::new(), 0);
+        let mut plain = Vec::new();
+        let mut most = 0;
         for (number, declared, body) in frames {
             let declared = usize::from(declared.saturating_sub(200));
             let _ = end.decode(&frame(*number, declared, body), &mut plain);

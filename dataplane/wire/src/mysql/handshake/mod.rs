@@ -286,11 +286,9 @@ impl SslRequest {
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
-        let (common, max_packet, charset) = (
-            reader.u32("capabilities")?,
-            reader.u32("max packet")?,
-            reader.u8("character set")?,
-        );
+        let common = reader.u32("capabilities")?;
+        let max_packet = reader.u32("max packet")?;
+        let charset = reader.u8("character set")?;
         reader.take(19, "filler")?;
         Ok(Self {
             capabilities: with_extensions(common, reader.u32("filler")?),

@@ -264,7 +264,8 @@ fn sequence_ids_are_shifted_once() {
         let mut scanner =
             ResponseScanner::new(ResponseKind::Results, EOF, EOF).with_sequence_shift(3);
         let sent = relay(&mut scanner, &bytes, step).unwrap();
-        let (mut at, mut expected) = (0, 4u8);
+        let mut at = 0;
+        let mut expected = 4u8;
         while at < sent.len() {
             let header = Header::read(&sent[at..]).unwrap();
             assert_eq!(header.sequence, expected, "{step}");
@@ -417,10 +418,8 @@ fn whatever_a_server_sends_in_whatever_pieces_is_an_answer_or_an_error() {
                 }
             };
             let end = bit(4, Capabilities::DEPRECATE_EOF);
-            let (server, client) = (
-                end | bit(5, Capabilities::SESSION_TRACK),
-                end | bit(6, Capabilities::SESSION_TRACK),
-            );
+            let server = end | bit(5, Capabilities::SESSION_TRACK);
+            let client = end | bit(6, Capabilities::SESSION_TRACK);
             let mut scanner = ResponseScanner::new(
                 QUESTIONS[usize::from(choice & 15) % QUESTIONS.len()],
                 server,

@@ -136,10 +136,8 @@ fn with_a_key_full_authentication_needs_no_tls() {
     };
     let cipher =
         |password| super::super::auth::rsa_encrypt(pem.as_bytes(), password, &GREETING).unwrap();
-    let (sent, wrong) = (
-        AuthStep::Continue([&[1], pem.as_bytes()].concat()),
-        AuthStep::Denied(Denial::WrongPassword),
-    );
+    let sent = AuthStep::Continue([&[1], pem.as_bytes()].concat());
+    let wrong = AuthStep::Denied(Denial::WrongPassword);
     let mut auth = asked();
     assert_eq!(auth.on_reply(&[2]), sent);
     assert!(auth.is_dear() && accepted(&auth.on_reply(&cipher(b"secret"))));

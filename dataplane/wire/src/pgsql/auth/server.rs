@@ -50,10 +50,8 @@ impl Secrets {
     /// so that challenges are equal behind a load balancer.
     #[must_use]
     pub fn new(password: &str, additional: Option<&str>, salt: &[u8]) -> Self {
-        let (password, additional) = (
-            StoredPassword::parse(password),
-            additional.map(StoredPassword::parse),
-        );
+        let password = StoredPassword::parse(password);
+        let additional = additional.map(StoredPassword::parse);
         Self {
             password,
             additional,

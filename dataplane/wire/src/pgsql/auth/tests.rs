@@ -139,7 +139,8 @@ fn unknown_users_look_like_wrong_passwords() {
                     &mut out,
                 );
                 let mut client = ClientAuth::new("nobody", "wrong", CleartextPolicy::Allow);
-                let (mut seen, mut answer) = (Vec::new(), Vec::new());
+                let mut seen = Vec::new();
+                let mut answer = Vec::new();
                 loop {
                     client
                         .on_request(&out[5..], &[5; NONCE_BYTES], &mut answer)
@@ -170,7 +171,8 @@ fn a_password_in_clear_text_is_hashed_once_and_only_for_a_proof() {
     let secrets = Arc::new(Secrets::new("secret", None, b"0123456789abcdef"));
     let mut dear = Vec::new();
     for _ in 0..2 {
-        let (mut out, mut answer) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut answer = Vec::new();
         let mut server = ServerAuth::start(
             "u",
             Arc::clone(&secrets),
@@ -264,7 +266,8 @@ fn over_tls_the_login_is_bound_to_the_certificate() {
         (Some(b"hash"), None, "SCRAM-SHA-256", true),
         (None, Some(b"hash"), "SCRAM-SHA-256", true),
     ] {
-        let (mut to_client, mut to_server) = (Vec::new(), Vec::new());
+        let mut to_client = Vec::new();
+        let mut to_server = Vec::new();
         let mut server = ServerAuth::start(
             "u",
             Arc::clone(&secrets),

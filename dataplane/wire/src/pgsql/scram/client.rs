@@ -76,7 +76,9 @@ impl ClientExchange {
                 .and_then(|part| part.strip_prefix(prefix))
                 .ok_or(ScramError::Malformed)
         };
-        let (nonce, salt, iterations) = (field("r=")?, field("s=")?, field("i=")?);
+        let nonce = field("r=")?;
+        let salt = field("s=")?;
+        let iterations = field("i=")?;
         let own = self.first_bare.strip_prefix("n=,r=").unwrap_or_default();
         if !nonce.starts_with(own) || nonce.len() == own.len() || self.signature.is_some() {
             return Err(ScramError::Malformed);

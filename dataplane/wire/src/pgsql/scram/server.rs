@@ -60,7 +60,8 @@ impl ServerExchange {
         }
         // Unlike `format!`, `concat` allocates once.
         let nonce = [client_nonce, &BASE64.encode(nonce)].concat();
-        let (salt, iterations) = (BASE64.encode(secret.salt), secret.iterations.to_string());
+        let salt = BASE64.encode(secret.salt);
+        let iterations = secret.iterations.to_string();
         let challenge = ["r=", &nonce, ",s=", &salt, ",i=", &iterations].concat();
         let transcript = [bare.as_bytes(), b",", challenge.as_bytes()].concat();
         Ok((

@@ -256,7 +256,8 @@ impl Reader {
     }
 
     fn keyword(&mut self, here: Cursor<'_>) {
-        let (before, word) = (here.word(-1), here.word(0));
+        let before = here.word(-1);
+        let word = here.word(0);
         match word {
             "insert" | "replace" if here.is(1, b'(') => {}
             "update" if before == "for" => {}

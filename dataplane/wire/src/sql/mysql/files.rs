@@ -10,7 +10,8 @@ use crate::sql::{Encoding, ScanOptions};
 pub fn local_files(sql: &[u8], options: &ScanOptions, encoding: Encoding) -> Vec<Vec<u8>> {
     let plain = encoding.plain(sql);
     let mut lexer = Lexer::new(&plain, options.backslash_escapes, options.ansi_quotes);
-    let (mut names, mut before) = (Vec::new(), [Token::End; 2]);
+    let mut names = Vec::new();
+    let mut before = [Token::End; 2];
     loop {
         let token = lexer.next();
         match (before, token) {

@@ -86,7 +86,8 @@ pub(super) struct Clauses<'a> {
 impl<'a> Clauses<'a> {
     /// Takes the statement's next token. `is_start` is true until the verb has been read.
     pub(super) fn on_token(&mut self, token: Token<'a>, depth: u32, is_start: bool) {
-        let (is_outer, is_after_offset) = (depth == 0, std::mem::take(&mut self.is_after_offset));
+        let is_outer = depth == 0;
+        let is_after_offset = std::mem::take(&mut self.is_after_offset);
         match token {
             Token::Word(verb, _) if is_start => {
                 *self = Self {
@@ -212,7 +213,9 @@ pub enum Offset {
 pub fn skipped_rows(sql: &[u8], options: &ScanOptions) -> Option<Offset> {
     let mut lexer = Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
     let is = |token: Token<'_>, word: &[u8]| matches!(token, Token::Word(_, text) if text.eq_ignore_ascii_case(word));
-    let (mut depth, mut parameters, mut last) = (0_u32, 0_usize, [Token::End; 2]);
+    let mut depth = 0_u32;
+    let mut parameters = 0_usize;
+    let mut last = [Token::End; 2];
     let offset = loop {
         let token = lexer.next();
         parameters += usize::from(token == Token::Symbol(b'?'));

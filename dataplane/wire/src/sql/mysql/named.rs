@@ -54,7 +54,8 @@ pub fn lock_names(
     parameter: impl Fn(usize) -> Option<String>,
 ) -> Option<Vec<Box<str>>> {
     let mut lexer = Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
-    let (mut names, mut indexes) = (Vec::new(), 0..);
+    let mut names = Vec::new();
+    let mut indexes = 0..;
     for _ in 0..MAX_TOKENS {
         match lexer.next() {
             Token::End => return (!lexer.is_ambiguous() && !names.is_empty()).then_some(names),
@@ -78,9 +79,12 @@ fn first_argument(
     mut next_parameter: impl FnMut() -> Option<String>,
 ) -> Option<Box<str>> {
     (lexer.next() == Token::Symbol(b'(')).then_some(())?;
-    let (mut argument, mut depth, mut end) = (String::new(), 0_u32, lexer.span().end);
+    let mut argument = String::new();
+    let mut depth = 0_u32;
+    let mut end = lexer.span().end;
     while argument.len() <= MAX_LOCK_NAME {
-        let (token, span) = (lexer.next(), lexer.span());
+        let token = lexer.next();
+        let span = lexer.span();
         if std::mem::replace(&mut end, span.end) < span.start {
             argument.push(' ');
         }
@@ -185,10 +189,8 @@ mod tests {
 
     #[test]
     fn tables_are_named_as_spelled() {
-        let (t, u): (TableName, TableName) = (
-            (None, (*b"T").into()),
-            (Some((*b"s").into()), (*b"u").into()),
-        );
+        let t: TableName = (None, (*b"T").into());
+        let u: TableName = (Some((*b"s").into()), (*b"u").into());
         let created = temporary_tables(b"create temporary table if not exists `T` (a int)");
         assert_eq!(created, Some(TemporaryTables::Create(t.clone())));
         assert_eq!(

@@ -200,7 +200,8 @@ pub fn nearest_rows(
         _ => return Err(Unsupported::Syntax),
     };
     let own_name = text.table_alias().unwrap_or_else(|| table.clone());
-    let (from, qualifier) = (text.span_from(start), text.span_from(text.at - 1));
+    let from = text.span_from(start);
+    let qualifier = text.span_from(text.at - 1);
     let condition = match text.word("where") {
         Some(()) => Some(text.until("order", Unsupported::NoOrder)?.condition()?),
         None => None,
@@ -250,7 +251,8 @@ fn tokens<'a>(sql: &'a [u8], options: &ScanOptions) -> Option<Vec<Placed<'a>>> {
     let mut lexer = Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
     let mut tokens: Vec<Placed<'a>> = Vec::new();
     loop {
-        let (token, span) = (lexer.next(), lexer.span());
+        let token = lexer.next();
+        let span = lexer.span();
         if lexer.in_executable_comment() || lexer.is_ambiguous() || lexer.sets_variables() {
             return None;
         }
@@ -472,7 +474,8 @@ impl<'a> Cursor<'a> {
     /// Consumes the tokens before the word `end` outside parentheses, if they depend on only one
     /// row. `missing` is the error for a statement that ends first.
     fn until(&mut self, end: &str, missing: Unsupported) -> Result<Self, Unsupported> {
-        let (start, mut depth) = (self.at, 0_usize);
+        let start = self.at;
+        let mut depth = 0_usize;
         while depth > 0 || !self.is_at(end) {
             if let Some(part) = self.clause(&CLAUSES) {
                 return Err(part);

@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn what_a_replica_answers_differently() {
-        let (role, state) = (Effects::ASKS_ROLE, Effects::ASKS_STATE);
+        let role = Effects::ASKS_ROLE;
+        let state = Effects::ASKS_STATE;
         for (sql, expected) in [
             ("SELECT @@GLOBAL.READ_ONLY", role),
             ("SELECT @@gtid_binlog_pos", role),

@@ -13,7 +13,8 @@ pub(super) fn named_schemas(words: &[Word<'_>]) -> Vec<Box<str>> {
     let unqualifying = places().filter(|here| !here.is(1, b'.'));
     let defined: HashSet<_> = unqualifying.filter_map(|here| here.name(0)).collect();
     // The word before each open parenthesis.
-    let (mut schemas, mut open) = (Vec::new(), Vec::new());
+    let mut schemas = Vec::new();
+    let mut open = Vec::new();
     for here in places() {
         if here.is(0, b'(') {
             open.push(here.word(-1));

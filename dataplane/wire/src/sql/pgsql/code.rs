@@ -216,7 +216,9 @@ fn may_be_clause(set: Cursor<'_>) -> bool {
 }
 
 fn keyword(here: Cursor<'_>, source: Source, code: &mut Code) {
-    let (before, word, next) = (here.word(-1), here.word(0), here.word(1));
+    let before = here.word(-1);
+    let word = here.word(0);
+    let next = here.word(1);
     let begins = here.begins_statement();
     let has_argument = here.string(1).is_some();
     let has_operand = source != Source::Body && (here.is(1, b'%') || here.is(1, b'$'));

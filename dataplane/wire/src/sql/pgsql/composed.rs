@@ -9,7 +9,8 @@ const OPERAND: &[u8] = b" $0 ";
 /// Joins the literals that `||` connects, and returns each result. The messages of RAISE are
 /// left out.
 pub(super) fn texts(words: &[Word<'_>]) -> Vec<Vec<u8>> {
-    let (mut texts, mut text) = (Vec::new(), Vec::new());
+    let mut texts = Vec::new();
+    let mut text = Vec::new();
     // The unfinished texts outside the open parentheses.
     let mut outer = Vec::new();
     let mut is_message = false;

@@ -15,7 +15,9 @@ pub fn exclusive_database(sql: &[u8]) -> Option<String> {
         Some(lexer.next()).filter(|token| !matches!(token, Token::End | Token::Symbol(b';')))
     });
     let mut tokens = tokens.filter(|token| *token != Token::Symbol(b'='));
-    let (verb, object, first) = (tokens.next()?, tokens.next()?, tokens.next()?);
+    let verb = tokens.next()?;
+    let object = tokens.next()?;
+    let first = tokens.next()?;
     if !is(object, "database") {
         None
     } else if is(verb, "drop") {

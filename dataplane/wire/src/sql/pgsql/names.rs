@@ -7,8 +7,10 @@ use crate::sql::token::Token;
 
 /// The names in a routine's body.
 pub(super) fn of_body(body: &[u8]) -> Names {
-    let (mut lexer, mut names) = (Lexer::new(body, false), Names::default());
-    let (mut strings, mut executes) = (Vec::new(), false);
+    let mut lexer = Lexer::new(body, false);
+    let mut names = Names::default();
+    let mut strings = Vec::new();
+    let mut executes = false;
     loop {
         match lexer.next() {
             Token::End => break,

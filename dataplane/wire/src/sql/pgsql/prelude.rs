@@ -19,7 +19,8 @@ impl Prelude {
     /// Adds the text's next statement, whose changes are the last in `facts`.
     pub(super) fn add(facts: &mut StatementFacts, sql: &[u8], class: StatementClass) {
         const READER: &[u8] = b"current_setting";
-        let (changes, prelude) = (facts.changes.len() as u32, &mut facts.prelude);
+        let changes = facts.changes.len() as u32;
+        let prelude = &mut facts.prelude;
         let reads = || (sql.windows(READER.len())).any(|part| part.eq_ignore_ascii_case(READER));
         if changes > prelude.changes && !reads() {
             (prelude.changes, prelude.statements) = (changes, facts.statements);

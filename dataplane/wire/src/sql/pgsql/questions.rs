@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn what_a_standby_answers_differently() {
-        let (role, state) = (Effects::ASKS_ROLE, Effects::ASKS_STATE);
+        let role = Effects::ASKS_ROLE;
+        let state = Effects::ASKS_STATE;
         let setting = Effects::NAMES_SETTING;
         for (sql, expected) in [
             ("select pg_catalog.PG_IS_IN_RECOVERY()", role),

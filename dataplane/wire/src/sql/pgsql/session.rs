@@ -362,7 +362,8 @@ impl Parser<'_> {
         let value = self.argument()?;
         self.expect(b',')?;
         if self.keyword(Keyword::True) {
-            let (name, is_local) = (Some(name), Some(SettingValue::Text("true".into())));
+            let name = Some(name);
+            let is_local = Some(SettingValue::Text("true".into()));
             changes.push(ConfigCall { name, is_local }.into_change());
             return Some(());
         }

@@ -75,7 +75,9 @@ type Tokens<'t, 'a> = &'t [(Token<'a>, usize)];
 
 /// The arguments of the call whose parenthesis comes first.
 fn arguments<'t, 'a>(tokens: Tokens<'t, 'a>) -> Option<Vec<Tokens<'t, 'a>>> {
-    let (mut all, mut start, mut depth) = (Vec::new(), 1, 0);
+    let mut all = Vec::new();
+    let mut start = 1;
+    let mut depth = 0;
     for (at, (token, _)) in tokens.iter().enumerate() {
         match token {
             Token::Symbol(b'(' | b'[') => depth += 1,

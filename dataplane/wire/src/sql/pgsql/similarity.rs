@@ -65,7 +65,8 @@ impl<'a> Similarity<'a> {
     #[inline]
     pub(super) fn on_token(&mut self, token: Token<'a>) {
         self.fills_table.on_token(token);
-        let (mut name, mut symbol) = (&b""[..], 0);
+        let mut name = &b""[..];
+        let mut symbol = 0;
         match token {
             Token::Word(_, text) | Token::Quoted(text) => {
                 self.on_name(text);

@@ -17,7 +17,9 @@ pub(super) fn cut(skeleton: &mut [u8], options: &ScanOptions) -> usize {
     if skeleton.len() > options.max_query_length || options.keep_comment {
         return skeleton.len();
     }
-    let (mut at, mut read, mut write) = (0, 0, 0);
+    let mut at = 0;
+    let mut read = 0;
+    let mut write = 0;
     while let Some(open) = bytes::find_any(skeleton, at, [b'(']) {
         let surplus = surplus(&skeleton[open..], options);
         at = open + surplus.end;
@@ -43,7 +45,8 @@ fn surplus(text: &[u8], options: &ScanOptions) -> Range<usize> {
         count.min(limit.saturating_add(MARGIN)) * width..count * width
     };
     let count = repeats(&text[1..], width);
-    let (mut at, mut values) = (1 + count * width, count + 1);
+    let mut at = 1 + count * width;
+    let mut values = count + 1;
     while let Some(width) = value_width(&text[at..]) {
         (at, values) = (at + width, values + 1);
     }

@@ -37,7 +37,9 @@ impl Pass<'_> {
         let sql = self.sql;
         let mut stops = Stops::new(self.dialect);
         // The first `length` bytes of `out` stand for the text before `copied`.
-        let (mut from, mut copied, mut length) = (0, 0, 0);
+        let mut from = 0;
+        let mut copied = 0;
+        let mut length = 0;
         let mut has_list = false;
         while let Some(at) = stops.next(sql, from) {
             let piece = if stops.is_in_name {

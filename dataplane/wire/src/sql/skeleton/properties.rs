@@ -20,9 +20,11 @@ pub(super) fn scan(dialect: Dialect, sql: &[u8], options: &ScanOptions) -> State
 #[test]
 fn texts_of_one_skeleton_scan_alike_in_all_sessions() {
     for dialect in [Dialect::Mysql, Dialect::Pgsql] {
-        let (mut skeleton, mut compared) = (Skeleton::new(dialect), 0);
+        let mut skeleton = Skeleton::new(dialect);
+        let mut compared = 0;
         for seed in 0..8000 {
-            let (mut form, mut data) = (choices(seed), choices(!seed));
+            let mut form = choices(seed);
+            let mut data = choices(!seed);
             let shared = form.options();
             let mut read = || {
                 let text = form.clone().text(&mut data);

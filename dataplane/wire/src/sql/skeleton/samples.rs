@@ -97,11 +97,10 @@ impl Choices {
     }
 
     fn rows(&mut self, data: &mut Self) -> Vec<u8> {
-        let (comma, between) = (self.among(b",|, |,\n"), self.among(b",|, |,\n"));
-        let (first, kinds) = (
-            self.below(VALUES.len()) / (1 + self.below(2)),
-            1 + self.below(2),
-        );
+        let comma = self.among(b",|, |,\n");
+        let between = self.among(b",|, |,\n");
+        let first = self.below(VALUES.len()) / (1 + self.below(2));
+        let kinds = 1 + self.below(2);
         let (rows, columns) = match self.below(3) {
             0 => (1 + data.below(14), 1 + self.below(6)),
             _ => (1, 1 + data.below(16)),

@@ -69,9 +69,11 @@ impl Stops {
     #[inline(never)]
     fn skip_blocks(&mut self, sql: &[u8], mut at: usize) -> usize {
         while let Some(window) = sql[at - 1..].first_chunk::<{ BLOCK + 1 }>() {
-            let (mut has_stop, mut has_odd_quotes) = (false, false);
+            let mut has_stop = false;
+            let mut has_odd_quotes = false;
             for index in 0..BLOCK {
-                let (before, byte) = (window[index], window[index + 1]);
+                let before = window[index];
+                let byte = window[index + 1];
                 has_stop |= is_stop(before, byte) & (byte != self.name_quote);
                 has_odd_quotes ^= byte == self.name_quote;
             }

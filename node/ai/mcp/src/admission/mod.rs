@@ -238,7 +238,8 @@ mod tests {
     async fn a_person_without_a_share_outwaits_the_deadline_and_goes_first() {
         let admission = Arc::<Admission>::default();
         let demands = [Demand::one(Capacity::CallsOf("staff".into()), 2)];
-        let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(600));
+        let now = Instant::now();
+        let later = Instant::now() + Duration::from_secs(600);
         let call = |subject: &str, deadline| {
             let person = Person {
                 user: "staff".into(),
@@ -249,7 +250,8 @@ mod tests {
         let first = call("ann", now).await.unwrap();
         let _second = call("ann", now).await.unwrap();
         assert!(call("ann", now).await.is_err());
-        let (mut third, mut other) = (call("ann", later), call("bo", now));
+        let mut third = call("ann", later);
+        let mut other = call("bo", now);
         assert!(third.as_mut().now_or_never().is_none());
         assert!(other.as_mut().now_or_never().is_none());
         drop(first);

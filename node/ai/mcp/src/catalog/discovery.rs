@@ -124,7 +124,8 @@ fn with_body(row: &WriteRequest, error: Option<String>) -> WriteRequest {
 
 impl Job {
     async fn run(self) {
-        let (target, run_id) = (&self.target.id, self.run.run_id);
+        let target = &self.target.id;
+        let run_id = self.run.run_id;
         if let Err(error) = self.remove_old_runs().await {
             tracing::warn!(reason = error.message, "old harvests stay for now");
         }

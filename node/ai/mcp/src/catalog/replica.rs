@@ -74,7 +74,8 @@ impl Replica {
         &self,
         work: impl FnOnce(&mut Store) -> Result<T, store::Error> + Send + 'static,
     ) -> Result<T, ToolError> {
-        let (mut slot, path) = (self.store.clone().lock_owned().await, self.path.clone());
+        let mut slot = self.store.clone().lock_owned().await;
+        let path = self.path.clone();
         let done = quorumsql_tasks::spawn_blocking(move || store::run(&mut slot, &path, work));
         done.await.map_err(ToolError::internal)?
     }
@@ -148,7 +149,8 @@ impl Replica {
 
     /// Loads a harvest into the copy. Returns false if no member has its file any more.
     pub(crate) async fn load(&self, harvest: &Committed) -> Result<bool, ToolError> {
-        let (run_id, index) = (harvest.run_id, harvest.batch.index);
+        let run_id = harvest.run_id;
+        let index = harvest.batch.index;
         let is_loaded = move |store: &mut Store| Ok(store.run(run_id)?.is_some());
         if self.with(is_loaded).await? {
             return Ok(true);

@@ -86,7 +86,8 @@ async fn embed_entries(
     let replica = &catalog.replica;
     replica.refresh().await?;
     loop {
-        let (id, target) = (model.id.clone(), target.clone());
+        let id = model.id.clone();
+        let target = target.clone();
         let lacking = move |store: &mut Store| store.unembedded(&target, &id, PAGE);
         let entries = replica.with(lacking).await?;
         if entries.is_empty() {
@@ -95,10 +96,8 @@ async fn embed_entries(
         let texts: Vec<_> = entries.iter().map(|stored| stored.entry.text()).collect();
         let counters = Counters::default();
         let vectors = rag.embedder.texts(&endpoint, &model, &texts, &counters);
-        let (id, vectors) = (
-            model.id.clone(),
-            vectors.await.map_err(ToolError::internal)?,
-        );
+        let id = model.id.clone();
+        let vectors = vectors.await.map_err(ToolError::internal)?;
         let add = move |store: &mut Store| {
             let mut pairs = entries.iter().zip(vectors);
             pairs.try_for_each(|(entry, vector)| store.add_vector(entry, &id, vector.as_deref()))

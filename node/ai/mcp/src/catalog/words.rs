@@ -16,7 +16,8 @@ fn parts(identifier: &str) -> Vec<&str> {
         let letters: Vec<_> = piece.char_indices().collect();
         let mut start = 0;
         for (position, pair) in letters.windows(2).enumerate() {
-            let ((_, before), (at, letter)) = (pair[0], pair[1]);
+            let (_, before) = pair[0];
+            let (at, letter) = pair[1];
             let before_lowercase = letters
                 .get(position + 2)
                 .is_some_and(|(_, next)| next.is_lowercase());

@@ -146,7 +146,8 @@ impl CuratedTool {
             target.ok_or_else(|| format!("target_id {id} is not in mcp_target_profiles"))?;
         let statement = check_read_only(target, &self.row.statement)
             .map_err(|error| format!("statement fails the read-only check: {}", error.message))?;
-        let (dialect, count) = (dialect(target), self.parameters.len());
+        let dialect = dialect(target);
+        let count = self.parameters.len();
         if placeholders(dialect, statement.text)
             .into_iter()
             .eq(1..=count)

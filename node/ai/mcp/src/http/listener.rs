@@ -74,7 +74,8 @@ pub fn accept(server: Arc<Server>, listener: TcpListener) -> BoxFuture<'static, 
                 continue;
             };
             let deadline = Mutex::new(Instant::now() + ANONYMOUS_TIME);
-            let (server, client) = (server.clone(), Arc::new(Client { address, deadline }));
+            let server = server.clone();
+            let client = Arc::new(Client { address, deadline });
             quorumsql_tasks::spawn(async move {
                 server.audit.wake();
                 tokio::select! {
@@ -132,7 +133,8 @@ async fn requests(
         .max_header_list_size(MAX_HEAD_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .initial_stream_window_size(WINDOW_BYTES);
-    let (server, client) = (server.clone(), client.clone());
+    let server = server.clone();
+    let client = client.clone();
     let service = service_fn(move |request| {
         let answer = super::answer(server.clone(), client.clone(), request);
         async { Ok::<_, Infallible>(answer.await) }

@@ -73,7 +73,8 @@ impl Message {
                 "the id must be an integer or a short string",
             ));
         }
-        let (params, header) = (&message["params"], |name| headers.get(name)?.to_str().ok());
+        let params = &message["params"];
+        let header = |name| headers.get(name)?.to_str().ok();
         let meta = &params["_meta"];
         let version = match method {
             "initialize" => params["protocolVersion"].as_str(),

@@ -51,7 +51,8 @@ async fn answer(
 ) -> Response {
     let config = server.config.borrow().clone();
     let (head, mut body) = request.into_parts();
-    let (version, origin) = (head.version, head::allowed_origin(&config, &head).cloned());
+    let version = head.version;
+    let origin = head::allowed_origin(&config, &head).cloned();
     let expects_continue = head.headers.contains_key(header::EXPECT);
     let mut message = Message::default();
     let mut response = match serve(&server, &config, &client, head, &mut body, &mut message).await {
@@ -220,7 +221,8 @@ fn admit(server: &Server, config: &Config, caller: &Caller) -> Result<Permit, Re
 async fn read(body: &mut Incoming, max_bytes: usize) -> Result<Bytes, Refusal> {
     // Frames are copied as they arrive, because each frame keeps alive a buffer that may be far
     // larger than itself.
-    let (mut body, mut bytes) = (Limited::new(body, max_bytes), Vec::new());
+    let mut body = Limited::new(body, max_bytes);
+    let mut bytes = Vec::new();
     let all = async {
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| match error.is::<LengthLimitError>() {

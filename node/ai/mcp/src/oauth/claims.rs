@@ -88,7 +88,8 @@ fn has_scopes(wanted: &Value, given: &Value) -> bool {
     match wanted {
         Value::Array(choices) => choices.iter().any(|choice| has_scopes(choice, given)),
         Value::String(_) => {
-            let (wanted, given) = (words(wanted), words(given));
+            let wanted = words(wanted);
+            let given = words(given);
             !wanted.is_empty() && wanted.iter().all(|word| given.contains(word))
         }
         _ => matches(wanted, given),

@@ -57,7 +57,8 @@ impl Verifier<Vec<u8>> for RingVerifier {
         let verified = match (&self.scheme, self.key.kind()) {
             (Scheme::Rsa(parameters), DecodingKeyKind::RsaModulusExponent { n, e }) => {
                 // Some issuers write the modulus with a sign byte, which `ring` refuses.
-                let (n, e) = (n.strip_prefix(&[0]).unwrap_or(n), e.as_slice());
+                let n = n.strip_prefix(&[0]).unwrap_or(n);
+                let e = e.as_slice();
                 RsaPublicKeyComponents { n, e }.verify(parameters, message, signature)
             }
             (Scheme::Curve(curve), DecodingKeyKind::SecretOrDer(point)) => {

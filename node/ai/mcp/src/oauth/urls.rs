@@ -58,7 +58,8 @@ impl Urls {
     /// Checks the `jwks_uri` of the issuer's metadata. Only an issuer without TLS, which is on
     /// loopback, may name a URL without TLS, and only on its own host.
     pub(super) fn key_set(&self, jwks_uri: &str) -> Option<Url> {
-        let (url, issuer) = (Url::parse(jwks_uri).ok()?, &self.issuer_url);
+        let url = Url::parse(jwks_uri).ok()?;
+        let issuer = &self.issuer_url;
         let is_beside_issuer = url.scheme() == issuer.scheme() && url.host() == issuer.host();
         (url.scheme() == "https" || is_beside_issuer).then_some(url)
     }

@@ -335,7 +335,8 @@ fn has_look_around(pattern: &str) -> bool {
 
 /// `subject` with the first match replaced, or all matches; `None` if the result is too long.
 fn replace(pattern: &Regex, subject: &str, replacement: &str, all: bool) -> Option<String> {
-    let (mut text, mut copied) = (String::new(), 0);
+    let mut text = String::new();
+    let mut copied = 0;
     for captures in pattern
         .captures_iter(subject)
         .take(if all { usize::MAX } else { 1 })

@@ -317,7 +317,8 @@ impl Decoder {
         let Some(map) = self.open.maps.get(&table_id(event)?) else {
             return Ok(());
         };
-        let (schema, table) = (map.database_name(), map.table_name());
+        let schema = map.database_name();
+        let table = map.table_name();
         let is_own = self.layout.name.is(&schema, &table);
         if is_insert && !is_own {
             return Ok(());
@@ -328,7 +329,8 @@ impl Decoder {
         }
         let parents = self.layout.parents.iter();
         let parents: Vec<_> = parents.filter(|one| one.name.is(&schema, &table)).collect();
-        let (mut keys, mut may_cascade) = (Vec::new(), false);
+        let mut keys = Vec::new();
+        let mut may_cascade = false;
         each_row(&event.rows(kind)?, map, |before, after| {
             if is_own {
                 keys.extend(row_keys(&self.layout, before, after)?);
@@ -345,7 +347,8 @@ impl Decoder {
 
     pub(super) fn add_keys(&mut self, keys: Vec<String>) {
         for key in keys {
-            let (open, length) = (&mut self.open, key.len());
+            let open = &mut self.open;
+            let length = key.len();
             if open.keys.len() == MAX_KEYS || open.key_bytes > MAX_KEY_BYTES {
                 return self.request_pass(Urgency::Now, PassReason::TooManyKeys);
             }
@@ -358,7 +361,8 @@ impl Decoder {
     /// MySQL's `binlog_transaction_compression`: a transaction's events, without checksums.
     fn read_payload(&mut self, event: Event<'_>) -> io::Result<()> {
         let payload: TransactionPayloadEvent<'_> = event.parse()?;
-        let (mut events, mut bytes) = (payload.decompressed()?, Vec::new());
+        let mut events = payload.decompressed()?;
+        let mut bytes = Vec::new();
         let mut total = 0;
         while events.has_data_left()? {
             bytes.resize(HEADER_BYTES, 0);

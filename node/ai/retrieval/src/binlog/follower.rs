@@ -61,7 +61,8 @@ impl Follower {
                 Some(_) => sleep(CATCH_UP_PAUSE).await,
             }
         }
-        let (layout, target) = (describe(reader, table, &from).await?, reader.target());
+        let layout = describe(reader, table, &from).await?;
+        let target = reader.target();
         let request = DumpRequest {
             target_id: target.id.clone(),
             schema: layout.name.schema.clone(),
@@ -78,7 +79,8 @@ impl Follower {
         if let Some(gap) = gap(&server, &from) {
             return Ok(Self(Err(gap)));
         }
-        let (address, table) = (&server.address, &table.name);
+        let address = &server.address;
+        let table = &table.name;
         tracing::info!(address, table, position = %from, "follows the binary log");
         let mut decoder = Decoder::new(layout, from.gtids);
         if from.is_pass_due {
@@ -149,7 +151,8 @@ impl Stream {
     }
 
     fn due_pass(&mut self) -> Option<PassReason> {
-        let ((urgency, reason), now) = (self.decoder.pass.as_ref()?, Instant::now());
+        let (urgency, reason) = self.decoder.pass.as_ref()?;
+        let now = Instant::now();
         let since = *self.deferred_at.get_or_insert(now);
         let due = match urgency {
             Urgency::Now => now,

@@ -37,8 +37,10 @@ impl KeyType {
     /// decoded.
     pub(super) fn of(column_type: &str, charset: &str) -> Option<Self> {
         let mut parts = column_type.split(['(', ')', ' ']);
-        let (name, arguments) = (parts.next()?, parts.next().unwrap_or_default());
-        let (length, is_filled) = (arguments.parse(), column_type.contains("zerofill"));
+        let name = parts.next()?;
+        let arguments = parts.next().unwrap_or_default();
+        let length = arguments.parse();
+        let is_filled = column_type.contains("zerofill");
         let length = length.unwrap_or(0);
         let integer = |bits| Self::Integer {
             bits,

@@ -108,7 +108,8 @@ impl Layout {
     /// Follows the foreign keys with SHOW CREATE TABLE, the only place where MariaDB shows their
     /// rules to a read-only account.
     async fn find_parents(&mut self, connection: &mut Connection) -> Result<(), ToolError> {
-        let (mut tables, mut done) = (vec![self.name.clone()], 0);
+        let mut tables = vec![self.name.clone()];
+        let mut done = 0;
         while let Some(child) = tables.get(done).cloned() {
             done += 1;
             let name = Syntax::Mysql.table(Some(&child.schema), &child.table);

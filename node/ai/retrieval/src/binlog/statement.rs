@@ -38,7 +38,8 @@ impl Statement {
                 .map_or("", |word| sql[word.span.end..].trim())
                 .to_owned()
         };
-        let (first, second) = (word(0), word(1));
+        let first = word(0);
+        let second = word(1);
         let concerns = || {
             let text = sql.to_lowercase();
             let is_whole_schema = matches!(&*second, "DATABASE" | "SCHEMA" | "OR");

@@ -131,10 +131,8 @@ fn a_stream_that_breaks_anywhere_loses_no_key() {
             .enumerate()
             .filter(|(_, event)| event[4] == 16);
         let commit = commits.map(|(at, _)| at).nth(2).unwrap();
-        let (open, ended) = (
-            decode(notes(), &events[..commit]),
-            decode(notes(), &events[..=commit]),
-        );
+        let open = decode(notes(), &events[..commit]);
+        let ended = decode(notes(), &events[..=commit]);
         assert_eq!(keys(&open), ["1", "4294967295"]);
         assert_eq!(keys(&ended), ["1", "2", "4294967295"]);
         assert!(!open.gtids.contains(&ended.gtids));
@@ -190,7 +188,8 @@ fn what_cannot_be_read_asks_for_a_pass() {
         "log_bin_compress",
     );
     for log in [MARIADB, MYSQL] {
-        let (rows, kinds) = (events(log, Step::Rows), events(log, Step::Kinds));
+        let rows = events(log, Step::Rows);
+        let kinds = events(log, Step::Kinds);
         has(
             reason(table("kinds", 4, "varchar(80)", "latin1"), &kinds),
             "UTF-8",

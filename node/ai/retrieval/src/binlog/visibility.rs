@@ -68,7 +68,8 @@ async fn wait_for_commits(
             let row = rows.iter().find(|row| row.text(0).ends_with(suffix));
             row.map(|row| row.text(1)).unwrap_or_default()
         };
-        let (file, offset) = (value("file"), value("position"));
+        let file = value("file");
+        let offset = value("position");
         let committed = place(&file, &offset);
         let is_committed = match end {
             Some(end) => committed >= end,

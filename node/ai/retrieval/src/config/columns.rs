@@ -176,7 +176,8 @@ impl DocMap {
 }
 
 fn id_pieces(format: &str, key: &[String]) -> Result<Vec<IdPiece>, String> {
-    let (mut pieces, mut rest) = (Vec::new(), format);
+    let mut pieces = Vec::new();
+    let mut rest = format;
     while let Some((literal, after)) = rest.split_once('{') {
         let (name, after) = after.split_once('}').ok_or("has a { without } in doc_id")?;
         pieces.push(IdPiece::Literal(literal.into()));

@@ -116,7 +116,8 @@ impl Runs {
             cancel: Notify::new(),
         });
         self.add(run.clone());
-        let (ingest, described) = (ingest.clone(), run.describe());
+        let ingest = ingest.clone();
+        let described = run.describe();
         quorumsql_tasks::spawn(async move {
             let outcome = tokio::select! {
                 ended = ingest.run(source_id, options, reports) => {

@@ -197,7 +197,8 @@ fn describe(
             index.counts = former.counts;
         }
     }
-    let (mut synced_ms, mut errors) = (index.cursor.synced_ms, Vec::new());
+    let mut synced_ms = index.cursor.synced_ms;
+    let mut errors = Vec::new();
     let state = match indexing {
         Ok(Indexing { status, .. }) => {
             if lag.is_none() {

@@ -112,7 +112,8 @@ impl Health {
 
 /// Probes the endpoints that are in doubt, and tells the node which fail.
 pub(crate) async fn watch_endpoints(rag: Arc<RagContext>) {
-    let (mut node, mut reported) = (NodeClient::new(rag.channel.clone()), HashMap::new());
+    let mut node = NodeClient::new(rag.channel.clone());
+    let mut reported = HashMap::new();
     let health = &rag.embedder.health;
     loop {
         sleep(TICK).await;
@@ -138,7 +139,8 @@ async fn probe(rag: &RagContext, doubt: &Doubt) {
         patience: Duration::ZERO,
         counters: &Counters::default(),
     };
-    let (embedder, texts) = (&rag.embedder, [PROBE.to_owned()]);
+    let embedder = &rag.embedder;
+    let texts = [PROBE.to_owned()];
     match embedder.embed(call, &texts, Purpose::Query).await {
         Ok(_) => embedder.health.note_success(call),
         Err(error) => embedder.health.note_failure(call, &error, PROBE_PAUSE),

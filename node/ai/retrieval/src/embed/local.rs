@@ -136,7 +136,8 @@ impl Folders {
         path: &Path,
     ) -> Result<(Recipe, TokenCounter), EmbedError> {
         let (_, tokens) = self.loaded(call, path).await?;
-        let (folder, endpoint) = (path.to_owned(), call.endpoint.clone());
+        let folder = path.to_owned();
+        let endpoint = call.endpoint.clone();
         let recipe = quorumsql_tasks::spawn_blocking(move || settings::recipe(&folder, &endpoint));
         let recipe = timeout(call.timeout, recipe)
             .await
@@ -193,7 +194,8 @@ impl Folder {
         let turns = [(); 2].map(|()| Arc::new(Semaphore::new(1)));
         let (jobs, queue) = sync_channel(turns.len());
         let (outcome, loaded) = watch::channel(None);
-        let (path, stays) = (path.to_owned(), is_named.clone());
+        let path = path.to_owned();
+        let stays = is_named.clone();
         thread::Builder::new().name("model".into()).spawn(move || {
             match Loaded::new(&path, memory) {
                 Ok(model) => {
@@ -244,7 +246,8 @@ struct Loaded {
 
 impl Loaded {
     fn new(folder: &Path, memory: Arc<Semaphore>) -> Result<Self, ModelError> {
-        let (wanted, left) = (size(folder)?.div_ceil(1 << 20), memory.available_permits());
+        let wanted = size(folder)?.div_ceil(1 << 20);
+        let left = memory.available_permits();
         let permit = memory.try_acquire_many_owned(wanted.try_into().unwrap_or(u32::MAX));
         let permit = permit.map_err(|_| ModelError::TooLarge(wanted, left))?;
         let json = user_file::read(&folder.join(TOKENS_FILE), MAX_TOKENS_FILE_BYTES);

@@ -227,7 +227,8 @@ impl Service {
                 None => "it has asked for a pause".into(),
             }));
         }
-        let (mut patience, mut tries) = (call.patience, 1);
+        let mut patience = call.patience;
+        let mut tries = 1;
         loop {
             sleep(self.held_for()).await;
             let outcome = self.send_and_check(call, inputs, purpose).await;
@@ -284,7 +285,8 @@ impl Service {
     /// Reserves the next moment at which `max_rps` allows a request. Fails if that moment is more
     /// than `limit` ahead, because the caller would have gone by then.
     fn take_turn(&self, limit: Duration) -> Result<Instant, Fault> {
-        let (mut pace, now) = (self.pace.lock(), Instant::now());
+        let mut pace = self.pace.lock();
+        let now = Instant::now();
         let turn = pace.next_turn.max(now);
         if turn - now > limit {
             return Err(Fault::Transient("max_rps is reached".into()));

@@ -175,7 +175,8 @@ impl Access {
     }
 
     async fn update(&self) -> Result<(), replica::Error> {
-        let (source, replica) = (&self.definition.source, &self.rag.replica);
+        let source = &self.definition.source;
+        let replica = &self.rag.replica;
         let (stored, head) = replica.access(source.id).await?;
         let cursor = Cursor::decode(&head.unwrap_or_default().cursor);
         let mut record = stored.clone();
@@ -228,7 +229,8 @@ impl Access {
         cursor: &Cursor,
         record: &mut AccessRecord,
     ) -> bool {
-        let (mut worst, mut is_denied) = (Verdict::Granted, false);
+        let mut worst = Verdict::Granted;
+        let mut is_denied = false;
         let present = table::description(&self.definition.source, target).ok();
         if let Some(sql) = &present {
             if self.definition.has_read_all(cursor) {
@@ -340,8 +342,11 @@ mod tests {
             };
             Verdict::of(&errors.iter().map(answer).collect::<Vec<_>>())
         };
-        let (granted, locked, missing) = ((0, ""), (4151, "HY000"), (0, "42P01"));
-        let (full, starting) = ((1040, "08004"), (0, "57P03"));
+        let granted = (0, "");
+        let locked = (4151, "HY000");
+        let missing = (0, "42P01");
+        let full = (1040, "08004");
+        let starting = (0, "57P03");
         assert_eq!(
             verdict(&[granted, locked]),
             Verdict::Denied("db: no".into())

@@ -23,7 +23,8 @@ pub(super) fn split(body: &str, chunking: &Chunking) -> Option<Vec<Range<usize>>
         Unit::Chars => 1,
         Unit::Tokens => CHARS_OF_TOKEN,
     };
-    let (size, text) = (chunking.chunk_size * scale, body.trim());
+    let size = chunking.chunk_size * scale;
+    let text = body.trim();
     if !chunking.enabled || text.len() <= size || text.chars().count() <= size {
         let start = body.len() - body.trim_start().len();
         let whole = Some(start..start + text.len()).filter(|it| !it.is_empty());

@@ -62,7 +62,8 @@ impl Task {
         former: Option<&Machine>,
         machine: Machine,
     ) -> Result<(), IngestError> {
-        let (source, cursor) = (&self.definition.source, &mut self.index.cursor);
+        let source = &self.definition.source;
+        let cursor = &mut self.index.cursor;
         // A position in the binary log holds on every server with the same transactions.
         let keeps_position = source.watermark.mode == Mode::Binlog
             && self.reading.is_following(cursor)

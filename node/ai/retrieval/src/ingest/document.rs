@@ -316,7 +316,8 @@ impl Mapper {
         };
         let place = format!("the column {column} of the row {}", shortened(&row.key));
         let values = values.ok_or_else(|| format!("{place} is not a vector"))?;
-        let (given, wanted) = (values.len(), embedding.dim);
+        let given = values.len();
+        let wanted = embedding.dim;
         if given != wanted && given != 0 {
             return Err(format!(
                 "{place} has dimension {given}, but embedding_json.dim is {wanted}"

@@ -122,7 +122,8 @@ impl Index {
         &mut self,
         keys: Vec<String>,
     ) -> Result<HashMap<String, Hash>, IngestError> {
-        let (mut hashes, mut stored) = (HashMap::new(), Vec::new());
+        let mut hashes = HashMap::new();
+        let mut stored = Vec::new();
         for key in keys {
             let staged = self.staged.changes.get(&key).map(Change::row_hash);
             match staged.or_else(|| self.applying.as_ref()?.get(&key).cloned()) {

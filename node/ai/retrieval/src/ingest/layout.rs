@@ -44,7 +44,8 @@ impl Task {
 
     /// Whether the index is new, or has the rows of another table.
     fn is_moved(&self) -> bool {
-        let (stored, definition) = (&self.index.layout, &self.definition);
+        let stored = &self.index.layout;
+        let definition = &self.definition;
         stored.target_id != definition.source.target_id || stored.origin != definition.origin()
     }
 
@@ -67,7 +68,8 @@ impl Task {
 
     pub(super) async fn description(&mut self) -> Description {
         let definition = self.definition.clone();
-        let (source, stored) = (&definition.source, self.index.layout.clone());
+        let source = &definition.source;
+        let stored = self.index.layout.clone();
         let described = match (
             &source.embedding,
             &definition.endpoint,
@@ -114,9 +116,12 @@ impl Task {
         if self.embedding.is_adopted {
             return Ok(());
         }
-        let (definition, stored) = (self.definition.clone(), self.index.layout.clone());
-        let (source, origin) = (&definition.source, definition.origin());
-        let (is_moved, edition) = (self.is_moved(), self.edition());
+        let definition = self.definition.clone();
+        let stored = self.index.layout.clone();
+        let source = &definition.source;
+        let origin = definition.origin();
+        let is_moved = self.is_moved();
+        let edition = self.edition();
         let wanted = self.embedding.description.model.clone();
         let (active, next) = match (&source.embedding, wanted) {
             // The model's endpoint is not active, which is no reason to drop vectors.

@@ -131,7 +131,8 @@ impl Definition {
 
     /// The cursor's `shape`.
     fn shape(&self, fit: Option<&WindowFit>) -> String {
-        let (source, watermark) = (&self.source, &self.source.watermark);
+        let source = &self.source;
+        let watermark = &self.source.watermark;
         let filter = json!([source.where_sql, watermark.tombstone_column]).to_string();
         let mode = json!(watermark.mode).to_string();
         let shape = digest([&self.salt(fit)[..], filter.as_bytes(), mode.as_bytes()]);
@@ -157,7 +158,8 @@ impl Task {
         // An older index gets bigrams only in a full run, because every node must then index all
         // words again.
         layout.has_bigrams |= layout.edition > 0 || is_full && self.definition.edition > 0;
-        let (cursor, mode) = (&self.index.cursor, &self.definition.source.watermark.mode);
+        let cursor = &self.index.cursor;
+        let mode = &self.definition.source.watermark.mode;
         let is_new = is_full || cursor.shape != self.definition.shape(self.fit());
         let is_scan = match (&cursor.pass, mode) {
             _ if is_new => true,
@@ -268,7 +270,8 @@ impl Task {
 
     async fn scan(&mut self, table: &Table) -> Result<bool, IngestError> {
         self.reporter.enter(State::Reading);
-        let (began, position) = (Instant::now(), self.index.cursor.position.clone());
+        let began = Instant::now();
+        let position = self.index.cursor.position.clone();
         let mut pass = self.index.cursor.pass.clone().unwrap_or_default();
         loop {
             let limit = self.reading.page_rows().min(self.rows_allowed());
@@ -277,7 +280,8 @@ impl Task {
             }
             let after = pass.after.as_ref().map(|place| place.key.as_str());
             let rows = table.rows_after(after, limit, position.as_ref()).await?;
-            let (count, is_cut) = (rows.len(), rows.is_cut);
+            let count = rows.len();
+            let is_cut = rows.is_cut;
             self.reading.note_page(count, &rows);
             pass.rows += rows.live.len() as u64;
             if let Some(key) = rows.last_key {
@@ -374,7 +378,8 @@ impl Task {
         reader: &Reader,
         from: Position,
     ) -> Result<bool, IngestError> {
-        let (source, channel) = (&self.definition.source, &self.rag.channel);
+        let source = &self.definition.source;
+        let channel = &self.rag.channel;
         let table = binlog::Table {
             schema: source.schema.clone(),
             name: source.table.clone(),
@@ -456,11 +461,13 @@ impl Task {
         let keys = rows.iter().map(|row| &row.key).chain(&gone);
         let known = self.index.row_hashes(keys.cloned().collect()).await?;
         gone.retain(|key| known.contains_key(key));
-        let (mapper, count) = (table.mapper.clone(), rows.len());
+        let mapper = table.mapper.clone();
+        let count = rows.len();
         let fit = self.fit().cloned();
         let mapped = quorumsql_tasks::spawn_blocking(move || {
             let change = |row: Row| {
-                let (hash, former) = (mapper.row_hash(&row), known.get(&row.key));
+                let hash = mapper.row_hash(&row);
+                let former = known.get(&row.key);
                 let change =
                     (former != Some(&hash)).then(|| mapper.map(&row, hash, fit.as_ref()))?;
                 Some(change.map(|change| (row.key, change, former.is_some())))

@@ -134,7 +134,8 @@ impl Table {
         reader: &Arc<Reader>,
         salt: Hash,
     ) -> Result<Self, IngestError> {
-        let (mut connection, target) = (reader.open().await?, reader.target());
+        let mut connection = reader.open().await?;
+        let target = reader.target();
         let syntax = connection.syntax();
         let name = syntax.table(source.schema.as_deref(), &source.table);
         let kinds = connection.page(&description(source, target)?).await?.kinds;
@@ -276,7 +277,9 @@ impl Table {
         let Some(mark) = &self.mark else {
             return Ok(None);
         };
-        let (column, value, table) = (&mark.sql, mark.selection(), &self.name);
+        let column = &mark.sql;
+        let value = mark.selection();
+        let table = &self.name;
         let greatest = |condition: &str| {
             format!(
                 "(SELECT {value} FROM {table} WHERE {condition} ORDER BY {column} DESC LIMIT 1)"
@@ -423,7 +426,8 @@ impl Table {
     }
 
     fn not_unique(&self, key: &str) -> IngestError {
-        let (name, key) = (self.key_name(), shortened(key));
+        let name = self.key_name();
+        let key = shortened(key);
         IngestError::Source(format!(
             "pk_column {name} is not unique: several rows have {key}"
         ))

@@ -84,10 +84,8 @@ fn chunks_fit_the_window_with_title_and_prefix_unless_they_are_kept() {
         recipe: Some(recipe),
         ..Model::default()
     };
-    let (window, mapper) = (
-        Window::of(&model, None).unwrap(),
-        mapper(ValueKind::Text, None),
-    );
+    let window = Window::of(&model, None).unwrap();
+    let mapper = mapper(ValueKind::Text, None);
     for text in ["The replica lags behind. ", "数据库已满", "0x1F,"] {
         let body = text.repeat(100);
         let [kept, fitted] = [false, true].map(|cuts| {

@@ -102,7 +102,8 @@ struct Texts {
 }
 
 fn texts_and_keys(page: Vec<Unembedded>) -> (Texts, Vec<String>) {
-    let (mut texts, mut keys) = (Texts::default(), Vec::new());
+    let mut texts = Texts::default();
+    let mut keys = Vec::new();
     for chunk in page {
         texts.inputs.push(embed::input(&chunk.title, &chunk.text));
         texts.hashes.push(chunk.text_hash);
@@ -191,7 +192,8 @@ impl Task {
     ) -> Result<(Texts, bool), IngestError> {
         let chunks = self.index.staged_documents().flat_map(|it| &it.chunks);
         let hashes: Vec<Hash> = chunks.map(|chunk| chunk.text_hash.clone()).collect();
-        let (id, count) = (model.id.clone(), hashes.len());
+        let id = model.id.clone();
+        let count = hashes.len();
         let lacking = self.index.read(move |store| {
             let mut lacking = HashSet::new();
             for hashes in hashes.chunks(LOOKUP_HASHES) {
@@ -269,12 +271,14 @@ impl Task {
 
     /// Sends a page of the refused texts again. After any success, the next page follows.
     async fn retry_refused(&mut self, model: &Model) -> Result<(), IngestError> {
-        let (id, after) = (model.id.clone(), self.embedding.retry.after.clone());
+        let id = model.id.clone();
+        let after = self.embedding.retry.after.clone();
         let page = self
             .index
             .read(move |it| it.refused(&id, after.as_deref(), RETRY_TEXTS));
         let (texts, _) = texts_and_keys(page.await?);
-        let (before, mut count) = (self.reporter.progress().embedded, 0);
+        let before = self.reporter.progress().embedded;
+        let mut count = 0;
         if !texts.inputs.is_empty() {
             // One text a request, so that the timeouts of texts on which the service hangs do not
             // add up.
@@ -320,7 +324,8 @@ impl Task {
             return Ok(());
         }
         if let Some(next) = self.index.layout.next.take() {
-            let (source, model) = (self.definition.source.name.clone(), next.name.clone());
+            let source = self.definition.source.name.clone();
+            let model = next.name.clone();
             self.index.layout.active = Some(next);
             self.commit().await?;
             tracing::info!(source, model, "searches use another model now");
@@ -339,10 +344,8 @@ impl Task {
         model: &Model,
         after: Option<Hash>,
     ) -> Result<(Texts, Vec<String>), IngestError> {
-        let (id, most) = (
-            model.id.clone(),
-            texts_of_batch(&self.definition.source, model),
-        );
+        let id = model.id.clone();
+        let most = texts_of_batch(&self.definition.source, model);
         let page = self
             .index
             .read(move |it| it.unembedded(&id, after.as_deref(), most));
@@ -400,8 +403,10 @@ impl Task {
         batch_size: usize,
         patience: Duration,
     ) -> Result<usize, EmbedError> {
-        let (rag, definition) = (self.rag.clone(), self.definition.clone());
-        let (config, source) = (rag.current(), &definition.source);
+        let rag = self.rag.clone();
+        let definition = self.definition.clone();
+        let config = rag.current();
+        let source = &definition.source;
         let endpoint = config.endpoint_for(&model.endpoint, &source.target_id);
         let endpoint = endpoint.map_err(EmbedError::Configuration)?;
         let own_timeout = source.embedding.as_ref().and_then(|it| it.timeout);
@@ -414,7 +419,9 @@ impl Task {
         };
         let open = self.stage_uncommitted(model, texts);
         let deadline = Instant::now() + BATCH_TIME;
-        let (mut begun, mut failure, mut requests) = (0, None, FuturesUnordered::new());
+        let mut begun = 0;
+        let mut failure = None;
+        let mut requests = FuturesUnordered::new();
         loop {
             // Half of the endpoint's requests are left to other sources.
             while requests.len() < endpoint.max_inflight.div_ceil(2).max(1)
@@ -462,14 +469,16 @@ impl Task {
     }
 
     fn stage_answer(&mut self, model: &Model, texts: &Texts, start: usize, vectors: Vectors) {
-        let (count, embedded) = (vectors.len(), vectors.iter().flatten().count());
+        let count = vectors.len();
+        let embedded = vectors.iter().flatten().count();
         self.reporter.count(|all| {
             all.embedded += embedded as u64;
             all.refused += (count - embedded) as u64;
             all.tokens_est += tokens(&texts.inputs[start..start + count]);
         });
         for (hash, vector) in texts.hashes[start..].iter().zip(vectors) {
-            let (name, values) = ((model.id.clone(), hash.clone()), vector.unwrap_or_default());
+            let name = (model.id.clone(), hash.clone());
+            let values = vector.unwrap_or_default();
             self.embedding.uncommitted.insert(name, values.clone());
             self.index.stage_vector(&model.id, hash.clone(), values);
         }

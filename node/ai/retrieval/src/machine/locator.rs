@@ -109,7 +109,9 @@ impl Locator {
 
     /// Asks each address in turn, and returns the machines that have answered.
     pub(super) async fn census(&self, census: Census<'_>) -> Result<Vec<Machine>, ToolError> {
-        let (began, addresses, mut met) = (Instant::now(), self.addresses().await?, Vec::new());
+        let began = Instant::now();
+        let addresses = self.addresses().await?;
+        let mut met = Vec::new();
         let rounds: &[bool] = match census {
             // Exploring costs logins, and most addresses have one machine.
             Census::Find(_) => &[false, true],
@@ -145,7 +147,8 @@ impl Locator {
             let Some(name) = self.at(&address, |place| place.name_of(wanted).cloned()) else {
                 continue;
             };
-            let (mut logins, mut failures) = (0, 0);
+            let mut logins = 0;
+            let mut failures = 0;
             while failures < MAX_FAILURES
                 && logins < LOGINS_FOR_EACH * self.at(&address, |place| place.machines.len())
             {
@@ -178,7 +181,9 @@ impl Locator {
         } else {
             1
         };
-        let (mut machines, mut names, mut in_vain) = (Vec::new(), Vec::<String>::new(), 0);
+        let mut machines = Vec::new();
+        let mut names = Vec::<String>::new();
+        let mut in_vain = 0;
         while machines.len() < most && in_vain < LOGINS_IN_VAIN {
             let visited = self.visit(NamedServer::Except(address, &names)).await?;
             match visited {

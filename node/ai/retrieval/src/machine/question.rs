@@ -150,6 +150,7 @@ fn counts(gtids: &str) -> Option<Vec<(Origin, u64)>> {
 /// The number of transactions in `1-5` or `7`; `None` for a tag.
 fn run_length(part: &str) -> Option<u64> {
     let (first, last) = part.split_once('-').unwrap_or((part, part));
-    let (first, last) = (first.parse::<u64>().ok()?, last.parse::<u64>().ok()?);
+    let first = first.parse::<u64>().ok()?;
+    let last = last.parse::<u64>().ok()?;
     last.checked_sub(first)?.checked_add(1)
 }

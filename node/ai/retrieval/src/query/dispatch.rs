@@ -100,7 +100,8 @@ async fn ask_peer(
     request: &Request,
     deadline: Instant,
 ) -> Option<Result<Value, ToolError>> {
-    let (request, time) = (request.clone(), deadline - Instant::now());
+    let request = request.clone();
+    let time = deadline - Instant::now();
     let question = serde_json::to_vec(&Question { request, time }).ok()?;
     let answer = peers::ask_any(&rag.channel, Topic::Search, question, time).await;
     let answer: Answer = serde_json::from_slice(&answer.ok()?).ok()?;

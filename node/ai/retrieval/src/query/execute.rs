@@ -30,7 +30,8 @@ pub(super) async fn execute(
     // The first round only finds out the models. A third round is needed if a model is switched
     // meanwhile.
     loop {
-        let (request_copy, known) = (request.clone(), embeddings.clone());
+        let request_copy = request.clone();
+        let known = embeddings.clone();
         let work = move |stores: &Snapshots<'_>| answer(stores, &request_copy, &known);
         let models = match rag.replica.read_all(&ids, work).await? {
             Step::Embed(models) => models,
@@ -122,7 +123,8 @@ pub(super) fn answer(
             return Ok(Step::Embed(lacking.into_iter().collect()));
         }
     }
-    let (mut parts, mut gaps) = (Vec::new(), BTreeSet::new());
+    let mut parts = Vec::new();
+    let mut gaps = BTreeSet::new();
     for (store, model) in models {
         let source = &request.sources[store];
         let vector = vector_query.as_ref().and_then(|vector_query| {

@@ -31,7 +31,8 @@ fn collect(
     items: impl Iterator<Item = Result<Value, Error>>,
     max_bytes: usize,
 ) -> Result<Result<Items, ToolError>, Error> {
-    let (mut list, mut bytes) = (Vec::new(), 0);
+    let mut list = Vec::new();
+    let mut bytes = 0;
     for item in items {
         let item = item?;
         bytes += item.to_string().len() + 1;
@@ -147,7 +148,9 @@ fn hit(
 /// least recent store.
 fn index(stores: &Snapshots<'_>, parts: &[Part]) -> Result<Value, Error> {
     let now_ms = now_ms();
-    let (mut kind, mut generation, mut age_ms) = ("fts", 0, 0);
+    let mut kind = "fts";
+    let mut generation = 0;
+    let mut age_ms = 0;
     for part in parts {
         let read = |store: &Snapshot<'_>| Ok((store.position().clone(), store.is_rounded()));
         let (position, is_rounded) = stores.on(part.store, read)?;

@@ -31,7 +31,8 @@ impl Follower {
         source_id: i64,
         mut listings: watch::Receiver<Arc<Listing>>,
     ) {
-        let (mut configs, mut states) = (replica.config.clone(), replica.states.subscribe());
+        let mut configs = replica.config.clone();
+        let mut states = replica.states.subscribe();
         let mut follower = Self {
             replica,
             source_id,
@@ -99,7 +100,8 @@ impl Follower {
         };
         let store = self.open().await?;
         for entry in batches.drain(first..) {
-            let (mut feeds, store) = (self.replica.feeds.clone(), store.clone());
+            let mut feeds = self.replica.feeds.clone();
+            let store = store.clone();
             let _turn = self.replica.applying.acquire().await;
             let file = feeds.read(entry.clone()).await?.into_inner().content;
             let index = entry.index;
@@ -147,7 +149,8 @@ impl Follower {
         let Replica {
             channel, folder, ..
         } = &*self.replica;
-        let (copy, path) = (folder.copy(self.source_id), folder.store(self.source_id));
+        let copy = folder.copy(self.source_id);
+        let path = folder.store(self.source_id);
         match copy::fetch(channel, self.source_id, min_index, &copy).await {
             Ok(()) => blocking(move || Ok(std::fs::rename(copy, path).map(|()| true)?)).await,
             Err(status) if status.code() == Code::NotFound => Ok(false),
@@ -158,10 +161,8 @@ impl Follower {
     /// The store, opened if necessary, under the present `genai-flat_max_bytes`.
     async fn open(&mut self) -> Result<Arc<Store>, Error> {
         let flat_max_bytes = self.replica.config.borrow().limits.flat_max_bytes;
-        let (path, store) = (
-            self.replica.folder.store(self.source_id),
-            self.store.clone(),
-        );
+        let path = self.replica.folder.store(self.source_id);
+        let store = self.store.clone();
         let store = blocking(move || match store {
             Some(store) => Ok(store.set_flat_max_bytes(flat_max_bytes).map(|()| store)?),
             None => Ok(Arc::new(Store::open(&path, flat_max_bytes)?)),
@@ -183,7 +184,8 @@ impl Follower {
 
     async fn discard(&mut self) -> Result<(), Error> {
         self.close().await;
-        let (folder, source_id) = (self.replica.folder.clone(), self.source_id);
+        let folder = self.replica.folder.clone();
+        let source_id = self.source_id;
         blocking(move || Ok(folder.remove(source_id)?)).await?;
         self.change_state(|state| (state.index, state.damage) = (0, None));
         Ok(())

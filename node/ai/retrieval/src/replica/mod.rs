@@ -174,7 +174,8 @@ impl Replica {
         let content = blocking(move || Ok(batch.to_file()?)).await?;
         let batches = self.list(feed_name(source_id)).await?.of(source_id);
         let config = self.config.borrow().clone();
-        let (size, wanted) = (content.len() as u64, config.limits.keep_batches);
+        let size = content.len() as u64;
+        let wanted = config.limits.keep_batches;
         let keep = plan::keep(&batches, size, wanted, config.sources.len());
         // The feed keeps every batch that this node's store still needs. Otherwise no member might
         // have a store to continue from.

@@ -24,7 +24,8 @@ pub(super) struct Supervisor {
 
 impl Supervisor {
     pub(super) async fn run(replica: Arc<Replica>) {
-        let (mut configs, mut feeds) = (replica.config.clone(), replica.feeds.clone());
+        let mut configs = replica.config.clone();
+        let mut feeds = replica.feeds.clone();
         let mut supervisor = Self {
             replica,
             lock: None,
@@ -78,7 +79,8 @@ impl Supervisor {
             if !self.is_followed(source.id) {
                 self.replica
                     .change_state(source.id, |state| state.failure = None);
-                let (replica, listings) = (self.replica.clone(), self.listings.subscribe());
+                let replica = self.replica.clone();
+                let listings = self.listings.subscribe();
                 let task = self
                     .followers
                     .spawn(Follower::run(replica, source.id, listings));

@@ -112,7 +112,8 @@ impl Hit {
 impl Search {
     /// The hits, the best first.
     pub(crate) fn run(&self, stores: &Snapshots<'_>, parts: &[Part]) -> Result<Vec<Hit>, Error> {
-        let (doc_ids, conditions) = (self.filter.doc_ids.as_deref(), self.filter.conditions());
+        let doc_ids = self.filter.doc_ids.as_deref();
+        let conditions = self.filter.conditions();
         let mut sources = Vec::new();
         for part in parts {
             let among = stores.on(part.store, |it| it.select_chunks(doc_ids, &conditions))?;
@@ -123,7 +124,8 @@ impl Search {
             sources,
             conditions,
         };
-        let (words, depth) = (self.words.as_deref(), self.offset + self.k);
+        let words = self.words.as_deref();
+        let depth = self.offset + self.k;
         let mut hits = match self.method {
             Method::Words => rankings.by_words(words, depth)?,
             Method::Vectors { is_exact } => rankings.by_vectors(Metric::Cosine, depth, is_exact)?,

@@ -114,7 +114,8 @@ fn filters_apply_before_the_best_are_chosen() {
 
 #[test]
 fn another_source_changes_no_score_and_ties_go_by_chunk_id() {
-    let (first, second) = (store(), store());
+    let first = store();
+    let second = store();
     let mut search = search(Method::Words, "What other disks?");
     let alone = run(&search, &[&first], true);
     search.k = 20;

@@ -118,7 +118,8 @@ impl Sink {
     }
 
     pub(crate) async fn run(self: Arc<Self>, replica: Arc<Replica>) {
-        let (mut failures, mut compared_at) = (0_u32, Instant::now());
+        let mut failures = 0_u32;
+        let mut compared_at = Instant::now();
         loop {
             let due = self.reconcile.map(|interval| compared_at + interval);
             tokio::select! {
@@ -225,7 +226,8 @@ impl Sink {
     /// at once.
     async fn write(&self, replica: &Replica, mut keys: Vec<String>) -> Result<(), Error> {
         while !keys.is_empty() {
-            let (source_id, asked) = (self.source_id, keys.clone());
+            let source_id = self.source_id;
+            let asked = keys.clone();
             let has_vectors = self.dim.is_some();
             let entries = replica.read(source_id, move |store| {
                 // The table's vector column is NOT NULL, so nothing can be written before the index
@@ -280,7 +282,8 @@ impl Sink {
 /// The rows that the table should have for the first of `keys`: at least one key, and as many as
 /// fit into [`STEP_BYTES`].
 fn load(store: &Snapshot<'_>, source_id: i64, keys: &[String]) -> Result<Vec<Entry>, store::Error> {
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     for key in keys {
         let document = store.document(key)?.unwrap_or_default();
         let hashes: Vec<_> = document

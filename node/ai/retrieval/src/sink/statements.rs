@@ -167,7 +167,8 @@ impl Statements {
     }
 
     fn values(&self, entry: &Entry, at: usize) -> String {
-        let (document, text) = (&entry.document, |text: &str| self.syntax.text(text));
+        let document = &entry.document;
+        let text = |text: &str| self.syntax.text(text);
         let chunk = &document.chunks[at];
         let metadata = Some(&document.metadata).filter(|json| !json.is_empty());
         let mut values = vec![
@@ -214,7 +215,8 @@ impl Iterator for Inserts<'_> {
     type Item = String;
 
     fn next(&mut self) -> Option<String> {
-        let (statements, (entry, at)) = (self.statements, self.chunks.next()?);
+        let statements = self.statements;
+        let (entry, at) = self.chunks.next()?;
         let embedding = entry.vectors.as_ref().map_or("", |_| ", embedding");
         let mut sql = format!(
             "INSERT INTO {} ({COLUMNS}{embedding}) VALUES ({})",

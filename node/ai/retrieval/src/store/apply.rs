@@ -65,7 +65,8 @@ impl Store {
         if memory.matrix.flat_max_bytes() == bytes {
             return Ok(());
         }
-        let (model, chunks) = (memory.layout.active.clone(), memory.chunks);
+        let model = memory.layout.active.clone();
+        let chunks = memory.chunks;
         drop(memory);
         let matrix = Matrix::load(&writer, model.as_ref(), chunks, bytes)?;
         let change = matrix::Change::Whole(matrix);
@@ -121,7 +122,8 @@ impl Memory {
         };
 
         added.extend(embedded);
-        let (model, old) = (layout.active.as_ref(), &self.matrix);
+        let model = layout.active.as_ref();
+        let old = &self.matrix;
         let stale = removed.iter().chain(&added).copied().collect();
         let change = match is_emptied {
             true => None,
@@ -200,7 +202,8 @@ fn remove_documents(connection: &Connection, batch: &Batch) -> Result<Vec<(i64, 
     let skipped = batch.skipped.iter().map(|row| &row.key);
     let written = batch.documents.iter().map(|document| &document.key);
     let keys = batch.deleted.iter().chain(skipped).chain(written);
-    let (mut ids, sql) = (Vec::<i64>::new(), "SELECT id FROM documents WHERE key = ?1");
+    let mut ids = Vec::<i64>::new();
+    let sql = "SELECT id FROM documents WHERE key = ?1";
     for key in keys {
         ids.extend(all(
             connection,

@@ -122,7 +122,8 @@ fn dictionary_words(run: &str) -> Vec<&str> {
             words.push(&run[start..end]);
             continue;
         }
-        let (before, after) = (run[..start].chars().next_back(), run[end..].chars().next());
+        let before = run[..start].chars().next_back();
+        let after = run[end..].chars().next();
         words.extend(before.map(|character| &run[start - character.len_utf8()..end]));
         words.extend(after.map(|character| &run[start..end + character.len_utf8()]));
     }

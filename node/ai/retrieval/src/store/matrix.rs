@@ -150,7 +150,8 @@ impl Block {
             return (0..self.offsets.len()).collect();
         }
         // No branch, since a processor cannot predict a filter that admits half of the rows.
-        let (mut slots, mut count) = (vec![0; self.offsets.len()], 0);
+        let mut slots = vec![0; self.offsets.len()];
+        let mut count = 0;
         for (slot, offset) in self.offsets.iter().enumerate() {
             slots[count] = slot;
             count += usize::from(offsets.contains(*offset));
@@ -188,7 +189,8 @@ impl Block {
         let width = self.words.len() / self.offsets.len();
         let words = |slot| part(&self.words, width, slot);
         let mut report = |slot: usize, sum| {
-            let (scale, length) = (self.scales[slot], self.lengths[slot]);
+            let scale = self.scales[slot];
+            let length = self.lengths[slot];
             let cost = estimator.bounds(sum, words(slot), scale, length);
             if list.wants(cost) && offsets.contains(self.offsets[slot]) {
                 list.add(entry(self.chunk(slot), self.document(slot), cost));

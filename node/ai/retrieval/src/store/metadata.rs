@@ -136,9 +136,11 @@ impl MetadataIndex {
         let types = layout.field_types.clone().unwrap_or_default();
         let mut statement = connection.prepare_cached(sql)?;
         let mut rows = statement.query([first])?;
-        let (mut unsorted, mut previous) = (Self::default(), None);
+        let mut unsorted = Self::default();
+        let mut previous = None;
         while let Some(row) = rows.next()? {
-            let (chunk, document): (i64, i64) = (row.get(0)?, row.get(1)?);
+            let chunk: i64 = row.get(0)?;
+            let document: i64 = row.get(1)?;
             let (number, offset) = locate(chunk);
             let block = unsorted.0.entry(number).or_default();
             if previous.replace((chunk, document)) == Some((chunk - 1, document)) && offset > 0 {

@@ -168,7 +168,8 @@ impl Snapshot<'_> {
 
     fn model_for(&self, query: &[f32]) -> Result<&Model, Error> {
         let model = self.layout().active.as_ref().ok_or(Error::NoVectors)?;
-        let (expected, given) = (model.dim as usize, query.len());
+        let expected = model.dim as usize;
+        let given = query.len();
         match expected == given {
             true => Ok(model),
             false => Err(Error::Dimension { expected, given }),
@@ -191,7 +192,8 @@ impl Snapshot<'_> {
         among: Option<&ChunkSet>,
         is_exact: bool,
     ) -> Result<Vec<Candidate>, Error> {
-        let (model, matrix) = (self.model_for(probe.values)?, &self.memory.matrix);
+        let model = self.model_for(probe.values)?;
+        let matrix = &self.memory.matrix;
         let preselects = matrix.is_rounded() && !is_exact;
         let preselected = preselects.then(|| self.preselect(probe, unit, k, among));
         let preselected = preselected.transpose()?;
@@ -243,7 +245,8 @@ impl Snapshot<'_> {
         among: Option<&ChunkSet>,
     ) -> Result<Vec<i64>, Error> {
         let matrix = &self.memory.matrix;
-        let (estimator, mut list) = (matrix.estimator(probe), Shortlist::of_estimates(k));
+        let estimator = matrix.estimator(probe);
+        let mut list = Shortlist::of_estimates(k);
         let entry = |chunk, document, cost| unit.entry(chunk, document, cost);
         for (block, offsets) in matrix.blocks(among) {
             self.check_caller()?;

@@ -79,7 +79,8 @@ impl<'a> Estimator<'a> {
     /// `code_length` is the greatest of all vectors that are scanned. It sets the precision, so it
     /// must be the same on all nodes.
     pub(super) fn new(probe: &'a Probe<'a>, code_length: f32) -> Self {
-        let (length, code_length) = (f64::from(probe.length), f64::from(code_length));
+        let length = f64::from(probe.length);
+        let code_length = f64::from(code_length);
         let largest = probe.values.iter().fold(0.0, |max, it| it.abs().max(max));
         // An inner product is at most the product of the lengths. Rounding moves each weight by up
         // to a half, and each word's two products by less than 1. With room for both, no sum
@@ -110,7 +111,8 @@ impl<'a> Estimator<'a> {
     #[inline(never)]
     pub(super) fn sums(&self, [a, b, c, d]: [&[i16]; STREAMS]) -> [i16; STREAMS] {
         let width = self.low_weights.len();
-        let (low, high) = (&self.low_weights[..width], &self.high_weights[..width]);
+        let low = &self.low_weights[..width];
+        let high = &self.high_weights[..width];
         let vectors = [&a[..width], &b[..width], &c[..width], &d[..width]];
         let product = |x: i16, y: i16| ((i32::from(x) * i32::from(y)) >> 16) as i16;
         let mut sums = [0_i16; STREAMS];
@@ -129,7 +131,8 @@ impl<'a> Estimator<'a> {
     /// not finite if the distance is undefined.
     #[inline(always)]
     pub(super) fn bounds(&self, sum: i16, words: &[i16], scale: Scale, length: f32) -> Bounds {
-        let (step, length) = (f64::from(scale.step), f64::from(length));
+        let step = f64::from(scale.step);
+        let length = f64::from(length);
         let (base, factor) = match self.probe.metric {
             Metric::Cosine => (0.0, step / (length * f64::from(self.probe.length))),
             Metric::Dot => (0.0, step),

@@ -113,7 +113,8 @@ fn a_shortlist_is_bounded_and_the_same_in_any_order() {
         let entry = |chunk| {
             let least = dice.below(1_000_000) as f64;
             let most = least + (width + dice.below(width)) as f64;
-            let (owner, cost) = (chunk / 2, Bounds { least, most });
+            let owner = chunk / 2;
+            let cost = Bounds { least, most };
             Entry { chunk, owner, cost }
         };
         let mut entries: Vec<_> = (0..20_000).map(entry).collect();
@@ -172,7 +173,9 @@ fn the_index_of_metadata_selects_exactly_the_chunks_that_meet_a_filter() {
         json!({"metadata": {}, "created_after": 1, "created_before": 0}),
     ];
     let filters = filters.map(|filter| serde_json::from_value::<Filter>(filter).unwrap());
-    let (mut dice, mut scratch, mut batch) = (Dice(11), Scratch::new(0), Batch::default());
+    let mut dice = Dice(11);
+    let mut scratch = Scratch::new(0);
+    let mut batch = Batch::default();
     batch.layout.active = model("m", 1);
     batch.vectors = vec![vector("m", "disk", &[1.0])];
     let mut last_id = 0;
@@ -198,7 +201,8 @@ fn the_index_of_metadata_selects_exactly_the_chunks_that_meet_a_filter() {
             let types = batch.layout.field_types.clone().unwrap_or_default();
             let mut total = 0;
             for filter in &filters {
-                let (doc_ids, conditions) = (filter.doc_ids.as_deref(), filter.conditions());
+                let doc_ids = filter.doc_ids.as_deref();
+                let conditions = filter.conditions();
                 let selected = store.select_chunks(doc_ids, &conditions)?.unwrap();
                 let mut expected = 0;
                 total = 0;

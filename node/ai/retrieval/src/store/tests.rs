@@ -194,7 +194,8 @@ fn random_batch(dice: &mut Dice, rows: &mut BTreeMap<String, Option<Document>>) 
         rows.insert(batch.skipped.last().unwrap().key.clone(), None);
     }
     for _ in 0..dice.below(9) {
-        let (key, lines) = (dice.below(30).to_string(), dice.below(4));
+        let key = dice.below(30).to_string();
+        let lines = dice.below(4);
         let document = document(&key, &dice.text(1), &dice.text(lines));
         rows.insert(key, Some(document.clone()));
         batch.documents.push(document);
@@ -214,7 +215,8 @@ fn skipped(key: &str) -> Skipped {
 fn a_store_that_was_changed_at_random_answers_like_one_built_at_once() {
     // About 25 vectors, so that the store goes to 8 bits and back.
     const FLAT_MAX_BYTES: u64 = 25 * 20 * 4;
-    let (mut dice, mut rows) = (Dice(7), BTreeMap::new());
+    let mut dice = Dice(7);
+    let mut rows = BTreeMap::new();
     let mut changed = Scratch::new(FLAT_MAX_BYTES);
     let mut layout = Layout {
         active: model("a", 20),

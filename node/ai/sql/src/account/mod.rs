@@ -151,7 +151,8 @@ impl Accounts {
     #[must_use]
     pub fn checks(&self) -> Vec<TargetCheck> {
         let check = |(id, entry): (&String, &Entry)| {
-            let (verdict, outage) = (entry.verdict.borrow().clone()?, entry.outage.lock().clone());
+            let verdict = entry.verdict.borrow().clone()?;
+            let outage = entry.outage.lock().clone();
             let (skip_reason, login, detail) = match (verdict, outage) {
                 (Verdict::CanWrite(privilege), _) => ("account can write", Login::Works, privilege),
                 (Verdict::Usable(_), None) => ("", Login::Works, String::new()),
@@ -201,7 +202,8 @@ impl Accounts {
 
     fn start(&self, target: Arc<Target>) -> Entry {
         let (sender, verdict) = watch::channel(None);
-        let (check_now, outage) = (Arc::new(Notify::new()), Outage::default());
+        let check_now = Arc::new(Notify::new());
+        let outage = Outage::default();
         Entry {
             version: target.version,
             verdict,

@@ -261,7 +261,8 @@ impl Connection {
         parameters: &[Value],
         result_options: ResultOptions,
     ) -> Result<RowSet, ToolError> {
-        let (deadline, limit) = (self.deadline, self.limit);
+        let deadline = self.deadline;
+        let limit = self.limit;
         let run = async {
             let (mut result, has_warnings) = self.exchange(sql, parameters, result_options).await?;
             if !result_options.all_text && !self.is_busy() {
@@ -277,7 +278,8 @@ impl Connection {
 
     /// The columns and the number of parameters of a statement, which is not run.
     pub async fn describe(&mut self, sql: &str) -> Result<RowSet, ToolError> {
-        let (deadline, limit) = (self.deadline, self.limit);
+        let deadline = self.deadline;
+        let limit = self.limit;
         let run = async {
             let mut collector = Collector::new(ResultOptions {
                 all_text: false,
@@ -342,7 +344,8 @@ impl Connection {
         let row = Texts(collector.result.rows.pop().unwrap_or_default());
         (self.version, self.path) = (row.text(0), Vec::from_iter(row.optional(1)));
         self.family = Family::of(dialect(&self.target), &self.version);
-        let (target, timer) = (&self.target, self.limit + SERVER_TIMER_DELAY);
+        let target = &self.target;
+        let timer = self.limit + SERVER_TIMER_DELAY;
         match client {
             // The demo's database has no settings.
             _ if self.family == Family::Sqlite => self.time_zone = "UTC".into(),

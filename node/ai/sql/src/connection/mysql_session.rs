@@ -108,7 +108,8 @@ impl MysqlSession {
         };
         let mut modes: Vec<_> = self.sql_mode.split(',').collect();
         modes.retain(|mode| !LEXING_MODES.contains(mode) && !refused.contains(mode));
-        let (fixed, modes) = (self.fixed.join(", "), modes.join(","));
+        let fixed = self.fixed.join(", ");
+        let modes = modes.join(",");
         let sql = format!("SET {fixed}, sql_mode = '{modes}', sql_select_limit = {rows}");
         client.execute(&sql).await?;
         self.purpose = Some(purpose);
@@ -130,10 +131,8 @@ fn names(collation: &str, of_server: &str) -> String {
 /// Names the zone `SYSTEM` with its current offset. The server knows only an abbreviation, and CST
 /// is both Chicago and China.
 fn system_zone(name: &str, offset_minutes: i32) -> String {
-    let (sign, minutes) = (
-        if offset_minutes < 0 { '-' } else { '+' },
-        offset_minutes.abs(),
-    );
+    let sign = if offset_minutes < 0 { '-' } else { '+' };
+    let minutes = offset_minutes.abs();
     match name {
         "UTC" => name.into(),
         _ => format!("{name} (now {sign}{:02}:{:02})", minutes / 60, minutes % 60),

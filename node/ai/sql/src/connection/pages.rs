@@ -34,7 +34,8 @@ impl Connection {
     /// # Errors
     /// The server's error, or `TIMEOUT`.
     pub async fn page(&mut self, sql: &str) -> Result<Page, ToolError> {
-        let (deadline, limit) = (self.deadline, self.limit);
+        let deadline = self.deadline;
+        let limit = self.limit;
         let mut collector = Collector::for_page();
         let run = async {
             let client = self.idle_client(Purpose::Ingest).await?;

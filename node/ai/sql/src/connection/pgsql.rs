@@ -289,7 +289,8 @@ fn add_fields(body: &[u8], vector_types: &[u32], collector: &mut Collector) -> R
     let malformed = || Failure::protocol("a row description ends early");
     let mut rest = body.get(2..).ok_or_else(malformed)?;
     while let Some(end) = rest.iter().position(|byte| *byte == 0) {
-        let (name, after) = (&rest[..end], &rest[end + 1..]);
+        let name = &rest[..end];
+        let after = &rest[end + 1..];
         // The table's OID and the attribute number precede the type; length, modifier and format
         // follow it.
         let (fixed, after) = after.split_first_chunk::<18>().ok_or_else(malformed)?;

@@ -28,7 +28,8 @@ enum Clause {
 /// The positions of the tokens that name the schema of a table in a query.
 pub(super) fn of_query(tokens: &Tokens<'_>) -> Vec<usize> {
     let mut found = Vec::new();
-    let (mut clause, mut outer) = (Clause::Expression, Vec::new());
+    let mut clause = Clause::Expression;
+    let mut outer = Vec::new();
     let mut expects_table = false;
     for at in 0..tokens.count() {
         let is_table = std::mem::take(&mut expects_table);

@@ -43,7 +43,8 @@ pub async fn find_names(
     schema: Option<&str>,
     table: &str,
 ) -> Result<Vec<TableName>, ToolError> {
-    let (family, dialect) = (connection.family(), connection.dialect());
+    let family = connection.family();
+    let dialect = connection.dialect();
     let query = queries::names(family);
     // Both sides must be of one type, or PostgreSQL lowers them by different collations.
     let cast = if family == Family::Pgsql {

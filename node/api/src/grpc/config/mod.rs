@@ -44,10 +44,8 @@ impl Config for ConfigService {
             with_defaults,
             json,
         } = request.into_inner();
-        let (modules, from) = (
-            messages::modules(&modules)?,
-            messages::version(&from, Layer::Runtime)?,
-        );
+        let modules = messages::modules(&modules)?;
+        let from = messages::version(&from, Layer::Runtime)?;
         let reading = session.read_config(ReadLevel::Auto, move |connection| {
             let mut document =
                 Document::read(Schema::of(connection)?, &modules, |table| match from {
@@ -153,10 +151,8 @@ impl Config for ConfigService {
     ) -> Result<Response<HistoryResponse>, Status> {
         let mut session = self.sessions.open(&request)?;
         let HistoryRequest { module, limit } = request.into_inner();
-        let (module, limit) = (
-            messages::optional_module(&module)?,
-            if limit == 0 { DEFAULT_LIMIT } else { limit },
-        );
+        let module = messages::optional_module(&module)?;
+        let limit = if limit == 0 { DEFAULT_LIMIT } else { limit };
         let found = session
             .read_config(ReadLevel::Auto, move |connection| {
                 Ok(revisions::history(connection, module, 0, limit)?)

@@ -61,7 +61,8 @@ pub(super) async fn start(
 impl Watcher {
     async fn next(&mut self) -> Result<Revision, Status> {
         loop {
-            let (module, after) = (self.module, self.after);
+            let module = self.module;
+            let after = self.after;
             self.applied
                 .wait_for(|applied| applied.revision > after)
                 .await

@@ -32,7 +32,8 @@ fn servers(out: &mut Exposition, dataplane: &DataPlane) {
 
 /// Writes the series of the connected users that are nearest to their limit.
 fn users(out: &mut Exposition, dataplane: &DataPlane) {
-    let (config, mut rows) = (dataplane.config(), Vec::new());
+    let config = dataplane.config();
+    let mut rows = Vec::new();
     for (protocol, name) in PROTOCOLS {
         let side = config.side(protocol);
         let connected = dataplane.clients_by_user(protocol).into_iter();

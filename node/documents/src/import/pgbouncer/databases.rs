@@ -24,13 +24,12 @@ struct Destination {
 }
 
 pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: &Settings) -> ServerAccounts {
-    let (defaults, common) = (
-        PoolDefaults::take(import, ini),
-        Lookup::take(&mut ini.pgbouncer),
-    );
+    let defaults = PoolDefaults::take(import, ini);
+    let common = Lookup::take(&mut ini.pgbouncer);
     // Each hostgroup, with the most connections that its pools can have together.
     let mut hostgroups: Vec<(Destination, u64)> = Vec::new();
-    let (mut ids, mut accounts) = (HashMap::new(), ServerAccounts::default());
+    let mut ids = HashMap::new();
+    let mut accounts = ServerAccounts::default();
     let mut entries = Entries::new();
     for (name, settings) in &mut ini.databases {
         let subject = format!("[databases] {name}");

@@ -71,7 +71,8 @@ impl Hba {
         read: ReadList<'_>,
         import: &mut Import,
     ) -> Result<Self, String> {
-        let (mut lines, mut lists) = (Vec::new(), 0..MAX_LISTS);
+        let mut lines = Vec::new();
+        let mut lists = 0..MAX_LISTS;
         let mut read = |name: &str| lists.next().and_then(|_| read(name));
         let all = super::ini::lines(text).map(|(line, number)| (fields(line), number));
         for (count, (fields, number)) in all.enumerate() {
@@ -185,7 +186,8 @@ impl Line {
             "hostnossl" => ([true, false], address(rest)?),
             _ => return Err("expected local, host, hostssl or hostnossl"),
         };
-        let (mut databases, users) = (words(databases, read)?, words(users, read)?);
+        let mut databases = words(databases, read)?;
+        let users = words(users, read)?;
         let mut take_keyword =
             |keyword: &str| databases.extract_if(.., |word| word == keyword).count() > 0;
         let sameuser = take_keyword("sameuser");
@@ -240,7 +242,8 @@ impl Line {
     fn rule(&self, with_users: bool) -> Value {
         let mut networks: Vec<_> = self.networks.iter().map(IpNet::to_string).collect();
         networks.extend(self.networks.is_empty().then(|| "local".into()));
-        let ([plain, tls], users) = (self.matches, self.users.as_ref().filter(|_| with_users));
+        let [plain, tls] = self.matches;
+        let users = self.users.as_ref().filter(|_| with_users);
         let keys = [
             (
                 "databases",
@@ -261,7 +264,8 @@ impl Line {
 
 /// The words of a line up to its comment, with their quotes.
 fn fields(line: &str) -> Vec<String> {
-    let (mut fields, mut is_quoted) = (vec![String::new()], false);
+    let mut fields = vec![String::new()];
+    let mut is_quoted = false;
     for sign in line.chars() {
         is_quoted ^= sign == '"';
         match (fields.last_mut(), sign) {
@@ -342,7 +346,8 @@ fn address(fields: &[String]) -> Result<(Vec<IpNet>, &[String]), &'static str> {
 
 /// The addresses whose first matching line admits them.
 fn admitted<'a>(lines: impl Iterator<Item = &'a Line>) -> Vec<IpNet> {
-    let (mut admitted, mut rejected) = (Vec::new(), Vec::new());
+    let mut admitted = Vec::new();
+    let mut rejected = Vec::new();
     for line in lines {
         if line.admits() {
             line.networks

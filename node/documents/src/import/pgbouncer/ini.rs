@@ -47,7 +47,9 @@ impl Ini {
 }
 
 pub(super) fn parse(text: &str) -> Result<Ini, DocumentError> {
-    let (mut ini, mut section, mut budget) = (Ini::default(), String::new(), Budget::default());
+    let mut ini = Ini::default();
+    let mut section = String::new();
+    let mut budget = Budget::default();
     for (line, number) in lines(text) {
         match section_of(line) {
             Some(name) => section = name,
@@ -164,7 +166,8 @@ fn connection_string(mut text: &str, budget: &mut Budget) -> Result<Settings, St
 /// Splits off the `key=value` at the start of a connection string.
 fn next_pair(text: &str) -> Option<(&str, String, &str)> {
     let (name, rest) = text.split_once('=')?;
-    let (name, rest) = (name.trim(), rest.trim_start());
+    let name = name.trim();
+    let rest = rest.trim_start();
     if name.contains(char::is_whitespace) {
         return None;
     }
@@ -177,7 +180,8 @@ fn next_pair(text: &str) -> Option<(&str, String, &str)> {
 
 /// Splits off the quoted text at the start of `text`. A quote inside the text is doubled.
 fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
-    let (mut value, mut rest) = (String::new(), text);
+    let mut value = String::new();
+    let mut rest = text;
     loop {
         let (part, after) = rest.strip_prefix(quote)?.split_once(quote)?;
         value.push_str(part);

@@ -100,7 +100,8 @@ fn resolve_entry(
     common: &Lookup,
     entries: &Entries,
 ) -> Option<Lookup> {
-    let (own, subject) = (&entry.lookup, format!("[databases] {name}"));
+    let own = &entry.lookup;
+    let subject = format!("[databases] {name}");
     if own.user.is_none() && common.user.is_none() {
         return Some(own.clone());
     }

@@ -214,10 +214,8 @@ fn convert_time(import: &mut Import, name: &str, variable: &str, value: &str) {
             "left out: expected a number of seconds",
         );
     };
-    let (min, max) = (
-        description.min.unwrap_or(0),
-        description.max_or_allowed.parse().unwrap_or(i64::MAX),
-    );
+    let min = description.min.unwrap_or(0);
+    let max = description.max_or_allowed.parse().unwrap_or(i64::MAX);
     let given = (seconds * 1000.0).round() as i64;
     let taken = match given {
         // In `server_lifetime`, 0 means "use a connection once"; in the other settings, 0 means "no

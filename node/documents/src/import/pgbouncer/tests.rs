@@ -8,7 +8,8 @@ fn with_hba(text: &str, users: &str, hba: Option<&str>) -> Import {
     let mut import = Import::default();
     let read = |name: &str| (name == "staff").then(|| "# names\nann,\n\"c d\" eve".to_owned());
     let hba = hba.map(|text| Hba::parse(text, &read, &mut import).unwrap());
-    let (ini, users) = (ini::parse(text).unwrap(), ini::user_list(users).unwrap());
+    let ini = ini::parse(text).unwrap();
+    let users = ini::user_list(users).unwrap();
     convert(import, ini, &users, hba.as_ref())
 }
 

@@ -147,7 +147,8 @@ fn report_console_users(import: &mut Import, settings: &mut Settings) {
 /// password.
 fn add_server_accounts(import: &mut Import, accounts: &ServerAccounts, listed: &Settings) {
     for (name, own) in &accounts.passwords {
-        let (subject, of_list) = (format!("user {name}"), listed.get(name).map(String::as_str));
+        let subject = format!("user {name}");
+        let of_list = listed.get(name).map(String::as_str);
         let password = own.as_deref().or(of_list).unwrap_or_default();
         if password.is_empty() {
             let text = "the nodes log in to servers as this user, and no password is given";

@@ -91,7 +91,8 @@ impl ConfigFile {
         table: &TableDescription,
         rows: Vec<Row>,
     ) -> Result<Vec<Row>, DocumentError> {
-        let (scratch, mut usable) = (stored::scratch(table)?, Vec::new());
+        let scratch = stored::scratch(table)?;
+        let mut usable = Vec::new();
         for (at, mut row) in rows.into_iter().enumerate().rev() {
             let line = self.lines.of_row(section, at + 1).unwrap_or(1);
             let mut report = |class, what: &str| {

@@ -74,7 +74,8 @@ async fn tables(
         Layer::Runtime => "runtime_",
         Layer::Disk => "disk.",
     };
-    let (mut tables, mut budget) = (BTreeMap::new(), Budget::default());
+    let mut tables = BTreeMap::new();
+    let mut budget = Budget::default();
     for name in names
         .iter()
         .filter(|name| is_configuration(name) && names.contains(&format!("runtime_{name}")))

@@ -45,7 +45,8 @@ pub(super) async fn end_clients(
     databases: &[String],
     limit: Duration,
 ) -> Result<(), ExecutorError> {
-    let (wait, for_superuser) = (Wait::up_to(limit), Wait::up_to(limit / 2));
+    let wait = Wait::up_to(limit);
+    let for_superuser = Wait::up_to(limit / 2);
     await_logins(server, databases, &wait).await?;
     let clients = clients(databases);
     let first = format!("SELECT * FROM {clients} ORDER BY is_protected DESC, pid LIMIT 1");

@@ -94,7 +94,8 @@ impl Watch<'_> {
     /// The first primary of another cluster that has the cutover's subscriptions. A follower that
     /// does not answer stays the follower.
     async fn find(&mut self, view: &DomainView) -> Option<Follower> {
-        let (sightings, writer) = (view.sightings(), view.state.writers().next());
+        let sightings = view.sightings();
+        let writer = view.state.writers().next();
         let candidates = Vec::from_iter(cutover::other_primaries(&sightings));
         (self.sessions).retain(|server, _| candidates.contains(&server) || writer == Some(server));
         let mut last = view.follower.as_ref().map(|it| &it.server);
@@ -191,7 +192,8 @@ struct Workers(BTreeMap<String, (Option<u32>, Instant)>);
 impl Workers {
     /// Notes the present workers, and names a subscription that has had no lasting one for long.
     fn stopped(&mut self, subscriptions: &[Subscription], now: Instant) -> Option<String> {
-        let (before, mut stopped) = (std::mem::take(&mut self.0), None);
+        let before = std::mem::take(&mut self.0);
+        let mut stopped = None;
         for it in subscriptions {
             let worked_at = match before.get(&it.database) {
                 Some(&(last, at)) if last.is_none() || last != it.worker => at,
@@ -263,7 +265,8 @@ mod tests {
 
     #[test]
     fn a_worker_that_keeps_failing_counts_as_stopped_until_one_lasts() {
-        let (mut workers, start) = (Workers::default(), Instant::now());
+        let mut workers = Workers::default();
+        let start = Instant::now();
         for (second, worker, is_stopped) in [
             (0, None, false),
             (5, Some(1), false),

@@ -236,7 +236,8 @@ async fn await_transactions(primary: &mut Connection, wait: &Wait) -> Result<(),
         quote::pgsql_string(&format!("{{{}}}", xids.text("xids")))
     );
     while let Some(row) = primary.rows(&sql).await?.pop() {
-        let (pid, database) = (row.text("pid"), row.text("datname"));
+        let pid = row.text("pid");
+        let database = row.text("datname");
         let obstacle = format!("process {pid} in database {database} has an open transaction");
         wait.pause(&obstacle).await?;
     }

@@ -55,7 +55,8 @@ impl<S: Server> Executor<'_, S> {
         work: Work,
         timeout: Duration,
     ) {
-        let (holder, held) = (self.holder, self.held);
+        let holder = self.holder;
+        let held = self.held;
         let takes_over = (work.stages.iter().flatten())
             .any(|(_, it)| matches!(it, Operation::Physical(promotion::Operation::TakeOver(_))));
         let interrupted = async {
@@ -111,7 +112,8 @@ impl<S: Server> Executor<'_, S> {
         operation: &Operation,
         timeout: Duration,
     ) -> Result<(), Failure> {
-        let (domain, began) = (self.id, Instant::now());
+        let domain = self.id;
+        let began = Instant::now();
         let result = if let Operation::Physical(physical) = operation {
             let result = self.sessions.run(server, physical, timeout).await;
             result.map_err(|error| Failure::new(operation.cause(), error.to_string()))

@@ -35,7 +35,8 @@ async fn copy_database(from: &mut Connection, to: &mut Connection) -> Result<(),
         let mut calls = Vec::new();
         for row in from.rows(&reads.join(" UNION ALL ")).await? {
             let name = quote::pgsql_string(row.required("name")?);
-            let (value, is_called) = (row.number::<i64>("last_value")?, row.is_on("is_called"));
+            let value = row.number::<i64>("last_value")?;
+            let is_called = row.is_on("is_called");
             calls.push(format!("setval({name}, '{value}', {is_called})"));
         }
         to.rows(&format!("SELECT {}", calls.join(", "))).await?;

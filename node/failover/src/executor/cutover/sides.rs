@@ -195,7 +195,8 @@ impl<'a> Sides<'a> {
         operation: &Operation,
         timeout: Duration,
     ) -> Result<(), ExecutorError> {
-        let (names, wait) = (&names(record), &Wait::up_to(timeout));
+        let names = &names(record);
+        let wait = &Wait::up_to(timeout);
         match operation {
             Operation::Close => {
                 let limits = names.iter().map(|name| (name, 0));

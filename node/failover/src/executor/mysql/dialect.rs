@@ -151,7 +151,8 @@ mod tests {
 
     #[test]
     fn texts_are_quoted_and_options_replace_defaults() {
-        let (host, port) = ("source".into(), 3306);
+        let host = "source".into();
+        let port = 3306;
         let source = ServerAddress { host, port };
         let account = ProbeAccount {
             user: "replica".into(),

@@ -327,7 +327,8 @@ pub(super) fn by_name(rows: &[Row], column: &str) -> Row {
 /// Combines MariaDB's position variables. A replica that was restored from a backup has its
 /// position only in `gtid_slave_pos`, and a former writer only in its binary log.
 fn mariadb_positions(row: &Row, fetched: &str) -> Result<Positions, ExecutorError> {
-    let (logged, replicated) = (row.required("logged")?, row.required("replicated")?);
+    let logged = row.required("logged")?;
+    let replicated = row.required("replicated")?;
     let by_domain = |domain, _| (domain, 0);
     let applied = latest(&[logged, replicated], by_domain)?;
     let history = [row.required("state")?, &applied, replicated];

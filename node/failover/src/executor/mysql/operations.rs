@@ -45,7 +45,8 @@ impl Mysql {
         source: &ServerAddress,
         turns_on_gtids: bool,
     ) -> Result<(), ExecutorError> {
-        let (account, options) = (&self.login.account, &self.login.replication_options);
+        let account = &self.login.account;
+        let options = &self.login.replication_options;
         let sql = (self.dialect).change_source(source, account, options, turns_on_gtids);
         let sql = sql.map_err(ExecutorError::Precondition)?;
         let title = self.dialect.change_source_title();

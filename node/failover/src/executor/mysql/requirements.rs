@@ -116,10 +116,8 @@ impl Mysql {
         {
             lacks.push(advisory("read_only = OFF is persisted, so after a crash it would take writes that no replica confirms", "RESET PERSIST read_only; -- and put read_only = 1 into the option file"));
         }
-        let (options, tls) = (
-            &self.login.replication_options,
-            default_tls(dialect, version),
-        );
+        let options = &self.login.replication_options;
+        let tls = default_tls(dialect, version);
         let unlisted = |channel| connection_settings::unlisted(channel, options, tls, dialect);
         lacks.extend(channels.iter().filter_map(unlisted));
         lacks.extend(events::running_scheduler(&variables, dialect));

@@ -55,8 +55,10 @@ impl Mysql {
 
     async fn try_out(&mut self, source: &ServerAddress) -> Result<(), ExecutorError> {
         let own = self.channel().await?.ok_or(ExecutorError::NoRow)?;
-        let (dialect, title) = (self.dialect, self.dialect.change_source_title());
-        let (account, options) = (self.login.account.clone(), &self.login.replication_options);
+        let dialect = self.dialect;
+        let title = self.dialect.change_source_title();
+        let account = self.login.account.clone();
+        let options = &self.login.replication_options;
         let change = dialect
             .change_source(source, &account, options, true)
             .map_err(ExecutorError::Precondition)?;

@@ -80,9 +80,11 @@ impl Pgsql {
 /// Converts the rows to blockers. Sessions that follow a superuser's session in the same database
 /// are left out, because replay would still wait for the superuser.
 fn suspects(rows: &[Row]) -> Result<Vec<Blocker>, ExecutorError> {
-    let (mut suspects, mut hopeless) = (Vec::new(), Vec::new());
+    let mut suspects = Vec::new();
+    let mut hopeless = Vec::new();
     for row in rows {
-        let (database, may_end) = (row.text("datid"), row.is_on("may_end"));
+        let database = row.text("datid");
+        let may_end = row.is_on("may_end");
         if !may_end {
             hopeless.push(database);
         } else if hopeless.contains(&database) {

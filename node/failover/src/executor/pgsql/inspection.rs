@@ -53,7 +53,8 @@ pub(super) struct Progress {
 impl Pgsql {
     pub(super) async fn progress(&mut self) -> Result<Progress, ExecutorError> {
         let row = self.connection.row(POSITIONS).await?;
-        let (in_recovery, applied) = (row.is_on("in_recovery"), row.number("applied")?);
+        let in_recovery = row.is_on("in_recovery");
+        let applied = row.number("applied")?;
         let received = match row.get("received") {
             Some(_) if in_recovery => row.number("received")?,
             _ => applied,
@@ -82,7 +83,8 @@ impl Pgsql {
                 "the failover user is no member of pg_monitor",
             ));
         }
-        let (in_recovery, on_disk) = (progress.in_recovery, progress.received);
+        let in_recovery = progress.in_recovery;
+        let on_disk = progress.received;
         let source = source(&state).filter(|_| in_recovery);
         let is_receiving = source.as_ref().is_some_and(|link| link.is_receiving);
         let is_revoked = in_recovery && self.is_revoked(&state, is_receiving);
@@ -187,7 +189,8 @@ impl Pgsql {
         progress: &mut Progress,
     ) -> Result<Backlog, ExecutorError> {
         let wait = state.text("startup_wait");
-        let (applied, received) = (progress.applied, progress.received);
+        let applied = progress.applied;
+        let received = progress.received;
         if received == applied && [NO_SOURCE, AWAITS_STREAM].contains(&wait) {
             return Ok(Backlog::Applied);
         }
@@ -215,7 +218,8 @@ fn replay_wait(event: &str) -> ReplayWait {
 /// A standby's source. While replay is stuck, the WAL receiver outlasts a change of the setting.
 fn source(state: &Row) -> Option<Source> {
     let sender = state.get("sender_host").and_then(|host| {
-        let (host, port) = (host.into(), state.number("sender_port").ok()?);
+        let host = host.into();
+        let port = state.number("sender_port").ok()?;
         Some(ServerAddress { host, port })
     });
     let conninfo = state.text("conninfo");
@@ -258,7 +262,8 @@ fn waiting(state: &Row, standbys: &[Row], known: &BTreeSet<ServerAddress>) -> Wa
     // A clone of a standby has the same name, and could confirm instead of the standby.
     let mut clients = BTreeMap::new();
     for standby in standbys.iter().filter(|standby| standby.is_on("is_listed")) {
-        let (name, client) = (standby.text("name"), standby.text("client_addr"));
+        let name = standby.text("name");
+        let client = standby.text("client_addr");
         if name == NOBODY {
             return Waiting::Otherwise(format!("the standby at {client} is named {NOBODY}"));
         }
@@ -279,7 +284,8 @@ mod tests {
 
     #[test]
     fn a_second_standby_with_an_ackers_name_ends_the_protection() {
-        let (host, port) = ("db".into(), 5432);
+        let host = "db".into();
+        let port = 5432;
         let address = ServerAddress { host, port };
         let name = standby_name(&address);
         let names = settings::any_of(std::slice::from_ref(&name));

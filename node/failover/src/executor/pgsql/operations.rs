@@ -39,10 +39,8 @@ impl Pgsql {
         }
         // The postmaster signals its children one by one. When this session gets the second signal,
         // all children have the first.
-        let (reload, look) = (
-            format!("SELECT {LOADED}, pg_reload_conf()"),
-            format!("SELECT {LOADED}"),
-        );
+        let reload = format!("SELECT {LOADED}, pg_reload_conf()");
+        let look = format!("SELECT {LOADED}");
         for _ in 0..2 {
             let before = self.connection.row(&reload).await?;
             while self.connection.row(&look).await?.get("loaded") == before.get("loaded") {

@@ -62,7 +62,8 @@ pub(super) async fn lacks(
     lacks.splice(..0, super::unarchived::lack(connection).await?);
     // A primary may still have the `primary_conninfo` of its time as a standby.
     if values.is_on("in_hot_standby") {
-        let (conninfo, options) = (values.text("primary_conninfo"), &login.replication_options);
+        let conninfo = values.text("primary_conninfo");
+        let options = &login.replication_options;
         lacks.extend(connection_settings::unlisted(conninfo, options));
     }
     lacks.extend(found.lacks(login.may_lag));
@@ -125,7 +126,8 @@ fn privileges_query() -> String {
 }
 
 fn missing_grants(held: &Row) -> Vec<Lack> {
-    let (role, database) = (pgsql_identifier(held.text("rolname")), held.text("datname"));
+    let role = pgsql_identifier(held.text("rolname"));
+    let database = held.text("datname");
     let missing = |names: &[&str]| {
         let names = names.iter().filter(|name| !held.is_on(name));
         Some(names.copied().collect::<Vec<_>>().join(", ")).filter(|list| !list.is_empty())

@@ -59,7 +59,8 @@ impl Pgsql {
         if !self.has_slow_archive().await? {
             return Ok(());
         }
-        let (login, own) = (&self.login, &self.login.server.address);
+        let login = &self.login;
+        let own = &self.login.server.address;
         let options = connection_settings::with_kept(&login.replication_options, &conninfo)?;
         let conninfo = settings::conninfo(own, own, &login.account, &options)?;
         // The standby has no slot for streaming from itself. A later attachment sets the slot name

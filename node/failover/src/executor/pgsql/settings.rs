@@ -86,7 +86,8 @@ pub(super) fn conninfo(
 ) -> Result<String, ExecutorError> {
     let options =
         replication_options(Protocol::Pgsql, options).map_err(ExecutorError::Precondition)?;
-    let (port, name) = (source.port.to_string(), standby_name(standby));
+    let port = source.port.to_string();
+    let name = standby_name(standby);
     let mut pairs = vec![
         ("host", &*source.host),
         ("port", &port),

@@ -77,12 +77,14 @@ async fn record_end(
     if header_end > received {
         return Ok(Some(header_end));
     }
-    let (high, low) = (start >> 32, (start & 0xffff_ffff) / layout.segment);
+    let high = start >> 32;
+    let low = (start & 0xffff_ffff) / layout.segment;
     let offset = start % layout.segment;
     let read = |offset: u64, length: u64| {
         format!("pg_read_binary_file('pg_wal/' || name, {offset}, {length}, true)")
     };
-    let (magic, length) = (read(offset - offset % layout.page, 2), read(offset, 4));
+    let magic = read(offset - offset % layout.page, 2);
+    let length = read(offset, 4);
     // The segment of the highest timeline begins with a copy of the older timelines' WAL.
     let sql = format!(
         "SELECT encode({magic} || {length}, 'hex') AS head FROM pg_ls_waldir() \
@@ -135,7 +137,8 @@ mod tests {
 
     #[test]
     fn a_record_ends_after_the_page_headers_that_it_crosses() {
-        let (page, segment) = (8192, 1 << 24);
+        let page = 8192;
+        let segment = 1 << 24;
         let layout = Layout { page, segment };
         assert_eq!(layout.end(8000, 192), page);
         assert_eq!(layout.end(8000, 193), page + 24 + 1);

@@ -113,7 +113,8 @@ impl Attempt {
         request: Option<Instant>,
         now: Instant,
     ) -> bool {
-        let (age, is_asked) = (now - self.at, request > Some(self.at));
+        let age = now - self.at;
+        let is_asked = request > Some(self.at);
         let has_changed = epoch.stamp != self.stamp;
         let pause = self.failure.as_ref().map_or(pause, |_| SHORT_PAUSE);
         match self.strikes {
@@ -133,7 +134,8 @@ mod tests {
 
     /// The seconds of the logins within `seconds`.
     fn logins(kind: Option<FailureKind>, seconds: u64, changes: bool, asks: bool) -> Vec<u64> {
-        let (start, mut last) = (Instant::now(), None::<Attempt>);
+        let start = Instant::now();
+        let mut last = None::<Attempt>;
         let tries = |second: &u64| {
             let now = start + Duration::from_secs(*second);
             let stamp = if changes { *second } else { 0 }.to_string();

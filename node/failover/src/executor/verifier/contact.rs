@@ -70,7 +70,8 @@ impl<S: Profiled> Contact<S> {
     }
 
     async fn log_in(&mut self, pass: &Pass<'_>) -> Result<(), Failure> {
-        let (server, mut account) = (&self.login.server, self.login.account.clone());
+        let server = &self.login.server;
+        let mut account = self.login.account.clone();
         if server.protocol == Protocol::Mysql {
             account.database.clear();
         }

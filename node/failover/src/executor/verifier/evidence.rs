@@ -96,7 +96,8 @@ impl Evidence {
 
     /// Sleeps for `pause`, or until a command waits for findings that the view lacks.
     pub(crate) async fn sleep(&self, pause: Duration) {
-        let (shown, mut reports) = (*self.shown.borrow(), self.report.subscribe());
+        let shown = *self.shown.borrow();
+        let mut reports = self.report.subscribe();
         drop(timeout(pause, reports.wait_for(|one| one.request > shown)).await);
     }
 }

@@ -87,7 +87,8 @@ impl<S: Profiled> Verifier<S> {
         evidence: &Evidence,
         connector: &ProbeConnector,
     ) {
-        let (request, satisfied) = (*evidence.request.lock(), evidence.report.borrow().request);
+        let request = *evidence.request.lock();
+        let satisfied = evidence.report.borrow().request;
         let effective = holder.effective();
         let Some(domain) = effective.committed.domain(id) else {
             return;
@@ -249,7 +250,8 @@ impl<S: Profiled> Verifier<S> {
             add_failure(&mut fitness, id, server, &who, failure);
         }
         for account in &self.users.accounts {
-            let (user, trial) = (&account.user, self.trials.get(account));
+            let user = &account.user;
+            let trial = self.trials.get(account);
             let on_writer = trial
                 .zip(writer)
                 .and_then(|(trial, writer)| trial.failure(writer));

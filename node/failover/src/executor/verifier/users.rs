@@ -59,7 +59,8 @@ fn accounts<'a>(
     config: &'a ProtocolConfig,
     rules: &[RuleRow],
 ) -> BTreeMap<&'a str, (Password, &'a str)> {
-    let (hostgroups, writer) = (domain.hostgroups(), Some(domain.id.writer));
+    let hostgroups = domain.hostgroups();
+    let writer = Some(domain.id.writer);
     let databases = (config.accounts.databases.values()).filter(|row| row.is_active);
     let takes_everybody =
         (databases.clone()).any(|row| row.hostgroup == writer && row.backend_user.is_empty());

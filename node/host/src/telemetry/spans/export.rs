@@ -160,7 +160,8 @@ fn own_runtime() -> anyhow::Result<Handle> {
 fn tls_channel(settings: &ExportSettings) -> anyhow::Result<Channel> {
     let mut config = ClientTlsConfig::new().timeout(settings.timeout);
     if let Some((certificate, key)) = &settings.identity {
-        let (certificate, key) = (pem(certificate, "CERTIFICATE")?, pem(key, "PRIVATE KEY")?);
+        let certificate = pem(certificate, "CERTIFICATE")?;
+        let key = pem(key, "PRIVATE KEY")?;
         config = config.identity(Identity::from_pem(certificate, key));
     }
     let verifier = tls::verifier(settings.authorities.as_deref())?;

@@ -107,10 +107,8 @@ impl Service<'_> {
 
     async fn request(&mut self, host: &Host<'_>, event: Event) -> anyhow::Result<()> {
         let now_ms = u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?;
-        let (mut times, per_day): (Vec<u64>, _) = (
-            self.state.read(TIMES)?,
-            self.config.rebuild.automatic_per_day,
-        );
+        let mut times: Vec<u64> = self.state.read(TIMES)?;
+        let per_day = self.config.rebuild.automatic_per_day;
         ensure!(
             is_allowed(&mut times, now_ms, per_day),
             "automatic_per_day = {per_day} is used up"
@@ -199,7 +197,8 @@ mod tests {
 
     #[test]
     fn only_a_replaced_server_that_keeps_failing_asks_and_only_so_often() {
-        let (mut signs, now) = (Automatic::default(), Instant::now());
+        let mut signs = Automatic::default();
+        let now = Instant::now();
         let view = |server, standing| HostView::new(server, true, Some(standing));
         let rewinding = view(LocalServer::Rewinding, Standing::Replaced);
         for _ in 0..MAX_ATTEMPTS {

@@ -70,7 +70,8 @@ impl Service<'_> {
     /// Does the work that is due for a rebuild.
     pub(super) async fn tend_rebuild(&mut self) -> anyhow::Result<Custody> {
         loop {
-            let (journal, order) = (Journal::load(&self.state)?, self.cluster.order());
+            let journal = Journal::load(&self.state)?;
+            let order = self.cluster.order();
             let task = self
                 .cluster
                 .standing()
@@ -116,7 +117,8 @@ impl Service<'_> {
         order: &RebuildOrder,
         mut journal: Journal,
     ) -> anyhow::Result<()> {
-        let (host, journal) = (&Host::new(self.config)?, &mut journal);
+        let host = &Host::new(self.config)?;
+        let journal = &mut journal;
         host.require_own_address()?;
         // The start runs `--before-start`, which takes the lock.
         let is_change = !matches!(task, Task::Wait | Task::Start | Task::Keep);

@@ -57,7 +57,8 @@ impl Service<'_> {
         if order.discard {
             return plan.require_room(Place::bytes);
         }
-        let (reason, advice) = (reason_to_keep(order, plan), self.advice_to_discard());
+        let reason = reason_to_keep(order, plan);
+        let advice = self.advice_to_discard();
         if let Some(reason) = reason.as_ref().filter(|_| order.is_automatic) {
             bail!(
                 "the old data may be wanted: {reason}. To do: run FAILOVER REBUILD '{}', which keeps it",

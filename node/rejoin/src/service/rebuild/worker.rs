@@ -129,7 +129,8 @@ impl Service<'_> {
         }
         let mib =
             |bytes: fn(&Place) -> u64| journal.plan.places.iter().map(bytes).sum::<u64>() >> 20;
-        let (copied, needed) = (mib(Place::bytes), mib(|it| it.needed));
+        let copied = mib(Place::bytes);
+        let needed = mib(|it| it.needed);
         let total = if needed > copied {
             format!(" of about {needed}")
         } else {

@@ -55,7 +55,8 @@ pub(super) fn findings(seen: &Observations, others: &[Finding]) -> Vec<Finding> 
 }
 
 fn pools(seen: &Observations, recently: &str) -> Vec<Finding> {
-    let (node, mut all) = (seen.node.name.as_str(), Vec::new());
+    let node = seen.node.name.as_str();
+    let mut all = Vec::new();
     for pool in &seen.pools {
         let server = seen.server(pool.protocol, &pool.address);
         if server.is_none_or(|server| server.answers != Some(false)) {
@@ -196,7 +197,8 @@ fn full_pool(pool: &PoolState, node: &str) -> Option<Finding> {
     if pool.queued == 0 && !has_failures {
         return None;
     }
-    let (prefix, is_critical) = (prefix(pool.protocol), pool.is_stuck || has_failures);
+    let prefix = prefix(pool.protocol);
+    let is_critical = pool.is_stuck || has_failures;
     let harm = if has_failures {
         "wait and time out"
     } else {
@@ -295,7 +297,8 @@ fn refused_by_node(
     clients: &ClientActivity,
     recently: &str,
 ) -> Option<Finding> {
-    let (refused, over_limit) = (clients.refused_logins, clients.logins_over_limit);
+    let refused = clients.refused_logins;
+    let over_limit = clients.logins_over_limit;
     if refused < REPEATED && over_limit == 0 {
         return None;
     }

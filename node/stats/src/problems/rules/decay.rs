@@ -114,7 +114,8 @@ pub(super) fn expired(seen: &Observations, wanted: CertificateUse) -> Option<Cau
 }
 
 fn disk(seen: &Observations) -> Option<Finding> {
-    let (disk, node) = (seen.resources.disk?, &seen.node);
+    let disk = seen.resources.disk?;
+    let node = &seen.node;
     let is_critical = disk.free_bytes < DISK_RESERVE + disk.state_bytes;
     let is_low = disk.free_bytes < AMPLE_DISK.min(disk.size_bytes / 10);
     (is_low || is_critical).then(|| Finding {
@@ -146,8 +147,10 @@ pub(super) fn lack_of_descriptors(seen: &Observations) -> Option<Cause> {
 }
 
 fn descriptors(seen: &Observations) -> Option<Finding> {
-    let (resources, name) = (&seen.resources, &seen.node.name);
-    let (limit, needed) = (resources.max_fds?, resources.needed_fds);
+    let resources = &seen.resources;
+    let name = &seen.node.name;
+    let limit = resources.max_fds?;
+    let needed = resources.needed_fds;
     let is_used_up = lack_of_descriptors(seen).is_some();
     let harm = if is_used_up {
         "has used up its file descriptors: new clients are refused"
@@ -181,7 +184,8 @@ fn descriptors(seen: &Observations) -> Option<Finding> {
 /// The finding for clock skew. Each node compares its clock with the median, so only the deviating
 /// node reports.
 fn clock(seen: &Observations) -> Option<Finding> {
-    let (node, offsets) = (&seen.node.name, &seen.peers.clock_offsets_ms);
+    let node = &seen.node.name;
+    let offsets = &seen.peers.clock_offsets_ms;
     let mut clocks = Vec::from_iter(offsets.iter().map(|(name, ms)| (*ms, name)));
     clocks.push((0, node));
     clocks.sort();

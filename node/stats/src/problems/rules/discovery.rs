@@ -15,10 +15,8 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
 }
 
 fn finding(source: &Source, fault: &DiscoveryFault) -> Finding {
-    let (subject, name) = (
-        Subject::Hostgroup(source.protocol, source.hostgroup),
-        &source.name,
-    );
+    let subject = Subject::Hostgroup(source.protocol, source.hostgroup);
+    let name = &source.name;
     let (cause, action) = match fault {
         DiscoveryFault::NoAnswer(why) => (
             format!("{name} gives no servers, so the present ones stay: {why}."),

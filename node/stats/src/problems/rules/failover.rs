@@ -98,7 +98,8 @@ fn unproven(seen: &Observations, domain: &DomainState) -> Option<Finding> {
 
 fn writer_change(seen: &Observations, domain: &DomainState) -> Option<Finding> {
     let change = domain.last_change.as_ref()?;
-    let (former, present) = (change.former.join(", "), change.present.join(", "));
+    let former = change.former.join(", ");
+    let present = change.present.join(", ");
     let why = (change.reason.parse()).map_or("see the history", Reason::explanation);
     let author = match change.actor.as_str() {
         actor if actor.starts_with("auto:") => "the cluster",

@@ -33,7 +33,8 @@ pub(super) fn lacking(
 }
 
 fn finding(seen: &Observations, hostgroup: &EmptyHostgroup) -> Option<Finding> {
-    let (protocol, writer) = (hostgroup.protocol, hostgroup.id);
+    let protocol = hostgroup.protocol;
+    let writer = hostgroup.id;
     let (kind, harm) = match hostgroup.purpose {
         Purpose::Writer => (
             Kind::NoWriter,
@@ -161,7 +162,8 @@ fn action(servers: &[&ServerState], domain: Option<&DomainState>) -> String {
 
 /// The command that undoes an operator's exclusion of a server.
 pub(super) fn undo_exclusion(server: &ServerState) -> Option<String> {
-    let (address, prefix) = (&server.address, prefix(server.protocol));
+    let address = &server.address;
+    let prefix = prefix(server.protocol);
     Some(match server.exclusion.as_ref()? {
         Exclusion::Status(_) => format!(
             "To use {address} again, set its status to ONLINE in {prefix}_servers, and run LOAD {} \

@@ -77,8 +77,11 @@ pub(super) fn trouble(node: &NodeState, name: &str) -> Cause {
 
 /// The finding for a missing quorum. The cluster is blamed only if nothing points at this node.
 fn lack_of_quorum(seen: &Observations) -> Option<Finding> {
-    let (node, name) = (&seen.node, &seen.node.name);
-    let (reachable, voters, needed) = (node.voters_reachable, node.voters, node.voters / 2 + 1);
+    let node = &seen.node;
+    let name = &seen.node.name;
+    let reachable = node.voters_reachable;
+    let voters = node.voters;
+    let needed = node.voters / 2 + 1;
     // A new member knows no voters until a leader has called it.
     let can_judge = voters > 0 && node.consensus_stopped.is_none();
     if !can_judge || reachable >= needed && node.has_leader {

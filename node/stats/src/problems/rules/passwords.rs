@@ -20,7 +20,8 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
 }
 
 fn finding(password: &UnreadablePassword, node: &str) -> Finding {
-    let (reference, error) = (password.reference.as_str(), &password.error);
+    let reference = password.reference.as_str();
+    let error = &password.error;
     let accounts = match &password.users[..] {
         [first, _, ..] => format!("{first} and {} more", password.users.len() - 1),
         one => one.concat(),

@@ -12,10 +12,8 @@ pub(super) fn findings(seen: &Observations) -> impl Iterator<Item = Finding> {
 }
 
 fn finding(seen: &Observations, replica: &UnprovenReplica) -> Option<Finding> {
-    let (server, doubt) = (
-        seen.server(replica.protocol, &replica.address)?,
-        &replica.doubt,
-    );
+    let server = seen.server(replica.protocol, &replica.address)?;
+    let doubt = &replica.doubt;
     let has_other_problem = server.answers == Some(false)
         || server.replication_fault.is_some()
         || server.domain.is_some_and(|id| seen.lacks_writer(id));

@@ -168,7 +168,8 @@ fn fail_over(seen: &mut Observations) {
 }
 
 fn raise(seen: &mut Observations, name: &str) {
-    let (name, message) = (name.into(), String::new());
+    let name = name.into();
+    let message = String::new();
     seen.domains[0].alerts.push(Alert {
         name,
         message,
@@ -191,7 +192,8 @@ const fn seconds(count: u64) -> Option<Duration> {
 
 /// The problems of a node whose observations have not changed for a minute.
 fn problems(seen: &Observations) -> Vec<Problem> {
-    let (mut tracker, start) = (Tracker::default(), Instant::now());
+    let mut tracker = Tracker::default();
+    let start = Instant::now();
     tracker.update(findings(seen), "n", start, 0);
     merge(
         &[&tracker.update(findings(seen), "n", start + Duration::from_secs(60), 0)],

@@ -79,7 +79,8 @@ pub(in super::super) fn check(lab: &mut Lab) {
     let sources = SOURCES.map(|it| definition(it.0, it, watermark(it)));
     lab.load_rag(&format!("{}; {}", endpoint(&model), sources.join("; ")));
 
-    let (mut embedded, mut sent) = (BTreeSet::new(), 0);
+    let mut embedded = BTreeSet::new();
+    let mut sent = 0;
     for round in 0..depth(2, 30) {
         tables.change(lab, 10);
         // The first kill ends the first pass. The others come while a batch is being embedded.
@@ -211,7 +212,8 @@ impl Tables {
             team: "dba",
             is_gone: false,
         };
-        let (body, version) = (row.paragraphs.join("\n\n"), self.version);
+        let body = row.paragraphs.join("\n\n");
+        let version = self.version;
         self.rows.insert((table, key), row);
         format!("INSERT INTO {table} VALUES ({key}, '{body}', 'dba', 0, {version}, now())")
     }
@@ -225,7 +227,8 @@ impl Tables {
     /// Waits until each source of a node has exactly the rows that count, and their vectors.
     fn await_indexes(&self, lab: &Lab, node: usize) -> [Content; SOURCES.len()] {
         SOURCES.map(|(id, _, table, ..)| {
-            let (mut documents, mut texts) = (BTreeMap::new(), BTreeSet::new());
+            let mut documents = BTreeMap::new();
+            let mut texts = BTreeSet::new();
             for ((of, key), row) in &self.rows {
                 if *of == table && row.counts() {
                     let document = Document {

@@ -95,7 +95,9 @@ pub(in super::super) fn check(lab: &mut Lab) {
 
 /// The row arrives below the watermark, as after a row that was dated in the future.
 fn late_row_on_a_replica_is_found(lab: &Lab, pair: &Pair) {
-    let (protocol, port, id) = (pair.protocol, pair.replica.port(), pair.first_id + 9);
+    let protocol = pair.protocol;
+    let port = pair.replica.port();
+    let id = pair.first_id + 9;
     let target_id = format!("{protocol}{REPLICA_ONLY}");
     let target = json!({
         "target_id": target_id, "protocol": protocol,
@@ -127,7 +129,9 @@ fn late_row_on_a_replica_is_found(lab: &Lab, pair: &Pair) {
 
 /// The source above finds rows only on the replica, which the data plane would now hardly pick.
 fn source_stays_beside_a_heavier_server(lab: &Lab, pair: &Pair) {
-    let (protocol, port, id) = (pair.protocol, pair.primary.port(), pair.first_id + 9);
+    let protocol = pair.protocol;
+    let port = pair.primary.port();
+    let id = pair.first_id + 9;
     lab.admin(
         1,
         &format!(
@@ -186,7 +190,8 @@ fn cause(fault: Fault, lab: &mut Lab, pairs: &mut [Pair; 2], random: &mut Seeded
 fn write(pairs: &[Pair; 2], random: &mut SeededRandom, appended: usize) {
     let mut statements = Vec::new();
     for step in 0..6 + appended {
-        let (id, body) = (random.below(NOTES), random.below(1_000_000));
+        let id = random.below(NOTES);
+        let body = random.below(1_000_000);
         let delete = format!("DELETE FROM notes WHERE id = {id}");
         statements.push("UPDATE clock SET n = n + 1".to_owned());
         statements.push(match random.below(4) {
@@ -254,7 +259,8 @@ impl Pair {
 
     /// Gives the balancer and the nodes the present servers.
     fn publish(&self, lab: &Lab) {
-        let (protocol, balancer) = (self.protocol, self.balancer.address.port());
+        let protocol = self.protocol;
+        let balancer = self.balancer.address.port();
         let servers = [&self.primary, &self.replica];
         let [first, second] = servers.map(Server::address);
         self.balancer.point_to(&[&first, &second]);

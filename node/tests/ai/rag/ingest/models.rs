@@ -14,7 +14,8 @@ use crate::lab::{Lab, NODES, PATIENCE};
 const SOURCE: i64 = 71;
 
 pub(in super::super) fn check(lab: &mut Lab) {
-    let (mut model, folder) = (Embeddings::start(), tempfile::tempdir().unwrap());
+    let mut model = Embeddings::start();
+    let folder = tempfile::tempdir().unwrap();
     lab.on_mariadb(
         "CREATE TABLE hints (id INT PRIMARY KEY, body TEXT); \
          INSERT INTO hints VALUES (1, 'The replica lags'), (2, 'The disk is full')",

@@ -147,7 +147,8 @@ fn logins_fail_and_work_again(lab: &Lab, leader: usize, follower: usize) {
 /// Starts an endpoint whose vector is a text's length and 1, or zeros. Returns its `base_url`.
 fn start_model(is_wedged: &Arc<AtomicBool>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, is_wedged) = (listener.local_addr().unwrap(), is_wedged.clone());
+    let address = listener.local_addr().unwrap();
+    let is_wedged = is_wedged.clone();
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let _client_has_left = answer(&client, is_wedged.load(Ordering::SeqCst));
@@ -157,7 +158,8 @@ fn start_model(is_wedged: &Arc<AtomicBool>) -> String {
 }
 
 fn answer(mut client: &TcpStream, is_wedged: bool) -> std::io::Result<()> {
-    let (mut reader, mut length) = (BufReader::new(client), 0);
+    let mut reader = BufReader::new(client);
+    let mut length = 0;
     for line in reader.by_ref().lines() {
         match line?.to_lowercase().split_once(": ") {
             Some(("content-length", value)) => length = value.parse().unwrap(),

@@ -14,7 +14,8 @@ use super::{CancelKey, Connection, Form, Login, Transaction};
 const COMPARED_SETTINGS: [&str; 2] = ["TimeZone", "application_name"];
 
 pub(super) async fn log_in(conn: &mut Connection) -> Result<()> {
-    let (user, mut out) = (conn.login.user, Vec::new());
+    let user = conn.login.user;
+    let mut out = Vec::new();
     startup::startup_message(
         &mut out,
         [("user", user), ("database", &conn.login.database)],
@@ -80,7 +81,8 @@ pub(super) async fn quit(conn: &mut Connection) -> Result<()> {
 }
 
 pub(super) async fn cancel(through: &Login, key: &CancelKey) -> Result<()> {
-    let (mut stream, mut out) = (TcpStream::connect(&through.address).await?, Vec::new());
+    let mut stream = TcpStream::connect(&through.address).await?;
+    let mut out = Vec::new();
     startup::cancel_request(&mut out, key.id, &key.secret);
     stream.write_all(&out).await?;
     stream.read_to_end(&mut out).await?;
@@ -145,7 +147,8 @@ async fn read_until_ready(conn: &mut Connection) -> Result<usize> {
 }
 
 async fn receive(conn: &mut Connection) -> Result<(u8, Vec<u8>)> {
-    let (kind, length) = (conn.stream.read_u8().await?, conn.stream.read_u32().await?);
+    let kind = conn.stream.read_u8().await?;
+    let length = conn.stream.read_u32().await?;
     ensure!(
         (4..1 << 24).contains(&length),
         "a message of {length} bytes"

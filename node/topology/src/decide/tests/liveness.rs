@@ -37,7 +37,8 @@ impl Drill {
 
     /// Picks the way in which the primary ends. Failures stay within the budget.
     fn end_of_primary(&mut self) -> String {
-        let (at, next) = (self.position, self.position + 1);
+        let at = self.position;
+        let next = self.position + 1;
         let ways = "read_only shutdown offline_mode crash waiting_commit";
         match (self.dice.pick(ways).as_str(), self.flavour) {
             ("read_only", Flavour::Mysql) => "ro".into(),
@@ -58,10 +59,12 @@ impl Drill {
         let old = self.primary;
         let others: Vec<_> = NAMES.into_iter().filter(|name| *name != old).collect();
         let first = usize::from(self.dice.pick("0 1") == "1");
-        let (new, other) = (others[first], others[1 - first]);
+        let new = others[first];
+        let other = others[1 - first];
         let end = self.end_of_primary();
         self.timeline += 1;
-        let (at, timeline) = (self.position, self.timeline);
+        let at = self.position;
+        let timeline = self.timeline;
         let clears = self.flavour == Flavour::Mysql && self.dice.pick("keeps clears") == "clears";
         let cleared = if clears { " at=?" } else { "" };
         let promotion = format!("{new} rw timeline={timeline}{cleared}");

@@ -70,11 +70,9 @@ impl Stage {
         };
         let members =
             [("a", 10, 3), ("b", 20, 2), ("c", 20, 1)].map(|(name, hostgroup, weight)| {
-                let (address, hostgroup, rule) = (
-                    address(name),
-                    HostgroupId(hostgroup),
-                    PromotionRule::Neutral,
-                );
+                let address = address(name);
+                let hostgroup = HostgroupId(hostgroup);
+                let rule = PromotionRule::Neutral;
                 DomainMember {
                     address,
                     hostgroup,
@@ -103,10 +101,8 @@ impl Stage {
             aurora: None,
             is_discovered: false,
         };
-        let (servers, (state, memory)) = (
-            ["a", "b", "c"].map(|name| Observed::new(flavour, name)),
-            Default::default(),
-        );
+        let servers = ["a", "b", "c"].map(|name| Observed::new(flavour, name));
+        let (state, memory) = Default::default();
         Self {
             domain,
             state,

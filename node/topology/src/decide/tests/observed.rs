@@ -83,11 +83,9 @@ impl Observed {
                 'n' => (Vote::Abstain, Some("no such name".to_owned())),
                 _ => (Vote::Suspect, None),
             };
-            let (facts, age_ms, confirmed) = (
-                Some(self.facts().into()),
-                self.number("age").unwrap(),
-                self.flag("confirmed"),
-            );
+            let facts = Some(self.facts().into());
+            let age_ms = self.number("age").unwrap();
+            let confirmed = self.flag("confirmed");
             Observation {
                 vote,
                 facts,

@@ -99,7 +99,8 @@ fn random_faults_never_give_two_writers_and_decisions_come_to_rest() {
         for seed in 0..50_u64 {
             let mut dice = Dice(seed);
             let mut pick = |words: &str| dice.pick(words);
-            let (mut stage, mut story) = (Stage::open(flavour), format!("{flavour:?}"));
+            let mut stage = Stage::open(flavour);
+            let mut story = format!("{flavour:?}");
             for round in 0..30 {
                 let given = match round {
                     20.. => "set later=10".to_owned(),
@@ -140,7 +141,8 @@ fn assert_advice_is_accepted(stage: &mut Stage, story: &str) {
                 continue;
             };
             let advised = command(&format!("{verb} {}", &rest[..1])).unwrap();
-            let (survey, memory) = (stage.survey(), &stage.memory);
+            let survey = stage.survey();
+            let memory = &stage.memory;
             let answer = request(&stage.domain, &stage.state, &survey, memory, &advised);
             assert!(answer.is_ok(), "{alert:?} {answer:?}\n{story}");
         }
@@ -153,12 +155,10 @@ fn checked_decision(stage: &mut Stage, story: &mut String) -> bool {
     let Some(decision) = stage.plan().decision else {
         return false;
     };
-    let (before, survey, counts, fenced) = (
-        stage.state.clone(),
-        stage.survey(),
-        decision.counts_as_opening,
-        decision.after_fence,
-    );
+    let before = stage.state.clone();
+    let survey = stage.survey();
+    let counts = decision.counts_as_opening;
+    let fenced = decision.after_fence;
     *story += &(stage.commit(decision) + " | ");
     assert!(
         stage.state.writers().count() <= 1 && !(before.blocked && counts),

@@ -21,7 +21,8 @@ pub(super) struct Doubt {
 
 /// The doubt of this round. From step `promote` on, and with `FORCE`, no proof is left to protect.
 pub(super) fn find(situation: &Situation<'_>, memory: &mut Memory) -> Option<Doubt> {
-    let (state, promotion) = (situation.state, situation.promotion());
+    let state = situation.state;
+    let promotion = situation.promotion();
     let is_past = promotion.step == Some(Step::Promote) && !promotion.protected;
     memory.is_in_doubt = false;
     if is_past || promotion.forced || !state.is_managed(situation.domain) {

@@ -71,7 +71,8 @@ pub(super) fn doubt(situation: &Situation<'_>, writer: &ServerAddress) -> Option
     let of_writer = (situation.answer(writer)).filter(|own| is_unlogged(situation, own));
     let branched = (of_writer.map(|own| (writer, own))).or_else(|| other_branch(situation, writer));
     let (server, problem) = if let Some((server, own)) = branched {
-        let (timeline, logged) = (own.timeline()?, situation.state.highest_timeline);
+        let timeline = own.timeline()?;
+        let logged = situation.state.highest_timeline;
         let clause = format!(
             "is on timeline {timeline}, which no promotion has begun from the domain's timeline {logged}"
         );
@@ -108,7 +109,8 @@ fn other_branch<'a>(
     situation: &Situation<'a>,
     writer: &ServerAddress,
 ) -> Option<(&'a ServerAddress, &'a Inspection)> {
-    let (roles, logged) = (&situation.state.roles, situation.state.highest_timeline);
+    let roles = &situation.state.roles;
+    let logged = situation.state.highest_timeline;
     let is_forced = (roles.get(writer)).is_some_and(|role| role.reason == Reason::Operator);
     situation.answers().find(|(server, own)| {
         // FORCE may have preferred an older timeline to that of the last writer.

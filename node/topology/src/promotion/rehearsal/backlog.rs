@@ -28,7 +28,8 @@ pub(in crate::promotion) struct Measurement {
 
 /// Returns a problem for each synchronous replica that needs longer than the timeout.
 pub(super) fn problems(situation: &Situation<'_>, memory: &mut Memory) -> Vec<Problem> {
-    let (mut before, mut problems) = (std::mem::take(&mut memory.backlogs), Vec::new());
+    let mut before = std::mem::take(&mut memory.backlogs);
+    let mut problems = Vec::new();
     let is_overdue = |one: &Measurement| situation.now - one.began > situation.timeout;
     for acker in &situation.promotion().ackers {
         let Some(own) = situation.answer(acker).filter(|own| has_backlog(own)) else {
@@ -56,7 +57,8 @@ pub(super) fn problems(situation: &Situation<'_>, memory: &mut Memory) -> Vec<Pr
                 Some(grant) => format!("{remedy}. If a session blocks it, {grant}"),
                 None => remedy.into(),
             };
-            let (cause, effect) = (Cause::Backlog, Effect::Delayed);
+            let cause = Cause::Backlog;
+            let effect = Effect::Delayed;
             problems.push(Problem::new(acker, cause, effect, problem, remedy));
         }
         memory.backlogs.insert(acker.clone(), measurement);

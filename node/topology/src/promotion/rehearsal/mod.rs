@@ -175,7 +175,8 @@ fn requirements(situation: &Situation<'_>, wanted: fn(&Lack) -> bool) -> Vec<Pro
             continue;
         }
         problems.extend(lacks.iter().filter(|lack| wanted(lack)).map(|lack| {
-            let (cause, effect) = (Cause::Requirement, Effect::Degraded);
+            let cause = Cause::Requirement;
+            let effect = Effect::Degraded;
             Problem::new(
                 server,
                 cause,

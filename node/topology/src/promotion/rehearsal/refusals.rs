@@ -129,7 +129,8 @@ fn explain(situation: &Situation<'_>, server: Option<ServerAddress>, mut why: St
 
 /// Why no failover would begin.
 fn suspension(situation: &Situation<'_>, writer: &ServerAddress) -> Option<Problem> {
-    let (state, hostgroup) = (situation.state, situation.domain.id.in_sql());
+    let state = situation.state;
+    let hostgroup = situation.domain.id.in_sql();
     let (problem, remedy) = if !situation.domain.policy.active {
         let remedy = "see failover_domains.active, failover-enabled and *-monitor_enabled";
         ("automatic failover is turned off", remedy.into())

@@ -20,7 +20,8 @@ pub(super) fn problems(
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut add = |server, problem: String, remedy: &str| {
-        let (cause, effect) = (Cause::Slot, Effect::Degraded);
+        let cause = Cause::Slot;
+        let effect = Effect::Degraded;
         problems.push(Problem::new(server, cause, effect, problem, remedy));
     };
     // The executor fixes these conditions within a few rounds, unless its statements fail.
@@ -70,7 +71,8 @@ pub(super) fn problems(
 
 /// Why a standby has no usable copy of a failover slot, with the remedy.
 fn why_uncopied(standby: &Inspection, original: &Slot) -> Option<(&'static str, String)> {
-    let (slots, name) = (&standby.slots, &original.name);
+    let slots = &standby.slots;
+    let name = &original.name;
     Some(match slots.named(name) {
         Some(slot) if !slot.is_copy() => (
             "it has a slot of its own with that name",

@@ -55,7 +55,8 @@ pub(super) fn amend(
     memory: &Memory,
     work: Option<Work>,
 ) -> Option<Work> {
-    let (state, promotion) = (situation.state, situation.promotion());
+    let state = situation.state;
+    let promotion = situation.promotion();
     let primary = match promotion.step {
         None => state.writers().next(),
         Some(Step::Promote) => promotion.target.as_ref(),
@@ -139,7 +140,8 @@ impl Rules<'_> {
     /// Inserts the slot changes that an operation relies on as stages before the operation.
     fn with_prerequisites(&self, mut work: Work) -> Work {
         let (mut pending, with_slot) = self.member_slots_of_primary();
-        let (mut ackers, mut awaited) = (self.confirmers(), self.own.slots.awaited.clone());
+        let mut ackers = self.confirmers();
+        let mut awaited = self.own.slots.awaited.clone();
         for stage in std::mem::take(&mut work.stages) {
             for (server, operation) in &stage {
                 let changes = match operation {
@@ -264,7 +266,8 @@ impl Rules<'_> {
 
     /// The changes of the primary's physical slots, and the members that have a slot afterwards.
     fn member_slots_of_primary(&self) -> (Vec<SlotChange>, Members) {
-        let (situation, own) = (self.situation, self.own);
+        let situation = self.situation;
+        let own = self.own;
         let dropped = dropping(own, |slot| match &slot.kind {
             SlotKind::Member(member) => {
                 member == self.primary || !own.slots.may_keep || is_spent(own, slot)
@@ -370,7 +373,8 @@ impl Rules<'_> {
                 false
             }
         });
-        let (mut created, mut advanced) = (Vec::new(), Vec::new());
+        let mut created = Vec::new();
+        let mut advanced = Vec::new();
         for member in self.situation.members() {
             let Some(needed) = needed_from(member) else {
                 continue;

@@ -45,7 +45,8 @@ impl Random {
 fn simulate(seed: u64, mutate: fn(&mut Servers)) -> Result<Cluster, Box<Cluster>> {
     let protocol = [Protocol::Mysql, Protocol::Pgsql][seed as usize % 2];
     let (count, min_copies) = [(3, 2), (4, 2), (2, 1), (3, 1)][seed as usize / 2 % 4];
-    let (mut cluster, mut random) = (Cluster::new(protocol, count, min_copies), Random(seed));
+    let mut cluster = Cluster::new(protocol, count, min_copies);
+    let mut random = Random(seed);
     if seed >= FIRST_WITH_ZONES {
         let (zones, min_copies) = LAYOUTS[seed as usize / 2 % 4];
         cluster = Cluster::with_zones(protocol, zones, min_copies);
@@ -96,7 +97,8 @@ fn lose_target(cluster: &mut Cluster, random: &mut Random) -> bool {
 }
 
 fn disturb(cluster: &mut Cluster, random: &mut Random, at: usize) {
-    let (server, writer) = (address(at), cluster.writer());
+    let server = address(at);
+    let writer = cluster.writer();
     let primary = writer.or(cluster.state.promotion.target.as_ref().map(index));
     let victim = primary.filter(|_| random.below(2) == 0).unwrap_or(at);
     match random.below(52) {
@@ -142,7 +144,8 @@ fn rejoin(cluster: &mut Cluster, at: usize) {
     let Some(writer) = cluster.writer().filter(|writer| *writer != at) else {
         return;
     };
-    let (server, log) = (&cluster.servers.all[at], &cluster.servers.all[writer].log);
+    let server = &cluster.servers.all[at];
+    let log = &cluster.servers.all[writer].log;
     let is_apart =
         server.is_writable || !server.skipped.is_empty() || !log.starts_with(&server.log);
     if is_apart && !cluster.state.promotion.ackers.contains(&address(at)) {
@@ -152,7 +155,8 @@ fn rejoin(cluster: &mut Cluster, at: usize) {
 
 #[test]
 fn no_acknowledged_write_is_lost_and_every_domain_recovers() {
-    let (mut promotions, mut forced) = (0, 0);
+    let mut promotions = 0;
+    let mut forced = 0;
     let mut unseen = vec![
         "the cluster ends session",
         "note_position: a synchronous replica has had",
@@ -229,7 +233,8 @@ fn no_acknowledged_write_is_lost_and_every_domain_recovers() {
             cluster.pass(6);
         }
         unseen.retain(|path| !cluster.history.iter().any(|entry| entry.contains(path)));
-        let (state, ackers) = (&cluster.state.promotion, cluster.wanted_ackers());
+        let state = &cluster.state.promotion;
+        let ackers = cluster.wanted_ackers();
         assert_eq!(
             (state.step, state.protected, &state.ackers),
             (None, true, &ackers),
@@ -272,7 +277,8 @@ fn no_acknowledged_write_is_lost_and_every_domain_recovers() {
 fn writes_resume_after_the_loss_of_a_zone_or_of_its_writer_at_any_moment() {
     for seed in seeds() {
         let protocol = [Protocol::Mysql, Protocol::Pgsql][seed as usize % 2];
-        let ((zones, min_copies), mut random) = (LAYOUTS[seed as usize / 2 % 4], Random(seed));
+        let (zones, min_copies) = LAYOUTS[seed as usize / 2 % 4];
+        let mut random = Random(seed);
         let mut cluster = Cluster::with_zones(protocol, zones, min_copies);
         for _ in 0..random.below(60) {
             let at = random.below(zones.len());
@@ -320,7 +326,8 @@ fn without_the_list_of_standbys_a_consumer_gets_changes_that_are_lost() {
 fn no_write_is_lost_that_a_copy_confirmed_before_the_last_round() {
     for seed in seeds() {
         let protocol = [Protocol::Mysql, Protocol::Pgsql][seed as usize % 2];
-        let (count, mut random) = (2 + seed as usize / 2 % 2, Random(seed));
+        let count = 2 + seed as usize / 2 % 2;
+        let mut random = Random(seed);
         let mut cluster = super::protected(protocol, count, 1);
         cluster.servers.displace(1);
         (0..random.below(40)).for_each(|_| cluster.tick());
@@ -343,7 +350,8 @@ fn no_write_is_lost_that_a_copy_confirmed_before_the_last_round() {
 #[test]
 fn nothing_but_force_undoes_a_restore() {
     for seed in seeds() {
-        let (mut cluster, mut random) = (super::protected(Protocol::Pgsql, 3, 2), Random(seed));
+        let mut cluster = super::protected(Protocol::Pgsql, 3, 2);
+        let mut random = Random(seed);
         cluster.restore(1 + seed as u32 % 2);
         cluster.pass(1);
         (0..EVENTS / 2).for_each(|_| event(&mut cluster, &mut random));

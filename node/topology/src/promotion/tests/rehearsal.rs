@@ -39,7 +39,8 @@ impl Cluster {
         let Some(old) = promotion.old_writer.as_ref().map(index) else {
             return false;
         };
-        let (all, log) = (&self.servers.all, &self.servers.all[old].log);
+        let all = &self.servers.all;
+        let log = &self.servers.all[old].log;
         promotion.step == Some(Step::Revoke)
             && !self.servers.inspect(old).may_lack_commits
             && (all.iter()).all(|other| log.starts_with(&[&other.log[..], &other.relay].concat()))

@@ -218,7 +218,8 @@ impl Servers {
         if !self.move_slots(at) {
             return;
         }
-        let (replica, have) = (&self.all[at], self.received(at));
+        let replica = &self.all[at];
+        let have = self.received(at);
         let Some(from) = replica
             .source
             .filter(|_| replica.is_up && replica.is_running)
@@ -286,7 +287,8 @@ impl Servers {
     /// A new session blocks a replica. Returns the session's id.
     pub(super) fn block(&mut self, at: usize, may_end: bool) -> u64 {
         self.commits += 1;
-        let (id, server) = (self.commits, &mut self.all[at]);
+        let id = self.commits;
+        let server = &mut self.all[at];
         let session = Blocker {
             id,
             account: "report@host".into(),
@@ -474,14 +476,17 @@ impl Servers {
 
     /// Carries out an operation that does not wait.
     pub(super) fn run(&mut self, at: usize, operation: &Operation) -> Result<(), String> {
-        let (is_pgsql, applied) = (self.is_pgsql, self.inspect(at).applied);
+        let is_pgsql = self.is_pgsql;
+        let applied = self.inspect(at).applied;
         let server = &mut self.all[at];
         match operation {
             _ if server.is_deaf => {}
             Operation::TakeOver(_) if server.is_refused => return Err("access denied".into()),
             Operation::TakeOver(source) => {
                 server.slots.is_used &= server.source == Some(index(source));
-                let (source, confirms, within) = (source.clone(), false, None);
+                let source = source.clone();
+                let confirms = false;
+                let within = None;
                 self.run(
                     at,
                     &Operation::Attach {

@@ -50,10 +50,8 @@ impl Servers {
         let Some(from) = server.source.filter(|_| server.slots.is_used) else {
             return true;
         };
-        let (position, original) = (
-            server.log.len() + server.relay.len(),
-            self.all[from].slots.capture,
-        );
+        let position = server.log.len() + server.relay.len();
+        let original = self.all[from].slots.capture;
         if !self.all[from].slots.members.contains_key(&at) {
             self.all[at].is_connected = false;
             return false;
@@ -69,7 +67,8 @@ impl Servers {
     }
 
     fn consume(&mut self, at: usize) {
-        let (server, next) = (&self.all[at], self.slots.consumed.len());
+        let server = &self.all[at];
+        let next = self.slots.consumed.len();
         let has_next = |member| server.slots.members.get(member) > Some(&Some(next));
         let may_send = self.slots.skips_await || server.slots.awaited.iter().all(has_next);
         let commit = server.log.get(next).filter(|_| may_send);
@@ -77,7 +76,8 @@ impl Servers {
     }
 
     pub(super) fn inspect_slots(&self, at: usize) -> Slots {
-        let (server, own) = (&self.all[at], &self.all[at].slots);
+        let server = &self.all[at];
+        let own = &self.all[at].slots;
         let slot = |name, kind| Slot {
             name,
             kind,

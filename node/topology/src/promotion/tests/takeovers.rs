@@ -17,7 +17,8 @@ impl Cluster {
     /// Asserts that all replicas protect `writer`, and that the executor has nothing left to do.
     #[track_caller]
     pub(super) fn assert_healed(&mut self, writer: usize) {
-        let (state, replicas) = (&self.state.promotion, self.servers.all.len() - 1);
+        let state = &self.state.promotion;
+        let replicas = self.servers.all.len() - 1;
         let found = (self.writer(), state.protected, state.ackers.len());
         assert_eq!(found, (Some(writer), true, replicas), "{:#?}", self.history);
         assert_eq!(self.alerts, []);

@@ -91,7 +91,9 @@ fn a_replica_that_confirms_against_its_rule_is_dismissed() {
     let mut cluster = protected(Mysql, 4, 2);
     cluster.domain.members[3].rule = PromotionRule::MustNot;
     cluster.pass(5);
-    let (source, confirms, within) = (address(0), true, None);
+    let source = address(0);
+    let confirms = true;
+    let within = None;
     cluster
         .servers
         .run(

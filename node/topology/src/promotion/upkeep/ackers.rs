@@ -116,7 +116,8 @@ impl Upkeep<'_> {
     /// any more, and another replica has everything that it confirmed. The first barrier shows that
     /// commits will continue without the replica.
     pub(super) fn remove(&self, acker: &ServerAddress) -> Option<Work> {
-        let (situation, protected) = (self.situation, self.promotion.protected);
+        let situation = self.situation;
+        let protected = self.promotion.protected;
         let gap = situation
             .answer(acker)
             .and_then(|replica| replica.gap(self.own));

@@ -113,7 +113,9 @@ impl<'a> Upkeep<'a> {
         writer: &'a ServerAddress,
         own: &'a Inspection,
     ) -> Self {
-        let (promotion, now, timeout) = (situation.promotion(), situation.now, situation.timeout);
+        let promotion = situation.promotion();
+        let now = situation.now;
+        let timeout = situation.timeout;
         let stall = if is_stalled(own, writer, memory) {
             memory.note(writer, Topic::Stalled, now)
         } else {
@@ -234,7 +236,8 @@ impl<'a> Upkeep<'a> {
 
     /// Why the writer may acknowledge a commit that no registered synchronous replica has.
     pub(super) fn weakness(&self) -> Option<String> {
-        let (writer, ackers) = (self.writer, &self.promotion.ackers);
+        let writer = self.writer;
+        let ackers = &self.promotion.ackers;
         if let Some(lack) = self.own.lacks.iter().find(|lack| lack.blocks()) {
             return Some(format!("{writer}: {}", lack.problem));
         }

@@ -17,7 +17,8 @@ impl Upkeep<'_> {
 
     /// Whether the target can become protected only through work that could lose its commits.
     pub(in crate::promotion) fn must_open_first(&self) -> bool {
-        let (situation, ackers) = (self.situation, &self.promotion.ackers);
+        let situation = self.situation;
+        let ackers = &self.promotion.ackers;
         let would_forget = |acker: &ServerAddress| {
             let both = situation
                 .answer(acker)

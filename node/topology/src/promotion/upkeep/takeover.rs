@@ -20,7 +20,8 @@ pub(super) fn untried<'a>(
     writer: &ServerAddress,
     own: &Inspection,
 ) -> BTreeSet<&'a ServerAddress> {
-    let (promotion, is_pgsql) = (situation.promotion(), situation.is_pgsql());
+    let promotion = situation.promotion();
+    let is_pgsql = situation.is_pgsql();
     let is_untried = |(server, replica): &(&ServerAddress, &Inspection)| {
         let Some(link) = replica.source.as_ref().filter(|_| !replica.is_writable) else {
             return false;

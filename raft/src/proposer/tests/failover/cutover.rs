@@ -70,7 +70,8 @@ async fn only_force_removes_a_domain_during_a_cutover() {
     lab.command(cutover(Some("fence"), false)).await;
     lab.ok("UPDATE mysql_replication_hostgroups SET writer_hostgroup = 11")
         .await;
-    let (before, copy) = (lab.domain(), load("mysql servers"));
+    let before = lab.domain();
+    let copy = load("mysql servers");
     let refusal = lab.refused(Op::LayerCopy(copy.clone())).await;
     assert!(refusal.message.contains("during a cutover"), "{refusal:?}");
     assert_eq!(lab.domain(), before);

@@ -40,7 +40,8 @@ async fn a_decision_is_applied_and_read_without_work_for_other_domains() {
     for count in [5, 500] {
         let lab = Lab::with_domains().await;
         lab.add_domains(count).await;
-        let (bookmark, mut reader) = (lab.bookmark(), lab.reader());
+        let bookmark = lab.bookmark();
+        let mut reader = lab.reader();
         let applying = lab.state.on_writer(count_steps);
         assert_eq!(lab.decide(writer(Some("b"))).await, Committed);
         let reading = count_steps(&mut reader);

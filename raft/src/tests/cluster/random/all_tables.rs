@@ -59,11 +59,9 @@ impl Generator {
     }
 
     fn change(&mut self, table: &TableDescription) -> String {
-        let (name, layer, column) = (
-            table.name,
-            self.0.of(&["", "", "", "disk."]),
-            self.pick(table.columns),
-        );
+        let name = table.name;
+        let layer = self.0.of(&["", "", "", "disk."]);
+        let column = self.pick(table.columns);
         if name == "global_variables" {
             return format!(
                 "REPLACE INTO {layer}{name} VALUES ('{}-max_connections', {})",
@@ -96,7 +94,9 @@ fn sql(text: String) -> Op {
 }
 
 fn load(modules: Vec<String>) -> Op {
-    let (from, to, conflicts) = (Layer::Memory, Layer::Runtime, EditConflicts::Off);
+    let from = Layer::Memory;
+    let to = Layer::Runtime;
+    let conflicts = EditConflicts::Off;
     Op::LayerCopy(LayerCopy {
         modules,
         only: None,
@@ -165,10 +165,8 @@ impl Run {
             rows(&reader, "") == seen,
             "the transaction saw other rows than it committed"
         );
-        let (after, runtime) = (
-            revisions::current(&reader).unwrap(),
-            rows(&reader, "base_runtime_"),
-        );
+        let after = revisions::current(&reader).unwrap();
+        let runtime = rows(&reader, "base_runtime_");
         assert!(after <= before + 1, "revision {after} follows {before}");
         assert!(
             *self.revisions.entry(after).or_insert(runtime.clone()) == runtime,

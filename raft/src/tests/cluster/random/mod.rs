@@ -40,7 +40,8 @@ impl Generator {
 
     /// A random statement, which may be invalid.
     fn statement(&mut self) -> (String, Vec<Value>) {
-        let (n, m) = (self.below(6), self.below(6));
+        let n = self.below(6);
+        let m = self.below(6);
         let layer = self.0.of(&["", "", "disk.", "main."]);
         let rules = self.0.of(&["mysql_query_rules", "pgsql_query_rules"]);
         let servers = self.0.of(&["mysql_servers", "pgsql_servers"]);
@@ -292,7 +293,8 @@ async fn snapshot_and_purge(nodes: &[Node]) {
 
 async fn one_seed(seed: u64, log_store: LogStoreKind) {
     println!("{SEED}={seed}");
-    let (mut dice, asked) = (Generator(SeededRandom(seed)), Asked::default());
+    let mut dice = Generator(SeededRandom(seed));
+    let asked = Asked::default();
     let mut nodes = cluster(3, log_store).await;
     run(&nodes, &asked, &mut dice, 60).await;
     assert_equal_files(&nodes, seed).await;
@@ -333,12 +335,14 @@ async fn one_seed(seed: u64, log_store: LogStoreKind) {
         "seed {seed}: only {} statements had an effect",
         ops.len()
     );
-    let (single, again) = (cluster(1, log_store).await, Asked::default());
+    let single = cluster(1, log_store).await;
+    let again = Asked::default();
     for op in ops {
         single[0].on().submit(again.request(op)).await;
     }
     let alone = single[0].on().reader().unwrap();
-    let (together, alone_tables) = (tables(&reader), tables(&alone));
+    let together = tables(&reader);
+    let alone_tables = tables(&alone);
     let differing: Vec<_> = together
         .iter()
         .filter(|line| !alone_tables.contains(line))

@@ -30,7 +30,8 @@ pub(crate) fn apply(
         .as_ref()
         .ok_or_else(|| context.damaged("a decision without an effect"))?;
     let read = || failover::read_domain(context.connection, &op.protocol, op.writer_hostgroup);
-    let (before, domain) = (read()?, (op.protocol.as_str(), op.writer_hostgroup));
+    let before = read()?;
+    let domain = (op.protocol.as_str(), op.writer_hostgroup);
     let hashed = hash::failover_hashes(context.connection, Some(domain))?;
     let result = if promotion::of(op).is_some() && !promotion::is_managed(context.connection, op)? {
         DecisionResult::VersionConflict
@@ -119,7 +120,8 @@ fn apply_effect(
     effect: &Effect,
     before: &DomainRecord,
 ) -> rusqlite::Result<()> {
-    let (author, index) = (context.author(), signed(context.index));
+    let author = context.author();
+    let index = signed(context.index);
     match effect {
         Effect::Roles(change) => cutover::with_step_hidden(context, Some(op), || {
             change_roles(context, op, change, before.role_version + 1)

@@ -417,8 +417,8 @@ impl PendingResponses {
     pub fn fail(&mut self) -> Option<PendingResponse> {
         let head = self.due.front_mut()?;
         if head.expects.ends_unit() {
-            let (audience, on_success) =
-                (head.audience.clone(), std::mem::take(&mut head.on_success));
+            let audience = head.audience.clone();
+            let on_success = std::mem::take(&mut head.on_success);
             return Some(PendingResponse {
                 audience,
                 on_success,

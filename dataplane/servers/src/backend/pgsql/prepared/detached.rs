@@ -66,7 +66,9 @@ impl Registry {
         parameters: &mut Interner<Parameters>,
         attach_scan: impl FnOnce(DetachedStatement, &[u8]) -> Rc<KnownStatement>,
     ) -> PreparedStatement {
-        let (sql, types, encoding) = (&detached.sql, &detached.types, &detached.encoding);
+        let sql = &detached.sql;
+        let types = &detached.types;
+        let encoding = &detached.encoding;
         let mode = TextMode {
             encoding: encoding.as_deref(),
             has_backslash_escapes: detached.has_backslash_escapes,

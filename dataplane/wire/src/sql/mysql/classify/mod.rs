@@ -32,8 +32,10 @@ const MAX_DEPTH: u32 = 1000;
 /// in which values and code can be told apart.
 pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFacts) -> usize {
     let mut lexer = Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
-    let (mut statement, mut has_set) = (Statement::default(), false);
-    let (mut sets, mut start) = (SetFinder::default(), 0);
+    let mut statement = Statement::default();
+    let mut has_set = false;
+    let mut sets = SetFinder::default();
+    let mut start = 0;
     loop {
         match lexer.next() {
             Token::End => break,

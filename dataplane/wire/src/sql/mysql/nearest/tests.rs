@@ -192,7 +192,8 @@ fn the_parts_of_any_shape_are_in_order_and_stand_alone() {
                 let piece = PIECES[usize::from(*piece) % PIECES.len()];
                 parts.insert(usize::from(*at) % (parts.len() + 1), piece);
             }
-            let (sql, options) = (parts.concat(), &ScanOptions::MYSQL);
+            let sql = parts.concat();
+            let options = &ScanOptions::MYSQL;
             let Ok(shape) = shape_of(&sql, &[]) else {
                 return;
             };

@@ -258,7 +258,9 @@ impl<'a> Reader<'a> {
             }
             return Some(Item::Global);
         }
-        let (mut items, mut globals, mut untracked) = (1, 0, false);
+        let mut items = 1;
+        let mut globals = 0;
+        let mut untracked = false;
         loop {
             match self.item(scope)? {
                 Item::Setting => {}
@@ -441,8 +443,11 @@ impl<'a> Reader<'a> {
     fn assigned_tokens(&mut self) -> Option<(Range<usize>, Option<Token<'a>>)> {
         self.parser.symbol(b':');
         self.parser.symbol(b'=').then_some(())?;
-        let (first, start) = (self.parser.token, self.parser.lexer.span().start);
-        let (mut tokens, mut end, mut depth) = (0_u32, start, 0_u32);
+        let first = self.parser.token;
+        let start = self.parser.lexer.span().start;
+        let mut tokens = 0_u32;
+        let mut end = start;
+        let mut depth = 0_u32;
         loop {
             match self.parser.token {
                 Token::End => break,

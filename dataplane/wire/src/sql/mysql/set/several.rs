@@ -125,9 +125,11 @@ impl SetFinder {
         if self.is_unclear || effects.contains(Effects::AMBIGUOUS) {
             return None;
         }
-        let (mut sets, mut changes_server) = (Vec::new(), false);
+        let mut sets = Vec::new();
+        let mut changes_server = false;
         for (position, span) in self.sets {
-            let (text, rest) = (&sql[span.clone()], &sql[span.end..]);
+            let text = &sql[span.clone()];
+            let rest = &sql[span.end..];
             match read(text, backslash_escapes) {
                 MysqlSet::Settings(changes) => {
                     // Only the server's report would show the schema after a USE.

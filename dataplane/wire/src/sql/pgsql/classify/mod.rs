@@ -23,7 +23,8 @@ const FOREIGN_NAME: &[u8] = b"\"";
 /// Returns the length of the part in which values and code can be told apart.
 pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) -> usize {
     let mut lexer = Lexer::new(sql, backslash);
-    let (mut statement, mut start) = (Statement::default(), 0);
+    let mut statement = Statement::default();
+    let mut start = 0;
     let mut has_transaction_control = false;
     loop {
         let token = lexer.next();
@@ -53,7 +54,8 @@ pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) -
         if statement.changes_session() {
             SessionChange::read(&sql[start..lexer.position()], backslash, &mut scan.changes);
         }
-        let (class, earlier) = (statement.class, scan.statements);
+        let class = statement.class;
+        let earlier = scan.statements;
         statement.finish(scan);
         if scan.statements > earlier && !scan.prelude.is_followed {
             super::Prelude::add(scan, &sql[start..lexer.position()], class);

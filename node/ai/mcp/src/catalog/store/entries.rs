@@ -109,7 +109,8 @@ impl Store {
             None => self.add_target(&row.scope)?,
         };
         // The wording of a question counts as much as a title.
-        let (mut title, mut content) = (entry.title, entry.content);
+        let mut title = entry.title;
+        let mut content = entry.content;
         if let Some(question) = content.remove("question_nl") {
             title = format!("{title}: {}", question.as_str().unwrap_or_default());
         }

@@ -69,7 +69,8 @@ impl Store {
     }
 
     fn add_object(&self, run_id: i64, object: &Object) -> Result<(), Error> {
-        let (id, table) = (object.id.cast_signed(), object.table());
+        let id = object.id.cast_signed();
+        let table = object.table();
         let amount = |amount: Option<u64>| amount.and_then(|it| i64::try_from(it).ok());
         self.connection
             .prepare_cached("INSERT INTO objects VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)")?

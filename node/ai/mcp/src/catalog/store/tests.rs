@@ -53,7 +53,8 @@ fn scores_depend_neither_on_a_copys_past_nor_on_other_targets() {
         note(2, "a", "pears"),
         note(3, "a", "plums"),
     ];
-    let (fresh, old) = (in_memory(), in_memory());
+    let fresh = in_memory();
+    let old = in_memory();
     fresh.apply(0, &changes(9, rows.clone())).unwrap();
     let past = vec![
         note(1, "a", "green"),

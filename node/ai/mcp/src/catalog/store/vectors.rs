@@ -39,7 +39,8 @@ impl Store {
         let bytes = to_bytes(vector.unwrap_or_default());
         let sql = "INSERT OR REPLACE INTO vectors
                    SELECT id, ?3, ?4 FROM curated WHERE id = ?1 AND version = ?2";
-        let (id, version) = (entry.id.cast_signed(), entry.version.cast_signed());
+        let id = entry.id.cast_signed();
+        let version = entry.version.cast_signed();
         self.connection.execute(sql, (id, version, model, bytes))?;
         Ok(())
     }
@@ -56,7 +57,8 @@ impl Store {
         let sql = "SELECT id, confidence, vector FROM curated JOIN vectors USING (id)
                    WHERE target_id = ?1 AND model = ?2 AND kind IN (SELECT value FROM json_each(?3))";
         let score = |row: &Row<'_>| {
-            let (id, confidence) = (number(row, "id")?, row.get::<_, f64>("confidence")?);
+            let id = number(row, "id")?;
+            let confidence = row.get::<_, f64>("confidence")?;
             let distance = cosine_distance(query, floats(&row.get::<_, Vec<u8>>("vector")?));
             let cosine = distance.map(|it| 1.0 - it).filter(|it| *it >= LEAST_COSINE);
             Ok(cosine.map(|cosine| (id, cosine * (0.5 + confidence / 2.0))))

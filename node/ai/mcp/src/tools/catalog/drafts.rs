@@ -135,7 +135,8 @@ pub(super) fn members(view: &View<'_>) -> Result<Draft, Error> {
     draft.entry.mentions.clear();
     let mut members = Vec::new();
     for member in view.arguments.list("members") {
-        let (role, confidence) = (member.get("role"), member.get("confidence"));
+        let role = member.get("role");
+        let confidence = member.get("confidence");
         let is_role = role.is_none_or(|it| it.as_str().is_some_and(|it| ROLES.contains(&it)));
         let is_share =
             confidence.is_none_or(|it| it.as_f64().is_some_and(|it| (0.0..=1.0).contains(&it)));

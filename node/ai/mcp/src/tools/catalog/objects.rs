@@ -121,7 +121,8 @@ pub(super) fn list(view: &View<'_>) -> Result<Output, Error> {
     let mut budget = view.budget();
     let mut objects = Vec::from_iter(page.next().map(|first| budget.whole(first?)).transpose()?);
     objects.extend(budget.fill(page)?);
-    let (count, next) = (objects.len(), skipped.saturating_add(objects.len()));
+    let count = objects.len();
+    let next = skipped.saturating_add(objects.len());
     let token = (next < all.len()).then(|| format!("{prefix}{next}"));
     let result = json!({
         "run_id": run_id,
@@ -145,7 +146,9 @@ pub(super) fn get_by_name(view: &View<'_>) -> Result<Output, Error> {
 }
 
 fn describe(view: &View<'_>, object: &Object) -> Result<Output, Error> {
-    let (table, name, mut budget) = (object.table(), &object.name, view.budget());
+    let table = object.table();
+    let name = &object.name;
+    let mut budget = view.budget();
     let dialect = dialect(view.target);
     let mut result = budget.whole(compact(json!({
         "run_id": view.run_id()?,
@@ -284,7 +287,8 @@ pub(super) fn relationships(view: &View<'_>) -> Result<Output, Error> {
     };
     let mut budget = view.budget();
     let shown = budget.fill(found.iter().take(MAX_RELATIONSHIPS).map(|it| Ok(json!(it))))?;
-    let (count, truncated) = (shown.len(), shown.len() < found.len());
+    let count = shown.len();
+    let truncated = shown.len() < found.len();
     Ok(
         Output::data(json!({"relationships": shown, "truncated": truncated}))
             .rows(count, truncated),
@@ -293,7 +297,9 @@ pub(super) fn relationships(view: &View<'_>) -> Result<Output, Error> {
 
 /// The relationships within `depth` steps of an object, the nearest first.
 fn around(view: &View<'_>, start: Name) -> Result<Vec<Relationship>, Error> {
-    let (mut visited, mut frontier, mut found) = (HashSet::new(), vec![start], Vec::new());
+    let mut visited = HashSet::new();
+    let mut frontier = vec![start];
+    let mut found = Vec::new();
     for _ in 0..view.arguments.count("depth").unwrap_or(1) {
         for name in std::mem::take(&mut frontier) {
             if visited.contains(&name) || found.len() > MAX_RELATIONSHIPS {

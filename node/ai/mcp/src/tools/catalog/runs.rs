@@ -66,7 +66,8 @@ async fn start(call: &Call, until: Instant) -> Result<u64, ToolError> {
     );
     let filter = filter.into_iter().map(Into::into).collect();
     let notes = arguments.text("notes").unwrap_or_default().into();
-    let (catalog, caller) = (&call.services.catalog, (call.id.as_str(), call.user.name()));
+    let catalog = &call.services.catalog;
+    let caller = (call.id.as_str(), call.user.name());
     let (run_id, task) = discovery::start(
         catalog,
         call.config.clone(),
@@ -83,7 +84,8 @@ async fn start(call: &Call, until: Instant) -> Result<u64, ToolError> {
 }
 
 async fn status(call: &Call, run_id: u64) -> Result<Value, ToolError> {
-    let (replica, target) = (&call.services.catalog.replica, &call.target()?.id);
+    let replica = &call.services.catalog.replica;
+    let target = &call.target()?.id;
     // The run's row is read before the harvests, because the row is removed only after the harvest
     // is committed.
     replica.refresh().await?;

@@ -25,7 +25,8 @@ const MAX_SUMMARY_CHARS: usize = 200;
 
 /// `catalog.search`. An object is found by its own words, and by what agents wrote about it.
 pub(super) fn objects(view: &View<'_>) -> Result<Output, Error> {
-    let (run_id, text) = (view.run_id()?, view.arguments.required_text("query")?);
+    let run_id = view.run_id()?;
+    let text = view.arguments.required_text("query")?;
     let mut hits = Vec::new();
     if let Some(query) = words::query(text) {
         hits = (view.store).search_objects(run_id, &query, CANDIDATES, |it| view.lists(it))?;
@@ -114,7 +115,8 @@ pub(super) async fn llm_search(call: &Call) -> Result<Output, ToolError> {
     let query = match call.arguments.required_text("query")?.trim() {
         "" => None,
         text => {
-            let (catalog, rag) = (&call.services.catalog, &call.services.rag);
+            let catalog = &call.services.catalog;
+            let rag = &call.services.rag;
             semantic::prepare(catalog, rag, &call.target()?.id, text, call.limits.time).await
         }
     };
@@ -131,15 +133,14 @@ pub(super) async fn llm_search(call: &Call) -> Result<Output, ToolError> {
 }
 
 pub(super) fn entries(view: &View<'_>, meaning: Option<&Query>) -> Result<Output, Error> {
-    let (target, limit) = (&view.target.id, view.arguments.count("limit").unwrap_or(25));
+    let target = &view.target.id;
+    let limit = view.arguments.count("limit").unwrap_or(25);
     let mut kinds = view.arguments.texts("kinds");
     if kinds.is_empty() {
         kinds = KINDS.to_vec();
     }
-    let (text, shows) = (
-        view.arguments.required_text("query")?,
-        |it: &StoredEntry| view.shows(it),
-    );
+    let text = view.arguments.required_text("query")?;
+    let shows = |it: &StoredEntry| view.shows(it);
     if text.trim().is_empty() {
         let newest = view.store.entries(target, &kinds, limit, shows)?;
         return results(view, newest.iter().map(|entry| brief(view, entry)));

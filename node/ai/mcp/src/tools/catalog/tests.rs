@@ -132,7 +132,8 @@ impl Shop {
 
     fn write(&mut self, drafter: fn(&View<'_>) -> Result<Draft, Error>, arguments: Value) {
         let store = |view: &View<'_>| {
-            let (draft, since) = (drafter(view)?, view.store.curated_index()?);
+            let draft = drafter(view)?;
+            let since = view.store.curated_index()?;
             let old = view.store.entry_by_key("", draft.kind, &draft.key)?;
             let row = CuratedRow {
                 id: old.map_or(since + 1, |old| old.id),
@@ -359,7 +360,8 @@ fn results_keep_to_max_bytes_and_pages_have_every_object_once() {
     let object = shop.read(objects::get, json!({"object_key": "shop.orders"}));
     assert_eq!(object["truncated"], true);
     assert!(object["columns"].as_array().unwrap().len() < 4);
-    let (mut keys, mut token) = (Vec::new(), Value::Null);
+    let mut keys = Vec::new();
+    let mut token = Value::Null;
     for _ in 0..2 {
         let page = shop.read(objects::list, json!({"page_token": token}));
         keys.extend(each(&page["objects"], "/object_key"));
@@ -416,7 +418,8 @@ fn with_a_model_entries_are_found_by_meaning_too() {
             view.store.add_vector(&entry, "m", Some(&vector))?;
         }
         assert_eq!(view.store.unembedded("", "m", 9)?, []);
-        let (model, vector) = ("m".into(), [1.0, 0.0].into());
+        let model = "m".into();
+        let vector = [1.0, 0.0].into();
         search::entries(view, Some(&Query { model, vector }))
     };
     shop.target.schemas_deny = vec!["hr".into()];

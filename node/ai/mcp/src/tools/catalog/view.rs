@@ -29,12 +29,14 @@ pub(super) async fn read<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce(&View<'_>) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, ToolError> {
-    let (replica, target) = (&call.services.catalog.replica, call.target()?.clone());
+    let replica = &call.services.catalog.replica;
+    let target = call.target()?.clone();
     let mut harvests = replica.refresh().await?;
     harvests.retain(|harvest| harvest.target == target.id);
     let run_id = choose_run(replica, &harvests, RunRef::of(&call.arguments), &target).await?;
     call.set_run_id(run_id.unwrap_or_default());
-    let (arguments, max_bytes) = (call.arguments.clone(), call.limits.bytes);
+    let arguments = call.arguments.clone();
+    let max_bytes = call.limits.bytes;
     let work = move |store: &mut Store| {
         let run = run_id.map(|id| store.run(id)?.ok_or_else(|| Error::from(no_such_run())));
         work(&View {

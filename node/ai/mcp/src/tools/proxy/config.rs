@@ -176,7 +176,8 @@ async fn set_variable(call: &Call) -> Result<Output, ToolError> {
 }
 
 async fn propose(call: &Call, sql: String) -> Result<Output, ToolError> {
-    let (user, mut node) = (call.user.name().into(), call.services.node.clone());
+    let user = call.user.name().into();
+    let mut node = call.services.node.clone();
     let proposal = node
         .propose(ai::ProposeRequest { user, sql })
         .await?

@@ -101,7 +101,8 @@ async fn read_bound(
     sql: String,
     parameters: Vec<ai::Value>,
 ) -> Result<Table, ToolError> {
-    let (user, mut node) = (call.user.name().into(), call.services.node.clone());
+    let user = call.user.name().into();
+    let mut node = call.services.node.clone();
     let request = ai::ReadRequest {
         user,
         sql,
@@ -159,7 +160,9 @@ impl Table {
 /// because a load balancer may have chosen the node and most statistics are per node.
 pub(super) fn output<const N: usize>(call: &Call, tables: [(&str, Table); N]) -> Output {
     let mut result = json!({ "node": call.config.node.node_name });
-    let (mut room, mut count, mut truncated) = (call.limits.bytes, 0, false);
+    let mut room = call.limits.bytes;
+    let mut count = 0;
+    let mut truncated = false;
     let mut warnings = Vec::new();
     for (key, mut table) in tables {
         let mut kept = Vec::new();

@@ -27,7 +27,8 @@ impl SourceVerdicts {
             Scope::RagAdmin => rag.sources.iter().collect(),
             _ => return Self::default(),
         };
-        let (mut all, mut known) = (Vec::new(), HashMap::new());
+        let mut all = Vec::new();
+        let mut known = HashMap::new();
         for source in sources {
             // An index stays searchable while its target has no server, but not after an admin
             // sets `active = 0`.

@@ -82,10 +82,8 @@ async fn sync(call: &Call) -> Result<Output, ToolError> {
 }
 
 fn request(call: &Call) -> Result<StartIngestRequest, ToolError> {
-    let (id, name) = (
-        call.arguments.integer("source_id"),
-        call.arguments.text("name"),
-    );
+    let id = call.arguments.integer("source_id");
+    let name = call.arguments.text("name");
     if id.is_none() && name.is_none() {
         return Err(ToolError::argument("name", "given, or source_id or run_id"));
     }

@@ -72,7 +72,8 @@ pub(super) async fn rows(call: &Call) -> Result<Output, ToolError> {
             None => missing.push(&origin.doc_id),
         }
     }
-    let (count, truncated) = (rows.len(), reader.is_full());
+    let count = rows.len();
+    let truncated = reader.is_full();
     let result = json!({"rows": rows, "missing": missing, "truncated": truncated});
     Ok(Output::data(result).rows(count, truncated))
 }

@@ -86,7 +86,8 @@ fn searchable(call: &Call) -> Vec<&Source> {
 }
 
 async fn read(call: &Call, operation: Operation) -> Result<Output, ToolError> {
-    let (rag, caps) = (&call.services.rag, (call.limits.rows, call.limits.bytes));
+    let rag = &call.services.rag;
+    let caps = (call.limits.rows, call.limits.bytes);
     let config = enabled(rag)?;
     let sources = searchable(call);
     let (result, rows) = query::run(

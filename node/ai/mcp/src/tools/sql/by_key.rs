@@ -112,7 +112,8 @@ impl<'a> RowReader<'a> {
         // The line break ends a comment in the condition.
         let condition = table.condition.map(|sql| format!(" AND ({sql}\n)"));
         let columns: Vec<_> = table.columns.iter().map(|it| syntax.name(it)).collect();
-        let (columns, condition) = (columns.join(", "), condition.unwrap_or_default());
+        let columns = columns.join(", ");
+        let condition = condition.unwrap_or_default();
         Ok(format!(
             "SELECT {columns} FROM {from} WHERE {has_key}{condition} LIMIT 1"
         ))

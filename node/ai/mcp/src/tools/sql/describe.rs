@@ -182,7 +182,8 @@ async fn describe_schema(call: &Call) -> Result<Output, ToolError> {
     let mut value = compact(json!({"schema": Some(&schema.name).filter(|name| !name.is_empty())}));
     let is_cut = count < lines.len();
     if is_cut {
-        let (token, more) = (json!(schema.tables[count - 1].name), lines.len() - count);
+        let token = json!(schema.tables[count - 1].name);
+        let more = lines.len() - count;
         lines.truncate(count);
         lines.push(format!(
             "-- {more} more tables: describe_table with page_token {token}"

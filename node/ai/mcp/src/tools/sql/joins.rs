@@ -17,7 +17,8 @@ use crate::output::Output;
 
 pub(super) async fn relationships(call: &Call) -> Result<Output, ToolError> {
     let (mut connection, own) = open_schema(call, KEY_PARTS).await?;
-    let (mut schemas, mut tables) = (vec![own], Vec::new());
+    let mut schemas = vec![own];
+    let mut tables = Vec::new();
     let named = call.arguments.texts("tables").into_iter();
     for wanted in named.chain(call.arguments.text("table").filter(|name| !name.is_empty())) {
         tables.push(load(call, &mut connection, &mut schemas, wanted).await?);

@@ -36,7 +36,8 @@ pub(super) async fn locate(
     path.retain(|schema| is_schema_allowed(connection.target(), schema));
     let own = path.first().cloned();
     let mut found = along(connection, &path, wanted).await?;
-    let (mut given_schema, mut table) = (named.map(str::to_owned), wanted.to_owned());
+    let mut given_schema = named.map(str::to_owned);
+    let mut table = wanted.to_owned();
     if found.is_empty()
         && let Some((qualifier, plain)) = parse_in_database(connection, wanted)
     {
@@ -161,10 +162,8 @@ pub(crate) fn parse_name(text: &str) -> Option<(Option<String>, String)> {
         _ => part.to_owned(),
     };
     let parts = NAME.captures(text)?;
-    let (schema, table) = (
-        parts.get(1).map(|it| unquoted(it.as_str())),
-        unquoted(&parts[2]),
-    );
+    let schema = parts.get(1).map(|it| unquoted(it.as_str()));
+    let table = unquoted(&parts[2]);
     (table != text).then_some((schema, table))
 }
 

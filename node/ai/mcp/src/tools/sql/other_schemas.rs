@@ -89,7 +89,8 @@ fn lines(schemas: &[(String, Vec<String>)], room: usize) -> Vec<String> {
     if schemas.is_empty() {
         return Vec::new();
     }
-    let (mut most, mut lines) = (MAX_TABLES, Vec::new());
+    let mut most = MAX_TABLES;
+    let mut lines = Vec::new();
     loop {
         lines.extend(
             schemas

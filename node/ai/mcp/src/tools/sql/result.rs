@@ -39,7 +39,8 @@ pub(super) fn row_set(
         "time_zone": connection.time_zone(),
         "elapsed_ms": elapsed.as_millis() as u64,
     }));
-    let (mut rows, mut truncation) = (result.rows, result.truncation);
+    let mut rows = result.rows;
+    let mut truncation = result.truncation;
     let keys = if format == "objects" {
         key_bytes(&names)?
     } else {

@@ -41,7 +41,8 @@ pub(super) async fn run_sql_readonly(call: &Call) -> Result<Output, ToolError> {
 }
 
 pub(super) async fn explain_sql(call: &Call) -> Result<Output, ToolError> {
-    let (arguments, target) = (&call.arguments, call.target()?);
+    let arguments = &call.arguments;
+    let target = call.target()?;
     if !target.allow_explain {
         return Err(explain_forbidden());
     }

@@ -45,7 +45,8 @@ pub(super) async fn sample_rows(call: &Call) -> Result<Output, ToolError> {
         columns.extend(&subject.table.columns);
     }
     let columns: Vec<_> = columns.iter().map(|one| subject.quoted(one)).collect();
-    let (columns, condition) = (columns.join(", "), condition(call, &subject)?);
+    let columns = columns.join(", ");
+    let condition = condition(call, &subject)?;
     let order = arguments.text("order_by").filter(|text| !text.is_empty());
     let query = match (arguments.text("method"), order) {
         (Some("random"), Some(_)) => {
@@ -57,7 +58,8 @@ pub(super) async fn sample_rows(call: &Call) -> Result<Output, ToolError> {
         (Some("random"), None) => random(&subject, &columns, &condition),
         (_, order) => {
             let order = order.map(|text| order_by(&subject, text)).transpose()?;
-            let (table, order) = (subject.quoted_table(), order.unwrap_or_default());
+            let table = subject.quoted_table();
+            let order = order.unwrap_or_default();
             format!("SELECT {columns} FROM {table} WHERE {condition}{order}")
         }
     };
@@ -130,7 +132,8 @@ fn condition(call: &Call, subject: &NamedTable) -> Result<String, ToolError> {
 fn order_by(subject: &NamedTable, text: &str) -> Result<String, ToolError> {
     let wrong = || ToolError::argument("order_by", "a list of columns, such as `a DESC, b`");
     let tokens = Tokens::new(subject.connection.dialect(), text);
-    let (mut keys, mut at) = (Vec::new(), 0);
+    let mut keys = Vec::new();
+    let mut at = 0;
     loop {
         let column = subject.column(&tokens.name(at).ok_or_else(wrong)?)?;
         let direction = if tokens.is(at + 1, "DESC") {
@@ -152,7 +155,8 @@ fn order_by(subject: &NamedTable, text: &str) -> Result<String, ToolError> {
 
 /// A query for rows in random order, which never sorts a large table.
 fn random(subject: &NamedTable, columns: &str, condition: &str) -> String {
-    let (table, family) = (subject.quoted_table(), subject.connection.family());
+    let table = subject.quoted_table();
+    let family = subject.connection.family();
     let rows = subject.table.rows_est.unwrap_or(0);
     let share = LARGE_TABLE_DRAW as f64 / rows as f64;
     // A query with a condition samples from the filtered rows: a random part of the table might

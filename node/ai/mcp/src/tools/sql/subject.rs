@@ -40,7 +40,8 @@ pub(super) async fn open_schema(
 impl NamedTable {
     /// Reads the call's table, with `parts`.
     pub(super) async fn open(call: &Call, parts: &[Part]) -> Result<Self, ToolError> {
-        let (mut named, wanted) = (named_schema(call), call.arguments.required_text("table")?);
+        let mut named = named_schema(call);
+        let wanted = call.arguments.required_text("table")?;
         let is_qualified = matches!(parse_name(wanted), Some((Some(_), _)));
         let mut connection = match connect_to(call, named).await {
             // The schema in a table's name overrides the argument `schema`.

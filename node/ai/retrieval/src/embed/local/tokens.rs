@@ -92,7 +92,8 @@ impl Tokens {
 
     /// The number of tokens, with the frame. Each byte beyond [`head`] counts as one.
     pub(super) fn count(&self, text: &str) -> usize {
-        let ([before, after], read) = (&self.frame, head(text));
+        let [before, after] = &self.frame;
+        let read = head(text);
         let own = self.ids(read).map_or(0, |ids| ids.len());
         before.len() + own + after.len() + (text.len() - read.len())
     }
@@ -136,7 +137,8 @@ impl AddedTokens {
             return (text, None, "");
         };
         let token = &self.by_content[found.as_str()];
-        let (plain, rest) = (&text[..found.start()], &text[found.end()..]);
+        let plain = &text[..found.start()];
+        let rest = &text[found.end()..];
         let plain =
             plain.trim_end_matches(|character: char| token.lstrip && character.is_whitespace());
         let rest =

@@ -156,7 +156,8 @@ impl Unigram {
                 let Some(piece) = known.or((length == shortest).then_some(&self.unknown)) else {
                     continue;
                 };
-                let (id, total) = (piece.id, before + piece.score);
+                let id = piece.id;
+                let total = before + piece.score;
                 if best[end].is_none_or(|other| total > other.total) {
                     best[end] = Some(Ending { start, id, total });
                 }

@@ -37,7 +37,8 @@ pub(super) async fn accounts(
     target: &mut Cluster,
     moved: &[String],
 ) -> Result<Vec<Finding>, Finding> {
-    let (place, users) = (Place::of(&context.target), &context.users);
+    let place = Place::of(&context.target);
+    let users = &context.users;
     let mut found = monitors(context, &source.primary.address);
     found.extend(superusers(context, &source.primary));
     found.extend(superusers(context, &target.primary));
@@ -48,10 +49,8 @@ pub(super) async fn accounts(
         array(&users.names),
         array(moved)
     );
-    let (old, new) = (
-        rows(&mut source.side, &admitted).await?,
-        rows(&mut target.side, &admitted).await?,
-    );
+    let old = rows(&mut source.side, &admitted).await?;
+    let new = rows(&mut target.side, &admitted).await?;
     let [old, new] = [&old, &new].map(|rows| {
         BTreeSet::from_iter(
             rows.iter()
@@ -108,7 +107,9 @@ async fn try_login(
         .log_in_again(&target.server.login.server, account)
         .await
         .err()?;
-    let (place, user, error) = (Place::of(target.address()), &account.user, failure.text);
+    let place = Place::of(target.address());
+    let user = &account.user;
+    let error = failure.text;
     Some(
         match pass
             .log_in_again(&source.server.login.server, account)
@@ -245,10 +246,8 @@ async fn clients(
 }
 
 fn direct_client(context: &Context, server: &ServerAddress, row: &Row) -> Finding {
-    let (place, pid) = (
-        Place::of(server).within(row.text("datname")),
-        row.text("pid"),
-    );
+    let place = Place::of(server).within(row.text("datname"));
+    let pid = row.text("pid");
     let client = format!(
         "the direct client {} (process {pid}, from {}, application_name '{}')",
         row.text("usename"),

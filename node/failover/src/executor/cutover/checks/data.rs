@@ -61,7 +61,8 @@ pub(super) async fn compare(
     target: &mut Side,
     databases: &[String],
 ) -> Vec<Finding> {
-    let (server, mut found) = (target.address().clone(), Vec::new());
+    let server = target.address().clone();
+    let mut found = Vec::new();
     for database in databases {
         let place = Place::of(&server).within(database);
         let mut comparison = Comparison {

@@ -124,7 +124,8 @@ impl Pair<'_> {
 
     /// The findings about extensions and statistics.
     pub(super) async fn notes(&mut self) -> Result<Vec<Finding>, ExecutorError> {
-        let (target, mut found) = (self.target.place().within(self.name), Vec::new());
+        let target = self.target.place().within(self.name);
+        let mut found = Vec::new();
         for difference in self
             .compare(EXTENSIONS)
             .await?

@@ -191,7 +191,8 @@ pub(super) async fn recheck(
 ) -> Result<Vec<Finding>, ExecutorError> {
     let deadline = tokio::time::Instant::now() + timeout;
     let (old, new) = tokio::join!(Primary::read(source), Primary::read(target));
-    let (old, new) = (&old?, &new?);
+    let old = &old?;
+    let new = &new?;
     let moved = Vec::from_iter(source.databases.keys().cloned());
     let mut found = leftovers::logical(old, new, &moved);
     let basis = &Basis::read(source.main(), target.main(), users).await?;

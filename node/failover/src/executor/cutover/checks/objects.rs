@@ -152,7 +152,8 @@ impl<'a> Comparison<'a> {
              FROM ({query}) AS objects GROUP BY 1"
         );
         let (old, new) = tokio::join!(read(source, &sums), read(target, &sums));
-        let (old, new) = (old?, new?);
+        let old = old?;
+        let new = new?;
         let pending = differing(&old, &new).map(|(name, _)| name.clone());
         Ok(Self {
             settings,

@@ -184,7 +184,8 @@ impl Basis {
                 continue;
             }
             let (old, new) = tokio::join!(source_side.visit(name), target_side.visit(name));
-            let (mut old, mut new) = (old?, new?);
+            let mut old = old?;
+            let mut new = new?;
             let mut pair = Pair {
                 name,
                 source,

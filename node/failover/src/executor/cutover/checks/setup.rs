@@ -18,7 +18,8 @@ const SIGNAL_ROLE: &str = "pg_signal_backend";
 /// Refuses versions in which a database's connection limit also stops WAL senders. The fence would
 /// shut out replication and the executor there.
 pub(super) fn version(place: Place<'_>, number: u32) -> Option<Finding> {
-    let (major, minor) = (number / 10_000, number % 10_000);
+    let major = number / 10_000;
+    let minor = number % 10_000;
     matches!(
         (major, minor),
         (..15, _) | (15, ..11) | (16, ..7) | (17, ..3)
@@ -43,7 +44,9 @@ pub(super) fn server(primary: &Primary) -> Vec<Finding> {
 
 /// The requirements that must be met before the upgrade's first step.
 pub(super) fn settings(primary: &Primary) -> Vec<Finding> {
-    let (place, catalog, mut found) = (primary.place(), &primary.catalog, Vec::new());
+    let place = primary.place();
+    let catalog = &primary.catalog;
+    let mut found = Vec::new();
     let executor = identifier(&catalog.executor);
     if catalog.wal_level != "logical" {
         let problem = format!(
@@ -251,7 +254,8 @@ fn limit_function(primary: &Primary, name: &str, grantee: &str) -> Finding {
 
 fn may_not_alter_subscription(primary: &Primary, place: Place<'_>, owner: &str) -> Finding {
     let is_superuser = primary.catalog.superusers.contains(owner);
-    let (executor, owner) = (identifier(&primary.catalog.executor), identifier(owner));
+    let executor = identifier(&primary.catalog.executor);
+    let owner = identifier(owner);
     let problem = format!(
         "the role {executor} may not alter the subscription {NAME}, whose owner is {owner}"
     );
@@ -364,10 +368,8 @@ pub(super) fn forward(source: &Primary, target: &Primary, name: &str) -> Option<
 
 /// The reason why the source could not follow the target afterwards.
 fn reverse(source: &Primary, target: &Primary, name: &str) -> Option<Finding> {
-    let (place, unused) = (
-        source.place().within(name),
-        unused_slot_name(source, target, name),
-    );
+    let place = source.place().within(name);
+    let unused = unused_slot_name(source, target, name);
     let Some(slot) = source.slot_name(name) else {
         let problem = format!("there is no subscription {NAME} with a slot_name, for the way back");
         return Some(place.mend(
@@ -435,7 +437,8 @@ fn subscribe(
     let user = publisher
         .subscription(name)
         .map_or(&publisher.catalog.executor, |one| &one.owner);
-    let (host, port) = (&publisher.address.host, publisher.address.port);
+    let host = &publisher.address.host;
+    let port = publisher.address.port;
     let connection = format!(
         "host={host} port={port} dbname={} user={} password=…",
         quoted(name),

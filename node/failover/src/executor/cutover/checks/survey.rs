@@ -40,7 +40,8 @@ pub(super) async fn run(
     depth: Depth,
     checked: &mut Checked,
 ) -> Result<(), Finding> {
-    let (view, place) = (&context.view, Place::of(&context.target));
+    let view = &context.view;
+    let place = Place::of(&context.target);
     // The executor's password goes to members only.
     let is_member =
         view.domain.id.protocol == Protocol::Pgsql && view.domain.member(&context.target).is_some();
@@ -60,7 +61,8 @@ pub(super) async fn run(
         context.open(connector, writer),
         context.open(connector, &context.target)
     );
-    let (source, target) = (source?, target?);
+    let source = source?;
+    let target = target?;
     if source.identity == target.identity || target.primary.catalog.is_standby {
         return no_follower(place, &checked.findings);
     }
@@ -157,7 +159,8 @@ impl Survey<'_> {
     async fn catalogs(&mut self, connector: &ProbeConnector) -> Result<Vec<String>, Finding> {
         let context = self.context;
         let unchecked = |error| Place::of(&context.target).unchecked(error);
-        let (source, target) = (&self.source.primary, &self.target.primary);
+        let source = &self.source.primary;
+        let target = &self.target.primary;
         self.found
             .extend([source, target].into_iter().flat_map(setup::server));
         if !(source.catalog.may_replicate && target.catalog.may_replicate) {
@@ -166,11 +169,13 @@ impl Survey<'_> {
         self.found
             .extend(leftovers::physical(source, &context.standby_slots()));
         let moved = self.choose_databases().await?;
-        let (source, target) = (&self.source.primary, &self.target.primary);
+        let source = &self.source.primary;
+        let target = &self.target.primary;
         self.found
             .extend(leftovers::logical(source, target, &moved));
         self.found.extend(setup::capacity(source, target, &moved));
-        let (old, new) = (self.source.side.main(), self.target.side.main());
+        let old = self.source.side.main();
+        let new = self.target.side.main();
         let basis = Basis::read(old, new, &context.users.names).await;
         let basis = basis.map_err(unchecked)?;
         let roles = basis.roles(old, new, [source.place(), target.place()]);
@@ -186,7 +191,8 @@ impl Survey<'_> {
         self.origins().await.map_err(unchecked)?;
         self.trial_mark(&moved).await;
         self.skipped_changes().await.map_err(unchecked)?;
-        let (source, target) = (&mut self.source, &mut self.target);
+        let source = &mut self.source;
+        let target = &mut self.target;
         self.found
             .extend(clients::accounts(context, connector, source, target, &moved).await?);
         self.found
@@ -220,7 +226,8 @@ impl Survey<'_> {
 
     /// Whether the database `name` moves, given its `contents` on the source and on the target.
     fn moves(&mut self, name: &str, contents: [Option<Contents>; 2]) -> bool {
-        let (source, target) = (&self.source.primary, &self.target.primary);
+        let source = &self.source.primary;
+        let target = &self.target.primary;
         let place = source.place().within(name);
         self.found
             .extend(contents[0].iter().flat_map(|one| one.losses(place)));
@@ -257,7 +264,8 @@ impl Survey<'_> {
     }
 
     async fn database(&mut self, name: &str, basis: &Basis) -> Result<(), Finding> {
-        let (source, target) = (&self.source.primary, &self.target.primary);
+        let source = &self.source.primary;
+        let target = &self.target.primary;
         self.found.extend(setup::database(source, target, name));
         let (old, new) = tokio::join!(self.source.side.visit(name), self.target.side.visit(name));
         let mut old = old.map_err(|error| source.place().unchecked(error))?;
@@ -373,7 +381,8 @@ impl Survey<'_> {
     }
 
     async fn settings(&mut self) -> Result<(), ExecutorError> {
-        let (source, target) = (self.source.side.main(), self.target.side.main());
+        let source = self.source.side.main();
+        let target = self.target.side.main();
         let old = Settings::of_pgsql(source, Scope::Tuning).await?;
         let new = Settings::of_pgsql(target, Scope::Tuning).await?;
         let differences = new.differences(&old);
@@ -430,11 +439,10 @@ impl Survey<'_> {
     }
 
     async fn trial_mark(&mut self, moved: &[String]) {
-        let (names, timeout) = (
-            self.following(moved),
-            self.context.timeout.min(self.context.patience()),
-        );
-        let (source, target) = (self.source.side.main(), self.target.side.main());
+        let names = self.following(moved);
+        let timeout = self.context.timeout.min(self.context.patience());
+        let source = self.source.side.main();
+        let target = self.target.side.main();
         let place = self.target.primary.place();
         match mark(source, target, &names, timeout).await {
             Ok(()) => {}

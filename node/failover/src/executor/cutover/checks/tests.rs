@@ -59,7 +59,8 @@ fn primary(host: &str) -> Primary {
 type Change = fn(&mut Catalog, &mut Catalog);
 
 fn findings(change: Change) -> Vec<Finding> {
-    let (mut old, mut new) = (primary("old"), primary("new"));
+    let mut old = primary("old");
+    let mut new = primary("new");
     change(&mut old.catalog, &mut new.catalog);
     let moved = DATABASES.map(String::from);
     let mut found = setup::capacity(&old, &new, &moved);

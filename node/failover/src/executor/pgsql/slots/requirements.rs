@@ -49,7 +49,8 @@ fn judge(slots: &Slots, settings: &Settings, is_standby: bool, role: &str) -> Ve
     }
     let failover: Vec<_> = slots.failover().map(|slot| &*slot.name).collect();
     if !failover.is_empty() {
-        let (list, remedies) = (failover.join(", "), remedies(settings, &PARAMETERS, role));
+        let list = failover.join(", ");
+        let remedies = remedies(settings, &PARAMETERS, role);
         let problem = format!(
             "the failover user cannot change all parameters for failover slots, so a promotion would lose {list}"
         );

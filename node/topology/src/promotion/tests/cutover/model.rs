@@ -29,7 +29,8 @@ impl Leader {
     pub(super) fn check_service(&mut self) -> Result<(), &'static str> {
         self.check_safety()?;
         let writer = self.writer().ok_or("no writer")?;
-        let (follower, before) = (follower(writer), self.sides.acknowledged().count());
+        let follower = follower(writer);
+        let before = self.sides.acknowledged().count();
         self.sides.write(writer);
         (0..20 * SIZE).for_each(|step| self.sides.replicate(step % (2 * SIZE)));
         // A failover loses the slot.
@@ -149,7 +150,8 @@ fn disturb(leader: &mut Leader, random: &mut Random) {
 /// The promotion may lose the executor's commits, as long as the executor still watches the limits.
 fn manage_from_outside(leader: &mut Leader, at: usize) {
     let is_watched = leader.stage().is_some_and(|stage| stage != Stage::Tidy);
-    let (sides, standby) = (&leader.sides, &leader.sides.servers.all[at]);
+    let sides = &leader.sides;
+    let standby = &leader.sides.servers.all[at];
     let Some(dead) = standby
         .source
         .filter(|source| !sides.servers.all[*source].is_up)

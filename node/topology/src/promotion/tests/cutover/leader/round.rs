@@ -31,7 +31,9 @@ impl Leader {
     }
 
     fn inspect(&mut self, at: usize) {
-        let (domain, state, server) = (&self.domain, &self.state, address(at));
+        let domain = &self.domain;
+        let state = &self.state;
+        let server = address(at);
         let is_physical =
             domain.is_managed() && !promotion::is_skipped(domain, state, &self.sightings, &server);
         let is_logical = cutover::inspected(domain, state, &self.sightings).contains(&server);
