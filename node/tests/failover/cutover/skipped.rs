@@ -8,10 +8,13 @@ use tokio_postgres::NoTls;
 use super::lab::{Lab, command};
 use crate::support::LIMIT;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_misses_rows_is_refused_until_it_is_repaired() {
     let options = SideOptions {
-        schema: concat!("RESET ROLE;\n", include_str!("collation.sql")),
+        schema: concat!(
+            "CREATE TABLE ticks (id serial PRIMARY KEY); RESET ROLE;\n",
+            include_str!("collation.sql")
+        ),
         pg_upgrade: true,
         standbys: 1,
         ..SideOptions::default()
@@ -19,10 +22,12 @@ async fn a_copy_that_misses_rows_is_refused_until_it_is_repaired() {
     let lab = Lab::start(1, options).await;
     let copied = ("data", "public.tags_pkey were not rebuilt");
     lab.wait_findings("", &[copied]).await;
+    lab.old.query("UPDATE tags SET uses = 1");
     // A worker publishes its counts at most once a second, and then only after a transaction or
-    // a second of silence, which the polls for findings may prevent.
+    // a second of silence, which the polls for findings may prevent. These transactions miss no
+    // row, because that count could be published after the repair has reset it.
     wait_for("the subscriber's count", LIMIT, || {
-        lab.old.query("UPDATE tags SET uses = 1");
+        lab.old.query("INSERT INTO ticks DEFAULT VALUES");
         let missed = "SELECT sum(confl_update_missing) > 0 FROM pg_stat_subscription_stats";
         (lab.new.query(missed) == "t").then_some(())
     });
