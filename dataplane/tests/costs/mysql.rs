@@ -132,7 +132,7 @@ async fn measure(server: &MariaDb, pattern: &Pattern) -> Costs {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn patterns_cost_mariadb_what_the_manual_says() {
     let server = start(TENANTS);
     let mut measured = Vec::new();
@@ -144,7 +144,7 @@ async fn patterns_cost_mariadb_what_the_manual_says() {
 }
 
 /// Without a global grant for the monitor, each user has a catalog of its own.
-#[tokio::test]
+#[test]
 async fn the_catalogs_of_busy_users_share_their_polls() {
     let users: Vec<_> = (0..depth(8, 20)).map(|at| format!("t{at}")).collect();
     let server = start(users.len());

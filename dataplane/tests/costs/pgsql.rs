@@ -226,7 +226,7 @@ async fn measure(server: &Postgres, pattern: &Pattern) -> Costs {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn patterns_cost_postgresql_what_the_manual_says() {
     let server = start(TENANTS);
     let mut measured = Vec::new();
@@ -243,7 +243,7 @@ async fn patterns_cost_postgresql_what_the_manual_says() {
     check("| PostgreSQL | Logins |", &measured);
 }
 
-#[tokio::test]
+#[test]
 async fn busy_databases_are_polled_without_logins() {
     let databases = depth(8, 20);
     let server = start(databases);

@@ -29,7 +29,7 @@ async fn run(client: &mut Client, script: &str) -> String {
     values
 }
 
-#[tokio::test]
+#[test]
 async fn mariadb_is_asked_only_for_the_schemas_in_use_and_those_that_they_reach() {
     let server = MariaDb::start(1, &["--log-output=TABLE"]);
     let tenant = |at| format!("CREATE DATABASE s{at}; CREATE TABLE s{at}.visits (n int);");
@@ -125,7 +125,7 @@ const WAYS_TO_LOG: &str = "CREATE TABLE owner (n int PRIMARY KEY);
     CREATE TRIGGER notes BEFORE INSERT ON s3.orders FOR EACH ROW EXECUTE FUNCTION s2.note();
     CREATE FUNCTION remember() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN SET app.last = 7; RETURN NULL; END $$";
 
-#[tokio::test]
+#[test]
 async fn postgresql_sends_the_tenants_code_once_and_ddl_doubts_all_that_reaches_it() {
     let server = Postgres::start(&["shared_preload_libraries=pg_stat_statements"]);
     let _prepared = server.root(

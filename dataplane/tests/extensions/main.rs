@@ -1,6 +1,9 @@
 //! Installed extensions cost nothing to the statements that do not reach their code.
 #![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 #[path = "../fixtures/mod.rs"]
 mod fixtures;
 #[path = "../pgsql/support.rs"]
@@ -9,6 +12,7 @@ mod support;
 
 use quorumsql_config::rules::RuleRow;
 use quorumsql_config::{Protocol, ReadConsistency, Variables};
+use quorumsql_harness::runner::main;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{PATIENCE, eventually};
 use quorumsql_servers::sharing::SharingRow;
@@ -105,7 +109,7 @@ async fn port_of(client: &Client, rest: &str) -> u16 {
     rows(&answer)[0][0].unwrap().parse().unwrap()
 }
 
-#[tokio::test]
+#[test]
 async fn extensions_cost_only_the_statements_that_reach_them() {
     let primary = Postgres::start(&[
         "wal_level=replica",

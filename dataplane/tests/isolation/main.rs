@@ -14,6 +14,9 @@
 //! checks.
 #![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod author;
 mod checks;
 mod client;
@@ -44,6 +47,7 @@ use mysql::{InMariaDb, InMysql9, MysqlFamily};
 use pgsql::InPostgres;
 use quorumsql_harness::depth;
 use quorumsql_harness::own_file;
+use quorumsql_harness::runner::main;
 use run::{Database, Run};
 use script::Line;
 

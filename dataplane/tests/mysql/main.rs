@@ -1,6 +1,9 @@
 //! The MySQL data plane in front of real and scripted servers.
 #![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod accounts;
 mod failures;
 mod firewall;
@@ -21,3 +24,5 @@ mod statements;
 mod stored_code;
 mod support;
 mod user_variables;
+
+use quorumsql_harness::runner::main;

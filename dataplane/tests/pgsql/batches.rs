@@ -21,7 +21,7 @@ async fn insert_and_flush(raw: &mut Raw, value: u8) {
     assert_eq!(raw.tags_until(b'C').await, "12C");
 }
 
-#[tokio::test]
+#[test]
 async fn a_flushed_batch_is_one_transaction_until_its_sync() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
@@ -60,7 +60,7 @@ async fn a_flushed_batch_is_one_transaction_until_its_sync() {
 
 /// A cursor of node-postgres leaves the batch open. PostgreSQL 15 commits the batch with the Query;
 /// 18 keeps the transaction open.
-#[tokio::test]
+#[test]
 async fn a_query_ends_the_batch_before_it_and_belongs_to_its_transaction() {
     let (server, plane) = in_front_of_server(2);
     let other = plane.client().await;
@@ -100,7 +100,7 @@ async fn a_query_ends_the_batch_before_it_and_belongs_to_its_transaction() {
 }
 
 /// A client leaves without the Sync of the last batch.
-#[tokio::test]
+#[test]
 async fn what_was_not_synced_is_undone_however_its_client_leaves() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
@@ -140,7 +140,7 @@ async fn what_was_not_synced_is_undone_however_its_client_leaves() {
 }
 
 /// Nobody is told that another statement of the batch was done, whether the node sees it at once or not.
-#[tokio::test]
+#[test]
 async fn an_answer_of_the_node_is_for_its_own_statement() {
     let server = Postgres::start(&[]);
     let accept = RuleRow {
@@ -184,7 +184,7 @@ async fn an_answer_of_the_node_is_for_its_own_statement() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn what_a_client_has_sent_before_its_goodbye_is_done_though_it_does_not_wait() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
@@ -227,7 +227,7 @@ async fn what_a_client_has_sent_before_its_goodbye_is_done_though_it_does_not_wa
 
 /// A statement that never runs pins no session. A statement that runs does, whatever else the batch
 /// has.
-#[tokio::test]
+#[test]
 async fn only_what_has_run_ties_a_session_to_its_connection() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
@@ -311,7 +311,7 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
 }
 
 /// After an error, the rest of a batch has no effect on prepared statements.
-#[tokio::test]
+#[test]
 async fn statements_outlive_what_was_skipped() {
     let (server, plane) = in_front_of_server(1);
     type Skipped = fn(&mut Vec<u8>);
@@ -358,7 +358,7 @@ async fn statements_outlive_what_was_skipped() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_write_that_was_prepared_as_text_passes_no_fence_behind_a_read() {
     let (server, plane) = in_front_of_server(1);
     let _created = server.root("demo", "CREATE TABLE t (i int)");

@@ -20,7 +20,7 @@ const INSERT: &str = "INSERT INTO t (v) VALUES (1) RETURNING id";
 const UPDATE: &str = "UPDATE plain SET v = 1 RETURNING v";
 const LASTVAL: &str = "SELECT lastval()";
 
-#[tokio::test]
+#[test]
 async fn a_cached_sequence_loses_no_numbers_and_leaks_none() {
     let server = Postgres::start(&[]);
     let _made = server.root("demo", SCHEMA);

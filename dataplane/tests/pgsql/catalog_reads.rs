@@ -58,7 +58,7 @@ fn pinned(plane: &Plane) -> u64 {
     pins.iter().map(|row| row.sessions).sum()
 }
 
-#[tokio::test]
+#[test]
 async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     let server = start();
     let rule = RuleRow {
@@ -153,7 +153,7 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     assert_eq!(one(&direct, "SELECT count(*) FROM visits").await, "0");
 }
 
-#[tokio::test]
+#[test]
 async fn a_function_that_was_called_before_it_existed_leaves_nothing_to_later_clients() {
     let server = start();
     let plane = Setup::writer(&server, 1).start();
@@ -171,7 +171,7 @@ async fn a_function_that_was_called_before_it_existed_leaves_nothing_to_later_cl
     assert_eq!(one(&later, LAST).await, "NULL");
 }
 
-#[tokio::test]
+#[test]
 async fn without_a_current_verdict_no_state_passes_to_another_client() {
     let server = start();
     directly(&server, TRIGGER);
@@ -340,7 +340,7 @@ async fn a_poll_hangs(server: &Postgres) {
     assert_eq!(one(&other, LAST).await, "NULL");
 }
 
-#[tokio::test]
+#[test]
 async fn a_small_pool_serves_all_clients_during_endless_ddl_and_a_hanging_read() {
     let server = start();
     let plane = patient_pool(&server);
@@ -378,7 +378,7 @@ async fn a_small_pool_serves_all_clients_during_endless_ddl_and_a_hanging_read()
     }
 }
 
-#[tokio::test]
+#[test]
 async fn many_databases_share_four_catalog_connections() {
     let server = start();
     let names: Vec<_> = (0..depth(8, 1000)).map(|at| format!("t{at}")).collect();

@@ -102,7 +102,7 @@ const CASES: &[Case] = &[
     ),
 ];
 
-#[tokio::test]
+#[test]
 async fn answers_behind_a_copy_reach_who_has_asked() {
     let (server, plane) = in_front_of_server(1);
     let _made = server.root("demo", OBJECTS);
@@ -130,7 +130,7 @@ async fn answers_behind_a_copy_reach_who_has_asked() {
 }
 
 /// Any message but data ends the COPY, and is then answered separately.
-#[tokio::test]
+#[test]
 async fn anything_but_data_ends_a_copy() {
     let (server, plane) = in_front_of_server(1);
     let _made = server.root("demo", OBJECTS);
@@ -162,7 +162,7 @@ async fn anything_but_data_ends_a_copy() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn a_connection_that_waits_for_the_rest_of_a_message_is_nobody_else_s() {
     let (server, plane) = in_front_of_server(2);
     let _made = server.root("demo", OBJECTS);

@@ -303,7 +303,7 @@ async fn afterwards(plane: &Plane, raw: &mut Raw, phase: &Phase, errors: &[&str]
     );
 }
 
-#[tokio::test]
+#[test]
 async fn a_backend_killed_in_every_phase() {
     let (server, plane) = start(quick());
     for phase in PHASES {
@@ -316,7 +316,7 @@ async fn a_backend_killed_in_every_phase() {
     assert_no_rows(&server);
 }
 
-#[tokio::test]
+#[test]
 async fn a_whole_server_killed_in_every_phase() {
     let (mut server, plane) = start(quick());
     for phase in PHASES {
@@ -336,7 +336,7 @@ async fn a_whole_server_killed_in_every_phase() {
     assert_no_rows(&server);
 }
 
-#[tokio::test]
+#[test]
 async fn a_server_killed_between_statements() {
     let (mut server, plane) = start(quick());
     let mut idle = Raw::login(&plane).await;
@@ -371,7 +371,7 @@ async fn a_server_killed_between_statements() {
 
 /// The phases in which a paused backend keeps a client waiting, on one server, side by side. The cancel request is served by the postmaster, which
 /// runs; the backend cannot obey.
-#[tokio::test]
+#[test]
 async fn a_backend_paused_in_every_phase() {
     let (server, plane) = start(Variables {
         default_query_timeout: Duration::from_secs(3),
@@ -415,7 +415,7 @@ async fn a_backend_paused_in_every_phase() {
     assert_no_rows(server);
 }
 
-#[tokio::test]
+#[test]
 async fn a_server_that_is_paused_at_login() {
     let server = Postgres::start(&[]);
     let variables = Variables {

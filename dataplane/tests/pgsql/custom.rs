@@ -94,7 +94,7 @@ async fn attempt(client: &Client, statements: &[&str]) {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_value_is_its_makers_alone() {
     let server = Postgres::start(&[]);
     let _made = server.root("demo", OBJECTS);
@@ -138,7 +138,7 @@ async fn a_value_is_its_makers_alone() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn names_and_values_come_by_protocol_and_at_start_up() {
     let (_server, plane) = in_front_of_server(1);
     let other = plane.client().await;
@@ -187,7 +187,7 @@ async fn names_and_values_come_by_protocol_and_at_start_up() {
 
 /// Sessions share connections whatever parameters are set, and also after calls of functions that
 /// set nothing.
-#[tokio::test]
+#[test]
 async fn connections_are_shared_all_the_same() {
     let server = Postgres::start(&[]);
     let _made = server.root("demo", OBJECTS);
@@ -227,7 +227,7 @@ async fn connections_are_shared_all_the_same() {
 }
 
 /// A session that begins by setting parameters needs no separate connection.
-#[tokio::test]
+#[test]
 async fn newcomers_that_name_the_same_share_their_connections() {
     let (_server, plane) = in_front_of_server(1);
     for round in 0..3 {
@@ -257,7 +257,7 @@ async fn newcomers_that_name_the_same_share_their_connections() {
 }
 
 /// A loaded module's parameters have a default.
-#[tokio::test]
+#[test]
 async fn parameters_of_modules_go_back_to_their_defaults() {
     let server = Postgres::start(&["shared_preload_libraries=plpgsql"]);
     let plane = Setup::writer(&server, 1).start();
@@ -286,7 +286,7 @@ async fn parameters_of_modules_go_back_to_their_defaults() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_server_answers_the_repeat_of_a_deferred_begin() {
     let (_server, plane) = in_front_of_server(2);
     let mut other = Raw::login(&plane).await;

@@ -9,7 +9,7 @@ use quorumsql_wire::pgsql::frontend;
 use crate::bytes::{Raw, run_prepared, run_unnamed};
 use crate::support::{Plane, Setup, in_front_of_server, one, run, told};
 
-#[tokio::test]
+#[test]
 async fn queries_and_executions_are_counted_with_their_rows() {
     let (server, plane) = in_front_of_server(4);
     run(&plane.client().await, "CREATE TABLE counted (v int)").await;
@@ -201,7 +201,7 @@ async fn a_batch_changes_no_mode_unseen(plane: &Plane) {
 }
 
 /// A client that sends a Sync ahead of the COPY data, which the server ignores.
-#[tokio::test]
+#[test]
 async fn what_follows_a_copy_is_counted() {
     let (_server, plane) = in_front_of_server(1);
     let client = plane.client().await;
@@ -238,7 +238,7 @@ async fn what_follows_a_copy_is_counted() {
     assert_eq!(count("COMMIT"), Some((1, 0)));
 }
 
-#[tokio::test]
+#[test]
 async fn a_portal_that_was_not_bound_counts_for_no_other_statement() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;

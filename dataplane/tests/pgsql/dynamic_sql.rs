@@ -116,7 +116,7 @@ async fn execute(client: &Client, way: usize, sql: &str) {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn what_dynamic_sql_leaves_stays_with_its_client() {
     let (server, plane) = start(2);
     let other = log_in(plane.port).await;
@@ -159,7 +159,7 @@ async fn what_dynamic_sql_leaves_stays_with_its_client() {
     assert_eq!(one(&other, HAS_LOCK).await, "t");
 }
 
-#[tokio::test]
+#[test]
 async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
     let (server, plane) = start(1);
     let client = with_settings(plane.port).await;
@@ -233,7 +233,7 @@ async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn a_composed_write_costs_a_reset_and_no_login() {
     let (server, plane) = start(1);
     let _made = server.root(

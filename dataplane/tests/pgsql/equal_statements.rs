@@ -37,7 +37,7 @@ async fn batch(raw: &mut Raw, encode: impl FnOnce(&mut Vec<u8>)) -> (String, Str
     (tags.collect(), rows.collect::<Vec<_>>().join(" "))
 }
 
-#[tokio::test]
+#[test]
 async fn each_execution_is_answered_and_counted() {
     let (server, plane) = in_front_of_server(1);
     directly(&server, TABLE);
@@ -73,7 +73,7 @@ async fn each_execution_is_answered_and_counted() {
     assert_eq!(raw.tags().await, format!("H{}cCZI", "d".repeat(10_600)));
 }
 
-#[tokio::test]
+#[test]
 async fn settings_between_and_in_equal_statements_stay_with_their_session() {
     const SHOW: &str = "SELECT $1 || current_setting('work_mem')";
     let (_server, plane) = in_front_of_server(2);
@@ -99,7 +99,7 @@ async fn settings_between_and_in_equal_statements_stay_with_their_session() {
     assert_eq!(batch(&mut raw, show).await.1, "a9MB b9MB");
 }
 
-#[tokio::test]
+#[test]
 async fn rules_apply_between_equal_statements() {
     const OLD: &str = "SELECT $1 || 'old'";
     let server = Postgres::start(&[]);

@@ -6,7 +6,7 @@ use crate::bytes::{Raw, run_prepared};
 use crate::phases::outcome;
 use crate::support::{in_front_of_server, one, run, told, value};
 
-#[tokio::test]
+#[test]
 async fn statements_of_two_clients_share_one_connection() {
     let (_server, plane) = in_front_of_server(1);
     let first = plane.client().await;
@@ -22,7 +22,7 @@ async fn statements_of_two_clients_share_one_connection() {
     assert_eq!(plane.opened(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn one_text_is_another_statement_in_another_encoding() {
     let (_server, plane) = in_front_of_server(1);
     let mut latin = Raw::login(&plane).await;
@@ -58,7 +58,7 @@ async fn one_text_is_another_statement_in_another_encoding() {
     assert_eq!(plane.opened(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn statements_are_prepared_again_on_another_connection() {
     let (_server, plane) = in_front_of_server(2);
     let first = plane.client().await;
@@ -71,7 +71,7 @@ async fn statements_are_prepared_again_on_another_connection() {
     assert_eq!(value::<i32>(&first, &statement, &[&2]).await, 3);
 }
 
-#[tokio::test]
+#[test]
 async fn pipelined_batches_are_answered_in_order() {
     let (_server, plane) = in_front_of_server(2);
     let client = plane.client().await;
@@ -102,7 +102,7 @@ async fn pipelined_batches_are_answered_in_order() {
     assert_eq!(answers, expected);
 }
 
-#[tokio::test]
+#[test]
 async fn errors_in_transactions_and_unknown_statements() {
     let (_server, plane) = in_front_of_server(1);
     let mut client = plane.client().await;
@@ -138,7 +138,7 @@ async fn errors_in_transactions_and_unknown_statements() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn plans_are_made_anew_when_tables_change() {
     let (server, plane) = in_front_of_server(1);
     let client = plane.client().await;
@@ -185,7 +185,7 @@ async fn plans_are_made_anew_when_tables_change() {
     assert_eq!(plane.opened(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn nobody_gets_other_rows_than_he_was_told_of_on_another_connection() {
     let (_server, plane) = in_front_of_server(2);
     let first = plane.client().await;
@@ -221,7 +221,7 @@ async fn nobody_gets_other_rows_than_he_was_told_of_on_another_connection() {
     assert_eq!(plane.opened(), 2);
 }
 
-#[tokio::test]
+#[test]
 async fn portals_are_read_in_parts_inside_a_transaction() {
     let (_server, plane) = in_front_of_server(2);
     let mut client = plane.client().await;
@@ -243,7 +243,7 @@ async fn portals_are_read_in_parts_inside_a_transaction() {
     assert_eq!(plane.opened(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn a_long_parameter_is_streamed() {
     let (_server, plane) = in_front_of_server(1);
     let client = plane.client().await;

@@ -22,7 +22,7 @@ fn call(out: &mut Vec<u8>, number: u32) {
     });
 }
 
-#[tokio::test]
+#[test]
 async fn no_message_runs_what_is_not_listed() {
     let server = Postgres::start(&[]);
     let _created = server.root("demo", "CREATE TABLE t (i int); GRANT ALL ON t TO demo");

@@ -5,7 +5,7 @@ use tokio_postgres::Client;
 
 use crate::support::Setup;
 
-#[tokio::test]
+#[test]
 async fn connections_move_between_workers_with_their_state() {
     let server = Postgres::start(&[]);
     for (workers, limit) in [(3, 1), (2, 4)] {

@@ -6,7 +6,7 @@ use quorumsql_harness::wait::{equal, eventually};
 
 use crate::support::{POLLING, Setup, directly, one, run};
 
-#[tokio::test]
+#[test]
 async fn open_sessions_need_no_login_for_a_new_verdict() {
     let server = Postgres::start(&[]);
     // With so many schemas, statements do not wait for their verdicts.

@@ -182,7 +182,7 @@ async fn answer(client: &mut Raw) -> String {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn what_a_hostile_server_says_reaches_nobody_else() {
     for (name, parts) in ANSWERS {
         let server = Hostile::start(&[], parts);
@@ -205,7 +205,7 @@ async fn what_a_hostile_server_says_reaches_nobody_else() {
 }
 
 /// CVE-2026-6666: such an error crashed another proxy.
-#[tokio::test]
+#[test]
 async fn an_error_without_sqlstate_is_an_error() {
     let server = Hostile::start(&[], &[b"E\0\0\0\x09Mno\0\0", READY]);
     let plane = in_front_of_script(server.port, 1, quick());
@@ -216,7 +216,7 @@ async fn an_error_without_sqlstate_is_an_error() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn a_login_at_a_hostile_server_is_given_up() {
     for (name, parts) in LOGINS {
         let server = Hostile::start(parts, &[]);
@@ -236,7 +236,7 @@ async fn a_login_at_a_hostile_server_is_given_up() {
 }
 
 /// Attacks of clients before their login; each is answered with an error or the end, and the next client is served.
-#[tokio::test]
+#[test]
 async fn published_attacks_of_clients_find_nothing() {
     let server = Hostile::start(&[], &[b"C\0\0\0\x0dSELECT 1\0", READY]);
     let plane = in_front_of_script(server.port, 1, quick());

@@ -5,7 +5,7 @@ use quorumsql_wire::pgsql::frame;
 use crate::bytes::Raw;
 use crate::support::{in_front_of_server, one, run, sqlstate, told};
 
-#[tokio::test]
+#[test]
 async fn a_plain_set_follows_its_client_without_a_pin() {
     let (_server, plane) = in_front_of_server(1);
     let first = plane.client().await;
@@ -49,7 +49,7 @@ async fn a_plain_set_follows_its_client_without_a_pin() {
     assert_eq!(one(&first, "SHOW work_mem").await, "4MB");
 }
 
-#[tokio::test]
+#[test]
 async fn discard_all_unpins() {
     let (_server, plane) = in_front_of_server(1);
     let mut config = plane.config();
@@ -62,7 +62,7 @@ async fn discard_all_unpins() {
     assert_eq!(one(&first, "SHOW application_name").await, "keeper");
 }
 
-#[tokio::test]
+#[test]
 async fn a_transaction_that_its_client_leaves_is_rolled_back() {
     let (_server, plane) = in_front_of_server(1);
     let first = plane.client().await;
@@ -74,7 +74,7 @@ async fn a_transaction_that_its_client_leaves_is_rolled_back() {
     assert_eq!(plane.opened(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn notifications_reach_an_idle_listener() {
     let (_server, plane) = in_front_of_server(2);
     let (client, mut connection) = plane.config().connect(tokio_postgres::NoTls).await.unwrap();
@@ -92,7 +92,7 @@ async fn notifications_reach_an_idle_listener() {
     assert_eq!(notifications.recv().await.unwrap(), "hello");
 }
 
-#[tokio::test]
+#[test]
 async fn a_waiter_gets_the_connection_when_a_transaction_ends() {
     let (_server, plane) = in_front_of_server(1);
     let first = plane.client().await;
@@ -113,7 +113,7 @@ async fn a_waiter_gets_the_connection_when_a_transaction_ends() {
 }
 
 /// Functions that are called by OID, as libpq's `PQfn` does.
-#[tokio::test]
+#[test]
 async fn what_a_function_call_leaves_is_seen_by_nobody_else() {
     let (_server, plane) = in_front_of_server(1);
     let other = plane.client().await;
@@ -152,7 +152,7 @@ async fn what_a_function_call_leaves_is_seen_by_nobody_else() {
 }
 
 /// A failed transaction has no answer to what a function leaves: the call fails as any statement does there.
-#[tokio::test]
+#[test]
 async fn a_function_is_called_first_in_a_failed_transaction() {
     let (_server, plane) = in_front_of_server(1);
     let client = plane.client().await;

@@ -10,7 +10,7 @@ use crate::support::{
     POLLING, Plane, SLEEPERS, Setup, config_at, connect, directly, one, run, sqlstate, value,
 };
 
-#[tokio::test]
+#[test]
 async fn a_session_is_ended_by_the_id_that_its_driver_shows() {
     let server = Postgres::start(&[]);
     let _made = server.root(

@@ -7,7 +7,7 @@ use quorumsql_wire::pgsql::frontend::{self, Target};
 use crate::bytes::{NO_VALUES, Raw, run_unnamed};
 use crate::support::{Setup, directly, user};
 
-#[tokio::test]
+#[test]
 async fn what_one_connection_has_accepted_works_on_a_new_one() {
     let server = Postgres::start(&[]);
     let mut setup = Setup::writer(&server, 1);

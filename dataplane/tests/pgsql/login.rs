@@ -7,7 +7,7 @@ use tokio_postgres::NoTls;
 
 use crate::support::{Setup, connect, in_front_of_server, one, run, sqlstate, told};
 
-#[tokio::test]
+#[test]
 async fn clear_scram_and_md5_passwords_log_in() {
     let server = Postgres::start(&[]);
     let verifier = Verifier::derive(b"secret", b"0123456789abcdef", 4096).to_stored();
@@ -40,7 +40,7 @@ async fn clear_scram_and_md5_passwords_log_in() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn failures_read_as_a_postgresql_servers() {
     let server = Postgres::start(&[]);
     let plane = Setup::writer(&server, 5).user("nobody", "").start();
@@ -90,7 +90,7 @@ async fn failures_read_as_a_postgresql_servers() {
     assert_eq!(told(&connect(&config).await.err().unwrap()).0, "22023");
 }
 
-#[tokio::test]
+#[test]
 async fn what_no_connection_can_be_given_is_refused_at_start_up() {
     let (_server, plane) = in_front_of_server(1);
     for options in [
@@ -107,7 +107,7 @@ async fn what_no_connection_can_be_given_is_refused_at_start_up() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn parameters_of_start_up_hold_on_shared_connections() {
     let (_server, plane) = in_front_of_server(1);
     let mut config = plane.config();
@@ -124,7 +124,7 @@ async fn parameters_of_start_up_hold_on_shared_connections() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn clients_are_let_in_while_no_server_answers() {
     const ZONE: Option<&str> = Some("Asia/Kolkata");
     let mut server = Postgres::start(&["timezone=Asia/Kolkata", "standard_conforming_strings=off"]);

@@ -20,7 +20,7 @@ use crate::support::{
 
 const KILL: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'demo' AND pid <> pg_backend_pid()";
 
-#[tokio::test]
+#[test]
 async fn an_idle_connection_that_died_is_replaced() {
     let (server, plane) = in_front_of_server(2);
     let client = plane.client().await;
@@ -36,7 +36,7 @@ async fn an_idle_connection_that_died_is_replaced() {
     assert_eq!(one(&client, "SELECT 1").await, "1");
 }
 
-#[tokio::test]
+#[test]
 async fn a_running_statement_fails_and_the_session_goes_on() {
     let (server, plane) = in_front_of_server(2);
     let client = plane.client().await;
@@ -78,7 +78,7 @@ async fn lose_a_transaction(server: &Postgres, plane: &Plane, client: &Client) {
     plane.await_used(0, "the loss is noticed").await;
 }
 
-#[tokio::test]
+#[test]
 async fn a_lost_transaction_tells_why_and_reads_as_failed_until_it_is_ended() {
     let (server, plane, client) = start_with_table().await;
     lose_a_transaction(&server, &plane, &client).await;
@@ -128,7 +128,7 @@ async fn a_waiting_query_does_not_run_without_its_batch(server: &Postgres, plane
     assert_eq!(directly(server, "SELECT count(*) FROM lost"), "0");
 }
 
-#[tokio::test]
+#[test]
 async fn a_server_answers_the_repeated_end_of_a_lost_transaction() {
     let (server, plane) = in_front_of_server(2);
     let mut raw = Raw::login(&plane).await;
@@ -145,7 +145,7 @@ async fn a_server_answers_the_repeated_end_of_a_lost_transaction() {
     assert_eq!(read(&mut raw, 1).await.0, "12C12NCZI");
 }
 
-#[tokio::test]
+#[test]
 async fn a_commit_behind_the_loss_of_its_server_never_succeeds() {
     let (server, plane, client) = start_with_table().await;
     for commit in [
@@ -193,7 +193,7 @@ async fn a_commit_behind_the_loss_of_its_server_never_succeeds() {
     assert_eq!(one(&client, "SELECT count(*) FROM lost").await, "0");
 }
 
-#[tokio::test]
+#[test]
 async fn a_commit_behind_offline_hard_is_an_error() {
     let (_server, plane, client) = start_with_table().await;
     for is_told in [true, false] {
@@ -209,7 +209,7 @@ async fn a_commit_behind_offline_hard_is_an_error() {
     assert_eq!(one(&client, "SELECT count(*) FROM lost").await, "0");
 }
 
-#[tokio::test]
+#[test]
 async fn a_pinned_session_ends_with_its_connection() {
     let (server, plane) = in_front_of_server(2);
     let client = plane.client().await;
@@ -232,7 +232,7 @@ async fn a_pinned_session_ends_with_its_connection() {
 
 /// Such a rule protects state that a trigger or view leaves, such as a lock. The client must not go
 /// on after that state is lost.
-#[tokio::test]
+#[test]
 async fn a_session_that_a_rule_pins_ends_with_its_connection() {
     let server = Postgres::start(&[]);
     let plane = Setup::writer(&server, 1)
@@ -251,7 +251,7 @@ async fn a_session_that_a_rule_pins_ends_with_its_connection() {
 }
 
 /// JDBC prepares a named ROLLBACK for the rest of the session.
-#[tokio::test]
+#[test]
 async fn a_rollback_that_is_prepared_in_a_lost_transaction_ends_later_ones() {
     let (server, plane, client) = start_with_table().await;
     lose_a_transaction(&server, &plane, &client).await;
@@ -264,7 +264,7 @@ async fn a_rollback_that_is_prepared_in_a_lost_transaction_ends_later_ones() {
 
 /// Rails restarts a transaction in this way. After a false success, each of the next writes would
 /// commit separately.
-#[tokio::test]
+#[test]
 async fn a_rollback_and_chain_whose_server_is_lost_fails() {
     let (server, plane) = in_front_of_server(2);
     let mut raw = Raw::login(&plane).await;
@@ -282,7 +282,7 @@ async fn a_rollback_and_chain_whose_server_is_lost_fails() {
     assert_eq!(raw.tags().await, "EZE");
 }
 
-#[tokio::test]
+#[test]
 async fn a_begin_whose_server_is_lost_runs_on_another_connection() {
     let (server, plane) = in_front_of_server(2);
     let mut raw = Raw::login(&plane).await;
@@ -302,7 +302,7 @@ async fn a_begin_whose_server_is_lost_runs_on_another_connection() {
     assert_eq!(raw.tags().await, "CZT");
 }
 
-#[tokio::test]
+#[test]
 async fn pgjdbc_is_told_that_a_first_statement_is_rolled_back() {
     const PROGRAM: &str = concat!(
         env!("CARGO_MANIFEST_DIR"),
@@ -335,7 +335,7 @@ async fn pgjdbc_is_told_that_a_first_statement_is_rolled_back() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn the_ping_before_a_write_leaves_the_unnamed_statement() {
     let server = Postgres::start(&[]);
     let variables = Variables {

@@ -1,6 +1,9 @@
 //! PostgreSQL clients through the data plane, in front of a real PostgreSQL 15.
 #![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod batches;
 mod bytes;
 mod cached_sequences;
@@ -45,3 +48,5 @@ mod stored_code;
 mod support;
 mod tenant_life;
 mod tenants;
+
+use quorumsql_harness::runner::main;

@@ -11,7 +11,7 @@ use tokio_postgres::{Client, NoTls};
 use crate::bytes::Raw;
 use crate::support::{POLLING, Plane, SLEEPERS, Setup, directly, one, run, sqlstate, value};
 
-#[tokio::test]
+#[test]
 async fn a_session_moves_with_all_that_is_its_own() {
     let server = Postgres::start(&[]);
     let plane = Setup::writer(&server, 10).start_on(2);

@@ -71,7 +71,7 @@ async fn compare(server: &Postgres, plane: &Plane, steps: &[Step]) {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn statements_of_the_protocol_are_forgotten_by_text() {
     use Step::{Close, Parse, Query, Run};
     let (server, plane) = in_front_of_server(1);
@@ -125,7 +125,7 @@ async fn statements_of_the_protocol_are_forgotten_by_text() {
 
 /// A statement that is parsed after DISCARD ALL or DEALLOCATE ALL in the same batch survives, for
 /// the parsing client and for others.
-#[tokio::test]
+#[test]
 async fn what_is_parsed_behind_a_discard_stays() {
     let (server, plane) = in_front_of_server(1);
     let mut direct = Raw::login_at(server.port).await;
@@ -190,7 +190,7 @@ async fn what_is_parsed_behind_a_discard_stays() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn nobody_reaches_the_statement_of_another_session() {
     let (_server, plane) = in_front_of_server(1);
     let mut owner = Raw::login(&plane).await;

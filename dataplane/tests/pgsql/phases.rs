@@ -262,7 +262,7 @@ const PHASES: &[Phase] = &[
     },
 ];
 
-#[tokio::test]
+#[test]
 async fn a_server_killed_in_every_phase() {
     for phase in PHASES {
         let fake = Fake::start().await;
@@ -327,7 +327,7 @@ async fn a_server_killed_in_every_phase() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_server_killed_during_copy_in() {
     let fake = Fake::start().await;
     let plane = in_front_of_script(fake.port, 2, quick());
@@ -349,7 +349,7 @@ async fn a_server_killed_during_copy_in() {
     assert_eq!(fake.runs("copy t from stdin"), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn a_server_killed_between_statements() {
     let fake = Fake::start().await;
     let plane = in_front_of_script(fake.port, 2, quick());
@@ -384,7 +384,7 @@ async fn a_server_killed_between_statements() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn what_stands_behind_a_rollback_in_its_batch_is_run() {
     let fake = Fake::start().await;
     let plane = in_front_of_script(fake.port, 2, quick());
@@ -413,7 +413,7 @@ async fn what_stands_behind_a_rollback_in_its_batch_is_run() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_server_that_stands_still() {
     let fake = Fake::start().await;
     let variables = Variables {
@@ -460,7 +460,7 @@ async fn a_server_that_stands_still() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_cancel_request_in_flight() {
     let fake = Fake::start().await;
     let plane = in_front_of_script(fake.port, 2, quick());
@@ -492,7 +492,7 @@ async fn a_cancel_request_in_flight() {
     assert_eq!((fake.runs("insert hang"), fake.runs("update hang")), (1, 1));
 }
 
-#[tokio::test]
+#[test]
 async fn a_connection_whose_cancel_request_is_not_confirmed_is_not_shared() {
     let fake = Fake::start().await;
     fake.stop_confirming();
@@ -515,7 +515,7 @@ async fn a_connection_whose_cancel_request_is_not_confirmed_is_not_shared() {
     .await;
 }
 
-#[tokio::test]
+#[test]
 async fn a_server_that_dies_or_stands_still_at_login() {
     for (login, expected, code, text) in [
         (1, "timeout", "08001", "Max connect "),
@@ -590,7 +590,7 @@ async fn a_server_that_dies_or_stands_still_at_login() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_notification_among_our_own_answers_reaches_its_listener() {
     let fake = Fake::start().await;
     let plane = in_front_of_script(fake.port, 2, quick());
@@ -604,7 +604,7 @@ async fn a_notification_among_our_own_answers_reaches_its_listener() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn no_error_is_told_within_a_row() {
     let fake = Fake::start().await;
     let plane = in_front_of_script(fake.port, 2, quick());

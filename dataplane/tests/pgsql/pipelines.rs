@@ -17,7 +17,7 @@ async fn strangers_user(plane: &Plane) -> String {
 }
 
 /// `fetchval()` of asyncpg asks for one row, and is told that there may be more.
-#[tokio::test]
+#[test]
 async fn a_setting_is_its_client_s_though_only_one_row_was_asked_for() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
@@ -32,7 +32,7 @@ async fn a_setting_is_its_client_s_though_only_one_row_was_asked_for() {
     assert_eq!(strangers_user(&plane).await, "NULL");
 }
 
-#[tokio::test]
+#[test]
 async fn a_setting_is_not_taken_for_undone_by_what_was_sent_behind_it() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
@@ -51,7 +51,7 @@ async fn a_setting_is_not_taken_for_undone_by_what_was_sent_behind_it() {
 }
 
 /// The statement that was held back when its transaction was lost is not what the next one is taken for.
-#[tokio::test]
+#[test]
 async fn a_temporary_table_behind_a_lost_transaction_is_its_client_s() {
     let (server, plane) = in_front_of_server(1);
     let _made = server.root(
@@ -77,7 +77,7 @@ async fn a_temporary_table_behind_a_lost_transaction_is_its_client_s() {
     assert_eq!(plane.used(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn a_rule_speaks_for_its_own_statement_of_a_batch() {
     let server = Postgres::start(&[]);
     let rule = |rule_id, pattern: &str, multiplex| RuleRow {
@@ -115,7 +115,7 @@ async fn a_rule_speaks_for_its_own_statement_of_a_batch() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn cursors_that_were_closed_do_not_keep_the_connection() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
@@ -141,7 +141,7 @@ async fn cursors_that_were_closed_do_not_keep_the_connection() {
 }
 
 /// A Flush behind a Parse ends nothing for the client: what is behind an error does not run.
-#[tokio::test]
+#[test]
 async fn nothing_runs_behind_an_error_that_was_flushed() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
@@ -162,7 +162,7 @@ async fn nothing_runs_behind_an_error_that_was_flushed() {
 }
 
 /// `executemany()` of psycopg.
-#[tokio::test]
+#[test]
 async fn a_statement_is_executed_thousands_of_times_in_the_batch_that_prepares_it() {
     const COUNT: usize = 3000;
     let (_server, plane) = in_front_of_server(1);
@@ -181,7 +181,7 @@ async fn a_statement_is_executed_thousands_of_times_in_the_batch_that_prepares_i
 }
 
 /// Otherwise each part of it that comes would be read again with all that came before.
-#[tokio::test]
+#[test]
 async fn a_long_batch_is_passed_on_before_its_end_is_seen() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
@@ -201,7 +201,7 @@ async fn a_long_batch_is_passed_on_before_its_end_is_seen() {
     assert_eq!(raw.next().await.unwrap().0, b'1');
 }
 
-#[tokio::test]
+#[test]
 async fn no_memory_is_kept_for_a_message_that_is_too_long_for_its_kind() {
     let (_server, plane) = in_front_of_server(1);
     for message in [
@@ -216,7 +216,7 @@ async fn no_memory_is_kept_for_a_message_that_is_too_long_for_its_kind() {
 }
 
 /// lib/pq prepares and executes in two steps.
-#[tokio::test]
+#[test]
 async fn an_unnamed_statement_outlives_a_stranger_s_write_on_its_connection() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
@@ -260,7 +260,7 @@ async fn an_unnamed_statement_outlives_a_stranger_s_write_on_its_connection() {
 }
 
 /// No driver sends such a call, but the call gets an answer.
-#[tokio::test]
+#[test]
 async fn a_function_call_behind_a_statement_that_a_rule_answers_is_answered() {
     let server = Postgres::start(&[]);
     let rule = RuleRow {
@@ -282,7 +282,7 @@ async fn a_function_call_behind_a_statement_that_a_rule_answers_is_answered() {
 
 /// The error's context names the statement that ran. The node inspects only the start of so long an
 /// error, and must pass the rest on without a gap.
-#[tokio::test]
+#[test]
 async fn a_very_long_error_of_a_cancelled_statement_is_whole() {
     let (server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;

@@ -54,7 +54,7 @@ async fn client(plane: &crate::support::Plane, setting: &str) -> Raw {
     raw
 }
 
-#[tokio::test]
+#[test]
 async fn parameters_have_the_types_of_their_clients_own_table() {
     let (server, plane) = in_front_of_server(1);
     let admin = plane.client().await;
@@ -89,7 +89,7 @@ async fn parameters_have_the_types_of_their_clients_own_table() {
     assert_eq!(plane.opened(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn a_type_that_is_made_anew_is_another_one() {
     let (_server, plane) = in_front_of_server(1);
     let client = plane.client().await;
@@ -114,7 +114,7 @@ async fn a_type_that_is_made_anew_is_another_one() {
     assert_eq!(plane.opened(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn a_literal_means_what_its_client_has_set() {
     let (_server, plane) = in_front_of_server(1);
     let admin = plane.client().await;
@@ -181,7 +181,7 @@ async fn a_literal_means_what_its_client_has_set() {
     assert_eq!(plane.opened(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn a_statement_means_the_same_on_another_connection() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
@@ -249,7 +249,7 @@ async fn a_statement_means_the_same_on_another_connection() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn a_long_parameter_reaches_a_statement_that_was_prepared_as_text() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
@@ -275,7 +275,7 @@ async fn a_long_parameter_reaches_a_statement_that_was_prepared_as_text() {
     assert_eq!(length.as_deref(), Some("100000"));
 }
 
-#[tokio::test]
+#[test]
 async fn who_asks_for_a_description_gets_one() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
@@ -292,7 +292,7 @@ async fn who_asks_for_a_description_gets_one() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_statement_that_is_parsed_behind_discard_all_stays() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
@@ -312,7 +312,7 @@ async fn a_statement_that_is_parsed_behind_discard_all_stays() {
     assert_eq!(run_with(&mut raw, "s", &[]).await, "2DCZI");
 }
 
-#[tokio::test]
+#[test]
 async fn an_unnamed_statement_outlives_what_the_proxy_runs_in_between() {
     // asyncpg executes a text that is too long for the statement cache in this way, after a query
     // for a type.
@@ -333,7 +333,7 @@ async fn an_unnamed_statement_outlives_what_the_proxy_runs_in_between() {
     assert_eq!(run_with(&mut raw, "", &["5"]).await, "2DCZI");
 }
 
-#[tokio::test]
+#[test]
 async fn a_fetch_has_the_columns_of_the_cursor_that_is_open() {
     let (server, plane) = in_front_of_server(3);
     for port in [server.port, plane.port] {

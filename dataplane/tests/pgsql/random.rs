@@ -304,7 +304,7 @@ async fn play(
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_client_reads_what_it_would_read_directly() {
     let range = std::env::var("QUORUMSQL_DIALOGUES").ok().and_then(|range| {
         let (first, last) = range.split_once("..")?;

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::bytes::{NO_VALUES, Raw, copy_data, copy_done, run_prepared, run_unnamed};
 use crate::support::{POLLING, Setup, connect, directly, in_front_of_server, quick, run, told};
 
-#[tokio::test]
+#[test]
 async fn noise_and_limits_before_login_are_handled() {
     let server = Postgres::start(&[]);
     let variables = Variables {
@@ -86,7 +86,7 @@ async fn noise_and_limits_before_login_are_handled() {
     drop(first);
 }
 
-#[tokio::test]
+#[test]
 async fn partial_batches_errors_and_unknown_messages() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
@@ -153,7 +153,7 @@ async fn partial_batches_errors_and_unknown_messages() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn copy_data_that_is_sent_without_waiting() {
     let (server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
@@ -181,7 +181,7 @@ async fn copy_data_that_is_sent_without_waiting() {
     assert_eq!(directly(&server, "SELECT count(*) FROM blind"), "3");
 }
 
-#[tokio::test]
+#[test]
 async fn a_copy_ends_without_its_data_or_its_client() {
     let (server, plane) = in_front_of_server(1);
     let _made = server.root(
@@ -204,7 +204,7 @@ async fn a_copy_ends_without_its_data_or_its_client() {
     assert_eq!(raw.ask("SELECT 1 FROM copied").await, "TCZI");
 }
 
-#[tokio::test]
+#[test]
 async fn a_pipeline_flows_while_both_directions_are_full() {
     const PARTS: usize = 30;
     const SIZE: usize = 1 << 20;
@@ -259,7 +259,7 @@ async fn a_pipeline_flows_while_both_directions_are_full() {
     assert_eq!(rows, expected);
 }
 
-#[tokio::test]
+#[test]
 async fn statements_that_are_too_long_and_the_end_of_service() {
     let server = Postgres::start(&[]);
     let variables = Variables {
@@ -313,7 +313,7 @@ async fn statements_that_are_too_long_and_the_end_of_service() {
     assert_eq!(plane.plane.drained(Duration::from_secs(10)).await, 0);
 }
 
-#[tokio::test]
+#[test]
 async fn a_session_knows_its_own_notifications() {
     let (_server, plane) = in_front_of_server(2);
     let mut listener = Raw::login(&plane).await;
@@ -346,7 +346,7 @@ async fn a_session_knows_its_own_notifications() {
 }
 
 /// No driver sends these messages. The session ends and leaves no state.
-#[tokio::test]
+#[test]
 async fn messages_that_a_session_ends_with() {
     let (_server, plane) = in_front_of_server(1);
     for message in [
@@ -392,7 +392,7 @@ async fn messages_that_a_session_ends_with() {
 
 const KEPT: &str = "CREATE TABLE kept (a int); INSERT INTO kept VALUES (1)";
 
-#[tokio::test]
+#[test]
 async fn an_unnamed_statement_keeps_the_rows_that_its_client_was_told_of() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
@@ -421,7 +421,7 @@ async fn an_unnamed_statement_keeps_the_rows_that_its_client_was_told_of() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
@@ -467,7 +467,7 @@ async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_notification_names_its_sender_and_never_another_client() {
     let (_server, plane) = in_front_of_server(2);
     let mut listener = Raw::login(&plane).await;
@@ -492,7 +492,7 @@ async fn a_notification_names_its_sender_and_never_another_client() {
     assert_ne!(notification[..4], second.key[..4]);
 }
 
-#[tokio::test]
+#[test]
 async fn a_session_whose_client_does_not_read_can_be_killed() {
     let (server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;

@@ -136,7 +136,7 @@ async fn client(port: u16) -> Client {
         .unwrap()
 }
 
-#[tokio::test]
+#[test]
 async fn only_the_names_that_lead_to_state_pin() {
     let server = Postgres::start(&[]);
     let account = "CREATE ROLE app LOGIN PASSWORD 'app'; GRANT ALL ON SCHEMA public TO app;

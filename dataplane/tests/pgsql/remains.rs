@@ -12,7 +12,7 @@ use crate::support::{
     told, try_run,
 };
 
-#[tokio::test]
+#[test]
 async fn a_sequence_is_read_where_it_was_used_last() {
     let (_server, plane) = in_front_of_server(2);
     let client = plane.client().await;
@@ -36,7 +36,7 @@ async fn a_sequence_is_read_where_it_was_used_last() {
     assert_eq!(one(&client, "SELECT lastval()").await, "3");
 }
 
-#[tokio::test]
+#[test]
 async fn a_writer_returns_to_its_idle_connection_and_leaves_the_numbers_of_others() {
     const INSERT: &str = "INSERT INTO t DEFAULT VALUES";
     let (_server, plane) = in_front_of_server(2);
@@ -56,7 +56,7 @@ async fn a_writer_returns_to_its_idle_connection_and_leaves_the_numbers_of_other
     }
 }
 
-#[tokio::test]
+#[test]
 async fn no_text_takes_a_number_that_the_next_client_can_read() {
     let (_server, plane) = in_front_of_server(1);
     run(&plane.client().await, "CREATE TABLE t (id serial)").await;
@@ -150,7 +150,7 @@ async fn transactions_do_not_notice_the_numbers_of_others(plane: &Plane) {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn ids_of_others_are_stored_by_nobody() {
     let (server, plane) = in_front_of_server(1);
     let _made = server.root(
@@ -193,7 +193,7 @@ async fn ids_of_others_are_stored_by_nobody() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_dblink_connection_is_its_maker_s() {
     let server = Postgres::start(&[]);
     for database in ["demo", "sbtest"] {
@@ -241,7 +241,7 @@ async fn a_dblink_connection_is_its_maker_s() {
     assert_eq!(directly(&server, "SELECT count(*) FROM marks"), "1");
 }
 
-#[tokio::test]
+#[test]
 async fn an_idle_session_timeout_ends_the_session_that_has_set_it() {
     let (_server, plane) = in_front_of_server(2);
     let client = plane.client().await;
@@ -255,7 +255,7 @@ async fn an_idle_session_timeout_ends_the_session_that_has_set_it() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn wait_timeout_counts_while_a_session_keeps_its_sequence() {
     let server = Postgres::start(&[]);
     let variables = Variables {
@@ -281,7 +281,7 @@ async fn wait_timeout_counts_while_a_session_keeps_its_sequence() {
     assert!(writer.is_closed());
 }
 
-#[tokio::test]
+#[test]
 async fn a_process_id_is_that_of_one_client() {
     let (server, plane) = in_front_of_server(3);
     let client = plane.client().await;
@@ -310,7 +310,7 @@ async fn a_process_id_is_that_of_one_client() {
     assert_eq!(plane.used(), 0, "who only compares it learns nothing");
 }
 
-#[tokio::test]
+#[test]
 async fn a_role_that_its_server_refuses_stays_outside() {
     let server = Postgres::start(&[]);
     let _made = server.root("demo", "CREATE ROLE guest LOGIN PASSWORD 'guest'");

@@ -71,7 +71,7 @@ async fn without_last_words(server: u16) -> u16 {
     port
 }
 
-#[tokio::test]
+#[test]
 async fn a_read_that_somebody_has_ended_does_not_run_again() {
     let (server, plane) = in_front_of_server(2);
     let direct = connect(&config_at(server.port)).await.unwrap();
@@ -85,7 +85,7 @@ async fn a_read_that_somebody_has_ended_does_not_run_again() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_plain_read_runs_again_once() {
     let server = Postgres::start(&[]);
     let servers = vec![(WRITER, without_last_words(server.port).await, 2)];
@@ -133,7 +133,7 @@ async fn a_plain_read_runs_again_once() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn a_plain_read_outlives_the_crash_of_its_server() {
     let (server, plane) = in_front_of_server(2);
     let direct = connect(&config_at(server.port)).await.unwrap();
@@ -157,7 +157,7 @@ async fn a_plain_read_outlives_the_crash_of_its_server() {
     assert_eq!(read(&mut raw, 1).await, ("TCZI".into(), vec![]));
 }
 
-#[tokio::test]
+#[test]
 async fn a_write_that_was_refused_as_read_only_runs_again() {
     let (server, plane) = in_front_of_server(1);
     let table = "CREATE TABLE t (i int); CREATE SEQUENCE tries; CREATE FUNCTION every_second() RETURNS trigger LANGUAGE plpgsql AS \
@@ -189,7 +189,7 @@ async fn a_write_that_was_refused_as_read_only_runs_again() {
 /// blocks that lookup, and so the statement.
 const HOLD_QUESTION: &str = "CREATE TABLE t (i int); CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'; COMMIT; BEGIN; LOCK pg_language";
 
-#[tokio::test]
+#[test]
 async fn a_write_that_waits_for_the_catalog_outlives_the_connection_that_reads_it() {
     let (server, plane) = in_front_of_server(1);
     let direct = connect(&config_at(server.port)).await.unwrap();
@@ -202,7 +202,7 @@ async fn a_write_that_waits_for_the_catalog_outlives_the_connection_that_reads_i
     assert_eq!(one(&direct, "SELECT count(*) FROM t").await, "1");
 }
 
-#[tokio::test]
+#[test]
 async fn a_write_that_is_cancelled_before_it_was_sent_does_not_run() {
     let (server, plane) = in_front_of_server(1);
     let direct = connect(&config_at(server.port)).await.unwrap();

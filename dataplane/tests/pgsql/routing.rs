@@ -19,7 +19,7 @@ pub(crate) fn to_reader() -> RuleRow {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn reads_go_to_the_standby_and_what_must_not_goes_to_the_writer() {
     let server = Postgres::start(&["wal_level=replica"]);
     let standby = server.standby();
@@ -78,7 +78,7 @@ async fn reads_go_to_the_standby_and_what_must_not_goes_to_the_writer() {
 }
 
 /// asyncpg asks for a statement's description with Flush, and sends Sync only with the execution.
-#[tokio::test]
+#[test]
 async fn what_was_only_prepared_holds_no_read_on_the_writer() {
     let server = Postgres::start(&[]);
     let reader = Postgres::start(&[]);
@@ -108,7 +108,7 @@ async fn what_was_only_prepared_holds_no_read_on_the_writer() {
     assert_eq!(raw.tags().await, "CZI");
 }
 
-#[tokio::test]
+#[test]
 async fn a_transaction_on_a_reader_does_not_begin_to_write() {
     let server = Postgres::start(&[]);
     let reader = Postgres::start(&[]);
@@ -184,7 +184,7 @@ async fn a_transaction_on_a_reader_does_not_begin_to_write() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
     let server = Postgres::start(&[]);
     let reader = Postgres::start(&[]);
@@ -260,7 +260,7 @@ async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn error_and_ok_rules() {
     let server = Postgres::start(&[]);
     let forbid = RuleRow {

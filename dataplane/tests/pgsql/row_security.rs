@@ -199,7 +199,7 @@ impl<'a> Lab<'a> {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn tenants_share_connections_and_see_only_their_own_settings() {
     let server = Postgres::start(&[]);
     let _made = server.root("demo", OBJECTS);

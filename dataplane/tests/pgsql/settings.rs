@@ -18,7 +18,7 @@ async fn client_with(plane: &Plane, options: &str) -> Client {
     connect(&config).await.expect("the options are right")
 }
 
-#[tokio::test]
+#[test]
 async fn each_client_has_the_role_that_it_began_with() {
     let (server, plane) = in_front_of_server(1);
     let _made = server.root(
@@ -62,7 +62,7 @@ async fn each_client_has_the_role_that_it_began_with() {
 }
 
 /// The role is the server's own setting for the user, of which no client says a word.
-#[tokio::test]
+#[test]
 async fn a_role_that_the_server_gives_is_there_behind_discard_all() {
     let server = Postgres::start(&[]);
     let _made = server.root(
@@ -89,7 +89,7 @@ async fn a_role_that_the_server_gives_is_there_behind_discard_all() {
     assert_eq!(one(&second, "SELECT current_user").await, "owner");
 }
 
-#[tokio::test]
+#[test]
 async fn a_reset_is_in_force_at_once() {
     let (server, plane) = in_front_of_server(1);
     let _made = server.root(
@@ -131,7 +131,7 @@ async fn a_reset_is_in_force_at_once() {
 }
 
 /// The name of the client's application is the one thing that a connection is given behind a RESET: clients differ by it and share connections.
-#[tokio::test]
+#[test]
 async fn the_name_of_an_application_comes_back_before_the_next_statement() {
     let (_server, plane) = in_front_of_server(1);
     let mut clients = Vec::new();
@@ -150,7 +150,7 @@ async fn the_name_of_an_application_comes_back_before_the_next_statement() {
 }
 
 /// A reset on a connection that was opened without a name is told as what it means to the client, and only if that is news.
-#[tokio::test]
+#[test]
 async fn the_name_of_an_application_is_told_as_it_is() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login_with(plane.port, &[("application_name", "mine")]).await;
@@ -182,7 +182,7 @@ async fn the_name_of_an_application_is_told_as_it_is() {
 }
 
 /// The setting names an object that only the writer has.
-#[tokio::test]
+#[test]
 async fn a_setting_that_a_server_refuses_fails_each_statement_there() {
     let server = Postgres::start(&[]);
     let reader = Postgres::start(&[]);
@@ -218,7 +218,7 @@ async fn a_setting_that_a_server_refuses_fails_each_statement_there() {
 }
 
 /// In SJIS the last byte of `Á` takes the backslash that is to escape the next one.
-#[tokio::test]
+#[test]
 async fn no_parameter_of_start_up_is_read_as_sql() {
     let (server, plane) = in_front_of_server(1);
     let crafted = "Á\\', false); CREATE TABLE injected (); --";
@@ -262,7 +262,7 @@ async fn no_parameter_of_start_up_is_read_as_sql() {
 }
 
 /// The previous client's encoding must not decide how the next client's values are read.
-#[tokio::test]
+#[test]
 async fn a_value_is_read_in_its_clients_encoding() {
     let (server, plane) = in_front_of_server(1);
     let _made = server.root(
@@ -279,7 +279,7 @@ async fn a_value_is_read_in_its_clients_encoding() {
     assert_eq!(plane.opened(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn new_sessions_see_what_is_set_for_their_role() {
     let (_server, plane) = in_front_of_server(1);
     let maker = plane.client().await;
@@ -307,7 +307,7 @@ async fn new_sessions_see_what_is_set_for_their_role() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn what_savepoints_leave_of_settings_stays() {
     let (_server, plane) = in_front_of_server(1);
     let other = plane.client().await;
@@ -357,7 +357,7 @@ async fn what_savepoints_leave_of_settings_stays() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn what_a_function_sets_is_its_clients() {
     let server = Postgres::start(&[]);
     let objects = "
@@ -419,7 +419,7 @@ async fn what_a_function_sets_is_its_clients() {
 }
 
 /// A session that a function has tied to a reader could not write.
-#[tokio::test]
+#[test]
 async fn what_may_tie_a_session_runs_on_the_writer() {
     let server = Postgres::start(&[]);
     let reader = Postgres::start(&[]);
@@ -460,7 +460,7 @@ async fn what_may_tie_a_session_runs_on_the_writer() {
 }
 
 /// Migrations replace functions in a transaction, while other clients call the functions.
-#[tokio::test]
+#[test]
 async fn a_function_that_is_replaced_in_a_transaction_is_looked_at_again() {
     let (_server, plane) = in_front_of_server(3);
     let migration = plane.client().await;
@@ -482,7 +482,7 @@ async fn a_function_that_is_replaced_in_a_transaction_is_looked_at_again() {
     assert_eq!(one(&client, look).await, "mine");
 }
 
-#[tokio::test]
+#[test]
 async fn a_function_that_is_replaced_by_other_ddl_is_looked_at_again() {
     let (_server, plane) = in_front_of_server(8);
     let migration = plane.client().await;
@@ -520,7 +520,7 @@ async fn a_function_that_is_replaced_by_other_ddl_is_looked_at_again() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_function_that_one_transaction_cannot_see_is_not_taken_for_harmless() {
     let (_server, plane) = in_front_of_server(8);
     let other = plane.client().await;
@@ -550,7 +550,7 @@ async fn a_function_that_one_transaction_cannot_see_is_not_taken_for_harmless() 
     }
 }
 
-#[tokio::test]
+#[test]
 async fn set_local_lasts_though_a_statement_is_prepared_anew() {
     let (_server, plane) = in_front_of_server(2);
     let client = plane.client().await;
@@ -589,7 +589,7 @@ async fn set_local_lasts_though_a_statement_is_prepared_anew() {
 }
 
 /// Found by `date` of PostgreSQL's regression tests.
-#[tokio::test]
+#[test]
 async fn half_a_date_style_keeps_the_client_s_own_other_half() {
     let (_server, plane) = in_front_of_server(1);
     // JDBC begins so.

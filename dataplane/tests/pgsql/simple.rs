@@ -9,7 +9,7 @@ use tokio_postgres::NoTls;
 use crate::bytes::Raw;
 use crate::support::{in_front_of_server, one, rows, run, sqlstate, told};
 
-#[tokio::test]
+#[test]
 async fn several_statements_errors_and_transactions() {
     let (_server, plane) = in_front_of_server(2);
     let client = plane.client().await;
@@ -26,7 +26,7 @@ async fn several_statements_errors_and_transactions() {
     assert_eq!(plane.opened(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn a_large_answer_and_a_large_statement() {
     let (_server, plane) = in_front_of_server(2);
     let client = plane.client().await;
@@ -44,7 +44,7 @@ async fn a_large_answer_and_a_large_statement() {
     assert_eq!(one(&client, &long).await, "1000000");
 }
 
-#[tokio::test]
+#[test]
 async fn copy_in_and_out() {
     let (_server, plane) = in_front_of_server(2);
     let client = plane.client().await;
@@ -80,7 +80,7 @@ async fn copy_in_and_out() {
     assert_eq!(plane.opened(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn a_cancel_request_stops_the_statement_and_no_other() {
     let (_server, plane) = in_front_of_server(2);
     let client = plane.client().await;
@@ -104,7 +104,7 @@ async fn a_cancel_request_stops_the_statement_and_no_other() {
 }
 
 /// Before it cancels a write, the node asks over a second connection whether the commit waits.
-#[tokio::test]
+#[test]
 async fn cancelled_writes_cost_no_login_once_the_pool_has_a_second_connection() {
     let (server, plane) = in_front_of_server(2);
     let mut raw = Raw::login(&plane).await;
@@ -121,7 +121,7 @@ async fn cancelled_writes_cost_no_login_once_the_pool_has_a_second_connection() 
 }
 
 /// The cancel request races with the end of the statement.
-#[tokio::test]
+#[test]
 async fn a_cancel_request_that_comes_late_stops_nothing_and_costs_no_login() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;

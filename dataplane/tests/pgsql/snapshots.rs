@@ -31,7 +31,7 @@ fn turn_digests_off(plane: &Plane) {
     });
 }
 
-#[tokio::test]
+#[test]
 async fn a_statement_that_waits_for_a_connection_keeps_its_configuration() {
     let (_server, plane) = in_front_of_server(1);
     let holder = plane.client().await;
@@ -66,7 +66,7 @@ async fn a_statement_that_waits_for_a_connection_keeps_its_configuration() {
     assert_eq!(count("SELECT ? AS later"), 0);
 }
 
-#[tokio::test]
+#[test]
 async fn a_session_that_is_idle_in_a_transaction_keeps_no_old_configuration() {
     let (_server, plane) = in_front_of_server(1);
     let client = plane.client().await;

@@ -102,7 +102,7 @@ fn rule(rule_id: i64, digest: &str) -> RuleRow {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_standby_gets_only_what_it_answers_as_the_primary_would() {
     let pair = Pair::start();
     a_long_read_that_the_standby_refuses_runs_on_the_primary(&pair).await;
@@ -330,7 +330,7 @@ async fn a_read_only_role_is_refused_by_its_server(plane: &Plane) {
     assert_eq!(counters(plane).forwarded - before, 1);
 }
 
-#[tokio::test]
+#[test]
 async fn reads_see_what_their_consistency_promises() {
     let pair = Pair::start();
     let start = || {

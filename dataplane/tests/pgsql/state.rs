@@ -469,7 +469,7 @@ async fn check(plane: &Plane, maker: Client, other: &Client, kind: &Kind) {
     assert_eq!(see(&newcomer, look).await, others, "{make:?}: a newcomer");
 }
 
-#[tokio::test]
+#[test]
 async fn no_kind_of_state_is_seen_by_another_client() {
     let server = Postgres::start(&["timezone=GMT"]);
     let _made = server.root("demo", OBJECTS);
@@ -496,7 +496,7 @@ async fn no_kind_of_state_is_seen_by_another_client() {
     assert!(plane.opened() <= 11, "{} logins", plane.opened());
 }
 
-#[tokio::test]
+#[test]
 async fn what_discard_leaves_behind_ends_with_its_connection() {
     let server = Postgres::start(&[]);
     let foreseen = server.root(
@@ -522,7 +522,7 @@ async fn what_discard_leaves_behind_ends_with_its_connection() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn statements_prepared_by_protocol_and_sets_by_protocol_follow() {
     let server = Postgres::start(&["jit=on"]);
     let plane = Setup::writer(&server, 1).start();
@@ -580,7 +580,7 @@ async fn statements_prepared_by_protocol_and_sets_by_protocol_follow() {
     assert_eq!(plane.opened(), 1);
 }
 
-#[tokio::test]
+#[test]
 async fn a_reset_leads_back_to_what_was_asked_for_at_start_up() {
     let (_server, plane) = in_front_of_server(2);
     let mut config = plane.config();
@@ -620,7 +620,7 @@ async fn a_reset_leads_back_to_what_was_asked_for_at_start_up() {
     assert_eq!(plane.opened(), 2, "what they began with differs");
 }
 
-#[tokio::test]
+#[test]
 async fn pins_end_with_what_made_them() {
     let server = Postgres::start(&[]);
     let _made = server.root("demo", OBJECTS);
@@ -698,7 +698,7 @@ async fn pins_end_with_what_made_them() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_server_is_asked_whether_pins_are_over() {
     let (_server, plane) = in_front_of_server(1);
     let client = plane.client().await;

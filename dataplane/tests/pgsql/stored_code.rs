@@ -225,7 +225,7 @@ fn start() -> Postgres {
     server
 }
 
-#[tokio::test]
+#[test]
 async fn clients_see_what_they_see_directly() {
     let server = start();
     let locker = connect(&config_at(server.port)).await.unwrap();
@@ -251,7 +251,7 @@ async fn clients_see_what_they_see_directly() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn the_verdict_follows_the_catalog_and_the_operator() {
     let server = start();
     let _made = server.root("demo", ANEW);
@@ -363,7 +363,7 @@ async fn the_verdict_follows_the_catalog_and_the_operator() {
     );
 }
 
-#[tokio::test]
+#[test]
 async fn pinned_by_stored_code_a_session_still_reaches_other_hostgroups() {
     let server = start();
     let _made = server.root("demo", &format!("{ANEW}{PINS}"));
@@ -384,7 +384,7 @@ async fn pinned_by_stored_code_a_session_still_reaches_other_hostgroups() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn what_the_server_says_of_accounts_and_defaults_comes_into_force() {
     let server = start();
     let plane = Setup::writer(&server, 4).user("app", "app").start();
@@ -428,7 +428,7 @@ async fn what_the_server_says_of_accounts_and_defaults_comes_into_force() {
 }
 
 /// The role is the newest, so only its OID tells it from its predecessor.
-#[tokio::test]
+#[test]
 async fn a_role_that_is_created_again_gets_new_connections() {
     const CREATE: &str = "CREATE ROLE tenant LOGIN PASSWORD 'tenant'; \
         CREATE SCHEMA AUTHORIZATION tenant CREATE TABLE visits (n int)";
@@ -453,7 +453,7 @@ async fn a_role_that_is_created_again_gets_new_connections() {
 }
 
 /// PL/pgSQL's settings are placeholders until a connection has run some PL/pgSQL.
-#[tokio::test]
+#[test]
 async fn a_value_that_an_extension_refuses_later_is_dropped() {
     let server = start();
     let plane = Setup::writer(&server, 2).start();

@@ -52,7 +52,7 @@ async fn live(name: &str, owner_port: u16, tenant_port: u16) {
     assert_eq!(one(&writer, "SHOW app.last").await, "1");
 }
 
-#[tokio::test]
+#[test]
 async fn a_tenants_life_is_that_of_a_direct_connection() {
     let server = Postgres::start(&["autovacuum=off"]);
     directly(

@@ -39,7 +39,7 @@ async fn batch(raw: &mut Raw, statements: &[&str]) -> String {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn a_statement_that_is_parsed_again_brings_back_no_earlier_setting() {
     let server = Postgres::start(&[]);
     for (parameter, before, is_pipelined) in [
@@ -87,7 +87,7 @@ async fn a_statement_that_is_parsed_again_brings_back_no_earlier_setting() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn settings_with_odd_names_or_committed_by_a_procedure_are_ones_own() {
     let (server, plane) = in_front_of_server(4);
     let _made = server.root(
@@ -129,7 +129,7 @@ async fn settings_with_odd_names_or_committed_by_a_procedure_are_ones_own() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn nothing_runs_that_is_pipelined_behind_a_begin_or_set_without_a_connection() {
     let server = Postgres::start(&[]);
     let _made = server.root("demo", "CREATE TABLE t (i int)");
@@ -180,7 +180,7 @@ async fn nothing_runs_that_is_pipelined_behind_a_begin_or_set_without_a_connecti
     );
 }
 
-#[tokio::test]
+#[test]
 async fn a_setting_that_the_server_reads_otherwise_than_it_is_written_reaches_nobody_else() {
     let (_server, plane) = in_front_of_server(4);
     let mut seen = Vec::new();
@@ -205,7 +205,7 @@ async fn a_setting_that_the_server_reads_otherwise_than_it_is_written_reaches_no
 }
 
 /// lib/pq prepares the unnamed statement in one batch and executes it in the next.
-#[tokio::test]
+#[test]
 async fn a_syntax_error_ends_the_unnamed_statement_of_its_own_client_only() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
@@ -227,7 +227,7 @@ async fn a_syntax_error_ends_the_unnamed_statement_of_its_own_client_only() {
 }
 
 /// An application's pool hands the session to the next user after DISCARD ALL.
-#[tokio::test]
+#[test]
 async fn discard_all_reaches_connections_that_the_session_does_not_hold_now() {
     let server = Postgres::start(&[]);
     let plane = Setup::writer(&server, 4).reader(&server, 4).start();

@@ -26,12 +26,12 @@ enum Cause {
     Drain,
 }
 
-#[tokio::test]
+#[test]
 async fn no_kill_acknowledges_a_commit_on_mariadb_11() {
     all_causes(MariaDb::start_newer(1, &OPTIONS)).await;
 }
 
-#[tokio::test]
+#[test]
 async fn no_kill_acknowledges_a_commit_on_a_mariadb_that_greets_as_mysql() {
     let options = [&OPTIONS[..], &["--version=8.0.36"]].concat();
     all_causes(MariaDb::start(1, &options)).await;

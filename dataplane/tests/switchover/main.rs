@@ -3,6 +3,9 @@
 //!
 //! All cases run on each kind of server, one after the other on one pair. The two servers do not replicate, so a row shows where it was written.
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod acks;
 mod client;
 mod connects;
@@ -17,6 +20,7 @@ mod relay;
 mod silence;
 
 use database::{Database, Flavour};
+use quorumsql_harness::runner::main;
 
 async fn all_cases(flavour: Flavour) {
     let mut old = Database::start(flavour);
@@ -61,17 +65,17 @@ async fn all_cases(flavour: Flavour) {
     moves::transactions_on_a_killed_writer(&mut old, &new).await;
 }
 
-#[tokio::test]
+#[test]
 async fn sessions_follow_the_writer_on_mariadb() {
     all_cases(Flavour::MariaDb).await;
 }
 
-#[tokio::test]
+#[test]
 async fn sessions_follow_the_writer_on_mysql_9() {
     all_cases(Flavour::Mysql9).await;
 }
 
-#[tokio::test]
+#[test]
 async fn sessions_follow_the_writer_on_postgresql() {
     all_cases(Flavour::Postgres).await;
 }

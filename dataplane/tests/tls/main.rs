@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod clients;
 #[path = "../fixtures/mod.rs"]
 mod fixtures;
@@ -10,3 +13,5 @@ mod known_servers;
 mod resumption;
 mod servers;
 mod support;
+
+use quorumsql_harness::runner::main;

@@ -5,6 +5,9 @@
     reason = "a step that fails is the test's failure"
 )]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod auth_query;
 mod hashes;
 #[path = "../rules/lab.rs"]
@@ -19,6 +22,7 @@ mod tokens;
 
 use lab::Lab;
 use quorumsql_harness::client::Form;
+use quorumsql_harness::runner::main;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres, Server};
 
 const NODES: [usize; 3] = [1, 2, 3];
@@ -53,7 +57,7 @@ fn create(lab: &Lab, name: &str, password: &str) {
     ));
 }
 
-#[tokio::test]
+#[test]
 async fn accounts_on_postgresql() {
     let lab = &lab::start(Server::Postgres(Postgres::start(&[])), NODES.len()).await;
     Box::pin(rotation::check(lab)).await;
@@ -65,7 +69,7 @@ async fn accounts_on_postgresql() {
     Box::pin(auth_query::check(lab)).await;
 }
 
-#[tokio::test]
+#[test]
 async fn the_monitor_s_login_may_take_longer_than_a_check() {
     let lab = Lab::start(Server::Postgres(Postgres::start(&[])));
     lab.set("monitor_ping_interval", "100").await;
@@ -82,7 +86,7 @@ async fn the_monitor_s_login_may_take_longer_than_a_check() {
     lab.await_admin(1, recovered, "1").await;
 }
 
-#[tokio::test]
+#[test]
 async fn accounts_on_mysql_9() {
     let lab = &mut lab::start(Server::Mysql9(Mysql9::start(1, &[])), NODES.len()).await;
     Box::pin(rotation::check(lab)).await;
@@ -93,21 +97,21 @@ async fn accounts_on_mysql_9() {
     Box::pin(hashes::the_key_can_be_the_servers(lab)).await;
 }
 
-#[tokio::test]
+#[test]
 async fn accounts_on_mariadb() {
     let lab = &lab::start(Server::MariaDb(MariaDb::start(1, &[])), NODES.len()).await;
     Box::pin(rotation::check(lab)).await;
     Box::pin(pass_through::check(lab)).await;
 }
 
-#[tokio::test]
+#[test]
 async fn references_and_tokens_on_postgresql() {
     let site = references::Site::start(Server::Postgres(Postgres::start(&[]))).await;
     Box::pin(references::check(&site)).await;
     Box::pin(tokens::on_postgresql(&site.lab)).await;
 }
 
-#[tokio::test]
+#[test]
 async fn references_and_tokens_on_mariadb() {
     let site = references::Site::start(Server::MariaDb(MariaDb::start(1, &[]))).await;
     Box::pin(references::check(&site)).await;

@@ -24,7 +24,7 @@ use quorumsql_harness::servers::{MariaDb, Postgres};
 use quorumsql_harness::wait::{equal, wait_for};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConnection, RootCertStore, StreamOwned};
 use serde_json::{Value, json};
 
 pub(crate) const NODES: [usize; 3] = [1, 2, 3];

@@ -7,6 +7,9 @@
     reason = "a step that fails is the test's failure"
 )]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod catalog;
 mod lab;
 mod node;
@@ -17,6 +20,7 @@ mod sql;
 
 use lab::Lab;
 use quorumsql_harness::cluster::PATIENT;
+use quorumsql_harness::runner::main;
 use quorumsql_harness::{chosen_parts, depth};
 
 type Part = (&'static str, fn(&mut Lab));

@@ -24,7 +24,7 @@ const PORTS: [u16; 7] = [MYSQL, PGSQL, ADMIN_MYSQL, ADMIN_PGSQL, GRPC, PEER, HTT
 /// Longest wait for a close: `connect_timeout_client` (10 s) and what a loaded machine adds. A limit against hanging.
 const CLOSE_LIMIT: Duration = Duration::from_secs(60);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_on_every_port_ends_that_connection_only() {
     let demo = Demo::start(1, &[]);
     let host = demo.host(1);
@@ -52,7 +52,7 @@ async fn garbage_on_every_port_ends_that_connection_only() {
     assert_eq!(demo.http(1, "/livez").map(|(code, _)| code), Some(200));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_in_masses_that_never_speak_keep_nobody_out() {
     raise_descriptor_limit();
     let demo = Demo::start(1, &[]);

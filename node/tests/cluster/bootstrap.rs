@@ -15,7 +15,6 @@ use quorumsql_harness::cluster::{Demo, binary, gone, own_net};
 use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, Signal, connects};
 use quorumsql_harness::wait::wait_for;
-use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::AsyncReadExt as _;
@@ -200,7 +199,7 @@ fn a_restart_tells_an_abstract_notify_socket_and_the_clients() {
     demo.kill(1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn spans_reach_a_collector_over_https() {
     let authority = Authority::new("collectors");
     let files = Files::default();

@@ -26,7 +26,7 @@ fn messages(demo: &Demo, node: usize) -> u64 {
         .expect("a number")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_saturated_data_plane_changes_no_term() {
     let demo = Demo::start(3, &[]);
     let leads = leader(&demo, &[1]).await.expect("a leader");

@@ -12,7 +12,7 @@ use super::support::{
     try_mysql, try_pgsql,
 };
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn transactions_rollback_and_audit_hold_on_all_nodes() {
     let mut demo = Demo::start(3, &[]);
     let patient = [

@@ -22,7 +22,7 @@ async fn visit(demo: &Demo, database: &str) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn pooled_connections_of_all_nodes_make_way() {
     let server = Postgres::start(&[]);
     let demo = Demo::bare(3, &[("pgsql", &server.address())], &PATIENT);

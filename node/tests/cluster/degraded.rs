@@ -5,7 +5,7 @@ use quorumsql_harness::wait::PATIENCE;
 
 use super::support::{admin, eventually, execute, mysql, one, refusal_of};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_configuration_fails_stays_ready_and_recovers_by_itself() {
     let demo = Demo::start(1, &[]);
     let state =

@@ -17,7 +17,7 @@ use super::support::{
 
 const OPEN_FILES: usize = 512;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_take_all_descriptors_stop_neither_raft_nor_ctl() {
     raise_descriptor_limit();
     let mut demo = Demo::start_with(3, &[], &PATIENT);

@@ -6,7 +6,7 @@ use quorumsql_harness::wait::PATIENCE;
 use super::support::{admin, eventually, execute, fingerprint, leader, text};
 use crate::support::shows;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_differs_exits_with_79_and_the_others_stay_equal() {
     let mut demo = Demo::start(3, &[]);
     let leads = leader(&demo, &[1, 2, 3]).await.expect("a leader");

@@ -20,7 +20,7 @@ struct Counts {
     refused: AtomicU64,
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_a_drained_node_go_on_through_the_balancer() {
     let server = MariaDb::start(1, &[]);
     let limits = [
@@ -113,7 +113,7 @@ async fn all_go_on(clients: &[(Arc<Counts>, Arc<AtomicBool>)]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_open_transaction_may_finish_while_its_node_drains() {
     let demo = Demo::start_with(
         1,
@@ -152,7 +152,7 @@ async fn an_open_transaction_may_finish_while_its_node_drains() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_of_a_silent_host_gets_an_error_from_the_balancer() {
     let mut demo = Demo::start(1, &[]);
     let network = Network::of(&mut demo, 1);

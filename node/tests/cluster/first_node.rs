@@ -51,7 +51,7 @@ fn init_writes_a_missing_bootstrap_file() {
     assert!(checked.contains(&*data.to_string_lossy()), "{checked}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_has_an_admin_password_of_its_own() {
     let directory = tempfile::tempdir().expect("a directory");
     let host = format!("{}.1", own_net());

@@ -66,7 +66,7 @@ async fn a_first_statement_is_read_in_the_default_mode(
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
     let mariadb = MariaDb::start(1, &["--sql-mode=NO_BACKSLASH_ESCAPES"]);
     let mysql9 = Mysql9::start(2, &["--sql-mode=ANSI_QUOTES"]);

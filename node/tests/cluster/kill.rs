@@ -38,7 +38,7 @@ pub(super) fn code(error: mysql_async::Error) -> u16 {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_kill_finds_its_session_on_every_node() {
     let server = MariaDb::start(1, &[]);
     let _guest = server.root("CREATE USER guest@'%' IDENTIFIED BY 'guest'");
@@ -124,7 +124,7 @@ fn command_kill(host: &str, id: u32) {
     python(&text, &[]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cancel_request_finds_its_session_on_every_node() {
     let server = Postgres::start(&[]);
     let demo = Demo::start_with(3, &["--pgsql", &server.address()], &PATIENT);

@@ -36,7 +36,7 @@ async fn assert_refused(conn: &mut Conn, sql: &str, parts: &[&str]) {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rule_and_an_engine_that_forbids_it_are_refused_on_every_path() {
     let demo = Demo::start(1, &[]);
     let conn = &mut admin(&demo.host(1)).await;

@@ -9,7 +9,7 @@ use super::support::{
     ADMIN_PGSQL, admin, eventually, execute, mysql, one, pgsql, refusal_of, text, try_pgsql,
 };
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_quorum_serves_and_says_why_it_refuses_changes() {
     let mut demo = Demo::start(3, &[]);
     let mut before = mysql(&demo.host(3)).await;

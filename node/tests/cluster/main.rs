@@ -3,6 +3,9 @@
 //! All modules form one program, to save link time. Each test has separate servers and a separate
 //! net 127.A.B.
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod bad_input;
 mod bootstrap;
 mod busy;
@@ -43,3 +46,5 @@ mod tls;
 mod unauthenticated;
 mod upgrade;
 mod workers;
+
+use quorumsql_harness::runner::main;

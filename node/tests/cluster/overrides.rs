@@ -19,7 +19,7 @@ async fn refusal(conn: &mut Conn, sql: &str) -> String {
         .unwrap_or_default()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn overrides_hold_on_a_node_without_quorum_until_it_returns() {
     let mut demo = Demo::start(3, &[]);
     let backends: serde_json::Value = serde_json::from_slice(

@@ -12,7 +12,7 @@ use super::support::{MYSQL, admin, eventually, execute, mysql, one, pg_one, pgsq
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn drivers_keep_no_connection_and_one_command_empties_all_pools() {
     let [writer, reader] = MariaDb::replicated();
     let postgres = Postgres::start(&[]);

@@ -87,7 +87,7 @@ async fn decide(demo: &Demo, node: usize, sql: &str) -> Result<(), String> {
     answer
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_statements_through_random_nodes_leave_equal_tables() {
     let seed = seed();
     let count = depth(40, 120);

@@ -11,7 +11,7 @@ use super::support::{admin, execute, mysql, one, percentile, pg_one, pgsql};
 /// A node that does not follow within this time hangs.
 const HANG: Duration = Duration::from_secs(10);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mysql_rule_loaded_on_one_node_is_obeyed_by_all() {
     let servers: Vec<MariaDb> = (1..=3)
         .map(|id| MariaDb::start(id, if id == 1 { &[] } else { &["--read-only=1"] }))
@@ -78,7 +78,7 @@ async fn a_mysql_rule_loaded_on_one_node_is_obeyed_by_all() {
     print("MySQL", live);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pgsql_rule_loaded_on_one_node_is_obeyed_by_all() {
     let primary = Postgres::start(&[]);
     let standby = primary.standby();

@@ -37,7 +37,7 @@ async fn writes_to(conn: &mut Conn, server: u32) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_refuses_nobody_and_the_old_process_follows_the_cluster() {
     let mut demo = Demo::start_with(3, &[], &[SLOW_DRAIN]);
     let node = leader(&demo, &[1]).await.expect("a leader");
@@ -179,7 +179,7 @@ fn install(program: &Path, script: &str) {
     fs::set_permissions(program, fs::Permissions::from_mode(0o755)).expect("the file is ours");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_binary_that_fails_costs_no_session() {
     let mut demo = Demo::start(1, &[]);
     demo.kill(1);
@@ -244,7 +244,7 @@ async fn a_new_binary_that_fails_costs_no_session() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_node_keeps_its_sessions_and_takes_no_others() {
     let demo = Demo::start(1, &[]);
     let host = demo.host(1);

@@ -22,7 +22,7 @@ const MEBIBYTES: u32 = 64;
 /// Debug builds look for injected faults when this is set.
 const FAULTS: (&str, &str) = ("QUORUMSQL_STORAGE_FAULTS", "1");
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_hangs_or_is_full_steps_down_and_serves_on() {
     let mut demo = Demo::start_with(3, &[], &[FAULTS]);
     let mut acknowledged = vec![add(&demo, 1, "before", 0).await];

@@ -431,7 +431,7 @@ fn grpc_trusts(listen: &str, authorities: &Authorities, ca: &str, trusted: bool)
     assert!(plain.contains("needs TLS: give --ca"), "{plain}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn variables_switch_tls_off_and_write_its_secrets() {
     let demo = Demo::start(1, &[]);
     let host = demo.host(1);
@@ -536,7 +536,7 @@ async fn variables_switch_tls_off_and_write_its_secrets() {
 }
 
 /// The servers of the demo speak no TLS: with `use_ssl=1` nothing goes on in plain text, and everybody is told why.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_without_tls_is_an_error_with_its_cause() {
     let demo = Demo::start(1, &[]);
     let host = demo.host(1);

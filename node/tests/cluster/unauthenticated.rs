@@ -6,8 +6,8 @@ use std::time::Duration;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
 use quorumsql_harness::wait::{Polling, eventually};
+use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject};
-use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -29,7 +29,7 @@ struct Offer {
     headers: u32,
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn strangers_have_few_places_and_little_to_say() {
     raise_descriptor_limit();
     let demo = Demo::start(1, &[]);

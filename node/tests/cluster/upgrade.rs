@@ -33,7 +33,7 @@ pub(crate) fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_get_one_more_level_one_by_one_and_can_go_back_until_it_is_finalized() {
     let mut demo = Demo::start(3, &[]);
     let hosts: Vec<String> = (1..=3).map(|node| demo.host(node)).collect();

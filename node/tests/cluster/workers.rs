@@ -34,7 +34,7 @@ async fn started(demo: &Demo, starts: usize) -> (String, usize) {
     (line.expect("it was counted").to_owned(), rings.count())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_takes_the_driver_that_is_named_or_allowed_and_says_why() {
     let mut demo = Demo::start_with(1, &[], &io("auto"));
     let (line, rings) = started(&demo, 1).await;

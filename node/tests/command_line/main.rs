@@ -5,6 +5,9 @@
     reason = "a step that fails is the test's failure"
 )]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod named;
 mod people;
 
@@ -12,6 +15,7 @@ use std::process::Command;
 
 use quorumsql_harness::cluster::{Demo, binary};
 use quorumsql_harness::own_file;
+use quorumsql_harness::runner::main;
 use serde_json::Value;
 
 fn output(command: &mut Command) -> String {

@@ -12,6 +12,9 @@
 //! [`own_tests`] does the same with the tests that Go drivers bring along. [`applications`] runs whole programs.
 //! [`catalogs`] runs the node's own queries on each version of the servers.
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod applications;
 mod cases;
 mod catalogs;
@@ -23,3 +26,5 @@ mod own_tests;
 mod pgsql;
 mod programs;
 mod rust;
+
+use quorumsql_harness::runner::main;

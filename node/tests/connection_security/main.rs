@@ -5,6 +5,9 @@
     reason = "a step that fails is the test's failure"
 )]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod addresses;
 mod identity;
 mod keepalive;
@@ -17,6 +20,7 @@ mod warnings;
 use lab::Lab;
 use openssl::Pki;
 use quorumsql_harness::depth;
+use quorumsql_harness::runner::main;
 use quorumsql_harness::servers::{MariaDb, Postgres, Server};
 
 fn check_all(server: Server, nodes: usize, pki: &Pki) {

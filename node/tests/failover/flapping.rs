@@ -31,7 +31,7 @@ async fn start() -> (Cluster, Vec<u16>) {
     (cluster, ports)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_block_ends_with_its_window() {
     let (cluster, ports) = start().await;
     exceed_the_budget(&cluster, &ports).await;
@@ -46,7 +46,7 @@ async fn a_block_ends_with_its_window() {
     cluster.wait_no_alert("blocked").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn bursts_spread_a_change_and_the_budget_stops_flapping() {
     let (cluster, ports) = start().await;
     orderly_switchovers_are_outside_the_budget(&cluster, &ports).await;

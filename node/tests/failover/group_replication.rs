@@ -17,7 +17,7 @@ struct Setup {
     group: GroupReplication,
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_writer_is_the_primary_that_the_group_elects() {
     let group = GroupReplication::start();
     let _created = group.servers[0].root(&format!("USE demo; {CREATE_LEDGER}"));

@@ -15,7 +15,7 @@ use crate::ledger::{Ledger, assert_no_errors, writers_in_turn};
 use crate::mariadb::Pair;
 use crate::support::{Cluster, LIMIT, SeededRandom, eventually, full_length, minutes, seed};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_decision_is_made_once_whatever_happens_to_the_leader() {
     let mut pair = Pair::start(3).await;
     new_leaders_change_no_role(&pair).await;
@@ -81,7 +81,7 @@ async fn the_leader_is_lost_at_a_promotion(pair: &mut Pair, signal: Signal) {
 }
 
 /// The only node stays in its term, and so keeps the tokens of its locks.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_has_paused_takes_no_old_decision_for_a_new_one() {
     let cluster = Cluster {
         demo: Demo::start_with(1, &[], &[("QUORUMSQL_STORAGE_FAULTS", "1")]),
@@ -133,7 +133,7 @@ enum DatabaseFault {
 }
 
 /// For a soak test, set `QUORUMSQL_MINUTES=30`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_faults_never_give_two_writers() {
     let length = minutes("QUORUMSQL_MINUTES").unwrap_or(Duration::from_secs(depth(15, 120)));
     let mut dice = SeededRandom(seed());

@@ -5,7 +5,7 @@ use quorumsql_harness::cluster::Demo;
 
 use crate::support::{Cluster, admin, execute, text};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn load_warns_of_rows_that_cannot_have_their_effect() {
     let cluster = Cluster {
         demo: Demo::start(1, &[]),

@@ -10,7 +10,7 @@ use crate::mariadb::Pair;
 use crate::names;
 use crate::support::{LIMIT, eventually, execute, mysql};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_evidence_of_loss_stops_writes() {
     let mut pair = Pair::start(3).await;
     a_promotion_that_clears_gtid_slave_pos_is_followed(&mut pair).await;

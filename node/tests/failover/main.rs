@@ -6,6 +6,9 @@
 //! same writer at each log index. With a `ledger`, a client on each node writes all the time, and
 //! every acknowledged row must exist.
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod addresses;
 #[path = "../cluster/support.rs"]
 #[allow(dead_code, reason = "shared with the tests in `cluster`")]
@@ -39,3 +42,5 @@ mod restored;
 mod sandbox;
 mod sessions;
 mod support;
+
+use quorumsql_harness::runner::main;

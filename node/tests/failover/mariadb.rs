@@ -164,7 +164,7 @@ impl Pair {
 
 pub(crate) const LOAD: &str = "LOAD MYSQL SERVERS TO RUNTIME";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchovers_are_followed() {
     let mut pair = Pair::start(3).await;
     a_switchover_opens_one_writer_and_no_client_notices(&mut pair).await;
@@ -177,7 +177,7 @@ async fn switchovers_are_followed() {
     assert_one_history(&pair.cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn writers_die_and_come_back() {
     let mut pair = Pair::start(3).await;
     a_writer_that_comes_back_costs_no_decision(&mut pair).await;

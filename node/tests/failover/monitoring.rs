@@ -9,7 +9,7 @@ use quorumsql_harness::servers::{MariaDb, Mysql9, Toxiproxy};
 use crate::support::shows;
 use crate::support::*;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_monitor_reports_health_and_lag_of_a_mariadb_pair() {
     let [writer, mut replica] = MariaDb::replicated();
     let cluster = Cluster::start(3, "mysql", &[writer.port, replica.port]);
@@ -28,7 +28,7 @@ async fn the_monitor_reports_health_and_lag_of_a_mariadb_pair() {
     an_idle_server_returns_without_traffic(&cluster, &mut replica).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_monitor_reports_lag_and_hung_commits_of_a_mysql_9_pair() {
     let plugins = [
         &Mysql9::plugin_dir(),

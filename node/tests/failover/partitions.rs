@@ -19,7 +19,7 @@ async fn start(nodes: usize) -> (Pair, Network) {
     (pair, network)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minority_that_sees_no_database_decides_nothing() {
     let (mut pair, network) = start(5).await;
     let version = pair.cluster.role_version().await;
@@ -37,7 +37,7 @@ async fn a_minority_that_sees_no_database_decides_nothing() {
     assert_eq!(pair.cluster.role_version().await, version);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_writer_that_only_some_nodes_reach() {
     let (mut pair, network) = start(3).await;
     let version = pair.cluster.role_version().await;
@@ -80,7 +80,7 @@ async fn a_writer_that_only_some_nodes_reach() {
     assert_one_history(&pair.cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_the_minority_policy_holds() {
     const INSERT: &str = "INSERT INTO fenced VALUES (1)";
     let (pair, network) = start(3).await;
@@ -153,7 +153,7 @@ async fn without_a_quorum_the_minority_policy_holds() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_cut_off_with_the_old_writer_stops_before_the_new_one_opens() {
     let (mut pair, network) = start(3).await;
     pair.cluster.set_policy(FENCE_WRITES).await;

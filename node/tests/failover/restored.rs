@@ -4,7 +4,7 @@ use quorumsql_harness::cluster::Demo;
 
 use crate::support::Cluster;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_says_that_it_has_not_decided_yet() {
     const PHASE: &str = "SELECT phase FROM failover_state WHERE protocol = 'mysql'";
     let mut cluster = Cluster {

@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable as _;
 use crate::mariadb::Pair;
 use crate::support::{execute, mysql, one};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn traffic_raises_alerts_and_starts_probes() {
     let mut pair = Pair::start(3).await;
     commits_that_wait_on_one_node_raise_acks_missing(&pair).await;

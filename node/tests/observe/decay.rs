@@ -28,7 +28,7 @@ const DECAY: [&str; 5] = [
     "dns_failing node3",
 ];
 
-#[tokio::test]
+#[test]
 async fn the_troubles_of_one_node_are_listed_in_time_and_as_its_own() {
     let mut lab = Lab::start(3, &[], &Vec::new());
     let network = Network::of(&mut lab.demo, 3);

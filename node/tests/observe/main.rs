@@ -5,6 +5,9 @@
     reason = "a step that fails is the test's failure"
 )]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod alerts;
 mod chart;
 mod collector;
@@ -16,13 +19,14 @@ mod prometheus;
 mod traces;
 mod variables;
 
+use quorumsql_harness::runner::main;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 
 use collector::Collector;
 use lab::Lab;
 use quorumsql_harness::client::Protocol;
 
-#[tokio::test]
+#[test]
 async fn statements_are_traced_and_counted_as_configured() {
     let mariadb = MariaDb::start(1, &[]);
     let postgres = Postgres::start(&[]);

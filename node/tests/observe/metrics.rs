@@ -60,7 +60,7 @@ impl Expectation {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn prometheus_evaluates_every_rule_and_dashboard() {
     let mut lab = Lab::start(3, &[], &vec![("QUORUMSQL_DEMO_NO_MCP", "false".into())]);
     let outer = OuterAddress::add(&lab.demo.net);
@@ -93,7 +93,7 @@ async fn prometheus_evaluates_every_rule_and_dashboard() {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn the_dashboards_show_a_promotion() {
     let lab = Lab::start(1, &["--managed"], &Vec::new());
     let host = lab.demo.host(1);

@@ -18,7 +18,7 @@ struct Servers {
     postgres: [Postgres; 2],
 }
 
-#[tokio::test]
+#[test]
 async fn what_harms_clients_is_listed_until_it_ends() {
     let primary = Postgres::start(&[]);
     let standby = primary.standby();

@@ -1,6 +1,9 @@
 //! Installation: the packages and runbooks, the Compose lab, the Helm chart, and the clusters that
 //! the installed nodes form.
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod chart;
 mod cluster;
 mod compose;
@@ -25,5 +28,6 @@ mod version;
 use std::time::Duration;
 
 use self::machine::Workspace;
+use quorumsql_harness::runner::main;
 
 const LIMIT: Duration = Duration::from_secs(200);

@@ -5,6 +5,9 @@
     reason = "a step that fails is the test's failure"
 )]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod commands;
 mod compare;
 mod import;
@@ -14,8 +17,10 @@ mod moves;
 mod pause;
 mod pools;
 
+use quorumsql_harness::runner::main;
+
 /// The parts build on each other.
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[test(flavor = "multi_thread", worker_threads = 1)]
 async fn pgbouncers_users_feel_at_home() {
     let lab = &mut lab::Lab::start();
     lists::columns_and_types_are_pgbouncers(lab);

@@ -5,6 +5,9 @@
     reason = "a step that fails is the test's failure"
 )]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod drivers;
 mod guards;
 mod lab;
@@ -12,6 +15,7 @@ mod tools;
 
 use lab::Lab;
 use quorumsql_harness::process::run;
+use quorumsql_harness::runner::main;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres, Server};
 
 const OPTIONS: [&str; 3] = [

@@ -5,6 +5,9 @@
     reason = "a step that fails is the test's failure"
 )]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod binlog;
 mod endings;
 mod fast_forward;
@@ -15,9 +18,10 @@ mod wal;
 use lab::Lab;
 use quorumsql_harness::client::Protocol::{Mysql, Pgsql};
 use quorumsql_harness::depth;
+use quorumsql_harness::runner::main;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 
-#[tokio::test]
+#[test]
 async fn replication_clients_of_mariadb() {
     let [first, second] = MariaDb::replicated();
     let mut lab = Lab::start(Mysql, &[first.port, second.port]).await;
@@ -36,7 +40,7 @@ async fn replication_clients_of_mariadb() {
     endings::check_drain_and_fence(&mut lab, stream).await;
 }
 
-#[tokio::test]
+#[test]
 async fn replication_clients_of_postgresql() {
     let first = Postgres::start(&["wal_level=logical"]);
     let second = first.standby();
@@ -59,7 +63,7 @@ async fn replication_clients_of_postgresql() {
 }
 
 /// MySQL's replicas ask by COM_BINLOG_DUMP_GTID.
-#[tokio::test]
+#[test]
 async fn a_replica_of_mysql_9_follows_through_a_node() {
     let options = [
         "--log-bin=b",

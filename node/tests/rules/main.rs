@@ -7,6 +7,9 @@
     reason = "a step that fails is the test's failure"
 )]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod attempts;
 mod cache;
 mod combinations;
@@ -25,6 +28,7 @@ mod traffic;
 use futures::future::LocalBoxFuture;
 use lab::Lab;
 use quorumsql_harness::chosen_parts;
+use quorumsql_harness::runner::main;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres, Server};
 
 type Feature = (&'static str, fn(&Lab) -> LocalBoxFuture<'_, ()>);
@@ -53,32 +57,32 @@ async fn check_all(features: &[Feature], nodes: usize, server: Server) {
     }
 }
 
-#[tokio::test]
+#[test]
 async fn rules_have_their_effect_on_mariadb() {
     check_all(FEATURES, 1, Server::MariaDb(MariaDb::start(1, &[]))).await;
 }
 
-#[tokio::test]
+#[test]
 async fn rules_have_their_effect_on_mysql_9() {
     check_all(FEATURES, 1, Server::Mysql9(Mysql9::start(1, &[]))).await;
 }
 
-#[tokio::test]
+#[test]
 async fn rules_have_their_effect_on_postgresql() {
     check_all(FEATURES, 1, Server::Postgres(Postgres::start(&[]))).await;
 }
 
-#[tokio::test]
+#[test]
 async fn three_nodes_share_cache_flushes_firewall_and_traffic_on_mariadb() {
     check_all(CLUSTER_FEATURES, 3, Server::MariaDb(MariaDb::start(1, &[]))).await;
 }
 
-#[tokio::test]
+#[test]
 async fn three_nodes_share_cache_flushes_firewall_and_traffic_on_mysql_9() {
     check_all(CLUSTER_FEATURES, 3, Server::Mysql9(Mysql9::start(1, &[]))).await;
 }
 
-#[tokio::test]
+#[test]
 async fn three_nodes_share_cache_flushes_firewall_and_traffic_on_postgresql() {
     check_all(CLUSTER_FEATURES, 3, Server::Postgres(Postgres::start(&[]))).await;
 }

@@ -4,6 +4,9 @@
     reason = "a step that fails is the test's failure"
 )]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod accounts;
 mod client;
 mod description;
@@ -17,6 +20,7 @@ use std::path::Path;
 use std::process::Command;
 
 use quorumsql_harness::cluster::{Demo, PATIENT};
+use quorumsql_harness::runner::main;
 
 #[test]
 fn rest_serves_the_services_to_those_who_may_call_them() {

@@ -51,7 +51,7 @@ impl Drop for Java {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test(flavor = "multi_thread")]
 async fn transactions_of_drivers_meet_routes_limits_and_timeouts() {
     let mut java = Java::start();
     let cluster = Cluster::start(1).await;

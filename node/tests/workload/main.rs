@@ -8,6 +8,9 @@
     reason = "a step that fails is the test's failure"
 )]
 
+#[macro_use]
+extern crate quorumsql_harness;
+
 mod adaptive;
 mod breakers;
 mod consistency;
@@ -29,6 +32,7 @@ use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use lab::{Cluster, Lab, NODES};
 use quorumsql_harness::chosen_parts;
+use quorumsql_harness::runner::main;
 
 type Part = (
     &'static str,
@@ -41,7 +45,7 @@ macro_rules! parts {
     };
 }
 
-#[tokio::test]
+#[test]
 async fn workloads_are_kept_apart_on_one_node() {
     check_all(
         1,
@@ -58,7 +62,7 @@ async fn workloads_are_kept_apart_on_one_node() {
     .await;
 }
 
-#[tokio::test]
+#[test]
 async fn workloads_are_kept_apart_on_three_nodes() {
     check_all(NODES.len(), parts![module, limits, breakers, leaks]).await;
 }

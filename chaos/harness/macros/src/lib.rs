@@ -22,6 +22,7 @@ pub fn test(arguments: TokenStream, item: TokenStream) -> TokenStream {
     });
     quote! {
         #runtime
+        #[allow(clippy::unwrap_used, reason = "as in the tests that Clippy knows")]
         #function
         ::quorumsql_harness::runner::submit! {
             ::quorumsql_harness::runner::Test {

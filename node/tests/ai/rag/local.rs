@@ -46,7 +46,7 @@ pub(super) fn difference(first: &[f32], second: &[f32]) -> f32 {
     differences.max_by(f32::total_cmp).unwrap()
 }
 
-#[tokio::test]
+#[test]
 async fn a_folder_gives_the_vectors_of_an_endpoint() {
     let texts = [
         "Disk full\nRemove old binary logs, then run `df -h` (as root).",
@@ -80,7 +80,7 @@ async fn compare(endpoint: &Embeddings, prefix: &str, folder: &Path, texts: &[&s
     embedder
 }
 
-#[tokio::test]
+#[test]
 async fn a_multilingual_model_is_used_as_its_files_say() {
     let texts = [
         "  Größe,  NAÏVE cafe\u{301}: “İstanbul” – 5 € ﬁn ①\u{a0}™\r\nДиск заполнен ",
@@ -121,7 +121,7 @@ async fn a_multilingual_model_is_used_as_its_files_say() {
     .await;
 }
 
-#[tokio::test]
+#[test]
 async fn a_missing_or_damaged_file_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let embedder = Embedder::default();

@@ -17,7 +17,7 @@ use super::support::{admin, execute};
 /// A part of every password of these tests, which must appear in no answer and no log.
 const SECRET: &str = "hunter2";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn configuration_is_applied_imported_and_exported() {
     let server = Postgres::start(&[]);
     let mut cluster = Cluster {

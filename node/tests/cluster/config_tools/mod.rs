@@ -26,7 +26,7 @@ fn patient_cluster(environment: &[(&str, &str)]) -> Demo {
     demo
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn tools_configure_one_node_and_the_others_follow() {
     let demo = patient_cluster(&[]);
     shells::mysql_9(&demo.host(3));

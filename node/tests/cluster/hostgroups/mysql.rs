@@ -11,7 +11,7 @@ const VALUE: &str = "SELECT @@lock_wait_timeout";
 /// Shows the server's id of the connection without pinning the session.
 const HERE: &str = "CREATE VIEW demo.here AS SELECT id FROM information_schema.processlist WHERE info LIKE 'SELECT%FROM%here' OR info LIKE '/*%FROM here'";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn hints_and_attributes_are_in_force_on_mariadb() {
     let server = MariaDb::start(1, &["--lock-wait-timeout=100"]);
     let _quiet = server.root(HERE);
@@ -28,7 +28,7 @@ async fn hints_and_attributes_are_in_force_on_mariadb() {
     an_unknown_lag_counts_as_the_hostgroup_says(&mut node, &server).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_are_set_up_on_mysql_9() {
     let server = Mysql9::start(1, &["--lock-wait-timeout=100"]);
     let mut node = Node::start("mysql", &server.address()).await;

@@ -6,7 +6,7 @@ use tokio_postgres::Client;
 use super::{Node, on};
 use crate::support::{PGSQL, pg_one, pgsql, try_pgsql};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn hints_and_attributes_are_in_force_on_postgresql() {
     let server = Postgres::start(&[]);
     let _quiet = server.root(

@@ -40,7 +40,7 @@ fn certify(tls: &Path, port: &str, authority: &str, year: i32) {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_and_keys_change_without_a_restart() {
     let mut demo = Demo::start_with(3, &[], SLOW_TIMINGS);
     allow_for_a_busy_machine(&demo).await;

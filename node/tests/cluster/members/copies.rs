@@ -24,7 +24,7 @@ async fn lists(demo: &Demo, node: usize, kind: &str) {
     shows(&mut admin(&demo.host(node)).await, &sql, "1").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_is_unready_and_reported_until_it_is_alone_and_refilled() {
     let mut demo = Demo::bare(3, &[], &[]);
     let [original, copy] =

@@ -32,7 +32,7 @@ fn wipe(demo: &mut Demo, node: usize) {
     fs::remove_dir_all(demo.node_dir(node).join("data")).expect("a data directory");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_becomes_a_new_cluster_and_a_damaged_one_is_refused() {
     let mut demo = Demo::start(1, &[]);
     let [file, damaged] =
@@ -128,7 +128,7 @@ fn refuse_damaged(backup: &[u8], file: &str, config: &str) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_survivor_becomes_a_new_cluster_that_old_members_never_mix_with() {
     let mut demo = Demo::start(3, &[]);
     let own = config(&demo, 1);

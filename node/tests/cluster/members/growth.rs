@@ -15,7 +15,7 @@ use crate::support::{
     admin, eventually, execute, fingerprint, mysql, one, pg_one, pgsql, run, shows,
 };
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_three_five_three_nodes_fail_no_statement() {
     let mut demo = Demo::start_with(1, &[], SLOW_TIMINGS);
     allow_for_a_busy_machine(&demo).await;
@@ -67,7 +67,7 @@ async fn one_three_five_three_nodes_fail_no_statement() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_learners_follow_and_serve_without_a_vote() {
     let mut demo = Demo::start_with(1, &[], SLOW_TIMINGS);
     let last: usize = depth(5, 21);

@@ -210,7 +210,7 @@ fn fourth(demo: &Demo) -> String {
     new.join("quorumsql.toml").display().to_string()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
     let mut demo = Demo::start(3, &[]);
     let first = format!("{}:6034", demo.host(1));
@@ -368,7 +368,7 @@ async fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
     assert!(refused(&ctl(&first, &["remove", &own, "--force"])).contains("is the last voter"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_planned_stop_of_the_leader_fails_no_write_through_the_others() {
     let demo = Demo::start(3, &[]);
     let leads = leader(&demo, &[1]).await.expect("a leader");

@@ -19,7 +19,7 @@ use crate::support::{
 const REFUSAL: &str = "node2 is a satellite";
 const ROLES: &str = "SELECT group_concat(role) FROM stats_cluster_nodes";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_satellite_only_follows_and_may_come_and_go() {
     let environment = [SLOW_TIMINGS, &[("QUORUMSQL_DEMO_NO_MCP", "false")]].concat();
     let mut demo = Demo::start_with(1, &[], &environment);

@@ -18,7 +18,7 @@ use crate::support::joined;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn statistics_tell_what_clients_did() {
     let mariadb = MariaDb::start(1, &["--log-bin"]);
     let postgres = Postgres::start(&[]);

@@ -84,7 +84,7 @@ async fn direct_client(side: &Side) -> Client {
     client
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test(flavor = "multi_thread")]
 async fn an_upgraded_copy_differs_only_where_it_was_changed() {
     let options = SideOptions {
         schema: include_str!("rich_schema.sql"),
@@ -150,7 +150,7 @@ async fn an_upgraded_copy_differs_only_where_it_was_changed() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test(flavor = "multi_thread")]
 async fn the_printed_statements_complete_the_preparation() {
     let schema = "CREATE SEQUENCE numbers; CREATE TABLE guarded (k int PRIMARY KEY)";
     let lab = Lab::start(
@@ -205,7 +205,7 @@ async fn the_printed_statements_complete_the_preparation() {
     assert_eq!(lab.old.query("SELECT * FROM \"late one\", guarded"), "2|2");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test(flavor = "multi_thread")]
 async fn everything_that_would_be_lost_is_named() {
     let options = SideOptions {
         schema: "CREATE UNLOGGED TABLE scratch (k int); CREATE MATERIALIZED VIEW totals AS SELECT 1; \
@@ -286,7 +286,7 @@ fn names_in<'a>(findings: impl Iterator<Item = &'a Vec<String>>, prefix: &str) -
         .collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test(flavor = "multi_thread")]
 async fn the_serving_side_alone_shows_what_would_stop_replication() {
     let options = SideOptions {
         schema: include_str!("hazards.sql"),

@@ -16,7 +16,7 @@ use crate::support::{LIMIT, eventually};
 /// Keeps a cutover in step `drain` for as long as a transaction is open.
 const ENDLESS_DRAIN: &str = "drain_ms = 600000";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn operators_check_and_run_a_cutover_through_each_port() {
     let options = SideOptions {
         schema: "CREATE UNLOGGED TABLE scratch (k int PRIMARY KEY); INSERT INTO scratch VALUES (1)",
@@ -30,7 +30,7 @@ async fn operators_check_and_run_a_cutover_through_each_port() {
     a_repeated_call_runs_once_across_a_change_of_the_leader(&lab).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_console_aborts_a_cutover_and_its_backup_opens_nothing() {
     let mut lab = Lab::start(3, SideOptions::default()).await;
     let console = [

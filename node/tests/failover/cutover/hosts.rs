@@ -6,7 +6,7 @@ use quorumsql_harness::wait::contains;
 use super::lab::{Lab, manage};
 use crate::support::{LIMIT, eventually};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_former_primary_is_left_running_and_starts_unchanged_after_a_crash() {
     let options = SideOptions {
         standbys: 1,

@@ -15,7 +15,7 @@ use quorumsql_harness::servers::SideOptions;
 
 use self::lab::Lab;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_domain_moves_to_its_follower_and_back() {
     let lab = Lab::start(1, SideOptions::default()).await;
     for target in [&lab.new, &lab.old] {

@@ -158,7 +158,7 @@ async fn wait_held(lab: &Lab, count: usize) {
     wait_sessions(lab, "command = 'Connect'", count).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_wait_and_only_those_with_state_end() {
     let options = SideOptions {
         schema: SCHEMA,

@@ -46,7 +46,7 @@ async fn set_timeout(lab: &Lab, seconds: u32) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_step_that_cannot_finish_is_undone() {
     let schema = "CREATE TABLE late (id serial PRIMARY KEY)";
     let lab = &Lab::start(
@@ -136,7 +136,7 @@ async fn a_step_that_cannot_finish_is_undone() {
     lab.check(ledger, new).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn sequences_move_and_the_other_side_follows() {
     let schema = r#"CREATE TABLE bag (n int); ALTER TABLE bag REPLICA IDENTITY FULL;
         CREATE SCHEMA "it's"; CREATE SEQUENCE "it's"."a\""B" INCREMENT -1;

@@ -20,7 +20,7 @@ const C: usize = 2;
 
 const LOAD: &str = "LOAD MYSQL SERVERS TO RUNTIME FORCE";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_galera_cluster_has_one_writer_through_switchovers_and_crashes() {
     let mut site = Site::start().await;
     site.cluster
@@ -33,7 +33,7 @@ async fn a_galera_cluster_has_one_writer_through_switchovers_and_crashes() {
 }
 
 /// The short form of the test above, which runs only with `--long`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_galera_writer_that_is_cut_off_or_killed_is_replaced() {
     let mut site = Site::start().await;
     site.cluster

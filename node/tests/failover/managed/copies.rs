@@ -22,7 +22,7 @@ const OTHER_TEAM: usize = 4;
 const CHANGES: &str = "SELECT group_concat(action) FROM failover_decisions \
     WHERE action IN ('manage', 'yield', 'take_over')";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_has_one_manager() {
     let mut lab = backed_up(Product::Postgres).await;
     another_account_makes_no_second_manager(&mut lab).await;
@@ -47,7 +47,7 @@ async fn postgresql_has_one_manager() {
     lab.wait_writer(&[target]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_has_one_manager() {
     let mut lab = backed_up(Product::MariaDb).await;
     a_check_leaves_no_session_without_a_mark(&lab).await;
@@ -56,14 +56,14 @@ async fn mariadb_has_one_manager() {
     a_forged_claim_stops_no_manager(&mut lab).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_has_one_manager() {
     let mut lab = backed_up(Product::Mysql).await;
     another_account_makes_no_second_manager(&mut lab).await;
     a_copy_watches_until_it_takes_over(&mut lab).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovery_script_promotes_despite_lingering_sessions_and_borrowed_names() {
     let mut lab = backed_up(Product::Postgres).await;
     let [old, target, other] = lab.roles();

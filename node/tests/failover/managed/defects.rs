@@ -7,7 +7,7 @@ use quorumsql_harness::servers::{ManagedServer, Product};
 use super::lab::{Lab, PATIENT_MS};
 use super::rehearsal::{wait_prepare, wait_rehearsal};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn lossy_settings_end_the_protection_but_no_writes() {
     for &product in depth(&[Product::MariaDb][..], &[Product::MariaDb, Product::Mysql]) {
         let mut lab = Lab::start(product, 1, 2).await;
@@ -54,7 +54,7 @@ fn restart_from(lab: &mut Lab, server: usize, programs: &str) {
     server.restart_from(programs);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_with_other_collations_is_not_promoted() {
     let mut lab = Lab::start(Product::Postgres, 1, 3).await;
     // This build has no ICU, and so has another version of every ICU collation.
@@ -101,7 +101,7 @@ async fn a_standby_with_other_collations_is_not_promoted() {
     lab.wait_writer(&[1]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_that_cannot_run_the_database_ranks_last() {
     let mut lab = Lab::start(Product::Postgres, 1, 3).await;
     let set = |server: usize, name, value| match &lab[server] {

@@ -8,7 +8,7 @@ use crate::support::{LIMIT, eventually};
 
 const DELAYED: usize = 2;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delayed_replica_follows_each_primary() {
     let all = [Product::Postgres, Product::MariaDb, Product::Mysql];
     for &product in depth(&all[..1], &all) {

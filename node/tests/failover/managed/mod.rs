@@ -39,7 +39,7 @@ use self::holders::Step;
 use self::lab::Lab;
 use crate::history::assert_one_history;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_postgresql_standby_is_promoted() {
     let mut lab = Lab::start(Product::Postgres, 3, 3).await;
     refusals::without_the_setting_no_server_is_touched(&mut lab).await;
@@ -53,7 +53,7 @@ async fn a_postgresql_standby_is_promoted() {
     assert_one_history(&lab.cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mariadb_switchover_outlasts_its_holder() {
     let mut lab = Lab::start(Product::MariaDb, 3, 3).await;
     if depth(false, true) {
@@ -71,7 +71,7 @@ async fn a_mariadb_switchover_outlasts_its_holder() {
     assert_one_history(&lab.cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_failovers_lose_nothing_or_are_refused() {
     let mut lab = Lab::start(Product::Postgres, depth(1, 3), 3).await;
     lab.manage("min_copies = 2").await;
@@ -85,7 +85,7 @@ async fn postgresql_failovers_lose_nothing_or_are_refused() {
     refusals::force_accepts_the_loss(&mut lab).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_failovers_lose_nothing_or_are_refused() {
     let mut lab = Lab::start(Product::MariaDb, depth(1, 3), 3).await;
     lab.manage("min_copies = 2").await;
@@ -105,7 +105,7 @@ async fn mariadb_failovers_lose_nothing_or_are_refused() {
     refusals::force_accepts_the_loss(&mut lab).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_servers_need_min_copies_1() {
     for &product in depth(
         &[Product::MariaDb][..],
@@ -122,7 +122,7 @@ async fn two_servers_need_min_copies_1() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mysql_replica_is_promoted() {
     let mut lab = Lab::start(Product::Mysql, 1, 3).await;
     lab.manage("min_copies = 2").await;
@@ -131,7 +131,7 @@ async fn a_mysql_replica_is_promoted() {
     reports::a_stopped_sql_thread_keeps_its_relay_log(&mut lab).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_writes_outlast_reports_archives_and_restarts() {
     let mut lab = Lab::start(Product::Postgres, 1, 3).await;
     lab.manage("min_copies = 2").await;
@@ -140,7 +140,7 @@ async fn postgresql_writes_outlast_reports_archives_and_restarts() {
     losses::a_restart_is_no_failover(&mut lab).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_writes_outlast_locks_on_replicas() {
     for &product in depth(&[Product::MariaDb][..], &[Product::MariaDb, Product::Mysql]) {
         let mut lab = Lab::start(product, 1, 3).await;
@@ -161,19 +161,19 @@ async fn writes_outlast_a_full_disk(product: Product) {
     losses::a_writer_with_a_full_disk_is_replaced(&mut lab, ballast).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_writes_outlast_a_full_disk() {
     for &product in depth(&[Product::MariaDb][..], &[Product::MariaDb, Product::Mysql]) {
         writes_outlast_a_full_disk(product).await;
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_writes_outlast_a_full_disk() {
     writes_outlast_a_full_disk(Product::Postgres).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_outlast_a_hung_disk() {
     let all = [Product::MariaDb, Product::Postgres, Product::Mysql];
     for &product in depth(&all[..1], &all) {
@@ -196,7 +196,7 @@ async fn writes_outlast_a_hung_disk() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_outlast_the_target_and_a_partition() {
     let all = [Product::Postgres, Product::MariaDb];
     for &product in depth(&all[..1], &all) {

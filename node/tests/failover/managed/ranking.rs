@@ -5,7 +5,7 @@ use quorumsql_harness::servers::Product;
 
 use super::lab::{Lab, PATIENT_MS};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delete_on_a_replica_reaches_no_other_server() {
     // Only on MySQL can the errant replica confirm the next writer's commits.
     for (product, min_copies) in [(Product::Mysql, 2), (Product::MariaDb, 1)] {
@@ -24,7 +24,7 @@ async fn a_delete_on_a_replica_reaches_no_other_server() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_and_blocked_standbys_hold_up_only_a_target_that_needs_them() {
     let mut lab = Lab::start(Product::Postgres, 1, 4).await;
     let [old, paused, blocked, sound] = [0, 1, 2, 3];

@@ -9,7 +9,7 @@ use crate::support::{LIMIT, eventually};
 
 const ERRANT: &str = "FLUSH PRIVILEGES";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_is_rehearsed_and_drops_nothing_silently() {
     let mut lab = Lab::start(Product::MariaDb, depth(1, 3), 3).await;
     lab.manage("min_copies = 2").await;
@@ -24,7 +24,7 @@ async fn mariadb_is_rehearsed_and_drops_nothing_silently() {
     dropped::a_running_event_scheduler_is_named(&mut lab).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_is_rehearsed_and_drops_nothing_silently() {
     let mut lab = Lab::start(Product::Postgres, 3, 3).await;
     dropped::a_standby_keeps_its_settings_at_the_handover(&lab).await;
@@ -35,7 +35,7 @@ async fn postgresql_is_rehearsed_and_drops_nothing_silently() {
     a_lost_replica_is_named(&mut lab).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_is_rehearsed_and_drops_nothing_silently() {
     let mut lab = Lab::start(Product::Mysql, 1, depth(2, 3)).await;
     lab.manage(depth("min_copies = 1", "min_copies = 2")).await;

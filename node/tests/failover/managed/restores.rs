@@ -11,7 +11,7 @@ use quorumsql_harness::servers::{ManagedServer, Postgres, Product};
 use super::lab::Lab;
 use crate::support::{LIMIT, eventually};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_is_cheated_by_no_copy_and_no_restore() {
     let (mut lab, copy) = start_with_outsider(Product::Postgres).await;
     let ManagedServer::Postgres(standby) = &copy else {
@@ -41,7 +41,7 @@ async fn postgresql_is_cheated_by_no_copy_and_no_restore() {
     a_restore_outlasts_the_next_failover(&mut lab, backup).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_is_cheated_by_no_copy_and_no_restore() {
     let (mut lab, copy) = start_with_outsider(Product::MariaDb).await;
     // The freeze keeps the replica away, so the number of connections stays right.

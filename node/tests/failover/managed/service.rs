@@ -584,7 +584,7 @@ enum Promotion {
     Forced,
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn broken_standbys_return_without_a_person() {
     let mut hosts = Hosts::start(Product::Postgres, 1).await;
     host_setup::one_command_writes_the_files_of_a_working_service(&hosts.lab).await;
@@ -607,17 +607,17 @@ impl Drop for Hosts {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_and_a_rebuild_lose_no_write_on_postgresql() {
     Hosts::promote_and_rebuild(Product::Postgres).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_and_a_rebuild_lose_no_write_on_mariadb() {
     Hosts::promote_and_rebuild(Product::MariaDb).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_is_cloned_despite_a_named_time_zone_and_a_persisted_character_set() {
     assert!(
         Mysql9::chroot() == std::path::Path::new("/"),
@@ -626,7 +626,7 @@ async fn mysql_is_cloned_despite_a_named_time_zone_and_a_persisted_character_set
     Hosts::clone_mysql().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_returns_without_a_person() {
     use Incident::{Frozen, Killed, Rebooted, SwitchedOver};
     let mut hosts = Hosts::start(Product::Postgres, 3).await;
@@ -641,7 +641,7 @@ async fn postgresql_returns_without_a_person() {
     hosts.nothing_happens_after_force().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_returns_without_a_person() {
     use Incident::{Crashed, Frozen, Killed, Rebooted, SwitchedOver};
     let mut hosts = Hosts::start(Product::MariaDb, depth(1, 3)).await;

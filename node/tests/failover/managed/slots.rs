@@ -11,7 +11,7 @@ use crate::support::{LIMIT, eventually};
 
 const MEMBER_SLOTS: &str = "FROM pg_replication_slots WHERE slot_name LIKE 'quorumsql%'";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_keep_their_wal_by_slots() {
     let mut lab = Lab::start(Product::Postgres, 1, 3).await;
     another_managers_slots_are_replaced_and_named(&lab).await;
@@ -19,7 +19,7 @@ async fn members_keep_their_wal_by_slots() {
     a_dead_members_slot_is_dropped_at_the_cap(&mut lab).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn consumers_of_failover_slots_get_exactly_the_writers_rows() {
     let servers = ManagedServer::newest_postgres(3, &["wal_level=logical"]);
     let mut lab = Lab::start_on(Product::Postgres, 1, servers).await;

@@ -10,12 +10,12 @@ use crate::support::{LIMIT, eventually};
 const CUT_OFF: usize = 3;
 const COUNT: &str = "SELECT COUNT(*) FROM ledger";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_serves_no_stale_strong_read() {
     no_read_is_stale(Product::Postgres).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_serves_no_stale_strong_read() {
     for &product in depth(&[Product::MariaDb][..], &[Product::MariaDb, Product::Mysql]) {
         no_read_is_stale(product).await;

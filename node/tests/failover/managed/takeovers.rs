@@ -6,12 +6,12 @@ use quorumsql_harness::servers::{ManagedServer, Product};
 use super::lab::Lab;
 use crate::support::{LIMIT, eventually};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_standbys_are_put_back() {
     run(Product::Postgres, "sslmode=verify-full").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_replicas_are_put_back() {
     run(
         Product::MariaDb,
@@ -20,7 +20,7 @@ async fn mariadb_replicas_are_put_back() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_replicas_are_put_back() {
     run(Product::Mysql, "SOURCE_SSL_VERIFY_SERVER_CERT=1").await;
 }

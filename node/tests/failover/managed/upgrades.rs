@@ -25,7 +25,7 @@ enum Block {
     Switchover,
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_is_upgraded_by_switchover() {
     let mut lab = Lab::start(Product::MariaDb, 1, 3).await;
     let version = lab[OLD].query("SELECT @@version");
@@ -46,7 +46,7 @@ async fn mariadb_is_upgraded_by_switchover() {
 mod long {
     use super::*;
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[test(flavor = "multi_thread", worker_threads = 2)]
     async fn mysql_is_upgraded_by_switchover() {
         let mut lab = Lab::start_on(Product::Mysql, 1, ManagedServer::older_mysql(3)).await;
         lab[LOST].query("CREATE USER shop IDENTIFIED WITH mysql_native_password BY 'shop'");

@@ -7,12 +7,12 @@ use quorumsql_harness::servers::Product;
 use super::lab::{Lab, PATIENT_MS};
 use crate::support::{LIMIT, eventually};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_outlasts_a_zone() {
     outlasts_a_zone(Product::Postgres).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_outlasts_a_zone() {
     for &product in depth(&[Product::MariaDb][..], &[Product::MariaDb, Product::Mysql]) {
         outlasts_a_zone(product).await;

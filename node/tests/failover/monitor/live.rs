@@ -87,7 +87,7 @@ fn has_error(seen: &Observation, text: &str) -> bool {
         .is_some_and(|error| error.contains(text))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_replicates_hangs_dies_and_returns() {
     let [mut writer, replica] = MariaDb::replicated();
     let node = Node::start(Protocol::Mysql);
@@ -170,7 +170,7 @@ async fn mariadb_replicates_hangs_dies_and_returns() {
     });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_streams_until_it_is_promoted_to_a_new_timeline() {
     let primary = Postgres::start(&[]);
     // A careful operator's setting, which must not make the primary look read-only.

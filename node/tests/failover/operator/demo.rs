@@ -15,7 +15,7 @@ use crate::support::{
     try_mysql, try_pgsql,
 };
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_demo_fails_over_and_answers_operators() {
     let mut cluster = Cluster {
         demo: Demo::start(3, &[]),

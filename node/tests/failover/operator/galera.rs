@@ -18,7 +18,7 @@ checkTimeOut = 3000
 daemonInterval = 300
 ";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn operators_choose_among_galera_writers() {
     let galera = Galera::start();
     let ports = [0, 1, 2].map(|member| galera.servers[member].port);

@@ -8,7 +8,7 @@ use tonic::Code;
 use super::{assert_has, by, ctl, grpc};
 use crate::support::Cluster;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn operators_overrule_a_pair() {
     let [first, second] = MariaDb::replicated();
     let servers = format!("{},{}", first.address(), second.address());

@@ -19,12 +19,12 @@ const HOSTS: [&str; 3] = ["db1", "db2", "db3"];
 const DATA: &str = "/var/lib/postgresql/17/main";
 const PROGRAMS: &str = "/usr/lib/postgresql/17/bin";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_synchronous_cluster_is_taken_over_and_given_back() {
     there_and_back(Site::start().await).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_asynchronous_cluster_is_taken_over_and_given_back() {
     let mut site = Site::start().await;
     site.run(

@@ -9,7 +9,7 @@ use crate::history::assert_one_history;
 use crate::ledger::{CREATE_LEDGER, Ledger, writers_in_turn};
 use crate::support::Cluster;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn patroni_switches_over_and_back_and_replaces_killed_and_frozen_primaries() {
     let mut patroni = Patroni::start(3);
     let ports = patroni.ports();

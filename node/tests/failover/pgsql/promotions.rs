@@ -8,7 +8,7 @@ use crate::history::assert_one_history;
 use crate::ledger::{Ledger, writers_in_turn};
 use crate::support::{Cluster, FENCING, LIMIT, full_length, pg_one, pgsql};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn promoted_standbys_lead_and_old_timelines_stay_out() {
     let mut lab = Lab::start().await;
     read_from_writer_too(&lab.cluster).await;
@@ -220,7 +220,7 @@ async fn clients_of_a_frozen_primary_are_told(Lab { cluster, b, c, .. }: &Lab) {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_standbys_promoted_from_one_point() {
     let Lab { cluster, a, b, c } = &mut Lab::start().await;
     read_from_writer_too(cluster).await;
@@ -255,7 +255,7 @@ async fn two_standbys_promoted_from_one_point() {
 }
 
 /// Nobody writes meanwhile, so the former primary never shows progress as a standby.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quiet_database_is_switched_over_and_back() {
     let mut old = primary();
     let mut new = old.standby();

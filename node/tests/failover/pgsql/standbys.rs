@@ -9,7 +9,7 @@ use crate::support::{Cluster, FENCING, full_length};
 
 const LOAD: &str = "LOAD PGSQL SERVERS TO RUNTIME";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_healthy_standbys_of_the_primary_serve_reads() {
     let lab = Lab::start().await;
     lab.cluster
@@ -102,7 +102,7 @@ async fn a_standby_that_nobody_follows_is_quarantined(Lab { cluster, a, b, .. }:
 }
 
 /// No manager promotes one standby and re-points the other in the same instant: the nodes see the first step alone.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standby_that_the_other_follows_becomes_the_writer() {
     let Lab { cluster, a, b, c } = &Lab::start().await;
     read_from_writer_too(cluster).await;

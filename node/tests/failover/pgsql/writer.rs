@@ -11,7 +11,7 @@ use super::{primary, sql};
 use crate::ledger::{Ledger, assert_no_errors};
 use crate::support::Cluster;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_primary_that_cannot_write_is_recognised() {
     let mut server = primary();
     let cluster = Cluster::start(3, "pgsql", &[server.port]);

@@ -47,7 +47,7 @@ fn endpoint(server: usize) -> String {
     format!("db{server}.rds.test")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn aurora_mysql_is_discovered_and_fails_over_there_and_back() {
     // Each has GTIDs that the other lacks, which is no loss on shared storage.
     let [mut first, mut second] = [1, 2].map(|id| MariaDb::start(id, &["--log-bin=binlog"]));
@@ -143,7 +143,7 @@ async fn pass_on(mut client: TcpStream, target: String) -> std::io::Result<()> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn aurora_postgresql_is_discovered_and_fails_over_there_and_back() {
     let mut first = Postgres::start(&["wal_retrieve_retry_interval=100ms"]);
     let _created = first.root("postgres", PGSQL_FUNCTIONS);

@@ -9,7 +9,7 @@ fn service(_: usize) -> String {
     "db.test".into()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_are_discovered_from_a_name() {
     let servers = MariaDb::replicated::<3>();
     let mut site = Site::start(3, "mysql").await;
@@ -57,7 +57,7 @@ async fn servers_are_discovered_from_a_name() {
     assert!(history.split("; ").any(is_recorded), "{history}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quarantine_follows_a_server_to_its_new_address() {
     let [primary, mut replica] = MariaDb::replicated::<2>();
     move_in_quarantine("mysql", [primary.port, replica.port], || {

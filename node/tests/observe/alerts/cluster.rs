@@ -26,7 +26,7 @@ pub(super) const RULES: [&str; 11] = [
     "VoterUnreachable",
 ];
 
-#[tokio::test]
+#[test]
 async fn faults_of_members_fire_their_rules() {
     let mut lab = Lab::start(3, &[], &Vec::new());
     lab.sql(

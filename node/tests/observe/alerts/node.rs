@@ -30,7 +30,7 @@ pub(super) const RULES: [&str; 14] = [
     "UserNearLimit",
 ];
 
-#[tokio::test]
+#[test]
 async fn faults_of_a_node_fire_their_rules() {
     let collector = format!("http://127.0.0.1:{}", free_port());
     let files = Files::default();

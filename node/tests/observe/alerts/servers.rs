@@ -26,7 +26,7 @@ pub(super) const RULES: [&str; 13] = [
 
 const WRITE: &str = "INSERT INTO t VALUES (1)";
 
-#[tokio::test]
+#[test]
 async fn faults_of_servers_fire_their_rules() {
     let mut primary = Postgres::start(&[]);
     let standby = primary.standby();
@@ -91,7 +91,7 @@ async fn faults_of_servers_fire_their_rules() {
     recording.finish();
 }
 
-#[tokio::test]
+#[test]
 async fn stopped_writes_page_once() {
     let mut primary = Postgres::start(&[]);
     let standby = primary.standby();

@@ -103,12 +103,12 @@ async fn check(protocol: Protocol) -> Result<()> {
 }
 
 // The clients have a separate thread, and so go on while the operator waits for a server's program.
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn features_work_together_on_mariadb() -> Result<()> {
-    check(Protocol::Mysql).await
+#[test(flavor = "multi_thread", worker_threads = 1)]
+async fn features_work_together_on_mariadb() {
+    check(Protocol::Mysql).await.unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn features_work_together_on_postgresql() -> Result<()> {
-    check(Protocol::Pgsql).await
+#[test(flavor = "multi_thread", worker_threads = 1)]
+async fn features_work_together_on_postgresql() {
+    check(Protocol::Pgsql).await.unwrap();
 }
