@@ -34,6 +34,7 @@ mod reservation;
 pub mod runner;
 pub mod servers;
 pub mod wait;
+pub mod wire;
 
 pub use depth::depth;
 pub use parts::chosen_parts;

@@ -1,0 +1,1 @@
+//! A MySQL client that sends and reads packets.

@@ -1,0 +1,1 @@
+//! A PostgreSQL client that sends and reads messages.
