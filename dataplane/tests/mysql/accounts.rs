@@ -23,34 +23,38 @@ const OPTIONS: [&str; 3] = [
 #[test]
 fn logins_and_settings_are_as_on_mariadb() {
     let mut server = MariaDb::start(1, &OPTIONS);
-    all(server.port);
-    block_on(a_limit_of_the_account_outlives_resets(server.port));
-    block_on(a_command_may_be_as_large_as_the_server_says(server.port));
+    steps!(any_product(server.port));
+    block_on(async { step!(a_limit_of_the_account_outlives_resets(server.port).await) });
+    block_on(async { step!(a_command_may_be_as_large_as_the_server_says(server.port).await) });
     // Then the handshake's collation says nothing of what a login gets.
     server.restart_with(&["--skip-character-set-client-handshake"]);
-    character_sets_are_those_of_a_direct_login(server.port);
+    step!(
+        character_sets_hold_without_the_handshake =
+            character_sets_are_those_of_a_direct_login(server.port)
+    );
 }
 
 #[test]
 fn logins_and_settings_are_as_on_mysql_9() {
     let server = Mysql9::start(1, &[&OPTIONS[..], &["--performance-schema=ON"]].concat());
-    all(server.port);
-    block_on(a_resource_group_ends_with_its_client(server.port));
+    steps!(any_product(server.port));
+    block_on(async { step!(a_resource_group_ends_with_its_client(server.port).await) });
 }
 
-fn all(server: u16) {
-    character_sets_are_those_of_a_direct_login(server);
-    an_interactive_client_has_its_timeout(server);
-    block_on(sets::all(server));
-    block_on(crate::user_variables::all(server));
+#[has_steps]
+fn any_product(server: u16) {
+    step!(character_sets_are_those_of_a_direct_login(server));
+    step!(an_interactive_client_has_its_timeout(server));
+    block_on(async { steps!(sets::check(server).await) });
+    block_on(async { steps!(crate::user_variables::check(server).await) });
     block_on(async {
-        a_schema_ends_with_its_client(server).await;
-        a_change_of_user_is_refused_a_schema(server).await;
-        a_refused_account_hears_it_at_once(server).await;
-        counts_and_kills_can_be_prepared(server).await;
-        a_killed_read_does_not_run_again(server).await;
-        retired_connections_serve_no_further_client(server).await;
-        changed_privileges_hold_at_once(server).await;
+        step!(a_schema_ends_with_its_client(server).await);
+        step!(a_change_of_user_is_refused_a_schema(server).await);
+        step!(a_refused_account_hears_it_at_once(server).await);
+        step!(counts_and_kills_can_be_prepared(server).await);
+        step!(a_killed_read_does_not_run_again(server).await);
+        step!(retired_connections_serve_no_further_client(server).await);
+        step!(changed_privileges_hold_at_once(server).await);
     });
 }
 
@@ -257,11 +261,12 @@ async fn counts_and_kills_can_be_prepared(server: u16) {
 async fn a_killed_read_does_not_run_again(server: u16) {
     // A statement that is not yet waiting may send an error before the socket is closed.
     const RUNNING: &str = "SELECT COALESCE(MAX(id), 0) FROM information_schema.processlist \
-        WHERE info LIKE 'SELECT COUNT(*) FROM pair' AND state LIKE 'Waiting for table%'";
-    let proxy = Setup::sharing(server).start();
+        WHERE info LIKE 'SELECT COUNT(*) FROM locked' AND state LIKE 'Waiting for table%'";
     let mut admin = direct(server).await;
+    run(&mut admin, &["CREATE TABLE locked (v INT)"]).await;
+    let proxy = Setup::sharing(server).start();
     let mut client = proxy.client().await;
-    run(&mut admin, &["LOCK TABLES pair WRITE"]).await;
+    run(&mut admin, &["LOCK TABLES locked WRITE"]).await;
     let kill = async {
         let id = loop {
             match text(&mut admin, RUNNING).await {
@@ -272,7 +277,7 @@ async fn a_killed_read_does_not_run_again(server: u16) {
         run(&mut admin, &[&format!("KILL {id}")]).await;
     };
     // A second run would wait for the lock.
-    let (code, ()) = tokio::join!(error(&mut client, "SELECT COUNT(*) FROM pair"), kill);
+    let (code, ()) = tokio::join!(error(&mut client, "SELECT COUNT(*) FROM locked"), kill);
     assert_eq!(code, 2013);
     run(&mut admin, &["UNLOCK TABLES"]).await;
     assert_eq!(text(&mut client, "SELECT 1").await, "1");

@@ -97,6 +97,7 @@ async fn a_statement_that_gets_no_connection_shows_no_name(server: u16) {
 }
 
 /// No monitor runs, so the first client is greeted with a guess.
+#[has_steps]
 pub(crate) async fn the_whitelist_holds_under_a_default_that_changes(server: u16) {
     const NAME: &str = r#"SELECT "hidden" FROM (SELECT 1 AS hidden) t"#;
     const LISTED: [&str; 4] = [
@@ -109,7 +110,7 @@ pub(crate) async fn the_whitelist_holds_under_a_default_that_changes(server: u16
         .await
         .unwrap();
     run(&mut admin, &["SET GLOBAL sql_mode = ANSI_QUOTES"]).await;
-    a_statement_that_gets_no_connection_shows_no_name(server).await;
+    step!(a_statement_that_gets_no_connection_shows_no_name(server).await);
     let proxy = allowing(server, &LISTED);
     let connect = async || Conn::new(proxy.quiet_options("demo")).await.unwrap();
     let mut first = connect().await;

@@ -4,8 +4,8 @@ use quorumsql_harness::installed::is_chosen;
 use quorumsql_harness::servers::Mysql9;
 
 use crate::fixtures::block_on;
-use crate::split::{Member, check_any_product, directly, is_avoided, start};
-use crate::support::run;
+use crate::split::{Member, any_product, directly, is_avoided, start};
+use crate::support::{Proxy, run};
 
 const OPTIONS: &[&str] = &[
     "--log-bin=binlog",
@@ -29,12 +29,16 @@ fn to_its_client_the_proxy_is_one_server() {
     follow(slow, source);
     block_on(async {
         let proxy = start(&[source, replica], "monitor");
-        check_any_product(&proxy, [source, replica, slow]).await;
-        replica.stop_applying();
-        let _filtered = replica.root("CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = (demo.t)");
-        replica.resume();
-        is_avoided(&proxy, "the replica has the replication filter").await;
+        steps!(any_product(&proxy, [source, replica, slow]).await);
+        step!(a_replica_with_a_filter_is_avoided(&proxy, replica).await);
     });
+}
+
+async fn a_replica_with_a_filter_is_avoided(proxy: &Proxy, replica: &Mysql9) {
+    replica.stop_applying();
+    let _filtered = replica.root("CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = (demo.t)");
+    replica.resume();
+    is_avoided(proxy, "the replica has the replication filter").await;
 }
 
 /// Makes a read-only replica, and waits until it has all that `source` has.

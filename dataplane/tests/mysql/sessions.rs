@@ -13,25 +13,26 @@ use crate::support::{Proxy, Setup, error, run, text};
 fn clients_of_mariadb_share_a_connection_and_nothing_else() {
     let server = MariaDb::start(1, &[]);
     let _none = server.root(HERE);
-    share_one_connection_then_two(server.port);
+    steps!(any_product(server.port));
 }
 
 #[test]
 fn clients_of_mysql_9_share_a_connection_and_nothing_else() {
     let server = Mysql9::start(1, &[]);
     let _none = server.root(HERE);
-    share_one_connection_then_two(server.port);
+    steps!(any_product(server.port));
 }
 
-fn share_one_connection_then_two(server: u16) {
+#[has_steps]
+fn any_product(server: u16) {
     let proxy = Setup::sharing(server).start();
-    block_on(everything(&proxy));
+    block_on(async { steps!(one_connection(&proxy).await) });
     drop(proxy);
     let mut two = Setup::pool(server, 2);
     // Idle connections stay: upkeep would close one of two.
     two.variables.free_connections_pct = 100;
     let proxy = two.start();
-    block_on(each_gets_the_connection_that_suits(&proxy));
+    block_on(async { step!(each_gets_the_connection_that_suits(&proxy).await) });
 }
 
 /// Two clients that differ, or have prepared different statements, stay each on the connection that needs no change for it.
@@ -178,7 +179,8 @@ async fn one_of_many(mut client: Conn, number: u32) {
     client.disconnect().await.unwrap();
 }
 
-async fn everything(proxy: &Proxy) {
+#[has_steps]
+async fn one_connection(proxy: &Proxy) {
     let mut setup = proxy.client().await;
     run(
         &mut setup,
@@ -189,16 +191,19 @@ async fn everything(proxy: &Proxy) {
     )
     .await;
     setup.disconnect().await.unwrap();
-    tracked_state_follows_its_client(proxy).await;
-    untracked_state_ends_with_its_client(proxy).await;
-    a_reset_takes_state_off(proxy).await;
-    procedures_do_not_leak(proxy).await;
-    transactions_end_with_their_client(proxy).await;
-    warnings_are_their_clients_own(proxy).await;
-    insert_ids_are_their_clients_own(proxy).await;
-    prepared_statements_are_their_clients_own(proxy).await;
-    users_change(proxy).await;
-    a_released_connection_is_nobody_elses(proxy).await;
+    step!(tracked_state_follows_its_client(proxy).await);
+    step!(a_schema_that_is_missing_at_login_can_be_left(proxy).await);
+    step!(a_schema_that_is_dropped_can_be_made_again(proxy).await);
+    step!(a_client_without_a_schema_has_none(proxy).await);
+    step!(untracked_state_ends_with_its_client(proxy).await);
+    step!(a_reset_takes_state_off(proxy).await);
+    step!(procedures_do_not_leak(proxy).await);
+    step!(transactions_end_with_their_client(proxy).await);
+    step!(warnings_are_their_clients_own(proxy).await);
+    step!(insert_ids_are_their_clients_own(proxy).await);
+    step!(prepared_statements_are_their_clients_own(proxy).await);
+    step!(users_change(proxy).await);
+    step!(a_released_connection_is_nobody_elses(proxy).await);
 }
 
 /// `COMMIT RELEASE` ends the server connection, and with it the session that asked for that.
@@ -293,9 +298,6 @@ async fn tracked_state_follows_its_client(proxy: &Proxy) {
         assert_eq!(text(&mut a, "SELECT DATABASE()").await, "mysql");
     }
     assert_eq!(text(&mut b, "SELECT DATABASE()").await, "demo");
-    a_schema_that_is_missing_at_login_can_be_left(proxy).await;
-    a_schema_that_is_dropped_can_be_made_again(proxy).await;
-    a_client_without_a_schema_has_none(proxy).await;
     a.disconnect().await.unwrap();
     b.disconnect().await.unwrap();
 }

@@ -33,16 +33,19 @@ const OPENINGS: [(&[&str], &str); 3] = [
     ),
 ];
 
-pub(crate) async fn all(server: u16) {
+#[has_steps]
+pub(crate) async fn check(server: u16) {
     let mut setup = Setup::sharing(server);
     // The warning of a deprecated variable would keep the connection for a moment.
     setup.variables.auto_increment_delay_multiplex_timeout = Duration::from_millis(100);
     let proxy = setup.start();
     for (statements, shown) in OPENINGS {
-        is_followed(&proxy, server, statements, shown).await;
+        step!(
+            openings_of_drivers_are_followed = is_followed(&proxy, server, statements, shown).await
+        );
     }
-    every_variable_is_followed(&proxy, server).await;
-    sets_among_other_statements_are_followed(&proxy, server).await;
+    step!(every_variable_is_followed(&proxy, server).await);
+    step!(sets_among_other_statements_are_followed(&proxy, server).await);
 }
 
 /// The other client would get no connection if a text pinned the first session.

@@ -120,35 +120,45 @@ fn to_its_client_the_proxy_is_one_server() {
     slow.catch_up(source);
     block_on(async {
         let proxy = start(&[source, replica], "monitor");
-        check_any_product(&proxy, [source, replica, slow]).await;
-        a_write_with_another_server_id_moves_the_position(&proxy, source, replica).await;
-        filters_count_on_the_whole_way(source, replica, slow).await;
-        positions_follow_a_switchover(&proxy, source, replica).await;
-        a_reset_writer_begins_another_history(&proxy, replica).await;
+        steps!(any_product(&proxy, [source, replica, slow]).await);
+        step!(a_write_with_another_server_id_moves_the_position(&proxy, source, replica).await);
+        step!(filters_count_on_the_whole_way(source, replica, slow).await);
+        stage!(positions_follow_a_switchover(&proxy, source, replica).await);
+        stage!(a_reset_writer_begins_another_history(&proxy, replica).await);
     });
     let [replica, source, _] = &mut servers;
     source.restart_with(&["--binlog-ignore-db=demo"]);
     let _reset =
         replica.root("STOP SLAVE; RESET MASTER; SET GLOBAL gtid_slave_pos = ''; START SLAVE");
     block_on(async {
-        is_avoided(&start(&[source, replica], "monitor"), "binlog_ignore_db").await;
+        step!(
+            a_source_that_filters_its_log_proves_nothing =
+                is_avoided(&start(&[source, replica], "monitor"), "binlog_ignore_db").await
+        );
     });
 }
 
-/// The cases that MariaDB and MySQL share. Leaves `slow` stopped.
-pub(crate) async fn check_any_product(proxy: &Proxy, [source, replica, slow]: [&dyn Member; 3]) {
-    questions_go_to_the_source(proxy).await;
-    a_refused_read_runs_on_the_source(proxy, replica).await;
-    a_cursor_ties_nobody_to_a_replica(proxy);
-    a_transaction_ties_nobody_to_a_replica(proxy).await;
-    a_failed_set_ties_nobody_to_a_replica(proxy).await;
-    an_implicit_begin_ties_nobody_to_a_replica(proxy).await;
-    a_session_reads_its_own_writes(proxy, replica).await;
-    rules_and_hints_ask_for_current_data(proxy, replica).await;
-    a_session_returns_when_the_replica_has_its_write(proxy, replica).await;
-    an_early_answer_is_discarded_unless_the_replica_had_all_writes(proxy, source, replica).await;
-    only_replicas_that_have_the_write_are_used(source, replica, slow).await;
-    is_avoided(&start(&[source, replica], "wrong"), "no position").await;
+/// The cases that MariaDB and MySQL share. May leave `slow` stopped.
+#[has_steps]
+pub(crate) async fn any_product(proxy: &Proxy, [source, replica, slow]: [&dyn Member; 3]) {
+    step!(questions_go_to_the_source(proxy).await);
+    step!(a_refused_read_runs_on_the_source(proxy, replica).await);
+    step!(a_cursor_ties_nobody_to_a_replica(proxy));
+    step!(a_transaction_ties_nobody_to_a_replica(proxy).await);
+    step!(a_failed_set_ties_nobody_to_a_replica(proxy).await);
+    step!(an_implicit_begin_ties_nobody_to_a_replica(proxy).await);
+    step!(a_session_reads_its_own_writes(proxy, replica).await);
+    step!(rules_and_hints_ask_for_current_data(proxy, replica).await);
+    step!(a_session_returns_when_the_replica_has_its_write(proxy, replica).await);
+    step!(
+        an_early_answer_is_discarded_unless_the_replica_had_all_writes(proxy, source, replica)
+            .await
+    );
+    step!(only_replicas_that_have_the_write_are_used(source, replica, slow).await);
+    step!(
+        a_replica_without_a_position_is_avoided =
+            is_avoided(&start(&[source, replica], "wrong"), "no position").await
+    );
 }
 
 async fn questions_go_to_the_source(proxy: &Proxy) {

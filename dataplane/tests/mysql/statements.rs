@@ -11,54 +11,66 @@ use quorumsql_wire::mysql::command::byte;
 
 use crate::fixtures::block_on;
 use crate::raw::{PLAIN, Raw};
-use crate::support::{READER, Setup, WRITER, error, rule, run, text};
+use crate::support::{Proxy, READER, Setup, WRITER, error, rule, run, text};
+
+/// The `server_id` of the writer.
+const WRITER_ID: &str = "1";
+/// The `server_id` of the reader.
+const READER_ID: &str = "2";
 
 #[test]
 fn results_of_any_size_and_number_stream_through() {
     let server = MariaDb::start(1, &["--max-allowed-packet=128M"]);
     let proxy = Setup::pool(server.port, 5).start();
     block_on(async {
-        let mut client = proxy.client().await;
-        assert_eq!(
-            text(&mut client, "SELECT LENGTH(REPEAT('x', 20000000))").await,
-            "20000000"
-        );
-        assert_eq!(
-            text(&mut client, "SELECT REPEAT('y', 17000000)")
-                .await
-                .len(),
-            17_000_000
-        );
-        assert_eq!(
-            text(
-                &mut client,
-                &format!("SELECT LENGTH('{}')", "z".repeat(17_000_000))
-            )
-            .await,
-            "17000000"
-        );
-        let rows: Vec<String> = client
-            .query("SELECT REPEAT('r', 1000 + seq) FROM seq_1_to_20000")
-            .await
-            .unwrap();
-        assert_eq!((rows.len(), rows[19_999].len()), (20_000, 21_000));
-        let mut results = client
-            .query_iter("SELECT 1; SELECT 2, 3; DO 0; SELECT 4")
-            .await
-            .unwrap();
-        let mut sets = 0;
-        while !results.is_empty() || sets < 4 {
-            let _rows: Vec<mysql_async::Row> = results.collect().await.unwrap();
-            sets += 1;
-        }
-        assert_eq!(sets, 4);
-        drop(results);
-        assert_eq!(error(&mut client, "SELECT 1 FROM nowhere").await, 1146);
-        assert_eq!(error(&mut client, "").await, 1065);
-        assert_eq!(text(&mut client, "SELECT 5").await, "5");
-        client.disconnect().await.unwrap();
+        step!(in_text(&proxy).await);
     });
-    crate::large::prepared_statements_run_on_a_new_connection(&server);
+    step!(
+        prepared_on_a_new_connection =
+            crate::large::prepared_statements_run_on_a_new_connection(&server)
+    );
+}
+
+async fn in_text(proxy: &Proxy) {
+    let mut client = proxy.client().await;
+    assert_eq!(
+        text(&mut client, "SELECT LENGTH(REPEAT('x', 20000000))").await,
+        "20000000"
+    );
+    assert_eq!(
+        text(&mut client, "SELECT REPEAT('y', 17000000)")
+            .await
+            .len(),
+        17_000_000
+    );
+    assert_eq!(
+        text(
+            &mut client,
+            &format!("SELECT LENGTH('{}')", "z".repeat(17_000_000))
+        )
+        .await,
+        "17000000"
+    );
+    let rows: Vec<String> = client
+        .query("SELECT REPEAT('r', 1000 + seq) FROM seq_1_to_20000")
+        .await
+        .unwrap();
+    assert_eq!((rows.len(), rows[19_999].len()), (20_000, 21_000));
+    let mut results = client
+        .query_iter("SELECT 1; SELECT 2, 3; DO 0; SELECT 4")
+        .await
+        .unwrap();
+    let mut sets = 0;
+    while !results.is_empty() || sets < 4 {
+        let _rows: Vec<mysql_async::Row> = results.collect().await.unwrap();
+        sets += 1;
+    }
+    assert_eq!(sets, 4);
+    drop(results);
+    assert_eq!(error(&mut client, "SELECT 1 FROM nowhere").await, 1146);
+    assert_eq!(error(&mut client, "").await, 1065);
+    assert_eq!(text(&mut client, "SELECT 5").await, "5");
+    client.disconnect().await.unwrap();
 }
 
 /// No monitor runs, so the first client of each proxy is greeted with a guess.
@@ -77,7 +89,7 @@ pub(crate) async fn default_ansi_quotes_hide_no_name(server: u16) {
         ..Setup::sharing(server)
     }
     .start();
-    let connect = async |proxy: &crate::support::Proxy| {
+    let connect = async |proxy: &Proxy| {
         let options = proxy.quiet_options("demo");
         mysql_async::Conn::new(options).await.unwrap()
     };
@@ -108,7 +120,7 @@ pub(crate) async fn default_ansi_quotes_hide_no_name(server: u16) {
 }
 
 /// Each list of statements runs in a session of its own.
-async fn no_mode_shows_values(proxy: &crate::support::Proxy) {
+async fn no_mode_shows_values(proxy: &Proxy) {
     for statements in [
         &["SELECT 1 AS `Owner's`, 'secret', 'secret'"][..],
         &[
@@ -183,169 +195,193 @@ fn rules_and_the_guard_decide_where_statements_go() {
     };
     let proxy = setup.start();
     block_on(async {
-        let mut client = proxy.client().await;
-        let server = |name: &'static str| if name == "writer" { "1" } else { "2" };
-        assert_eq!(
-            text(&mut client, "SELECT @@server_id").await,
-            server("reader")
-        );
-        assert_eq!(
-            text(&mut client, "SELECT @@server_id FOR UPDATE").await,
-            server("writer")
-        );
-        run(&mut client, &["CREATE TABLE t (a INT)", "BEGIN"]).await;
-        assert_eq!(
-            text(&mut client, "SELECT @@server_id").await,
-            server("writer"),
-            "in a transaction"
-        );
-        run(&mut client, &["COMMIT"]).await;
-        assert_eq!(
-            text(&mut client, "SELECT @@server_id").await,
-            server("reader")
-        );
-        run(&mut proxy.client().await, &["CREATE TABLE ids (a INT)"]).await;
-        let limited = "/* a */ SET STATEMENT max_statement_time=60 FOR";
-        for (statement, place) in [
-            ("SELECT @@server_id", "reader"),
-            ("SELECT @@server_id FOR UPDATE", "writer"),
-            ("SELECT @@server_id + LAST_INSERT_ID()", "writer"),
-            ("INSERT INTO ids VALUES (@@server_id) RETURNING a", "writer"),
-            ("SELECT @@server_id", "reader"),
-        ] {
-            let mut client = proxy.client().await;
-            let sql = format!("{limited} {statement}");
-            assert_eq!(text(&mut client, &sql).await, server(place), "{sql}");
-        }
-        for sql in [
-            "DELETE FROM t",
-            "SET STATEMENT max_statement_time=60 FOR DELETE FROM t",
-            "/*!99999 x */ DELETE FROM t",
-            "/*!99999 ' */ DELETE FROM t -- '",
-        ] {
-            assert_eq!(error(&mut client, sql).await, 1148, "{sql}");
-        }
-        no_mode_shows_values(&proxy).await;
-        run(&mut client, &["PLEASE"]).await;
-        assert_eq!(error(&mut client, "SELECT 1 FROM elsewhere").await, 9001);
-        assert_eq!(text(&mut client, "SELECT @x := 4").await, "4");
-        assert_eq!(
-            text(&mut client, "SELECT @@server_id").await,
-            server("writer"),
-            "pinned by a user variable"
-        );
-        assert_eq!(error(&mut client, "SELECT 1 FROM elsewhere").await, 9006);
-        let id: u32 = client
-            .exec_first("SELECT @@server_id", ())
-            .await
-            .unwrap()
-            .unwrap();
-        assert_eq!(id, 1);
-        client.disconnect().await.unwrap();
-        let mut client = proxy.client().await;
-        run(&mut client, &["CREATE FUNCTION next_no() RETURNS INT BEGIN UPDATE t SET a = a + 1; RETURN (SELECT a FROM t); END"]).await;
-        run(&mut client, &["INSERT INTO t VALUES (1)"]).await;
-        assert_eq!(
-            text(&mut client, "SELECT next_no()").await,
-            "2",
-            "a function that writes"
-        );
-        assert_eq!(
-            client.exec_first("SELECT next_no()", ()).await.unwrap(),
-            Some(3)
-        );
-        // The connection that is kept behind a call or a warning takes nothing that is meant for other servers.
-        for far in [
-            "SELECT next_no() FROM elsewhere",
-            "INSERT INTO t SELECT LAST_INSERT_ID() FROM elsewhere",
-            "/* hostgroup=77 */ BEGIN",
-        ] {
-            let mut client = proxy.client().await;
-            run(&mut client, &["SELECT next_no()"]).await;
-            assert_eq!(error(&mut client, far).await, 9001, "{far}");
-        }
-        // A reader that is kept for a warning gets no statement that would pin the session or
-        // change the server.
-        for behind in [
-            &[
-                "SET TRANSACTION ISOLATION LEVEL READ COMMITTED",
-                "START TRANSACTION",
-            ][..],
-            &["SET @id = LAST_INSERT_ID()"],
-            &["SELECT GET_LOCK('k', 0), LAST_INSERT_ID()"],
-        ] {
-            let mut client = proxy.client().await;
-            run(
-                &mut client,
-                &[&["SELECT CAST('x' AS SIGNED)"], behind].concat(),
-            )
-            .await;
-            assert_eq!(
-                text(&mut client, "SELECT @@server_id").await,
-                server("writer"),
-                "{behind:?}"
-            );
-            client.disconnect().await.unwrap();
-        }
-        let mut tied = proxy.client().await;
-        assert_eq!(error(&mut tied, "SET @rows = FOUND_ROWS()").await, 1235);
-        run(
-            &mut tied,
-            &[
-                "SELECT CAST('x' AS SIGNED)",
-                "SET @warnings = @@warning_count",
-            ],
-        )
-        .await;
-        for sql in [
-            "SELECT GET_LOCK('k', 0)",
-            "SET GLOBAL max_connect_errors = 66",
-        ] {
-            assert_eq!(error(&mut tied, sql).await, 9006, "{sql}");
-        }
-        tied.disconnect().await.unwrap();
-        run(
-            &mut client,
-            &[
-                "SELECT CAST('x' AS SIGNED)",
-                "SET GLOBAL max_connect_errors = 77",
-            ],
-        )
-        .await;
-        assert_eq!(writer.root("SELECT @@max_connect_errors").trim(), "77");
-        run(&mut client, &["SELECT CAST('x' AS SIGNED)"]).await;
-        assert_eq!(
-            text(&mut client, "SHOW WARNINGS").await,
-            "Warning",
-            "of the reader"
-        );
-        run(&mut client, &["UPDATE t SET a = LAST_INSERT_ID(a + 1)"]).await;
-        client.disconnect().await.unwrap();
-        let mut client = proxy.client().await;
-        let id: u32 = client
-            .exec_first("SELECT @@server_id", ())
-            .await
-            .unwrap()
-            .unwrap();
-        assert_eq!(id, READER / 10, "prepared statements are routed, too");
-        // A backslash may be half of a character, and a blank no ASCII.
-        let locking: [(&str, &[u8]); 3] = [
-            ("SET NAMES sjis", b"SELECT @@server_id, '\x95\\' FOR UPDATE"),
-            ("SET NAMES latin1", b"SELECT @@server_id FOR\xa0UPDATE"),
-            ("SET NAMES utf8mb4", b"SELECT @@server_id, 1.0FOR UPDATE"),
-        ];
-        for (names, sql) in locking {
-            run(&mut client, &[names]).await;
-            let row: mysql_async::Row = client.query_first(sql).await.unwrap().unwrap();
-            assert_eq!(row.get::<u32, _>(0), Some(1), "{names}");
-        }
-        client.disconnect().await.unwrap();
+        stage!(rules_route_refuse_and_answer(&proxy).await);
+        step!(no_mode_shows_values(&proxy).await);
+        step!(a_kept_connection_takes_only_its_own_statements(&proxy, &writer).await);
+        step!(prepared_statements_and_other_character_sets_are_routed(&proxy).await);
     });
     // Each schema exists only on the servers of one hostgroup.
     let _made = (
         writer.root("CREATE DATABASE near"),
         reader.root("CREATE DATABASE far"),
     );
+    step!(a_schema_is_checked_where_its_rule_leads(&proxy));
+    let _everywhere = writer.root("CREATE DATABASE far");
+    block_on(async {
+        step!(a_prepared_statement_keeps_its_schema(&proxy).await);
+    });
+    let stats = proxy.plane.stats();
+    assert!(stats.sessions(Protocol::Mysql).guarded >= 2);
+    assert!(
+        stats
+            .pool
+            .iter()
+            .any(|row| row.hostgroup.0 == WRITER && row.queries > 0)
+    );
+}
+
+async fn rules_route_refuse_and_answer(proxy: &Proxy) {
+    let mut client = proxy.client().await;
+    assert_eq!(text(&mut client, "SELECT @@server_id").await, READER_ID);
+    assert_eq!(
+        text(&mut client, "SELECT @@server_id FOR UPDATE").await,
+        WRITER_ID
+    );
+    run(&mut client, &["CREATE TABLE t (a INT)", "BEGIN"]).await;
+    assert_eq!(
+        text(&mut client, "SELECT @@server_id").await,
+        WRITER_ID,
+        "in a transaction"
+    );
+    run(&mut client, &["COMMIT"]).await;
+    assert_eq!(text(&mut client, "SELECT @@server_id").await, READER_ID);
+    run(&mut proxy.client().await, &["CREATE TABLE ids (a INT)"]).await;
+    let limited = "/* a */ SET STATEMENT max_statement_time=60 FOR";
+    for (statement, server) in [
+        ("SELECT @@server_id", READER_ID),
+        ("SELECT @@server_id FOR UPDATE", WRITER_ID),
+        ("SELECT @@server_id + LAST_INSERT_ID()", WRITER_ID),
+        (
+            "INSERT INTO ids VALUES (@@server_id) RETURNING a",
+            WRITER_ID,
+        ),
+        ("SELECT @@server_id", READER_ID),
+    ] {
+        let mut client = proxy.client().await;
+        let sql = format!("{limited} {statement}");
+        assert_eq!(text(&mut client, &sql).await, server, "{sql}");
+    }
+    for sql in [
+        "DELETE FROM t",
+        "SET STATEMENT max_statement_time=60 FOR DELETE FROM t",
+        "/*!99999 x */ DELETE FROM t",
+        "/*!99999 ' */ DELETE FROM t -- '",
+    ] {
+        assert_eq!(error(&mut client, sql).await, 1148, "{sql}");
+    }
+    run(&mut client, &["PLEASE"]).await;
+    assert_eq!(error(&mut client, "SELECT 1 FROM elsewhere").await, 9001);
+    assert_eq!(text(&mut client, "SELECT @x := 4").await, "4");
+    assert_eq!(
+        text(&mut client, "SELECT @@server_id").await,
+        WRITER_ID,
+        "pinned by a user variable"
+    );
+    assert_eq!(error(&mut client, "SELECT 1 FROM elsewhere").await, 9006);
+    let id: u32 = client
+        .exec_first("SELECT @@server_id", ())
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(id, 1);
+    client.disconnect().await.unwrap();
+}
+
+async fn a_kept_connection_takes_only_its_own_statements(proxy: &Proxy, writer: &MariaDb) {
+    let mut client = proxy.client().await;
+    run(&mut client, &["CREATE FUNCTION next_no() RETURNS INT BEGIN UPDATE t SET a = a + 1; RETURN (SELECT a FROM t); END"]).await;
+    run(&mut client, &["INSERT INTO t VALUES (1)"]).await;
+    assert_eq!(
+        text(&mut client, "SELECT next_no()").await,
+        "2",
+        "a function that writes"
+    );
+    assert_eq!(
+        client.exec_first("SELECT next_no()", ()).await.unwrap(),
+        Some(3)
+    );
+    // The connection that is kept behind a call or a warning takes nothing that is meant for other servers.
+    for far in [
+        "SELECT next_no() FROM elsewhere",
+        "INSERT INTO t SELECT LAST_INSERT_ID() FROM elsewhere",
+        "/* hostgroup=77 */ BEGIN",
+    ] {
+        let mut client = proxy.client().await;
+        run(&mut client, &["SELECT next_no()"]).await;
+        assert_eq!(error(&mut client, far).await, 9001, "{far}");
+    }
+    // A reader that is kept for a warning gets no statement that would pin the session or
+    // change the server.
+    for behind in [
+        &[
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED",
+            "START TRANSACTION",
+        ][..],
+        &["SET @id = LAST_INSERT_ID()"],
+        &["SELECT GET_LOCK('k', 0), LAST_INSERT_ID()"],
+    ] {
+        let mut client = proxy.client().await;
+        run(
+            &mut client,
+            &[&["SELECT CAST('x' AS SIGNED)"], behind].concat(),
+        )
+        .await;
+        assert_eq!(
+            text(&mut client, "SELECT @@server_id").await,
+            WRITER_ID,
+            "{behind:?}"
+        );
+        client.disconnect().await.unwrap();
+    }
+    let mut tied = proxy.client().await;
+    assert_eq!(error(&mut tied, "SET @rows = FOUND_ROWS()").await, 1235);
+    run(
+        &mut tied,
+        &[
+            "SELECT CAST('x' AS SIGNED)",
+            "SET @warnings = @@warning_count",
+        ],
+    )
+    .await;
+    for sql in [
+        "SELECT GET_LOCK('k', 0)",
+        "SET GLOBAL max_connect_errors = 66",
+    ] {
+        assert_eq!(error(&mut tied, sql).await, 9006, "{sql}");
+    }
+    tied.disconnect().await.unwrap();
+    run(
+        &mut client,
+        &[
+            "SELECT CAST('x' AS SIGNED)",
+            "SET GLOBAL max_connect_errors = 77",
+        ],
+    )
+    .await;
+    assert_eq!(writer.root("SELECT @@max_connect_errors").trim(), "77");
+    run(&mut client, &["SELECT CAST('x' AS SIGNED)"]).await;
+    assert_eq!(
+        text(&mut client, "SHOW WARNINGS").await,
+        "Warning",
+        "of the reader"
+    );
+    run(&mut client, &["UPDATE t SET a = LAST_INSERT_ID(a + 1)"]).await;
+    client.disconnect().await.unwrap();
+}
+
+async fn prepared_statements_and_other_character_sets_are_routed(proxy: &Proxy) {
+    let mut client = proxy.client().await;
+    let id: u32 = client
+        .exec_first("SELECT @@server_id", ())
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(id, READER / 10, "prepared statements are routed, too");
+    // A backslash may be half of a character, and a blank no ASCII.
+    let locking: [(&str, &[u8]); 3] = [
+        ("SET NAMES sjis", b"SELECT @@server_id, '\x95\\' FOR UPDATE"),
+        ("SET NAMES latin1", b"SELECT @@server_id FOR\xa0UPDATE"),
+        ("SET NAMES utf8mb4", b"SELECT @@server_id, 1.0FOR UPDATE"),
+    ];
+    for (names, sql) in locking {
+        run(&mut client, &[names]).await;
+        let row: mysql_async::Row = client.query_first(sql).await.unwrap().unwrap();
+        assert_eq!(row.get::<u32, _>(0), Some(1), "{names}");
+    }
+    client.disconnect().await.unwrap();
+}
+
+fn a_schema_is_checked_where_its_rule_leads(proxy: &Proxy) {
     let mut client = Raw::log_in(proxy.port, PLAIN);
     for (command, body) in [
         (byte::INIT_DB, "far"),
@@ -356,29 +392,21 @@ fn rules_and_the_guard_decide_where_statements_go() {
         client.command(command, body.as_bytes());
         client.ok();
     }
-    let _everywhere = writer.root("CREATE DATABASE far");
-    block_on(async {
-        let mut client = proxy.client().await;
-        let sql = "(SELECT 'id', @@server_id)";
-        let statement = client.prep(sql).await.unwrap();
-        run(&mut client, &["USE far"]).await;
-        let id = |row: Option<(String, u32)>| row.unwrap().1;
-        assert_eq!(id(client.query_first(sql).await.unwrap()), 2);
-        assert_eq!(
-            id(client.exec_first(&statement, ()).await.unwrap()),
-            1,
-            "by the schema in which it was prepared"
-        );
-        client.disconnect().await.unwrap();
-    });
-    let stats = proxy.plane.stats();
-    assert!(stats.sessions(Protocol::Mysql).guarded >= 2);
-    assert!(
-        stats
-            .pool
-            .iter()
-            .any(|row| row.hostgroup.0 == WRITER && row.queries > 0)
+}
+
+async fn a_prepared_statement_keeps_its_schema(proxy: &Proxy) {
+    let mut client = proxy.client().await;
+    let sql = "(SELECT 'id', @@server_id)";
+    let statement = client.prep(sql).await.unwrap();
+    run(&mut client, &["USE far"]).await;
+    let id = |row: Option<(String, u32)>| row.unwrap().1;
+    assert_eq!(id(client.query_first(sql).await.unwrap()), 2);
+    assert_eq!(
+        id(client.exec_first(&statement, ()).await.unwrap()),
+        1,
+        "by the schema in which it was prepared"
     );
+    client.disconnect().await.unwrap();
 }
 
 #[test]
@@ -506,7 +534,7 @@ fn a_client_that_goes_away_stops_its_statement() {
 }
 
 /// The counts of each digest text, summed over the rows.
-async fn counted(proxy: &crate::support::Proxy, take: bool) -> Vec<(String, u64, u64, u64)> {
+async fn counted(proxy: &Proxy, take: bool) -> Vec<(String, u64, u64, u64)> {
     let rows = proxy.plane.digests(Protocol::Mysql, take).await;
     for row in &rows {
         assert!(

@@ -238,19 +238,25 @@ const CASES: &[(&[&str], &str, &[&str], u64)] = &[
 #[test]
 fn stored_code_of_mariadb_reaches_no_other_client() {
     let server = MariaDb::start(1, &[]);
-    block_on(all(
-        server.port,
-        "ALTER TABLE demo.t ADD n BIGINT DEFAULT (@n := 1)",
-    ));
+    block_on(async {
+        steps!(
+            any_product(
+                server.port,
+                "ALTER TABLE demo.t ADD n BIGINT DEFAULT (@n := 1)",
+            )
+            .await
+        )
+    });
 }
 
 #[test]
 fn stored_code_of_mysql_9_reaches_no_other_client() {
     let server = Mysql9::start(1, &[]);
-    block_on(all(server.port, REMEMBERS));
+    block_on(async { steps!(any_product(server.port, REMEMBERS).await) });
 }
 
-async fn all(server: u16, waiting_ddl: &'static str) {
+#[has_steps]
+async fn any_product(server: u16, waiting_ddl: &'static str) {
     let start = || {
         Setup {
             connections: 4,
@@ -259,6 +265,24 @@ async fn all(server: u16, waiting_ddl: &'static str) {
         }
         .start()
     };
+    step!(clients_see_what_they_see_directly(start, server).await);
+    step!(the_first_statements_come_before_any_server(&start(), server).await);
+    step!(a_guessed_sql_mode_hides_no_code(&start(), server).await);
+    step!(
+        default_ansi_quotes_hide_no_name =
+            crate::statements::default_ansi_quotes_hide_no_name(server).await
+    );
+    steps!(
+        the_whitelist_holds =
+            crate::firewall::the_whitelist_holds_under_a_default_that_changes(server).await
+    );
+    step!(only_a_grant_makes_an_empty_answer_a_proof(&start(), server).await);
+    step!(users_share_four_catalog_connections(server).await);
+    stage!(ddl_that_waits_is_noticed_at_its_end(&start(), server, waiting_ddl).await);
+    step!(temporary_tables_cause_no_read(&start(), server, waiting_ddl).await);
+}
+
+async fn clients_see_what_they_see_directly(start: impl Fn() -> Proxy, server: u16) {
     for (objects, verdict, steps, pins) in CASES {
         let (wanted, clients) = play(server, objects, steps).await;
         for client in clients {
@@ -285,14 +309,6 @@ async fn all(server: u16, waiting_ddl: &'static str) {
             close(client).await;
         }
     }
-    the_first_statements_come_before_any_server(&start(), server).await;
-    a_guessed_sql_mode_hides_no_code(&start(), server).await;
-    crate::statements::default_ansi_quotes_hide_no_name(server).await;
-    crate::firewall::the_whitelist_holds_under_a_default_that_changes(server).await;
-    only_a_grant_makes_an_empty_answer_a_proof(&start(), server).await;
-    users_share_four_catalog_connections(server).await;
-    ddl_that_waits_is_noticed_at_its_end(&start(), server, waiting_ddl).await;
-    temporary_tables_cause_no_read(&start(), server, waiting_ddl).await;
 }
 
 #[test]

@@ -40,7 +40,8 @@ const SCRIPTS: &[&[&str]] = &[
     &["SET @a = 4, @user_id = 'eve'; INSERT INTO signed VALUES (@a + 1, NULL)"],
 ];
 
-pub(crate) async fn all(server: u16) {
+#[has_steps]
+pub(crate) async fn check(server: u16) {
     let proxy = Setup::sharing(server).start();
     let mut admin = direct(server).await;
     let objects = [
@@ -48,6 +49,15 @@ pub(crate) async fn all(server: u16) {
         "CREATE TRIGGER signs BEFORE INSERT ON signed FOR EACH ROW SET NEW.who = @user_id",
     ];
     run(&mut admin, &objects).await;
+    step!(scripts_show_what_they_show_directly(&proxy, server).await);
+    step!(a_trigger_reads_each_clients_value(&proxy, &mut admin).await);
+    step!(a_prepared_statement_has_each_clients_type(&proxy).await);
+    step!(what_cannot_follow_pins(&proxy).await);
+    run(&mut admin, &["DROP TABLE signed"]).await;
+    close(admin).await;
+}
+
+async fn scripts_show_what_they_show_directly(proxy: &Proxy, server: u16) {
     for script in SCRIPTS {
         let directly = seen_by_all(server, script).await;
         assert_eq!(
@@ -56,11 +66,6 @@ pub(crate) async fn all(server: u16) {
             "{script:?}"
         );
     }
-    a_trigger_reads_each_clients_value(&proxy, &mut admin).await;
-    a_prepared_statement_has_each_clients_type(&proxy).await;
-    what_cannot_follow_pins(&proxy).await;
-    run(&mut admin, &["DROP TABLE signed"]).await;
-    close(admin).await;
 }
 
 /// What the client with the `script` sees, and a client without variables, and one with other values.

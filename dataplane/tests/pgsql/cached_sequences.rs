@@ -26,10 +26,10 @@ async fn a_cached_sequence_loses_no_numbers_and_leaks_none() {
     let _made = server.root("demo", SCHEMA);
     let plane = Setup::writer(&server, 1).start();
     let other = plane.client().await;
-    ids_have_no_gaps(&plane, &other).await;
-    last_values_are_own_or_missing(&plane, &other).await;
-    failed_transactions_and_open_batches_leak_nothing(&plane, &other).await;
-    a_repeated_begin_commits_nothing(&plane, &other).await;
+    step!(ids_have_no_gaps(&plane, &other).await);
+    step!(last_values_are_own_or_missing(&plane, &other).await);
+    step!(failed_transactions_and_open_batches_leak_nothing(&plane, &other).await);
+    step!(a_repeated_begin_commits_nothing(&plane, &other).await);
 }
 
 /// The first statement that needs the discard follows a BEGIN, but is not the transaction's first.

@@ -176,14 +176,14 @@ async fn without_a_current_verdict_no_state_passes_to_another_client() {
     let server = start();
     directly(&server, TRIGGER);
     directly(&server, "CREATE FUNCTION one() RETURNS int RETURN 1");
-    the_first_statement_comes_before_any_server(&server).await;
-    the_first_read_fails(&server).await;
-    a_client_is_told_of_lost_state(&server).await;
-    a_connection_with_visible_state_stays(&server).await;
-    dynamic_sql_is_checked_after_the_first_verdict(&server).await;
-    a_connection_is_lost_in_a_read(&server).await;
+    step!(the_first_statement_comes_before_any_server(&server).await);
+    step!(the_first_read_fails(&server).await);
+    step!(a_client_is_told_of_lost_state(&server).await);
+    step!(a_connection_with_visible_state_stays(&server).await);
+    step!(dynamic_sql_is_checked_after_the_first_verdict(&server).await);
+    step!(a_connection_is_lost_in_a_read(&server).await);
     directly(&server, "DROP TRIGGER remembers ON docs");
-    a_poll_hangs(&server).await;
+    step!(a_poll_hangs(&server).await);
 }
 
 /// As just after a setup, when the monitor has not yet placed the servers.

@@ -12,38 +12,42 @@ use crate::support::{Plane, Setup, in_front_of_server, one, run, told};
 #[test]
 async fn queries_and_executions_are_counted_with_their_rows() {
     let (server, plane) = in_front_of_server(4);
+    step!(counts_are_exact_under_sixteen_clients(&plane).await);
+    step!(no_mode_shows_values(&plane).await);
+    step!(a_batch_changes_no_mode_unseen(&plane).await);
+    step!(the_encoding_of_a_role_shows_no_value(&server).await);
+    step!(a_session_keeps_the_encoding_of_its_login(&server).await);
+}
+
+async fn counts_are_exact_under_sixteen_clients(plane: &Plane) {
     run(&plane.client().await, "CREATE TABLE counted (v int)").await;
-    let work = |client: i32| {
-        let plane = &plane;
-        async move {
-            let conn = plane.client().await;
-            let insert = conn
-                .prepare("INSERT INTO counted SELECT $1 FROM generate_series(1, 2)")
-                .await
-                .unwrap();
-            let select = conn
-                .prepare("SELECT * FROM generate_series(1, $1::int)")
-                .await
-                .unwrap();
-            for _ in 0..25 {
-                assert_eq!(conn.execute(&insert, &[&client]).await.unwrap(), 2);
-                // Two batches in flight at once.
-                let pair =
-                    futures::future::join(conn.query(&select, &[&3]), conn.query(&select, &[&5]))
-                        .await;
-                assert_eq!((pair.0.unwrap().len(), pair.1.unwrap().len()), (3, 5));
-                assert_eq!(one(&conn, "SELECT 41 + 1").await, "42");
-                assert_eq!(
-                    told(
-                        &conn
-                            .query(&conn.prepare("SELECT 1 / $1::int").await.unwrap(), &[&0])
-                            .await
-                            .unwrap_err()
-                    )
-                    .0,
-                    "22012"
-                );
-            }
+    let work = async |client: i32| {
+        let conn = plane.client().await;
+        let insert = conn
+            .prepare("INSERT INTO counted SELECT $1 FROM generate_series(1, 2)")
+            .await
+            .unwrap();
+        let select = conn
+            .prepare("SELECT * FROM generate_series(1, $1::int)")
+            .await
+            .unwrap();
+        for _ in 0..25 {
+            assert_eq!(conn.execute(&insert, &[&client]).await.unwrap(), 2);
+            // Two batches in flight at once.
+            let pair =
+                futures::future::join(conn.query(&select, &[&3]), conn.query(&select, &[&5])).await;
+            assert_eq!((pair.0.unwrap().len(), pair.1.unwrap().len()), (3, 5));
+            assert_eq!(one(&conn, "SELECT 41 + 1").await, "42");
+            assert_eq!(
+                told(
+                    &conn
+                        .query(&conn.prepare("SELECT 1 / $1::int").await.unwrap(), &[&0])
+                        .await
+                        .unwrap_err()
+                )
+                .0,
+                "22012"
+            );
         }
     };
     futures::future::join_all((0..16).map(work)).await;
@@ -75,7 +79,9 @@ async fn queries_and_executions_are_counted_with_their_rows() {
     assert_eq!(of("SELECT ?+?"), (400, 0, 400));
     assert_eq!(of("SELECT ?/ $1::int"), (400, 0, 0));
     assert!(plane.plane.digests(Protocol::Pgsql, false).await.is_empty());
+}
 
+async fn no_mode_shows_values(plane: &Plane) {
     let client = plane.client().await;
     run(&client, "SELECT 'C:\\', 'secret', 'D:\\'").await;
     // In GBK, the last byte of 中 and the backslash are one character.
@@ -88,18 +94,17 @@ async fn queries_and_executions_are_counted_with_their_rows() {
     assert!(rows.iter().any(|row| row.text == b"SELECT length(?),?"));
     let selects = rows.iter().filter(|row| row.text == b"SELECT ?,?,?");
     assert_eq!(selects.map(|row| row.count).sum::<u64>(), 2);
-    drop(client);
-    a_batch_changes_no_mode_unseen(&plane).await;
+}
 
-    // A client that names no encoding gets that of its role.
+/// A client that names no encoding gets that of its role.
+async fn the_encoding_of_a_role_shows_no_value(server: &Postgres) {
     let _set = server.root("demo", "ALTER ROLE demo SET client_encoding = GBK");
-    let plane = Setup::writer(&server, 1).start();
+    let plane = Setup::writer(server, 1).start();
     let mut raw = Raw::login_as(plane.port, &[]).await;
     let sql = r"SELECT length(E'中\'), 'secret' -- '";
     assert_eq!(raw.ask(sql).await, "TDCZI");
     let rows = plane.plane.digests(Protocol::Pgsql, true).await;
     assert!(rows.iter().any(|row| row.text == b"SELECT length(?),?"));
-    a_session_keeps_the_encoding_of_its_login(&server).await;
 }
 
 async fn a_session_keeps_the_encoding_of_its_login(server: &Postgres) {

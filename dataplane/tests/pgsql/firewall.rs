@@ -47,7 +47,13 @@ async fn no_message_runs_what_is_not_listed() {
         ..Variables::default()
     });
     let plane = setup.start();
-    let mut raw = Raw::login(&plane).await;
+    step!(each_kind_of_message_is_checked(&plane).await);
+    step!(a_batch_that_changes_its_mode_runs_and_shows_nothing_unseen(&plane).await);
+    assert_eq!(server.root("demo", "SELECT i FROM t"), "");
+}
+
+async fn each_kind_of_message_is_checked(plane: &Plane) {
+    let mut raw = Raw::login(plane).await;
     type Messages = fn(&mut Vec<u8>);
     let cases: [(&str, Messages, &str); 6] = [
         ("a function", |out| call(out, 181), "EZI"),
@@ -85,9 +91,6 @@ async fn no_message_runs_what_is_not_listed() {
         raw.send(messages).await;
         assert_eq!(raw.tags().await, answer, "{what}");
     }
-    drop(raw);
-    a_batch_that_changes_its_mode_runs_and_shows_nothing_unseen(&plane).await;
-    assert_eq!(server.root("demo", "SELECT i FROM t"), "");
 }
 
 async fn a_batch_that_changes_its_mode_runs_and_shows_nothing_unseen(plane: &Plane) {

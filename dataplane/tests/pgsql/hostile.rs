@@ -240,6 +240,11 @@ async fn a_login_at_a_hostile_server_is_given_up() {
 async fn published_attacks_of_clients_find_nothing() {
     let server = Hostile::start(&[], &[b"C\0\0\0\x0dSELECT 1\0", READY]);
     let plane = in_front_of_script(server.port, 1, quick());
+    step!(malformed_logins(&plane).await);
+    step!(second_start_up_packet(&plane).await);
+}
+
+async fn malformed_logins(plane: &crate::support::Plane) {
     let start = |parameters: &[(&str, &str)]| {
         let mut out = Vec::new();
         startup::startup_message(
@@ -279,9 +284,8 @@ async fn published_attacks_of_clients_find_nothing() {
         raw.send(|out| out.extend_from_slice(&bytes)).await;
         // A client that waits for nothing more: the node answers or closes, and holds nothing of it.
         drop(raw);
-        assert_eq!(answer(&mut Raw::login(&plane).await).await, "CZI", "{name}");
+        assert_eq!(answer(&mut Raw::login(plane).await).await, "CZI", "{name}");
     }
-    second_start_up_packet(&plane).await;
 }
 
 /// CVE-2026-107350: the second packet's user was logged in with the first one's password.

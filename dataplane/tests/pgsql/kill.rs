@@ -18,12 +18,12 @@ async fn a_session_is_ended_by_the_id_that_its_driver_shows() {
         "CREATE ROLE guest LOGIN PASSWORD 'guest'; CREATE TABLE t (i int)",
     );
     let plane = Setup::writer(&server, 10).user("guest", "guest").start();
-    a_statement_is_cancelled_and_a_transaction_rolled_back(&server, &plane).await;
-    each_row_tells_of_its_own_session(&plane).await;
-    no_row_of_another_statement_is_changed(&plane).await;
-    who_may_not_ends_nobody(&server, &plane).await;
-    a_session_ends_itself(&plane).await;
-    a_message_that_is_being_thrown_away_delays_nothing(&plane).await;
+    step!(a_statement_is_cancelled_and_a_transaction_rolled_back(&server, &plane).await);
+    step!(each_row_tells_of_its_own_session(&plane).await);
+    step!(no_row_of_another_statement_is_changed(&plane).await);
+    step!(who_may_not_ends_nobody(&server, &plane).await);
+    step!(a_session_ends_itself(&plane).await);
+    step!(a_message_that_is_being_thrown_away_delays_nothing(&plane).await);
 }
 
 async fn login(plane: &Plane) -> (Raw, i32) {

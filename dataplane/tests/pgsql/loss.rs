@@ -81,7 +81,12 @@ async fn lose_a_transaction(server: &Postgres, plane: &Plane, client: &Client) {
 #[test]
 async fn a_lost_transaction_tells_why_and_reads_as_failed_until_it_is_ended() {
     let (server, plane, client) = start_with_table().await;
-    lose_a_transaction(&server, &plane, &client).await;
+    step!(statements_fail_until_the_rollback(&server, &plane, &client).await);
+    step!(a_waiting_query_does_not_run_without_its_batch(&server, &plane).await);
+}
+
+async fn statements_fail_until_the_rollback(server: &Postgres, plane: &Plane, client: &Client) {
+    lose_a_transaction(server, plane, client).await;
     let (code, text) = told(&client.simple_query("SELECT 2").await.unwrap_err());
     assert_eq!(
         (code.as_str(), text.as_str()),
@@ -94,10 +99,9 @@ async fn a_lost_transaction_tells_why_and_reads_as_failed_until_it_is_ended() {
         told(&client.query("SELECT 2", &[]).await.unwrap_err()).0,
         "25P02"
     );
-    assert_eq!(sqlstate(&client, "SAVEPOINT s").await, "25P02");
-    run(&client, "ROLLBACK").await;
-    assert_eq!(one(&client, "SELECT 3").await, "3");
-    a_waiting_query_does_not_run_without_its_batch(&server, &plane).await;
+    assert_eq!(sqlstate(client, "SAVEPOINT s").await, "25P02");
+    run(client, "ROLLBACK").await;
+    assert_eq!(one(client, "SELECT 3").await, "3");
 }
 
 async fn a_waiting_query_does_not_run_without_its_batch(server: &Postgres, plane: &Plane) {

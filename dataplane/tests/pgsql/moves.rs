@@ -16,11 +16,11 @@ async fn a_session_moves_with_all_that_is_its_own() {
     let server = Postgres::start(&[]);
     let plane = Setup::writer(&server, 10).start_on(2);
     plane.plane.rotate_sessions().await;
-    settings_statements_and_the_cancel_key_go_along(&server, &plane).await;
+    step!(settings_statements_and_the_cancel_key_go_along(&server, &plane).await);
     eventually("it has gone", POLLING, async || sessions(&plane) == [0, 0]).await;
-    a_question_meets_a_moving_session_once(&plane).await;
+    step!(a_question_meets_a_moving_session_once(&plane).await);
     eventually("it has gone", POLLING, async || sessions(&plane) == [0, 0]).await;
-    a_session_with_a_connection_stays(&plane).await;
+    step!(a_session_with_a_connection_stays(&plane).await);
 }
 
 fn sessions(plane: &Plane) -> Vec<usize> {

@@ -60,6 +60,12 @@ async fn a_writer_returns_to_its_idle_connection_and_leaves_the_numbers_of_other
 async fn no_text_takes_a_number_that_the_next_client_can_read() {
     let (_server, plane) = in_front_of_server(1);
     run(&plane.client().await, "CREATE TABLE t (id serial)").await;
+    step!(several_statements_leave_no_number(&plane).await);
+    step!(transactions_do_not_notice_the_numbers_of_others(&plane).await);
+    step!(an_empty_transaction_causes_no_discard(&plane).await);
+}
+
+async fn several_statements_leave_no_number(plane: &Plane) {
     for texts in [
         &["INSERT INTO t DEFAULT VALUES; SELECT lastval()"][..],
         &[
@@ -80,9 +86,10 @@ async fn no_text_takes_a_number_that_the_next_client_can_read() {
         let last = try_run(&client, "SELECT lastval()").await;
         assert_eq!(last, Err("55000".into()), "{texts:?}");
     }
-    transactions_do_not_notice_the_numbers_of_others(&plane).await;
+}
 
-    // An empty transaction causes no discard, even with dbt's two BEGINs.
+/// dbt sends two BEGINs.
+async fn an_empty_transaction_causes_no_discard(plane: &Plane) {
     let client = plane.client().await;
     let other = plane.client().await;
     run(&other, "INSERT INTO t DEFAULT VALUES").await;

@@ -203,30 +203,39 @@ impl<'a> Lab<'a> {
 async fn tenants_share_connections_and_see_only_their_own_settings() {
     let server = Postgres::start(&[]);
     let _made = server.root("demo", OBJECTS);
+    step!(early_settings_cost_no_logins(&server).await);
+    step!(late_settings_leave_few_connections(&server).await);
+    step!(an_unset_name_stays_unset(&server).await);
+    step!(late_settings_pool_if_unset_ones_may_be_empty(&server).await);
+}
+
+async fn early_settings_cost_no_logins(server: &Postgres) {
     // Each bound allows one login for a client that comes while the catalog's reader has borrowed
     // the idle connection.
     for (at, requests) in POOLED.iter().enumerate() {
-        let logins = Lab::new(&server, [100, 1][at % 2])
+        let logins = Lab::new(server, [100, 1][at % 2])
             .logins_for(&[requests])
             .await;
         assert!(logins <= 2, "{logins} logins for {requests:?}");
     }
     let mixed = [POOLED[0], &[BEGIN, LOOK, END]];
-    let logins = Lab::new(&server, 100).logins_for(&mixed).await;
+    let logins = Lab::new(server, 100).logins_for(&mixed).await;
     assert!(
         logins <= 3,
         "{logins} logins for clients with and without a tenant"
     );
 
-    let mut lab = Lab::new(&server, 100);
+    let mut lab = Lab::new(server, 100);
     lab.startup = &[("options", "-c app.tenant=t20")];
     let logins = lab.logins_for(&[POOLED[0], &[BEGIN, LOOK, END]]).await;
     assert!(
         logins <= 2,
         "{logins} logins with a name from the start-up packet"
     );
+}
 
-    let lab = Lab::new(&server, 100);
+async fn late_settings_leave_few_connections(server: &Postgres) {
+    let lab = Lab::new(server, 100);
     lab.logins_for(&[&[BEGIN, LOOK, SET, NOTES, END]]).await;
     let rows = lab.plane.plane.stats().pool;
     let left: u64 = rows.iter().map(|row| row.used + row.free).sum();
@@ -234,15 +243,16 @@ async fn tenants_share_connections_and_see_only_their_own_settings() {
         left <= 3,
         "{left} connections are left by clients that set a name late"
     );
+}
 
+async fn an_unset_name_stays_unset(server: &Postgres) {
     for max_connections in [100, 1] {
-        let lab = Lab::new(&server, max_connections);
+        let lab = Lab::new(server, max_connections);
         for requests in EXACT {
             lab.check(POOLED[0], 1).await;
             lab.check(requests, 2).await;
         }
     }
-    late_settings_pool_if_unset_ones_may_be_empty(&server).await;
 }
 
 async fn late_settings_pool_if_unset_ones_may_be_empty(server: &Postgres) {

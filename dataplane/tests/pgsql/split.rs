@@ -105,7 +105,7 @@ fn rule(rule_id: i64, digest: &str) -> RuleRow {
 #[test]
 async fn a_standby_gets_only_what_it_answers_as_the_primary_would() {
     let pair = Pair::start();
-    a_long_read_that_the_standby_refuses_runs_on_the_primary(&pair).await;
+    step!(a_long_read_that_the_standby_refuses_runs_on_the_primary(&pair).await);
     let analyst = User {
         default_hostgroup: READER,
         ..user("loose", "x")
@@ -138,15 +138,18 @@ async fn a_standby_gets_only_what_it_answers_as_the_primary_would() {
     setup.users.push(analyst);
     setup.servers.push((SHARD, pair.standby.port, 5));
     let plane = setup.start();
-    questions_go_to_the_primary(&pair, &plane).await;
-    refused_reads_run_on_the_primary(&plane).await;
-    serializable_sessions_read(&pair, &plane).await;
-    a_batch_is_routed_by_all_its_statements(&pair, &plane).await;
-    each_statement_of_a_batch_has_its_rule(&pair, &plane).await;
-    a_transaction_ties_nobody_to_the_standby(&pair, &plane).await;
-    a_read_only_role_is_refused_by_its_server(&plane).await;
-    a_database_that_the_standby_lacks_is_read_on_the_primary(&pair, &plane).await;
+    step!(questions_go_to_the_primary(&pair, &plane).await);
+    step!(refused_reads_run_on_the_primary(&plane).await);
+    step!(serializable_sessions_read(&pair, &plane).await);
+    step!(a_batch_is_routed_by_all_its_statements(&pair, &plane).await);
+    step!(each_statement_of_a_batch_has_its_rule(&pair, &plane).await);
+    step!(a_transaction_ties_nobody_to_the_standby(&pair, &plane).await);
+    step!(a_read_only_role_is_refused_by_its_server(&plane).await);
+    step!(a_database_that_the_standby_lacks_is_read_on_the_primary(&pair, &plane).await);
+    step!(a_read_that_pins_runs_on_the_primary(&pair, &plane).await);
+}
 
+async fn a_read_that_pins_runs_on_the_primary(pair: &Pair, plane: &Plane) {
     let client = plane.client().await;
     let pinned = format!("{PORT} AS pinned");
     assert!(!pair.is_on_standby(&client, &pinned).await);
@@ -350,14 +353,14 @@ async fn reads_see_what_their_consistency_promises() {
     };
     let plane = start();
     let other_node = start();
-    a_session_reads_its_own_writes(&pair, &plane).await;
-    a_strong_read_sees_every_write(&pair, &plane, &other_node).await;
-    a_primary_among_the_readers_shares_the_strong_reads(&pair, &other_node).await;
-    hints_bound_the_lag(&pair, &plane).await;
-    a_session_returns_when_the_standby_has_its_write(&pair, &plane).await;
-    an_early_answer_is_discarded_unless_the_standby_had_all_writes(&pair, &plane).await;
-    an_unflushed_commit_is_seen(&pair, &plane).await;
-    the_standby_of_a_copy_proves_nothing(&pair).await;
+    step!(a_session_reads_its_own_writes(&pair, &plane).await);
+    stage!(a_strong_read_sees_every_write(&pair, &plane, &other_node).await);
+    step!(a_primary_among_the_readers_shares_the_strong_reads(&pair, &other_node).await);
+    step!(hints_bound_the_lag(&pair, &plane).await);
+    step!(a_session_returns_when_the_standby_has_its_write(&pair, &plane).await);
+    step!(an_early_answer_is_discarded_unless_the_standby_had_all_writes(&pair, &plane).await);
+    step!(an_unflushed_commit_is_seen(&pair, &plane).await);
+    step!(the_standby_of_a_copy_proves_nothing(&pair).await);
 }
 
 async fn an_unflushed_commit_is_seen(pair: &Pair, plane: &Plane) {
@@ -537,6 +540,7 @@ async fn an_early_answer_is_discarded_unless_the_standby_had_all_writes(
     const QUIET_READS: u64 = 40;
     let reader = login(plane, "strong").await;
     let primary = connect(&config_at(pair.primary.port)).await.unwrap();
+    run(&primary, "INSERT INTO notes VALUES (0)").await;
     let prepared = reader.prepare(NEWEST).await.unwrap();
     let mut values = 2000..2200;
     for (form, is_paused) in [

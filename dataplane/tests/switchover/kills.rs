@@ -28,16 +28,17 @@ enum Cause {
 
 #[test]
 async fn no_kill_acknowledges_a_commit_on_mariadb_11() {
-    all_causes(MariaDb::start_newer(1, &OPTIONS)).await;
+    steps!(cases(MariaDb::start_newer(1, &OPTIONS)).await);
 }
 
 #[test]
 async fn no_kill_acknowledges_a_commit_on_a_mariadb_that_greets_as_mysql() {
     let options = [&OPTIONS[..], &["--version=8.0.36"]].concat();
-    all_causes(MariaDb::start(1, &options)).await;
+    steps!(cases(MariaDb::start(1, &options)).await);
 }
 
-async fn all_causes(server: MariaDb) {
+#[has_steps]
+async fn cases(server: MariaDb) {
     let server = Database::MariaDb(server);
     server.root("CREATE TABLE t (id INT PRIMARY KEY)");
     let causes = [
@@ -50,9 +51,9 @@ async fn all_causes(server: MariaDb) {
         Cause::Drain,
     ];
     for (cause, id) in causes.into_iter().zip((0..).step_by(10)) {
-        the_group_of_a_killed_commit_still_waits(&server, cause, id).await;
+        step!(the_group_of_a_killed_commit_still_waits(&server, cause, id).await);
     }
-    a_kill_that_a_server_would_run_as_written_is_refused(&server).await;
+    step!(a_kill_that_a_server_would_run_as_written_is_refused(&server).await);
 }
 
 /// The victim inserts `id`, and leads the group of a bystander's commit.

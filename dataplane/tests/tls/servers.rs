@@ -190,8 +190,8 @@ fn the_five_modes_towards_mariadb() {
     let (server, crl) = mariadb(&authority, &files);
     let plain = MariaDb::start(2, &["--skip-ssl"]);
     block_on(async {
-        check(Protocol::Mysql, server.port, &authority, &crl).await;
-        check_without(Protocol::Mysql, plain.port).await;
+        step!(with_tls = check(Protocol::Mysql, server.port, &authority, &crl).await);
+        step!(without_tls = check_without(Protocol::Mysql, plain.port).await);
     });
 }
 
@@ -210,8 +210,8 @@ fn the_five_modes_towards_postgresql() {
     let (server, crl) = postgres(&authority, &files);
     let plain = Postgres::start(&[]);
     block_on(async {
-        check(Protocol::Pgsql, server.port, &authority, &crl).await;
-        check_without(Protocol::Pgsql, plain.port).await;
+        step!(with_tls = check(Protocol::Pgsql, server.port, &authority, &crl).await);
+        step!(without_tls = check_without(Protocol::Pgsql, plain.port).await);
     });
 }
 

@@ -16,12 +16,14 @@ const STATEMENTS: [&str; 5] = [
     "CALL each_row()",
     "CALL leaves_open()",
     "CALL with_output(?)",
-    "SELECT a FROM ten WHERE a = fetched()",
+    "SELECT a FROM numbers WHERE a = fetched()",
     "INSERT INTO watched VALUES (1)",
 ];
 
-pub(super) fn all(server: u16, product: Product) {
+pub(super) fn check(server: u16, product: Product) {
     let mut admin = Raw::log_in(server, PLAIN);
+    admin.run("CREATE TABLE numbers (a INT PRIMARY KEY)");
+    admin.run("INSERT INTO numbers VALUES (1), (2), (3)");
     admin.run("CREATE TABLE watched (a INT)");
     for (head, body) in [
         (

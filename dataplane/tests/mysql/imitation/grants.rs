@@ -83,7 +83,7 @@ const CASES: [(Option<Product>, &str, bool); 14] = [
     ),
 ];
 
-pub(super) async fn all(server: u16, product: Product) {
+pub(super) async fn check(server: u16, product: Product) {
     let mut admin = direct(server).await;
     for (only, grants, is_verified) in CASES {
         if only.is_some_and(|only| only != product) {

@@ -12,17 +12,18 @@ use crate::fixtures::block_on;
 #[test]
 fn the_node_imitates_mariadb_or_asks_it() {
     let server = MariaDb::start(1, &[]);
-    all(server.port, Product::Mariadb);
+    steps!(any_product(server.port, Product::Mariadb));
 }
 
 #[test]
 fn the_node_imitates_mysql_9_or_asks_it() {
     let server = Mysql9::start(1, &[]);
-    all(server.port, Product::Mysql);
+    steps!(any_product(server.port, Product::Mysql));
 }
 
-fn all(server: u16, product: Product) {
-    block_on(values::all(server));
-    flags::all(server, product);
-    block_on(grants::all(server, product));
+#[has_steps]
+fn any_product(server: u16, product: Product) {
+    block_on(async { step!(values::check(server).await) });
+    step!(flags::check(server, product));
+    block_on(async { step!(grants::check(server, product).await) });
 }

@@ -75,7 +75,7 @@ const SCRIPTS: [&[&str]; 7] = [
     &["PREPARE s FROM 'SELECT LAST_INSERT_ID()'", "EXECUTE s"],
 ];
 
-pub(super) async fn all(server: u16) {
+pub(super) async fn check(server: u16) {
     let mut admin = direct(server).await;
     run(
         &mut admin,

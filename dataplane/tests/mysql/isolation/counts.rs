@@ -4,23 +4,13 @@
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
-use super::{close, direct};
+use super::close;
 use crate::support::{Proxy, error, run, text};
 
 const ASK: &str = "SELECT 0 + ROW_COUNT()";
 
 /// Never a stranger's number: his, or an error.
-pub(crate) async fn all(proxy: &Proxy, server: u16) {
-    let mut admin = direct(server).await;
-    run(
-        &mut admin,
-        &[
-            "CREATE TABLE ten (a INT)",
-            "INSERT INTO ten VALUES (1), (2), (3), (4), (5), (6), (7), (8), (9), (10)",
-        ],
-    )
-    .await;
-    close(admin).await;
+pub(crate) async fn check(proxy: &Proxy) {
     let mut a = proxy.client().await;
     let mut b = proxy.client().await;
     run(&mut a, &["UPDATE ten SET a = a + 1 LIMIT 4"]).await;

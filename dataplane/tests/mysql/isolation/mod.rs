@@ -21,17 +21,18 @@ use crate::support::{Proxy, Setup, run, text};
 #[test]
 fn no_client_of_mariadb_sees_the_state_of_another() {
     let server = MariaDb::start(1, &["--lock-wait-timeout=50"]);
-    every_kind_of_state(server.port, true);
+    steps!(any_product(server.port, true));
 }
 
 #[test]
 fn no_client_of_mysql_9_sees_the_state_of_another() {
     // A reset brings the server's character set, and some builds have another than the clients.
     let server = Mysql9::start(1, &["--character-set-server=utf8mb4"]);
-    every_kind_of_state(server.port, false);
+    steps!(any_product(server.port, false));
 }
 
-fn every_kind_of_state(server: u16, has_sequences: bool) {
+#[has_steps]
+fn any_product(server: u16, has_sequences: bool) {
     let mut setup = Setup {
         users: users(),
         ..Setup::sharing(server)
@@ -40,26 +41,25 @@ fn every_kind_of_state(server: u16, has_sequences: bool) {
     setup.variables.connect_timeout_server_max = std::time::Duration::from_millis(700);
     setup.variables.auto_increment_delay_multiplex_timeout = std::time::Duration::from_millis(300);
     let proxy = setup.start();
-    block_on(turns::all(server));
-    block_on(routines::all(server));
+    block_on(async { steps!(turns::check(server).await) });
+    block_on(async { steps!(routines::check(server).await) });
     block_on(async {
-        all(&proxy, server).await;
-        remains::all(&proxy, server).await;
-        remains::a_reset_has_ended_what_was_open(&proxy, server).await;
+        create_objects(server).await;
+        step!(states_are_ones_own(&proxy, server).await);
+        step!(remains::diagnostics_are_ones_own(&proxy, server).await);
+        step!(remains::a_reset_has_ended_what_was_open(&proxy, server).await);
         if has_sequences {
-            remains::sequences_are_ones_own(&proxy).await;
+            step!(remains::sequences_are_ones_own(&proxy).await);
         }
-        counts::all(&proxy, server).await;
+        create_ten_rows(server).await;
+        step!(counts::check(&proxy).await);
     });
     block_on(async {
-        prepared::definitions_are_fresh(&proxy, server).await;
-        prepared::types_are_ones_own(&proxy, server).await;
+        step!(prepared::definitions_are_fresh(&proxy, server).await);
+        step!(prepared::types_are_ones_own(&proxy, server).await);
     });
-    block_on(prepared::settings_are_ones_own(&proxy, server));
-    block_on(async {
-        settings::all(&proxy, server).await;
-        settings::new_rights_and_defaults_come_into_force(server).await;
-    });
+    block_on(async { step!(prepared::settings_are_ones_own(&proxy, server).await) });
+    block_on(async { steps!(settings::check(&proxy, server).await) });
 }
 
 /// The users of these tests. Each password is the user's name.
@@ -71,7 +71,7 @@ fn users() -> Vec<(String, String)> {
         .collect()
 }
 
-async fn all(proxy: &Proxy, server: u16) {
+async fn create_objects(server: u16) {
     let mut admin = direct(server).await;
     run(
         &mut admin,
@@ -88,6 +88,16 @@ async fn all(proxy: &Proxy, server: u16) {
         ],
     )
     .await;
+}
+
+async fn create_ten_rows(server: u16) {
+    let mut admin = direct(server).await;
+    let rows = "INSERT INTO ten VALUES (1), (2), (3), (4), (5), (6), (7), (8), (9), (10)";
+    run(&mut admin, &["CREATE TABLE ten (a INT)", rows]).await;
+    close(admin).await;
+}
+
+async fn states_are_ones_own(proxy: &Proxy, server: u16) {
     let mut wrong = Vec::new();
     for (kept, set, read) in STATES {
         for how in [Read::InText, Read::Prepared] {

@@ -55,8 +55,7 @@ const SEEN: &[&[&str]] = &[
     ],
 ];
 
-/// Tries all; the tables and procedures are there.
-pub(crate) async fn all(proxy: &Proxy, server: u16) {
+pub(crate) async fn diagnostics_are_ones_own(proxy: &Proxy, server: u16) {
     let mut wrong = Vec::new();
     for seen in SEEN {
         let mut fresh = direct(server).await;

@@ -29,26 +29,27 @@ const ADD: &str = "INSERT INTO entries (who) VALUES ('x')";
 /// Needs nothing of what a call may have left.
 const PLAIN: &str = "SELECT COUNT(*) >= 0 FROM entries";
 
-/// Tries all, on two connections and on one.
-pub(crate) async fn all(server: u16) {
+/// The cases run on two connections, and then on one.
+#[has_steps]
+pub(crate) async fn check(server: u16) {
     let mut admin = direct(server).await;
     run(&mut admin, MADE).await;
     let two = Setup::pool(server, 2).start();
-    who_waits_gets_the_connection(server).await;
-    transactions_of_failed_procedures(&two, &mut admin).await;
-    temporary_tables_of_failed_procedures(&two).await;
-    savepoints_are_kept(&two).await;
+    step!(who_waits_gets_the_connection(server).await);
+    step!(transactions_of_failed_procedures(&two, &mut admin).await);
+    step!(temporary_tables_of_failed_procedures(&two).await);
+    step!(savepoints_are_kept(&two).await);
     drop(two);
-    multiplex_1_does_not_vouch_for_a_routine(server).await;
+    step!(multiplex_1_does_not_vouch_for_a_routine(server).await);
     let mut setup = Setup::sharing(server);
     setup.variables.auto_increment_delay_multiplex_timeout = Duration::from_millis(100);
     setup.variables.connect_timeout_server_max = Duration::from_secs(60);
     let one = setup.start();
-    a_rollback_behind_a_failed_procedure(&one, &mut admin).await;
-    nothing_is_left_to_the_next(&one).await;
-    insert_ids(&one, &mut admin).await;
-    a_lock_of_a_routine_stays_with_its_caller(&one, &mut admin).await;
-    lost_transactions_are_told(&one, &mut admin).await;
+    step!(a_rollback_behind_a_failed_procedure(&one, &mut admin).await);
+    step!(nothing_is_left_to_the_next(&one).await);
+    step!(insert_ids(&one, &mut admin).await);
+    step!(a_lock_of_a_routine_stays_with_its_caller(&one, &mut admin).await);
+    step!(lost_transactions_are_told(&one, &mut admin).await);
     close(admin).await;
 }
 

@@ -13,8 +13,8 @@ use crate::support::{Proxy, Setup, error, run, text};
 /// Users without rights over the server: roles and `init_connect` are for such. The second has no connection from before.
 pub(crate) const USERS: [&str; 2] = ["plain", "starter"];
 
-/// Tries all; `ids` is there.
-pub(crate) async fn all(proxy: &Proxy, server: u16) {
+#[has_steps]
+pub(crate) async fn check(proxy: &Proxy, server: u16) {
     let mut admin = direct(server).await;
     for user in USERS {
         let create = format!("CREATE USER {user}@'%' IDENTIFIED BY '{user}'");
@@ -27,12 +27,13 @@ pub(crate) async fn all(proxy: &Proxy, server: u16) {
     )
     .await;
     if !quorumsql_harness::installed::is_chosen("mysql-5.7") {
-        roles_are_ones_own(proxy, server, &mut admin).await;
+        step!(roles_are_ones_own(proxy, server, &mut admin).await);
     }
-    ids_are_ones_own(proxy, &mut admin).await;
-    locks_of_the_instance_end_with_their_client(proxy, &mut admin).await;
-    what_a_connection_begins_with_is_everyones(proxy, &mut admin).await;
+    step!(ids_are_ones_own(proxy, &mut admin).await);
+    step!(locks_of_the_instance_end_with_their_client(proxy, &mut admin).await);
+    step!(what_a_connection_begins_with_is_everyones(proxy, &mut admin).await);
     close(admin).await;
+    step!(new_rights_and_defaults_come_into_force(server).await);
 }
 
 async fn log_in(proxy: &Proxy, user: &str) -> Conn {
@@ -176,7 +177,7 @@ async fn what_a_connection_begins_with_is_everyones(proxy: &Proxy, admin: &mut C
 }
 
 /// Connections are given up after a time, busy or not.
-pub(crate) async fn new_rights_and_defaults_come_into_force(server: u16) {
+async fn new_rights_and_defaults_come_into_force(server: u16) {
     assert!(Variables::default().connection_max_age <= Duration::from_secs(60));
     let mut setup = Setup {
         users: vec![("plain".into(), "plain".into())],

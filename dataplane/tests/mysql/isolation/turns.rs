@@ -261,7 +261,8 @@ const SCRIPTS: &[&[&str]] = &[
     ],
 ];
 
-pub(crate) async fn all(server: u16) {
+#[has_steps]
+pub(crate) async fn check(server: u16) {
     let mut admin = direct(server).await;
     run(
         &mut admin,
@@ -276,8 +277,19 @@ pub(crate) async fn all(server: u16) {
         ],
     )
     .await;
-    let trigger = "CREATE TRIGGER refuses BEFORE INSERT ON multiplex_0 FOR EACH ROW BEGIN SET @who = 'A'; SIGNAL SQLSTATE '45000'; END";
     run(&mut admin, &["CREATE TABLE multiplex_0 (a INT)"]).await;
+    step!(scripts_show_what_they_show_directly(&mut admin, server).await);
+    step!(a_lost_transaction_is_told_to_a_statement(&mut admin, server).await);
+    let rows = "INSERT INTO turns (id) VALUES (1), (2), (3), (4)";
+    run(&mut admin, &["TRUNCATE turns", rows]).await;
+    step!(a_transaction_that_an_error_has_ended_is_not_lost_later(&mut admin, server).await);
+    step!(the_isolation_level_of_a_deadlock_s_victim_is_its_own(&mut admin, server).await);
+    step!(a_ping_asks_the_connection_that_holds_a_lock(&mut admin, server).await);
+    step!(the_login_of_mariadbs_java_driver_keeps_no_connection(server).await);
+}
+
+async fn scripts_show_what_they_show_directly(admin: &mut Conn, server: u16) {
+    let trigger = "CREATE TRIGGER refuses BEFORE INSERT ON multiplex_0 FOR EACH ROW BEGIN SET @who = 'A'; SIGNAL SQLSTATE '45000'; END";
     let multiplex = |value: u8| RuleRow {
         multiplex: Some(i64::from(value).try_into().unwrap()),
         ..rule(value.into(), &format!("multiplex_{value}"), WRITER)
@@ -285,9 +297,9 @@ pub(crate) async fn all(server: u16) {
     let mut wrong = Vec::new();
     for script in SCRIPTS {
         // With the trigger, every write pins the session.
-        run(&mut admin, &["DROP TRIGGER IF EXISTS refuses"]).await;
+        run(admin, &["DROP TRIGGER IF EXISTS refuses"]).await;
         if script.iter().any(|step| step.contains("INTO multiplex_0")) {
-            run(&mut admin, &[trigger]).await;
+            run(admin, &[trigger]).await;
         }
         let proxy = Setup {
             connections: 3,
@@ -295,8 +307,8 @@ pub(crate) async fn all(server: u16) {
             ..Setup::sharing(server)
         }
         .start();
-        let wanted = play(&mut admin, server, script).await;
-        let seen = play(&mut admin, proxy.port, script).await;
+        let wanted = play(admin, server, script).await;
+        let seen = play(admin, proxy.port, script).await;
         wrong.extend(
             wanted
                 .iter()
@@ -310,12 +322,7 @@ pub(crate) async fn all(server: u16) {
         "directly and through the data plane:\n{}",
         wrong.join("\n")
     );
-    run(&mut admin, &["DROP TRIGGER IF EXISTS refuses"]).await;
-    a_lost_transaction_is_told_to_a_statement(&mut admin, server).await;
-    a_transaction_that_an_error_has_ended_is_not_lost_later(&mut admin, server).await;
-    the_isolation_level_of_a_deadlock_s_victim_is_its_own(&mut admin, server).await;
-    a_ping_asks_the_connection_that_holds_a_lock(&mut admin, server).await;
-    the_login_of_mariadbs_java_driver_keeps_no_connection(server).await;
+    run(admin, &["DROP TRIGGER IF EXISTS refuses"]).await;
 }
 
 async fn play(admin: &mut Conn, port: u16, script: &[&str]) -> Vec<String> {
@@ -380,14 +387,6 @@ async fn a_lost_transaction_is_told_to_a_statement(admin: &mut Conn, server: u16
 /// Writes after such an error commit one by one. Error 1213 would make the client repeat the
 /// writes.
 async fn a_transaction_that_an_error_has_ended_is_not_lost_later(admin: &mut Conn, server: u16) {
-    run(
-        admin,
-        &[
-            "TRUNCATE turns",
-            "INSERT INTO turns (id) VALUES (1), (2), (3), (4)",
-        ],
-    )
-    .await;
     let proxy = Setup::sharing(server).start();
     let mut client = proxy.client().await;
     for (sql, code) in [

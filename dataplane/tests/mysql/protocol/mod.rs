@@ -26,28 +26,30 @@ fn cursors_types_and_long_data_pass_through() {
     let mariadb = MariaDb::start(1, SMALL);
     let mysql = Mysql9::start(2, SMALL);
     for port in [mariadb.port, mysql.port] {
-        prepared::all(Setup::sharing(port).start().port);
+        steps!(prepared::check(Setup::sharing(port).start().port));
     }
     for port in [mariadb.port, mysql.port] {
         let mut setup = Setup::sharing(port);
         setup.variables.max_allowed_packet = 1 << 20;
         let proxy = setup.start();
-        prepared::commands_without_an_answer(proxy.port);
-        prepared::a_reset_forgets_statements(proxy.port);
+        step!(commands_without_an_answer = prepared::commands_without_an_answer(proxy.port));
+        step!(a_reset_forgets_statements = prepared::a_reset_forgets_statements(proxy.port));
         // The proxy forgets statements at a reset, as a server does.
-        prepared::a_reset_forgets_statements(port);
+        step!(a_reset_forgets_statements = prepared::a_reset_forgets_statements(port));
     }
     for port in [mariadb.port, mysql.port] {
-        reports::all(port, Setup::sharing(port).start().port);
+        step!(reports::check(port, Setup::sharing(port).start().port));
     }
-    block_on(a_setting_that_the_reader_refuses_keeps_reads_on_the_writer(
-        mariadb.port,
-        mysql.port,
-    ));
+    block_on(async {
+        step!(
+            a_setting_that_the_reader_refuses_keeps_reads_on_the_writer(mariadb.port, mysql.port)
+                .await
+        )
+    });
     for (port, name) in [(mariadb.port, "MariaDB"), (mysql.port, "MySQL")] {
         let proxy = Setup::sharing(port).start();
-        schemas_show_no_warnings_of_others(proxy.port);
-        state_that_shows_late(proxy.port, name);
+        step!(schemas_show_no_warnings_of_others(proxy.port));
+        step!(state_that_shows_late(proxy.port, name));
     }
 }
 

@@ -7,16 +7,21 @@ use quorumsql_wire::mysql::command::byte;
 use crate::raw::{PLAIN, Raw};
 
 /// Runs all cases on one server connection.
-pub(crate) fn all(port: u16) {
+#[has_steps]
+pub(crate) fn check(port: u16) {
     let [mut one, mut two] = Raw::clients(port);
-    cursor(&mut one);
-    cursors_are_ones_own(&mut one);
-    types_are_remembered(&mut one, &mut two);
-    long_data(&mut one);
-    wrong_long_data(&mut one, &mut two);
-    full_server(&mut one, &mut two);
-    one.execute(999, 0, &[]);
-    assert_eq!(one.error(), 1243);
+    step!(cursor(&mut one));
+    step!(cursors_are_ones_own(&mut one));
+    step!(types_are_remembered(&mut one, &mut two));
+    step!(long_data(&mut one));
+    step!(wrong_long_data(&mut one, &mut two));
+    step!(full_server(&mut one, &mut two));
+    step!(an_unknown_statement_is_refused(&mut one));
+}
+
+fn an_unknown_statement_is_refused(raw: &mut Raw) {
+    raw.execute(999, 0, &[]);
+    assert_eq!(raw.error(), 1243);
 }
 
 fn cursor(raw: &mut Raw) {

@@ -31,7 +31,7 @@ const KEPT: &[&str] = &[
 ];
 
 /// Compares the proxy's answers with the server's.
-pub(crate) fn all(server: u16, proxy: u16) {
+pub(crate) fn check(server: u16, proxy: u16) {
     let mut direct = Raw::log_in(server, READS_STATE);
     let mut one = Raw::log_in(proxy, READS_STATE);
     let mut other = Raw::log_in(proxy, READS_STATE);
