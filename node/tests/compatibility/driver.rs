@@ -29,7 +29,7 @@ use std::io::Write as _;
 use std::process::Command;
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::NamedTempFile;
@@ -40,15 +40,6 @@ use crate::node::Target;
 
 /// A driver that takes longer hangs.
 const LIMIT: Duration = Duration::from_secs(120);
-
-/// A driver under test.
-pub(crate) struct Driver {
-    /// The name in cases and reports.
-    pub(crate) name: &'static str,
-    /// The kinds of step that the driver supports.
-    pub(crate) kinds: &'static [&'static str],
-    pub(crate) program: Program,
-}
 
 /// How a driver is run.
 pub(crate) enum Program {
@@ -61,48 +52,22 @@ pub(crate) enum Program {
 /// A driver in Rust.
 type InProcess = fn(&Target, &[Case]) -> anyhow::Result<Vec<Value>>;
 
-/// A driver that runs in this process.
-pub(crate) fn here(name: &'static str, kinds: &'static [&'static str], run: InProcess) -> Driver {
-    Driver {
-        name,
-        kinds,
-        program: Program::Here(run),
-    }
-}
-
-/// The drivers of a dialect on one server: all, or the one that `QUORUMSQL_CORPUS_DRIVER` names.
-pub(crate) fn compare(drivers: &[Driver], file: &str, ends: &Ends<'_>) {
-    let cases = cases::parse(file);
-    let chosen =
-        quorumsql_harness::chosen_parts("QUORUMSQL_CORPUS_DRIVER", drivers, |driver| driver.name);
-    let wrong: Vec<String> = chosen
-        .into_iter()
-        .flat_map(|driver| driver.compare(&cases, ends))
-        .collect();
-    assert!(
-        wrong.is_empty(),
-        "{}\n{} differences",
-        wrong.join("\n"),
-        wrong.len()
-    );
-}
-
-/// The ends of a comparison.
-pub(crate) struct Ends<'a> {
+/// The cases of a dialect, and the two ends on which each driver runs them.
+pub(crate) struct Corpus {
+    pub(crate) cases: Vec<Case>,
     /// `mariadb`, `mysql9` or `postgresql`.
-    pub(crate) server: &'a str,
+    pub(crate) server: &'static str,
     pub(crate) direct: Target,
     pub(crate) through: Target,
 }
 
-impl Driver {
-    /// Runs all cases that this driver can run on both ends; returns what is wrong, one text each.
-    fn compare(&self, all: &[Case], ends: &Ends<'_>) -> Vec<String> {
-        let cases = cases::select(all, self.name, ends.server, self.kinds);
-        let start = Instant::now();
-        let direct = self.lines(&ends.direct, &cases);
-        let middle = Instant::now();
-        let through = self.lines(&ends.through, &cases);
+impl Corpus {
+    /// Asserts that both ends give a driver the same answers. `driver` is its name in the cases,
+    /// and `kinds` are the kinds of step that it supports.
+    pub(crate) fn compare(&self, driver: &str, kinds: &[&str], program: Program) {
+        let cases = cases::select(&self.cases, driver, self.server, kinds);
+        let direct = program.lines(&self.direct, &cases);
+        let through = program.lines(&self.through, &cases);
         let wrong = match (direct, through) {
             (Ok(direct), Ok(through)) => [
                 unexpected(&direct, &cases),
@@ -117,25 +82,21 @@ impl Driver {
                     .collect()
             }
         };
-        let first = middle - start;
-        let second = middle.elapsed();
-        println!(
-            "{} on {}: {} cases in {first:.1?} and {second:.1?}, {} differences",
-            self.name,
-            ends.server,
-            cases.len(),
+        println!("{driver} on {}: {} cases", self.server, cases.len());
+        assert!(
+            wrong.is_empty(),
+            "{}\n{} differences",
+            wrong.join("\n"),
             wrong.len()
         );
-        wrong
-            .into_iter()
-            .map(|text| format!("{} on {}: {text}", self.name, ends.server))
-            .collect()
     }
+}
 
+impl Program {
     fn lines(&self, target: &Target, cases: &[Case]) -> Result<Vec<Value>, String> {
-        let argv = match &self.program {
-            Program::Process(argv) => argv,
-            Program::Here(run) => return run_here(*run, target, cases),
+        let argv = match self {
+            Self::Process(argv) => argv,
+            Self::Here(run) => return run_here(*run, target, cases),
         };
         let text = run(argv, target, cases)?;
         text.lines()

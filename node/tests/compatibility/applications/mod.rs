@@ -92,9 +92,9 @@ fn node_js(modules: &str, name: &str, arguments: &[&str]) -> String {
 #[test]
 fn applications_run_unchanged_behind_the_split() {
     let site = Site::start();
-    django_migrates_a_new_database(&site);
-    a_dump_equals_a_direct_one(&site);
-    opening_statements_leave_no_pin(&site);
+    step!(django_migrates_a_new_database(&site));
+    step!(a_dump_equals_a_direct_one(&site));
+    step!(opening_statements_leave_no_pin(&site));
 }
 
 fn django_migrates_a_new_database(site: &Site) {

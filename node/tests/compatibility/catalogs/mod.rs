@@ -20,6 +20,12 @@ fn check(protocol: &str, ports: impl Iterator<Item = u16>) {
 
 #[test]
 fn the_nodes_own_queries_run_on_every_version() {
+    step!(postgresql());
+
+    step!(mariadb_and_mysql());
+}
+
+fn postgresql() {
     let mut postgres = vec![Postgres::start(&[]), Postgres::start_with_pgvector(&[])];
     let others = depth(&[][..], &["14", "16", "17", "19"]).iter();
     postgres.extend(others.map(|major| Postgres::start_version(major)));
@@ -27,7 +33,9 @@ fn the_nodes_own_queries_run_on_every_version() {
         let _altered = server.root("demo", "ALTER ROLE demo SUPERUSER");
     }
     check("pgsql", postgres.iter().map(|server| server.port));
+}
 
+fn mariadb_and_mysql() {
     let mariadb = [MariaDb::start, MariaDb::start_newer].map(|start| start(1, &["--log-bin"]));
     let options = [
         "--performance-schema=ON",
