@@ -28,13 +28,23 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(60);
 async fn garbage_on_every_port_ends_that_connection_only() {
     let demo = Demo::start(1, &[]);
     let host = demo.host(1);
+    step!(garbage_ends_its_connection(&host).await);
+    step!(wrong_passwords_are_refused(&host).await);
+    step!(refusals_neither_flood_nor_forge_the_log(&demo).await);
+    works(&host).await;
+    assert_eq!(demo.http(1, "/livez").map(|(code, _)| code), Some(200));
+}
+
+async fn garbage_ends_its_connection(host: &str) {
     let beginnings = wrong_beginnings();
     let all = PORTS
         .iter()
-        .flat_map(|port| beginnings.iter().map(|bytes| throw(&host, *port, bytes)));
+        .flat_map(|port| beginnings.iter().map(|bytes| throw(host, *port, bytes)));
     futures::future::join_all(all).await;
-    wrong_passwords(&host).await;
-    hostile_names(&host).await;
+}
+
+async fn refusals_neither_flood_nor_forge_the_log(demo: &Demo) {
+    hostile_names(&demo.host(1)).await;
     let logs = demo.logs(1);
     let refused = logs
         .lines()
@@ -48,8 +58,6 @@ async fn garbage_on_every_port_ends_that_connection_only() {
         !logs.lines().any(|line| line.starts_with("forged")),
         "a name has made a line of its own"
     );
-    works(&host).await;
-    assert_eq!(demo.http(1, "/livez").map(|(code, _)| code), Some(200));
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
@@ -155,7 +163,7 @@ pub(super) async fn ends(socket: &mut TcpStream, what: &str) {
     }
 }
 
-async fn wrong_passwords(host: &str) {
+async fn wrong_passwords_are_refused(host: &str) {
     for (port, user) in [
         (MYSQL, "demo"),
         (MYSQL, "nobody"),

@@ -20,11 +20,11 @@ async fn transactions_rollback_and_audit_hold_on_all_nodes() {
         "LOAD ADMIN VARIABLES TO RUNTIME WAIT ALL 60000",
     ];
     execute(&mut admin(&demo.host(1)).await, &patient).await;
-    one_of_three_takes_the_lock(&demo).await;
-    an_error_aborts_a_postgresql_transaction(&demo).await;
-    a_rollback_is_a_new_revision_with_the_old_hash(&demo).await;
-    logins_are_audited(&demo).await;
-    a_large_transaction_is_whole_although_the_leader_dies(&mut demo).await;
+    step!(one_of_three_takes_the_lock(&demo).await);
+    step!(an_error_aborts_a_postgresql_transaction(&demo).await);
+    stage!(a_rollback_is_a_new_revision_with_the_old_hash(&demo).await);
+    step!(logins_are_audited(&demo).await);
+    step!(a_large_transaction_is_whole_although_the_leader_dies(&mut demo).await);
 }
 
 /// A connection to a node that has applied all that is committed.

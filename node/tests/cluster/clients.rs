@@ -13,28 +13,33 @@ use super::support::{MYSQL, PGSQL, mysql, pgsql, python, run};
 #[test]
 fn mysql_clients_work_on_mariadb() {
     let server = MariaDb::start(1, &["--max-prepared-stmt-count=1000000"]);
-    mysql_clients(&server.address());
+    steps!(clients = mysql_clients(&server.address()));
 }
 
 #[test]
 fn mysql_clients_work_on_mysql_9() {
     let server = Mysql9::start(1, &[]);
-    mysql_clients(&server.address());
+    steps!(clients = mysql_clients(&server.address()));
 }
 
+#[has_steps]
 fn mysql_clients(server: &str) {
     let demo = Demo::bare(1, &[("mysql", server)], &[]);
     let host = demo.host(1);
-    run(mysql_async_works(&host));
+    step!(mysql_async = run(mysql_async_works(&host)));
     for client in [vec!["mariadb"], Mysql9::program("mysql").to_vec()] {
-        command_line_works(&client, &host);
+        step!(command_line = command_line_works(&client, &host));
     }
-    let script = include_str!("clients_pymysql.py");
-    let printed = python(script, &[&host, &MYSQL.to_string()]);
-    assert_eq!(printed.trim(), "PyMySQL works");
+    step!(pymysql = pymysql_works(&host));
     for mode in ["disable", "auto"] {
-        sysbench_works(&host, mode);
+        step!(sysbench = sysbench_works(&host, mode));
     }
+}
+
+fn pymysql_works(host: &str) {
+    let script = include_str!("clients_pymysql.py");
+    let printed = python(script, &[host, &MYSQL.to_string()]);
+    assert_eq!(printed.trim(), "PyMySQL works");
 }
 
 async fn mysql_async_works(host: &str) {
@@ -180,17 +185,21 @@ fn pgsql_clients_work_on_postgresql_15() {
     let server = Postgres::start(&[]);
     let demo = Demo::bare(1, &[("pgsql", &server.address())], &[]);
     let host = demo.host(1);
-    run(tokio_postgres_works(&host));
-    psql_works(&host);
+    step!(tokio_postgres = run(tokio_postgres_works(&host)));
+    step!(psql = psql_works(&host));
+    step!(psycopg = psycopg_works(&host));
+    step!(pgbench = pgbench_works(&host));
+}
+
+fn psycopg_works(host: &str) {
     assert_eq!(
         python(
             include_str!("clients_psycopg.py"),
-            &[&host, &PGSQL.to_string()]
+            &[host, &PGSQL.to_string()]
         )
         .trim(),
         "psycopg works"
     );
-    pgbench_works(&host);
 }
 
 async fn tokio_postgres_works(host: &str) {

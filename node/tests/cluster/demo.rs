@@ -54,53 +54,58 @@ fn the_demo_serves_replicates_follows_its_writer_and_stops() {
         ("QUORUMSQL_ADMIN_PASSWORD", "other"),
     ];
     let mut demo = Demo::start_with(3, &[], &environment);
-    the_first_steps_move_a_query_to_the_writer(&demo);
-    the_printed_mcp_settings_work(&demo);
+    step!(the_first_steps_move_a_query_to_the_writer(&demo));
+    step!(the_printed_mcp_settings_work(&demo));
     run(async {
-        for node in 1..=3 {
-            let mut client = mysql(&demo.host(node)).await;
-            execute(
-                &mut client,
-                &["CREATE TABLE IF NOT EXISTS visits (id INT PRIMARY KEY, who TEXT)"],
-            )
-            .await;
-            execute(
-                &mut client,
-                &[&format!(
-                    "REPLACE INTO visits VALUES ({node}, 'node {node}')"
-                )],
-            )
-            .await;
-            let row = pgsql(&demo.host(node))
-                .await
-                .query_one("SELECT 40 + $1::int4", &[&2_i32])
-                .await
-                .expect("a prepared query");
-            assert_eq!(row.get::<_, i32>(0), 42);
-        }
-        assert_eq!(
-            text(
-                &mut mysql(&demo.host(2)).await,
-                "SELECT * FROM visits FOR UPDATE"
-            )
-            .await
-            .len(),
-            3
-        );
-        assert_eq!(
-            pg_one(&pgsql(&demo.host(1)).await, "SELECT count(*) FROM visits").await,
-            "3"
-        );
-        a_rule_is_replicated(&demo).await;
-        the_advice_shows_a_rewritten_and_a_cached_statement(&demo);
-        sessions_return_to_the_replicas(&demo).await;
-        the_writer_is_followed(&demo).await;
-        grpc_answers(&demo);
+        stage!(every_node_serves_both_protocols(&demo).await);
+        step!(a_rule_is_replicated(&demo).await);
+        step!(the_advice_shows_a_rewritten_and_a_cached_statement(&demo));
+        step!(sessions_return_to_the_replicas(&demo).await);
+        step!(the_writer_is_followed(&demo).await);
+        step!(grpc_answers(&demo));
     });
     assert_eq!(
         demo.interrupt(),
         Some(0),
         "Ctrl-C stops the demo with exit code 0"
+    );
+}
+
+/// Leaves the table `visits`.
+async fn every_node_serves_both_protocols(demo: &Demo) {
+    for node in 1..=3 {
+        let mut client = mysql(&demo.host(node)).await;
+        execute(
+            &mut client,
+            &["CREATE TABLE IF NOT EXISTS visits (id INT PRIMARY KEY, who TEXT)"],
+        )
+        .await;
+        execute(
+            &mut client,
+            &[&format!(
+                "REPLACE INTO visits VALUES ({node}, 'node {node}')"
+            )],
+        )
+        .await;
+        let row = pgsql(&demo.host(node))
+            .await
+            .query_one("SELECT 40 + $1::int4", &[&2_i32])
+            .await
+            .expect("a prepared query");
+        assert_eq!(row.get::<_, i32>(0), 42);
+    }
+    assert_eq!(
+        text(
+            &mut mysql(&demo.host(2)).await,
+            "SELECT * FROM visits FOR UPDATE"
+        )
+        .await
+        .len(),
+        3
+    );
+    assert_eq!(
+        pg_one(&pgsql(&demo.host(1)).await, "SELECT count(*) FROM visits").await,
+        "3"
     );
 }
 

@@ -75,7 +75,7 @@ async fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
     let mut operator = admin(&demo.host(1)).await;
     let (version, collation, _) = greeting(&mariadb.address()).await;
     assert_eq!(greeting(&node).await, (version.clone(), collation, true));
-    a_driver_escapes_as_the_servers_read(&demo.host(1));
+    step!(a_driver_escapes_as_the_servers_read(&demo.host(1)));
     let mut client = mysql(&demo.host(1)).await;
     for sql in [
         "SELECT VERSION()",
@@ -115,7 +115,7 @@ async fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
         "{warnings}"
     );
     assert_eq!(greeting(&node).await, greeting(&mysql9.address()).await);
-    a_first_statement_is_read_in_the_default_mode(&mut operator, &demo.host(1)).await;
+    step!(a_first_statement_is_read_in_the_default_mode(&mut operator, &demo.host(1)).await);
 
     execute(
         &mut operator,

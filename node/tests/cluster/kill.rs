@@ -45,7 +45,18 @@ async fn a_kill_finds_its_session_on_every_node() {
     let demo = Demo::start_with(3, &["--mysql", &server.address()], &PATIENT);
     let mut operator = admin(&demo.host(1)).await;
     let guest = "INSERT INTO mysql_users (username, password, default_hostgroup) VALUES ('guest', 'guest', 10)";
-    execute(&mut operator, &[guest, "LOAD MYSQL USERS TO RUNTIME"]).await;
+    execute(
+        &mut operator,
+        &[guest, "LOAD MYSQL USERS TO RUNTIME WAIT ALL 60000"],
+    )
+    .await;
+    step!(every_form_of_kill_is_forwarded(&demo, &server).await);
+    step!(lock_holders::ids_agree_and_kill_takes_them(&demo).await);
+    step!(lock_holders::only_a_lock_keeps_the_connection(&demo).await);
+    step!(lock_holders::an_id_of_two_servers_is_refused(&demo).await);
+}
+
+async fn every_form_of_kill_is_forwarded(demo: &Demo, server: &MariaDb) {
     for (owner, other) in pairs() {
         let mut victim = mysql(&demo.host(owner)).await;
         let mut killer = mysql(&demo.host(other)).await;
@@ -111,9 +122,6 @@ async fn a_kill_finds_its_session_on_every_node() {
             "COM_PROCESS_KILL: {owner} by way of {other}"
         );
     }
-    lock_holders::ids_agree_and_kill_takes_them(&demo).await;
-    lock_holders::only_a_lock_keeps_the_connection(&demo).await;
-    lock_holders::an_id_of_two_servers_is_refused(&demo).await;
 }
 
 /// Sends COM_PROCESS_KILL, which our Rust client does not have.

@@ -1,4 +1,4 @@
-//! Sessions with named locks, and the ids by which servers know them. Parts of the test of KILL.
+//! Sessions with named locks, and the ids by which servers know them. Steps of the test of KILL.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};

@@ -50,7 +50,7 @@ async fn a_node_without_quorum_serves_and_says_why_it_refuses_changes() {
         .await
         .expect("warnings of a read without quorum");
     assert!(!warnings.is_empty(), "a local read without a leader warns");
-    read_levels(&mut conn).await;
+    step!(read_levels(&mut conn).await);
 
     let client = try_pgsql(&demo.host(3), ADMIN_PGSQL, "admin", "admin")
         .await

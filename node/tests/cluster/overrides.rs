@@ -77,8 +77,8 @@ async fn overrides_hold_on_a_node_without_quorum_until_it_returns() {
     for _ in 0..20 {
         assert_eq!(one(&mut client, "SELECT @@server_id").await, "2");
     }
-    variables(&mut operator, &host).await;
-    mistakes(&mut operator, server(2)).await;
+    step!(a_variable_holds_for_its_time(&mut operator, &host).await);
+    step!(mistakes_are_refused(&mut operator, server(2)).await);
 
     demo.kill(3);
     demo.restart(3);
@@ -112,7 +112,7 @@ async fn overrides_hold_on_a_node_without_quorum_until_it_returns() {
     assert!(demo.logs(3).contains("is dropped: the quorum is back"));
 }
 
-async fn variables(operator: &mut Conn, host: &str) {
+async fn a_variable_holds_for_its_time(operator: &mut Conn, host: &str) {
     let lets_in = async || try_mysql(host, MYSQL, "demo", "demo", None).await.is_ok();
     execute(operator, &["SET LOCAL OVERRIDE mysql-max_connections = 1"]).await;
     assert_eq!(one(operator, "SELECT @@mysql-max_connections").await, "1");
@@ -125,7 +125,7 @@ async fn variables(operator: &mut Conn, host: &str) {
     eventually("its time to be over", PATIENCE, lets_in).await;
 }
 
-async fn mistakes(operator: &mut Conn, server: &str) {
+async fn mistakes_are_refused(operator: &mut Conn, server: &str) {
     for (rest, expected) in [
         ("mysql-max_connections = many".into(), "expected an integer"),
         (

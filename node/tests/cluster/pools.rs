@@ -23,12 +23,17 @@ async fn drivers_keep_no_connection_and_one_command_empties_all_pools() {
         &PATIENT,
     );
     for node in 1..=3 {
-        opening_statements_leave_no_pin(&demo.host(node)).await;
+        stage!(opening_statements_leave_no_pin(&demo.host(node)).await);
         pg_one(&pgsql(&demo.host(node)).await, "SELECT 1").await;
     }
     let mut operator = admin(&demo.host(2)).await;
+    step!(a_flush_empties_the_pools_of_its_protocol(&demo, &mut operator).await);
+    step!(a_flush_warns_of_a_dead_member(&mut demo, &mut operator).await);
+}
+
+async fn a_flush_empties_the_pools_of_its_protocol(demo: &Demo, operator: &mut Conn) {
     for (protocol, other) in [("MYSQL", Some("PGSQL")), ("PGSQL", None)] {
-        execute(&mut operator, &[&format!("PROXYSQL FLUSH {protocol} POOL")]).await;
+        execute(operator, &[&format!("PROXYSQL FLUSH {protocol} POOL")]).await;
         assert_eq!(operator.get_warnings(), 0);
         for node in 1..=3 {
             let mut there = admin(&demo.host(node)).await;
@@ -42,9 +47,12 @@ async fn drivers_keep_no_connection_and_one_command_empties_all_pools() {
             }
         }
     }
+}
+
+async fn a_flush_warns_of_a_dead_member(demo: &mut Demo, operator: &mut Conn) {
     demo.kill(3);
-    execute(&mut operator, &["PROXYSQL FLUSH POOL"]).await;
-    let warnings = format!("{:?}", text(&mut operator, "SHOW WARNINGS").await);
+    execute(operator, &["PROXYSQL FLUSH POOL"]).await;
+    let warnings = format!("{:?}", text(operator, "SHOW WARNINGS").await);
     assert!(
         warnings.contains("may keep its server connections"),
         "{warnings}"

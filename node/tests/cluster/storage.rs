@@ -27,29 +27,42 @@ async fn a_leader_whose_disk_hangs_or_is_full_steps_down_and_serves_on() {
     let mut demo = Demo::start_with(3, &[], &[FAULTS]);
     let mut acknowledged = vec![add(&demo, 1, "before", 0).await];
 
-    let slow = leader(&demo, &[1, 2, 3]).await.expect("a leader");
+    step!(a_hanging_disk_suspends_consensus(&demo, &mut acknowledged).await);
+
+    let full = stage!(a_full_disk_stops_consensus(&mut demo, &mut acknowledged).await);
+
+    step!(no_change_is_lost(&demo, &acknowledged).await);
+
+    step!(lost_files_end_readiness(&demo, full % 3 + 1).await);
+}
+
+async fn a_hanging_disk_suspends_consensus(demo: &Demo, acknowledged: &mut Vec<String>) {
+    let slow = leader(demo, &[1, 2, 3]).await.expect("a leader");
     let fault = demo.node_dir(slow).join("data/raft/fault");
     fs::write(&fault, "delay 600000").expect("the fault is set");
-    acknowledged.push(add(&demo, slow % 3 + 1, "slow", 0).await);
-    says_that_it_stopped(&demo, slow, "a flush to the disk takes longer than 5000 ms").await;
-    assert!(log(&demo, slow).contains("consensus is suspended"));
-    acknowledged.push(add(&demo, slow % 3 + 1, "while one is stopped", 0).await);
+    acknowledged.push(add(demo, slow % 3 + 1, "slow", 0).await);
+    says_that_it_stopped(demo, slow, "a flush to the disk takes longer than 5000 ms").await;
+    assert!(log(demo, slow).contains("consensus is suspended"));
+    acknowledged.push(add(demo, slow % 3 + 1, "while one is stopped", 0).await);
     fs::remove_file(&fault).expect("the fault is removed");
-    takes_part(&demo, slow).await;
+    takes_part(demo, slow).await;
+}
 
+/// Returns the node whose disk was full.
+async fn a_full_disk_stops_consensus(demo: &mut Demo, acknowledged: &mut Vec<String>) -> usize {
     for node in 1..=3 {
         demo.kill(node);
         demo.move_to_small_disk(node, MEBIBYTES);
-        started(&mut demo, node).await;
+        started(demo, node).await;
     }
-    let full = leader(&demo, &[1, 2, 3]).await.expect("a leader");
+    let full = leader(demo, &[1, 2, 3]).await.expect("a leader");
     let filler = demo.node_dir(full).join("data/filler");
     fill(&filler);
     // Large enough for the log, or for state.db, to ask for more space.
-    acknowledged.push(add(&demo, full % 3 + 1, "full", 300_000).await);
-    says_that_it_stopped(&demo, full, "").await;
-    assert!(log(&demo, full).contains("consensus stopped on this node"));
-    acknowledged.push(add(&demo, full % 3 + 1, "while one is full", 0).await);
+    acknowledged.push(add(demo, full % 3 + 1, "full", 300_000).await);
+    says_that_it_stopped(demo, full, "").await;
+    assert!(log(demo, full).contains("consensus stopped on this node"));
+    acknowledged.push(add(demo, full % 3 + 1, "while one is full", 0).await);
     demo.kill(full);
     fill(&filler);
     demo.launch(full, &[], &[]);
@@ -60,21 +73,24 @@ async fn a_leader_whose_disk_hangs_or_is_full_steps_down_and_serves_on() {
         "{said}"
     );
     fs::remove_file(&filler).expect("the disk has space again");
-    started(&mut demo, full).await;
+    started(demo, full).await;
 
     fill(&filler);
     // A store may have room for one such change in its files.
     for name in ["full again", "still full"] {
-        acknowledged.push(add(&demo, full % 3 + 1, name, 300_000).await);
+        acknowledged.push(add(demo, full % 3 + 1, name, 300_000).await);
     }
-    says_that_it_stopped(&demo, full, "").await;
+    says_that_it_stopped(demo, full, "").await;
     fs::remove_file(&filler).expect("the disk has space again");
     eventually("the node to restart by itself", LIMIT, async || {
         demo.logs(full).contains("node drains")
     })
     .await;
-    takes_part(&demo, full).await;
+    takes_part(demo, full).await;
+    full
+}
 
+async fn no_change_is_lost(demo: &Demo, acknowledged: &[String]) {
     let mut all = Vec::new();
     for node in 1..=3 {
         let mut conn = admin(&demo.host(node)).await;
@@ -91,9 +107,10 @@ async fn a_leader_whose_disk_hangs_or_is_full_steps_down_and_serves_on() {
         all.windows(2).all(|pair| pair[0] == pair[1]),
         "the nodes differ"
     );
+}
 
-    // Lost files do not come back, and the others can serve this node's clients.
-    let broken = full % 3 + 1;
+/// Lost files do not come back, and the others can serve this node's clients.
+async fn lost_files_end_readiness(demo: &Demo, broken: usize) {
     fs::remove_file(demo.node_dir(broken).join("data/state.db")).expect("the tables");
     eventually("the node to leave the balancer", LIMIT, async || {
         demo.http(broken, "/readyz")

@@ -33,11 +33,20 @@ struct Offer {
 async fn strangers_have_few_places_and_little_to_say() {
     raise_descriptor_limit();
     let demo = Demo::start(1, &[]);
+    step!(silent_connections_are_limited(&demo).await);
+    step!(http_2_offers_small_buffers(&demo).await);
+
+    step!(an_endless_request_is_cut_off(&demo).await);
+
+    step!(strangers_do_not_flood_the_log(&demo).await);
+}
+
+async fn silent_connections_are_limited(demo: &Demo) {
     let host = demo.host(1);
     for (port, places) in [(HTTP, 512), (GRPC, 512), (PEER, 128)] {
         let mut silent = Vec::new();
         for _ in 0..places + 20 {
-            silent.push(begin(&demo, port).await);
+            silent.push(begin(demo, port).await);
         }
         let what = format!("at most {places} connections on port {port}");
         eventually(
@@ -54,6 +63,10 @@ async fn strangers_have_few_places_and_little_to_say() {
             }
         }
     }
+}
+
+async fn http_2_offers_small_buffers(demo: &Demo) {
+    let host = demo.host(1);
     let grpc = offer(
         TcpStream::connect((&*host, GRPC))
             .await
@@ -69,15 +82,17 @@ async fn strangers_have_few_places_and_little_to_say() {
         }
     );
     assert_eq!(
-        offer(shake_hands(&demo).await).await,
+        offer(shake_hands(demo).await).await,
         Offer {
             streams: 256,
             window: 1 << 20,
             headers: 16 << 10
         }
     );
+}
 
-    // A request without an end.
+async fn an_endless_request_is_cut_off(demo: &Demo) {
+    let host = demo.host(1);
     let mut socket = TcpStream::connect((&*host, HTTP))
         .await
         .expect("a connection");
@@ -90,7 +105,10 @@ async fn strangers_have_few_places_and_little_to_say() {
         }
     };
     sent.await;
+}
 
+async fn strangers_do_not_flood_the_log(demo: &Demo) {
+    let host = demo.host(1);
     let lines = || {
         demo.logs(1)
             .lines()

@@ -9,8 +9,7 @@ use quorumsql_harness::client::mysql_login;
 
 use crate::lab::{Lab, Login};
 
-pub(crate) fn check_networks(lab: &Lab) {
-    lab.set(&[("proxy_protocol_networks", "127.0.0.0/8")]);
+pub(crate) fn allowed_networks(lab: &Lab) {
     let direct = lab.login("demo", "demo");
     let [inside, outside] = ["192.0.2.7", "198.51.100.7"].map(|from| balanced(&direct, from));
     lab.user(
@@ -51,7 +50,7 @@ pub(crate) fn check_networks(lab: &Lab) {
     lab.user("demo", "demo", "");
 }
 
-pub(crate) fn check_host_cache(lab: &Lab) {
+pub(crate) fn host_cache(lab: &Lab) {
     let warning = lab.set(&[("client_host_error_counts", "2")]);
     assert!(warning.contains("blocks nobody"), "{warning}");
     lab.set(&[("client_host_cache_size", "10")]);

@@ -23,16 +23,17 @@ use quorumsql_harness::depth;
 use quorumsql_harness::runner::main;
 use quorumsql_harness::servers::{MariaDb, Postgres, Server};
 
-fn check_all(server: Server, nodes: usize, pki: &Pki) {
-    let lab = &Lab::start(server, nodes);
-    keepalive::check(lab);
-    addresses::check_networks(lab);
-    addresses::check_host_cache(lab);
-    identity::check(lab, pki);
-    server_tls::check_version_1(lab, pki);
-    server_tls::check_params(lab, pki);
+#[has_steps]
+fn connections(lab: &Lab, pki: &Pki) {
+    step!(keepalive::check(lab));
+    lab.set(&[("proxy_protocol_networks", "127.0.0.0/8")]);
+    step!(addresses::allowed_networks(lab));
+    step!(addresses::host_cache(lab));
+    step!(identity::check(lab, pki));
+    step!(server_tls::version_1(lab, pki));
+    step!(server_tls::ssl_params(lab, pki));
     if lab.pick(false, true) {
-        server_tls::check_self_signed(lab, pki);
+        step!(server_tls::self_signed(lab, pki));
     }
 }
 
@@ -44,7 +45,8 @@ fn certificates_and_addresses_count_with_mariadb() {
         &format!("--ssl-cert={}", pki.path("server.pem")),
         &format!("--ssl-key={}", pki.path("server.key")),
     ];
-    check_all(Server::MariaDb(MariaDb::start(1, &options)), 3, &pki);
+    let lab = Lab::start(Server::MariaDb(MariaDb::start(1, &options)), 3);
+    steps!(connections(&lab, &pki));
 }
 
 #[test]
@@ -56,9 +58,6 @@ fn certificates_and_addresses_count_with_postgresql() {
         &format!("ssl_cert_file={}", pki.path("server.pem")),
         &format!("ssl_key_file={}", pki.path("server.key")),
     ];
-    check_all(
-        Server::Postgres(Postgres::start(&settings)),
-        depth(1, 3),
-        &pki,
-    );
+    let lab = Lab::start(Server::Postgres(Postgres::start(&settings)), depth(1, 3));
+    steps!(connections(&lab, &pki));
 }

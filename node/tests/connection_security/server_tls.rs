@@ -15,7 +15,7 @@ fn version(lab: &Lab) -> &'static str {
     )
 }
 
-pub(crate) fn check_version_1(lab: &Lab, pki: &Pki) {
+pub(crate) fn version_1(lab: &Lab, pki: &Pki) {
     let demo = lab.login("demo", "demo");
     lab.load("SERVERS", "UPDATE {p}_servers SET use_ssl = 1");
     lab.awaits(&demo, version(lab), "TLSv1.3");
@@ -46,7 +46,7 @@ pub(crate) fn check_version_1(lab: &Lab, pki: &Pki) {
 }
 
 /// Gives PostgreSQL the certificate of its manual, "Creating Certificates".
-pub(crate) fn check_self_signed(lab: &Lab, pki: &Pki) {
+pub(crate) fn self_signed(lab: &Lab, pki: &Pki) {
     pki.shell(
         "openssl req -new -x509 -days 365 -nodes -text -out server.pem -keyout self.key -subj /CN=127.0.0.1
          cat self.key >server.key",
@@ -65,7 +65,9 @@ pub(crate) fn check_self_signed(lab: &Lab, pki: &Pki) {
 }
 
 /// The variables name the wrong authority, so whatever connects has used a row.
-pub(crate) fn check_params(lab: &Lab, pki: &Pki) {
+pub(crate) fn ssl_params(lab: &Lab, pki: &Pki) {
+    lab.load("SERVERS", "UPDATE {p}_servers SET use_ssl = 1");
+    lab.set(&[("ssl_p2s_ca", &pki.path("forged.pem"))]);
     let column = lab.pick("tls_version", "ssl_protocol_version_range");
     let row = |user: &str, files: [&str; 3], versions: &str| {
         let path = |name: &str| {

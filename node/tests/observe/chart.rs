@@ -62,7 +62,7 @@ fn the_chart_scrapes_with_tls_and_has_the_shipped_rules_for_its_own_job() {
         assert_eq!(rule["labels"]["severity"], original["labels"]["severity"]);
         assert!(text(&rule["expr"]).contains(JOB), "{rule}");
     }
-    only_the_own_job_alerts(&rule_file["spec"]);
+    step!(only_the_own_job_alerts(&rule_file["spec"]));
 }
 
 /// Two clusters have no quorum, and after two minutes the release's own pods are gone.

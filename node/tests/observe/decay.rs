@@ -51,11 +51,15 @@ async fn the_troubles_of_one_node_are_listed_in_time_and_as_its_own() {
     })
     .await;
 
-    decay(&lab).await;
+    step!(shortages(&lab).await);
+    step!(cut_off_from_a_server(&lab, &network, port).await);
+    step!(full_disk(&lab).await);
+}
+
+async fn cut_off_from_a_server(lab: &Lab, network: &Network, port: u16) {
     network.cut_server(3, port);
-    expect(&lab, 1, &["node_cut_off node3: no_writer server_down"]).await;
+    expect(lab, 1, &["node_cut_off node3: no_writer server_down"]).await;
     network.heal();
-    full_disk(&lab).await;
 }
 
 /// Gives node 3 a small disk, and a clock and a hosts file of its own.
@@ -143,7 +147,7 @@ async fn expect(lab: &Lab, node: usize, expected: &[&str]) {
     .await;
 }
 
-async fn decay(lab: &Lab) {
+async fn shortages(lab: &Lab) {
     let pid = lab.demo.pid(3).to_string();
     // Only a process of the node's own group may change the node's limits.
     let group = fs::metadata(format!("/proc/{pid}")).unwrap().gid();

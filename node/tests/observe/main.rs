@@ -35,9 +35,9 @@ async fn statements_are_traced_and_counted_as_configured() {
     let servers = ["--mysql", &mysql, "--pgsql", &pgsql];
     let mut lab = Lab::start(1, &servers, &collector.environment());
     for protocol in Protocol::BOTH {
-        traces::statements(&lab, &collector, protocol).await;
-        variables::check(&lab, protocol).await;
+        steps!(traces::statements(&lab, &collector, protocol).await);
+        steps!(variables::check(&lab, protocol).await);
     }
-    traces::slow_collector(&lab, &collector).await;
-    traces::other_settings(&mut lab, &collector).await;
+    step!(traces::slow_collector(&lab, &collector).await);
+    step!(traces::other_settings(&mut lab, &collector).await);
 }

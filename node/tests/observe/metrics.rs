@@ -77,10 +77,13 @@ async fn prometheus_evaluates_every_rule_and_dashboard() {
     let environment = vec![("QUORUMSQL_LISTEN__HTTP", remote.clone())];
     lab.restart(3, &environment).await;
     expect_alerts(&prometheus, &[]).await;
-    only_a_stats_account_scrapes_from_elsewhere(&remote, authority.to_str().unwrap());
+    step!(only_a_stats_account_scrapes_from_elsewhere(
+        &remote,
+        authority.to_str().unwrap()
+    ));
 
     let _files = make_trouble(&lab).await;
-    all_expressions_have_results(&lab, &prometheus).await;
+    step!(all_expressions_have_results(&lab, &prometheus).await);
     expect_alerts(&prometheus, &["CertificateExpires", "ServerOutOfUse"]).await;
     let expired = prometheus.query("quorumsql_tls_not_after_seconds < time()");
     assert!(expired.iter().all(|it| it["certificate"] == "mysql_p2s"));

@@ -35,21 +35,41 @@ async fn what_harms_clients_is_listed_until_it_ends() {
     )
     .await;
 
-    ordinary_errors(&lab).await;
-    own_errors(&lab, &servers).await;
-    replicas(&lab, &servers).await;
-    full_pools(&lab).await;
-    refused_logins(&lab).await;
-    drained_writers(&lab).await;
+    for protocol in Protocol::BOTH {
+        let mut client = lab.client(2, protocol).await;
+        for sql in [
+            "CREATE TABLE t (i int PRIMARY KEY)",
+            "INSERT INTO t VALUES (0)",
+        ] {
+            client.query(sql).await.unwrap();
+        }
+    }
+    step!(ordinary_errors(&lab).await);
+    step!(own_errors(&lab, &servers).await);
+    step!(replicas(&lab, &servers).await);
+    step!(full_pools(&lab).await);
+    // The servers do not know this user.
+    both(
+        &lab,
+        "INSERT INTO {p}_users (username, password, default_hostgroup) VALUES ('ghost', 'x', 10); \
+         LOAD {p} USERS TO RUNTIME",
+    )
+    .await;
+    step!(refused_logins(&lab).await);
+    step!(drained_writers(&lab).await);
     expect_only(&lab, &[]).await;
 
-    dead_primaries(&lab, &mut servers).await;
+    stage!(dead_primaries(&lab, &mut servers).await);
+    step!(lost_nodes(&mut lab, &mut servers).await);
+}
+
+async fn lost_nodes(lab: &mut Lab, servers: &mut Servers) {
     lab.demo.kill(3);
-    expect(&lab, &["warning node_lost "]).await;
+    expect(lab, &["warning node_lost "]).await;
     lab.demo.signal(2, Signal::STOP);
-    expect(&lab, &["critical no_quorum "]).await;
+    expect(lab, &["critical no_quorum "]).await;
     servers.postgres[1].kill_all();
-    expect(&lab, &["critical no_writer pgsql"]).await;
+    expect(lab, &["critical no_writer pgsql"]).await;
 }
 
 /// Runs admin statements for each protocol, and waits until the clients' node follows them.
@@ -128,12 +148,6 @@ fn metric(lab: &Lab, protocol: Protocol, series: &str) -> f64 {
 async fn ordinary_errors(lab: &Lab) {
     for protocol in Protocol::BOTH {
         let mut client = lab.client(2, protocol).await;
-        for sql in [
-            "CREATE TABLE t (i int PRIMARY KEY)",
-            "INSERT INTO t VALUES (0)",
-        ] {
-            client.query(sql).await.unwrap();
-        }
         for form in FORMS.repeat(10) {
             client
                 .run(form, "INSERT INTO t VALUES (0)")
@@ -288,12 +302,6 @@ async fn full_pools(lab: &Lab) {
 }
 
 async fn refused_logins(lab: &Lab) {
-    both(
-        lab,
-        "INSERT INTO {p}_users (username, password, default_hostgroup) VALUES ('ghost', 'x', 10); \
-         LOAD {p} USERS TO RUNTIME",
-    )
-    .await;
     let host = lab.demo.host(2);
     let log_in = async |protocol, account| match protocol {
         Protocol::Mysql => Client::mysql((&host, 6033), account, None).await,

@@ -43,6 +43,7 @@ impl Caller {
     }
 }
 
+#[has_steps]
 pub(crate) async fn statements(lab: &Lab, collector: &Collector, protocol: Protocol) {
     // Slow statements are sampled, and on a busy machine any may be slow.
     lab.set(protocol, "long_query_time", "1000000").await;
@@ -54,11 +55,11 @@ pub(crate) async fn statements(lab: &Lab, collector: &Collector, protocol: Proto
     assert_eq!(client.values(Form::Text, malformed).await, "1");
 
     for form in FORMS {
-        a_select_is_a_child_of_its_caller(collector, client, protocol, form).await;
-        an_error_shows_its_code(collector, client, protocol, form).await;
+        step!(a_select_is_a_child_of_its_caller(collector, client, protocol, form).await);
+        step!(an_error_shows_its_code(collector, client, protocol, form).await);
     }
-    a_wait_for_the_pool_is_queue(lab, collector, protocol).await;
-    a_slow_statement_begins_a_trace(lab, collector, client, protocol).await;
+    step!(a_wait_for_the_pool_is_queue(lab, collector, protocol).await);
+    step!(a_slow_statement_begins_a_trace(lab, collector, client, protocol).await);
 
     // Spans arrive in order, so those of the first statements would be here by now.
     let all = collector.process.output();
@@ -191,9 +192,14 @@ async fn a_slow_statement_begins_a_trace(
 pub(crate) async fn slow_collector(lab: &Lab, collector: &Collector) {
     let client = &mut lab.client(1, Protocol::Mysql).await;
     let spans = |result| lab.metric(&format!("quorumsql_trace_spans_total{{result='{result}'}}"));
-    assert!(spans("exported") > 0.0 && spans("queue_full") == 0.0);
-    collector.process.signal(Signal::STOP);
     let sql = Caller::new().tag("SELECT 1");
+    client.query(&sql).await.unwrap();
+    eventually("an exported span", POLLING, async || {
+        spans("exported") > 0.0
+    })
+    .await;
+    assert_eq!(spans("queue_full"), 0.0);
+    collector.process.signal(Signal::STOP);
     eventually("a full queue", POLLING, async || {
         for _ in 0..200 {
             assert_eq!(client.values(Form::Text, &sql).await, "1");

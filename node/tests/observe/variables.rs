@@ -1,18 +1,20 @@
 //! The variables that say what statistics count and show.
 
 use quorumsql_harness::client::{Client, Protocol};
-use quorumsql_harness::wait::eventually;
+use quorumsql_harness::wait::{equal, eventually};
 
 use crate::lab::{Lab, POLLING};
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab, protocol: Protocol) {
     let client = &mut lab.client(1, protocol).await;
-    counters(lab, client, protocol).await;
-    process_list(lab, client, protocol).await;
+    step!(counters(lab, client, protocol).await);
+    step!(process_list(lab, client, protocol).await);
 }
 
 async fn counters(lab: &Lab, client: &mut Client, protocol: Protocol) {
     let sql = protocol.pick("SELECT SLEEP(0.01)", "SELECT pg_sleep(0.01)");
+    client.query(sql).await.unwrap();
     // Each variable, with the default, the series, and the least increase by one statement.
     for (variable, default, series, least) in [
         (
@@ -35,7 +37,7 @@ async fn counters(lab: &Lab, client: &mut Client, protocol: Protocol) {
         ),
     ] {
         let read = || lab.metric(&protocol.expand(series));
-        assert_eq!(read() > 0.0, default, "{series}");
+        eventually(series, POLLING, async || equal(read() > 0.0, default)).await;
         for is_on in [!default, default] {
             lab.set(protocol, variable, &is_on.to_string()).await;
             let before = read();

@@ -4,14 +4,19 @@ use quorumsql_harness::wait::{PATIENCE, equal, wait_for};
 
 use crate::lab::{Lab, PHP, ROWS, Target, load_data};
 
+#[has_steps]
 pub(crate) fn check(lab: &Lab) {
+    step!(false_lengths_end_the_connection(lab));
+    step!(a_file_that_is_cut_off_loads_nothing(lab));
+    step!(only_the_named_file_is_asked_for(lab));
+    step!(bulk_executions_are_checked(lab));
+    step!(variables_switch_features_off(lab));
+}
+
+fn false_lengths_end_the_connection(lab: &Lab) {
     for target in [lab.node(), lab.admin_port()] {
         assert_eq!(packets(&target, "lies"), "1157 closed\n".repeat(4));
     }
-    a_file_that_is_cut_off_loads_nothing(lab);
-    only_the_named_file_is_asked_for(lab);
-    bulk_executions_are_checked(lab);
-    variables_switch_features_off(lab);
 }
 
 fn packets(target: &Target, case: &str) -> String {

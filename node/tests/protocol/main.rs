@@ -25,29 +25,31 @@ const OPTIONS: [&str; 3] = [
 ];
 
 /// Runs over plain and then over compressed server connections.
+#[has_steps]
 fn check_programs(lab: &mut Lab) {
     for compresses in [false, true] {
         lab.compress_servers(compresses);
-        drivers::php(lab);
-        drivers::python(lab);
-        drivers::rust(lab);
-        tools::command_lines(lab);
+        step!(php = drivers::php(lab));
+        step!(python = drivers::python(lab));
+        step!(rust = drivers::rust(lab));
+        step!(command_lines = tools::command_lines(lab));
     }
-    drivers::java(lab);
+    step!(java = drivers::java(lab));
 }
 
 #[test]
 fn programs_get_the_results_of_mariadb() {
     let mut lab = Lab::start(Server::MariaDb(MariaDb::start(1, &OPTIONS)));
-    check_programs(&mut lab);
-    tools::flush_logs(&lab);
-    tools::admin_port(&lab);
-    guards::check(&lab);
+    stages!(programs = check_programs(&mut lab));
+    step!(tools::flush_logs(&lab));
+    step!(tools::admin_port(&lab));
+    steps!(guards::check(&lab));
 }
 
 #[test]
 fn programs_get_the_results_of_mysql_9() {
-    check_programs(&mut Lab::start(Server::Mysql9(Mysql9::start(1, &OPTIONS))));
+    let mut lab = Lab::start(Server::Mysql9(Mysql9::start(1, &OPTIONS)));
+    steps!(programs = check_programs(&mut lab));
 }
 
 #[test]

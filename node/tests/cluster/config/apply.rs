@@ -22,11 +22,20 @@ mysql_hostgroup_attributes:
   - {hostgroup_id: 30, multiplex: false}
 ";
 
+/// Writes the documents that several steps apply.
+pub(super) fn write_documents(cluster: &Cluster) {
+    cluster.write("a.yaml", DOCUMENT);
+    let user = r#"{username: bob, backend: 0, password: hunter2, attributes: '{"additional_password": "hunter2b"}'}"#;
+    cluster.write(
+        "b.yaml",
+        &format!("pgsql_users: [{user}]\npgsql_variables: {{monitor_password: hunter2}}"),
+    );
+}
+
 pub(super) fn a_document_is_one_revision_and_can_be_undone(cluster: &Cluster) {
     let before = cluster.revision();
     let original = cluster.json(1, "config get");
     let after = before + 1;
-    cluster.write("a.yaml", DOCUMENT);
     let dry = cluster.ctl(1, "apply -f a.yaml --dry-run");
     let plan = dry
         .strip_suffix(&format!(
@@ -109,6 +118,7 @@ pub(super) fn one_of_two_editors_wins(cluster: &Cluster) {
     cluster.ctl(1, "config diff --exit-code");
 }
 
+/// Leaves `a.yaml` in force.
 pub(super) fn guards_refuse_the_whole_document(cluster: &Cluster) {
     let before = cluster.revision();
     for (rules, reason) in [
@@ -161,24 +171,20 @@ pub(super) fn guards_refuse_the_whole_document(cluster: &Cluster) {
     );
     cluster.ctl(1, "apply -f a.yaml");
 
+    cluster.write("small.yaml", "mysql_variables: {max_connections: 600}");
     cluster.sql(1, "PROXYSQL READONLY");
-    cluster.refuses("apply -f mysql", 1, "admin-read_only");
-    cluster.ctl(1, "apply -f mysql --dry-run");
+    cluster.refuses("apply -f small.yaml", 1, "admin-read_only");
+    cluster.ctl(1, "apply -f small.yaml --dry-run");
     cluster.sql(1, "PROXYSQL READWRITE");
 }
 
 pub(super) fn hashed_and_masked_passwords_are_no_difference(cluster: &Cluster) {
-    let user = r#"{username: bob, backend: 0, password: hunter2, attributes: '{"additional_password": "hunter2b"}'}"#;
     cluster.write(
         "open.yaml",
         "mysql_users: [{username: demo}, {username: eve}, {username: guest, password: ''}]",
     );
     let warnings = cluster.json(1, "apply -f open.yaml --dry-run")["warnings"].to_string();
     assert_has(&warnings, "anybody can log in: mysql_users ('eve');");
-    cluster.write(
-        "b.yaml",
-        &format!("pgsql_users: [{user}]\npgsql_variables: {{monitor_password: hunter2}}"),
-    );
     assert_eq!(cluster.json(1, "apply -f b.yaml")["committed"], true);
     assert_has(&cluster.ctl(2, "apply -f b.yaml"), "no differences");
     for get in ["config get", "config get --with-defaults -o json"] {

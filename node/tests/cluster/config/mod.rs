@@ -32,34 +32,46 @@ async fn configuration_is_applied_imported_and_exported() {
     ];
     execute(&mut admin(&cluster.demo.host(1)).await, &patience).await;
 
-    let build = env!("QUORUMSQL_BUILD");
-    assert_eq!(
-        cluster.ctl(2, "version"),
-        format!("ctl: quorumsql {build}\nnode2: quorumsql {build}\n")
-    );
-    apply::a_document_is_one_revision_and_can_be_undone(&cluster);
-    apply::one_of_two_editors_wins(&cluster);
-    apply::guards_refuse_the_whole_document(&cluster);
-    apply::hashed_and_masked_passwords_are_no_difference(&cluster);
-    apply::a_large_document_is_one_revision(&cluster);
-    saved::a_document_is_read_as_people_save_it(&cluster);
-    saved::warnings_name_what_will_not_happen(&cluster);
-    saved::names_stay_in_their_lines(&cluster);
-    services::grpcurl_calls_every_method(&cluster);
-    services::watch_tells_past_and_new_revisions(&cluster);
-    services::sql_has_transactions_and_rights(&cluster);
-    services::no_statement_shows_a_password(&cluster);
-    files::an_export_can_be_loaded_again(&cluster).await;
-    import::imported_hashes_let_users_in(&cluster).await;
-    import::an_admin_port_is_read(&cluster);
-    import::users_of_pgbouncer_reach_their_database(&cluster, &server).await;
-    apply::nothing_is_applied_without_a_quorum(&mut cluster).await;
+    step!(both_versions_are_shown(&cluster));
+    apply::write_documents(&cluster);
+    cluster.write("stats", "stats");
+    step!(apply::a_document_is_one_revision_and_can_be_undone(
+        &cluster
+    ));
+    step!(apply::one_of_two_editors_wins(&cluster));
+    stage!(apply::guards_refuse_the_whole_document(&cluster));
+    step!(apply::hashed_and_masked_passwords_are_no_difference(
+        &cluster
+    ));
+    step!(apply::a_large_document_is_one_revision(&cluster));
+    step!(saved::a_document_is_read_as_people_save_it(&cluster));
+    step!(saved::warnings_name_what_will_not_happen(&cluster));
+    step!(saved::names_stay_in_their_lines(&cluster));
+    step!(services::grpcurl_calls_every_method(&cluster));
+    step!(services::watch_tells_past_and_new_revisions(&cluster));
+    step!(services::sql_has_transactions_and_rights(&cluster));
+    // Two of the following steps read the layer `disk`.
+    cluster.sql(1, "SAVE MYSQL USERS TO DISK");
+    step!(services::no_statement_shows_a_password(&cluster));
+    step!(files::an_export_can_be_loaded_again(&cluster).await);
+    stage!(import::imported_hashes_let_users_in(&cluster).await);
+    step!(import::an_admin_port_is_read(&cluster));
+    step!(import::users_of_pgbouncer_reach_their_database(&cluster, &server).await);
+    step!(apply::nothing_is_applied_without_a_quorum(&mut cluster).await);
     (1..=3).for_each(|node| {
         assert!(
             !cluster.demo.logs(node).contains(SECRET),
             "a password in the log of node {node}"
         )
     });
+}
+
+fn both_versions_are_shown(cluster: &Cluster) {
+    let build = env!("QUORUMSQL_BUILD");
+    assert_eq!(
+        cluster.ctl(2, "version"),
+        format!("ctl: quorumsql {build}\nnode2: quorumsql {build}\n")
+    );
 }
 
 struct Cluster {

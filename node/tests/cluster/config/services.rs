@@ -145,7 +145,6 @@ pub(super) fn sql_has_transactions_and_rights(cluster: &Cluster) {
     );
     assert_has(&read, r#""rows":[["+",null]]"#);
 
-    cluster.write("stats", "stats");
     let stats = "--user stats --password-file stats";
     for words in [
         "config get",
@@ -174,7 +173,10 @@ pub(super) fn sql_has_transactions_and_rights(cluster: &Cluster) {
 }
 
 pub(super) fn no_statement_shows_a_password(cluster: &Cluster) {
-    cluster.sql(1, "SAVE MYSQL USERS TO DISK; SAVE PGSQL VARIABLES TO DISK; SET NODE 1 pgsql-monitor_password='hunter2'");
+    cluster.sql(
+        1,
+        "SAVE PGSQL VARIABLES TO DISK; SET NODE 1 pgsql-monitor_password='hunter2'",
+    );
     for sql in [
         "SELECT username || ':' || password FROM mysql_users",
         "SELECT * FROM \"MAIN\" /**/ . 'mysql_users', [main].global_variables, runtime_mysql_users, disk.mysql_users",

@@ -29,15 +29,19 @@ fn patient_cluster(environment: &[(&str, &str)]) -> Demo {
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn tools_configure_one_node_and_the_others_follow() {
     let demo = patient_cluster(&[]);
-    shells::mysql_9(&demo.host(3));
+    step!(shells::mysql_9(&demo.host(3)));
+    step!(ansible_modules(&demo));
+    step!(proxysql_admin(&demo).await);
+    step!(pxc_handler::one_of_three_takes_the_lock(&demo).await);
+    step!(pxc_handler::moves_a_writer(&demo).await);
+    step!(fast_routes_are_in_force(&demo).await);
+}
+
+fn ansible_modules(demo: &Demo) {
     python(
         include_str!("ansible_modules.py"),
         &[&demo.host(2), &demo.host(3)],
     );
-    proxysql_admin(&demo).await;
-    pxc_handler::one_of_three_takes_the_lock(&demo).await;
-    pxc_handler::moves_a_writer(&demo).await;
-    fast_routes_are_in_force(&demo).await;
 }
 
 /// The output of a client that must succeed.

@@ -17,23 +17,24 @@ async fn hints_and_attributes_are_in_force_on_mariadb() {
     let _quiet = server.root(HERE);
     let mut node = Node::start("mysql", &server.address()).await;
     let mut client = mysql(&node.demo.host(1)).await;
-    node.hints_choose_the_hostgroup(async |sql| execute(&mut client, &[sql]).await)
-        .await;
-    init_connect_holds_for_every_connection(&mut node).await;
-    ignored_variables_stay_with_their_session(&mut node).await;
-    settings_of_the_hostgroup(&mut node).await;
-    without_multiplexing_each_has_its_own(&mut node).await;
-    pools_are_warmed_and_throttled(&mut node).await;
-    servers_are_counted_and_get_defaults(&mut node).await;
-    an_unknown_lag_counts_as_the_hostgroup_says(&mut node, &server).await;
+    let send = async |sql: &str| execute(&mut client, &[sql]).await;
+    step!(hints = node.hints_choose_the_hostgroup(send).await);
+    step!(init_connect_holds_for_every_connection(&mut node).await);
+    step!(ignored_variables_stay_with_their_session(&mut node).await);
+    step!(settings_of_the_hostgroup(&mut node).await);
+    node.add_hostgroup(31, 2).await;
+    step!(without_multiplexing_each_has_its_own(&mut node).await);
+    step!(pools_are_warmed_and_throttled(&mut node).await);
+    step!(servers_are_counted_and_get_defaults(&mut node).await);
+    step!(an_unknown_lag_counts_as_the_hostgroup_says(&mut node, &server).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_are_set_up_on_mysql_9() {
     let server = Mysql9::start(1, &["--lock-wait-timeout=100"]);
     let mut node = Node::start("mysql", &server.address()).await;
-    init_connect_holds_for_every_connection(&mut node).await;
-    ignored_variables_stay_with_their_session(&mut node).await;
+    step!(init_connect_holds_for_every_connection(&mut node).await);
+    step!(ignored_variables_stay_with_their_session(&mut node).await);
 }
 
 async fn clients(node: &Node) -> (Conn, Conn) {
@@ -190,7 +191,6 @@ async fn settings_of_the_hostgroup(node: &mut Node) {
 }
 
 async fn without_multiplexing_each_has_its_own(node: &mut Node) {
-    node.add_hostgroup(31, 2).await;
     node.set(31, &[("multiplex", "0")]).await;
     let here = async |client: &mut Conn, hostgroup| {
         one(client, &on(hostgroup, "SELECT id FROM here")).await

@@ -16,32 +16,45 @@ async fn hints_and_attributes_are_in_force_on_postgresql() {
     let mut node = Node::start("pgsql", &server.address()).await;
     let a = pgsql(&node.demo.host(1)).await;
     let b = pgsql(&node.demo.host(1)).await;
-    node.hints_choose_the_hostgroup(async |sql| drop(a.query(sql, &[]).await.expect(sql)))
-        .await;
-    init_connect_holds_for_every_connection(&mut node, &a, &b).await;
+    let send = async |sql: &str| drop(a.query(sql, &[]).await.expect(sql));
+    step!(hints = node.hints_choose_the_hostgroup(send).await);
+    step!(init_connect_holds_for_every_connection(&mut node, &a, &b).await);
 
+    step!(ignored_variables_stay_with_their_session(&mut node, &a, &b).await);
+
+    step!(settings_of_the_hostgroup(&mut node, &a).await);
+
+    step!(without_multiplexing_each_has_its_own(&mut node, &a, &b).await);
+}
+
+async fn ignored_variables_stay_with_their_session(node: &mut Node, a: &Client, b: &Client) {
     node.set(30, &[("ignore_session_variables", r#"["work_mem"]"#)])
         .await;
-    pg_one(&a, "SET work_mem = '8MB'").await;
-    pg_one(&b, &on(30, "SET work_mem = '9MB'")).await;
-    assert_eq!([value(&a, 30).await, value(&a, 10).await], ["4MB", "8MB"]);
+    pg_one(a, "SET work_mem = '8MB'").await;
+    pg_one(b, &on(30, "SET work_mem = '9MB'")).await;
+    assert_eq!([value(a, 30).await, value(a, 10).await], ["4MB", "8MB"]);
+}
 
+async fn settings_of_the_hostgroup(node: &mut Node, a: &Client) {
     node.set(
         30,
         &[("hostgroup_settings", r#"{"default_query_timeout": 1000}"#)],
     )
     .await;
-    fails(&a, &on(30, "SELECT pg_sleep(60)"), "query_timeout exceeded").await;
+    fails(a, &on(30, "SELECT pg_sleep(60)"), "query_timeout exceeded").await;
+}
 
+async fn without_multiplexing_each_has_its_own(node: &mut Node, a: &Client, b: &Client) {
+    pg_one(a, "CREATE TABLE written (a INT)").await;
     node.set(20, &[("multiplex", "0")]).await;
     let here = async || {
         [
-            pg_one(&a, "SELECT id FROM here").await,
-            pg_one(&b, "SELECT id FROM here").await,
+            pg_one(a, "SELECT id FROM here").await,
+            pg_one(b, "SELECT id FROM here").await,
         ]
     };
     let own = here().await;
-    pg_one(&a, "DELETE FROM marked").await;
+    pg_one(a, "DELETE FROM written").await;
     assert!(own[0] != own[1] && here().await == own, "{own:?}");
 }
 

@@ -54,7 +54,7 @@ async fn certificates_and_keys_change_without_a_restart() {
     }
     traffic.finish().await;
     voters(&demo, 4, &[1, 2, 3]).await;
-    unusable_files_are_not_loaded(&demo, &tls).await;
+    step!(unusable_files_are_not_loaded(&demo, &tls).await);
 
     // The former key opens nothing, and nobody rotates while a member is cut off.
     let key = read(&tls, "peer-key");

@@ -77,7 +77,11 @@ async fn a_backup_becomes_a_new_cluster_and_a_damaged_one_is_refused() {
     // The second restore knows nothing of the first.
     for _ in 0..2 {
         wipe(&mut demo, 1);
-        refuse_damaged(&own_file::read(&file).expect("a backup"), &damaged, &config);
+        step!(damaged_files_are_refused(
+            &own_file::read(&file).expect("a backup"),
+            &damaged,
+            &config
+        ));
         printed(&["restore", &file, "--config", &config]);
         demo.restart(1);
         ready(&demo, 1).await;
@@ -107,7 +111,7 @@ async fn a_backup_becomes_a_new_cluster_and_a_damaged_one_is_refused() {
     .await;
 }
 
-fn refuse_damaged(backup: &[u8], file: &str, config: &str) {
+fn damaged_files_are_refused(backup: &[u8], file: &str, config: &str) {
     let mut changed = backup.to_vec();
     changed[backup.len() / 2] ^= 1;
     for (content, reason) in [
@@ -200,7 +204,7 @@ async fn the_survivor_becomes_a_new_cluster_that_old_members_never_mix_with() {
         one(&mut admin(&demo.host(2)).await, comment).await,
         "acknowledged, new"
     );
-    wiped_node_is_told_to_join(&mut demo, 2).await;
+    step!(wiped_node_is_told_to_join(&mut demo, 2).await);
 }
 
 /// A node that has lost any part of the data directory must not take part under the old id.

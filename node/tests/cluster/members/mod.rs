@@ -213,13 +213,21 @@ fn fourth(demo: &Demo) -> String {
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
     let mut demo = Demo::start(3, &[]);
+    stage!(a_dead_node_is_replaced(&mut demo).await);
+
+    stage!(the_leader_removes_itself(&mut demo).await);
+
+    step!(the_last_voter_stays(&demo).await);
+}
+
+async fn a_dead_node_is_replaced(demo: &mut Demo) {
     let first = format!("{}:6034", demo.host(1));
     let peer = format!("{}:6035", demo.host(1));
-    let old = id(&demo, 1, 3).await;
+    let old = id(demo, 1, 3).await;
     demo.kill(3);
 
     // A new node takes the dead one's place and name.
-    let config = fourth(&demo);
+    let config = fourth(demo);
     let token = printed(&["token", "create", "--endpoint", &first]);
     let joined = printed(&[
         "join",
@@ -261,10 +269,13 @@ async fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
         text(&mut admin(&demo.host(2)).await, hosts).await.concat() == [1, 1, 2, 2, 4, 4].map(|node| demo.host(node))
     })
     .await;
-    assert_no_way_back(&demo, 3, &old);
+    assert_no_way_back(demo, 3, &old);
+}
 
+async fn the_leader_removes_itself(demo: &mut Demo) {
+    let first = format!("{}:6034", demo.host(1));
     // Any node can transfer the leadership. Then the leader takes the command for its own removal.
-    let second = id(&demo, 1, 2).await;
+    let second = id(demo, 1, 2).await;
     let led = printed(&ctl(&first, &["transfer-leadership", "--to", &second]));
     assert!(led.starts_with(&format!("node {second} leads")), "{led}");
     assert!(
@@ -273,7 +284,7 @@ async fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
     );
     assert!(refused(&ctl(&first, &["remove", "99"])).contains("node 99 is not a member"));
     eventually("node 2 to lead", LIMIT, async || {
-        leader(&demo, &[1]).await == Some(2)
+        leader(demo, &[1]).await == Some(2)
     })
     .await;
     assert_eq!(
@@ -352,11 +363,14 @@ async fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
         );
     }
     demo.kill(2);
-    assert_no_way_back(&demo, 2, &second);
+    assert_no_way_back(demo, 2, &second);
+}
 
+async fn the_last_voter_stays(demo: &Demo) {
+    let first = format!("{}:6034", demo.host(1));
     // Two are left; one that is dead cannot be missed, the last vote cannot be removed.
-    let own = id(&demo, 1, 1).await;
-    let other = id(&demo, 1, 4).await;
+    let own = id(demo, 1, 1).await;
+    let other = id(demo, 1, 4).await;
     let status = printed(&ctl(&first, &["status"]));
     let fourth = format!("{}:6034", demo.host(4));
     assert!(status.contains("2 of 2 voters reachable"), "{status}");

@@ -40,19 +40,26 @@ async fn a_satellite_only_follows_and_may_come_and_go() {
         "join", "--config", &file, "--peer", &peer, "--token", &token,
     ];
     enter(&mut demo, &join).await;
-    follows(&demo).await;
-    sql_ports_refuse(&demo).await;
-    grpc_refuses(&demo);
-    http_ports_refuse(&demo).await;
+    step!(follows(&demo).await);
+    step!(sql_ports_refuse(&demo).await);
+    step!(grpc_refuses(&demo));
+    step!(http_ports_refuse(&demo).await);
 
-    // A new sidecar inherits the name and the address.
     demo.kill(2);
-    absence_holds_up_nothing(&demo).await;
-    assert!(refused(&join).contains("already belongs"));
-    fs::remove_dir_all(demo.node_dir(2).join("data")).expect("a data directory");
-    enter(&mut demo, &join).await;
+    stage!(absence_holds_up_nothing(&demo).await);
+    stage!(a_new_sidecar_inherits_name_and_address(&mut demo, &join).await);
 
-    // It stays away, learns of its removal, and comes back with its data directory.
+    step!(is_removed_comes_back_and_leaves(&mut demo, &join).await);
+}
+
+async fn a_new_sidecar_inherits_name_and_address(demo: &mut Demo, join: &[&str]) {
+    assert!(refused(join).contains("already belongs"));
+    fs::remove_dir_all(demo.node_dir(2).join("data")).expect("a data directory");
+    enter(demo, join).await;
+}
+
+/// The satellite stays away, learns of its removal, and comes back with its data directory.
+async fn is_removed_comes_back_and_leaves(demo: &mut Demo, join: &[&str]) {
     let mut conn = admin(&demo.host(1)).await;
     let load = "LOAD ADMIN VARIABLES TO RUNTIME";
     demo.signal(2, Signal::STOP);
@@ -61,9 +68,9 @@ async fn a_satellite_only_follows_and_may_come_and_go() {
     execute(&mut conn, &["SET admin-satellite_timeout_sec = 600", load]).await;
     demo.signal(2, Signal::CONT);
     assert_eq!(demo.exit_code(2, LIMIT), Some(78));
-    enter(&mut demo, &join).await;
+    enter(demo, join).await;
 
-    printed(&ctl(&grpc(&demo, 2), &["leave"]));
+    printed(&ctl(&grpc(demo, 2), &["leave"]));
     assert_eq!(demo.exit_code(2, LIMIT), Some(78));
     shows(&mut conn, ROLES, "leader").await;
 }

@@ -171,7 +171,7 @@ fn an_import_from_pgbouncer_gets_a_split_and_a_failover() {
         standby.address(),
         primary.address()
     );
-    set_up_with_a_new_monitor(&lab, &setup);
+    stage!(set_up_with_a_new_monitor(&lab, &setup));
     lab.ctl(&format!("{setup}?sslmode=require"))
         .exits(8)
         .says("TLS is required");
@@ -186,8 +186,17 @@ fn an_import_from_pgbouncer_gets_a_split_and_a_failover() {
         database,
     });
     jobs.reads("SELECT inet_server_port()", &standby.port.to_string());
-    rules_are_judged(&lab, Protocol::Pgsql, 1, port);
+    step!(rules_are_judged(&lab, Protocol::Pgsql, 1, port));
 
+    step!(doctor_explains_postgresql_traffic(&lab, &shop));
+
+    primary.kill_all();
+    standby.promote();
+    shop.writes();
+    jobs.writes();
+}
+
+fn doctor_explains_postgresql_traffic(lab: &Lab, shop: &Application<'_>) {
     let tenant = [
         "BEGIN",
         "SET LOCAL ROLE member",
@@ -198,18 +207,13 @@ fn an_import_from_pgbouncer_gets_a_split_and_a_failover() {
     lab.sql("UPDATE pgsql_users SET attributes = json_object('read_consistency', 'strong'); LOAD ALL TO RUNTIME");
     shop.repeat(&tenant);
     lab.await_doctor(0, "the custom setting app.tenant");
-    follow_advice_on_the_admin_port(&lab);
+    follow_advice_on_the_admin_port(lab);
     lab.ctl("doctor")
         .says("they run in transactions")
         .does_not_say("app.tenant");
     shop.repeat(&["SELECT * FROM marked"; 2]);
     lab.await_doctor(0, "saves no login either");
     lab.ctl("doctor").says("moves no read").says("marked: ");
-
-    primary.kill_all();
-    standby.promote();
-    shop.writes();
-    jobs.writes();
 }
 
 #[test]
@@ -242,15 +246,23 @@ fn an_import_from_proxysql_gets_a_split_and_a_failover() {
         replica.address(),
         primary.address()
     );
-    set_up_with_a_new_monitor(&lab, &setup);
+    stage!(set_up_with_a_new_monitor(&lab, &setup));
     let shop = Application {
         lab: &lab,
         protocol: Protocol::Mysql,
         database: "demo",
     };
     shop.reads("SELECT @@server_id", "2");
-    rules_are_judged(&lab, Protocol::Mysql, 3, primary.port);
+    step!(rules_are_judged(&lab, Protocol::Mysql, 3, primary.port));
 
+    step!(doctor_explains_mariadb_traffic(&lab, &shop, &replica));
+
+    primary.process.kill();
+    replica.promote();
+    shop.writes();
+}
+
+fn doctor_explains_mariadb_traffic(lab: &Lab, shop: &Application<'_>, replica: &MariaDb) {
     let _limited = replica.root("SET GLOBAL max_statement_time = 20");
     shop.repeat(&["BEGIN", "SELECT * FROM orders", "COMMIT"]);
     lab.ctl("doctor")
@@ -260,8 +272,4 @@ fn an_import_from_proxysql_gets_a_split_and_a_failover() {
     shop.reads("SELECT @@server_id", "2");
     shop.repeat(&["SELECT * FROM orders"]);
     lab.ctl("doctor").does_not_say("moves no read");
-
-    primary.process.kill();
-    replica.promote();
-    shop.writes();
 }

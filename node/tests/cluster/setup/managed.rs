@@ -15,6 +15,7 @@ use crate::support::{PGSQL, run};
 
 const PATRONI: &str = "Patroni seems to manage the server";
 
+#[has_steps]
 pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
     let [primary, standby] = servers;
     let setup = format!("setup --pgsql {} --user app", primary.address());
@@ -25,7 +26,7 @@ pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
         .exits(8)
         .says("\nhost postgres executor 127.0.0.1/32 scram-sha-256\n");
     let refused = refused.says("GRANT ALTER SYSTEM ON PARAMETER primary_slot_name");
-    the_first_run_lists_every_step(&refused.stdout, servers);
+    step!(the_first_run_lists_every_step(&refused.stdout, servers));
     for server in servers {
         add_to_hba(server, &refused.lines(&["host postgres "]));
     }
@@ -53,14 +54,17 @@ pub(super) fn postgresql_is_handed_over(lab: &Lab, servers: &[Postgres; 2]) {
     let protected = format!("managed protected, ackers {}", standby.address());
     lab.ctl("failover status").says(&protected);
     lab.ctl(&setup).exits(0).says("Nothing to change");
-    the_health_port_answers_only_the_service(lab, &refused.stdout);
+    step!(the_health_port_answers_only_the_service(
+        lab,
+        &refused.stdout
+    ));
     let exported = lab
         .ctl("config get")
         .exits(0)
         .says(r#"executor: "managed""#);
     assert!(!exported.stdout.contains("Qs-"), "{}", exported.stdout);
     beside_patroni(standby, || drop(lab.ctl("doctor").exits(0).says(PATRONI)));
-    doctor_names_the_users_that_opt_out(lab, primary);
+    step!(doctor_names_the_users_that_opt_out(lab, primary));
 
     let revoke = "REVOKE EXECUTE ON FUNCTION pg_promote FROM executor";
     let _revoked = primary.root("postgres", revoke);

@@ -23,11 +23,15 @@ fn a_new_cluster_is_set_up_for_both_protocols() {
     lab.ctl("doctor")
         .exits(8)
         .says("the cluster has no servers");
-    let pgsql = pgsql::set_up(&lab);
-    let mysql = mysql::set_up(&lab);
-    managed::postgresql_is_handed_over(&lab, &pgsql);
-    managed::mariadb_is_told_what_it_lacks(&lab, &mysql);
+    let pgsql = stages!(postgresql = pgsql::set_up(&lab));
+    let mysql = stages!(mariadb = mysql::set_up(&lab));
+    steps!(managed::postgresql_is_handed_over(&lab, &pgsql));
+    step!(managed::mariadb_is_told_what_it_lacks(&lab, &mysql));
 
+    step!(doctor_checks_from_every_node(&mut lab));
+}
+
+fn doctor_checks_from_every_node(lab: &mut Lab) {
     let report = lab.ctl("doctor -o json").exits(0).json();
     assert_eq!(report["nodes"], serde_json::json!(["n1", "n2", "n3"]));
     assert_eq!(report["topologies"].as_array().unwrap().len(), 2);

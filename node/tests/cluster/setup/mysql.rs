@@ -21,6 +21,7 @@ async fn connect(lab: &Lab, node: usize) -> Conn {
     client.unwrap()
 }
 
+#[has_steps]
 pub(super) fn set_up(lab: &Lab) -> [MariaDb; 2] {
     let servers = MariaDb::replicated::<2>();
     let [primary, replica] = &servers;
@@ -80,8 +81,8 @@ pub(super) fn set_up(lab: &Lab) -> [MariaDb; 2] {
         .says("all checks passed")
         .says("mysql_users: 1 added\n");
     assert_eq!(lab.revision(), before + 2);
-    an_operator_vouches_for_a_filtered_replica(lab, replica);
-    the_split_says_that_it_ends_the_cache(lab, &setup);
+    step!(an_operator_vouches_for_a_filtered_replica(lab, replica));
+    step!(the_split_says_that_it_ends_the_cache(lab, &setup));
     servers
 }
 
@@ -160,6 +161,6 @@ fn mysql_9_is_served_through_the_printed_haproxy() {
         .says("a single server")
         .says("(TLS)");
 
-    haproxy::serves_and_follows_the_name(&lab, &done.stdout);
-    services::printed_sql_mends_mysql(&lab, &server);
+    step!(haproxy::serves_and_follows_the_name(&lab, &done.stdout));
+    step!(services::printed_sql_mends_mysql(&lab, &server));
 }

@@ -38,6 +38,7 @@ pub(super) async fn connect(mut config: Config) -> Client {
     client
 }
 
+#[has_steps]
 pub(super) fn set_up(lab: &Lab) -> [Postgres; 2] {
     // The domain is later handed to the executor, which needs `fsync`.
     let primary = Postgres::start(&["fsync=on"]);
@@ -96,17 +97,17 @@ pub(super) fn set_up(lab: &Lab) -> [Postgres; 2] {
         .rsplit(' ')
         .next()
         .unwrap();
-    run(reads_see_writes(lab, uri, &servers));
+    stage!(reads_see_writes = run(reads_see_writes(lab, uri, &servers)));
     lab.await_doctor(8, "replication is stopped");
     let _resumed = standby.root("postgres", "SELECT pg_wal_replay_resume()");
 
-    own_settings_stay(lab, &setup, primary, standby);
+    step!(own_settings_stay(lab, &setup, primary, standby));
     let file = standby.root("postgres", "SHOW hba_file");
     let admitting = own_file::read_to_string(file.trim()).unwrap();
     set_hba(standby, &admitting.replace("host all app", "#"));
     lab.await_doctor(8, "\nhost shop app 127.0.0.1/32 scram-sha-256\n");
     set_hba(standby, &admitting);
-    doctor_has_one_opinion_of_the_monitor(lab, &servers);
+    step!(doctor_has_one_opinion_of_the_monitor(lab, &servers));
     servers
 }
 

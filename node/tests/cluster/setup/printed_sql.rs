@@ -145,11 +145,12 @@ fn no_mysql_account_is_left_without_a_password() {
             assert_accounts_work(port, &script);
         }
         scripts.push(script);
-        open_accounts_are_closed(&lab, port, &current[0]);
+        step!(open_accounts_are_closed(&lab, port, &current[0]));
     }
 
     // The following scripts fail to create an account, or run on the wrong product.
-    scripts.push(without_greeting(&lab));
+    let script = stage!(without_greeting(&lab));
+    scripts.push(script);
     lab.sql(&format!(
         "INSERT INTO mysql_users (username, password) VALUES ('{}', 'stored'); \
          LOAD MYSQL USERS TO RUNTIME",

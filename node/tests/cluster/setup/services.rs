@@ -17,13 +17,23 @@ const BURST: usize = 12;
 fn setup_and_the_pools_fit_the_server() {
     let lab = Lab::start(1);
     let postgres = Postgres::start(&["max_connections=40"]);
-    pools_are_sized(&lab, &postgres);
-    postgresql_gets_connections_back(&lab, &postgres);
+    steps!(on_postgresql(&lab, &postgres));
+    steps!(on_mariadb(&lab));
+}
+
+#[has_steps]
+fn on_postgresql(lab: &Lab, postgres: &Postgres) {
+    stage!(pools_are_sized(lab, postgres));
+    step!(postgresql_gets_connections_back(lab, postgres));
+}
+
+#[has_steps]
+fn on_mariadb(lab: &Lab) {
     let writer = MariaDb::start(1, &[]);
-    roles_of_mariadb_are_checked(&lab, &writer);
+    step!(roles_of_mariadb_are_checked(lab, &writer));
     let reader = MariaDb::start(2, &["--innodb-read-only=1"]);
-    shared_storage_is_recognised(&lab, &writer, &reader);
-    mariadb_gets_connections_back(&lab, &writer);
+    stage!(shared_storage_is_recognised(lab, &writer, &reader));
+    step!(mariadb_gets_connections_back(lab, &writer));
 }
 
 /// Runs the admin statements of the first finding that has some.

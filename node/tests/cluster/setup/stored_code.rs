@@ -27,11 +27,12 @@ const PGSQL_CODE: &str = "CREATE ROLE app LOGIN PASSWORD 'p'; \
 #[test]
 fn code_that_pins_for_life_is_named_beforehand() {
     let lab = Lab::start(1);
-    is_named(&lab, &Server::Postgres(Postgres::start(&["ssl=off"])));
+    steps!(postgresql = is_named(&lab, &Server::Postgres(Postgres::start(&["ssl=off"]))));
     lab.sql("DELETE FROM pgsql_servers; LOAD PGSQL SERVERS TO RUNTIME FORCE");
-    is_named(&lab, &Server::MariaDb(MariaDb::start(1, &[])));
+    steps!(mariadb = is_named(&lab, &Server::MariaDb(MariaDb::start(1, &[]))));
 }
 
+#[has_steps]
 fn is_named(lab: &Lab, server: &Server) {
     let protocol = server.protocol();
     let port = server.port();
@@ -56,7 +57,7 @@ fn is_named(lab: &Lab, server: &Server) {
             .says("To pool connections, ")
             .does_not_say("harmless");
     }
-    the_gauge_counts_pinned_sessions(lab, protocol);
+    step!(the_gauge_counts_pinned_sessions(lab, protocol));
     let _dropped = server.root(protocol.pick("DROP TRIGGER marks", "DROP FUNCTION mark CASCADE"));
     lab.ctl("doctor").does_not_say(WARNING);
 }

@@ -31,23 +31,24 @@ async fn statistics_tell_what_clients_did() {
         ],
         &[&SLOW_TIMINGS[..], &[("MALLOC_ARENA_MAX", "1")]].concat(),
     );
-    counters::of_mysql(&demo).await;
-    counters::of_pgsql(&demo).await;
-    counters::resets_leave_metrics_alone(&demo).await;
-    counters::of_mysql_by_kind(&demo).await;
-    processes::of_mysql(&demo).await;
-    processes::of_pgsql(&demo).await;
-    tools::dolphie(&demo).await;
-    tools::collectors(&demo).await;
-    tools::proxysql_status(&demo);
-    tools::dashboards(&demo).await;
-    counters::history(&demo).await;
-    counters::of_lost_servers(&demo).await;
-    dumps::a_memory_profile_has_what_was_allocated_meanwhile(&demo).await;
-    dumps::gdb_reads_the_core_file(&demo).await;
-    rights::changed_accounts_hold_on_all_nodes(&demo).await;
-    processes::a_silent_member_is_named(&mut demo).await;
-    counters::history_outlives_the_process(&mut demo).await;
+    // Later steps expect the exact counts that the stages leave.
+    stage!(counters::of_mysql(&demo).await);
+    stage!(counters::of_pgsql(&demo).await);
+    stage!(counters::resets_leave_metrics_alone(&demo).await);
+    step!(counters::of_mysql_by_kind(&demo).await);
+    stage!(processes::of_mysql(&demo).await);
+    step!(processes::of_pgsql(&demo).await);
+    step!(tools::dolphie(&demo).await);
+    step!(tools::collectors(&demo).await);
+    step!(tools::proxysql_status(&demo));
+    step!(tools::dashboards(&demo).await);
+    step!(counters::history(&demo).await);
+    step!(counters::of_lost_servers(&demo).await);
+    step!(dumps::a_memory_profile_has_what_was_allocated_meanwhile(&demo).await);
+    step!(dumps::gdb_reads_the_core_file(&demo).await);
+    step!(rights::changed_accounts_hold_on_all_nodes(&demo).await);
+    stage!(processes::a_silent_member_is_named(&mut demo).await);
+    step!(counters::history_outlives_the_process(&mut demo).await);
 }
 
 /// Waits until the [`joined`] rows of `sql` are `expected`.

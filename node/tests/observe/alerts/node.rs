@@ -47,9 +47,10 @@ async fn faults_of_a_node_fire_their_rules() {
     let mut lab = Lab::start(1, &[], &environment);
     let mut recording = Recording::start(&lab, 1, &RULES).await;
     fs::remove_dir(&logs).unwrap();
-    lost_records(&lab, &mut recording).await;
-    agents(&lab, &mut recording).await;
-    limits(&lab, &mut recording).await;
+    // `finish` fails unless every rule has fired, so no stage can be left out.
+    stage!(lost_records(&lab, &mut recording).await);
+    stage!(agents(&lab, &mut recording).await);
+    stage!(limits(&lab, &mut recording).await);
 
     lab.sql("PROXYSQL PAUSE").await;
     recording.fires(&lab, &["NodeDegraded"]).await;
