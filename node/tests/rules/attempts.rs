@@ -13,10 +13,11 @@ use crate::relay;
 /// The hostgroup behind the [`Cutter`].
 const CUT: u32 = 40;
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
     lab.root("CREATE TABLE attempts (a INT)");
-    reads_run_again_and_writes_never(lab).await;
-    a_delayed_statement_has_not_run_and_can_be_cancelled(lab).await;
+    steps!(lost_connections(lab).await);
+    step!(a_delayed_statement_has_not_run_and_can_be_cancelled(lab).await);
 }
 
 /// A way to the server on which connections break when an answer contains `cut me`.
@@ -42,7 +43,8 @@ impl Cutter {
     }
 }
 
-async fn reads_run_again_and_writes_never(lab: &Lab) {
+#[has_steps]
+async fn lost_connections(lab: &Lab) {
     let cutter = Arc::new(Cutter::default());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     lab.add_server(CUT, listener.local_addr().unwrap().port())
@@ -68,6 +70,20 @@ async fn reads_run_again_and_writes_never(lab: &Lab) {
         assert!(warnings.contains(named), "{warnings}");
     }
     assert_eq!(warnings.matches("rule_id").count(), 3, "{warnings}");
+    step!(a_read_runs_again(lab, &cutter).await);
+    step!(a_write_runs_once(lab, &cutter).await);
+    lab.set("shun_on_failures", "5").await;
+    lab.load(
+        "SERVERS",
+        &[&format!(
+            "DELETE FROM {{p}}_servers WHERE hostgroup_id = {CUT}"
+        )],
+    )
+    .await;
+    serving.abort();
+}
+
+async fn a_read_runs_again(lab: &Lab, cutter: &Cutter) {
     // The marker is in the rows, not in the text or the description.
     let attempts = async |form, name: &str| {
         cutter.left.store(100, Ordering::SeqCst);
@@ -98,16 +114,6 @@ async fn reads_run_again_and_writes_never(lab: &Lab) {
         assert_eq!(attempts(Form::Text, "usual").await, expected, "{variable}");
         lab.set(variable, default).await;
     }
-    a_write_runs_once(lab, &cutter).await;
-    lab.set("shun_on_failures", "5").await;
-    lab.load(
-        "SERVERS",
-        &[&format!(
-            "DELETE FROM {{p}}_servers WHERE hostgroup_id = {CUT}"
-        )],
-    )
-    .await;
-    serving.abort();
 }
 
 /// The marker comes back in the error about a value that is no number.

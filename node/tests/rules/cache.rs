@@ -12,6 +12,7 @@ const SINGLE: u32 = 51;
 const READ: &str = "SELECT v FROM cached WHERE id = 1";
 const RULE: &str = "match_digest = '^SELECT .* FROM cached', cache_ttl = 3600000";
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
     let mut direct = direct(lab).await;
     for sql in [
@@ -21,11 +22,11 @@ pub(crate) async fn check(lab: &Lab) {
         direct.query(sql).await.unwrap();
     }
     assert_eq!(lab.rules(&[RULE]).await, "");
-    results_last_until_a_flush_or_an_own_write(lab).await;
-    what_is_not_a_plain_read_is_not_cached(lab).await;
-    equal_statements_run_once(lab).await;
-    a_wait_counts_toward_the_timeout(lab).await;
-    results_are_bounded_in_size_and_time(lab).await;
+    step!(results_last_until_a_flush_or_an_own_write(lab).await);
+    step!(what_is_not_a_plain_read_is_not_cached(lab).await);
+    step!(equal_statements_run_once(lab).await);
+    step!(a_wait_counts_toward_the_timeout(lab).await);
+    step!(results_are_bounded_in_size_and_time(lab).await);
 }
 
 async fn direct(lab: &Lab) -> Client {

@@ -9,6 +9,7 @@ const READ: &str = "SELECT a FROM walled WHERE a = 1";
 const OTHER_READ: &str = "SELECT a * 2 FROM walled";
 const WRITE: &str = "DELETE FROM walled";
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
     lab.rules(&[]).await;
     let mut client = lab.client(1).await;
@@ -18,12 +19,12 @@ pub(crate) async fn check(lab: &Lab) {
     ] {
         client.query(sql).await.unwrap();
     }
-    the_list_is_learned_from_all_nodes(lab).await;
-    detecting_counts_and_protecting_blocks(lab).await;
-    no_text_leads_around_it(lab).await;
-    it_judges_what_the_rules_make_of_a_statement(lab).await;
-    injections_are_refused_unless_their_fingerprint_is_listed(lab).await;
-    rows_are_checked_and_a_user_without_one_is_protected(lab).await;
+    stage!(the_list_is_learned_from_all_nodes(lab).await);
+    stage!(detecting_counts_and_protecting_blocks(lab).await);
+    stage!(no_text_leads_around_it(lab).await);
+    stage!(it_judges_what_the_rules_make_of_a_statement(lab).await);
+    step!(injections_are_refused_unless_their_fingerprint_is_listed(lab).await);
+    step!(rows_are_checked_and_a_user_without_one_is_protected(lab).await);
     assert_eq!(lab.root("SELECT count(*) FROM walled"), "1");
     lab.set("firewall_whitelist_enabled", "false").await;
     client.query("DROP TABLE walled").await.unwrap();

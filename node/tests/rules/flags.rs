@@ -4,12 +4,13 @@ use quorumsql_harness::client::{FORMS, Form};
 
 use crate::lab::{HOME, Lab, OTHER};
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
-    a_flag_holds_for_the_next_statement(lab).await;
-    flags_are_drawn(lab).await;
-    iterations_lead_back_and_loops_end(lab).await;
-    fast_routes_follow_the_last_flag(lab).await;
-    a_sticky_connection_is_kept(lab).await;
+    step!(a_flag_holds_for_the_next_statement(lab).await);
+    step!(flags_are_drawn(lab).await);
+    step!(iterations_lead_back_and_loops_end(lab).await);
+    step!(fast_routes_follow_the_last_flag(lab).await);
+    step!(a_sticky_connection_is_kept(lab).await);
 }
 
 async fn a_flag_holds_for_the_next_statement(lab: &Lab) {

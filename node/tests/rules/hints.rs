@@ -6,10 +6,11 @@ use quorumsql_harness::servers::Server;
 
 use crate::lab::Lab;
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
-    a_hint_sets_what_a_rule_sets(lab).await;
-    a_new_connection_is_opened(lab).await;
-    a_rule_may_write_a_hint(lab).await;
+    step!(a_hint_sets_what_a_rule_sets(lab).await);
+    step!(a_new_connection_is_opened(lab).await);
+    step!(a_rule_may_write_a_hint(lab).await);
 }
 
 async fn a_hint_sets_what_a_rule_sets(lab: &Lab) {

@@ -1,7 +1,7 @@
 //! The effects of query rules, through nodes in front of MariaDB, MySQL 9 and PostgreSQL.
 //!
-//! Each test starts one [`Lab`], on which several features' modules run. A module loads the
-//! necessary rules, and restores changed variables and users.
+//! Each test starts one [`lab::Lab`], on which several features' modules run. A module loads
+//! the necessary rules, and restores changed variables and users.
 #![allow(
     clippy::unwrap_used,
     reason = "a step that fails is the test's failure"
@@ -25,64 +25,59 @@ mod rewrite;
 mod switches;
 mod traffic;
 
-use futures::future::LocalBoxFuture;
-use lab::Lab;
-use quorumsql_harness::chosen_parts;
 use quorumsql_harness::runner::main;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres, Server};
 
-type Feature = (&'static str, fn(&Lab) -> LocalBoxFuture<'_, ()>);
-
-macro_rules! features {
-    ($($module:ident),*) => {
-        &[$((stringify!($module), |lab| Box::pin($module::check(lab)))),*]
-    };
+#[has_steps]
+async fn features(server: Server) {
+    let lab = &lab::start(server, 1).await;
+    // `attempts` is first: a MySQL server that has run a KILL is suspected of killing each
+    // connection that it loses.
+    steps!(attempts::check(lab).await);
+    steps!(rewrite::check(lab).await);
+    steps!(flags::check(lab).await);
+    steps!(hints::check(lab).await);
+    steps!(logs::check(lab).await);
+    steps!(replicas::check(lab).await);
+    steps!(mirror::check(lab).await);
+    steps!(switches::check(lab).await);
 }
 
-/// `attempts` is first: a MySQL server that has run a KILL is suspected of killing each connection
-/// that it loses.
-const FEATURES: &[Feature] = features![
-    attempts, rewrite, flags, hints, logs, replicas, mirror, switches
-];
-
 /// The features in which nodes work together.
-const CLUSTER_FEATURES: &[Feature] = features![cache, firewall, traffic];
-
-/// `QUORUMSQL_FEATURE=rewrite` runs one module only.
-async fn check_all(features: &[Feature], nodes: usize, server: Server) {
-    let features = chosen_parts("QUORUMSQL_FEATURE", features, |(name, _)| name);
-    let lab = &lab::start(server, nodes).await;
-    for (_, check) in features {
-        check(lab).await;
-    }
+#[has_steps]
+async fn cluster_features(server: Server) {
+    let lab = &lab::start(server, 3).await;
+    steps!(cache::check(lab).await);
+    steps!(firewall::check(lab).await);
+    steps!(traffic::check(lab).await);
 }
 
 #[test]
 async fn rules_have_their_effect_on_mariadb() {
-    check_all(FEATURES, 1, Server::MariaDb(MariaDb::start(1, &[]))).await;
+    steps!(features(Server::MariaDb(MariaDb::start(1, &[]))).await);
 }
 
 #[test]
 async fn rules_have_their_effect_on_mysql_9() {
-    check_all(FEATURES, 1, Server::Mysql9(Mysql9::start(1, &[]))).await;
+    steps!(features(Server::Mysql9(Mysql9::start(1, &[]))).await);
 }
 
 #[test]
 async fn rules_have_their_effect_on_postgresql() {
-    check_all(FEATURES, 1, Server::Postgres(Postgres::start(&[]))).await;
+    steps!(features(Server::Postgres(Postgres::start(&[]))).await);
 }
 
 #[test]
 async fn three_nodes_share_cache_flushes_firewall_and_traffic_on_mariadb() {
-    check_all(CLUSTER_FEATURES, 3, Server::MariaDb(MariaDb::start(1, &[]))).await;
+    steps!(features = cluster_features(Server::MariaDb(MariaDb::start(1, &[]))).await);
 }
 
 #[test]
 async fn three_nodes_share_cache_flushes_firewall_and_traffic_on_mysql_9() {
-    check_all(CLUSTER_FEATURES, 3, Server::Mysql9(Mysql9::start(1, &[]))).await;
+    steps!(features = cluster_features(Server::Mysql9(Mysql9::start(1, &[]))).await);
 }
 
 #[test]
 async fn three_nodes_share_cache_flushes_firewall_and_traffic_on_postgresql() {
-    check_all(CLUSTER_FEATURES, 3, Server::Postgres(Postgres::start(&[]))).await;
+    steps!(features = cluster_features(Server::Postgres(Postgres::start(&[]))).await);
 }

@@ -12,6 +12,7 @@ const EMPTY: u32 = 77;
 /// A hostgroup for one server after another.
 const TARGET: u32 = 78;
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
     lab.rules(&[]).await;
     let mut client = lab.client(1).await;
@@ -25,15 +26,15 @@ pub(crate) async fn check(lab: &Lab) {
     ] {
         client.query(sql).await.unwrap();
     }
-    statements_are_copied_with_their_values(lab).await;
-    what_needs_its_session_or_would_write_twice_is_skipped(lab).await;
-    a_write_is_copied_only_to_a_server_with_data_of_its_own(lab).await;
+    stage!(statements_are_copied_with_their_values(lab).await);
+    step!(what_needs_its_session_or_would_write_twice_is_skipped(lab).await);
+    step!(a_write_is_copied_only_to_a_server_with_data_of_its_own(lab).await);
     lab.set("mirror_compare", "true").await;
-    a_copy_has_every_setting_or_is_skipped(lab).await;
-    answers_are_compared(lab).await;
-    copies_have_the_settings_and_connections_of_their_own(lab).await;
+    step!(a_copy_has_every_setting_or_is_skipped(lab).await);
+    step!(answers_are_compared(lab).await);
+    step!(copies_have_the_settings_and_connections_of_their_own(lab).await);
     lab.set("mirror_compare", "false").await;
-    copies_that_hang_are_dropped_and_harm_nobody(lab).await;
+    step!(copies_that_hang_are_dropped_and_harm_nobody(lab).await);
     lab.rules(&[]).await;
 }
 

@@ -17,6 +17,7 @@ struct Servers<'a> {
     ports: [u16; 2],
 }
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
     let relay = SlowRelay::start(lab.server.port()).await;
     let ports = [lab.server.port(), relay.port];
@@ -26,11 +27,11 @@ pub(crate) async fn check(lab: &Lab) {
     lab.rules(&[&format!("destination_hostgroup = {BOTH}")])
         .await;
     let servers = Servers { lab, ports };
-    servers.wrong_settings_are_refused().await;
-    servers.the_own_zone_comes_first_until_it_is_full().await;
-    servers.a_busy_server_is_left_alone().await;
-    servers.the_fastest_is_chosen().await;
-    servers.one_that_returns_begins_cold().await;
+    step!(wrong_settings_are_refused(&servers).await);
+    step!(the_own_zone_comes_first_until_it_is_full(&servers).await);
+    step!(a_busy_server_is_left_alone(&servers).await);
+    step!(the_fastest_is_chosen(&servers).await);
+    step!(one_that_returns_begins_cold(&servers).await);
     let delete = |table| format!("DELETE FROM {{p}}_{table} WHERE hostgroup_id = {BOTH}");
     lab.load(
         "SERVERS",
@@ -75,73 +76,77 @@ impl Servers<'_> {
         let after = self.pools("Queries").await;
         [after[0] - before[0], after[1] - before[1]]
     }
+}
 
-    async fn wrong_settings_are_refused(&self) {
-        for (json, reason) in [
-            (r#"{"balance": "fastest"}"#, "key balance must be"),
-            (r#"{"zones": ["a"]}"#, "key zones must be"),
-            (r#"{"zones": {"a": ["db"], "b": ["db"]}}"#, "names db twice"),
-            (r#"{"slow_start_ms": -1}"#, "key slow_start_ms must be"),
-        ] {
-            let refused = self.lab.try_load("SERVERS", &[&settings(json)]).await;
-            assert!(refused.unwrap_err().message.contains(reason), "{json}");
-        }
+async fn wrong_settings_are_refused(servers: &Servers<'_>) {
+    for (json, reason) in [
+        (r#"{"balance": "fastest"}"#, "key balance must be"),
+        (r#"{"zones": ["a"]}"#, "key zones must be"),
+        (r#"{"zones": {"a": ["db"], "b": ["db"]}}"#, "names db twice"),
+        (r#"{"slow_start_ms": -1}"#, "key slow_start_ms must be"),
+    ] {
+        let refused = servers.lab.try_load("SERVERS", &[&settings(json)]).await;
+        assert!(refused.unwrap_err().message.contains(reason), "{json}");
     }
+}
 
-    /// The nodes' zone is `demo`.
-    async fn the_own_zone_comes_first_until_it_is_full(&self) {
-        let slow = self.ports[1];
-        let zones = format!(r#"{{"zones": {{"demo": ["127.0.0.1:{slow}"], "b": ["127.0.0.1"]}}}}"#);
-        let changes = [&settings(&zones), &*self.update(1, "max_connections = 1")];
-        assert_eq!(self.lab.load("SERVERS", &changes).await, "");
-        assert_eq!(self.shares().await, [0, 8]);
-        assert!(self.lab.explain("SELECT 1").await.contains("zone demo"));
-        let mut holder = self.lab.client(1).await;
-        holder.values(Form::Text, "BEGIN").await;
-        assert_eq!(self.shares().await, [8, 0]);
-        holder.values(Form::Text, "COMMIT").await;
-    }
+/// The nodes' zone is `demo`.
+async fn the_own_zone_comes_first_until_it_is_full(servers: &Servers<'_>) {
+    let slow = servers.ports[1];
+    let zones = format!(r#"{{"zones": {{"demo": ["127.0.0.1:{slow}"], "b": ["127.0.0.1"]}}}}"#);
+    let changes = [
+        &settings(&zones),
+        &*servers.update(1, "max_connections = 1"),
+    ];
+    assert_eq!(servers.lab.load("SERVERS", &changes).await, "");
+    assert_eq!(servers.shares().await, [0, 8]);
+    assert!(servers.lab.explain("SELECT 1").await.contains("zone demo"));
+    let mut holder = servers.lab.client(1).await;
+    holder.values(Form::Text, "BEGIN").await;
+    assert_eq!(servers.shares().await, [8, 0]);
+    holder.values(Form::Text, "COMMIT").await;
+}
 
-    async fn a_busy_server_is_left_alone(&self) {
-        let least = settings(r#"{"balance": "least_connections"}"#);
-        let changes = [&least, &*self.update(1, "max_connections = 100")];
-        self.lab.load("SERVERS", &changes).await;
-        let mut holder = self.lab.client(1).await;
-        holder.values(Form::Text, "BEGIN").await;
-        let [fast, slow] = self.pools("ConnUsed").await;
-        assert_eq!(self.shares().await, [8 * slow, 8 * fast]);
-        holder.values(Form::Text, "COMMIT").await;
-    }
+async fn a_busy_server_is_left_alone(servers: &Servers<'_>) {
+    let least = settings(r#"{"balance": "least_connections"}"#);
+    let changes = [&least, &*servers.update(1, "max_connections = 100")];
+    servers.lab.load("SERVERS", &changes).await;
+    let mut holder = servers.lab.client(1).await;
+    holder.values(Form::Text, "BEGIN").await;
+    let [fast, slow] = servers.pools("ConnUsed").await;
+    assert_eq!(servers.shares().await, [8 * slow, 8 * fast]);
+    holder.values(Form::Text, "COMMIT").await;
+}
 
-    async fn the_fastest_is_chosen(&self) {
-        let latency = settings(r#"{"balance": "latency"}"#);
-        let changes = [&latency, &*self.update(1, "weight = 10000")];
-        self.lab.load("SERVERS", &changes).await;
-        let is_fast = async || self.shares().await == [8, 0];
-        eventually("the monitor's pings to decide", PATIENCE, is_fast).await;
-    }
+async fn the_fastest_is_chosen(servers: &Servers<'_>) {
+    let latency = settings(r#"{"balance": "latency"}"#);
+    let changes = [&latency, &*servers.update(1, "weight = 10000")];
+    servers.lab.load("SERVERS", &changes).await;
+    let is_fast = async || servers.shares().await == [8, 0];
+    eventually("the monitor's pings to decide", PATIENCE, is_fast).await;
+}
 
-    /// Without a slow start, the server's weight would attract nearly all statements at once.
-    async fn one_that_returns_begins_cold(&self) {
-        let slow_start = SLOW_START.as_millis();
-        let gradual = settings(&format!(r#"{{"slow_start_ms": {slow_start}}}"#));
-        self.lab.load("SERVERS", &[&gradual]).await;
-        let status = async |status: &str| {
-            let update = self.update(1, &format!("status = '{status}'"));
-            self.lab.load("SERVERS", &[&update]).await
-        };
-        // A busy machine may take all of the slow start for one attempt.
-        eventually(
-            "the other server to get most statements",
-            PATIENCE,
-            async || {
-                status("OFFLINE_SOFT").await;
-                status("ONLINE").await;
-                self.shares().await[0] > 4
-            },
-        )
-        .await;
-        let is_warm = async || self.shares().await == [0, 8];
-        eventually("the server to have its share back", PATIENCE, is_warm).await;
-    }
+/// Without a slow start, the server's weight would attract nearly all statements at once.
+async fn one_that_returns_begins_cold(servers: &Servers<'_>) {
+    let slow_start = SLOW_START.as_millis();
+    let gradual = settings(&format!(r#"{{"slow_start_ms": {slow_start}}}"#));
+    let changes = [&gradual, &*servers.update(1, "weight = 10000")];
+    servers.lab.load("SERVERS", &changes).await;
+    let status = async |status: &str| {
+        let update = servers.update(1, &format!("status = '{status}'"));
+        servers.lab.load("SERVERS", &[&update]).await
+    };
+    // A busy machine may take all of the slow start for one attempt.
+    eventually(
+        "the other server to get most statements",
+        PATIENCE,
+        async || {
+            status("OFFLINE_SOFT").await;
+            status("ONLINE").await;
+            servers.shares().await[0] > 4
+        },
+    )
+    .await;
+    let is_warm = async || servers.shares().await == [0, 8];
+    eventually("the server to have its share back", PATIENCE, is_warm).await;
 }

@@ -4,17 +4,18 @@ use quorumsql_harness::client::{Client, FORMS, Form};
 
 use crate::lab::{HOME, Lab, OTHER};
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
     lab.root(
         "CREATE TABLE old_notes (id INT, v INT); INSERT INTO old_notes VALUES (1, 10);
          CREATE TABLE new_notes (id INT, v INT, w INT); INSERT INTO new_notes VALUES (1, 20, 21)",
     );
-    a_match_is_replaced_once(lab).await;
-    rules_route_what_they_rewrite(lab).await;
-    a_prepared_statement_keeps_its_shape(lab).await;
-    later_steps_judge_the_text_that_is_sent(lab).await;
-    the_cache_knows_the_text_that_is_sent(lab).await;
-    bad_input_is_bounded(lab).await;
+    step!(a_match_is_replaced_once(lab).await);
+    step!(rules_route_what_they_rewrite(lab).await);
+    step!(a_prepared_statement_keeps_its_shape(lab).await);
+    step!(later_steps_judge_the_text_that_is_sent(lab).await);
+    step!(the_cache_knows_the_text_that_is_sent(lab).await);
+    step!(bad_input_is_bounded(lab).await);
 }
 
 async fn a_match_is_replaced_once(lab: &Lab) {
@@ -56,10 +57,7 @@ async fn a_match_is_replaced_once(lab: &Lab) {
 }
 
 async fn rules_route_what_they_rewrite(lab: &Lab) {
-    lab.rules(&[&format!(
-        "match_pattern = 'old_notes', replace_pattern = 'new_notes', destination_hostgroup = {OTHER}"
-    )])
-    .await;
+    rewrite_to_new_notes(lab).await;
     let mut client = lab.client(1).await;
     for form in FORMS {
         assert_eq!(client.values(form, "SELECT v FROM old_notes").await, "20");
@@ -74,8 +72,16 @@ async fn rules_route_what_they_rewrite(lab: &Lab) {
     }
 }
 
+async fn rewrite_to_new_notes(lab: &Lab) {
+    lab.rules(&[&format!(
+        "match_pattern = 'old_notes', replace_pattern = 'new_notes', destination_hostgroup = {OTHER}"
+    )])
+    .await;
+}
+
 async fn a_prepared_statement_keeps_its_shape(lab: &Lab) {
     const SQL: &str = "SELECT * FROM old_notes WHERE id = ?";
+    rewrite_to_new_notes(lab).await;
     let mut client = lab.client(1).await;
     let rewritten = client.prepare(SQL).await.unwrap();
     // The two statements run on different connections than at the prepare.

@@ -5,13 +5,21 @@ use quorumsql_harness::wait::{PATIENCE, equal, eventually};
 
 use crate::lab::Lab;
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
     lab.rules(&[]).await;
-    errors_and_warnings_are_logged_without_values(lab).await;
-    a_throttled_client_gets_its_answer_whole_and_holds_up_nobody(lab).await;
-    a_statement_may_outlive_its_client(lab).await;
+    step!(errors_and_warnings_are_logged_without_values(lab).await);
+    step!(a_throttled_client_gets_its_answer_whole_and_holds_up_nobody(lab).await);
+    let mut owner = lab.client(1).await;
+    for sql in [
+        "CREATE TABLE outlived (a int primary key)",
+        "INSERT INTO outlived VALUES (1)",
+    ] {
+        owner.query(sql).await.unwrap();
+    }
+    step!(a_statement_may_outlive_its_client(lab).await);
     if lab.is_pgsql() {
-        a_client_may_end_with_the_server_of_its_transaction(lab).await;
+        step!(a_client_may_end_with_the_server_of_its_transaction(lab).await);
     }
 }
 
@@ -69,12 +77,7 @@ async fn a_throttled_client_gets_its_answer_whole_and_holds_up_nobody(lab: &Lab)
 async fn a_statement_may_outlive_its_client(lab: &Lab) {
     const VARIABLE: &str = "kill_backend_connection_when_disconnect";
     let mut holder = lab.client(1).await;
-    for sql in [
-        "CREATE TABLE outlived (a int primary key)",
-        "INSERT INTO outlived VALUES (1)",
-        "BEGIN",
-        "UPDATE outlived SET a = 2",
-    ] {
+    for sql in ["BEGIN", "UPDATE outlived SET a = 2"] {
         holder.query(sql).await.unwrap();
     }
     lab.set(VARIABLE, "false").await;

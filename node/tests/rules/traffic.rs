@@ -8,8 +8,14 @@ use tokio::process::Command;
 
 use crate::lab::Lab;
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
     lab.rules(&[]).await;
+    step!(top_sums_all_nodes(lab).await);
+    step!(tail_follows_statements_and_errors(lab).await);
+}
+
+async fn top_sums_all_nodes(lab: &Lab) {
     let top = first_line(lab, &["top", "-i", "1"], |table| {
         let has_run = |node: &str| table["nodes"][node].as_u64().is_some_and(|count| count > 0);
         has_run("node2") && has_run("node3")
@@ -26,7 +32,9 @@ pub(crate) async fn check(lab: &Lab) {
         (&row["user"], &row["protocol"]),
         (&"demo".into(), &lab.pick("mysql", "pgsql").into())
     );
+}
 
+async fn tail_follows_statements_and_errors(lab: &Lab) {
     let read = first_line(lab, &["tail", "--contains", "as TAILED"], |line| {
         assert_eq!(
             (&line["text"], &line["rows"]),

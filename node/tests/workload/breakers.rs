@@ -19,11 +19,16 @@ async fn a_clients_errors_open_no_breaker(lab: &Lab<'_>) {
             break assert_eq!(row, ["closed", "0"]);
         }
     }
-    lab.reset().await;
+    lab.emptied().await;
 }
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab<'_>) {
-    a_clients_errors_open_no_breaker(lab).await;
+    step!(a_clients_errors_open_no_breaker(lab).await);
+    step!(lag_opens_and_closes_the_breakers(lab).await);
+}
+
+async fn lag_opens_and_closes_the_breakers(lab: &Lab<'_>) {
     lab.set("monitor_replication_lag_timeout", "10000").await;
     lab.set("monitor_replication_lag_interval", "200").await;
     lab.workload(&[

@@ -11,12 +11,13 @@ const BALANCE: &str = "SELECT balance FROM accounts WHERE id = 10";
 const ANALYTIC: &str =
     r#"match_digest = '^SELECT balance', attributes = '{"workload_class": "analytic"}'"#;
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab<'_>) {
-    a_rule_caches_nothing_that_hides_a_write(lab).await;
-    a_route_is_taken_once_its_replica_has_the_write(lab).await;
-    a_read_is_diverted_once_the_replica_has_the_write(lab).await;
+    stage!(a_rule_caches_nothing_that_hides_a_write(lab).await);
+    stage!(a_route_is_taken_once_its_replica_has_the_write(lab).await);
+    step!(a_read_is_diverted_once_the_replica_has_the_write(lab).await);
     if lab.protocol.name() == "mysql" {
-        a_search_stays_with_the_index_of_myvector(lab).await;
+        step!(a_search_stays_with_the_index_of_myvector(lab).await);
     }
     lab.root(
         Role::Primary,

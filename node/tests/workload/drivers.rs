@@ -57,14 +57,17 @@ async fn transactions_of_drivers_meet_routes_limits_and_timeouts() {
     let cluster = Cluster::start(1).await;
     let labs = cluster.labs();
     for lab in &labs {
-        read_only_transactions_reach_the_replica(lab, &mut java).await;
-        first_statements_are_limited(lab, &mut java).await;
-        // Now with a BEGIN that is deferred.
-        read_only_transactions_reach_the_replica(lab, &mut java).await;
+        step!(read_only_transactions_reach_the_replica(lab, &mut java).await);
+        stage!(first_statements_are_limited(lab, &mut java).await);
+        // Under the limit, a BEGIN is deferred.
+        step!(
+            deferred_transactions_reach_the_replica =
+                read_only_transactions_reach_the_replica(lab, &mut java).await
+        );
     }
-    searches_of_python_wait(&labs[1]).await;
+    step!(searches_of_python_wait(&labs[1]).await);
     for lab in &labs {
-        later_searches_of_python_need_a_slot(lab).await;
+        step!(later_searches_of_python_need_a_slot(lab).await);
     }
 }
 

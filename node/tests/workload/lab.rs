@@ -189,10 +189,11 @@ impl Lab<'_> {
         self.try_workload(rows).await.expect("the rows are good")
     }
 
-    /// Empties the rules and module WORKLOAD.
-    pub(crate) async fn reset(&self) {
+    /// Empties the rules and module WORKLOAD, and returns the lab.
+    pub(crate) async fn emptied(&self) -> &Self {
         self.rules(&[]).await;
         self.workload(&[]).await;
+        self
     }
 
     /// Makes statements on a table of the primary wait, until the client that is returned is dropped.

@@ -7,7 +7,13 @@ use crate::lab::{Lab, Role};
 
 const LONG: &str = "14400000";
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab<'_>) {
+    step!(long_transactions_are_listed_and_ended(lab).await);
+    step!(an_idle_transaction_is_ended(lab).await);
+}
+
+async fn long_transactions_are_listed_and_ended(lab: &Lab<'_>) {
     let mut leak = begin(lab, 3, "ann").await;
     let mut pinned = lab.client_as(2, "bob").await;
     pinned
@@ -51,7 +57,9 @@ pub(crate) async fn check(lab: &Lab<'_>) {
         "0"
     );
     lab.set("max_transaction_time", LONG).await;
+}
 
+async fn an_idle_transaction_is_ended(lab: &Lab<'_>) {
     let mut idle = begin(lab, 1, "ann").await;
     lab.set("max_transaction_idle_time", "1000").await;
     idle.query("SELECT id FROM accounts").await.unwrap();

@@ -8,12 +8,13 @@ use crate::lab::{Lab, NODES, Role, VECTOR, WRITER};
 pub(crate) const SEARCH: &str = "SELECT id FROM items";
 pub(crate) const LIMIT: &str = "SELECT running, queued FROM stats_workload_limits";
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab<'_>) {
-    statements_wait_without_a_connection(lab).await;
-    each_action_has_its_effect(lab).await;
-    a_rate_holds_for_a_digest(lab).await;
-    a_limit_holds_for_the_cluster(lab).await;
-    connections_are_limited_for_the_cluster(lab).await;
+    step!(statements_wait_without_a_connection(lab).await);
+    step!(each_action_has_its_effect(lab).await);
+    step!(a_rate_holds_for_a_digest(lab).await);
+    step!(a_limit_holds_for_the_cluster(lab).await);
+    step!(connections_are_limited_for_the_cluster(lab).await);
 }
 
 /// Loads a single limit for the class `vector`, with these further columns.

@@ -9,7 +9,14 @@ const IN_FORCE: &str = "SELECT (SELECT count(*) FROM runtime_workload_routes), \
     (SELECT max(tenant) FROM runtime_workload_tenants), \
     (SELECT max(close_ratio) FROM runtime_workload_breakers)";
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab<'_>) {
+    stage!(rows_reach_all_nodes(lab).await);
+    step!(rows_are_saved_and_rolled_back(lab).await);
+    step!(bad_rows_change_nothing(lab).await);
+}
+
+async fn rows_reach_all_nodes(lab: &Lab<'_>) {
     let route = format!(
         "routes (protocol, class, source_hostgroup, destination_hostgroup) \
          VALUES ('{{p}}', 'vector', {READER}, {VECTOR})"
@@ -32,7 +39,9 @@ pub(crate) async fn check(lab: &Lab<'_>) {
         found,
         lab.root(Role::Primary, lab.nearest()).replace('\n', ",")
     );
+}
 
+async fn rows_are_saved_and_rolled_back(lab: &Lab<'_>) {
     lab.admin(2, "SAVE WORKLOAD TO DISK").await;
     let revision = lab.admin(3, "SHOW CONFIG HISTORY LIMIT 1").await[0].remove(0);
     lab.workload(&[]).await;
@@ -42,7 +51,9 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     let rollback = format!("ROLLBACK CONFIG TO {revision} FOR WORKLOAD");
     lab.admin(2, &rollback).await;
     lab.await_admin(3, IN_FORCE, "1,7,shop,0.8").await;
+}
 
+async fn bad_rows_change_nothing(lab: &Lab<'_>) {
     let routes = "routes (protocol, class, source_hostgroup, destination_hostgroup) VALUES";
     for (row, reason) in [
         (

@@ -4,12 +4,14 @@ use quorumsql_harness::client::{FORMS, Form};
 
 use crate::lab::{Lab, READER, Role, SPLIT, VECTOR, WRITER};
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab<'_>) {
-    classes_are_counted_without_configuration(lab).await;
-    a_class_goes_to_its_replica(lab).await;
-    fallbacks_hold_without_a_server(lab).await;
+    step!(classes_are_counted_without_configuration(lab).await);
+    route(lab, VECTOR, "source").await;
+    step!(a_class_goes_to_its_replica(lab).await);
+    step!(fallbacks_hold_without_a_server(lab).await);
     if lab.protocol.name() == "mysql" {
-        myvector_is_routed_unchanged(lab).await;
+        step!(myvector_is_routed_unchanged(lab).await);
     }
 }
 
@@ -76,7 +78,6 @@ async fn classes_are_counted_without_configuration(lab: &Lab<'_>) {
 }
 
 async fn a_class_goes_to_its_replica(lab: &Lab<'_>) {
-    route(lab, VECTOR, "source").await;
     let [primary, replica] = [Role::Primary, Role::Replica].map(|role| lab.port(role).to_string());
     let sql = whereabouts(lab);
     let mut client = lab.client(1).await;

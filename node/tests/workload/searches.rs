@@ -8,10 +8,11 @@ use crate::limits::{LIMIT, SEARCH, limit};
 const READ: &str = "SELECT count(*) FROM items";
 const WRITE: &str = "UPDATE accounts SET balance = 100 WHERE id = 1";
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab<'_>) {
-    only_locks_exempt_a_search(lab).await;
-    a_search_gives_way_to_ddl(lab).await;
-    a_rule_leads_whole_transactions_to_the_replica(lab).await;
+    step!(only_locks_exempt_a_search(lab).await);
+    step!(a_search_gives_way_to_ddl(lab).await);
+    step!(a_rule_leads_whole_transactions_to_the_replica(lab).await);
 }
 
 /// Begins a transaction as Python's drivers do, and reads.

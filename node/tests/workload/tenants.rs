@@ -2,7 +2,13 @@
 
 use crate::lab::{Lab, Role};
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab<'_>) {
+    step!(weights_and_priorities_decide_the_order(lab).await);
+    step!(a_tenant_may_be_denied_searches(lab).await);
+}
+
+async fn weights_and_priorities_decide_the_order(lab: &Lab<'_>) {
     let by_weight = turns(
         lab,
         "('{p}', 'ann', 'a', 300, 0), ('{p}', 'b*', 'b', 100, 0)",
@@ -17,7 +23,9 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     assert_eq!(by_priority[..8], ["ann"; 8]);
     let series = r#"quorumsql_tenant_statements_total{protocol="{p}",tenant="b",outcome="run"} 16"#;
     assert!(lab.metrics(1).contains(&lab.protocol.expand(series)));
+}
 
+async fn a_tenant_may_be_denied_searches(lab: &Lab<'_>) {
     lab.workload(&[
         "tenants (protocol, username, tenant, vector_enabled) VALUES ('{p}', 'ann', 'a', 0)",
     ])

@@ -7,14 +7,15 @@ use crate::limits::{LIMIT, SEARCH, limit};
 
 const USED: &str = "SELECT sum(ConnUsed) FROM stats_{p}_connection_pool";
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab<'_>) {
     limit(lab, "max_concurrency, queue_timeout_ms", "2, 60000").await;
     for form in FORMS {
-        first_statements_wait(lab, form).await;
+        step!(first_statements_wait(lab, form).await);
     }
-    a_prepare_alone_keeps_no_place(lab).await;
-    a_deferred_transaction_is_a_transaction(lab).await;
-    a_refused_first_statement_leaves_its_transaction_open(lab).await;
+    step!(a_prepare_alone_keeps_no_place(lab).await);
+    step!(a_deferred_transaction_is_a_transaction(lab).await);
+    step!(a_refused_first_statement_leaves_its_transaction_open(lab).await);
 }
 
 async fn first_statements_wait(lab: &Lab<'_>, form: Form) {

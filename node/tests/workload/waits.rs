@@ -7,13 +7,14 @@ use crate::limits::LIMIT;
 
 const READ: &str = "SELECT count(*) FROM accounts";
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab<'_>) {
     let row = "limits (protocol, max_concurrency, queue_timeout_ms) VALUES ('{p}', 1, 60000)";
     lab.workload(&[row]).await;
-    a_full_pool_takes_no_place(lab).await;
-    a_query_needs_room_behind_any_keyword(lab).await;
+    step!(a_full_pool_takes_no_place(lab).await);
+    step!(a_query_needs_room_behind_any_keyword(lab).await);
     if lab.protocol.name() == "pgsql" {
-        a_pause_takes_no_place(lab).await;
+        step!(a_pause_takes_no_place(lab).await);
     }
 }
 

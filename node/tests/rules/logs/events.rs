@@ -9,6 +9,7 @@ use quorumsql_harness::wait::{PATIENCE, eventually};
 use super::{NODE, counter, files, set, summary, take};
 use crate::lab::Lab;
 
+#[has_steps]
 pub(super) async fn check(lab: &Lab) {
     let variables = [
         ("eventslog_filename", "queries"),
@@ -19,15 +20,22 @@ pub(super) async fn check(lab: &Lab) {
     ];
     assert_eq!(set(lab, &variables).await, "");
     let client = &mut lab.client(NODE).await;
-    rules_decide_before_the_variable(lab, client).await;
-    every_end_is_logged(lab, client).await;
-    hits_of_the_cache_have_no_server(lab).await;
+    step!(rules_decide_before_the_variable(lab, client).await);
+    lab.set("eventslog_default_log", "1").await;
+    lab.rules(&[
+        "match_digest = 'AS refused', error_msg = 'no'",
+        "match_digest = 'AS answered', OK_msg = 'fine'",
+        "match_pattern = 'AS written', replace_pattern = 'AS sent'",
+    ])
+    .await;
+    step!(every_end_is_logged(lab, client).await);
+    step!(hits_of_the_cache_have_no_server(lab).await);
     if let Client::Pgsql(client) = client {
-        a_batch_is_logged_statement_by_statement(lab, client).await;
+        step!(a_batch_is_logged_statement_by_statement(lab, client).await);
     }
-    passwords_are_left_out(lab, client).await;
-    a_statement_whose_session_ends_is_logged(lab).await;
-    files_rotate_and_binary_ones_can_be_read(lab, client).await;
+    step!(passwords_are_left_out(lab, client).await);
+    step!(a_statement_whose_session_ends_is_logged(lab).await);
+    step!(files_rotate_and_binary_ones_can_be_read(lab, client).await);
     set(
         lab,
         &[("eventslog_filename", ""), ("query_digests", "true")],
@@ -63,12 +71,6 @@ async fn rules_decide_before_the_variable(lab: &Lab, client: &mut Client) {
 }
 
 async fn every_end_is_logged(lab: &Lab, client: &mut Client) {
-    lab.rules(&[
-        "match_digest = 'AS refused', error_msg = 'no'",
-        "match_digest = 'AS answered', OK_msg = 'fine'",
-        "match_pattern = 'AS written', replace_pattern = 'AS sent'",
-    ])
-    .await;
     let keys = [
         "event",
         "hostgroup_id",

@@ -14,13 +14,14 @@ use crate::lab::Lab;
 
 const NODE: usize = 1;
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
     lab.root("CREATE TABLE logged (a SERIAL PRIMARY KEY, b INT)");
-    names_stay_in_the_directory(lab).await;
-    events::check(lab).await;
-    tables::check(lab).await;
-    slow::check(lab).await;
-    audit::check(lab).await;
+    step!(names_stay_in_the_directory(lab).await);
+    steps!(events::check(lab).await);
+    steps!(tables::check(lab).await);
+    steps!(slow::check(lab).await);
+    step!(audit::check(lab).await);
 }
 
 /// Sets variables, named without the protocol prefix.

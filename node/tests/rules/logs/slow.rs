@@ -14,6 +14,7 @@ use crate::relay::{LATENCY, SlowRelay};
 const NARROW: u32 = 51;
 const PARTS: [&str; 4] = ["queue_us", "connect_us", "server_us", "client_us"];
 
+#[has_steps]
 pub(super) async fn check(lab: &Lab) {
     let relay = SlowRelay::start(lab.server.port()).await;
     let insert = format!(
@@ -27,18 +28,12 @@ pub(super) async fn check(lab: &Lab) {
     let variables = [("slowlog_filename", "slow"), ("long_query_time", "0")];
     assert_eq!(set(lab, &variables).await, "");
     let client = &mut lab.client(NODE).await;
-    client.values(Form::Text, "SELECT 'secret' AS narrow").await;
-    let first = record(lab, "AS narrow").await;
-    assert!(first["connect_us"].as_u64().unwrap() >= LATENCY.as_micros() as u64);
-    assert_eq!(first["query"], "SELECT ? AS narrow");
-    for form in FORMS {
-        client.values(form, sleep(lab)).await;
-        assert!(record(lab, "AS slept").await["server_us"].as_u64() >= Some(100_000));
-    }
+    step!(a_slow_login_is_named(lab, client).await);
+    step!(a_slow_server_is_named(lab, client).await);
     lab.set("slowlog_literals", "true").await;
-    a_full_pool_is_the_queue(lab, client).await;
-    a_client_that_does_not_read_is_named(lab, client).await;
-    the_rate_is_limited(lab, client).await;
+    step!(a_full_pool_is_the_queue(lab, client).await);
+    step!(a_client_that_does_not_read_is_named(lab, client).await);
+    step!(the_rate_is_limited(lab, client).await);
     set(
         lab,
         &[("slowlog_filename", ""), ("long_query_time", "1000")],
@@ -46,6 +41,20 @@ pub(super) async fn check(lab: &Lab) {
     .await;
     let delete = format!("DELETE FROM {{p}}_servers WHERE hostgroup_id = {NARROW}");
     lab.load("SERVERS", &[&delete]).await;
+}
+
+async fn a_slow_login_is_named(lab: &Lab, client: &mut Client) {
+    client.values(Form::Text, "SELECT 'secret' AS narrow").await;
+    let first = record(lab, "AS narrow").await;
+    assert!(first["connect_us"].as_u64().unwrap() >= LATENCY.as_micros() as u64);
+    assert_eq!(first["query"], "SELECT ? AS narrow");
+}
+
+async fn a_slow_server_is_named(lab: &Lab, client: &mut Client) {
+    for form in FORMS {
+        client.values(form, sleep(lab)).await;
+        assert!(record(lab, "AS slept").await["server_us"].as_u64() >= Some(100_000));
+    }
 }
 
 fn sleep(lab: &Lab) -> &'static str {
