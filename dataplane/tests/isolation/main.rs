@@ -7,8 +7,9 @@
 //! grammar ─► script::Step ─► run (whose turn) ─► client (bytes) ─► proxy ─► server
 //!                                                  └─► dialogue: what an answer means ─► ledger ─► checks against the tables
 //! ```
-//! By hand: `QUORUMSQL_MARKER_SECONDS=3600 QUORUMSQL_MARKER_SEED=7 ./deploy/test --long quick
-//! clients_of_mariadb`. `QUORUMSQL_MARKER_ALL=1` goes on after a failure.
+//! By hand: `QUORUMSQL_LONG=1 QUORUMSQL_MARKER_SECONDS=3600 QUORUMSQL_MARKER_SEED=7 cargo test -p
+//! quorumsql-dataplane --test isolation clients_of_mariadb`. `QUORUMSQL_MARKER_ALL=1` goes on after
+//! a failure.
 //! `QUORUMSQL_MARKER_DIRECT=1` connects the clients directly to the server, where no check may
 //! fail. A failure prints a script, which `QUORUMSQL_MARKER_SCRIPT=FILE` replays with the same
 //! checks.

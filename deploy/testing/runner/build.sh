@@ -1,23 +1,11 @@
 # shellcheck shell=bash
 # Sourced by deploy/test: the builds, which all share one target directory.
 
-# The generator of the protobuf code would add features to dependencies of the program. The other two have no tests.
-workspace=(--workspace --exclude=quorumsql-{proto-generator,proto,types})
+# The generator of the protobuf code would add features to dependencies of the program. The others have no tests.
+workspace=(--workspace --exclude=quorumsql-{proto-generator,proto,types,features,harness-macros})
 # The tests that need installed programs have `test = false`, so cargo takes them only by name.
 # `--tests` would cancel the names. The one example is the program of chaos.
 all_tests=(--lib --examples '--test=*')
-
-# A dependency's features depend on the selected packages. This one has those of the whole
-# workspace, and no library whose tests `--lib` would add.
-unifier=--package=quorumsql-chaos
-
-features_of() { cargo tree --quiet --prefix none --format '{p} {f}' "$@" | sed '/^$/d; s/ (\*)$//' | sort -u; }
-
-unifier_has_all_features() {
-    diff <(features_of "${workspace[@]}") <(features_of "$unifier") && return
-    echo "add these to the dev-dependencies in chaos/Cargo.toml, or ./deploy/test quick builds them twice"
-    return 1
-}
 
 fetch_crates() { fetch_from crates.io "the crates of Cargo.lock" cargo fetch --quiet --target "$(rustc --print host-tuple)"; }
 
@@ -32,7 +20,7 @@ build_all() { (build "$@") && cargo test --no-run "${workspace[@]}" "${all_tests
 # The program, as cargo builds it for one of its test binaries. A build of its own would have other features.
 build_program() {
     fetch_crates
-    exec cargo test --no-run "$unifier" --package=quorumsql-node --test=package
+    exec cargo test --no-run --package=quorumsql-node --test=package
 }
 
 build_benchmark() {

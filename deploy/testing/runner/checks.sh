@@ -26,6 +26,7 @@ scripts() {
     install_console_tools
     check shellcheck deploy/testing/lint shell
     check ruff deploy/testing/lint python
+    check "attributes of tests" deploy/testing/lint tests
     check console deploy/testing/lint console
     check "oldest Rust of the scripts" grep -qx "rust-version = \"$oldest_rust\"" Cargo.toml
 }
@@ -39,6 +40,36 @@ findings() {
     [ -n "${RUSTC_WORKSPACE_WRAPPER:-}" ] || found+="warning: Clippy is not installed"
     [ -z "$found" ] || { echo "$found"; [ -z "${QUORUMSQL_DENY_WARNINGS:-}" ]; }
 }
+
+# features_of PACKAGES...: each dependency with its features, and whether the program or only its build uses it.
+features_of() {
+    local tree=(cargo tree --quiet --prefix none "$@")
+    { "${tree[@]}" --format '{p} {f}'; "${tree[@]}" --format '{p} {f} (linked)' --edges no-build,no-proc-macro; } |
+        sed '/^$/d; s/ (\*)$//' | sort -u
+}
+
+# has_features FEATURES OWN PACKAGES...: whether all dependencies of the crate OWN are among the FEATURES.
+has_features() {
+    local found
+    found=$(features_of "${@:3}") || return
+    grep -vxFf <(echo "$1") <<<"$found" | grep -vE "^($2|quorumsql-features) " || return 0
+    echo "with ${*:3}, cargo compiles these again. Ask for their other features in chaos/features/Cargo.toml;"
+    echo "cargo tree --workspace --invert CRATE --depth 0 --format '{f}' lists them"
+    return 1
+}
+
+# Whether the first tier and each `cargo test -p CRATE` can use the workspace's compiled dependencies.
+selections_share_dependencies() {
+    local all crate status=0
+    all=$(features_of "${workspace[@]}") || return
+    has_features "$all" quorumsql-node "${first_packages[@]:?}" || status=1
+    for crate in $(cargo tree --quiet "${workspace[@]}" --edges normal --depth 0 | cut -d' ' -f1); do
+        has_features "$all" "$crate" --package "$crate" || status=1
+    done
+    return "$status"
+}
+
+features() { check features selections_share_dependencies; }
 
 proto_checksums() { find proto/{proto,generator,generated} -type f | LC_ALL=C sort | xargs sha256sum; }
 
@@ -61,8 +92,7 @@ all_lints() {
     format
     scripts
     check clippy findings build_all
-    check features unifier_has_all_features
-    check "features of the tiers" tiers_share_dependencies
+    features
     check "lists of tests" lists_are_current
     proto
     licences

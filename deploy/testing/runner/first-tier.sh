@@ -11,12 +11,6 @@ first_packages=(--locked "${workspace[@]:?}" --exclude=quorumsql-{bench,chaos}
 # The same tests, as a filter of nextest.
 first_tier_filter() { echo "(kind(lib) - package(quorumsql-bench) | binary(embedded) | $(listed first-tier))"; }
 
-tiers_share_dependencies() {
-    comm -13 <(features_of "${workspace[@]}") <(features_of "${first_packages[@]}") | grep -v quorumsql-node || return 0
-    echo "these have other features in the first tier, so CI builds them twice, and all that uses them"
-    return 1
-}
-
 # Fills `claims` and `claim_binaries` with the tests on real servers that this machine can run.
 choose_claims() {
     local binary name need reason

@@ -51,21 +51,9 @@ run_tests() {
     durations+=$(sed -nE 's/^ *(PASS|LEAK|FAIL|TIMEOUT|SIG[A-Z]+) \[ *([0-9.]+)s\]/\2/p' "$log")$'\n'
 }
 
-quick() {
-    local chosen
-    install_nextest
-    mapfile -t chosen < <(deploy/testing/runner/targets "$@")
-    [ ${#chosen[@]} -eq 0 ] || targets=("${unifier:?}" "${chosen[@]}")
-    # The tests of chaos run two programs that cargo does not build for them.
-    if [[ ${#chosen[@]} -eq 0 || ${chosen[*]} == *--package=quorumsql-chaos* ]]; then
-        cargo build "${workspace[@]}" --bins --examples || { failed=$((failed + 1)); return; }
-    fi
-    tests "$@"
-}
-
 # The tests of consensus, while openraft validates its state at each access. The node is not built again.
 self_checks() {
-    local targets=("$unifier" --package=quorumsql-raft --lib)
+    local targets=(--package=quorumsql-raft --lib)
     local settings=(--config=profile.dev.package.{openraft,validit}.debug-assertions=true)
     tests -E 'package(quorumsql-raft)'
 }

@@ -1,7 +1,6 @@
 //! What `deploy/demo` and `deploy/test` do to the machine that runs them.
 
 use quorumsql_harness::cluster::binary;
-use quorumsql_harness::process::run;
 
 use crate::machine::{Workspace, quote, script};
 use crate::pages::repository;
@@ -40,26 +39,4 @@ fn the_first_tier_names_what_an_ordinary_user_cannot_run_and_ci_fails_for_it() {
 fn a_long_run_repeats_only_what_has_not_passed() {
     let deploy = quote(&repository().join("deploy").to_string_lossy());
     Workspace::new().shell(&format!("deploy={deploy}\n{}", script("resume")));
-}
-
-#[test]
-fn quick_builds_only_the_binaries_that_a_filter_can_match() {
-    let program = repository().join("deploy/testing/runner/targets");
-    let own = "--package=quorumsql-node --test=package";
-    for (arguments, expected) in [
-        ("installers::quick_builds --no-capture", own),
-        ("-E binary(package)&test(quick_builds)", own),
-        (
-            "-E package(quorumsql-raft)",
-            "--lib --package=quorumsql-raft",
-        ),
-        // No answer stands for all binaries.
-        ("-E !binary(package)", ""),
-        ("-j 4", ""),
-    ] {
-        let mut argv = vec![program.to_str().expect("a path")];
-        argv.extend(arguments.split(' '));
-        let options = run(&argv).trim().replace('\n', " ");
-        assert_eq!(options, expected, "{arguments}");
-    }
 }

@@ -7,7 +7,7 @@ chmod +x bin/cargo
 chown -R nobody .
 as_user=(setpriv --reuid nobody --regid nogroup --clear-groups env "HOME=$PWD" "TMPDIR=$PWD" "PATH=$PWD/bin:/usr/bin")
 
-"${as_user[@]}" deploy/test --help | grep quick
+"${as_user[@]}" deploy/test --help | grep 'first tier'
 if "${as_user[@]}" deploy/test rest 2>refusal; then false; else grep 'need root' refusal; fi
 
 "${as_user[@]}" deploy/demo --nodes 1 &>demo.log &
