@@ -10,7 +10,7 @@ use quorumsql_harness::servers::{MariaDb, Postgres, Relay};
 use tokio::time::timeout;
 use tokio_postgres::SimpleQueryMessage;
 
-use crate::clients::{MYSQL, PGSQL, run};
+use crate::clients::{MYSQL, PGSQL};
 use crate::support::{Cluster, LIMIT, eventually};
 
 const TABLES: &str = "CREATE TABLE counter (n INT); INSERT INTO counter VALUES (0); \
@@ -197,172 +197,172 @@ impl Lab {
         };
         eventually("a read on the replica", LIMIT, is_there).await;
     }
-
-    async fn a_position_holds_only_for_the_replica_that_told_it(&self) {
-        let mut client = self.client("strong").await;
-        self.until_reads_on(&self.first, &mut client).await;
-        self.second.pause_replay();
-        self.reader.point_to(&[&self.second.address()]);
-        self.renew_connections().await;
-        let mut session = self.client("session").await;
-        let read = self.write(&mut session).await;
-        // The first replica soon has the write, so the plan chooses the address for these reads.
-        let logins = self.reader.accepted();
-        for consistency in ["session", "strong"] {
-            self.set_consistency(consistency).await;
-            let mut reads = 0;
-            let is_done = async || {
-                assert_eq!(session.ask(&read).await, self.primary.port().to_string());
-                reads += 1;
-                reads >= 10 && self.reader.accepted() > logins
-            };
-            eventually("reads that try the second replica", LIMIT, is_done).await;
-        }
-        self.second.resume_replay();
-        self.until_reads_on(&self.second, &mut client).await;
-    }
-
-    /// While the only known replica lags, no read goes to the address and meets the other.
-    async fn reads_find_the_replica_that_keeps_up(&self) {
-        let mut client = self.client("strong").await;
-        self.second.pause_replay();
-        self.reader.close_connections();
-        let read = self.write(&mut client).await;
-        let logins = self.reader.accepted();
-        let is_back = async || {
-            assert_eq!(client.ask(&read).await, self.primary.port().to_string());
-            self.reader.accepted() >= logins + 2
-        };
-        eventually("the monitor's logins to the second replica", LIMIT, is_back).await;
-        self.reader.point_to(&[&self.first.address()]);
-        self.until_reads_on(&self.first, &mut client).await;
-
-        self.second.resume_replay();
-        self.reader.point_to(&[&self.second.address()]);
-        self.reader.close_connections();
-        self.until_reads_on(&self.second, &mut client).await;
-    }
-
-    /// Thread ids of different servers overlap, so a KILL on the wrong one may end any session.
-    async fn a_kill_goes_to_the_machine_of_its_statement(&self) {
-        const SLOW: &str = "SELECT COUNT(*) FROM counter WHERE SLEEP(600)";
-        let mut victim = self.client("eventual").await;
-        let mut killer = Client::of(&self.cluster).await;
-        let Client::Mysql(conn) = &victim else {
-            return;
-        };
-        let kill = format!("KILL QUERY {}", conn.id());
-        let [first, second] = [&self.first, &self.second].map(Database::address);
-        let (_ended, ()) = tokio::join!(victim.try_ask(SLOW), async {
-            self.second.until_running(SLOW).await;
-            self.reader.point_to(&[&first, &first, &first, &second]);
-            killer.ask(&kill).await;
-        });
-        let kills = |server: &Database| server.root("SHOW GLOBAL STATUS LIKE 'Com_kill'", "");
-        assert_eq!(
-            [&self.first, &self.second].map(kills),
-            ["Com_kill\t0", "Com_kill\t1"]
-        );
-    }
-
-    /// The former primary goes on answering, and has a replica that is up to date.
-    async fn the_position_of_the_writer_follows_its_address(&self) {
-        self.reader.point_to(&[&self.second.address()]);
-        self.reader.close_connections();
-        let mut client = self.client("strong").await;
-        self.until_reads_on(&self.second, &mut client).await;
-        self.first.promote();
-        self.writer.point_to(&[&self.first.address()]);
-        self.renew_connections().await;
-        let read = self.write(&mut client).await;
-        assert_eq!(client.ask(&read).await, self.first.port().to_string());
-    }
-
-    async fn work_ends_on_a_former_address_that_falls_silent(&mut self) {
-        const READ: &str = "SELECT COUNT(*) FROM counter";
-        let cluster = &mut self.cluster;
-        let server = &self.first;
-        let port = free_port();
-        let [old, new] = [21, 22].map(|host| {
-            Relay::start(
-                &format!("{}.{host}", cluster.demo.net),
-                port,
-                &server.address(),
-            )
-        });
-        let hosts = cluster.demo.node_dir(1).join("hosts");
-        let point_to = |relay: &Relay| {
-            fs::write(&hosts, format!("{} db.test\n", relay.address.ip()))
-                .expect("the directory is ours")
-        };
-        point_to(&old);
-        cluster.remove_servers().await;
-        cluster.demo.kill(1);
-        cluster.demo.restart_with_hosts(1, &hosts);
-        let p = cluster.protocol;
-        cluster.execute(&[
-            &format!("INSERT INTO {p}_servers (hostgroup_id, hostname, port) VALUES (10, 'db.test', {port})"),
-            &format!("DELETE FROM {p}_query_rules"),
-            &format!("SET {p}-monitor_local_dns_cache_refresh_interval = 200"),
-            &format!("SET {p}-monitor_ping_interval = 200"),
-            "LOAD ALL TO RUNTIME FORCE",
-        ]).await;
-        let mut writes = Client::of(cluster).await;
-        let mut reads = Client::of(cluster).await;
-        let mut locks = Client::connect(p, &server.address()).await;
-        for sql in ["BEGIN", "INSERT INTO notes VALUES (1)"] {
-            writes.ask(sql).await;
-        }
-        locks
-            .ask(server.pick("LOCK TABLE counter WRITE", "BEGIN; LOCK TABLE counter"))
-            .await;
-
-        let (count, ()) = tokio::join!(reads.ask(READ), async {
-            server.until_running(READ).await;
-            let logins = old.accepted();
-            point_to(&new);
-            let is_probed = async || new.accepted() > 0 && old.accepted() > logins;
-            eventually("a probe at each address", LIMIT, is_probed).await;
-            writes.ask("INSERT INTO notes VALUES (2)").await;
-            let mut spared = Client::of(cluster).await;
-            for sql in ["BEGIN", "INSERT INTO notes VALUES (3)"] {
-                spared.ask(sql).await;
-            }
-
-            old.freeze();
-            locks.ask(server.pick("UNLOCK TABLES", "COMMIT")).await;
-            let error = writes.try_ask("INSERT INTO notes VALUES (4)").await;
-            let error = error.expect_err("the address is silent");
-            assert!(error.contains("transaction rolled back"), "{error}");
-            spared.ask("COMMIT").await;
-        });
-        assert_eq!(count, "1", "the read runs again at the new address");
-        assert_eq!(reads.ask("SELECT SUM(n) FROM notes").await, "3");
-    }
 }
 
+async fn a_position_holds_only_for_the_replica_that_told_it(lab: &Lab) {
+    let mut client = lab.client("strong").await;
+    lab.until_reads_on(&lab.first, &mut client).await;
+    lab.second.pause_replay();
+    lab.reader.point_to(&[&lab.second.address()]);
+    lab.renew_connections().await;
+    let mut session = lab.client("session").await;
+    let read = lab.write(&mut session).await;
+    // The first replica soon has the write, so the plan chooses the address for these reads.
+    let logins = lab.reader.accepted();
+    for consistency in ["session", "strong"] {
+        lab.set_consistency(consistency).await;
+        let mut reads = 0;
+        let is_done = async || {
+            assert_eq!(session.ask(&read).await, lab.primary.port().to_string());
+            reads += 1;
+            reads >= 10 && lab.reader.accepted() > logins
+        };
+        eventually("reads that try the second replica", LIMIT, is_done).await;
+    }
+    lab.second.resume_replay();
+    lab.until_reads_on(&lab.second, &mut client).await;
+}
+
+/// While the only known replica lags, no read goes to the address and meets the other.
+async fn reads_find_the_replica_that_keeps_up(lab: &Lab) {
+    let mut client = lab.client("strong").await;
+    lab.second.pause_replay();
+    lab.reader.close_connections();
+    let read = lab.write(&mut client).await;
+    let logins = lab.reader.accepted();
+    let is_back = async || {
+        assert_eq!(client.ask(&read).await, lab.primary.port().to_string());
+        lab.reader.accepted() >= logins + 2
+    };
+    eventually("the monitor's logins to the second replica", LIMIT, is_back).await;
+    lab.reader.point_to(&[&lab.first.address()]);
+    lab.until_reads_on(&lab.first, &mut client).await;
+
+    lab.second.resume_replay();
+    lab.reader.point_to(&[&lab.second.address()]);
+    lab.reader.close_connections();
+    lab.until_reads_on(&lab.second, &mut client).await;
+}
+
+/// Thread ids of different servers overlap, so a KILL on the wrong one may end any session.
+async fn a_kill_goes_to_the_machine_of_its_statement(lab: &Lab) {
+    const SLOW: &str = "SELECT COUNT(*) FROM counter WHERE SLEEP(600)";
+    let mut victim = lab.client("eventual").await;
+    let mut killer = Client::of(&lab.cluster).await;
+    let Client::Mysql(conn) = &victim else {
+        return;
+    };
+    let kill = format!("KILL QUERY {}", conn.id());
+    let [first, second] = [&lab.first, &lab.second].map(Database::address);
+    let (_ended, ()) = tokio::join!(victim.try_ask(SLOW), async {
+        lab.second.until_running(SLOW).await;
+        lab.reader.point_to(&[&first, &first, &first, &second]);
+        killer.ask(&kill).await;
+    });
+    let kills = |server: &Database| server.root("SHOW GLOBAL STATUS LIKE 'Com_kill'", "");
+    assert_eq!(
+        [&lab.first, &lab.second].map(kills),
+        ["Com_kill\t0", "Com_kill\t1"]
+    );
+}
+
+/// The former primary goes on answering, and has a replica that is up to date.
+async fn the_position_of_the_writer_follows_its_address(lab: &Lab) {
+    lab.reader.point_to(&[&lab.second.address()]);
+    lab.reader.close_connections();
+    let mut client = lab.client("strong").await;
+    lab.until_reads_on(&lab.second, &mut client).await;
+    lab.first.promote();
+    lab.writer.point_to(&[&lab.first.address()]);
+    lab.renew_connections().await;
+    let read = lab.write(&mut client).await;
+    assert_eq!(client.ask(&read).await, lab.first.port().to_string());
+}
+
+async fn work_ends_on_a_former_address_that_falls_silent(lab: &mut Lab) {
+    const READ: &str = "SELECT COUNT(*) FROM counter";
+    let cluster = &mut lab.cluster;
+    let server = &lab.first;
+    let port = free_port();
+    let [old, new] = [21, 22].map(|host| {
+        Relay::start(
+            &format!("{}.{host}", cluster.demo.net),
+            port,
+            &server.address(),
+        )
+    });
+    let hosts = cluster.demo.node_dir(1).join("hosts");
+    let point_to = |relay: &Relay| {
+        fs::write(&hosts, format!("{} db.test\n", relay.address.ip()))
+            .expect("the directory is ours")
+    };
+    point_to(&old);
+    cluster.remove_servers().await;
+    cluster.demo.kill(1);
+    cluster.demo.restart_with_hosts(1, &hosts);
+    let p = cluster.protocol;
+    cluster.execute(&[
+        &format!("INSERT INTO {p}_servers (hostgroup_id, hostname, port) VALUES (10, 'db.test', {port})"),
+        &format!("DELETE FROM {p}_query_rules"),
+        &format!("SET {p}-monitor_local_dns_cache_refresh_interval = 200"),
+        &format!("SET {p}-monitor_ping_interval = 200"),
+        "LOAD ALL TO RUNTIME FORCE",
+    ]).await;
+    let mut writes = Client::of(cluster).await;
+    let mut reads = Client::of(cluster).await;
+    let mut locks = Client::connect(p, &server.address()).await;
+    for sql in ["BEGIN", "INSERT INTO notes VALUES (1)"] {
+        writes.ask(sql).await;
+    }
+    locks
+        .ask(server.pick("LOCK TABLE counter WRITE", "BEGIN; LOCK TABLE counter"))
+        .await;
+
+    let (count, ()) = tokio::join!(reads.ask(READ), async {
+        server.until_running(READ).await;
+        let logins = old.accepted();
+        point_to(&new);
+        let is_probed = async || new.accepted() > 0 && old.accepted() > logins;
+        eventually("a probe at each address", LIMIT, is_probed).await;
+        writes.ask("INSERT INTO notes VALUES (2)").await;
+        let mut spared = Client::of(cluster).await;
+        for sql in ["BEGIN", "INSERT INTO notes VALUES (3)"] {
+            spared.ask(sql).await;
+        }
+
+        old.freeze();
+        locks.ask(server.pick("UNLOCK TABLES", "COMMIT")).await;
+        let error = writes.try_ask("INSERT INTO notes VALUES (4)").await;
+        let error = error.expect_err("the address is silent");
+        assert!(error.contains("transaction rolled back"), "{error}");
+        spared.ask("COMMIT").await;
+    });
+    assert_eq!(count, "1", "the read runs again at the new address");
+    assert_eq!(reads.ask("SELECT SUM(n) FROM notes").await, "3");
+}
+
+#[has_steps]
 async fn all_cases(servers: [Database; 3]) {
     let mut lab = Lab::start(servers).await;
-    lab.a_position_holds_only_for_the_replica_that_told_it()
-        .await;
-    lab.reads_find_the_replica_that_keeps_up().await;
-    lab.a_kill_goes_to_the_machine_of_its_statement().await;
-    lab.the_position_of_the_writer_follows_its_address().await;
-    lab.work_ends_on_a_former_address_that_falls_silent().await;
+    stage!(a_position_holds_only_for_the_replica_that_told_it(&lab,).await);
+    step!(reads_find_the_replica_that_keeps_up(&lab,).await);
+    step!(a_kill_goes_to_the_machine_of_its_statement(&lab,).await);
+    stage!(the_position_of_the_writer_follows_its_address(&lab,).await);
+    step!(work_ends_on_a_former_address_that_falls_silent(&mut lab,).await);
 }
 
-#[test]
-fn an_address_is_not_a_machine_on_mariadb() {
+#[test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_address_is_not_a_machine_on_mariadb() {
     let servers = MariaDb::replicated::<3>();
     let _made = servers[0].root(&format!("USE demo; {TABLES}"));
     (servers[1..].iter()).for_each(|replica| replica.catch_up(&servers[0]));
-    run(all_cases(servers.map(Database::MariaDb)));
+    steps!(cases = all_cases(servers.map(Database::MariaDb)).await);
 }
 
-#[test]
-fn an_address_is_not_a_machine_on_postgresql() {
+#[test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_address_is_not_a_machine_on_postgresql() {
     let primary = Postgres::start(&["wal_level=replica"]);
     let _made = primary.root("demo", TABLES);
     let [first, second] = [(); 2].map(|()| primary.standby());
-    run(all_cases([primary, first, second].map(Database::Postgres)));
+    steps!(cases = all_cases([primary, first, second].map(Database::Postgres)).await);
 }

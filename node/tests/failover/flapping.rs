@@ -49,10 +49,10 @@ async fn a_block_ends_with_its_window() {
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn bursts_spread_a_change_and_the_budget_stops_flapping() {
     let (cluster, ports) = start().await;
-    orderly_switchovers_are_outside_the_budget(&cluster, &ports).await;
-    nodes_that_never_probe_by_themselves_see_the_change(&cluster, &ports).await;
-    an_operator_ends_a_block(&cluster, &ports).await;
-    state_tables_are_shown_and_cannot_be_written(&cluster).await;
+    stage!(orderly_switchovers_are_outside_the_budget(&cluster, &ports).await);
+    stage!(nodes_that_never_probe_by_themselves_see_the_change(&cluster, &ports).await);
+    step!(an_operator_ends_a_block(&cluster, &ports).await);
+    step!(state_tables_are_shown_and_cannot_be_written(&cluster).await);
 }
 
 pub(crate) async fn switch_over(from: u16, to: u16) {

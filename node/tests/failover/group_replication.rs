@@ -29,17 +29,17 @@ async fn the_writer_is_the_primary_that_the_group_elects() {
     setup
         .cluster
         .assert_setup_finds([b, a, c], "group_replication", a);
-    the_primary_is_the_writer_and_the_others_read(&setup).await;
-    reads_see_writes(&setup.cluster, setup.ports()[0]).await;
-    the_writer_follows_set_as_primary(&setup).await;
-    a_member_in_offline_mode_is_not_used(&setup).await;
-    long_applier_queues_leave_the_writer(&setup).await;
-    a_killed_primary_is_replaced_once(&mut setup).await;
+    stage!(the_primary_is_the_writer_and_the_others_read(&setup).await);
+    step!(reads_see_writes(&setup.cluster, setup.ports()[0]).await);
+    stage!(the_writer_follows_set_as_primary(&setup).await);
+    step!(a_member_in_offline_mode_is_not_used(&setup).await);
+    step!(long_applier_queues_leave_the_writer(&setup).await);
+    stage!(a_killed_primary_is_replaced_once(&mut setup).await);
     if depth(false, true) {
         setup.cluster.set_policy(FENCING).await;
-        a_writable_server_outside_the_group_gets_nothing(&mut setup).await;
-        a_primary_that_wakes_up_with_an_old_view_gets_nothing(&setup).await;
-        a_primary_without_a_majority_is_closed(&mut setup).await;
+        stage!(a_writable_server_outside_the_group_gets_nothing(&mut setup).await);
+        stage!(a_primary_that_wakes_up_with_an_old_view_gets_nothing(&setup).await);
+        step!(a_primary_without_a_majority_is_closed(&mut setup).await);
     }
     assert_one_history(&setup.cluster).await;
 }

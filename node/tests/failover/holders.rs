@@ -18,9 +18,9 @@ use crate::support::{Cluster, LIMIT, SeededRandom, eventually, full_length, minu
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_decision_is_made_once_whatever_happens_to_the_leader() {
     let mut pair = Pair::start(3).await;
-    new_leaders_change_no_role(&pair).await;
+    step!(new_leaders_change_no_role(&pair).await);
     for signal in [Signal::KILL, Signal::STOP] {
-        the_leader_is_lost_at_a_promotion(&mut pair, signal).await;
+        step!(the_leader_is_lost_at_a_promotion(&mut pair, signal).await);
     }
     assert_one_history(&pair.cluster).await;
 }

@@ -13,11 +13,11 @@ use crate::support::{LIMIT, eventually, execute, mysql};
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_evidence_of_loss_stops_writes() {
     let mut pair = Pair::start(3).await;
-    a_promotion_that_clears_gtid_slave_pos_is_followed(&mut pair).await;
-    commits_that_wait_for_the_replica_are_not_missed(&mut pair).await;
-    the_quorum_returns_to_two_writable_servers(&mut pair).await;
+    step!(a_promotion_that_clears_gtid_slave_pos_is_followed(&mut pair).await);
+    step!(commits_that_wait_for_the_replica_are_not_missed(&mut pair).await);
+    step!(the_quorum_returns_to_two_writable_servers(&mut pair).await);
     assert_one_history(&pair.cluster).await;
-    names::all(&mut pair).await;
+    steps!(names = names::all(&mut pair).await);
     assert_eq!(pair.cluster.commands().await, "0");
 }
 

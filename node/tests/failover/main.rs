@@ -1,6 +1,7 @@
 //! Monitor and failover on real databases behind clusters of real nodes.
 //!
-//! Servers take long to start, so one test often runs several cases, each a function.
+//! Servers take long to start, so one test often has several steps. Where they tell the phases of
+//! one failover, they are stages.
 //!
 //! Tests that move a writer under faults end with `history`, which checks that all nodes had the
 //! same writer at each log index. With a `ledger`, a client on each node writes all the time, and

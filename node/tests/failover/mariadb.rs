@@ -167,29 +167,32 @@ pub(crate) const LOAD: &str = "LOAD MYSQL SERVERS TO RUNTIME";
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn switchovers_are_followed() {
     let mut pair = Pair::start(3).await;
-    a_switchover_opens_one_writer_and_no_client_notices(&mut pair).await;
-    the_audit_row_has_the_evidence(&pair).await;
-    load_and_save_move_no_writer(&pair).await;
-    a_newcomer_waits_until_the_writer_is_read_only(&mut pair).await;
-    the_writer_reads_only_if_the_variable_says_so(&pair).await;
-    an_offline_server_is_not_opened(&mut pair).await;
-    unknown_lag_removes_no_writer(&pair).await;
+    stage!(a_switchover_opens_one_writer_and_no_client_notices(&mut pair).await);
+    step!(the_audit_row_has_the_evidence(&pair).await);
+    step!(load_and_save_move_no_writer(&pair).await);
+    step!(a_newcomer_waits_until_the_writer_is_read_only(&mut pair).await);
+    step!(the_writer_reads_only_if_the_variable_says_so(&pair).await);
+    step!(an_offline_server_is_not_opened(&mut pair).await);
+    step!(unknown_lag_removes_no_writer(&pair).await);
     assert_one_history(&pair.cluster).await;
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn writers_die_and_come_back() {
     let mut pair = Pair::start(3).await;
-    a_writer_that_comes_back_costs_no_decision(&mut pair).await;
+    step!(a_writer_that_comes_back_costs_no_decision(&mut pair).await);
     pair.cluster.set_policy(FENCING).await;
-    an_old_primary_that_returns_writable_gets_nothing(&mut pair).await;
-    a_latched_server_is_not_promoted(&mut pair).await;
-    an_old_primary_reads_again_when_it_replicates(&pair).await;
-    mistakes::all(&mut pair).await;
+    stage!(an_old_primary_that_returns_writable_gets_nothing(&mut pair).await);
+    step!(a_latched_server_is_not_promoted(&mut pair).await);
+    stage!(an_old_primary_reads_again_when_it_replicates(&pair).await);
+    steps!(mistakes = mistakes::all(&mut pair).await);
     assert_one_history(&pair.cluster).await;
-    many_writers_if_the_operator_wants_them(&pair).await;
-    the_first_writer_is_chosen_among_two_writable_servers(&pair).await;
-    mistakes::new_names_for_two_writable_servers_open_neither(&pair).await;
+    stage!(many_writers_if_the_operator_wants_them(&pair).await);
+    stage!(the_first_writer_is_chosen_among_two_writable_servers(&pair).await);
+    step!(
+        new_names_open_neither =
+            mistakes::new_names_for_two_writable_servers_open_neither(&pair).await
+    );
 }
 
 async fn a_switchover_opens_one_writer_and_no_client_notices(pair: &mut Pair) {

@@ -6,11 +6,12 @@ use crate::holders::rebuild_replica;
 use crate::ledger::{Ledger, assert_no_errors, writers_in_turn};
 use crate::mariadb::{LOAD, Pair};
 
+#[has_steps]
 pub(crate) async fn all(pair: &mut Pair) {
-    a_writer_that_refuses_the_monitor_stays(pair).await;
-    a_replica_that_restarts_writable_gets_no_write(pair).await;
-    a_replica_that_lacks_transactions_waits_for_force(pair).await;
-    an_old_primary_that_cannot_replicate_serves_no_reads(pair).await;
+    step!(a_writer_that_refuses_the_monitor_stays(pair).await);
+    step!(a_replica_that_restarts_writable_gets_no_write(pair).await);
+    stage!(a_replica_that_lacks_transactions_waits_for_force(pair).await);
+    stage!(an_old_primary_that_cannot_replicate_serves_no_reads(pair).await);
 }
 
 /// Ends the writes, and asserts that the writer has taken every write without an error.

@@ -15,17 +15,19 @@ async fn the_monitor_reports_health_and_lag_of_a_mariadb_pair() {
     let cluster = Cluster::start(3, "mysql", &[writer.port, replica.port]);
     cluster.wait_writer(writer.port).await;
     cluster.wait_role(replica.port, "reader").await;
-    values_out_of_range_are_refused(&cluster).await;
-    the_log_has_a_row_for_each_check_and_forgets_old_ones(&cluster, &writer, &replica).await;
+    step!(values_out_of_range_are_refused(&cluster).await);
+    step!(the_log_has_a_row_for_each_check_and_forgets_old_ones(&cluster, &writer, &replica).await);
     limit_lag(&cluster).await;
-    a_stopped_sql_thread_counts_as_lag(&cluster, &writer, &replica).await;
-    a_monitor_without_privileges_raises_an_alert_and_changes_nothing(&cluster, &replica).await;
-    lag_is_read_from_a_heartbeat_table(&cluster, &writer, &replica).await;
-    lag_that_flaps_makes_no_log_entry(&cluster, &writer, &replica).await;
-    all_rows_of_a_server_agree_on_its_lag(&cluster, &writer, &replica).await;
-    lag_falls_back_to_the_chosen_channels(&cluster, &replica).await;
-    a_server_slower_than_the_timeout_is_down(&cluster, &writer).await;
-    an_idle_server_returns_without_traffic(&cluster, &mut replica).await;
+    stage!(a_stopped_sql_thread_counts_as_lag(&cluster, &writer, &replica).await);
+    step!(
+        a_monitor_without_privileges_raises_an_alert_and_changes_nothing(&cluster, &replica).await
+    );
+    stage!(lag_is_read_from_a_heartbeat_table(&cluster, &writer, &replica).await);
+    step!(lag_that_flaps_makes_no_log_entry(&cluster, &writer, &replica).await);
+    step!(all_rows_of_a_server_agree_on_its_lag(&cluster, &writer, &replica).await);
+    step!(lag_falls_back_to_the_chosen_channels(&cluster, &replica).await);
+    step!(a_server_slower_than_the_timeout_is_down(&cluster, &writer).await);
+    step!(an_idle_server_returns_without_traffic(&cluster, &mut replica).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
@@ -44,9 +46,11 @@ async fn the_monitor_reports_lag_and_hung_commits_of_a_mysql_9_pair() {
     let cluster = Cluster::start(1, "mysql", &[writer.port, replica.port]);
     cluster.wait_writer(writer.port).await;
     limit_lag(&cluster).await;
-    lag_is_read_with_show_replica_status(&cluster, &replica).await;
-    a_writer_whose_commits_hang_has_one_monitor_connection(&cluster, &writer, &replica).await;
-    a_writer_in_offline_mode_is_replaced(&cluster, &writer, &replica).await;
+    step!(lag_is_read_with_show_replica_status(&cluster, &replica).await);
+    step!(
+        a_writer_whose_commits_hang_has_one_monitor_connection(&cluster, &writer, &replica).await
+    );
+    step!(a_writer_in_offline_mode_is_replaced(&cluster, &writer, &replica).await);
 }
 
 async fn limit_lag(cluster: &Cluster) {

@@ -20,6 +20,7 @@ struct Rows {
     ro: u16,
 }
 
+#[has_steps]
 pub(crate) async fn all(pair: &mut Pair) {
     let rows = Rows {
         rw: free_port(),
@@ -54,8 +55,8 @@ pub(crate) async fn all(pair: &mut Pair) {
     pair.cluster.execute(&[&servers, domain, LOAD]).await;
     pair.cluster.wait_writer(rows.rw).await;
 
-    names_that_swap_are_followed(pair, rows).await;
-    nodes_that_reach_different_machines_do_not_both_write(pair, rows).await;
+    stage!(names_that_swap_are_followed(pair, rows).await);
+    step!(nodes_that_reach_different_machines_do_not_both_write(pair, rows).await);
 }
 
 fn address(cluster: &Cluster, server: &MariaDb) -> String {

@@ -9,13 +9,13 @@ use crate::support::{execute, mysql, one};
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn traffic_raises_alerts_and_starts_probes() {
     let mut pair = Pair::start(3).await;
-    commits_that_wait_on_one_node_raise_acks_missing(&pair).await;
+    step!(commits_that_wait_on_one_node_raise_acks_missing(&pair).await);
     // From here on only traffic starts a probe.
     pair.cluster
         .set(&["monitor_read_only_interval = 600000"])
         .await;
-    a_refusal_starts_a_probe_and_is_no_vote(&pair).await;
-    a_refused_write_finds_the_new_writer(&mut pair).await;
+    step!(a_refusal_starts_a_probe_and_is_no_vote(&pair).await);
+    step!(a_refused_write_finds_the_new_writer(&mut pair).await);
 }
 
 async fn commits_that_wait_on_one_node_raise_acks_missing(

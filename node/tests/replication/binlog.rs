@@ -40,7 +40,7 @@ pub(crate) fn follow(address: &Address) -> Program {
 
 /// A reader gets the same bytes on every way, also for an event of several packets, and gets the
 /// server's own errors.
-pub(crate) async fn check_reader(lab: &Lab, server: &MariaDb) {
+pub(crate) async fn a_reader_gets_the_servers_bytes(lab: &Lab, server: &MariaDb) {
     let _done = server.root(
         "USE demo; CREATE TABLE events (id INT PRIMARY KEY, a LONGBLOB, b LONGBLOB); \
          INSERT INTO events VALUES (1, REPEAT('a', 9000000), REPEAT('b', 9000000)); FLUSH LOGS",
@@ -83,7 +83,7 @@ pub(crate) fn start_replica(lab: &Lab, source: &MariaDb) -> MariaDb {
 }
 
 /// The replica has reconnected without help.
-pub(crate) fn check_replica_follows(replica: MariaDb, writer: &MariaDb) {
+pub(crate) fn a_replica_follows_the_new_writer(replica: MariaDb, writer: &MariaDb) {
     let _done = writer.root("INSERT INTO demo.events (id) VALUES (4)");
     replica.catch_up(writer);
     assert_eq!(replica.root("SELECT SUM(id) FROM demo.events").trim(), "10");

@@ -24,7 +24,7 @@ async fn has_ended(lab: &Lab, node: usize, mut client: Client, reason: &str) {
     assert!(client.query("SELECT 1").await.is_err());
 }
 
-pub(crate) async fn check_kill_and_firewall(lab: &Lab, follow: Follow) {
+pub(crate) async fn a_reader_holds_a_connection_until_it_is_killed(lab: &Lab, follow: Follow) {
     let (reader, (id, _)) = lab.begin_stream(2, follow).await;
     // The session holds the server's only connection.
     let limit = "UPDATE {p}_servers SET max_connections = 1";
@@ -36,9 +36,10 @@ pub(crate) async fn check_kill_and_firewall(lab: &Lab, follow: Follow) {
         .await;
     lab.admin(2, &format!("KILL CONNECTION {id}")).await;
     reader.ends_with("the session was killed");
+}
 
+pub(crate) async fn the_firewall_ends_readers_and_sessions(lab: &Lab, follow: Follow) {
     const PROTECTED: &str = "the firewall protects this user";
-    lab.set_user("fast_forward = 1").await;
     let (reader, _) = lab.begin_stream(2, follow).await;
     let client = dedicated(lab, 3).await;
     lab.set("firewall_whitelist_enabled", "true").await;
@@ -54,7 +55,11 @@ pub(crate) async fn check_kill_and_firewall(lab: &Lab, follow: Follow) {
     lab.set("firewall_whitelist_enabled", "false").await;
 }
 
-pub(crate) async fn check_switchover(lab: &Lab, follow: Follow, switch_over: impl FnOnce()) {
+pub(crate) async fn a_switchover_ends_readers_and_sessions(
+    lab: &Lab,
+    follow: Follow,
+    switch_over: impl FnOnce(),
+) {
     const CHANGED: &str = "the writer of hostgroup 10 changed";
     let (reader, (_, old)) = lab.begin_stream(2, follow).await;
     let client = dedicated(lab, 3).await;
@@ -66,7 +71,7 @@ pub(crate) async fn check_switchover(lab: &Lab, follow: Follow, switch_over: imp
 }
 
 /// Ends nodes 2 and 3.
-pub(crate) async fn check_drain_and_fence(lab: &mut Lab, follow: Follow) {
+pub(crate) async fn a_drain_and_a_fence_end_readers(lab: &mut Lab, follow: Follow) {
     let (drained, _) = lab.begin_stream(3, follow).await;
     let mut busy = dedicated(lab, 3).await;
     busy.query("BEGIN").await.unwrap();

@@ -13,8 +13,25 @@ use crate::lab::{Lab, PATIENCE};
 
 const COMMAND: &str = "Fast forward";
 
-/// The cases for both protocols. The user keeps `fast_forward` afterwards.
-pub(crate) async fn check(lab: &Lab) {
+#[has_steps]
+pub(crate) async fn on_mariadb(lab: &Lab, server: &MariaDb) {
+    stage!(each_session_has_its_own_connection(lab).await);
+    step!(digests_are_counted_on_request(lab).await);
+    step!(only_the_nodes_accounts_and_ids_count(lab, server).await);
+    lab.set_user("fast_forward = 0").await;
+}
+
+#[has_steps]
+pub(crate) async fn on_postgresql(lab: &Lab, server: &Postgres) {
+    stage!(each_session_has_its_own_connection(lab).await);
+    step!(digests_are_counted_on_request(lab).await);
+    step!(cancel_requests_reach_the_server(lab, server).await);
+    step!(a_client_that_does_not_read_stops_the_server(lab, server).await);
+    lab.set_user("fast_forward = 0").await;
+}
+
+/// The user keeps `fast_forward` afterwards.
+async fn each_session_has_its_own_connection(lab: &Lab) {
     let server_id = lab.pick("SELECT @@pseudo_thread_id", "SELECT pg_backend_pid()");
     let mut seen = vec![lab.client(1).await.values(Form::Text, server_id).await];
     lab.set_user("fast_forward = 1").await;
@@ -48,10 +65,9 @@ pub(crate) async fn check(lab: &Lab) {
     );
     let are_closed = async || (client.values(Form::Text, &others).await == "0").then_some(());
     eventually("their server connections to close", PATIENCE, are_closed).await;
-    check_digests(lab).await;
 }
 
-async fn check_digests(lab: &Lab) {
+async fn digests_are_counted_on_request(lab: &Lab) {
     let (mode, observed) = lab.pick(
         (
             "SET sql_mode = 'NO_BACKSLASH_ESCAPES'",
@@ -97,8 +113,7 @@ async fn check_digests(lab: &Lab) {
     }
 }
 
-/// Only the node's accounts and ids count.
-pub(crate) async fn check_mysql(lab: &Lab, server: &MariaDb) {
+async fn only_the_nodes_accounts_and_ids_count(lab: &Lab, server: &MariaDb) {
     let Client::Mysql(mut conn) = lab.client(1).await else {
         unreachable!()
     };
@@ -127,11 +142,9 @@ pub(crate) async fn check_mysql(lab: &Lab, server: &MariaDb) {
         .with_db_name(None);
     let refused = conn.change_user(monitor).await.unwrap_err();
     assert!(refused.to_string().contains("1045"), "{refused}");
-    lab.set_user("fast_forward = 0").await;
 }
 
-/// Cancel requests, and a client that does not read.
-pub(crate) async fn check_pgsql(lab: &Lab, server: &Postgres) {
+async fn cancel_requests_reach_the_server(lab: &Lab, server: &Postgres) {
     let Client::Pgsql(client) = lab.client(1).await else {
         unreachable!()
     };
@@ -150,7 +163,9 @@ pub(crate) async fn check_pgsql(lab: &Lab, server: &Postgres) {
     let insert = "INSERT INTO unacknowledged VALUES (1)";
     assert_eq!(cancelled(insert, "SyncRep").await, "08007");
     server.set("synchronous_standby_names", "");
+}
 
+async fn a_client_that_does_not_read_stops_the_server(lab: &Lab, server: &Postgres) {
     let (host, port) = lab.address(3);
     let login = format!("host={host} port={port} user=demo password=demo");
     let endless = "COPY (SELECT generate_series(1, 1e9::int), repeat('x', 99999)) TO STDOUT";
@@ -170,7 +185,6 @@ pub(crate) async fn check_pgsql(lab: &Lab, server: &Postgres) {
     wait_for("the COPY to end", PATIENCE, || {
         !waits(server, "ClientWrite")
     });
-    lab.set_user("fast_forward = 0").await;
 }
 
 fn waits(server: &Postgres, event: &str) -> bool {

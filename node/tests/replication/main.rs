@@ -26,18 +26,20 @@ async fn replication_clients_of_mariadb() {
     let [first, second] = MariaDb::replicated();
     let mut lab = Lab::start(Mysql, &[first.port, second.port]).await;
     lab.set("fast_forward_grace_close_ms", "60000").await;
-    fast_forward::check(&lab).await;
-    fast_forward::check_mysql(&lab, &first).await;
-    options::check_isolation(&lab).await;
-    options::check_schema_lock(&lab).await;
-    options::check_version(&lab, &first).await;
-    binlog::check_reader(&lab, &first).await;
-    let replica = binlog::start_replica(&lab, &first);
+    steps!(fast_forward = fast_forward::on_mariadb(&lab, &first).await);
+    step!(options::the_default_isolation_survives_a_reset(&lab).await);
+    step!(options::a_locked_schema_cannot_be_left(&lab).await);
+    step!(options::the_version_is_forwarded_as_set(&lab, &first).await);
+    stage!(binlog::a_reader_gets_the_servers_bytes(&lab, &first).await);
+    let replica = stage!(a_replicas_acknowledgements_arrive = binlog::start_replica(&lab, &first));
     let stream = binlog::follow;
-    endings::check_kill_and_firewall(&lab, stream).await;
-    endings::check_switchover(&lab, stream, || first.switch_over_to(&second)).await;
-    binlog::check_replica_follows(replica, &second);
-    endings::check_drain_and_fence(&mut lab, stream).await;
+    step!(endings::a_reader_holds_a_connection_until_it_is_killed(&lab, stream).await);
+    lab.set_user("fast_forward = 1").await;
+    step!(endings::the_firewall_ends_readers_and_sessions(&lab, stream).await);
+    let switch_over = || first.switch_over_to(&second);
+    stage!(endings::a_switchover_ends_readers_and_sessions(&lab, stream, switch_over).await);
+    stage!(binlog::a_replica_follows_the_new_writer(replica, &second));
+    step!(endings::a_drain_and_a_fence_end_readers(&mut lab, stream).await);
 }
 
 #[test]
@@ -45,21 +47,27 @@ async fn replication_clients_of_postgresql() {
     let first = Postgres::start(&["wal_level=logical"]);
     let second = first.standby();
     let mut lab = Lab::start(Pgsql, &[first.port, second.port]).await;
-    fast_forward::check(&lab).await;
-    fast_forward::check_pgsql(&lab, &first).await;
-    options::check_isolation(&lab).await;
-    wal::check_base_backup(&lab, &first).await;
-    wal::check_logical(&lab, &first);
-    endings::check_kill_and_firewall(&lab, wal::follow_physical).await;
+    steps!(fast_forward = fast_forward::on_postgresql(&lab, &first).await);
+    step!(options::the_default_isolation_survives_a_reset(&lab).await);
+    stage!(wal::a_base_backup_has_the_servers_bytes(&lab, &first).await);
+    stage!(wal::a_reader_gets_the_servers_changes(&lab, &first));
+    step!(
+        endings::a_reader_holds_a_connection_until_it_is_killed(&lab, wal::follow_physical).await
+    );
+    lab.set_user("fast_forward = 1").await;
+    step!(endings::the_firewall_ends_readers_and_sessions(&lab, wal::follow_physical).await);
     let switch_over = || {
         first.set("default_transaction_read_only", "on");
         second.catch_up(&first);
         second.promote();
     };
     let (logical, _) = lab.begin_stream(1, wal::follow_logical).await;
-    endings::check_switchover(&lab, wal::follow_physical, switch_over).await;
-    logical.ends_with("the writer of hostgroup 10 changed");
-    endings::check_drain_and_fence(&mut lab, wal::follow_physical).await;
+    stage!(
+        endings::a_switchover_ends_readers_and_sessions(&lab, wal::follow_physical, switch_over)
+            .await
+    );
+    step!(the_logical_reader_ends_too = logical.ends_with("the writer of hostgroup 10 changed"));
+    step!(endings::a_drain_and_a_fence_end_readers(&mut lab, wal::follow_physical).await);
 }
 
 /// MySQL's replicas ask by COM_BINLOG_DUMP_GTID.

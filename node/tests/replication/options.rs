@@ -5,7 +5,7 @@ use quorumsql_harness::servers::MariaDb;
 
 use crate::lab::{Lab, Program};
 
-pub(crate) async fn check_isolation(lab: &Lab) {
+pub(crate) async fn the_default_isolation_survives_a_reset(lab: &Lab) {
     let ask = lab.pick("SELECT @@tx_isolation", "SHOW transaction_isolation");
     let set = lab.pick("SET SESSION", "SET SESSION CHARACTERISTICS AS");
     let level = async |client: &mut Client| {
@@ -32,7 +32,7 @@ pub(crate) async fn check_isolation(lab: &Lab) {
     assert_eq!(level(&mut lab.client(1).await).await, of_server);
 }
 
-pub(crate) async fn check_schema_lock(lab: &Lab) {
+pub(crate) async fn a_locked_schema_cannot_be_left(lab: &Lab) {
     lab.set_user("schema_locked = 1, default_schema = 'demo'")
         .await;
     let refused = lab
@@ -62,7 +62,7 @@ pub(crate) async fn check_schema_lock(lab: &Lab) {
     lab.set_user("schema_locked = 0").await;
 }
 
-pub(crate) async fn check_version(lab: &Lab, server: &MariaDb) {
+pub(crate) async fn the_version_is_forwarded_as_set(lab: &Lab, server: &MariaDb) {
     let real = server.root("SELECT VERSION()");
     lab.set("server_version", "8.0.99").await;
     let mut client = lab.client(3).await;

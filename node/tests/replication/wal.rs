@@ -22,7 +22,7 @@ pub(crate) fn follow_logical(address: &Address) -> Program {
 }
 
 /// A backup that verifies and has the table's bytes, and the server's own refusal.
-pub(crate) async fn check_base_backup(lab: &Lab, server: &Postgres) {
+pub(crate) async fn a_base_backup_has_the_servers_bytes(lab: &Lab, server: &Postgres) {
     let _done = server.root(
         "demo",
         "CREATE TABLE kept AS SELECT generate_series(1, 9999) AS id",
@@ -52,7 +52,7 @@ pub(crate) async fn check_base_backup(lab: &Lab, server: &Postgres) {
 }
 
 /// A reader gets the same changes on every way, and the reader's confirmation reaches the slot.
-pub(crate) fn check_logical(lab: &Lab, server: &Postgres) {
+pub(crate) fn a_reader_gets_the_servers_changes(lab: &Lab, server: &Postgres) {
     let ways = lab.ways_to(server.port);
     let run = |at: usize, options: &[&str]| {
         let slot = format!("--slot=way{at}");

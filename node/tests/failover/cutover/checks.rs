@@ -101,6 +101,13 @@ async fn an_upgraded_copy_differs_only_where_it_was_changed() {
     ] {
         lab.new.query(&format!("ALTER DATABASE demo SET {setting}"));
     }
+    stage!(a_changed_row_is_found_under_load(&lab).await);
+    step!(a_locked_table_is_named_as_not_compared(&lab).await);
+    stages!(migrations = super::schema::migrate_one_side_after_the_other(&lab).await);
+    step!(each_changed_object_is_refused(&lab).await);
+}
+
+async fn a_changed_row_is_found_under_load(lab: &Lab) {
     let ledger = lab.start_ledger().await;
     assert_eq!(lab.compared().await, [""; 0]);
     lab.new
@@ -111,12 +118,14 @@ async fn an_upgraded_copy_differs_only_where_it_was_changed() {
         "{found:?}"
     );
     lab.check(ledger, &lab.old).await;
+}
 
+async fn a_locked_table_is_named_as_not_compared(lab: &Lab) {
     let writer = direct_client(&lab.old).await;
     writer
         .batch_execute("BEGIN; LOCK \"json_table\" IN ROW EXCLUSIVE MODE")
         .await
-        .unwrap();
+        .expect("a lock");
     let expected = [
         ("sessions", "direct client demo"),
         ("settings", "json_table was not compared"),
@@ -125,8 +134,9 @@ async fn an_upgraded_copy_differs_only_where_it_was_changed() {
     ];
     lab.wait_findings("COMPARE", &expected).await;
     drop(writer);
+}
 
-    super::schema::migrate_one_side_after_the_other(&lab).await;
+async fn each_changed_object_is_refused(lab: &Lab) {
     lab.new.query(
         "ALTER TYPE mood ADD VALUE 'new'; ALTER TABLE keyless ALTER v TYPE text; DROP VIEW recent; \
          DROP POLICY positive ON remarks; DROP INDEX json_table_note_idx; \

@@ -24,10 +24,10 @@ async fn operators_check_and_run_a_cutover_through_each_port() {
     };
     let lab = Lab::start(3, options).await;
     lab.cluster.set_policy(ENDLESS_DRAIN).await;
-    only_a_broken_follower_raises_an_alarm(&lab).await;
-    a_finding_must_be_accepted_by_name(&lab).await;
-    checks_need_an_admin_and_are_audited(&lab).await;
-    a_repeated_call_runs_once_across_a_change_of_the_leader(&lab).await;
+    step!(only_a_broken_follower_raises_an_alarm(&lab).await);
+    stage!(a_finding_must_be_accepted_by_name(&lab).await);
+    step!(checks_need_an_admin_and_are_audited(&lab).await);
+    step!(a_repeated_call_runs_once_across_a_change_of_the_leader(&lab).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,7 +61,7 @@ async fn the_console_aborts_a_cutover_and_its_backup_opens_nothing() {
 
     lab.wait_ready(&lab.new).await;
     lab.cutover(&lab.new, "").await;
-    a_restored_record_is_abandoned(&mut lab).await;
+    step!(a_restored_record_is_abandoned(&mut lab).await);
 }
 
 async fn connect(lab: &Lab, port: u16, user: &str) -> Client {

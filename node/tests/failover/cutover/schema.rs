@@ -134,9 +134,19 @@ const TRAPS: &str = "CREATE SEQUENCE sprung; ALTER SEQUENCE sprung OWNER TO demo
 const FIELD: &str = "day FROM now()); END; SELECT nextval(''public.sprung''); SELECT EXTRACT(day";
 
 /// Each migration is one finding while only the serving side has it. The sides end up equal.
+#[has_steps]
 pub(super) async fn migrate_one_side_after_the_other(lab: &Lab) {
     lab.new
         .query("GRANT SELECT ON tickets TO mover, executor; GRANT guest TO mover");
+    stage!(each_migration_is_one_finding(lab).await);
+    step!(passwords_are_compared(lab).await);
+    step!(users_code_does_not_run(lab).await);
+    step!(an_application_that_acts_as_mover_is_compared(lab).await);
+    step!(a_database_without_tables_is_compared(lab).await);
+    step!(an_event_trigger_that_refuses_is_named(lab).await);
+}
+
+async fn each_migration_is_one_finding(lab: &Lab) {
     for migrations in [DEFINITIONS, ACCESS] {
         let script = Vec::from_iter(migrations.iter().map(|(sql, _)| *sql)).join("; ");
         lab.old.query(&script);
@@ -148,12 +158,10 @@ pub(super) async fn migrate_one_side_after_the_other(lab: &Lab) {
         assert_eq!(found.len(), migrations.len(), "{found:#?}");
         lab.new.query(&script);
     }
+}
 
-    passwords_are_compared(lab).await;
-    users_code_does_not_run(lab).await;
-    an_application_that_acts_as_mover_is_compared(lab).await;
-
-    // A database without tables is not replicated, but its clients move too.
+/// A database without tables is not replicated, but its clients move too.
+async fn a_database_without_tables_is_compared(lab: &Lab) {
     for (side, value) in [(&lab.old, 1), (&lab.new, 2)] {
         side.query("CREATE DATABASE reports");
         let view = format!("CREATE VIEW answer AS SELECT {value} AS value");
@@ -166,8 +174,10 @@ pub(super) async fn migrate_one_side_after_the_other(lab: &Lab) {
         "{found:#?}"
     );
     lab.new.query("DROP DATABASE reports (FORCE)");
+}
 
-    // An event trigger can refuse the temporary function that proves two texts equal.
+/// An event trigger can refuse the temporary function that proves two texts equal.
+async fn an_event_trigger_that_refuses_is_named(lab: &Lab) {
     for side in [&lab.old, &lab.new] {
         side.query(REFUSE_DDL);
     }

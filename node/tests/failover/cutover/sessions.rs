@@ -177,15 +177,15 @@ async fn sessions_wait_and_only_those_with_state_end() {
         .set(&["auth_user = 'demo'", "connect_timeout_client = 120000"])
         .await;
 
-    a_long_statement_is_named_before_anyone_is_held(&lab).await;
-    a_copy_may_wait_for_a_second_connection(&lab).await;
-    a_drain_that_is_given_up_ends_nobody(&lab).await;
-    a_session_that_is_pinned_after_the_checks_is_named_and_survives(&lab).await;
-    clients_go_on_after_an_undone_fence(&lab).await;
-    accepted_sessions_end_and_the_others_move(&lab).await;
-    other_types_end_all_earlier_sessions(&lab).await;
-    transactions_may_wait_for_a_second_connection(&lab).await;
-    a_node_without_a_leader_ends_its_hold(&mut lab).await;
+    step!(a_long_statement_is_named_before_anyone_is_held(&lab).await);
+    step!(a_copy_may_wait_for_a_second_connection(&lab).await);
+    step!(a_drain_that_is_given_up_ends_nobody(&lab).await);
+    step!(a_session_that_is_pinned_after_the_checks_is_named_and_survives(&lab).await);
+    step!(clients_go_on_after_an_undone_fence(&lab).await);
+    stage!(accepted_sessions_end_and_the_others_move(&lab).await);
+    stage!(other_types_end_all_earlier_sessions(&lab).await);
+    stage!(transactions_may_wait_for_a_second_connection(&lab).await);
+    step!(a_node_without_a_leader_ends_its_hold(&mut lab).await);
 }
 
 async fn a_long_statement_is_named_before_anyone_is_held(lab: &Lab) {

@@ -6,6 +6,9 @@ use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
 use super::lab::{Lab, command};
+use crate::ledger::Ledger;
+
+const ABORT: &str = "FAILOVER ABORT PGSQL HOSTGROUP 10";
 
 type Answer = JoinHandle<Result<(), String>>;
 
@@ -57,32 +60,46 @@ async fn a_step_that_cannot_finish_is_undone() {
         },
     )
     .await;
-    let old = &lab.old;
-    let new = &lab.new;
     let ledger = lab.start_ledger().await;
-    let abort = ["FAILOVER ABORT PGSQL HOSTGROUP 10"];
 
-    // The fence waits for a lock. Its statement must not outlive the undo.
+    stage!(an_abort_ends_a_waiting_fence(lab).await);
+    stage!(an_abort_ends_a_waiting_slot(lab).await);
+    stage!(a_late_migration_is_found(lab).await);
+    stage!(a_late_database_is_found(lab).await);
+    stage!(a_lasting_obstacle_is_named(lab).await);
+    step!(the_next_cutover_moves_every_row(lab, ledger).await);
+}
+
+/// The fence waits for a lock. Its statement must not outlive the undo.
+async fn an_abort_ends_a_waiting_fence(lab: &Lab) {
+    let old = &lab.old;
     let sql = "BEGIN; ALTER DATABASE demo CONNECTION LIMIT 200";
     let (answer, locker) = cutover_with(lab, direct(old, "postgres", "postgres", sql)).await;
     let waiting = "SELECT count(*) FROM pg_stat_activity \
         WHERE usename = 'executor' AND wait_event_type = 'Lock'";
     old.primary.wait_true(&format!("SELECT ({waiting}) = 1"));
-    lab.cluster.execute(&abort).await;
+    lab.cluster.execute(&[ABORT]).await;
     assert_undone(lab, answer, &["aborted: "]).await;
     assert_eq!(old.primary.root("postgres", waiting), "0\n");
     drop(locker);
+}
 
-    // The new slot waits for a transaction, when the subscription is already disabled.
+/// The new slot waits for a transaction, when the subscription is already disabled.
+async fn an_abort_ends_a_waiting_slot(lab: &Lab) {
+    let new = &lab.new;
     let sql = "BEGIN; SELECT pg_current_xact_id()";
     let (answer, writer) = cutover_with(lab, direct(new, "postgres", "postgres", sql)).await;
     new.primary
         .wait_true("SELECT NOT subenabled FROM pg_subscription");
-    lab.cluster.execute(&abort).await;
+    lab.cluster.execute(&[ABORT]).await;
     assert_undone(lab, answer, &["aborted: "]).await;
     drop(writer);
+}
 
-    // These migrations come after the checks have found the sides equal.
+/// These migrations come after the checks have found the sides equal.
+async fn a_late_migration_is_found(lab: &Lab) {
+    let old = &lab.old;
+    let new = &lab.new;
     for (sql, object) in [
         ("GRANT SELECT (id) ON late TO monitor", "table public.late"),
         ("ALTER ROLE monitor CREATEDB", "role monitor"),
@@ -91,7 +108,10 @@ async fn a_step_that_cannot_finish_is_undone() {
         assert_undone(lab, answer, &["schema: ", object]).await;
         new.query(sql);
     }
+}
 
+async fn a_late_database_is_found(lab: &Lab) {
+    let old = &lab.old;
     let create = async {
         direct(old, "postgres", "postgres", "CREATE DATABASE newcomer").await;
         direct(old, "postgres", "newcomer", "CREATE TABLE t ()").await;
@@ -105,8 +125,12 @@ async fn a_step_that_cannot_finish_is_undone() {
         "DROP DATABASE newcomer (FORCE)",
     )
     .await;
+}
 
-    // These two obstacles last until the timeout.
+/// These two obstacles last until the timeout.
+async fn a_lasting_obstacle_is_named(lab: &Lab) {
+    let old = &lab.old;
+    let new = &lab.new;
     for (side, sql, parts) in [
         (
             old,
@@ -127,7 +151,12 @@ async fn a_step_that_cannot_finish_is_undone() {
         assert_undone(lab, answer, &parts).await;
         set_timeout(lab, 30).await;
     }
+}
 
+/// Each of the undone cutovers has left a row in `late`.
+async fn the_next_cutover_moves_every_row(lab: &Lab, ledger: Ledger) {
+    let old = &lab.old;
+    let new = &lab.new;
     let (answer, client) =
         cutover_with(lab, direct(old, "demo", "demo", "BEGIN; DELETE FROM late")).await;
     assert_eq!(answer.await.expect("no panic"), Ok(()));

@@ -6,28 +6,38 @@ use rustix::process::Signal;
 use super::{A, B, C, Site};
 use crate::support::{FENCING, LIMIT, MYSQL, SERVING, eventually, try_mysql};
 
+#[has_steps]
 pub(super) async fn basic(site: &mut Site) {
     site.cluster.set_policy(FENCING).await;
-    an_isolated_writer_is_replaced_from_the_majority(site).await;
+    step!(an_isolated_writer_is_replaced_from_the_majority(site).await);
     site.cluster.set_policy(SERVING).await;
-    a_killed_writer_is_replaced(site).await;
+    step!(a_killed_writer_is_replaced(site).await);
 }
 
+#[has_steps]
 pub(super) async fn all(site: &mut Site) {
     site.cluster.set_policy(FENCING).await;
-    an_isolated_writer_is_replaced_from_the_majority(site).await;
-    a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(site).await;
+    step!(an_isolated_writer_is_replaced_from_the_majority(site).await);
+    step!(a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(site).await);
     site.cluster.set_policy(SERVING).await;
-    a_killed_writer_is_replaced(site).await;
-    a_writer_that_becomes_a_donor_stays(site).await;
-    readers_follow_writer_is_also_reader(site, [&[A], &[A, B, C], &[B, C]]).await;
-    a_stopped_writer_is_replaced_with_evidence(site).await;
-    readers_follow_writer_is_also_reader(site, [&[B], &[B, C], &[C]]).await;
+    stage!(a_killed_writer_is_replaced(site).await);
+    stage!(a_writer_that_becomes_a_donor_stays(site).await);
+    step!(
+        readers_among_three =
+            readers_follow_writer_is_also_reader(site, [&[A], &[A, B, C], &[B, C]]).await
+    );
+    stage!(a_stopped_writer_is_replaced_with_evidence(site).await);
+    step!(
+        readers_among_two = readers_follow_writer_is_also_reader(site, [&[B], &[B, C], &[C]]).await
+    );
     site.galera.servers[C].process.stop();
-    readers_follow_writer_is_also_reader(site, [&[B], &[B], &[B]]).await;
+    stage!(
+        the_last_member_reads =
+            readers_follow_writer_is_also_reader(site, [&[B], &[B], &[B]]).await
+    );
     site.cluster.wait_alert("readers_empty").await;
-    a_cluster_that_is_bootstrapped_again_has_no_stale_view(site).await;
-    a_member_of_another_cluster_is_quarantined(site).await;
+    stage!(a_cluster_that_is_bootstrapped_again_has_no_stale_view(site).await);
+    step!(a_member_of_another_cluster_is_quarantined(site).await);
 }
 
 async fn an_isolated_writer_is_replaced_from_the_majority(site: &Site) {

@@ -7,15 +7,16 @@ use super::{A, B, C, LOAD, Site};
 use crate::ledger::assert_no_errors;
 use crate::support::{FENCING, SERVING, execute, mysql, one};
 
+#[has_steps]
 pub(super) async fn all(site: &mut Site) {
     site.cluster
         .set_policy(&format!("{FENCING}, drain_ms = 600000"))
         .await;
-    members_that_lock_the_monitor_out_keep_their_roles(site).await;
-    behind_a_fence_nothing_commits_on_the_old_writer(site).await;
-    neither_load_nor_a_failover_opens_a_desynced_backup(site).await;
+    step!(members_that_lock_the_monitor_out_keep_their_roles(site).await);
+    step!(behind_a_fence_nothing_commits_on_the_old_writer(site).await);
+    step!(neither_load_nor_a_failover_opens_a_desynced_backup(site).await);
     site.cluster.set_policy(SERVING).await;
-    a_node_that_is_cut_off_with_the_writer_stops_using_it(site).await;
+    step!(a_node_that_is_cut_off_with_the_writer_stops_using_it(site).await);
 }
 
 async fn members_that_lock_the_monitor_out_keep_their_roles(site: &Site) {

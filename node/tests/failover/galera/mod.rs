@@ -25,10 +25,10 @@ async fn a_galera_cluster_has_one_writer_through_switchovers_and_crashes() {
     let mut site = Site::start().await;
     site.cluster
         .assert_setup_finds(site.ports, "galera", site.ports[A]);
-    states::all(&site).await;
-    switchovers::all(&site).await;
-    incidents::all(&mut site).await;
-    crashes::all(&mut site).await;
+    stages!(states = states::all(&site).await);
+    steps!(switchovers = switchovers::all(&site).await);
+    steps!(incidents = incidents::all(&mut site).await);
+    steps!(crashes = crashes::all(&mut site).await);
     assert_one_history(&site.cluster).await;
 }
 
@@ -38,8 +38,8 @@ async fn a_galera_writer_that_is_cut_off_or_killed_is_replaced() {
     let mut site = Site::start().await;
     site.cluster
         .assert_setup_finds(site.ports, "galera", site.ports[A]);
-    states::the_heaviest_member_writes(&site).await;
-    crashes::basic(&mut site).await;
+    stage!(states::the_heaviest_member_writes(&site).await);
+    steps!(crashes = crashes::basic(&mut site).await);
     assert_one_history(&site.cluster).await;
 }
 

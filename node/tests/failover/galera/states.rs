@@ -7,15 +7,16 @@ use crate::consistency::reads_see_writes;
 use crate::ledger::{Ledger, assert_no_errors};
 use crate::support::{execute, mysql, try_mysql};
 
+#[has_steps]
 pub(super) async fn all(site: &Site) {
-    equal_weights_are_ordered_by_address(site).await;
-    the_heaviest_member_writes(site).await;
-    reads_see_writes(&site.cluster, site.ports[A]).await;
-    sync_wait_works_behind_a_client_that_left_state(site).await;
-    a_read_only_writer_reads_and_returns_only_with_fail_back(site).await;
-    desynced_members_leave_but_for_the_last(site).await;
-    members_that_reject_queries_all_leave(site).await;
-    a_long_queue_takes_a_writable_backup_out(site).await;
+    step!(equal_weights_are_ordered_by_address(site).await);
+    stage!(the_heaviest_member_writes(site).await);
+    step!(reads_see_writes(&site.cluster, site.ports[A]).await);
+    step!(sync_wait_works_behind_a_client_that_left_state(site).await);
+    step!(a_read_only_writer_reads_and_returns_only_with_fail_back(site).await);
+    step!(desynced_members_leave_but_for_the_last(site).await);
+    stage!(members_that_reject_queries_all_leave(site).await);
+    step!(a_long_queue_takes_a_writable_backup_out(site).await);
 }
 
 async fn equal_weights_are_ordered_by_address(site: &Site) {

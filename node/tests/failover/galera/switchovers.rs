@@ -7,11 +7,12 @@ use super::{A, B, Site};
 use crate::ledger::assert_no_errors;
 use crate::support::{LIMIT, eventually, execute, mysql};
 
+#[has_steps]
 pub(super) async fn all(site: &Site) {
-    a_transaction_may_end_within_the_drain_and_no_write_fails(site).await;
+    stage!(a_transaction_may_end_within_the_drain_and_no_write_fails(site).await);
     site.cluster.set_policy("drain_ms = 500").await;
-    a_transaction_that_outlasts_the_drain_is_rolled_back(site).await;
-    a_client_that_holds_table_locks_loses_its_connection(site).await;
+    stage!(a_transaction_that_outlasts_the_drain_is_rolled_back(site).await);
+    step!(a_client_that_holds_table_locks_loses_its_connection(site).await);
     site.cluster.set_policy("drain_ms = 5000").await;
     site.restore().await;
 }

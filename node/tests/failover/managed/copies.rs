@@ -25,11 +25,13 @@ const CHANGES: &str = "SELECT group_concat(action) FROM failover_decisions \
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_has_one_manager() {
     let mut lab = backed_up(Product::Postgres).await;
-    another_account_makes_no_second_manager(&mut lab).await;
-    a_drill_changes_nothing(&mut lab).await;
-    a_copy_watches_until_it_takes_over(&mut lab).await;
+    step!(another_account_makes_no_second_manager(&mut lab).await);
+    step!(a_drill_changes_nothing(&mut lab).await);
+    stage!(a_copy_watches_until_it_takes_over(&mut lab).await);
+    step!(a_copy_routes_by_the_managers_promotions(&mut lab).await);
+}
 
-    // The copy routes by the other cluster's promotions.
+async fn a_copy_routes_by_the_managers_promotions(lab: &mut Lab) {
     let [_, target, _] = lab.roles();
     lab.cluster.nodes = vec![PRODUCTION];
     lab.command(lab.switchover_to(target)).await;
@@ -50,17 +52,17 @@ async fn postgresql_has_one_manager() {
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_has_one_manager() {
     let mut lab = backed_up(Product::MariaDb).await;
-    a_check_leaves_no_session_without_a_mark(&lab).await;
-    another_account_makes_no_second_manager(&mut lab).await;
-    a_copy_watches_until_it_takes_over(&mut lab).await;
-    a_forged_claim_stops_no_manager(&mut lab).await;
+    step!(a_check_leaves_no_session_without_a_mark(&lab).await);
+    step!(another_account_makes_no_second_manager(&mut lab).await);
+    stage!(a_copy_watches_until_it_takes_over(&mut lab).await);
+    step!(a_forged_claim_stops_no_manager(&mut lab).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_has_one_manager() {
     let mut lab = backed_up(Product::Mysql).await;
-    another_account_makes_no_second_manager(&mut lab).await;
-    a_copy_watches_until_it_takes_over(&mut lab).await;
+    step!(another_account_makes_no_second_manager(&mut lab).await);
+    step!(a_copy_watches_until_it_takes_over(&mut lab).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]

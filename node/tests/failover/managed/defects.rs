@@ -12,39 +12,51 @@ async fn lossy_settings_end_the_protection_but_no_writes() {
     for &product in depth(&[Product::MariaDb][..], &[Product::MariaDb, Product::Mysql]) {
         let mut lab = Lab::start(product, 1, 2).await;
         lab.manage("min_copies = 2").await;
-        for (server, name, bad, good) in [
-            (0, "binlog_format", "STATEMENT", "ROW"),
-            (1, "slave_exec_mode", "IDEMPOTENT", "STRICT"),
-        ] {
-            lab[server].query(&format!("SET GLOBAL {name} = {bad}"));
-            lab.wait_state("protected", "0").await;
-            wait_prepare(&lab, bad).await;
-            lab[server].query(&format!("SET GLOBAL {name} = {good}"));
-            lab.wait_protected(&[1]).await;
+        step!(a_lossy_setting_ends_the_protection(&lab).await);
+        step!(another_time_zone_is_named(&lab).await);
+        if product == Product::MariaDb {
+            step!(a_binlog_filter_ends_the_protection(&mut lab).await);
         }
-
-        // Another time zone is named, with the zone of the host for `SYSTEM`.
-        lab[0].query("SET GLOBAL time_zone = '+05:45'");
-        wait_prepare(&lab, "time_zone is 'SYSTEM'").await;
-        lab[0].query("SET GLOBAL time_zone = 'SYSTEM'");
-        let prepare = format!("FAILOVER PREPARE {}", lab.domain());
-        let is_equal = |rows: &str| !rows.contains("defaults differ");
-        (lab.cluster
-            .wait_node(1, &prepare, "no difference", is_equal))
-        .await;
-
-        // Only the monitor's account sees MariaDB's filter.
-        let ManagedServer::MariaDb(writer) = &mut lab.servers[0] else {
-            continue;
-        };
-        writer.restart_with(&["--binlog-do-db=demo"]);
-        lab.wait_alert(&["unprotected", "binlog_do_db = demo"])
-            .await;
-        wait_prepare(&lab, "remove binlog_do_db").await;
-        lab.servers[1].restart();
-        lab.check(lab.start_ledger().await).await;
-        lab.wait_state("protected", "0").await;
     }
+}
+
+async fn a_lossy_setting_ends_the_protection(lab: &Lab) {
+    for (server, name, bad, good) in [
+        (0, "binlog_format", "STATEMENT", "ROW"),
+        (1, "slave_exec_mode", "IDEMPOTENT", "STRICT"),
+    ] {
+        lab[server].query(&format!("SET GLOBAL {name} = {bad}"));
+        lab.wait_state("protected", "0").await;
+        wait_prepare(lab, bad).await;
+        lab[server].query(&format!("SET GLOBAL {name} = {good}"));
+        lab.wait_protected(&[1]).await;
+    }
+}
+
+/// Another time zone is named, with the zone of the host for `SYSTEM`.
+async fn another_time_zone_is_named(lab: &Lab) {
+    lab[0].query("SET GLOBAL time_zone = '+05:45'");
+    wait_prepare(lab, "time_zone is 'SYSTEM'").await;
+    lab[0].query("SET GLOBAL time_zone = 'SYSTEM'");
+    let prepare = format!("FAILOVER PREPARE {}", lab.domain());
+    let is_equal = |rows: &str| !rows.contains("defaults differ");
+    (lab.cluster
+        .wait_node(1, &prepare, "no difference", is_equal))
+    .await;
+}
+
+/// Only the monitor's account sees MariaDB's filter.
+async fn a_binlog_filter_ends_the_protection(lab: &mut Lab) {
+    let ManagedServer::MariaDb(writer) = &mut lab.servers[0] else {
+        panic!("the filter is tried on MariaDB");
+    };
+    writer.restart_with(&["--binlog-do-db=demo"]);
+    lab.wait_alert(&["unprotected", "binlog_do_db = demo"])
+        .await;
+    wait_prepare(lab, "remove binlog_do_db").await;
+    lab.servers[1].restart();
+    lab.check(lab.start_ledger().await).await;
+    lab.wait_state("protected", "0").await;
 }
 
 fn restart_from(lab: &mut Lab, server: usize, programs: &str) {

@@ -13,7 +13,7 @@ async fn a_delayed_replica_follows_each_primary() {
     let all = [Product::Postgres, Product::MariaDb, Product::Mysql];
     for &product in depth(&all[..1], &all) {
         let mut lab = Lab::start(product, 1, 3).await;
-        the_delay_needs_must_not(&lab).await;
+        stage!(the_delay_needs_must_not(&lab).await);
         lab.check(lab.start_ledger().await).await;
         lab.command(lab.switchover_to(1)).await;
         lab.wait_writer(&[1]).await;

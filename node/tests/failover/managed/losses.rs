@@ -137,7 +137,7 @@ pub(super) async fn move_data<D>(lab: &mut Lab, mount: fn(PathBuf, u32) -> D) ->
 }
 
 /// A client's writes keep failing with the code of a full disk, while nothing else is written.
-async fn a_clients_error_deposes_no_writer(lab: &Lab) {
+pub(super) async fn a_clients_error_deposes_no_writer(lab: &Lab) {
     let set = [
         "SET failover-write_stall_ms = 1000",
         "LOAD FAILOVER VARIABLES TO RUNTIME",
@@ -173,7 +173,6 @@ async fn a_clients_error_deposes_no_writer(lab: &Lab) {
 pub(super) async fn a_writer_with_a_full_disk_is_replaced(lab: &mut Lab, ballast: PathBuf) {
     let old = lab.writer;
     let replicas = lab.replicas();
-    a_clients_error_deposes_no_writer(lab).await;
     let ledger = lab.start_ledger().await;
     let mut file = std::fs::File::create(&ballast).expect("the directory is ours");
     let chunk = vec![1; 1 << 20];

@@ -42,13 +42,13 @@ use crate::history::assert_one_history;
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_postgresql_standby_is_promoted() {
     let mut lab = Lab::start(Product::Postgres, 3, 3).await;
-    refusals::without_the_setting_no_server_is_touched(&mut lab).await;
+    step!(refusals::without_the_setting_no_server_is_touched(&mut lab).await);
     lab.manage("min_copies = 2").await;
-    features::features_go_on_after_a_switchover(&mut lab).await;
-    reports::rejoin_needs_the_new_primarys_checkpoint(&mut lab).await;
+    step!(features::features_go_on_after_a_switchover(&mut lab).await);
+    step!(reports::rejoin_needs_the_new_primarys_checkpoint(&mut lab).await);
     if depth(false, true) {
-        switchovers::abort_goes_back(&mut lab).await;
-        holders::all(&mut lab).await;
+        step!(switchovers::abort_goes_back(&mut lab).await);
+        step!(the_holder_is_lost = holders::all(&mut lab).await);
     }
     assert_one_history(&lab.cluster).await;
 }
@@ -57,16 +57,22 @@ async fn a_postgresql_standby_is_promoted() {
 async fn a_mariadb_switchover_outlasts_its_holder() {
     let mut lab = Lab::start(Product::MariaDb, 3, 3).await;
     if depth(false, true) {
-        refusals::without_the_setting_no_server_is_touched(&mut lab).await;
+        step!(refusals::without_the_setting_no_server_is_touched(&mut lab).await);
     }
     lab.manage("min_copies = 2").await;
-    features::features_go_on_after_a_switchover(&mut lab).await;
-    switchovers::abort_goes_back(&mut lab).await;
+    step!(features::features_go_on_after_a_switchover(&mut lab).await);
+    step!(switchovers::abort_goes_back(&mut lab).await);
     if depth(false, true) {
-        holders::all(&mut lab).await;
+        step!(the_holder_is_lost = holders::all(&mut lab).await);
     } else {
-        holders::the_holder_is_lost(&mut lab, Step::Revoke, Signal::STOP).await;
-        holders::the_holder_is_lost(&mut lab, Step::Promote, Signal::KILL).await;
+        step!(
+            the_holder_is_lost =
+                holders::the_holder_is_lost(&mut lab, Step::Revoke, Signal::STOP).await
+        );
+        step!(
+            the_holder_is_lost =
+                holders::the_holder_is_lost(&mut lab, Step::Promote, Signal::KILL).await
+        );
     }
     assert_one_history(&lab.cluster).await;
 }
@@ -75,34 +81,34 @@ async fn a_mariadb_switchover_outlasts_its_holder() {
 async fn postgresql_failovers_lose_nothing_or_are_refused() {
     let mut lab = Lab::start(Product::Postgres, depth(1, 3), 3).await;
     lab.manage("min_copies = 2").await;
-    reports::the_replica_that_has_received_most_wins(&mut lab).await;
-    refusals::a_missing_acker_is_waited_for(&mut lab).await;
-    losses::a_stall_before_the_death_needs_no_force(&mut lab).await;
+    step!(reports::the_replica_that_has_received_most_wins(&mut lab).await);
+    step!(refusals::a_missing_acker_is_waited_for(&mut lab).await);
+    step!(losses::a_stall_before_the_death_needs_no_force(&mut lab).await);
     if depth(false, true) {
-        reports::a_waiting_commit_holds_up_no_failover(&mut lab).await;
-        refusals::a_frozen_domain_promotes_only_for_an_operator(&mut lab).await;
+        step!(reports::a_waiting_commit_holds_up_no_failover(&mut lab).await);
+        step!(refusals::a_frozen_domain_promotes_only_for_an_operator(&mut lab).await);
     }
-    refusals::force_accepts_the_loss(&mut lab).await;
+    step!(refusals::force_accepts_the_loss(&mut lab).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_failovers_lose_nothing_or_are_refused() {
     let mut lab = Lab::start(Product::MariaDb, depth(1, 3), 3).await;
     lab.manage("min_copies = 2").await;
-    reports::a_stopped_sql_thread_keeps_its_relay_log(&mut lab).await;
-    reports::upkeep_empties_no_relay_log(&mut lab).await;
-    reports::the_repair_of_an_sql_thread_keeps_its_relay_log(&mut lab).await;
-    reports::a_waiting_commit_holds_up_no_failover(&mut lab).await;
-    returns::a_former_primary_gets_its_own_dropped_commit_back(&mut lab).await;
-    refusals::forked_ackers_are_not_chosen_from(&mut lab).await;
-    refusals::a_frozen_domain_promotes_only_for_an_operator(&mut lab).await;
-    refusals::an_unprotected_writer_is_not_replaced(&mut lab).await;
+    step!(reports::a_stopped_sql_thread_keeps_its_relay_log(&mut lab).await);
+    step!(reports::upkeep_empties_no_relay_log(&mut lab).await);
+    step!(reports::the_repair_of_an_sql_thread_keeps_its_relay_log(&mut lab).await);
+    step!(reports::a_waiting_commit_holds_up_no_failover(&mut lab).await);
+    step!(returns::a_former_primary_gets_its_own_dropped_commit_back(&mut lab).await);
+    step!(refusals::forked_ackers_are_not_chosen_from(&mut lab).await);
+    step!(refusals::a_frozen_domain_promotes_only_for_an_operator(&mut lab).await);
+    step!(refusals::an_unprotected_writer_is_not_replaced(&mut lab).await);
     if depth(false, true) {
-        reports::the_replica_that_has_received_most_wins(&mut lab).await;
-        returns::a_writer_that_may_have_dropped_commits_is_replaced(&mut lab).await;
-        switchovers::a_writer_that_dies_in_a_switchover_is_replaced(&mut lab).await;
+        step!(reports::the_replica_that_has_received_most_wins(&mut lab).await);
+        step!(returns::a_writer_that_may_have_dropped_commits_is_replaced(&mut lab).await);
+        step!(switchovers::a_writer_that_dies_in_a_switchover_is_replaced(&mut lab).await);
     }
-    refusals::force_accepts_the_loss(&mut lab).await;
+    step!(refusals::force_accepts_the_loss(&mut lab).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
@@ -113,11 +119,11 @@ async fn two_servers_need_min_copies_1() {
     ) {
         let mut lab = Lab::start(product, 1, 2).await;
         lab.manage("min_copies = 2").await;
-        refusals::a_target_without_an_acker_needs_min_copies_1(&mut lab).await;
-        returns::with_min_copies_1_commits_outlast_the_replica(&mut lab).await;
+        stage!(refusals::a_target_without_an_acker_needs_min_copies_1(&mut lab).await);
+        step!(returns::with_min_copies_1_commits_outlast_the_replica(&mut lab).await);
         if product == Product::MariaDb {
-            returns::a_restarted_writer_goes_back(&mut lab).await;
-            features::retrieval_follows_the_new_writer(&mut lab).await;
+            step!(returns::a_restarted_writer_goes_back(&mut lab).await);
+            step!(features::retrieval_follows_the_new_writer(&mut lab).await);
         }
     }
 }
@@ -126,18 +132,18 @@ async fn two_servers_need_min_copies_1() {
 async fn a_mysql_replica_is_promoted() {
     let mut lab = Lab::start(Product::Mysql, 1, 3).await;
     lab.manage("min_copies = 2").await;
-    switchovers::no_client_gets_an_error(&mut lab).await;
-    returns::a_former_primary_without_extra_commits_is_attached(&mut lab).await;
-    reports::a_stopped_sql_thread_keeps_its_relay_log(&mut lab).await;
+    step!(switchovers::no_client_gets_an_error(&mut lab).await);
+    step!(returns::a_former_primary_without_extra_commits_is_attached(&mut lab).await);
+    step!(reports::a_stopped_sql_thread_keeps_its_relay_log(&mut lab).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_writes_outlast_reports_archives_and_restarts() {
     let mut lab = Lab::start(Product::Postgres, 1, 3).await;
     lab.manage("min_copies = 2").await;
-    blockers::reports_on_standbys_are_ended(&mut lab).await;
-    blockers::a_slow_archive_holds_up_no_failover(&mut lab).await;
-    losses::a_restart_is_no_failover(&mut lab).await;
+    step!(blockers::reports_on_standbys_are_ended(&mut lab).await);
+    step!(blockers::a_slow_archive_holds_up_no_failover(&mut lab).await);
+    step!(losses::a_restart_is_no_failover(&mut lab).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
@@ -145,32 +151,34 @@ async fn mysql_writes_outlast_locks_on_replicas() {
     for &product in depth(&[Product::MariaDb][..], &[Product::MariaDb, Product::Mysql]) {
         let mut lab = Lab::start(product, 1, 3).await;
         lab.manage("min_copies = 2").await;
-        blockers::locks_on_replicas_are_ended(&mut lab).await;
+        step!(blockers::locks_on_replicas_are_ended(&mut lab).await);
     }
     if depth(false, true) {
         let mut lab = Lab::start(Product::Mysql, 1, 3).await;
         lab.manage("min_copies = 2").await;
-        blockers::a_read_lock_on_the_target_is_ended(&mut lab).await;
+        step!(blockers::a_read_lock_on_the_target_is_ended(&mut lab).await);
     }
 }
 
+#[has_steps]
 async fn writes_outlast_a_full_disk(product: Product) {
     let mut lab = Lab::start(product, 1, 3).await;
     let (_disk, ballast) = losses::move_to_small_disk(&mut lab).await;
     lab.manage("min_copies = 2").await;
-    losses::a_writer_with_a_full_disk_is_replaced(&mut lab, ballast).await;
+    stage!(losses::a_clients_error_deposes_no_writer(&lab).await);
+    step!(losses::a_writer_with_a_full_disk_is_replaced(&mut lab, ballast).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_writes_outlast_a_full_disk() {
     for &product in depth(&[Product::MariaDb][..], &[Product::MariaDb, Product::Mysql]) {
-        writes_outlast_a_full_disk(product).await;
+        steps!(cases = writes_outlast_a_full_disk(product).await);
     }
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_writes_outlast_a_full_disk() {
-    writes_outlast_a_full_disk(Product::Postgres).await;
+    steps!(cases = writes_outlast_a_full_disk(Product::Postgres).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
@@ -181,17 +189,17 @@ async fn writes_outlast_a_hung_disk() {
         let volume = storage::Volume::for_writer(&mut lab).await;
         storage::show_sessions(&lab);
         lab.manage("min_copies = 2").await;
-        storage::a_switchover_names_a_long_statement(&mut lab).await;
-        storage::a_lock_and_a_slow_replica_are_no_hung_disk(&mut lab).await;
-        storage::a_writer_whose_disk_hangs_is_replaced(&mut lab, &volume).await;
+        stage!(storage::a_switchover_names_a_long_statement(&mut lab).await);
+        stage!(storage::a_lock_and_a_slow_replica_are_no_hung_disk(&mut lab).await);
+        step!(storage::a_writer_whose_disk_hangs_is_replaced(&mut lab, &volume).await);
         drop((lab, volume));
         if depth(false, true) {
             let mut lab = Lab::start(product, 1, 3).await;
             let volume = storage::Volume::for_writer(&mut lab).await;
             storage::show_sessions(&lab);
             lab.manage("min_copies = 2").await;
-            storage::a_busy_disk_keeps_its_writer(&mut lab, &volume).await;
-            storage::a_switchover_meets_a_new_hang(&mut lab, &volume).await;
+            step!(storage::a_busy_disk_keeps_its_writer(&mut lab, &volume).await);
+            step!(storage::a_switchover_meets_a_new_hang(&mut lab, &volume).await);
         }
     }
 }
@@ -202,12 +210,12 @@ async fn writes_outlast_the_target_and_a_partition() {
     for &product in depth(&all[..1], &all) {
         let mut lab = Lab::start(product, 1, 4).await;
         lab.manage("min_copies = 2").await;
-        losses::a_target_that_dies_is_replaced(&mut lab).await;
+        step!(losses::a_target_that_dies_is_replaced(&mut lab).await);
         drop(lab);
         if depth(false, true) {
             let mut lab = Lab::start(product, 3, 3).await;
             lab.manage("min_copies = 2").await;
-            losses::a_writer_that_only_one_node_reaches_is_replaced(&mut lab).await;
+            step!(losses::a_writer_that_only_one_node_reaches_is_replaced(&mut lab).await);
         }
     }
 }

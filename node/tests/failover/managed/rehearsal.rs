@@ -13,38 +13,38 @@ const ERRANT: &str = "FLUSH PRIVILEGES";
 async fn mariadb_is_rehearsed_and_drops_nothing_silently() {
     let mut lab = Lab::start(Product::MariaDb, depth(1, 3), 3).await;
     lab.manage("min_copies = 2").await;
-    a_busy_domain_is_ready(&mut lab).await;
-    evidence::a_refused_user_is_named_and_not_locked(&lab).await;
-    an_errant_transaction_hides_no_acknowledged_write(&mut lab).await;
-    a_long_backlog_is_named(&mut lab).await;
+    step!(a_busy_domain_is_ready(&mut lab).await);
+    step!(evidence::a_refused_user_is_named_and_not_locked(&lab).await);
+    step!(an_errant_transaction_hides_no_acknowledged_write(&mut lab).await);
+    step!(a_long_backlog_is_named(&mut lab).await);
     if depth(false, true) {
-        a_whole_writer_is_taken_back_beside_errant_transactions(&mut lab).await;
+        step!(a_whole_writer_is_taken_back_beside_errant_transactions(&mut lab).await);
     }
-    dropped::connection_settings_are_named_until_they_are_kept(&mut lab).await;
-    dropped::a_running_event_scheduler_is_named(&mut lab).await;
+    step!(dropped::connection_settings_are_named_until_they_are_kept(&mut lab).await);
+    step!(dropped::a_running_event_scheduler_is_named(&mut lab).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_is_rehearsed_and_drops_nothing_silently() {
     let mut lab = Lab::start(Product::Postgres, 3, 3).await;
-    dropped::a_standby_keeps_its_settings_at_the_handover(&lab).await;
-    evidence::access_rules_are_checked(&lab).await;
-    evidence::a_higher_limit_on_a_standby_is_named(&mut lab).await;
-    a_busy_domain_is_ready(&mut lab).await;
-    dropped::connection_settings_are_named_until_they_are_kept(&mut lab).await;
-    a_lost_replica_is_named(&mut lab).await;
+    stage!(dropped::a_standby_keeps_its_settings_at_the_handover(&lab).await);
+    stage!(evidence::access_rules_are_checked(&lab).await);
+    step!(evidence::a_higher_limit_on_a_standby_is_named(&mut lab).await);
+    step!(a_busy_domain_is_ready(&mut lab).await);
+    step!(dropped::connection_settings_are_named_until_they_are_kept(&mut lab).await);
+    step!(a_lost_replica_is_named(&mut lab).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_is_rehearsed_and_drops_nothing_silently() {
     let mut lab = Lab::start(Product::Mysql, 1, depth(2, 3)).await;
     lab.manage(depth("min_copies = 1", "min_copies = 2")).await;
-    evidence::a_refused_user_is_named_and_not_locked(&lab).await;
-    a_busy_domain_is_ready(&mut lab).await;
-    a_whole_writer_is_taken_back_beside_errant_transactions(&mut lab).await;
+    step!(evidence::a_refused_user_is_named_and_not_locked(&lab).await);
+    step!(a_busy_domain_is_ready(&mut lab).await);
+    step!(a_whole_writer_is_taken_back_beside_errant_transactions(&mut lab).await);
     if depth(false, true) {
-        dropped::connection_settings_are_named_until_they_are_kept(&mut lab).await;
-        dropped::a_running_event_scheduler_is_named(&mut lab).await;
+        step!(dropped::connection_settings_are_named_until_they_are_kept(&mut lab).await);
+        step!(dropped::a_running_event_scheduler_is_named(&mut lab).await);
     }
 }
 

@@ -14,6 +14,22 @@ use crate::support::{LIMIT, eventually};
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_is_cheated_by_no_copy_and_no_restore() {
     let (mut lab, copy) = start_with_outsider(Product::Postgres).await;
+    stage!(a_copy_with_a_standbys_name_ends_the_protection(&mut lab, copy).await);
+    let backup = lab[0].data().with_file_name("backup");
+    base_backup(&lab[0], &backup, &[]);
+    let recovery =
+        "restore_command = false\nrecovery_target = immediate\nrecovery_target_action = promote\n";
+    let settings = backup.join("postgresql.auto.conf");
+    fs::write(
+        &settings,
+        own_file::read_to_string(&settings).unwrap() + recovery,
+    )
+    .unwrap();
+    fs::write(backup.join("recovery.signal"), "").unwrap();
+    step!(a_restore_outlasts_the_next_failover(&mut lab, backup).await);
+}
+
+async fn a_copy_with_a_standbys_name_ends_the_protection(lab: &mut Lab, copy: ManagedServer) {
     let ManagedServer::Postgres(standby) = &copy else {
         unreachable!("the product is PostgreSQL")
     };
@@ -26,24 +42,17 @@ async fn postgresql_is_cheated_by_no_copy_and_no_restore() {
     drop(copy);
     lab.check(ledger).await;
     lab.wait_whole().await;
-
-    let backup = lab[0].data().with_file_name("backup");
-    base_backup(&lab[0], &backup, &[]);
-    let recovery =
-        "restore_command = false\nrecovery_target = immediate\nrecovery_target_action = promote\n";
-    let settings = backup.join("postgresql.auto.conf");
-    fs::write(
-        &settings,
-        own_file::read_to_string(&settings).unwrap() + recovery,
-    )
-    .unwrap();
-    fs::write(backup.join("recovery.signal"), "").unwrap();
-    a_restore_outlasts_the_next_failover(&mut lab, backup).await;
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_is_cheated_by_no_copy_and_no_restore() {
     let (mut lab, copy) = start_with_outsider(Product::MariaDb).await;
+    stage!(a_copy_with_a_replicas_id_ends_the_protection(&mut lab, copy).await);
+    let backup = stage!(a_writer_reopens_after_a_cold_backup_in_a_downtime(&mut lab).await);
+    step!(a_restore_outlasts_the_next_failover(&mut lab, backup).await);
+}
+
+async fn a_copy_with_a_replicas_id_ends_the_protection(lab: &mut Lab, copy: ManagedServer) {
     // The freeze keeps the replica away, so the number of connections stays right.
     lab.command(format!("FAILOVER FREEZE {}", lab.domain()))
         .await;
@@ -59,9 +68,6 @@ async fn mariadb_is_cheated_by_no_copy_and_no_restore() {
     lab.command(format!("FAILOVER UNFREEZE {}", lab.domain()))
         .await;
     lab.wait_whole().await;
-
-    let backup = a_writer_reopens_after_a_cold_backup_in_a_downtime(&mut lab).await;
-    a_restore_outlasts_the_next_failover(&mut lab, backup).await;
 }
 
 /// A protected domain of two servers, and a further replica that is no member.

@@ -212,8 +212,8 @@ fn a_rejoin_checks_first_keeps_what_is_needed_and_can_be_repeated() {
     pair.fork();
     let _created = pair.new.root("demo", "CREATE DATABASE later");
     pair.old.kill_all();
-    pair.meet_obstacles();
-    pair.fail_halfway();
+    stage!(obstacles_are_named_first = pair.meet_obstacles());
+    stage!(an_incomplete_rewind_is_named = pair.fail_halfway());
     assert!(pair.rejoin().contains("the archive lacks"));
     pair.assert_follows();
     assert_eq!(pair.old.root("later", "SELECT 1").trim(), "1");

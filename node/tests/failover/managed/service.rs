@@ -13,7 +13,7 @@ use quorumsql_harness::wait::eventually;
 use super::host_setup;
 use super::lab::Lab;
 use super::rewinds::{fill_segment, shell, start_archiving};
-use crate::support::{LIMIT, run};
+use crate::support::LIMIT;
 
 const EXAMPLE_COMMAND: &str = include_str!("../../../../deploy/examples/rebuild-mariadb");
 
@@ -174,202 +174,9 @@ impl Hosts {
             self.survive(*incident, -id).await;
         }
     }
-
-    /// A switchover from the first server, whose archive is down and whose `wal_keep_size` is 0.
-    async fn nothing_needed_is_destroyed(&mut self) {
-        let data = self.lab[0].data();
-        let ManagedServer::Postgres(server) = &self.lab[0] else {
-            panic!("only PostgreSQL has an archive");
-        };
-        server.set("wal_keep_size", "0");
-        let archived = data.join("../archive").join(fill_segment(server));
-        eventually("the archiver", LIMIT, async || archived.exists()).await;
-        shell("root", &data, "touch ../down");
-        let waiting = data.join("../archive").join(fill_segment(server));
-        for server in &self.lab.servers {
-            shell("root", &server.data(), "mkdir -m 700 pg_wal/lost+found");
-        }
-        shell("root", &data, "touch pg_wal/lost+found/12");
-
-        self.survive(Incident::SwitchedOver, 0).await;
-        self.wait_logged(0, 0, "lost+found/12 to ").await;
-        self.lab
-            .wait_alert(&["the archive lacks WAL", "data.unarchived"])
-            .await;
-        shell("root", &data, "rm ../down");
-        self.wait_logged(0, 0, "no kept WAL awaits").await;
-        assert!(waiting.exists());
-        let prepare = format!("FAILOVER PREPARE {}", self.lab.domain());
-        self.lab[0].query("ALTER SYSTEM RESET wal_keep_size");
-        self.lab[0].query("SELECT pg_reload_conf()");
-        self.lab.cluster.wait(&prepare, "").await;
-    }
-
-    /// The writer and a synchronous replica crash together, so no other server can be promoted.
-    async fn crashed_servers_that_are_needed_are_started(&mut self) {
-        let [old, first, _] = self.lab.roles();
-        let from = self.log_length(first);
-        let address = self.lab[first].address();
-        let domain = self.lab.domain();
-        self.lab.command(format!("FAILOVER FREEZE {domain}")).await;
-        self.lab.servers[old].kill();
-        self.lab.servers[first].kill();
-        self.wait_logged(first, from, "is down; its domain is frozen")
-            .await;
-        self.lab
-            .command(format!(
-                "FAILOVER DOWNTIME '{address}' FOR 600 REASON 'repair'"
-            ))
-            .await;
-        self.lab
-            .command(format!("FAILOVER UNFREEZE {domain}"))
-            .await;
-        let start = async || self.services[old].wants_start();
-        eventually("the start of the writer", LIMIT, start).await;
-        self.services[old].boot(&mut self.lab.servers[old]);
-        self.lab.wait_writer(&[old]).await;
-        assert!(!self.services[first].wants_start());
-
-        self.lab
-            .command(format!("FAILOVER END DOWNTIME '{address}'"))
-            .await;
-        let start = async || self.services[first].wants_start();
-        eventually("the start of the replica", LIMIT, start).await;
-        self.services[first].boot(&mut self.lab.servers[first]);
-        self.lab.check(self.lab.start_ledger().await).await;
-        self.lab.wait_whole().await;
-    }
-
-    /// A node that knows the new writer is no quorum, and a downtime is an operator's wish. A
-    /// service that is killed halfway goes on.
-    async fn nothing_happens_without_a_quorum_or_in_a_downtime(&mut self) {
-        let [old, first, second] = self.lab.roles();
-        let address = self.lab[old].address();
-        self.services[old].process.signal(Signal::STOP);
-        self.lab.servers[old].kill();
-        self.lab.wait_writer(&[first, second]).await;
-        // An archive command that hangs outlives its server.
-        let orphan = "setsid -w sh -c 'PGSYSCONFDIR=/ sleep 600 &' >/dev/null 2>&1";
-        shell(SERVER_ACCOUNT, &self.lab[old].data(), orphan);
-        let signal_two = |lab: &Lab, signal| [2, 3].map(|it| lab.cluster.demo.signal(it, signal));
-        signal_two(&self.lab, Signal::STOP);
-        let from = self.log_length(old);
-        self.services[old].restart();
-        self.wait_logged(old, from, "is down; no quorum answers")
-            .await;
-
-        self.services[old].process.signal(Signal::STOP);
-        signal_two(&self.lab, Signal::CONT);
-        let downtime = format!("FAILOVER DOWNTIME '{address}' FOR 600 REASON 'repair'");
-        // The resumed nodes may begin an election, which fails a command.
-        let cluster = &self.lab.cluster;
-        let done = "committed";
-        cluster
-            .wait_node(1, &downtime, done, |answer| answer.contains(done))
-            .await;
-        self.services[old].restart();
-        self.wait_logged(old, from, "is down; it is in maintenance mode (downtime)")
-            .await;
-        assert!(!self.services[old].process.output()[from..].contains("discarding"));
-
-        self.lab
-            .command(format!("FAILOVER END DOWNTIME '{address}'"))
-            .await;
-        eventually("the rewind", LIMIT, async || {
-            self.services[old].wants_start()
-        })
-        .await;
-        self.services[old].restart();
-        self.wait_back(old).await;
-    }
-
-    async fn nothing_happens_after_force(&mut self) {
-        let [old, first, _] = self.lab.roles();
-        let from = self.log_length(old);
-        let lab = &mut self.lab;
-        lab.command(format!("FAILOVER FREEZE {}", lab.domain()))
-            .await;
-        lab.servers[old].kill();
-        lab.command(lab.promote(first) + " FORCE").await;
-        lab.command(format!("FAILOVER UNFREEZE {}", lab.domain()))
-            .await;
-        self.wait_logged(old, from, "is down; FORCE was used").await;
-        self.services[old].boot(&mut self.lab.servers[old]);
-        // The reason varies: a server without extra commits is soon a replica again.
-        self.wait_logged(old, from, "the server starts as it is")
-            .await;
-        let log = self.services[old].process.output();
-        let started = from + log[from..].find("starts as it is").expect("just seen");
-        self.wait_logged(old, started, "the server runs;").await;
-        let log = &self.services[old].process.output()[from..];
-        assert!(!log.contains("discarding") && !log.contains("stopping the"));
-    }
 }
 
 impl Hosts {
-    /// A crash of the writer, and then a rebuild of the former writer from the new one.
-    async fn promote_and_rebuild(product: Product) {
-        let mut hosts = Self::start(product, 3).await;
-        let [old, first, second] = hosts.lab.roles();
-        let ledger = hosts.lab.start_ledger().await;
-        hosts.lab.servers[old].kill();
-        hosts.lab.wait_writer(&[first, second]).await;
-        hosts.lab.check(ledger).await;
-        hosts.wait_back(old).await;
-        if product == Product::MariaDb {
-            hosts.install_example_command(old);
-        }
-        let stray = hosts.lab[old].data().join("stray");
-        shell(SERVER_ACCOUNT, &hosts.lab[old].data(), "touch stray");
-        let ledger = hosts.lab.start_ledger().await;
-        let address = hosts.lab[old].address();
-        let order = format!("FAILOVER REBUILD '{address}' DISCARD");
-        if product == Product::MariaDb {
-            hosts
-                .a_server_stays_in_use_while_ssh_fails(old, order.clone())
-                .await;
-        }
-        hosts.lab.command(order.clone()).await;
-        if product == Product::Postgres {
-            hosts
-                .only_the_slot_keeps_the_wal_of_a_copy(old, order)
-                .await;
-        }
-        let is_replaced = async |_: &Self| !stray.exists();
-        hosts.serve_until("the old data to go", is_replaced).await;
-        hosts.wait_back(old).await;
-        hosts.lab.check(ledger).await;
-        hosts.lab.wait_whole().await;
-        assert!(!stray.exists());
-        if product == Product::Postgres {
-            let writer = &hosts.lab[hosts.lab.writer];
-            let slots = "SELECT count(*) FROM pg_replication_slots";
-            eventually("the end of the slot", LIMIT, async || {
-                writer.query(slots) == "0"
-            })
-            .await;
-        }
-    }
-
-    /// The writer recycles its WAL before each of two copies starts. The first copy has lost its
-    /// slot, as at the bound, and fails. `order` repeats the order, which ends the pause.
-    async fn only_the_slot_keeps_the_wal_of_a_copy(&mut self, replica: usize, order: String) {
-        let from = self.log_length(replica);
-        self.await_copy(replica).await;
-        let drop_slots =
-            "SELECT count(pg_drop_replication_slot(slot_name)) FROM pg_replication_slots";
-        assert_eq!(self.lab[self.lab.writer].query(drop_slots), "1");
-        self.recycle_wal().await;
-        self.services[replica].boot(&mut self.lab.servers[replica]);
-        self.wait_logged(replica, from, "can no longer catch up")
-            .await;
-        self.lab.wait_alert(&["already removed the WAL"]).await;
-
-        self.lab.command(order).await;
-        self.await_copy(replica).await;
-        self.recycle_wal().await;
-    }
-
     /// Waits until the service wants to start its copy, and leaves the service waiting.
     async fn await_copy(&self, replica: usize) {
         let is_copied = async || self.services[replica].wants_start();
@@ -430,24 +237,6 @@ impl Hosts {
         hosts.wait_back(replica).await;
         hosts.lab.check(hosts.lab.start_ledger().await).await;
         hosts.lab.wait_whole().await;
-    }
-
-    async fn a_server_stays_in_use_while_ssh_fails(&mut self, replica: usize, order: String) {
-        let host = self.lab[replica].data().with_file_name("");
-        shell("root", &host, "touch locked-out");
-        self.lab.command(order).await;
-        self.lab
-            .wait_alert(&["stage ordered", "Permission denied", "by ssh"])
-            .await;
-        assert!(self.lab.servers[replica].runs());
-        // The order would go on by itself as soon as ssh works.
-        self.lab
-            .command(format!(
-                "FAILOVER RELEASE '{}'",
-                self.lab[replica].address()
-            ))
-            .await;
-        shell("root", &host, "rm locked-out");
     }
 
     /// Lets a service copy the present writer with the example `rebuild-mariadb`.
@@ -514,22 +303,6 @@ impl Hosts {
             .await;
     }
 
-    async fn a_standby_past_the_fork_is_rewound(&mut self) {
-        let [old, _, standby] = self.lab.roles();
-        let from = self.log_length(standby);
-        self.leave_standby_past_the_fork(-1, Promotion::Proven)
-            .await;
-        let address = self.lab[standby].address();
-        let sql = format!("SELECT instr(ackers, '{address}') > 0 FROM failover_state");
-        let is_acker = async |hosts: &Self| hosts.lab.cluster.ask(&sql).await == "1";
-        self.serve_until("the standby to be an acker", is_acker)
-            .await;
-        self.wait_back(old).await;
-        self.lab.check(self.lab.start_ledger().await).await;
-        self.lab.wait_whole().await;
-        self.assert_kept(standby, from);
-    }
-
     /// Puts a `FORCE` into the history, after which both standbys follow the new writer.
     async fn promote_by_force(&mut self) {
         let [old, next, _] = self.lab.roles();
@@ -543,39 +316,6 @@ impl Hosts {
         lab.wait_writer(&[next]).await;
         lab.rejoin(old).await;
     }
-
-    async fn a_standby_that_lacks_wal_is_rebuilt_where_the_host_has_opted_in(&mut self) {
-        let [_, other, standby] = self.lab.roles();
-        let address = self.lab[standby].address();
-        let downtime = format!("FAILOVER DOWNTIME '{address}' FOR 600 REASON 'repair'");
-        self.lab.command(downtime).await;
-        self.lab.wait_protected(&[other]).await;
-        self.lab.servers[standby].shut_down();
-        self.recycle_wal().await;
-        self.services[standby].boot(&mut self.lab.servers[standby]);
-        let end = format!("FAILOVER END DOWNTIME '{address}'");
-        self.lab.command(end).await;
-        let remedy = format!("quorumsql ctl failover rebuild {address}");
-        let alert = ["diverged", "is quarantined: it lacks the WAL", &remedy];
-        self.lab.wait_alert(&alert).await;
-
-        self.services[standby].add_section("[rebuild]\nautomatic_per_day = 1\n");
-        self.wait_back(standby).await;
-        self.lab.wait_whole().await;
-    }
-
-    async fn a_standby_past_a_forced_fork_keeps_its_rows(&mut self) {
-        let standby = self.lab.roles()[2];
-        let from = self.log_length(standby);
-        self.leave_standby_past_the_fork(-2, Promotion::Forced)
-            .await;
-        self.lab
-            .wait_alert(&["diverged", "it is past the fork"])
-            .await;
-        self.wait_logged(standby, from, "FORCE may have made").await;
-        let row = "SELECT count(*) FROM ledger WHERE id = -2";
-        assert_eq!(self.lab[standby].query(row), "1");
-    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -584,17 +324,291 @@ enum Promotion {
     Forced,
 }
 
+/// A switchover from the first server, whose archive is down and whose `wal_keep_size` is 0.
+async fn nothing_needed_is_destroyed(hosts: &mut Hosts) {
+    let data = hosts.lab[0].data();
+    let ManagedServer::Postgres(server) = &hosts.lab[0] else {
+        panic!("only PostgreSQL has an archive");
+    };
+    server.set("wal_keep_size", "0");
+    let archived = data.join("../archive").join(fill_segment(server));
+    eventually("the archiver", LIMIT, async || archived.exists()).await;
+    shell("root", &data, "touch ../down");
+    let waiting = data.join("../archive").join(fill_segment(server));
+    for server in &hosts.lab.servers {
+        shell("root", &server.data(), "mkdir -m 700 pg_wal/lost+found");
+    }
+    shell("root", &data, "touch pg_wal/lost+found/12");
+
+    hosts.survive(Incident::SwitchedOver, 0).await;
+    hosts.wait_logged(0, 0, "lost+found/12 to ").await;
+    hosts
+        .lab
+        .wait_alert(&["the archive lacks WAL", "data.unarchived"])
+        .await;
+    shell("root", &data, "rm ../down");
+    hosts.wait_logged(0, 0, "no kept WAL awaits").await;
+    assert!(waiting.exists());
+    let prepare = format!("FAILOVER PREPARE {}", hosts.lab.domain());
+    hosts.lab[0].query("ALTER SYSTEM RESET wal_keep_size");
+    hosts.lab[0].query("SELECT pg_reload_conf()");
+    hosts.lab.cluster.wait(&prepare, "").await;
+}
+
+/// The writer and a synchronous replica crash together, so no other server can be promoted.
+async fn crashed_servers_that_are_needed_are_started(hosts: &mut Hosts) {
+    let [old, first, _] = hosts.lab.roles();
+    let from = hosts.log_length(first);
+    let address = hosts.lab[first].address();
+    let domain = hosts.lab.domain();
+    hosts.lab.command(format!("FAILOVER FREEZE {domain}")).await;
+    hosts.lab.servers[old].kill();
+    hosts.lab.servers[first].kill();
+    hosts
+        .wait_logged(first, from, "is down; its domain is frozen")
+        .await;
+    hosts
+        .lab
+        .command(format!(
+            "FAILOVER DOWNTIME '{address}' FOR 600 REASON 'repair'"
+        ))
+        .await;
+    hosts
+        .lab
+        .command(format!("FAILOVER UNFREEZE {domain}"))
+        .await;
+    let start = async || hosts.services[old].wants_start();
+    eventually("the start of the writer", LIMIT, start).await;
+    hosts.services[old].boot(&mut hosts.lab.servers[old]);
+    hosts.lab.wait_writer(&[old]).await;
+    assert!(!hosts.services[first].wants_start());
+
+    hosts
+        .lab
+        .command(format!("FAILOVER END DOWNTIME '{address}'"))
+        .await;
+    let start = async || hosts.services[first].wants_start();
+    eventually("the start of the replica", LIMIT, start).await;
+    hosts.services[first].boot(&mut hosts.lab.servers[first]);
+    hosts.lab.check(hosts.lab.start_ledger().await).await;
+    hosts.lab.wait_whole().await;
+}
+
+/// A node that knows the new writer is no quorum, and a downtime is an operator's wish. A
+/// service that is killed halfway goes on.
+async fn nothing_happens_without_a_quorum_or_in_a_downtime(hosts: &mut Hosts) {
+    let [old, first, second] = hosts.lab.roles();
+    let address = hosts.lab[old].address();
+    hosts.services[old].process.signal(Signal::STOP);
+    hosts.lab.servers[old].kill();
+    hosts.lab.wait_writer(&[first, second]).await;
+    // An archive command that hangs outlives its server.
+    let orphan = "setsid -w sh -c 'PGSYSCONFDIR=/ sleep 600 &' >/dev/null 2>&1";
+    shell(SERVER_ACCOUNT, &hosts.lab[old].data(), orphan);
+    let signal_two = |lab: &Lab, signal| [2, 3].map(|it| lab.cluster.demo.signal(it, signal));
+    signal_two(&hosts.lab, Signal::STOP);
+    let from = hosts.log_length(old);
+    hosts.services[old].restart();
+    hosts
+        .wait_logged(old, from, "is down; no quorum answers")
+        .await;
+
+    hosts.services[old].process.signal(Signal::STOP);
+    signal_two(&hosts.lab, Signal::CONT);
+    let downtime = format!("FAILOVER DOWNTIME '{address}' FOR 600 REASON 'repair'");
+    // The resumed nodes may begin an election, which fails a command.
+    let cluster = &hosts.lab.cluster;
+    let done = "committed";
+    cluster
+        .wait_node(1, &downtime, done, |answer| answer.contains(done))
+        .await;
+    hosts.services[old].restart();
+    hosts
+        .wait_logged(old, from, "is down; it is in maintenance mode (downtime)")
+        .await;
+    assert!(!hosts.services[old].process.output()[from..].contains("discarding"));
+
+    hosts
+        .lab
+        .command(format!("FAILOVER END DOWNTIME '{address}'"))
+        .await;
+    eventually("the rewind", LIMIT, async || {
+        hosts.services[old].wants_start()
+    })
+    .await;
+    hosts.services[old].restart();
+    hosts.wait_back(old).await;
+}
+
+async fn nothing_happens_after_force(hosts: &mut Hosts) {
+    let [old, first, _] = hosts.lab.roles();
+    let from = hosts.log_length(old);
+    let lab = &mut hosts.lab;
+    lab.command(format!("FAILOVER FREEZE {}", lab.domain()))
+        .await;
+    lab.servers[old].kill();
+    lab.command(lab.promote(first) + " FORCE").await;
+    lab.command(format!("FAILOVER UNFREEZE {}", lab.domain()))
+        .await;
+    hosts
+        .wait_logged(old, from, "is down; FORCE was used")
+        .await;
+    hosts.services[old].boot(&mut hosts.lab.servers[old]);
+    // The reason varies: a server without extra commits is soon a replica again.
+    hosts
+        .wait_logged(old, from, "the server starts as it is")
+        .await;
+    let log = hosts.services[old].process.output();
+    let started = from + log[from..].find("starts as it is").expect("just seen");
+    hosts.wait_logged(old, started, "the server runs;").await;
+    let log = &hosts.services[old].process.output()[from..];
+    assert!(!log.contains("discarding") && !log.contains("stopping the"));
+}
+
+/// A crash of the writer, and then a rebuild of the former writer from the new one.
+#[has_steps]
+async fn promote_and_rebuild(product: Product) {
+    let mut hosts = Hosts::start(product, 3).await;
+    let [old, first, second] = hosts.lab.roles();
+    let ledger = hosts.lab.start_ledger().await;
+    hosts.lab.servers[old].kill();
+    hosts.lab.wait_writer(&[first, second]).await;
+    hosts.lab.check(ledger).await;
+    hosts.wait_back(old).await;
+    if product == Product::MariaDb {
+        hosts.install_example_command(old);
+    }
+    let stray = hosts.lab[old].data().join("stray");
+    shell(SERVER_ACCOUNT, &hosts.lab[old].data(), "touch stray");
+    let ledger = hosts.lab.start_ledger().await;
+    let address = hosts.lab[old].address();
+    let order = format!("FAILOVER REBUILD '{address}' DISCARD");
+    if product == Product::MariaDb {
+        step!(a_server_stays_in_use_while_ssh_fails(&mut hosts, old, order.clone()).await);
+    }
+    hosts.lab.command(order.clone()).await;
+    if product == Product::Postgres {
+        stage!(only_the_slot_keeps_the_wal_of_a_copy(&mut hosts, old, order).await);
+    }
+    let is_replaced = async |_: &Hosts| !stray.exists();
+    hosts.serve_until("the old data to go", is_replaced).await;
+    hosts.wait_back(old).await;
+    hosts.lab.check(ledger).await;
+    hosts.lab.wait_whole().await;
+    assert!(!stray.exists());
+    if product == Product::Postgres {
+        let writer = &hosts.lab[hosts.lab.writer];
+        let slots = "SELECT count(*) FROM pg_replication_slots";
+        eventually("the end of the slot", LIMIT, async || {
+            writer.query(slots) == "0"
+        })
+        .await;
+    }
+}
+
+/// The writer recycles its WAL before each of two copies starts. The first copy has lost its
+/// slot, as at the bound, and fails. `order` repeats the order, which ends the pause.
+async fn only_the_slot_keeps_the_wal_of_a_copy(hosts: &mut Hosts, replica: usize, order: String) {
+    let from = hosts.log_length(replica);
+    hosts.await_copy(replica).await;
+    let drop_slots = "SELECT count(pg_drop_replication_slot(slot_name)) FROM pg_replication_slots";
+    assert_eq!(hosts.lab[hosts.lab.writer].query(drop_slots), "1");
+    hosts.recycle_wal().await;
+    hosts.services[replica].boot(&mut hosts.lab.servers[replica]);
+    hosts
+        .wait_logged(replica, from, "can no longer catch up")
+        .await;
+    hosts.lab.wait_alert(&["already removed the WAL"]).await;
+
+    hosts.lab.command(order).await;
+    hosts.await_copy(replica).await;
+    hosts.recycle_wal().await;
+}
+
+async fn a_server_stays_in_use_while_ssh_fails(hosts: &mut Hosts, replica: usize, order: String) {
+    let host = hosts.lab[replica].data().with_file_name("");
+    shell("root", &host, "touch locked-out");
+    hosts.lab.command(order).await;
+    hosts
+        .lab
+        .wait_alert(&["stage ordered", "Permission denied", "by ssh"])
+        .await;
+    assert!(hosts.lab.servers[replica].runs());
+    // The order would go on by itself as soon as ssh works.
+    hosts
+        .lab
+        .command(format!(
+            "FAILOVER RELEASE '{}'",
+            hosts.lab[replica].address()
+        ))
+        .await;
+    shell("root", &host, "rm locked-out");
+}
+
+async fn a_standby_past_the_fork_is_rewound(hosts: &mut Hosts) {
+    let [old, _, standby] = hosts.lab.roles();
+    let from = hosts.log_length(standby);
+    hosts
+        .leave_standby_past_the_fork(-1, Promotion::Proven)
+        .await;
+    let address = hosts.lab[standby].address();
+    let sql = format!("SELECT instr(ackers, '{address}') > 0 FROM failover_state");
+    let is_acker = async |hosts: &Hosts| hosts.lab.cluster.ask(&sql).await == "1";
+    hosts
+        .serve_until("the standby to be an acker", is_acker)
+        .await;
+    hosts.wait_back(old).await;
+    hosts.lab.check(hosts.lab.start_ledger().await).await;
+    hosts.lab.wait_whole().await;
+    hosts.assert_kept(standby, from);
+}
+
+async fn a_standby_that_lacks_wal_is_rebuilt_where_the_host_has_opted_in(hosts: &mut Hosts) {
+    let [_, other, standby] = hosts.lab.roles();
+    let address = hosts.lab[standby].address();
+    let downtime = format!("FAILOVER DOWNTIME '{address}' FOR 600 REASON 'repair'");
+    hosts.lab.command(downtime).await;
+    hosts.lab.wait_protected(&[other]).await;
+    hosts.lab.servers[standby].shut_down();
+    hosts.recycle_wal().await;
+    hosts.services[standby].boot(&mut hosts.lab.servers[standby]);
+    let end = format!("FAILOVER END DOWNTIME '{address}'");
+    hosts.lab.command(end).await;
+    let remedy = format!("quorumsql ctl failover rebuild {address}");
+    let alert = ["diverged", "is quarantined: it lacks the WAL", &remedy];
+    hosts.lab.wait_alert(&alert).await;
+
+    hosts.services[standby].add_section("[rebuild]\nautomatic_per_day = 1\n");
+    hosts.wait_back(standby).await;
+    hosts.lab.wait_whole().await;
+}
+
+async fn a_standby_past_a_forced_fork_keeps_its_rows(hosts: &mut Hosts) {
+    let standby = hosts.lab.roles()[2];
+    let from = hosts.log_length(standby);
+    hosts
+        .leave_standby_past_the_fork(-2, Promotion::Forced)
+        .await;
+    hosts
+        .lab
+        .wait_alert(&["diverged", "it is past the fork"])
+        .await;
+    hosts
+        .wait_logged(standby, from, "FORCE may have made")
+        .await;
+    let row = "SELECT count(*) FROM ledger WHERE id = -2";
+    assert_eq!(hosts.lab[standby].query(row), "1");
+}
+
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn broken_standbys_return_without_a_person() {
     let mut hosts = Hosts::start(Product::Postgres, 1).await;
-    host_setup::one_command_writes_the_files_of_a_working_service(&hosts.lab).await;
+    step!(host_setup::one_command_writes_the_files_of_a_working_service(&hosts.lab).await);
     hosts.lab.set_policy("min_copies = 1").await;
-    hosts.a_standby_past_the_fork_is_rewound().await;
+    step!(a_standby_past_the_fork_is_rewound(&mut hosts,).await);
     hosts.promote_by_force().await;
-    hosts
-        .a_standby_that_lacks_wal_is_rebuilt_where_the_host_has_opted_in()
-        .await;
-    hosts.a_standby_past_a_forced_fork_keeps_its_rows().await;
+    stage!(a_standby_that_lacks_wal_is_rebuilt_where_the_host_has_opted_in(&mut hosts,).await);
+    step!(a_standby_past_a_forced_fork_keeps_its_rows(&mut hosts,).await);
 }
 
 impl Drop for Hosts {
@@ -609,12 +623,12 @@ impl Drop for Hosts {
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_and_a_rebuild_lose_no_write_on_postgresql() {
-    Hosts::promote_and_rebuild(Product::Postgres).await;
+    steps!(rebuild = promote_and_rebuild(Product::Postgres).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_and_a_rebuild_lose_no_write_on_mariadb() {
-    Hosts::promote_and_rebuild(Product::MariaDb).await;
+    steps!(rebuild = promote_and_rebuild(Product::MariaDb).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
@@ -630,15 +644,13 @@ async fn mysql_is_cloned_despite_a_named_time_zone_and_a_persisted_character_set
 async fn postgresql_returns_without_a_person() {
     use Incident::{Frozen, Killed, Rebooted, SwitchedOver};
     let mut hosts = Hosts::start(Product::Postgres, 3).await;
-    hosts.nothing_needed_is_destroyed().await;
-    hosts.crashed_servers_that_are_needed_are_started().await;
+    step!(nothing_needed_is_destroyed(&mut hosts,).await);
+    step!(crashed_servers_that_are_needed_are_started(&mut hosts,).await);
     // `promote_and_rebuild` has a killed primary too.
     let incidents = [Frozen, Killed, Rebooted, SwitchedOver];
-    hosts.survive_in_turn(&incidents, depth(1, 10)).await;
-    hosts
-        .nothing_happens_without_a_quorum_or_in_a_downtime()
-        .await;
-    hosts.nothing_happens_after_force().await;
+    step!(each_incident_is_survived = hosts.survive_in_turn(&incidents, depth(1, 10)).await);
+    step!(nothing_happens_without_a_quorum_or_in_a_downtime(&mut hosts,).await);
+    step!(nothing_happens_after_force(&mut hosts,).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
@@ -646,28 +658,30 @@ async fn mariadb_returns_without_a_person() {
     use Incident::{Crashed, Frozen, Killed, Rebooted, SwitchedOver};
     let mut hosts = Hosts::start(Product::MariaDb, depth(1, 3)).await;
     let incidents = [Crashed, Frozen, Killed, Rebooted, SwitchedOver];
-    hosts.survive_in_turn(&incidents, depth(2, 10)).await;
-    hosts.crashed_servers_that_are_needed_are_started().await;
-    hosts.nothing_happens_after_force().await;
+    step!(each_incident_is_survived = hosts.survive_in_turn(&incidents, depth(2, 10)).await);
+    step!(crashed_servers_that_are_needed_are_started(&mut hosts,).await);
+    step!(nothing_happens_after_force(&mut hosts,).await);
 }
 
 mod long {
-    use super::{Hosts, Product, run};
+    use super::{Hosts, Product, crashed_servers_that_are_needed_are_started};
 
-    #[test]
-    fn an_idle_mysql_returns_without_a_person() {
-        run(async {
-            let mut hosts = Hosts::start(Product::Mysql, 1).await;
-            hosts.crashed_servers_that_are_needed_are_started().await;
-            for _ in 0..3 {
-                let old = hosts.lab.writer;
-                let replicas = hosts.lab.replicas();
-                hosts.lab.servers[old].kill();
-                hosts.lab.wait_writer(&replicas).await;
-                hosts.wait_back(old).await;
-                hosts.lab.check(hosts.lab.start_ledger().await).await;
-                hosts.lab.wait_whole().await;
-            }
-        });
+    #[test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_idle_mysql_returns_without_a_person() {
+        let mut hosts = Hosts::start(Product::Mysql, 1).await;
+        step!(crashed_servers_that_are_needed_are_started(&mut hosts).await);
+        step!(each_killed_writer_returns(&mut hosts).await);
+    }
+
+    async fn each_killed_writer_returns(hosts: &mut Hosts) {
+        for _ in 0..3 {
+            let old = hosts.lab.writer;
+            let replicas = hosts.lab.replicas();
+            hosts.lab.servers[old].kill();
+            hosts.lab.wait_writer(&replicas).await;
+            hosts.wait_back(old).await;
+            hosts.lab.check(hosts.lab.start_ledger().await).await;
+            hosts.lab.wait_whole().await;
+        }
     }
 }

@@ -14,9 +14,9 @@ const MEMBER_SLOTS: &str = "FROM pg_replication_slots WHERE slot_name LIKE 'quor
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_keep_their_wal_by_slots() {
     let mut lab = Lab::start(Product::Postgres, 1, 3).await;
-    another_managers_slots_are_replaced_and_named(&lab).await;
-    a_former_primarys_wal_is_kept_until_it_rejoins(&mut lab).await;
-    a_dead_members_slot_is_dropped_at_the_cap(&mut lab).await;
+    stage!(another_managers_slots_are_replaced_and_named(&lab).await);
+    step!(a_former_primarys_wal_is_kept_until_it_rejoins(&mut lab).await);
+    step!(a_dead_members_slot_is_dropped_at_the_cap(&mut lab).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
@@ -29,16 +29,16 @@ async fn consumers_of_failover_slots_get_exactly_the_writers_rows() {
         "t",
         "PostgreSQL 17 is needed, which deploy/test installs by micromamba"
     );
-    let mut consumers = the_grants_are_asked_for_when_a_slot_needs_them(&lab).await;
-    no_consumer_gets_a_commit_that_the_failover_loses(&mut lab, &mut consumers).await;
-    a_switchover_names_the_slots_that_it_loses(&mut lab, &mut consumers).await;
+    let mut consumers = stage!(the_grants_are_asked_for_when_a_slot_needs_them(&lab).await);
+    stage!(no_consumer_gets_a_commit_that_the_failover_loses(&mut lab, &mut consumers).await);
+    stage!(a_switchover_names_the_slots_that_it_loses(&mut lab, &mut consumers).await);
     if depth(false, true) {
         // The standbys' workers that copy slots wait for the silent primary.
         consumers.wait_copied(&lab).await;
-        reports::a_waiting_commit_holds_up_no_failover(&mut lab).await;
+        stage!(reports::a_waiting_commit_holds_up_no_failover(&mut lab).await);
         consumers.check(&lab).await;
     }
-    feedback_ends_with_the_last_slot(&lab, consumers).await;
+    step!(feedback_ends_with_the_last_slot(&lab, consumers).await);
 }
 
 impl Lab {

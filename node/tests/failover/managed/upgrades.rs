@@ -33,14 +33,14 @@ async fn mariadb_is_upgraded_by_switchover() {
         version.starts_with("10."),
         "the MariaDB 10.11 of Debian 12 is needed, not {version}"
     );
-    upgrade_a_replica(&mut lab).await;
-    a_failover_prefers_the_old_version(&mut lab).await;
+    stage!(a_replica_is_upgraded = upgrade_a_replica(&mut lab).await);
+    stage!(a_failover_prefers_the_old_version(&mut lab).await);
     wait_prepare(&lab, "put SOURCE_SSL=0 into").await;
     lab.set_policy(&format!(
         "{PATIENT_DRAIN}, replication_options = 'SOURCE_SSL=0'"
     ))
     .await;
-    warnings_block_no_switchover(&mut lab, "character_set_collations is").await;
+    steps!(warnings_block_no_switchover(&mut lab, "character_set_collations is").await);
 }
 
 mod long {
@@ -50,8 +50,8 @@ mod long {
     async fn mysql_is_upgraded_by_switchover() {
         let mut lab = Lab::start_on(Product::Mysql, 1, ManagedServer::older_mysql(3)).await;
         lab[LOST].query("CREATE USER shop IDENTIFIED WITH mysql_native_password BY 'shop'");
-        upgrade_a_replica(&mut lab).await;
-        a_failover_prefers_the_old_version(&mut lab).await;
+        stage!(a_replica_is_upgraded = upgrade_a_replica(&mut lab).await);
+        stage!(a_failover_prefers_the_old_version(&mut lab).await);
         lab.wait_whole().await;
 
         let user = "INSERT INTO mysql_users (username, password, default_hostgroup) VALUES ('shop', 'shop', 10)";
@@ -63,7 +63,7 @@ mod long {
             .await;
         lab[OLD].query("ALTER USER shop IDENTIFIED WITH caching_sha2_password BY 'shop'");
         lab[NEW].query("SET GLOBAL time_zone = '+01:00'");
-        warnings_block_no_switchover(&mut lab, "time_zone is").await;
+        steps!(warnings_block_no_switchover(&mut lab, "time_zone is").await);
     }
 }
 
@@ -121,6 +121,7 @@ async fn a_failover_prefers_the_old_version(lab: &mut Lab) {
     lab.servers[LOST].upgrade();
 }
 
+#[has_steps]
 async fn warnings_block_no_switchover(lab: &mut Lab, difference: &str) {
     lab.wait_whole().await;
     let warnings = [&version_warning(lab), difference];
@@ -131,7 +132,7 @@ async fn warnings_block_no_switchover(lab: &mut Lab, difference: &str) {
         wait_prepare(lab, warning).await;
         lab.wait_alert(&[" managed degraded", warning]).await;
     }
-    the_printed_statements_make_tables_equal(lab).await;
+    stage!(the_printed_statements_make_tables_equal(lab).await);
     switch_over(lab, OLD).await;
 }
 

@@ -9,21 +9,22 @@ use crate::support::{LIMIT, eventually};
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_outlasts_a_zone() {
-    outlasts_a_zone(Product::Postgres).await;
+    steps!(cases = outlasts_a_zone(Product::Postgres).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mysql_outlasts_a_zone() {
     for &product in depth(&[Product::MariaDb][..], &[Product::MariaDb, Product::Mysql]) {
-        outlasts_a_zone(product).await;
+        steps!(cases = outlasts_a_zone(product).await);
     }
 }
 
+#[has_steps]
 async fn outlasts_a_zone(product: Product) {
     let mut lab = Lab::start(product, depth(1, 3), 4).await;
     lab.manage("min_copies = 2").await;
-    every_server_needs_a_segment(&lab).await;
-    the_writers_zone_confirms_while_the_other_is_silent(&mut lab).await;
+    stage!(every_server_needs_a_segment(&lab).await);
+    step!(the_writers_zone_confirms_while_the_other_is_silent(&mut lab).await);
     lab.command(lab.switchover_to(1)).await;
     lab.wait_writer(&[1]).await;
     if product == Product::Postgres {
@@ -31,9 +32,9 @@ async fn outlasts_a_zone(product: Product) {
     }
     wait_covered(&lab).await;
     if product != Product::Mysql {
-        a_replica_beside_the_dead_writer_is_ahead(&mut lab).await;
+        step!(a_replica_beside_the_dead_writer_is_ahead(&mut lab).await);
     }
-    the_writers_zone_falls_silent(&mut lab).await;
+    step!(the_writers_zone_falls_silent(&mut lab).await);
 }
 
 fn rejoin(lab: &mut Lab, old: usize) {

@@ -28,14 +28,14 @@ async fn the_demo_fails_over_and_answers_operators() {
             "6",
         )
         .await;
-    shutdown_of_the_writer_is_decided_with_evidence(&cluster).await;
-    save_placement_keeps_observations_out(&cluster).await;
+    stage!(shutdown_of_the_writer_is_decided_with_evidence(&cluster).await);
+    step!(save_placement_keeps_observations_out(&cluster).await);
     let cutover = "FAILOVER PREPARE MYSQL HOSTGROUP 10 TO 'a:1'";
     assert_has(&cluster.ask(cutover).await, "moves only PostgreSQL");
-    a_stats_account_reads_and_does_not_act(&cluster).await;
-    wrong_input_is_told_what_exists(&cluster).await;
-    a_prepared_command_runs_once_in_the_domain_of_its_port(&cluster).await;
-    a_node_without_a_leader_says_so(&mut cluster).await;
+    step!(a_stats_account_reads_and_does_not_act(&cluster).await);
+    step!(wrong_input_is_told_what_exists(&cluster).await);
+    step!(a_prepared_command_runs_once_in_the_domain_of_its_port(&cluster).await);
+    step!(a_node_without_a_leader_says_so(&mut cluster).await);
 }
 
 async fn shutdown_of_the_writer_is_decided_with_evidence(cluster: &Cluster) {

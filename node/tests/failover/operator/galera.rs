@@ -23,9 +23,9 @@ async fn operators_choose_among_galera_writers() {
     let galera = Galera::start();
     let ports = [0, 1, 2].map(|member| galera.servers[member].port);
     let cluster = Cluster::without_servers(1, "mysql", &[]);
-    the_handlers_file_and_rows_become_a_domain(&cluster, ports).await;
-    a_dry_run_writes_nothing_and_has_the_plan_of_the_command(&cluster, ports).await;
-    a_candidate_in_downtime_is_passed_over(&cluster, &galera, ports).await;
+    stage!(the_handlers_file_and_rows_become_a_domain(&cluster, ports).await);
+    step!(a_dry_run_writes_nothing_and_has_the_plan_of_the_command(&cluster, ports).await);
+    step!(a_candidate_in_downtime_is_passed_over(&cluster, &galera, ports).await);
 }
 
 /// The handler has left `a` writing, `b` parked, and `c`, which may only read, OFFLINE_SOFT.

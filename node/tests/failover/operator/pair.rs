@@ -19,14 +19,16 @@ async fn operators_overrule_a_pair() {
     };
     cluster.wait_writer(first.port).await;
     cluster.wait_role(second.port, "reader").await;
-    no_role_changes_until_unfreeze(&cluster, &first, &second).await;
-    a_lagging_or_latched_server_needs_force(&cluster, &second, &first).await;
-    a_repeated_call_is_carried_out_once(&cluster, &first).await;
-    force_does_not_promote_a_server_of_another_cluster(Cluster {
-        protocol: "pgsql",
-        ..cluster
-    })
-    .await;
+    stage!(no_role_changes_until_unfreeze(&cluster, &first, &second).await);
+    stage!(a_lagging_or_latched_server_needs_force(&cluster, &second, &first).await);
+    step!(a_repeated_call_is_carried_out_once(&cluster, &first).await);
+    step!(
+        force_does_not_promote_a_server_of_another_cluster(Cluster {
+            protocol: "pgsql",
+            ..cluster
+        })
+        .await
+    );
 }
 
 async fn no_role_changes_until_unfreeze(cluster: &Cluster, writer: &MariaDb, replica: &MariaDb) {

@@ -12,15 +12,15 @@ use crate::support::{Cluster, FENCING, LIMIT, full_length, pg_one, pgsql};
 async fn promoted_standbys_lead_and_old_timelines_stay_out() {
     let mut lab = Lab::start().await;
     read_from_writer_too(&lab.cluster).await;
-    a_restarted_standby_is_still_ahead(&mut lab).await;
-    a_leader_in_recovery_is_not_opened(&lab).await;
-    a_promoted_standby_becomes_the_writer(&lab).await;
-    the_decision_has_its_evidence(&lab.cluster, lab.b.port).await;
+    stage!(a_restarted_standby_is_still_ahead(&mut lab).await);
+    stage!(a_leader_in_recovery_is_not_opened(&lab).await);
+    stage!(a_promoted_standby_becomes_the_writer(&lab).await);
+    step!(the_decision_has_its_evidence(&lab.cluster, lab.b.port).await);
     lab.cluster.set_policy(FENCING).await;
-    the_old_primary_is_quarantined(&mut lab).await;
-    an_old_timeline_does_not_lead_when_the_writer_is_away(&mut lab).await;
-    a_diverged_standby_serves_no_reads(&mut lab).await;
-    clients_of_a_frozen_primary_are_told(&lab).await;
+    stage!(the_old_primary_is_quarantined(&mut lab).await);
+    step!(an_old_timeline_does_not_lead_when_the_writer_is_away(&mut lab).await);
+    stage!(a_diverged_standby_serves_no_reads(&mut lab).await);
+    step!(clients_of_a_frozen_primary_are_told(&lab).await);
     assert_one_history(&lab.cluster).await;
 }
 

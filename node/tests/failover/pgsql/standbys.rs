@@ -21,14 +21,14 @@ async fn only_healthy_standbys_of_the_primary_serve_reads() {
     lab.cluster
         .execute(&["UPDATE pgsql_servers SET max_replication_lag = 2", LOAD])
         .await;
-    an_idle_primary_is_no_lag(&lab).await;
-    paused_replay_excludes_a_standby(&lab).await;
-    a_monitor_without_pg_monitor_works(&lab).await;
+    step!(an_idle_primary_is_no_lag(&lab).await);
+    step!(paused_replay_excludes_a_standby(&lab).await);
+    step!(a_monitor_without_pg_monitor_works(&lab).await);
     lab.cluster
         .execute(&["UPDATE pgsql_servers SET max_replication_lag = 0", LOAD])
         .await;
-    a_standby_of_another_cluster_is_quarantined(&lab).await;
-    a_standby_that_nobody_follows_is_quarantined(&lab).await;
+    step!(a_standby_of_another_cluster_is_quarantined(&lab).await);
+    step!(a_standby_that_nobody_follows_is_quarantined(&lab).await);
 }
 
 async fn an_idle_primary_is_no_lag(Lab { cluster, a, b, c }: &Lab) {
@@ -127,7 +127,7 @@ async fn a_standby_that_the_other_follows_becomes_the_writer() {
         .await;
     cluster.wait_alert("split_brain_database").await;
     assert_unused(cluster, a, b).await;
-    a_standby_of_the_quarantined_primary_serves_no_reads(cluster, a, b).await;
+    step!(a_standby_of_the_quarantined_primary_serves_no_reads(cluster, a, b).await);
     assert_one_history(cluster).await;
 }
 

@@ -17,10 +17,10 @@ async fn a_primary_that_cannot_write_is_recognised() {
     let cluster = Cluster::start(3, "pgsql", &[server.port]);
     cluster.set(&["connect_timeout_server_max = 60000"]).await;
     cluster.wait_writer(server.port).await;
-    read_only_by_default_is_no_writer(&cluster, &server).await;
-    a_server_that_starts_is_waited_for(&cluster, &mut server).await;
-    a_hung_postmaster_is_down_although_old_connections_answer(&cluster, &server).await;
-    a_full_disk_is_an_alert_and_no_failover(&cluster, &server).await;
+    step!(read_only_by_default_is_no_writer(&cluster, &server).await);
+    step!(a_server_that_starts_is_waited_for(&cluster, &mut server).await);
+    step!(a_hung_postmaster_is_down_although_old_connections_answer(&cluster, &server).await);
+    step!(a_full_disk_is_an_alert_and_no_failover(&cluster, &server).await);
 }
 
 /// Writes that the server refuses wait until there is a writer again.

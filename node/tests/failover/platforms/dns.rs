@@ -60,12 +60,14 @@ async fn servers_are_discovered_from_a_name() {
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quarantine_follows_a_server_to_its_new_address() {
     let [primary, mut replica] = MariaDb::replicated::<2>();
-    move_in_quarantine("mysql", [primary.port, replica.port], || {
-        replica.process.kill();
-        replica.restart();
-        let _done = replica.root("SET GLOBAL read_only = 1");
-    })
-    .await;
+    step!(
+        mariadb = move_in_quarantine("mysql", [primary.port, replica.port], || {
+            replica.process.kill();
+            replica.restart();
+            let _done = replica.root("SET GLOBAL read_only = 1");
+        })
+        .await
+    );
     let primary = Postgres::start(&[]);
     let mut standby = primary.standby();
     let _slot = primary.root(
@@ -73,11 +75,13 @@ async fn a_quarantine_follows_a_server_to_its_new_address() {
         "SELECT pg_create_physical_replication_slot('pod_1')",
     );
     standby.set("primary_slot_name", "pod_1");
-    move_in_quarantine("pgsql", [primary.port, standby.port], || {
-        standby.kill_all();
-        standby.restart();
-    })
-    .await;
+    step!(
+        postgresql = move_in_quarantine("pgsql", [primary.port, standby.port], || {
+            standby.kill_all();
+            standby.restart();
+        })
+        .await
+    );
 }
 
 /// The replica and the node both restart before the replica appears at its new address.
