@@ -3,6 +3,9 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use quorumsql_harness::wire::mysql::{self, EOF, Login};
+use quorumsql_wire::mysql::Capabilities;
+use quorumsql_wire::mysql::handshake::CACHING_SHA2;
 use quorumsql_wire::pgsql::{frontend, startup};
 
 use crate::lab::Lab;
@@ -38,31 +41,26 @@ pub(crate) fn challenge_in(lab: &Lab, node: usize, user: &str, database: &str) -
 
 /// MySQL: the public key that a client of `caching_sha2_password` gets without TLS.
 pub(crate) fn public_key(lab: &Lab, node: usize, user: &str) -> String {
-    let mut socket = TcpStream::connect((lab.demo.host(node), 6033)).unwrap();
-    // PROTOCOL_41, SECURE_CONNECTION and PLUGIN_AUTH; the largest packet; utf8mb4.
-    let head = [0, 0x82, 8, 0, 0, 0, 0, 1, 45];
-    let plugin = b"caching_sha2_password\0";
-    let response = [
-        &head[..],
-        &[0; 23],
-        user.as_bytes(),
-        &[0, 32],
-        &[7; 32],
-        plugin,
-    ]
-    .concat();
+    let (mut client, greeting) = mysql::Client::connect((lab.demo.host(node), 6033)).unwrap();
+    let login = Login {
+        user,
+        password: "wrong",
+        schema: None,
+        capabilities: Capabilities::PROTOCOL_41
+            | Capabilities::SECURE_CONNECTION
+            | Capabilities::PLUGIN_AUTH,
+        plugin: Some(CACHING_SHA2),
+        ..Login::DEMO
+    };
+    let (mut reply, _) = login.respond(&greeting).unwrap();
     loop {
-        let mut header = [0; 4];
-        socket.read_exact(&mut header).unwrap();
-        let mut payload = vec![0; usize::from(u16::from_le_bytes([header[0], header[1]]))];
-        socket.read_exact(&mut payload).unwrap();
-        let reply: &[u8] = match &payload[..] {
-            [10, ..] => &response,
-            [0xfe, ..] => &[7; 32],
-            [1, 4] => &[2],
+        client.reply(&reply).unwrap();
+        reply = match &client.packet()[..] {
+            // A switch of the plugin gets a wrong scramble.
+            [EOF, ..] => vec![7; 32],
+            // A demand for the full authentication gets the request for the key.
+            [1, 4] => vec![2],
             other => return String::from_utf8_lossy(&other[1..]).into_owned(),
         };
-        let header = [reply.len() as u8, 0, 0, header[3] + 1];
-        socket.write_all(&[&header, reply].concat()).unwrap();
     }
 }

@@ -5,7 +5,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, LazyLock, Mutex};
 
 use anyhow::{Context as _, ensure};
-use quorumsql_wire::mysql::auth::{native_reply, native_stage1};
+use quorumsql_harness::wire::mysql::{EOF, ERR, Login, OK, command, frame};
+use quorumsql_wire::mysql::Capabilities;
+use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::handshake::{Greeting, NATIVE};
 use quorumsql_wire::pgsql::auth::{CleartextPolicy, ClientAuth};
 use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::client_keys::KnownKeys;
@@ -17,14 +20,15 @@ use crate::rig::Protocol;
 
 /// The user name, the password and the database.
 const DEMO: &str = "demo";
-/// `LONG_PASSWORD`, `PROTOCOL_41`, `SECURE_CONNECTION` and `PLUGIN_AUTH`.
-const CAPABILITIES: u32 = 0x8_8201;
-const UTF8MB4: u8 = 45;
-const COM_QUERY: u8 = 3;
-/// The first bytes of MySQL's packets.
-const OK: u8 = 0;
-const EOF: u8 = 0xfe;
-const ERR: u8 = 0xff;
+const MYSQL_LOGIN: Login = Login {
+    capabilities: Capabilities::PROTOCOL_41
+        .with(Capabilities::LONG_PASSWORD)
+        .with(Capabilities::SECURE_CONNECTION)
+        .with(Capabilities::PLUGIN_AUTH),
+    schema: None,
+    plugin: Some(NATIVE),
+    ..Login::DEMO
+};
 
 static KEYS: LazyLock<Arc<Mutex<KnownKeys>>> = LazyLock::new(Arc::default);
 
@@ -113,36 +117,19 @@ impl<'a> Dialogue<'a> {
         }
     }
 
-    async fn send_packet(&mut self, sequence: u8, parts: &[&[u8]]) -> anyhow::Result<()> {
-        let payload = parts.concat();
-        let [a, b, c, _] = u32::try_from(payload.len())?.to_le_bytes();
-        let packet = [&[a, b, c, sequence][..], &payload].concat();
-        Ok(self.socket.write_all(&packet).await?)
-    }
-
     async fn log_in_to_mysql(&mut self) -> anyhow::Result<()> {
         let (first, greeting) = self.next().await?;
         ensure!(first != ERR, "{}", text(greeting));
-        let scramble = scramble(greeting).context("a greeting without a scramble")?;
-        let reply = native_reply(&native_stage1(DEMO.as_bytes()), &scramble);
-        let parts: [&[u8]; 8] = [
-            &CAPABILITIES.to_le_bytes(),
-            &(1_u32 << 24).to_le_bytes(),
-            &[UTF8MB4],
-            &[0; 23],
-            DEMO.as_bytes(),
-            &[0, 20],
-            &reply,
-            b"mysql_native_password\0",
-        ];
-        self.send_packet(1, &parts).await?;
+        let (response, _) = MYSQL_LOGIN.respond(&Greeting::decode(greeting)?)?;
+        self.socket.write_all(&frame(1, &response)).await?;
         let (first, answer) = self.next().await?;
         ensure!(first == OK, "{}", text(answer));
         Ok(())
     }
 
     async fn query_mysql(&mut self, sql: &str) -> anyhow::Result<Answer> {
-        self.send_packet(0, &[&[COM_QUERY], sql.as_bytes()]).await?;
+        let query = command(byte::QUERY, sql.as_bytes());
+        self.socket.write_all(&query).await?;
         let mut has_columns = false;
         loop {
             match self.next().await? {
@@ -186,13 +173,6 @@ impl<'a> Dialogue<'a> {
             }
         }
     }
-}
-
-/// The two parts of the scramble stand after the version and the connection id.
-fn scramble(greeting: &[u8]) -> Option<[u8; 20]> {
-    let version = greeting.iter().position(|byte| *byte == 0)?;
-    let rest = greeting.get(version + 5..)?;
-    [rest.get(..8)?, rest.get(27..39)?].concat().try_into().ok()
 }
 
 /// The readable part of an error message.

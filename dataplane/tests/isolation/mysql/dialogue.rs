@@ -2,13 +2,12 @@
 
 use std::collections::{HashMap, VecDeque};
 
+use quorumsql_harness::wire::mysql::{self, MULTI, Packet, command, frame};
+use quorumsql_wire::mysql::Capabilities;
 use quorumsql_wire::mysql::client_auth::{ClientAuth, ClientStep};
 use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse};
-use quorumsql_wire::mysql::server_auth::Proof;
+use quorumsql_wire::mysql::handshake::Greeting;
 use quorumsql_wire::mysql::writer::Put;
-use quorumsql_wire::mysql::{Capabilities, PacketWriter, decode_packet};
-use zeroize::Zeroizing;
 
 use super::answers::{Due, Kind};
 use super::grammar::STATEMENTS;
@@ -16,19 +15,6 @@ use crate::checks::marker;
 use crate::client::{Dialogue, Heard, Trouble};
 use crate::ledger::Ledger;
 use crate::statements::Said;
-
-const LONGEST: usize = 64 << 20;
-const CAPABILITIES: Capabilities = Capabilities(
-    Capabilities::LONG_PASSWORD.0
-        | Capabilities::PROTOCOL_41.0
-        | Capabilities::SECURE_CONNECTION.0
-        | Capabilities::PLUGIN_AUTH.0
-        | Capabilities::CONNECT_WITH_DB.0
-        | Capabilities::TRANSACTIONS.0
-        | Capabilities::MULTI_STATEMENTS.0
-        | Capabilities::MULTI_RESULTS.0
-        | Capabilities::PS_MULTI_RESULTS.0,
-);
 
 /// The state of one connection of a client.
 pub(crate) struct MysqlDialogue {
@@ -67,11 +53,7 @@ impl Dialogue for MysqlDialogue {
         let newer = Capabilities::DEPRECATE_EOF | Capabilities::SESSION_TRACK;
         Self {
             me: marker(client),
-            capabilities: if words == "new" {
-                CAPABILITIES | newer
-            } else {
-                CAPABILITIES
-            },
+            capabilities: if words == "new" { MULTI | newer } else { MULTI },
             login: Login::Greeting,
             id: 0,
             due: VecDeque::new(),
@@ -109,7 +91,7 @@ impl Dialogue for MysqlDialogue {
                 if rest.contains("RELEASE_LOCK") {
                     self.holds_lock = false;
                 }
-                command(out, byte::QUERY, rest.as_bytes());
+                out.extend(command(byte::QUERY, rest.as_bytes()));
             }
             "prepare" => {
                 self.prepared.insert(
@@ -124,7 +106,7 @@ impl Dialogue for MysqlDialogue {
                     message,
                     VecDeque::new(),
                 ));
-                command(out, byte::STMT_PREPARE, more.as_bytes());
+                out.extend(command(byte::STMT_PREPARE, more.as_bytes()));
             }
             "execute" | "cursor" => {
                 let prepared = self.prepared.entry(name.into()).or_default();
@@ -139,20 +121,18 @@ impl Dialogue for MysqlDialogue {
                         .collect(),
                 ));
                 let flags = u8::from(verb == "cursor");
-                command(
-                    out,
+                out.extend(command(
                     byte::STMT_EXECUTE,
                     &[&id[..], &[flags, 1, 0, 0, 0], &parameters].concat(),
-                );
+                ));
             }
             "fetch" => {
                 self.due
                     .push_back(Due::new(Kind::Fetch, message, VecDeque::new()));
-                command(
-                    out,
+                out.extend(command(
                     byte::STMT_FETCH,
                     &[id, more.parse::<u32>().unwrap().to_le_bytes()].concat(),
-                );
+                ));
             }
             "long" => {
                 let (parameter, text) = more.split_once(' ').unwrap();
@@ -164,15 +144,14 @@ impl Dialogue for MysqlDialogue {
                     .entry(parameter.into())
                     .or_default()
                     .push_str(text);
-                command(
-                    out,
+                out.extend(command(
                     byte::STMT_SEND_LONG_DATA,
                     &[&id[..], &parameter.to_le_bytes(), text.as_bytes()].concat(),
-                );
+                ));
             }
             "forget" => {
                 self.prepared.remove(name);
-                command(out, byte::STMT_CLOSE, &id);
+                out.extend(command(byte::STMT_CLOSE, &id));
             }
             "restart" => {
                 self.prepared.entry(name.into()).or_default().long.clear();
@@ -187,12 +166,12 @@ impl Dialogue for MysqlDialogue {
                 self.due
                     .push_back(Due::new(Kind::Reset, message, VecDeque::new()));
                 self.holds_lock = false;
-                command(out, byte::RESET_CONNECTION, b"");
+                out.extend(command(byte::RESET_CONNECTION, b""));
             }
             "quit" => {
                 self.excuse(Trouble::Leaving);
                 self.holds_lock = false;
-                command(out, byte::QUIT, b"");
+                out.extend(command(byte::QUIT, b""));
             }
             "raw" => {
                 let bytes: Vec<u8> = (0..rest.len() / 2)
@@ -210,10 +189,9 @@ impl Dialogue for MysqlDialogue {
         out: &mut Vec<u8>,
         ledger: &mut Ledger,
     ) -> Result<Option<Heard>, String> {
-        let Some(packet) = decode_packet(bytes, LONGEST).map_err(|error| error.to_string())? else {
+        let Some((packet, size)) = Packet::decode(bytes).map_err(|error| error.to_string())? else {
             return Ok(None);
         };
-        let size = packet.consumed;
         let next = packet.sequence.wrapping_add(1);
         let note = match &mut self.login {
             Login::Done => self.on_packet(&packet.payload, packet.sequence, ledger)?,
@@ -226,7 +204,7 @@ impl Dialogue for MysqlDialogue {
                 .map_err(|error| format!("login: {error}"))?
             {
                 ClientStep::Send(reply) => {
-                    PacketWriter::new(out, next).payload(&reply);
+                    out.extend(frame(next, &reply));
                     None
                 }
                 ClientStep::Wait => None,
@@ -282,22 +260,13 @@ impl MysqlDialogue {
     fn greeted(&mut self, payload: &[u8], sequence: u8, out: &mut Vec<u8>) {
         let greeting = Greeting::decode(payload).unwrap();
         self.id = greeting.connection_id;
-        let proof = Proof::Clear(Zeroizing::new(b"demo".to_vec()));
-        let (auth, plugin, reply) =
-            ClientAuth::begin(proof, &greeting.plugin, greeting.scramble, false).unwrap();
-        let response = HandshakeResponse {
+        let login = mysql::Login {
+            schema: Some(&self.me),
             capabilities: self.capabilities,
-            max_packet: 1 << 24,
-            charset: 45,
-            user: b"demo",
-            auth: &reply,
-            schema: Some(self.me.as_bytes()),
-            plugin: Some(plugin.as_bytes()),
-            attributes: &[],
+            ..mysql::Login::DEMO
         };
-        let mut payload = Vec::new();
-        response.encode(&mut payload);
-        PacketWriter::new(out, sequence).payload(&payload);
+        let (response, auth) = login.respond(&greeting).unwrap();
+        out.extend(frame(sequence, &response));
         self.login = Login::Auth(auth);
     }
 
@@ -305,12 +274,8 @@ impl MysqlDialogue {
     fn plain(&mut self, message: &str, out: &mut Vec<u8>, command_byte: u8, body: &[u8]) {
         self.due
             .push_back(Due::new(Kind::Plain, message, VecDeque::new()));
-        command(out, command_byte, body);
+        out.extend(command(command_byte, body));
     }
-}
-
-fn command(out: &mut Vec<u8>, command: u8, body: &[u8]) {
-    PacketWriter::new(out, 0).payload(&[&[command], body].concat());
 }
 
 impl Prepared {

@@ -4,20 +4,14 @@
 //! `differences.rs` can name them. Everything else is the raw packet, with the sequence id.
 
 use std::collections::HashMap;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 
 use anyhow::bail;
-use quorumsql_wire::mysql::client_auth::{ClientAuth, ClientStep};
+use quorumsql_harness::wire::mysql::{self, EOF, ERR, Login, MULTI, OK, Packet};
 use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse, Scramble};
 use quorumsql_wire::mysql::reader::Reader;
 use quorumsql_wire::mysql::response::PrepareOk;
-use quorumsql_wire::mysql::server_auth::Proof;
 use quorumsql_wire::mysql::writer::Put as _;
-use quorumsql_wire::mysql::{
-    Capabilities, EofPacket, OkPacket, PacketWriter, Status, decode_packet,
-};
+use quorumsql_wire::mysql::{Capabilities, EofPacket, OkPacket, Status};
 use serde_json::{Value, json};
 
 use super::hex;
@@ -41,75 +35,46 @@ pub(crate) const KINDS: &[&str] = &[
     "set_option",
 ];
 
-/// Packets longer than any of the corpus are an error.
-const LONGEST: usize = 64 << 20;
 /// Rows of a result that are shown one by one; the others are shown as one.
 const SHOWN: usize = 30;
 
-const BASIC: Capabilities = Capabilities::PROTOCOL_41
-    .with(Capabilities::LONG_PASSWORD)
-    .with(Capabilities::LONG_FLAG)
-    .with(Capabilities::CONNECT_WITH_DB)
-    .with(Capabilities::TRANSACTIONS)
-    .with(Capabilities::SECURE_CONNECTION)
-    .with(Capabilities::PLUGIN_AUTH)
-    .with(Capabilities::MULTI_STATEMENTS)
-    .with(Capabilities::MULTI_RESULTS)
-    .with(Capabilities::PS_MULTI_RESULTS);
+const BASIC: Capabilities = MULTI.with(Capabilities::LONG_FLAG);
 
 /// A client that hears of session state, or not. With it, results end with OK packets instead of EOF packets.
 pub(crate) struct Client<const HEARS_STATE: bool> {
-    stream: TcpStream,
-    buffer: Vec<u8>,
+    wire: mysql::Client,
     capabilities: Capabilities,
     kept: HashMap<String, PrepareOk>,
 }
 
-/// A raw packet.
-struct Packet {
-    sequence: u8,
-    payload: Vec<u8>,
-}
-
-impl Packet {
-    fn shown(&self) -> Value {
-        json!([self.sequence, hex(&self.payload)])
-    }
-
-    fn is_error(&self) -> bool {
-        self.payload.first() == Some(&0xff)
-    }
-
-    /// An EOF packet, or the OK packet in its place: no row starts so.
-    fn ends_rows(&self) -> bool {
-        self.payload.first() == Some(&0xfe) && self.payload.len() < 0xff_ffff
-    }
-}
-
 impl<const HEARS_STATE: bool> super::Client for Client<HEARS_STATE> {
     fn connect(target: &Target) -> anyhow::Result<(Self, Value)> {
-        let stream = TcpStream::connect((target.host.as_str(), target.port))?;
-        stream.set_nodelay(true)?;
-        let wanted = if HEARS_STATE {
+        let (mut wire, greeting) = mysql::Client::connect((target.host.as_str(), target.port))?;
+        let capabilities = if HEARS_STATE {
             BASIC
                 .with(Capabilities::DEPRECATE_EOF)
                 .with(Capabilities::SESSION_TRACK)
         } else {
             BASIC
         };
-        let mut connection = Self {
-            stream,
-            buffer: Vec::new(),
-            capabilities: wanted,
+        let login = Login {
+            capabilities,
+            max_packet: 64 << 20,
+            ..Login::DEMO
+        };
+        let ok = wire.authenticate(&greeting, &login)?;
+        let client = Self {
+            wire,
+            capabilities,
             kept: HashMap::new(),
         };
-        let greeting = Greeting::decode(&connection.packet()?.payload)?;
         let facts = json!({
             "server_version": greeting.server_version, "connection_id": greeting.connection_id, "server_charset": greeting.charset,
             "status": greeting.status.0, "server_capabilities": greeting.capabilities.0, "server_plugin": greeting.plugin,
         });
-        let ok = connection.log_in(&greeting.plugin, greeting.scramble)?;
-        Ok((connection, json!([facts, ok])))
+        let (shown, _) = client.ok(&client.without_signature(ok)?)?;
+        // The sequence id of this packet depends on the plugin.
+        Ok((client, json!([facts, { "ok": shown[1] }])))
     }
 
     fn step(&mut self, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<()> {
@@ -148,47 +113,12 @@ impl<const HEARS_STATE: bool> super::Client for Client<HEARS_STATE> {
     }
 
     fn close(mut self) {
-        let _goodbye = self.send(&[byte::QUIT], 0);
-        let _end = self.stream.read(&mut [0]);
+        let _goodbye = self.wire.send(byte::QUIT, &[]);
+        let _end = self.wire.receive_or_end();
     }
 }
 
 impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
-    fn log_in(&mut self, plugin: &str, scramble: Scramble) -> anyhow::Result<Value> {
-        let proof = Proof::Clear(b"demo".to_vec().into());
-        let (mut auth, plugin, reply) = ClientAuth::begin(proof, plugin, scramble, false)?;
-        let response = HandshakeResponse {
-            capabilities: self.capabilities,
-            max_packet: u32::try_from(LONGEST)?,
-            charset: 45,
-            user: b"demo",
-            auth: &reply,
-            schema: Some(b"demo"),
-            plugin: Some(plugin.as_bytes()),
-            attributes: &[],
-        };
-        let mut payload = Vec::new();
-        response.encode(&mut payload);
-        self.send(&payload, 1)?;
-        loop {
-            let packet = self.packet()?;
-            match auth.on_packet(&packet.payload)? {
-                ClientStep::Send(answer)
-                | ClientStep::Reveal {
-                    payload: answer, ..
-                } => {
-                    self.send(&answer, packet.sequence.wrapping_add(1))?;
-                }
-                ClientStep::Wait => {}
-                // The sequence id of this packet depends on the plugin.
-                ClientStep::Done => {
-                    let packet = self.without_signature(packet)?;
-                    return Ok(json!({ "ok": self.ok(&packet)?.0[1] }));
-                }
-            }
-        }
-    }
-
     /// Sends a command and reads all results.
     fn command(
         &mut self,
@@ -196,31 +126,31 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
         body: &[u8],
         results: &mut Vec<Value>,
     ) -> anyhow::Result<()> {
-        self.send(&[&[command], body].concat(), 0)?;
+        self.wire.send(command, body)?;
         while self.result(results)?.contains(Status::MORE_RESULTS) {}
         Ok(())
     }
 
     /// Reads one result and returns the status. A cursor's rows come later.
     fn result(&mut self, results: &mut Vec<Value>) -> anyhow::Result<Status> {
-        let first = self.packet()?;
+        let first = self.wire.receive()?;
         match first.payload.first() {
-            Some(0xff) => bail!("{}", first.shown()),
-            Some(0) => {
+            Some(&ERR) => bail!("{}", show(&first)),
+            Some(&OK) => {
                 let (shown, status) = self.ok(&first)?;
                 results.push(json!({ "ok": shown }));
                 Ok(status)
             }
-            Some(0xfe) => self.end(&first, results),
+            Some(&EOF) => self.end(&first, results),
             _ => {
                 let count = Reader::new(&first.payload).lenenc("column count")?;
-                let mut packets = vec![first.shown()];
+                let mut packets = vec![show(&first)];
                 for _ in 0..count {
-                    packets.push(self.packet()?.shown());
+                    packets.push(show(&self.wire.receive()?));
                 }
                 results.push(json!({ "columns": packets }));
                 if !HEARS_STATE {
-                    let end = self.packet()?;
+                    let end = self.wire.receive()?;
                     let status = self.end(&end, results)?;
                     if status.contains(Status::CURSOR_EXISTS) {
                         return Ok(status);
@@ -237,21 +167,21 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
         let mut others = Vec::new();
         let mut count = 0;
         let end = loop {
-            let packet = self.packet()?;
-            if packet.is_error() || packet.ends_rows() {
+            let packet = self.wire.receive()?;
+            if is_error(&packet) || ends_rows(&packet) {
                 break packet;
             }
             count += 1;
             if count <= SHOWN {
-                shown.push(packet.shown());
+                shown.push(show(&packet));
             } else {
                 others.push(packet.sequence);
                 others.extend(packet.payload);
             }
         };
         results.push(json!({ "rows": shown, "count": count, "others": hex(&others) }));
-        if end.is_error() {
-            bail!("{}", end.shown());
+        if is_error(&end) {
+            bail!("{}", show(&end));
         }
         self.end(&end, results)
     }
@@ -293,7 +223,7 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
     fn ok(&self, packet: &Packet) -> anyhow::Result<(Value, Status)> {
         let ok = OkPacket::decode(&packet.payload, self.capabilities)?;
         if !HEARS_STATE {
-            return Ok((packet.shown(), ok.status));
+            return Ok((show(packet), ok.status));
         }
         let mut rest = packet.payload.clone();
         if ok.status.contains(Status::SESSION_STATE_CHANGED) {
@@ -307,10 +237,10 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
     }
 
     fn prepare(&mut self, sql: &[u8], results: &mut Vec<Value>) -> anyhow::Result<PrepareOk> {
-        self.send(&[&[byte::STMT_PREPARE], sql].concat(), 0)?;
-        let first = self.packet()?;
-        if first.is_error() {
-            bail!("{}", first.shown());
+        self.wire.send(byte::STMT_PREPARE, sql)?;
+        let first = self.wire.receive()?;
+        if is_error(&first) {
+            bail!("{}", show(&first));
         }
         let prepared = PrepareOk::decode(&first.payload)?;
         let mut packets = vec![
@@ -319,7 +249,7 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
         for count in [prepared.parameters, prepared.columns] {
             let ends = u16::from(count > 0 && !HEARS_STATE);
             for _ in 0..count + ends {
-                packets.push(self.packet()?.shown());
+                packets.push(show(&self.wire.receive()?));
             }
         }
         results.push(json!({ "prepared": packets }));
@@ -377,11 +307,11 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
             .filter(|(_, parameter)| is_text(parameter))
         {
             for piece in bytes_of(parameter)?.chunks(size) {
-                let mut body = vec![byte::STMT_SEND_LONG_DATA];
+                let mut body = Vec::new();
                 body.u32(prepared.statement);
                 body.u16(u16::try_from(at)?);
                 body.extend_from_slice(piece);
-                self.send(&body, 0)?;
+                self.wire.send(byte::STMT_SEND_LONG_DATA, &body)?;
             }
         }
         Ok(())
@@ -394,51 +324,40 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
         size: u32,
         results: &mut Vec<Value>,
     ) -> anyhow::Result<()> {
-        self.send(&[vec![byte::STMT_EXECUTE], head(prepared, 1)].concat(), 0)?;
+        self.wire.send(byte::STMT_EXECUTE, &head(prepared, 1))?;
         let mut status = self.result(results)?;
         while status.contains(Status::CURSOR_EXISTS) && !status.contains(Status::LAST_ROW_SENT) {
-            let mut body = vec![byte::STMT_FETCH];
+            let mut body = Vec::new();
             body.u32(prepared.statement);
             body.u32(size);
-            self.send(&body, 0)?;
+            self.wire.send(byte::STMT_FETCH, &body)?;
             status = self.rows(results)?.with(Status::CURSOR_EXISTS);
         }
         Ok(())
     }
 
     fn field_list(&mut self, body: &[u8], results: &mut Vec<Value>) -> anyhow::Result<()> {
-        self.send(&[&[byte::FIELD_LIST], body].concat(), 0)?;
+        self.wire.send(byte::FIELD_LIST, body)?;
         self.rows(results).map(drop)
     }
 
     fn forget(&mut self, prepared: PrepareOk) -> anyhow::Result<()> {
-        let mut body = vec![byte::STMT_CLOSE];
-        body.u32(prepared.statement);
-        self.send(&body, 0)
+        self.wire
+            .send(byte::STMT_CLOSE, &prepared.statement.to_le_bytes())
     }
+}
 
-    fn send(&mut self, payload: &[u8], sequence: u8) -> anyhow::Result<()> {
-        let mut bytes = Vec::new();
-        PacketWriter::new(&mut bytes, sequence).payload(payload);
-        Ok(self.stream.write_all(&bytes)?)
-    }
+fn show(packet: &Packet) -> Value {
+    json!([packet.sequence, hex(&packet.payload)])
+}
 
-    fn packet(&mut self) -> anyhow::Result<Packet> {
-        loop {
-            if let Some(packet) = decode_packet(&self.buffer, LONGEST)? {
-                let consumed = packet.consumed;
-                let sequence = packet.sequence;
-                let payload = packet.payload.into_owned();
-                self.buffer.drain(..consumed);
-                return Ok(Packet { sequence, payload });
-            }
-            let mut piece = vec![0; 256 << 10];
-            match self.stream.read(&mut piece)? {
-                0 => bail!("the connection was closed"),
-                read => self.buffer.extend_from_slice(&piece[..read]),
-            }
-        }
-    }
+fn is_error(packet: &Packet) -> bool {
+    packet.payload.first() == Some(&ERR)
+}
+
+/// An EOF packet, or the OK packet in its place: no row starts so.
+fn ends_rows(packet: &Packet) -> bool {
+    packet.payload.first() == Some(&EOF) && packet.payload.len() < 0xff_ffff
 }
 
 /// The start of a `COM_STMT_EXECUTE`, after the command byte.

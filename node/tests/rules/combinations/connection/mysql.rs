@@ -1,29 +1,16 @@
 //! The MySQL dialogues of a [`Connection`].
 
 use anyhow::{Result, ensure};
-use quorumsql_wire::mysql::client_auth::{ClientAuth, ClientStep};
+use quorumsql_harness::wire::mysql::{self, EOF, ERR, MULTI, OK, Packet};
+use quorumsql_wire::mysql::client_auth::ClientStep;
 use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse};
+use quorumsql_wire::mysql::handshake::Greeting;
 use quorumsql_wire::mysql::response::PrepareOk;
-use quorumsql_wire::mysql::server_auth::Proof;
-use quorumsql_wire::mysql::{Capabilities, EofPacket, ErrPacket, OkPacket, PacketWriter, Status};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use quorumsql_wire::mysql::{EofPacket, ErrPacket, OkPacket, Status};
+use tokio::io::AsyncWriteExt as _;
 
 use super::{CancelKey, Connection, Form, Login, Transaction};
 
-const CAPABILITIES: Capabilities = Capabilities::PROTOCOL_41
-    .with(Capabilities::LONG_PASSWORD)
-    .with(Capabilities::CONNECT_WITH_DB)
-    .with(Capabilities::TRANSACTIONS)
-    .with(Capabilities::SECURE_CONNECTION)
-    .with(Capabilities::PLUGIN_AUTH)
-    .with(Capabilities::MULTI_STATEMENTS)
-    .with(Capabilities::MULTI_RESULTS)
-    .with(Capabilities::PS_MULTI_RESULTS);
-const UTF8MB4: u8 = 45;
-const OK: u8 = 0;
-const EOF: u8 = 0xfe;
-const ERR: u8 = 0xff;
 /// No cursor, and one iteration.
 const EXECUTE_ONCE: [u8; 5] = [0, 1, 0, 0, 0];
 /// No NULL, types follow, and the only type is BIGINT.
@@ -33,27 +20,21 @@ pub(super) async fn log_in(conn: &mut Connection) -> Result<()> {
     let mut sequence = 0;
     let greeting = Greeting::decode(&receive(conn, &mut sequence).await?)?;
     conn.key.id = greeting.connection_id;
-    let user = conn.login.user.as_bytes();
-    let proof = Proof::Clear(user.to_vec().into());
-    let (mut auth, plugin, reply) =
-        ClientAuth::begin(proof, &greeting.plugin, greeting.scramble, false)?;
-    let response = HandshakeResponse {
-        capabilities: CAPABILITIES,
-        max_packet: 1 << 24,
-        charset: UTF8MB4,
-        user,
-        auth: &reply,
-        schema: Some(conn.login.database.as_bytes()),
-        plugin: Some(plugin.as_bytes()),
-        attributes: &[],
+    let login = mysql::Login {
+        user: conn.login.user,
+        password: conn.login.user,
+        schema: Some(&conn.login.database),
+        capabilities: MULTI,
+        ..mysql::Login::DEMO
     };
-    let mut payload = Vec::new();
-    response.encode(&mut payload);
-    let mut step = ClientStep::Send(payload);
+    let (response, mut auth) = login.respond(&greeting)?;
+    let mut step = ClientStep::Send(response);
     loop {
         match step {
             ClientStep::Send(payload) | ClientStep::Reveal { payload, .. } => {
-                send(conn, sequence, &payload).await?;
+                conn.stream
+                    .write_all(&mysql::frame(sequence, &payload))
+                    .await?;
                 sequence += 1;
             }
             ClientStep::Wait => {}
@@ -134,7 +115,7 @@ async fn read_results(conn: &mut Connection) -> Result<()> {
         let (status, warnings) = match first[0] {
             ERR => return note_error(conn, &first),
             OK => {
-                let ok = OkPacket::decode(&first, CAPABILITIES)?;
+                let ok = OkPacket::decode(&first, MULTI)?;
                 conn.note(format!("{} affected", ok.affected));
                 (ok.status, ok.warnings)
             }
@@ -173,24 +154,16 @@ fn note_error(conn: &mut Connection, packet: &[u8]) -> Result<()> {
     Ok(())
 }
 
-async fn command(conn: &mut Connection, command: u8, body: &[u8]) -> Result<()> {
-    send(conn, 0, &[&[command], body].concat()).await
+async fn command(conn: &mut Connection, code: u8, body: &[u8]) -> Result<()> {
+    Ok(conn.stream.write_all(&mysql::command(code, body)).await?)
 }
 
-async fn send(conn: &mut Connection, sequence: u8, payload: &[u8]) -> Result<()> {
-    let mut bytes = Vec::new();
-    PacketWriter::new(&mut bytes, sequence).payload(payload);
-    Ok(conn.stream.write_all(&bytes).await?)
-}
-
-async fn receive(conn: &mut Connection, sequence: &mut u8) -> Result<Vec<u8>> {
-    let header = conn.stream.read_u32_le().await?;
-    let mut payload = vec![0; header as usize & 0xff_ffff];
-    conn.stream.read_exact(&mut payload).await?;
+async fn receive(conn: &mut Connection, expected: &mut u8) -> Result<Vec<u8>> {
+    let Packet { sequence, payload } = Packet::read(&mut conn.stream).await?;
     ensure!(!payload.is_empty(), "an empty packet");
     // The error that ends an idle session answers no command.
-    let is_in_order = header >> 24 == u32::from(*sequence) || payload[0] == ERR;
+    let is_in_order = sequence == *expected || payload[0] == ERR;
     ensure!(is_in_order, "a packet out of order");
-    *sequence = sequence.wrapping_add(1);
+    *expected = expected.wrapping_add(1);
     Ok(payload)
 }
