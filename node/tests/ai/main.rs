@@ -1,7 +1,7 @@
 //! The MCP server and retrieval on nodes in front of real databases.
 //!
-//! Each test starts servers and nodes once, and then runs several parts in turn. A part restores
-//! the rules, variables and nodes that it changes. `QUORUMSQL_AI_PARTS=a,b` runs only these parts.
+//! Each test starts servers and nodes once for all its steps. A step restores the rules, variables
+//! and nodes that it changes.
 #![allow(
     clippy::unwrap_used,
     reason = "a step that fails is the test's failure"
@@ -20,44 +20,8 @@ mod sql;
 
 use lab::Lab;
 use quorumsql_harness::cluster::PATIENT;
+use quorumsql_harness::depth;
 use quorumsql_harness::runner::main;
-use quorumsql_harness::{chosen_parts, depth};
-
-type Part = (&'static str, fn(&mut Lab));
-
-/// The parts that need only MariaDB and PostgreSQL, and without `--long` no SDK.
-const BASIC_PARTS: &[Part] = &[
-    ("sql", sql::check),
-    ("input", server::input::check),
-    ("calls", server::calls::check),
-    ("proxy_tools", server::proxy_tools::check),
-    ("hosts", server::hosts::check),
-];
-
-/// The parts about what the nodes share.
-const CLUSTER_PARTS: &[Part] = &[
-    ("targets", node::targets::check),
-    ("tokens", node::tokens::check),
-    ("audit", node::audit::check),
-    ("catalog", catalog::check),
-    // After the parts that look for refusals in the audit, which takes only so many a minute.
-    ("oauth", oauth::check),
-];
-
-const SDK_PARTS: &[Part] = &[
-    ("sdks", server::sdks::check),
-    ("oauth_flow", oauth::flow::check),
-];
-
-const FURTHER_PARTS: &[Part] = &[
-    ("sql_mysql_9", sql::check_mysql_9),
-    // This part restarts nodes, and switches MCP off.
-    ("worker", node::worker::check),
-    // Not before "worker", which needs a node that was never killed.
-    ("feeds", catalog::faults::check),
-    // This part must be last, because it leaves a different cluster.
-    ("restore", catalog::faults::restore),
-];
 
 #[test]
 fn an_agent_reads_both_databases_and_changes_neither() {
@@ -71,17 +35,31 @@ fn an_agent_reads_both_databases_and_changes_neither() {
 
 #[test]
 fn three_nodes_share_tokens_rules_and_the_catalog() {
-    run_parts(CLUSTER_PARTS, || Lab::start(3, &PATIENT));
+    let lab = &mut Lab::start(3, &PATIENT);
+    steps!(targets = node::targets::check(lab));
+    step!(tokens = node::tokens::check(lab));
+    steps!(audit = node::audit::check(lab));
+    steps!(catalog::check(lab));
+    // After the steps that look for refusals in the audit, which takes only so many a minute.
+    steps!(oauth::check(lab));
 }
 
+/// Needs only MariaDB and PostgreSQL, and without `--long` no SDK.
 #[test]
 fn agents_query_both_databases() {
-    run_parts(BASIC_PARTS, || Lab::start(depth(1, 3), &PATIENT));
+    let lab = &mut Lab::start(depth(1, 3), &PATIENT);
+    steps!(sql::check(lab));
+    steps!(input = server::input::check(lab));
+    steps!(calls = server::calls::check(lab));
+    steps!(proxy_tools = server::proxy_tools::check(lab));
+    steps!(hosts = server::hosts::check(lab));
 }
 
 #[test]
 fn agents_use_sdks() {
-    run_parts(SDK_PARTS, || Lab::start(depth(1, 3), &PATIENT));
+    let lab = &mut Lab::start(depth(1, 3), &PATIENT);
+    steps!(everything = server::sdks::check(lab));
+    step!(oauth_flow = oauth::flow::check(lab));
 }
 
 #[test]
@@ -91,16 +69,12 @@ fn the_conformance_suite_passes() {
 
 #[test]
 fn agents_use_mysql_9_and_outlast_faults() {
-    run_parts(FURTHER_PARTS, || Lab::start(3, &[]));
-}
-
-fn run_parts(parts: &[Part], start: fn() -> Lab) {
-    let parts = chosen_parts("QUORUMSQL_AI_PARTS", parts, |(name, _)| name);
-    let lab = &mut start();
-    for (name, check) in parts {
-        let started = std::time::Instant::now();
-        println!("part {name}");
-        check(lab);
-        println!("part {name} took {:.1?}", started.elapsed());
-    }
+    let lab = &mut Lab::start(3, &[]);
+    steps!(sql = sql::check_mysql_9(lab));
+    // These steps restart nodes, and switch MCP off.
+    steps!(worker = node::worker::check(lab));
+    // Not before `worker`, which needs a node that was never killed.
+    step!(feeds = catalog::faults::check(lab));
+    // This step must be last, because it leaves a different cluster.
+    step!(restore = catalog::faults::restore(lab));
 }

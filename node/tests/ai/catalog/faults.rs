@@ -14,7 +14,7 @@ const WIDE_TABLES: &str = "CREATE SCHEMA wide; DO $$ BEGIN FOR n IN 1..4 LOOP \
         (SELECT string_agg(format('c%s_%s int', n, c), ', ') FROM generate_series(1, 1200) c)); \
     END LOOP; END $$; GRANT USAGE ON SCHEMA wide TO agent; GRANT SELECT ON ALL TABLES IN SCHEMA wide TO agent";
 
-/// Undoes what the part "worker" leaves behind.
+/// Undoes what the steps of `worker` leave behind.
 fn switch_on(lab: &Lab) {
     let sql = format!(
         "SET mcp-interfaces = '{}'; SET mcp-use_ssl = true; SET mcp-enabled = true; \
@@ -71,7 +71,7 @@ pub(crate) fn check(lab: &mut Lab) {
     assert_eq!(listed["run_id"], later["run_id"]);
 }
 
-/// Makes a new cluster of nodes 1 and 2 from a backup, so no part can follow it.
+/// Makes a new cluster of nodes 1 and 2 from a backup, so no step can follow it.
 pub(crate) fn restore(lab: &mut Lab) {
     switch_on(lab);
     let ann = Agent::ann(lab, "my");

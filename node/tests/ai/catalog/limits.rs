@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::{Agent, NOTHING};
 use crate::lab::{Lab, NODES, PATIENCE};
 
+#[has_steps]
 pub(super) fn check(lab: &Lab) {
     lab.admin(
         1,
@@ -19,12 +20,12 @@ pub(super) fn check(lab: &Lab) {
         token: &token,
         ..ann
     };
-    other_targets_are_out_of_reach(scribe);
-    only_reviewers_touch_reviewed_entries(ann, scribe);
-    an_agent_run_keeps_to_its_budget(ann, scribe);
-    settings_of_the_target_hold_at_once(ann);
-    a_full_catalog_refuses_entries_but_not_harvests(ann);
-    old_runs_and_those_of_deleted_targets_go(ann);
+    step!(other_targets_are_out_of_reach(scribe));
+    step!(only_reviewers_touch_reviewed_entries(ann, scribe));
+    step!(an_agent_run_keeps_to_its_budget(ann, scribe));
+    step!(settings_of_the_target_hold_at_once(ann));
+    step!(a_full_catalog_refuses_entries_but_not_harvests(ann));
+    step!(old_runs_and_those_of_deleted_targets_go(ann));
     lab.admin(
         1,
         "DELETE FROM mcp_users WHERE name = 'scribe'; LOAD MCP USERS TO RUNTIME",
@@ -133,6 +134,8 @@ fn settings_of_the_target_hold_at_once(ann: Agent<'_>) {
         ann.lab
             .admin(1, &format!("{sql}; LOAD MCP PROFILES TO RUNTIME"));
     };
+    let summary = json!({"object_key": "demo.orders", "summary": {"grain": "a patron's order"}});
+    ann.call(1, "llm.summary_upsert", summary);
     set("schemas_deny = 'demo', allow_discovery = 0");
     assert_eq!(
         ann.call(1, "catalog.list_objects", json!({"schema_name": "demo"}))["total"],

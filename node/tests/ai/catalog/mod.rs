@@ -92,16 +92,23 @@ fn each(list: &Value, field: &str) -> Vec<Value> {
 
 const NOTHING: [Value; 0] = [];
 
+#[has_steps]
 pub(crate) fn check(lab: &mut Lab) {
     for (target, schema) in [("my", "demo"), ("pg", "public")] {
         let ann = Agent::ann(lab, target);
-        all_nodes_find_the_same(ann, schema);
-        a_question_is_reused_until_its_column_goes(ann);
+        step!(all_nodes_find_the_same(ann, schema));
+        step!(a_question_is_reused_until_its_column_goes(ann));
     }
-    a_run_can_be_asked_after_on_any_node(Agent::ann(lab, "pg"));
-    a_harvest_of_one_schema_does_not_hide_another(Agent::ann(lab, "pg"));
-    resources_and_prompts(lab);
-    limits::check(lab);
+    step!(a_run_can_be_asked_after_on_any_node(Agent::ann(lab, "pg")));
+    step!(a_harvest_of_one_schema_does_not_hide_another(Agent::ann(
+        lab, "pg"
+    )));
+    // The remaining steps read the catalogs, also when they run alone.
+    for target in ["my", "pg"] {
+        Agent::ann(lab, target).harvest(1);
+    }
+    step!(resources_and_prompts(lab));
+    steps!(limits::check(lab));
 }
 
 fn all_nodes_find_the_same(ann: Agent<'_>, schema: &str) {
@@ -155,7 +162,7 @@ fn all_nodes_find_the_same(ann: Agent<'_>, schema: &str) {
         (&object["summary"]["summary"], &object["summary"]["author"]),
         (&summary, &json!("ann"))
     );
-    // The newest comes first; other parts may have made domains too.
+    // The newest comes first; other steps may have made domains too.
     assert_eq!(object["domains"][0], "trade");
     let sources = each(&object["relationships"], "source");
     assert!(
@@ -219,13 +226,13 @@ fn a_run_can_be_asked_after_on_any_node(ann: Agent<'_>) {
 }
 
 fn a_harvest_of_one_schema_does_not_hide_another(ann: Agent<'_>) {
+    let harvest = |filter: &str| {
+        let arguments = json!({"schema_filter": [filter]});
+        ann.await_run(2, ann.call(2, "discovery.run_static", arguments))
+    };
+    harvest("pub*");
     ann.alter("CREATE SCHEMA annex; GRANT USAGE ON SCHEMA annex TO agent");
-    let run = ann.call(
-        2,
-        "discovery.run_static",
-        json!({"schema_filter": ["annex"]}),
-    );
-    assert_eq!(ann.await_run(2, run)["counts"]["schemas"], 1);
+    assert_eq!(harvest("annex")["counts"]["schemas"], 1);
     let list = |arguments| ann.call(3, "catalog.list_objects", arguments);
     assert_eq!(list(json!({}))["schema_filter"], json!(["annex"]));
     assert_eq!(

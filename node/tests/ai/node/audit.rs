@@ -10,11 +10,12 @@ use serde_json::json;
 
 use crate::lab::{Lab, NODES, PATIENCE, answer};
 
+#[has_steps]
 pub(crate) fn check(lab: &mut Lab) {
-    rules_are_checked_explained_and_counted(lab);
-    no_secret_is_kept(lab);
-    an_operator_can_end_a_call(lab);
-    no_call_runs_without_its_audit(lab);
+    step!(rules_are_checked_explained_and_counted(lab));
+    step!(no_secret_is_kept(lab));
+    step!(an_operator_can_end_a_call(lab));
+    step!(no_call_runs_without_its_audit(lab));
 }
 
 fn rules_are_checked_explained_and_counted(lab: &Lab) {

@@ -11,12 +11,9 @@ use tokio_postgres::{Client, NoTls};
 
 use crate::lab::{Lab, NODES, PATIENCE};
 
+#[has_steps]
 pub(crate) fn check(lab: &mut Lab) {
-    let mode = fs::metadata(lab.data_dir(1).join("ai"))
-        .unwrap()
-        .permissions()
-        .mode();
-    assert_eq!(mode & 0o777, 0o700);
+    step!(the_sockets_are_private(lab));
     for protocol in ["mysql", "pgsql"] {
         lab.admin(
             1,
@@ -27,27 +24,25 @@ pub(crate) fn check(lab: &mut Lab) {
             ),
         );
     }
-    lab.runtime.block_on(async {
-        mysql_stays_within_its_target(lab).await;
-        pgsql_stays_within_its_target(lab).await;
-        no_other_listener_knows_a_target(lab).await;
-    });
+    step!(mysql_stays_within_its_target(lab));
+    step!(pgsql_stays_within_its_target(lab));
+    step!(no_other_listener_knows_a_target(lab));
     for protocol in ["mysql", "pgsql"] {
-        let ran_in = format!(
-            "SELECT DISTINCT hostgroup, username FROM stats_{protocol}_query_digest WHERE digest_text LIKE '%AS moved%'"
-        );
-        lab.await_rows(1, &ran_in, &[&["20", "agent"]]);
         let undo = format!(
             "DELETE FROM {protocol}_query_rules WHERE rule_id < 0; LOAD {protocol} QUERY RULES TO RUNTIME FORCE"
         );
         lab.admin(1, &undo);
     }
-    wait_for("the lock of a session that has ended", PATIENCE, || {
-        let locks = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
-        equal(lab.postgres.root("demo", locks).trim(), "0")
-    });
-    a_target_that_cannot_be_used_says_why(lab);
-    every_load_checks_the_accounts_on_every_node(lab);
+    step!(a_target_that_cannot_be_used_says_why(lab));
+    step!(every_load_checks_the_accounts_on_every_node(lab));
+}
+
+fn the_sockets_are_private(lab: &Lab) {
+    let mode = fs::metadata(lab.data_dir(1).join("ai"))
+        .unwrap()
+        .permissions()
+        .mode();
+    assert_eq!(mode & 0o777, 0o700);
 }
 
 fn every_load_checks_the_accounts_on_every_node(lab: &Lab) {
@@ -66,6 +61,14 @@ fn every_load_checks_the_accounts_on_every_node(lab: &Lab) {
     NODES.into_iter().for_each(|node| lab.await_service(node));
 }
 
+/// Neither a rule nor a comment has moved a statement out of the target's hostgroup.
+fn await_hostgroup_and_account(lab: &Lab, protocol: &str) {
+    let ran_in = format!(
+        "SELECT DISTINCT hostgroup, username FROM stats_{protocol}_query_digest WHERE digest_text LIKE '%AS moved%'"
+    );
+    lab.await_rows(1, &ran_in, &[&["20", "agent"]]);
+}
+
 async fn mysql(lab: &Lab, target: &str) -> mysql_async::Result<Conn> {
     let socket = lab.data_dir(1).join("ai/mysql.sock");
     Conn::new(
@@ -76,7 +79,12 @@ async fn mysql(lab: &Lab, target: &str) -> mysql_async::Result<Conn> {
     .await
 }
 
-async fn mysql_stays_within_its_target(lab: &Lab) {
+fn mysql_stays_within_its_target(lab: &Lab) {
+    lab.runtime.block_on(use_mysql_target(lab));
+    await_hostgroup_and_account(lab, "mysql");
+}
+
+async fn use_mysql_target(lab: &Lab) {
     let mut session = mysql(lab, "my").await.unwrap();
     let who = rows(&mut session, "SELECT CURRENT_USER(), DATABASE()").await;
     assert_eq!(who.unwrap(), [["agent@%", "demo"]]);
@@ -118,7 +126,16 @@ async fn pgsql(lab: &Lab) -> Client {
     client
 }
 
-async fn pgsql_stays_within_its_target(lab: &Lab) {
+fn pgsql_stays_within_its_target(lab: &Lab) {
+    lab.runtime.block_on(use_pgsql_target(lab));
+    await_hostgroup_and_account(lab, "pgsql");
+    wait_for("the lock of a session that has ended", PATIENCE, || {
+        let locks = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
+        equal(lab.postgres.root("demo", locks).trim(), "0")
+    });
+}
+
+async fn use_pgsql_target(lab: &Lab) {
     let session = pgsql(lab).await;
     let who = "SELECT current_user || '@' || current_database() AS moved";
     assert_eq!(
@@ -153,12 +170,14 @@ async fn pgsql_stays_within_its_target(lab: &Lab) {
     );
 }
 
-async fn no_other_listener_knows_a_target(lab: &Lab) {
+fn no_other_listener_knows_a_target(lab: &Lab) {
     for (user, password) in [("my", ""), ("my", "agent"), ("agent", "agent")] {
         let options = OptsBuilder::default()
             .ip_or_hostname(lab.demo.host(1))
             .tcp_port(6033);
-        let login = Conn::new(options.user(Some(user)).pass(Some(password))).await;
+        let login = lab
+            .runtime
+            .block_on(Conn::new(options.user(Some(user)).pass(Some(password))));
         assert!(login.unwrap_err().to_string().contains("1045"), "{user}");
     }
     for user in ["pg", "agent"] {
@@ -166,10 +185,10 @@ async fn no_other_listener_knows_a_target(lab: &Lab) {
             "host={} port=6133 user={user} password=agent dbname=demo",
             lab.demo.host(1)
         );
-        assert!(
-            tokio_postgres::connect(&settings, NoTls).await.is_err(),
-            "{user}"
-        );
+        let login = lab
+            .runtime
+            .block_on(tokio_postgres::connect(&settings, NoTls));
+        assert!(login.is_err(), "{user}");
     }
 }
 

@@ -9,11 +9,12 @@ use serde_json::json;
 
 use crate::lab::{Lab, NODES, PATIENCE};
 
+#[has_steps]
 pub(crate) fn check(lab: &mut Lab) {
-    its_faults_touch_no_client(lab);
-    a_node_without_a_quorum_stops_taking_tokens(lab);
-    the_port_stays_open_through_a_restart(lab);
-    off_means_off(lab);
+    step!(its_faults_touch_no_client(lab));
+    step!(a_node_without_a_quorum_stops_taking_tokens(lab));
+    step!(the_port_stays_open_through_a_restart(lab));
+    step!(off_means_off(lab));
 }
 
 fn await_end(pid: u32) {

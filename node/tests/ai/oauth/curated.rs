@@ -21,8 +21,9 @@ const TARGETS: [(&str, &str); 2] = [
     ),
 ];
 
+#[has_steps]
 pub(super) fn check(lab: &Lab, issuer: &Issuer) {
-    load_refuses_wrong_rows(lab);
+    step!(load_refuses_wrong_rows(lab));
     let parameters = json!([
         {"name": "owner", "type": "string", "claim": "name"},
         {"name": "max_rows", "type": "integer", "description": "the last id"},
@@ -39,11 +40,11 @@ pub(super) fn check(lab: &Lab, issuer: &Issuer) {
     let ann = issuer.token(json!({"name": "Ann"}));
     for (target, _) in TARGETS {
         let tool = format!("{target}_orders");
-        callers_get_their_own_rows(lab, issuer, &tool);
-        rules_and_limits_hold(lab, &ann, target, &tool);
+        step!(callers_get_their_own_rows(lab, issuer, &tool));
+        step!(rules_and_limits_hold(lab, &ann, target, &tool));
     }
-    servers_quote_no_other_rows(lab, &ann);
-    scope_targets_and_lists_choose(lab, &ann);
+    step!(servers_quote_no_other_rows(lab, &ann));
+    step!(scope_targets_and_lists_choose(lab, &ann));
 }
 
 fn rows(lab: &Lab, token: &str, tool: &str, arguments: Value) -> Result<Value, String> {

@@ -12,20 +12,22 @@ use serde_json::{Value, json};
 use self::issuer::{Issuer, RESOURCE};
 use crate::lab::Lab;
 
+#[has_steps]
 pub(crate) fn check(lab: &mut Lab) {
     let mut issuer = Issuer::start();
-    tokens::an_issuer_needs_https(lab, &issuer);
+    step!(an_issuer_needs_https = tokens::an_issuer_needs_https(lab, &issuer));
     set_issuer(lab, &issuer.url, RESOURCE);
     load_users(
         lab,
         r#"INSERT INTO mcp_users (name, targets, scopes, max_rps, claims)
            VALUES ('o-support', '*', 'query:named', 100000, '{"groups": "support"}')"#,
     );
-    tokens::check(lab, &issuer);
-    curated::check(lab, &issuer);
-    types::check(lab, &issuer);
-    people::check(lab, &issuer);
-    tokens::check_keys(lab, &mut issuer);
+    tokens::await_keys(lab, &issuer);
+    steps!(tokens::check(lab, &issuer));
+    steps!(curated::check(lab, &issuer));
+    steps!(types::check(lab, &issuer));
+    steps!(people::check(lab, &issuer));
+    steps!(keys = tokens::check_keys(lab, &mut issuer));
     clean_up(lab);
 }
 

@@ -13,7 +13,8 @@ use crate::lab::{Answer, Lab, NODES, PATIENCE};
 const ERROR: &str =
     "SELECT Variable_Value FROM stats_mcp_global WHERE Variable_Name = 'mcp_oauth_error'";
 
-pub(super) fn check(lab: &Lab, issuer: &Issuer) {
+/// Waits until all nodes take the issuer's tokens.
+pub(super) fn await_keys(lab: &Lab, issuer: &Issuer) {
     let token = issuer.token(json!({}));
     for node in NODES {
         wait_for("the issuer's keys", PATIENCE, || {
@@ -21,14 +22,25 @@ pub(super) fn check(lab: &Lab, issuer: &Issuer) {
             answer.status == 200
         });
     }
-    assert_eq!(list(lab, &lab.bob).status, 200, "own tokens keep working");
-    a_client_is_led_to_the_issuer(lab, issuer);
-    scopes_are_told_and_the_audience_can_differ(lab, issuer);
-    every_flaw_is_refused(lab, issuer);
-    the_first_matching_user_is_taken(lab, issuer);
 }
 
+#[has_steps]
+pub(super) fn check(lab: &Lab, issuer: &Issuer) {
+    assert_eq!(list(lab, &lab.bob).status, 200, "own tokens keep working");
+    step!(a_client_is_led_to_the_issuer(lab, issuer));
+    step!(scopes_are_told_and_the_audience_can_differ(lab, issuer));
+    step!(every_flaw_is_refused(lab, issuer));
+    step!(the_first_matching_user_is_taken(lab, issuer));
+}
+
+#[has_steps]
 pub(super) fn check_keys(lab: &Lab, issuer: &mut Issuer) {
+    step!(a_new_key_replaces_the_old(lab, issuer));
+    step!(unknown_keys_cause_few_fetches(lab, issuer));
+    step!(metadata_of_another_issuer_is_not_used(lab, issuer));
+}
+
+fn a_new_key_replaces_the_old(lab: &Lab, issuer: &mut Issuer) {
     for id in ["second", "second"] {
         let old = issuer.token(json!({}));
         issuer.rotate(id);
@@ -39,8 +51,6 @@ pub(super) fn check_keys(lab: &Lab, issuer: &mut Issuer) {
         });
         assert_eq!(lab.request(2, &old, "tools/list", &json!({})).status, 401);
     }
-    unknown_keys_cause_few_fetches(lab, issuer);
-    metadata_of_another_issuer_is_not_used(lab, issuer);
 }
 
 pub(super) fn an_issuer_needs_https(lab: &Lab, issuer: &Issuer) {

@@ -23,7 +23,13 @@ const EXPRESSIONS: [(&str, &str, &str, &str, &str); 12] = [
     ("my", "? / 2", "number", "5", "2.5"),
 ];
 
+#[has_steps]
 pub(super) fn check(lab: &Lab, issuer: &Issuer) {
+    step!(arguments_keep_their_types(lab, issuer));
+    step!(a_claim_can_be_a_list(lab, issuer));
+}
+
+fn arguments_keep_their_types(lab: &Lab, issuer: &Issuer) {
     let token = issuer.token(json!({}));
     let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap();
     for (target, expression, kind, argument, expected) in EXPRESSIONS {
@@ -32,6 +38,9 @@ pub(super) fn check(lab: &Lab, issuer: &Issuer) {
         let found = rows(lab, &token, json!({"a": parse(argument)}));
         assert_eq!(found, Ok(json!([[parse(expected)]])), "{expression}");
     }
+}
+
+fn a_claim_can_be_a_list(lab: &Lab, issuer: &Issuer) {
     for (target, by_name, by_id) in [
         ("pg", "name = ANY($1)", "id = ANY($1)"),
         (

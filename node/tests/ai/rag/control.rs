@@ -48,6 +48,7 @@ pub(super) fn source(id: i64, table: &str, target: &str, refresh_sec: u32) -> St
     insert("rag_sources", &row)
 }
 
+#[has_steps]
 pub(super) fn check(lab: &mut Lab) {
     lab.on_mariadb(
         "CREATE TABLE memos (id INT PRIMARY KEY, body TEXT); INSERT INTO memos VALUES \
@@ -57,10 +58,10 @@ pub(super) fn check(lab: &mut Lab) {
     let sources = [source(41, "memos", "my", 0), source(42, "wages", "pg", 0)];
     lab.load_rag(&sources.join("; "));
     let follower = lab.leader(1) % 3 + 1;
-    sources_are_read_by_hand(lab, follower);
-    the_shell_searches(lab, follower);
-    the_status_is_the_same_everywhere(lab, follower);
-    agents_see_only_their_targets(lab, follower);
+    stage!(sources_are_read_by_hand(lab, follower));
+    step!(the_shell_searches(lab, follower));
+    step!(the_status_is_the_same_everywhere(lab, follower));
+    step!(agents_see_only_their_targets(lab, follower));
     lab.load_rag("DELETE FROM rag_sources");
 }
 

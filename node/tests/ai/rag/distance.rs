@@ -100,6 +100,7 @@ fn nearest(from: &str, limit: &str) -> String {
     format!("SELECT n FROM {from} ORDER BY {call} LIMIT {limit}")
 }
 
+#[has_steps]
 pub(super) fn check(lab: &mut Lab) {
     let points = depth(300, 10_100);
     add_tables(lab, points);
@@ -124,24 +125,17 @@ pub(super) fn check(lab: &mut Lab) {
     wait_for("the last row", PATIENCE, || {
         client.ask(&last) == points.to_string()
     });
-    answers_are_exact(&mut client);
-    the_forms_of_orms_get_the_same_answer(&mut client);
-    mistakes_are_named(&mut client);
-    parameters_are_bound(&mut client);
-    questions_are_embedded(lab, &mut client);
-    keys_are_safe_in_any_session(lab);
-    distances_need_the_right_to_the_text(lab);
-    a_transaction_goes_on(lab);
-    a_worker_that_hangs_fails_only_searches(lab, &mut client);
-    rows_count_as_they_are_now(lab, &mut client, points);
-    lab.on_mariadb("ALTER USER indexer ACCOUNT LOCK");
-    super::control::ctl(&lab.demo, 2, "ingest --source points");
-    wait_for("the denial", PATIENCE, || {
-        client
-            .ask(&nearest("points", "1"))
-            .contains("the source is hidden")
-    });
-    lab.on_mariadb("ALTER USER indexer ACCOUNT UNLOCK");
+    step!(answers_are_exact(&mut client));
+    step!(the_forms_of_orms_get_the_same_answer(&mut client));
+    step!(mistakes_are_named(&mut client));
+    step!(parameters_are_bound(&mut client));
+    step!(questions_are_embedded(lab, &mut client));
+    step!(keys_are_safe_in_any_session(lab));
+    step!(distances_need_the_right_to_the_text(lab));
+    step!(a_transaction_goes_on(lab));
+    step!(a_worker_that_hangs_fails_only_searches(lab, &mut client));
+    step!(rows_count_as_they_are_now(lab, &mut client, points));
+    step!(a_locked_account_hides_the_source(lab, &mut client));
 
     lab.load_rag(
         "DELETE FROM vector_columns; DELETE FROM rag_sources; DELETE FROM genai_endpoints",
@@ -155,6 +149,17 @@ pub(super) fn check(lab: &mut Lab) {
         "DELETE FROM mysql_users WHERE username = 'nosy'; LOAD MYSQL USERS TO RUNTIME; \
          DELETE FROM mysql_hostgroup_attributes; LOAD MYSQL SERVERS TO RUNTIME FORCE WAIT ALL",
     );
+}
+
+fn a_locked_account_hides_the_source(lab: &Lab, client: &mut Client<'_>) {
+    lab.on_mariadb("ALTER USER indexer ACCOUNT LOCK");
+    super::control::ctl(&lab.demo, 2, "ingest --source points");
+    wait_for("the denial", PATIENCE, || {
+        client
+            .ask(&nearest("points", "1"))
+            .contains("the source is hidden")
+    });
+    lab.on_mariadb("ALTER USER indexer ACCOUNT UNLOCK");
 }
 
 fn add_tables(lab: &Lab, points: usize) {

@@ -16,8 +16,9 @@ use crate::lab::{Lab, NODES, PATIENCE};
 
 const COPIED: &str = "a store was copied from another member";
 
+#[has_steps]
 pub(super) fn check(lab: &mut Lab) {
-    a_workload_limit_pauses_indexing(lab);
+    step!(a_workload_limit_pauses_indexing(lab));
     add_source(lab, 43, "alerts");
     let leader = lab.leader(1);
     let follower = leader % 3 + 1;
@@ -34,10 +35,16 @@ pub(super) fn check(lab: &mut Lab) {
     ask_both("BEGIN");
     ask_both("SET @kept = 7");
 
-    a_killed_worker_is_reported_and_replaced(lab, leader);
-    a_run_ends_with_its_caller_or_its_worker(lab, leader);
-    the_memory_limit_is_named(lab, leader);
-    a_peer_answers_for_a_full_disk(lab, follower);
+    step!(a_killed_worker_is_reported_and_replaced(lab, leader));
+    // The later steps count on a second row, also when they run alone.
+    lab.on_mariadb("INSERT IGNORE INTO alerts VALUES (2, 'another alarm')");
+    lab.on_mariadb("CREATE TABLE dumps (id INT PRIMARY KEY, body LONGTEXT)");
+    lab.load_rag(&source(44, "dumps", "docs", 0));
+    step!(a_run_ends_with_its_caller_or_its_worker(lab, leader));
+    step!(the_memory_limit_is_named(lab, leader));
+    lab.load_rag("DELETE FROM rag_sources WHERE name = 'dumps'");
+    lab.on_mariadb("DROP TABLE dumps");
+    step!(a_peer_answers_for_a_full_disk(lab, follower));
 
     assert_eq!(
         ask_both("SELECT @kept, @@in_transaction"),
@@ -171,8 +178,6 @@ fn disturbed_run(lab: &Lab, node: usize, disturb: impl Fn(u32)) -> Option<i32> {
 }
 
 fn a_run_ends_with_its_caller_or_its_worker(lab: &Lab, leader: usize) {
-    lab.on_mariadb("CREATE TABLE dumps (id INT PRIMARY KEY, body LONGTEXT)");
-    lab.load_rag(&source(44, "dumps", "docs", 0));
     let follower = leader % 3 + 1;
     let code = disturbed_run(lab, follower, |ctl| signal_pid(ctl, Signal::INT));
     assert_eq!(code, Some(130));
@@ -202,8 +207,6 @@ fn the_memory_limit_is_named(lab: &Lab, leader: usize) {
     if lab.worker(leader) == Some(limited) {
         signal_pid(limited, Signal::KILL);
     }
-    lab.load_rag("DELETE FROM rag_sources WHERE name = 'dumps'");
-    lab.on_mariadb("DROP TABLE dumps");
 }
 
 fn a_peer_answers_for_a_full_disk(lab: &Lab, node: usize) {
@@ -225,8 +228,15 @@ fn a_peer_answers_for_a_full_disk(lab: &Lab, node: usize) {
     await_docs(lab, node, "alerts", 3);
 }
 
-/// Leaves a different cluster, and so must be the last part.
+/// Leaves a different cluster, and so must come last.
+#[has_steps]
 pub(super) fn members(lab: &mut Lab) {
+    let survivor = stage!(late_and_new_members_copy_the_index(lab));
+    step!(a_restored_cluster_indexes_anew(lab, survivor));
+}
+
+/// Returns a node that was never killed.
+fn late_and_new_members_copy_the_index(lab: &mut Lab) -> usize {
     lab.admin(
         1,
         "SET genai-rag_keep_batches = 1; LOAD GENAI VARIABLES TO RUNTIME WAIT ALL",
@@ -262,7 +272,7 @@ pub(super) fn members(lab: &mut Lab) {
     // A copied index goes on from the batch at which the copy was made.
     add_row(lab, "sheets");
     await_docs(lab, 4, "sheets", 5);
-    a_restored_cluster_indexes_anew(lab, survivor);
+    survivor
 }
 
 fn deny_one_of_two_sources(lab: &Lab) {

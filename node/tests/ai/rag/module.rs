@@ -5,7 +5,15 @@ use serde_json::json;
 use super::lab::insert;
 use crate::lab::Lab;
 
+#[has_steps]
 pub(super) fn check(lab: &mut Lab) {
+    stage!(a_source_is_checked_saved_and_loaded(lab));
+    step!(a_refusal_does_not_repeat_a_key(lab));
+    step!(a_vector_column_of_another_table_is_named(lab));
+    lab.load_rag("DELETE FROM vector_columns; DELETE FROM rag_sources");
+}
+
+fn a_source_is_checked_saved_and_loaded(lab: &Lab) {
     let source = json!({
         "source_id": 1, "name": "later", "target_id": "none", "table_name": "t", "pk_column": "id",
         "doc_map_json": {"body": {"concat": [{"column": "body"}]}},
@@ -28,7 +36,9 @@ pub(super) fn check(lab: &mut Lab) {
     );
     let sql = "SELECT name FROM rag_sources UNION ALL SELECT name FROM runtime_rag_sources";
     lab.await_rows(1, sql, &[&["later"], &["later"]]);
+}
 
+fn a_refusal_does_not_repeat_a_key(lab: &Lab) {
     let endpoint = json!({"endpoint_id": "e", "base_url": "file:/none", "api_key_ref": "hunter2"});
     let refusal = lab
         .try_admin(1, &insert("genai_endpoints", &endpoint))
@@ -38,8 +48,6 @@ pub(super) fn check(lab: &mut Lab) {
         "{refusal}"
     );
     assert!(!lab.demo.logs(1).contains("hunter2"));
-    a_vector_column_of_another_table_is_named(lab);
-    lab.load_rag("DELETE FROM vector_columns; DELETE FROM rag_sources");
 }
 
 fn a_vector_column_of_another_table_is_named(lab: &Lab) {

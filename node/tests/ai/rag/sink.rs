@@ -25,16 +25,17 @@ struct Sinks<'a> {
     mysql: Mysql9,
 }
 
+#[has_steps]
 pub(super) fn check(lab: &mut Lab) {
-    let mut sinks = Sinks::start(lab);
-    sinks.chunks_arrive_and_are_searched();
-    sinks.no_tool_has_the_account();
-    sinks.tools_abbreviate_pgvector();
-    sinks.sinks_that_are_down_or_refuse_catch_up();
-    sinks.a_table_is_mended_and_made_again();
-    sinks.myvector_gets_its_column_and_key();
+    let sinks = &mut Sinks::start(lab);
+    stage!(chunks_arrive_and_are_searched(sinks));
+    step!(no_tool_has_the_account(sinks));
+    step!(tools_abbreviate_pgvector(sinks));
+    stage!(sinks_that_are_down_or_refuse_catch_up(sinks));
+    stage!(a_table_is_mended_and_made_again(sinks));
+    step!(myvector_gets_its_column_and_key(sinks));
     if depth(false, true) {
-        sinks.chunks_wait_for_their_model();
+        step!(chunks_wait_for_their_model(sinks));
     }
     lab.load_rag("DELETE FROM rag_sources; DELETE FROM genai_endpoints");
     lab.admin(
@@ -128,178 +129,179 @@ impl<'a> Sinks<'a> {
             self.run(format, &sql).trim_end().to_owned()
         });
     }
+}
 
-    fn chunks_arrive_and_are_searched(&self) {
-        let expected = [
-            "1 0 It's größer [1,0,0]",
-            "2 0 The first half. [0,1,0]",
-            "2 1 The other half. [0,1,0]",
-            r"4 0 A \' b [0,0,1]",
-        ];
-        for format in FORMATS {
-            self.await_chunks(format, &expected);
-        }
-        for (format, id, distance) in [
-            (
-                "mariadb",
-                "JSON_VALUE(metadata, '$.id')",
-                "VEC_DISTANCE_COSINE(embedding, VEC_FromText('[9,1,1]'))",
-            ),
-            ("pgvector", "metadata->>'id'", "embedding <=> '[9,1,1]'"),
-        ] {
-            let sql = format!(
-                "SELECT CONCAT(chunk_id, ' ', {id}) FROM chunks ORDER BY {distance} LIMIT 1"
-            );
-            assert_eq!(self.run(format, &sql), format!("{format}:1#0 1\n"));
-        }
+fn chunks_arrive_and_are_searched(sinks: &Sinks<'_>) {
+    let expected = [
+        "1 0 It's größer [1,0,0]",
+        "2 0 The first half. [0,1,0]",
+        "2 1 The other half. [0,1,0]",
+        r"4 0 A \' b [0,0,1]",
+    ];
+    for format in FORMATS {
+        sinks.await_chunks(format, &expected);
     }
-
-    fn tools_abbreviate_pgvector(&self) {
-        let sql = "SELECT array_fill(0.5, ARRAY[1536])::vector, '[1,2]'::halfvec, \
-                   '{1:2,5:3}/9'::sparsevec";
-        let row = |vectors: &str| {
-            let arguments = json!({"target_id": "pg", "sql": sql, "vectors": vectors});
-            let result = self
-                .lab
-                .call(1, &self.lab.ann, "run_sql_readonly", arguments);
-            result.unwrap()["rows"][0].take()
-        };
-        let summaries = json!([
-            {"dim": 1536, "head": [0.5, 0.5, 0.5, 0.5]},
-            {"dim": 2, "head": [1.0, 2.0]},
-            {"dim": 9, "nonzero": 2},
-        ]);
-        assert_eq!(row("summary"), summaries);
-        assert_eq!(
-            row("full"),
-            json!([vec![0.5; 1536], [1.0, 2.0], "{1:2,5:3}/9"])
-        );
-    }
-
-    fn no_tool_has_the_account(&self) {
-        let lab = self.lab;
-        let targets = lab.call(1, &lab.ann, "list_targets", json!({})).unwrap();
-        assert!(!targets.to_string().contains("sink"), "{targets}");
-        for id in 51..=53 {
-            let refusal = lab.sql(1, &format!("rag/sink/{id}"), "SELECT 1");
-            assert!(refusal.unwrap_err().contains("rag/sink"));
-        }
-        let target = |id: &str| {
-            let row = json!({
-                "target_id": id, "protocol": "mysql", "hostgroup_id": 10, "auth_profile_id": "sink",
-            });
-            let add = insert("mcp_target_profiles", &row);
-            lab.try_admin(1, &format!("{add}; LOAD MCP PROFILES TO RUNTIME WAIT ALL"))
-        };
-        target("borrowed").unwrap();
-        let refusal = lab.sql(1, "borrowed", "SELECT 1").unwrap_err();
-        assert!(refusal.contains("account can write"), "{refusal}");
-        let refusal = target("rag/sink/51").unwrap_err();
-        assert!(refusal.contains("target_id"), "{refusal}");
-        lab.admin(
-            1,
-            "DELETE FROM mcp_target_profiles WHERE auth_profile_id = 'sink'",
-        );
-    }
-
-    fn sinks_that_are_down_or_refuse_catch_up(&mut self) {
-        let lab = self.lab;
-        // This case is slow: the data plane waits ten seconds for a server.
-        let is_killed = depth(false, true);
-        if is_killed {
-            self.mysql.process.kill();
-        }
-        lab.on_mariadb(
-            "REVOKE INSERT ON demo.chunks FROM sink@'%'; \
-             UPDATE notes SET v = VEC_FromText('[1,1,0]') WHERE id IN (1, 3); \
-             UPDATE notes SET body = 'Shorter' WHERE id = 2; DELETE FROM notes WHERE id = 4",
-        );
-        for source in ["mysql", "mariadb"] {
-            lab.await_documents(source, "1\tIt's größer\n2\tShorter\n3\tWaits\n");
-        }
-        lab.await_error("mariadb", "INSERT command denied");
-        lab.on_mariadb("GRANT INSERT ON demo.chunks TO sink@'%'");
-        if is_killed {
-            lab.await_error("mysql", "Connection refused");
-            self.mysql.restart();
-        }
-        let expected = [
-            "1 0 It's größer [1,1,0]",
-            "2 0 Shorter [0,1,0]",
-            "3 0 Waits [1,1,0]",
-        ];
-        for format in FORMATS {
-            self.await_chunks(format, &expected);
-            lab.await_error(format, "");
-        }
-    }
-
-    /// The source's column has a value of MyVector, and a stored function stands in for the plugin.
-    fn myvector_gets_its_column_and_key(&self) {
-        self.lab.on_mariadb(
-            "ALTER TABLE notes ADD mine VARBINARY(16) DEFAULT X'0000803F00000040010100007695D58D'; \
-             CREATE FUNCTION myvector_construct(v TEXT) RETURNS BLOB DETERMINISTIC RETURN v; \
-             GRANT EXECUTE ON FUNCTION myvector_construct TO sink@'%'; \
-             GRANT CREATE, SELECT, INSERT, DELETE ON demo.mine TO sink@'%'",
-        );
-        let embedding = json!({"column": "mine", "dim": 2});
-        self.lab
-            .load_rag(&source(56, "myvector", "mine", &embedding));
-        self.await_table("mariadb", "mine");
-        let sql = "SELECT COUNT(DISTINCT vector_id), MIN(embedding) FROM mine";
-        wait_for("the rows", PATIENCE, || {
-            equal(self.run("mariadb", sql), "2\t[1,2]\n")
-        });
-        let table = self.run("mariadb", "SHOW CREATE TABLE mine");
-        assert!(
-            table.contains("COMMENT 'MYVECTOR Column |type=KNN,dim=2,"),
-            "{table}"
-        );
-        self.lab.on_mariadb("DROP FUNCTION myvector_construct");
-    }
-
-    /// Also a source of words only, whose table has no vectors.
-    fn chunks_wait_for_their_model(&self) {
-        let lab = self.lab;
-        let model = Embeddings::start();
-        let endpoint = json!({
-            "endpoint_id": "sink", "base_url": model.base_url(), "model": Embeddings::MODEL,
-            "is_cloud": 0, "active": 0,
-        });
-        let embedding = json!({"endpoint": "sink", "dim": Embeddings::DIM});
-        lab.load_rag(&format!(
-            "{}; {}; {}",
-            insert("genai_endpoints", &endpoint),
-            source(54, "pgvector", "meanings", &embedding),
-            source(55, "pgvector", "words", &json!({})),
-        ));
-        lab.await_error("meanings", "the sink waits");
-        lab.load_rag("UPDATE genai_endpoints SET active = 1");
-        for (table, column, expected) in [
-            ("words", "body", "Shorter\nWaits\n"),
-            ("meanings", "vector_dims(embedding)", "384\n384\n"),
-        ] {
-            self.await_table("pgvector", table);
-            let sql = format!("SELECT {column} FROM {table} ORDER BY source_key");
-            await_equal(table, &expected.to_owned(), || self.run("pgvector", &sql));
-        }
-    }
-
-    fn a_table_is_mended_and_made_again(&self) {
-        self.run("pgvector", "DROP TABLE chunks");
-        self.run(
+    for (format, id, distance) in [
+        (
             "mariadb",
-            "DELETE FROM chunks WHERE source_key = '2'; INSERT INTO chunks VALUES \
-             ('stray', 0, '', 51, '9', '', '', '', 'Stray', NULL, VEC_FromText('[1,0,0]')), \
-             ('foreign', 0, '', 99, '8', '', '', '', 'Of another source', NULL, VEC_FromText('[1,0,0]'))",
-        );
-        self.lab.on_mariadb("DELETE FROM notes WHERE id = 1");
-        let mut expected = vec!["2 0 Shorter [0,1,0]", "3 0 Waits [1,1,0]"];
-        self.await_chunks("pgvector", &expected);
-        // A source that starts anew compares all keys, as a new leader does.
-        self.lab
-            .load_rag("UPDATE rag_sources SET refresh_sec = 3000 WHERE name = 'mariadb'");
-        expected.push("8 0 Of another source [1,0,0]");
-        self.await_chunks("mariadb", &expected);
+            "JSON_VALUE(metadata, '$.id')",
+            "VEC_DISTANCE_COSINE(embedding, VEC_FromText('[9,1,1]'))",
+        ),
+        ("pgvector", "metadata->>'id'", "embedding <=> '[9,1,1]'"),
+    ] {
+        let sql =
+            format!("SELECT CONCAT(chunk_id, ' ', {id}) FROM chunks ORDER BY {distance} LIMIT 1");
+        assert_eq!(sinks.run(format, &sql), format!("{format}:1#0 1\n"));
     }
+}
+
+fn tools_abbreviate_pgvector(sinks: &Sinks<'_>) {
+    let sql = "SELECT array_fill(0.5, ARRAY[1536])::vector, '[1,2]'::halfvec, \
+               '{1:2,5:3}/9'::sparsevec";
+    let row = |vectors: &str| {
+        let arguments = json!({"target_id": "pg", "sql": sql, "vectors": vectors});
+        let result = sinks
+            .lab
+            .call(1, &sinks.lab.ann, "run_sql_readonly", arguments);
+        result.unwrap()["rows"][0].take()
+    };
+    let summaries = json!([
+        {"dim": 1536, "head": [0.5, 0.5, 0.5, 0.5]},
+        {"dim": 2, "head": [1.0, 2.0]},
+        {"dim": 9, "nonzero": 2},
+    ]);
+    assert_eq!(row("summary"), summaries);
+    assert_eq!(
+        row("full"),
+        json!([vec![0.5; 1536], [1.0, 2.0], "{1:2,5:3}/9"])
+    );
+}
+
+fn no_tool_has_the_account(sinks: &Sinks<'_>) {
+    let lab = sinks.lab;
+    let targets = lab.call(1, &lab.ann, "list_targets", json!({})).unwrap();
+    assert!(!targets.to_string().contains("sink"), "{targets}");
+    for id in 51..=53 {
+        let refusal = lab.sql(1, &format!("rag/sink/{id}"), "SELECT 1");
+        assert!(refusal.unwrap_err().contains("rag/sink"));
+    }
+    let target = |id: &str| {
+        let row = json!({
+            "target_id": id, "protocol": "mysql", "hostgroup_id": 10, "auth_profile_id": "sink",
+        });
+        let add = insert("mcp_target_profiles", &row);
+        lab.try_admin(1, &format!("{add}; LOAD MCP PROFILES TO RUNTIME WAIT ALL"))
+    };
+    target("borrowed").unwrap();
+    let refusal = lab.sql(1, "borrowed", "SELECT 1").unwrap_err();
+    assert!(refusal.contains("account can write"), "{refusal}");
+    let refusal = target("rag/sink/51").unwrap_err();
+    assert!(refusal.contains("target_id"), "{refusal}");
+    lab.admin(
+        1,
+        "DELETE FROM mcp_target_profiles WHERE auth_profile_id = 'sink'",
+    );
+}
+
+fn sinks_that_are_down_or_refuse_catch_up(sinks: &mut Sinks<'_>) {
+    let lab = sinks.lab;
+    // This case is slow: the data plane waits ten seconds for a server.
+    let is_killed = depth(false, true);
+    if is_killed {
+        sinks.mysql.process.kill();
+    }
+    lab.on_mariadb(
+        "REVOKE INSERT ON demo.chunks FROM sink@'%'; \
+         UPDATE notes SET v = VEC_FromText('[1,1,0]') WHERE id IN (1, 3); \
+         UPDATE notes SET body = 'Shorter' WHERE id = 2; DELETE FROM notes WHERE id = 4",
+    );
+    for source in ["mysql", "mariadb"] {
+        lab.await_documents(source, "1\tIt's größer\n2\tShorter\n3\tWaits\n");
+    }
+    lab.await_error("mariadb", "INSERT command denied");
+    lab.on_mariadb("GRANT INSERT ON demo.chunks TO sink@'%'");
+    if is_killed {
+        lab.await_error("mysql", "Connection refused");
+        sinks.mysql.restart();
+    }
+    let expected = [
+        "1 0 It's größer [1,1,0]",
+        "2 0 Shorter [0,1,0]",
+        "3 0 Waits [1,1,0]",
+    ];
+    for format in FORMATS {
+        sinks.await_chunks(format, &expected);
+        lab.await_error(format, "");
+    }
+}
+
+/// The source's column has a value of MyVector, and a stored function stands in for the plugin.
+fn myvector_gets_its_column_and_key(sinks: &Sinks<'_>) {
+    sinks.lab.on_mariadb(
+        "ALTER TABLE notes ADD mine VARBINARY(16) DEFAULT X'0000803F00000040010100007695D58D'; \
+         CREATE FUNCTION myvector_construct(v TEXT) RETURNS BLOB DETERMINISTIC RETURN v; \
+         GRANT EXECUTE ON FUNCTION myvector_construct TO sink@'%'; \
+         GRANT CREATE, SELECT, INSERT, DELETE ON demo.mine TO sink@'%'",
+    );
+    let embedding = json!({"column": "mine", "dim": 2});
+    sinks
+        .lab
+        .load_rag(&source(56, "myvector", "mine", &embedding));
+    sinks.await_table("mariadb", "mine");
+    let sql = "SELECT COUNT(DISTINCT vector_id), MIN(embedding) FROM mine";
+    wait_for("the rows", PATIENCE, || {
+        equal(sinks.run("mariadb", sql), "2\t[1,2]\n")
+    });
+    let table = sinks.run("mariadb", "SHOW CREATE TABLE mine");
+    assert!(
+        table.contains("COMMENT 'MYVECTOR Column |type=KNN,dim=2,"),
+        "{table}"
+    );
+    sinks.lab.on_mariadb("DROP FUNCTION myvector_construct");
+}
+
+/// Also a source of words only, whose table has no vectors.
+fn chunks_wait_for_their_model(sinks: &Sinks<'_>) {
+    let lab = sinks.lab;
+    let model = Embeddings::start();
+    let endpoint = json!({
+        "endpoint_id": "sink", "base_url": model.base_url(), "model": Embeddings::MODEL,
+        "is_cloud": 0, "active": 0,
+    });
+    let embedding = json!({"endpoint": "sink", "dim": Embeddings::DIM});
+    lab.load_rag(&format!(
+        "{}; {}; {}",
+        insert("genai_endpoints", &endpoint),
+        source(54, "pgvector", "meanings", &embedding),
+        source(55, "pgvector", "words", &json!({})),
+    ));
+    lab.await_error("meanings", "the sink waits");
+    lab.load_rag("UPDATE genai_endpoints SET active = 1");
+    for (table, column, expected) in [
+        ("words", "body", "Shorter\nWaits\n"),
+        ("meanings", "vector_dims(embedding)", "384\n384\n"),
+    ] {
+        sinks.await_table("pgvector", table);
+        let sql = format!("SELECT {column} FROM {table} ORDER BY source_key");
+        await_equal(table, &expected.to_owned(), || sinks.run("pgvector", &sql));
+    }
+}
+
+fn a_table_is_mended_and_made_again(sinks: &Sinks<'_>) {
+    sinks.run("pgvector", "DROP TABLE chunks");
+    sinks.run(
+        "mariadb",
+        "DELETE FROM chunks WHERE source_key = '2'; INSERT INTO chunks VALUES \
+         ('stray', 0, '', 51, '9', '', '', '', 'Stray', NULL, VEC_FromText('[1,0,0]')), \
+         ('foreign', 0, '', 99, '8', '', '', '', 'Of another source', NULL, VEC_FromText('[1,0,0]'))",
+    );
+    sinks.lab.on_mariadb("DELETE FROM notes WHERE id = 1");
+    let mut expected = vec!["2 0 Shorter [0,1,0]", "3 0 Waits [1,1,0]"];
+    sinks.await_chunks("pgvector", &expected);
+    // A source that starts anew compares all keys, as a new leader does.
+    sinks
+        .lab
+        .load_rag("UPDATE rag_sources SET refresh_sec = 3000 WHERE name = 'mariadb'");
+    expected.push("8 0 Of another source [1,0,0]");
+    sinks.await_chunks("mariadb", &expected);
 }

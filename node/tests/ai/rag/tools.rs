@@ -28,22 +28,28 @@ const ON_POSTGRES: &str = "\
     INSERT INTO payroll VALUES ('o''hara', 'Salaries are on the second disk', 'hr')";
 const DISK_FULL: &str = "guides:9007199254740993";
 
+#[has_steps]
 pub(super) fn check(lab: &mut Lab) {
     let mut model = Embeddings::start();
     lab.on_mariadb(ON_MARIADB);
     lab.on_postgres(ON_POSTGRES);
     add_sources(lab, &model);
-    let expected = all_nodes_agree(lab);
-    callers_find_only_their_targets(lab);
-    rules_on_a_target_hold_for_its_sources(lab);
-    rows_are_fetched_as_they_are_now(lab);
-    the_catalog_is_searched_by_meaning(lab);
-    an_8_bit_copy_gives_the_same_scores(lab, &expected);
-    a_node_without_its_index_answers_the_same(lab, &expected);
+    let expected = stage!(all_nodes_agree(lab));
+    step!(callers_find_only_their_targets(lab));
+    step!(rules_on_a_target_hold_for_its_sources(lab));
+    step!(rows_are_fetched_as_they_are_now(lab));
+    add_questions(lab);
+    step!(the_catalog_is_searched_by_meaning(lab));
+    step!(an_8_bit_copy_gives_the_same_scores(lab, &expected));
+    step!(a_node_without_its_index_answers_the_same(lab, &expected));
     model.stop();
-    without_the_model_words_answer(lab);
+    step!(without_the_model_words_answer(lab));
 
     lab.load_rag("DELETE FROM rag_sources; DELETE FROM genai_endpoints");
+    step!(stores_go_with_their_sources(lab));
+}
+
+fn stores_go_with_their_sources(lab: &Lab) {
     for node in NODES {
         let store = lab.data_dir(node).join("ai/rag/21.db");
         wait_for("a store's removal", PATIENCE, || !store.exists());
@@ -286,7 +292,7 @@ fn rows_are_fetched_as_they_are_now(lab: &Lab) {
     }
 }
 
-fn the_catalog_is_searched_by_meaning(lab: &Lab) {
+fn add_questions(lab: &Lab) {
     lab.call(
         1,
         &lab.ann,
@@ -304,6 +310,9 @@ fn the_catalog_is_searched_by_meaning(lab: &Lab) {
         lab.call(1, &lab.ann, "llm.question_template_add", entry)
             .unwrap();
     }
+}
+
+fn the_catalog_is_searched_by_meaning(lab: &Lab) {
     // The first search has the entries embedded, and does not wait long for that.
     let found = wait_for("the model", PATIENCE, || {
         let found = lab.call(2, &lab.bob, "llm.search", json!({"query": "top buyers"}));

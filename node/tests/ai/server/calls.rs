@@ -22,12 +22,13 @@ const RULES: &str = r#"
     INSERT INTO mcp_query_rules (rule_id, active, match_pattern, attributes) VALUES (9, 1, 'few', '{"max_rows": 2}');
     LOAD MCP QUERY RULES TO RUNTIME"#;
 
+#[has_steps]
 pub(crate) fn check(lab: &mut Lab) {
-    rights(lab);
-    rules(lab);
-    data_is_marked(lab);
-    admission_and_cancellation(lab);
-    a_workload_limit_is_busy_and_no_cancel(lab);
+    step!(rights(lab));
+    step!(rules(lab));
+    step!(data_is_marked(lab));
+    step!(admission_and_cancellation(lab));
+    step!(a_workload_limit_is_busy_and_no_cancel(lab));
 }
 
 fn refusal(result: Result<Value, String>) -> String {

@@ -12,6 +12,7 @@ use crate::lab::Lab;
 const ALL_SCOPES: &str = "'query:meta query:sql catalog:write rag rag:admin stats config:read \
                           config:propose admin:read cache:read'";
 
+#[has_steps]
 pub(crate) fn check(lab: &mut Lab) {
     let token = add_user(
         lab,
@@ -22,6 +23,15 @@ pub(crate) fn check(lab: &mut Lab) {
     let tools = lab.request(1, &token, "tools/list", &json!({})).body["result"]["tools"].take();
     let listed = tools.as_array().expect("tools");
     assert!(listed.len() > 60, "{tools}");
+    step!(schemas_are_portable(listed));
+    if depth(false, true) {
+        step!(libraries_convert_the_schemas(&tools));
+    }
+    step!(calls_as_hosts_send_them(lab, &token, listed));
+    remove_user(lab, "host");
+}
+
+fn schemas_are_portable(listed: &[Value]) {
     for tool in listed {
         let schema = &tool["inputSchema"];
         if schema["properties"] == json!({}) {
@@ -30,14 +40,13 @@ pub(crate) fn check(lab: &mut Lab) {
             assert_portable(&tool["name"].to_string(), schema);
         }
     }
-    if depth(false, true) {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/ai/sdk/hosts.py");
-        let mut python = Command::new(variable("QUORUMSQL_MCP") + "/hosts/bin/python");
-        let faults = output_of(python.arg(script), &tools.to_string());
-        assert_eq!(faults.trim(), "[]");
-    }
-    calls_as_hosts_send_them(lab, &token, listed);
-    remove_user(lab, "host");
+}
+
+fn libraries_convert_the_schemas(tools: &Value) {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/ai/sdk/hosts.py");
+    let mut python = Command::new(variable("QUORUMSQL_MCP") + "/hosts/bin/python");
+    let faults = output_of(python.arg(script), &tools.to_string());
+    assert_eq!(faults.trim(), "[]");
 }
 
 /// Asserts that each type is one word, each object has properties, and each list has items.

@@ -63,15 +63,22 @@ fn modern(method: &str, version: &str, mut params: Value) -> String {
     json!({"jsonrpc": "2.0", "id": "a", "method": method, "params": params}).to_string()
 }
 
+#[has_steps]
 pub(crate) fn check(lab: &mut Lab) {
     let worker = lab.worker(1).expect("a worker");
-    heads(lab);
-    bodies(lab);
-    eras(lab);
-    settings(lab);
-    paths(lab);
-    floods(lab);
-    bridge(lab);
+    step!(heads(lab));
+    step!(bodies(lab));
+    step!(eras(lab));
+    step!(settings(lab));
+    step!(paths(lab));
+    step!(max_rps(lab));
+    step!(max_inflight(lab));
+    step!(max_connections(lab));
+    step!(bridge(lab));
+    step!(the_worker_lives_on(lab, worker));
+}
+
+fn the_worker_lives_on(lab: &Lab, worker: u32) {
     assert_eq!(
         lab.worker(1),
         Some(worker),
@@ -312,7 +319,7 @@ fn paths(lab: &Lab) {
     );
 }
 
-fn floods(lab: &Lab) {
+fn max_rps(lab: &Lab) {
     let token = add_user(lab, "eager", "max_rps", "1");
     let status = |token: &str| lab.request(1, token, "ping", &json!({})).status;
     assert_eq!(status(&token), 200);
@@ -322,8 +329,11 @@ fn floods(lab: &Lab) {
         equal(status(&token), 200)
     });
     remove_user(lab, "eager");
+}
 
-    // A request whose body does not come stays in work.
+/// A request whose body does not come stays in work.
+fn max_inflight(lab: &Lab) {
+    let status = |token: &str| lab.request(1, token, "ping", &json!({})).status;
     with_variables(lab, &[("max_inflight", "1", "64")], || {
         let head = format!(
             "POST /mcp HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer {}\r\nExpect: 100-continue\r\n\
@@ -341,7 +351,9 @@ fn floods(lab: &Lab) {
             equal(status(&lab.bob), 200)
         });
     });
+}
 
+fn max_connections(lab: &Lab) {
     let open = "SELECT Variable_Value FROM stats_mcp_global WHERE Variable_Name = 'mcp_active_connections'";
     lab.await_rows(1, open, &[&["0"]]);
     with_variables(lab, &[("max_connections", "1", "256")], || {

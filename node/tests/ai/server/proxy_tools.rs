@@ -8,11 +8,12 @@ use serde_json::{Value, json};
 use super::with_variables;
 use crate::lab::{Lab, PATIENCE};
 
+#[has_steps]
 pub(crate) fn check(lab: &mut Lab) {
-    values_of_clients(lab);
-    cache(lab);
-    secrets(lab);
-    proposals(lab);
+    step!(values_of_clients(lab));
+    step!(cache(lab));
+    step!(secrets(lab));
+    step!(proposals(lab));
 }
 
 fn call(lab: &Lab, tool: &str, arguments: Value) -> Value {

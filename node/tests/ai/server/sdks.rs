@@ -104,17 +104,18 @@ const PROMPTS: &[(&str, &str, &str)] = &[
     ("tune_query", r#"{TARGET, "sql": "SELECT 17"}"#, "SELECT 17"),
 ];
 
+#[has_steps]
 pub(crate) fn check(lab: &mut Lab) {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/ai/sdk");
     let mut python = Command::new(variable("QUORUMSQL_PYTHON"));
     python.arg(format!("{folder}/client.py"));
-    use_everything(lab, &mut python, ["my", "demo", "mysql"]);
+    step!(python = use_everything(lab, &mut python, ["my", "demo", "mysql"]));
 
     let mut node = Command::new("node");
     node.arg(format!("{folder}/client.js"))
         .env("NODE_PATH", variable("QUORUMSQL_MCP") + "/sdk/node_modules")
         .env("NODE_EXTRA_CA_CERTS", lab.ca_file());
-    use_everything(lab, &mut node, ["pg", "public", "pgsql"]);
+    step!(typescript = use_everything(lab, &mut node, ["pg", "public", "pgsql"]));
 }
 
 /// Each step, with a part of the expected result.

@@ -8,19 +8,16 @@ use serde_json::json;
 use super::Servers;
 use crate::lab::PATIENCE;
 
+#[has_steps]
 pub(super) fn check(servers: &Servers<'_>, target: &str) {
-    let (connection, function, is_locked) = match target {
-        "pg" => (
-            "SELECT inet_client_port()",
-            "CREATE FUNCTION shop.locks() RETURNS int LANGUAGE sql \
-             AS 'SELECT pg_try_advisory_lock(30)::int'",
-            "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid = 30",
-        ),
-        _ => (
-            "SELECT id FROM information_schema.processlist WHERE info LIKE '%processlist%'",
-            "CREATE VIEW shop.locks AS SELECT GET_LOCK('of a view', 0)",
-            "SELECT IS_USED_LOCK('of a view') IS NOT NULL",
-        ),
+    step!(calls_reuse_them(servers, target));
+    step!(a_lock_of_stored_code_ends(servers, target));
+}
+
+fn calls_reuse_them(servers: &Servers<'_>, target: &str) {
+    let connection = match target {
+        "pg" => "SELECT inet_client_port()",
+        _ => "SELECT id FROM information_schema.processlist WHERE info LIKE '%processlist%'",
     };
     // The call before may still be rolling back, so a few connections take turns.
     let mut seen = HashSet::new();
@@ -29,8 +26,21 @@ pub(super) fn check(servers: &Servers<'_>, target: &str) {
         calls += 1;
         assert!(calls < 30, "each call has opened a server connection");
     }
+}
 
-    // The read-only check does not see what stored code does.
+/// The read-only check does not see what stored code does.
+fn a_lock_of_stored_code_ends(servers: &Servers<'_>, target: &str) {
+    let (function, is_locked) = match target {
+        "pg" => (
+            "CREATE FUNCTION shop.locks() RETURNS int LANGUAGE sql \
+             AS 'SELECT pg_try_advisory_lock(30)::int'",
+            "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid = 30",
+        ),
+        _ => (
+            "CREATE VIEW shop.locks AS SELECT GET_LOCK('of a view', 0)",
+            "SELECT IS_USED_LOCK('of a view') IS NOT NULL",
+        ),
+    };
     servers.root(target, function);
     let sql = match target {
         "pg" => "SELECT locks()",

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::{Servers, each};
 
+#[has_steps]
 pub(super) fn check(servers: &Servers<'_>, target: &str) {
     // `[` and `]` enclose a quoted name.
     let tables = "CREATE TABLE stock.[Order] ([group] INT PRIMARY KEY); \
@@ -23,14 +24,14 @@ pub(super) fn check(servers: &Servers<'_>, target: &str) {
     };
     let tables = tables.replace(['[', ']'], quote);
     servers.root(target, &format!("CREATE SCHEMA stock; {grant}; {tables}"));
-    the_first_call_leads_to_every_schema(servers, target, quote);
-    tables_are_found_in_any_schema(servers, target, quote);
-    closed_schemas_stay_unnamed(servers, target);
+    step!(the_first_call_leads_to_every_schema(servers, target, quote));
+    step!(tables_are_found_in_any_schema(servers, target, quote));
+    step!(closed_schemas_stay_unnamed(servers, target));
     if target == "pg" {
-        caveats_and_domains(servers);
-        partitions(servers);
+        step!(caveats_and_domains(servers));
+        step!(partitions(servers));
     }
-    every_keyword_can_be_a_column(servers, target, quote);
+    step!(every_keyword_can_be_a_column(servers, target, quote));
     servers.root(target, &format!("DROP SCHEMA stock{cascade}"));
 }
 

@@ -10,16 +10,17 @@ use crate::lab::PATIENCE;
 /// A million million rows.
 const ENDLESS: &str = "FROM sales w, sales x, sales y, sales z";
 
+#[has_steps]
 pub(super) fn check(servers: &Servers<'_>, target: &str) {
-    rows_and_bytes(servers, target);
-    one_huge_value(servers, target);
-    time(servers, target);
-    wide_table(servers, target);
-    many_references(servers, target);
+    step!(rows_and_bytes(servers, target));
+    step!(one_huge_value(servers, target));
+    step!(time(servers, target));
+    step!(wide_table(servers, target));
+    step!(many_references(servers, target));
     if target != "pg" {
-        a_plan_has_no_row_limit(servers, target);
+        step!(a_plan_has_no_row_limit(servers, target));
     }
-    limits_of_a_target(servers, target);
+    step!(limits_of_a_target(servers, target));
 }
 
 /// The number of rows, and why there are no more.

@@ -38,20 +38,24 @@ struct Servers<'a> {
     mysql9: Option<Mysql9>,
 }
 
+#[has_steps]
 pub(crate) fn check(lab: &mut Lab) {
     let servers = Servers { lab, mysql9: None };
     for target in ["my", "pg"] {
-        servers.check_tools(target);
+        servers.create_shop(target);
     }
-    accounts::check_roles(&servers, "my");
-    accounts::check_postgres(&servers);
-    accounts::check_late_account(&servers);
+    steps!(mariadb = check_tools(&servers, "my"));
+    steps!(postgresql = check_tools(&servers, "pg"));
+    step!(roles_on_mariadb = accounts::check_roles(&servers, "my"));
+    step!(roles_on_postgresql = accounts::check_postgres(&servers));
+    step!(late_account = accounts::check_late_account(&servers));
     servers.remove_targets();
     servers.root("my", "DROP DATABASE shop");
     servers.root("pg", "DROP SCHEMA shop CASCADE");
-    embedded::check(lab);
+    step!(embedded::check(lab));
 }
 
+#[has_steps]
 pub(crate) fn check_mysql_9(lab: &mut Lab) {
     let mysql9 = Mysql9::start(9, &[]);
     let _quiet = mysql9
@@ -65,8 +69,9 @@ pub(crate) fn check_mysql_9(lab: &mut Lab) {
     let mysql9 = Some(mysql9);
     let servers = Servers { lab, mysql9 };
     servers.add_target("my9", "my9", "agent", "comment = ''");
-    servers.check_tools("my9");
-    accounts::check_roles(&servers, "my9");
+    servers.create_shop("my9");
+    steps!(mysql_9 = check_tools(&servers, "my9"));
+    step!(roles = accounts::check_roles(&servers, "my9"));
     servers.remove_targets();
     lab.admin(
         1,
@@ -74,19 +79,18 @@ pub(crate) fn check_mysql_9(lab: &mut Lab) {
     );
 }
 
-impl Servers<'_> {
-    fn check_tools(&self, target: &str) {
-        println!("target {target}");
-        self.create_shop(target);
-        schemas::check(self, target);
-        descriptions::check(self, target);
-        values::check(self, target);
-        read_only::check(self, target);
-        limits::check(self, target);
-        connections::check(self, target);
-        sessions::check(self, target);
-    }
+#[has_steps]
+fn check_tools(servers: &Servers<'_>, target: &str) {
+    steps!(schemas::check(servers, target));
+    steps!(descriptions::check(servers, target));
+    steps!(values::check(servers, target));
+    steps!(read_only::check(servers, target));
+    steps!(limits::check(servers, target));
+    steps!(connections::check(servers, target));
+    steps!(sessions::check(servers, target));
+}
 
+impl Servers<'_> {
     fn create_shop(&self, target: &str) {
         let sql = if target == "pg" {
             format!(

@@ -43,10 +43,15 @@ const PGSQL_WRITES: &[(&str, &str)] = &[
     ("SELECT writes()", "25006"),
 ];
 
+#[has_steps]
 pub(super) fn check(servers: &Servers<'_>, target: &str) {
-    ordinary_reads_pass(servers, target);
-    the_check_refuses(servers, target);
-    the_transaction_and_the_connection_refuse(servers, target);
+    step!(ordinary_reads_pass(servers, target));
+    step!(the_check_refuses(servers, target));
+    step!(the_transaction_and_the_connection_refuse(servers, target));
+    step!(rows_are_unchanged_and_current(servers, target));
+}
+
+fn rows_are_unchanged_and_current(servers: &Servers<'_>, target: &str) {
     let names = "SELECT name FROM buyers ORDER BY id";
     assert_eq!(
         servers.rows(target, names),

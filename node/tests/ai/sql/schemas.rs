@@ -7,15 +7,16 @@ use super::{Servers, each};
 /// A name that would end a string and a statement without quoting.
 const ODD: &str = "odd'; name";
 
+#[has_steps]
 pub(super) fn check(servers: &Servers<'_>, target: &str) {
-    qualified_names(servers, target);
+    step!(qualified_names(servers, target));
     if target == "pg" {
-        enums_and_partitions(servers);
+        step!(enums_and_partitions(servers));
     }
-    lists(servers, target);
-    descriptions(servers, target);
-    samples(servers, target);
-    profiles(servers, target);
+    step!(lists(servers, target));
+    step!(descriptions(servers, target));
+    step!(samples(servers, target));
+    step!(profiles(servers, target));
 }
 
 fn lists(servers: &Servers<'_>, target: &str) {

@@ -4,18 +4,32 @@ use serde_json::json;
 
 use super::Servers;
 
+#[has_steps]
 pub(super) fn check(servers: &Servers<'_>, target: &str) {
     if target == "pg" {
-        defaults_of_a_role(servers);
-        search_path(servers);
-        zone_of_a_profile(servers, target, "SELECT to_timestamp(1)::timestamp");
+        add_role_abroad(servers);
+        step!(defaults_of_a_role(servers));
+        step!(search_path(servers));
+        step!(zone_of_a_profile(
+            servers,
+            target,
+            "SELECT to_timestamp(1)::timestamp"
+        ));
     } else {
-        defaults_of_a_server(servers, target);
+        let zone = servers.root(target, "SELECT @@global.time_zone");
+        move_server_abroad(servers, target);
+        step!(defaults_of_a_server(servers, target));
+        step!(zone_of_a_profile(
+            servers,
+            target,
+            "SELECT FROM_UNIXTIME(1)"
+        ));
+        let reset = format!("SET GLOBAL time_zone = '{zone}'; SET GLOBAL sql_mode = DEFAULT");
+        servers.root(target, &reset);
     }
 }
 
-fn defaults_of_a_server(servers: &Servers<'_>, target: &str) {
-    let zone = servers.root(target, "SELECT @@global.time_zone");
+fn move_server_abroad(servers: &Servers<'_>, target: &str) {
     servers.root(
         target,
         "CREATE USER abroad@'%' IDENTIFIED BY 'abroad'; GRANT SELECT ON *.* TO abroad@'%'; \
@@ -23,6 +37,9 @@ fn defaults_of_a_server(servers: &Servers<'_>, target: &str) {
          SET GLOBAL sql_mode = 'ANSI,ONLY_FULL_GROUP_BY,NO_BACKSLASH_ESCAPES'",
     );
     servers.add_target("abroad", target, "abroad", "comment = ''");
+}
+
+fn defaults_of_a_server(servers: &Servers<'_>, target: &str) {
     let collation = servers.root(target, "SET NAMES utf8mb4; SELECT COLLATION('a')");
     let sql = r#"SELECT FROM_UNIXTIME(1), "a" || '\'', COLLATION('a')"#;
     assert_eq!(
@@ -38,14 +55,9 @@ fn defaults_of_a_server(servers: &Servers<'_>, target: &str) {
         json!({"table": "sales", "column": "city"}),
     );
     assert_eq!(cities["scanned_rows"], 1000);
-    zone_of_a_profile(servers, target, "SELECT FROM_UNIXTIME(1)");
-    servers.root(
-        target,
-        &format!("SET GLOBAL time_zone = '{zone}'; SET GLOBAL sql_mode = DEFAULT"),
-    );
 }
 
-fn defaults_of_a_role(servers: &Servers<'_>) {
+fn add_role_abroad(servers: &Servers<'_>) {
     servers.root(
         "pg",
         "CREATE SCHEMA extensions; CREATE EXTENSION citext SCHEMA extensions; \
@@ -57,6 +69,9 @@ fn defaults_of_a_role(servers: &Servers<'_>) {
          ALTER ROLE abroad SET search_path = public, extensions, shop",
     );
     servers.add_target("abroad", "pg", "abroad", "comment = ''");
+}
+
+fn defaults_of_a_role(servers: &Servers<'_>) {
     let sql = "SELECT to_timestamp(0), '01/02/2026'::date, current_setting('statement_timeout')";
     assert_eq!(
         servers.rows("abroad", sql),

@@ -12,14 +12,19 @@ const MYSQL_KINDS: &str = "\
         12345678901234567890.0123456789, 1.1, 0.1e0 + 0.2e0, NULL, '2026-01-02', '2026-01-02', \
         '2026-01-02 03:04:05.120', '-100:00:00', 257, x'00ff', '', -1, 2026)";
 
+#[has_steps]
 pub(super) fn check(servers: &Servers<'_>, target: &str) {
+    step!(every_type_is_exact(servers, target));
+    step!(parameters_and_formats(servers, target));
+    step!(plans(servers, target));
+}
+
+fn every_type_is_exact(servers: &Servers<'_>, target: &str) {
     if target == "pg" {
         pgsql_values(servers);
     } else {
         mysql_values(servers, target);
     }
-    parameters_and_formats(servers, target);
-    plans(servers, target);
 }
 
 fn mysql_values(servers: &Servers<'_>, target: &str) {

@@ -25,6 +25,7 @@ const SOURCES: [(i64, &str, &str, &str, u32); 8] = [
     (88, "clerk_my", "memos", "hash", 1),
 ];
 
+#[has_steps]
 pub(in super::super) fn check(lab: &mut Lab) {
     let tables = format!("{TABLES}; {GRANT}; GRANT SELECT ON open_memos TO clerk");
     lab.on_mariadb(&format!(
@@ -52,11 +53,11 @@ pub(in super::super) fn check(lab: &mut Lab) {
     sync(lab, 87);
     await_sources(lab, "m3", &SOURCES.map(|it| it.0));
 
-    private_rows_leave_however_many(lab);
-    a_locked_account_hides_all(lab);
-    a_revoked_column_hides_until_the_index_has_lost_it(lab);
-    a_view_may_lose_all_rows(lab);
-    a_lost_login_hides_all(lab);
+    step!(private_rows_leave_however_many(lab));
+    step!(a_locked_account_hides_all(lab));
+    stage!(a_revoked_column_hides_until_the_index_has_lost_it(lab));
+    step!(a_view_may_lose_all_rows(lab));
+    step!(a_lost_login_hides_all(lab));
     lab.load_rag(CLEAR);
     remove_targets(lab, "clerk");
 }

@@ -63,6 +63,7 @@ struct Pair {
     last_server_id: u32,
 }
 
+#[has_steps]
 pub(in super::super) fn check(lab: &mut Lab) {
     let mut pairs = [Pair::of_mariadb(), Pair::of_postgres()];
     for pair in &pairs {
@@ -70,6 +71,15 @@ pub(in super::super) fn check(lab: &mut Lab) {
         pair.add_sources(lab);
     }
     await_indexes(lab, &pairs);
+    step!(indexes_equal_their_tables_after_faults(lab, &mut pairs));
+    for pair in &pairs {
+        stage!(late_row_on_a_replica_is_found(lab, pair));
+        step!(source_stays_beside_a_heavier_server(lab, pair));
+    }
+    lab.load_rag(CLEAR);
+}
+
+fn indexes_equal_their_tables_after_faults(lab: &mut Lab, pairs: &mut [Pair; 2]) {
     let seeds = match std::env::var("QUORUMSQL_SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
         Err(_) => Vec::from_iter(1..=depth(1, 10)),
@@ -80,17 +90,12 @@ pub(in super::super) fn check(lab: &mut Lab) {
         random.shuffle(&mut faults);
         for fault in faults {
             println!("QUORUMSQL_SEED={seed}: {fault:?}");
-            write(&pairs, &mut random, 0);
-            cause(fault, lab, &mut pairs, &mut random);
-            write(&pairs, &mut random, 0);
+            write(pairs, &mut random, 0);
+            cause(fault, lab, pairs, &mut random);
+            write(pairs, &mut random, 0);
         }
-        await_indexes(lab, &pairs);
+        await_indexes(lab, pairs);
     }
-    for pair in &pairs {
-        late_row_on_a_replica_is_found(lab, pair);
-        source_stays_beside_a_heavier_server(lab, pair);
-    }
-    lab.load_rag(CLEAR);
 }
 
 /// The row arrives below the watermark, as after a row that was dated in the future.

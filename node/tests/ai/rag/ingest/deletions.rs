@@ -17,6 +17,7 @@ const TABLES: &str = "
     CREATE TABLE stock (id SERIAL PRIMARY KEY, body TEXT);
     INSERT INTO stock (body) SELECT '' FROM generate_series(1, 10100)";
 
+#[has_steps]
 pub(in super::super) fn check(lab: &mut Lab) {
     let model = Embeddings::start();
     lab.on_postgres(TABLES);
@@ -29,6 +30,12 @@ pub(in super::super) fn check(lab: &mut Lab) {
         source(LARGE, "pg", "stock", &json!({"watermark_json": watermark})),
     ];
     lab.load_rag(&statements.join("; "));
+    step!(rows_that_return_keep_their_vectors(lab, &model));
+    step!(rows_leave_a_large_source(lab));
+    lab.load_rag(CLEAR);
+}
+
+fn rows_that_return_keep_their_vectors(lab: &Lab, model: &Embeddings) {
     let await_rows = |count: usize| {
         let counts = |content: &Content| (content.documents.len(), content.vector_counts());
         await_content(lab, (1, SMALL), &(count, vec![count]), counts);
@@ -46,7 +53,9 @@ pub(in super::super) fn check(lab: &mut Lab) {
     await_content(lab, (1, SMALL), &reloaded, keys);
     await_rows(20);
     assert_eq!(model.texts().len(), embedded);
+}
 
+fn rows_leave_a_large_source(lab: &Lab) {
     let count = |content: &Content| content.documents.len();
     await_content(lab, (1, LARGE), &10_100, count);
     // No sample would find this one row, and the new row makes up for it in number.
@@ -56,5 +65,4 @@ pub(in super::super) fn check(lab: &mut Lab) {
     // No count would find these, whose new keys are below the watermark.
     lab.on_postgres("UPDATE stock SET id = -id WHERE id <= 5001");
     await_content(lab, (1, LARGE), &5100, count);
-    lab.load_rag(CLEAR);
 }

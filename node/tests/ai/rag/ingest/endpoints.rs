@@ -15,6 +15,7 @@ use crate::lab::{Lab, PATIENCE};
 const FITTED: i64 = 72;
 const STATED: i64 = 73;
 
+#[has_steps]
 pub(in super::super) fn check(lab: &mut Lab) {
     let model = Embeddings::start();
     model.fail_for(Some("poison"));
@@ -35,12 +36,25 @@ pub(in super::super) fn check(lab: &mut Lab) {
         "{}; {fitted}; {stated}",
         insert("genai_endpoints", &row)
     ));
+    stage!(the_certificate_is_checked(lab, &model));
+    stage!(refused_and_truncated_chunks_are_shown(lab, &model));
+    stage!(refused_chunks_are_retried_through_a_proxy(lab, &model));
+    step!(a_renewed_authority_needs_no_load(lab, &model));
+    step!(another_prefix_replaces_all_vectors(lab));
+    step!(a_model_that_refuses_all_replaces_nothing(lab, &model));
+    lab.load_rag(CLEAR);
+}
+
+fn the_certificate_is_checked(lab: &Lab, model: &Embeddings) {
     await_error(lab, FITTED, "certificate");
 
     lab.load_rag(&format!(
         "UPDATE genai_endpoints SET tls_ca = '{}'",
         model.file("ca.pem")
     ));
+}
+
+fn refused_and_truncated_chunks_are_shown(lab: &Lab, model: &Embeddings) {
     let sql = "SELECT chunks > 2, chunks - embedded, truncated, refused_chunks, last_error \
                FROM stats_rag_sources ORDER BY source_id";
     lab.await_rows(
@@ -64,7 +78,9 @@ pub(in super::super) fn check(lab: &mut Lab) {
     for text in ["passage: poison", "query: pets"] {
         assert!(model.texts().contains(&text.into()), "{text}");
     }
+}
 
+fn refused_chunks_are_retried_through_a_proxy(lab: &Lab, model: &Embeddings) {
     assert!(!model.was_proxy());
     lab.load_rag(&format!(
         "UPDATE genai_endpoints SET http_proxy = 'file:{}'",
@@ -78,11 +94,6 @@ pub(in super::super) fn check(lab: &mut Lab) {
     });
     assert!(model.was_proxy());
     assert_eq!(stats(lab, FITTED)["refused_chunks"], json!([]));
-
-    a_renewed_authority_needs_no_load(lab, &model);
-    another_prefix_replaces_all_vectors(lab);
-    a_model_that_refuses_all_replaces_nothing(lab, &model);
-    lab.load_rag(CLEAR);
 }
 
 fn a_renewed_authority_needs_no_load(lab: &Lab, model: &Embeddings) {

@@ -19,6 +19,7 @@ const ON_POSTGRES: &str = r"
     INSERT INTO files VALUES
         (1, 'text'), (2, repeat('large ', 800000)::bytea), (3, '\xFFD8FF'), (4, 'more')";
 
+#[has_steps]
 pub(in super::super) fn check(lab: &mut Lab) {
     let model = Embeddings::start();
     lab.on_mariadb(ON_MARIADB);
@@ -44,8 +45,8 @@ pub(in super::super) fn check(lab: &mut Lab) {
         source(67, "docs", "pages", &json!({"pk_column": "body"})),
     ];
     lab.load_rag(&statements.join("; "));
-    bad_rows_are_skipped_until_they_are_mended(lab);
-    mistakes_are_named(lab);
+    step!(bad_rows_are_skipped_until_they_are_mended(lab));
+    step!(mistakes_are_named(lab));
     lab.load_rag(CLEAR);
 }
 

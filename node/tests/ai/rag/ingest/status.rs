@@ -20,6 +20,7 @@ const TABLE: &str = "CREATE TABLE slips (id INT PRIMARY KEY, body TEXT, team TEX
 const TARGETS: [&str; 2] = ["teller_my", "teller_pg"];
 const SOURCES: &str = "SELECT DISTINCT docs, embedded, last_error FROM stats_rag_sources";
 
+#[has_steps]
 pub(in super::super) fn check(lab: &mut Lab) {
     lab.on_mariadb(&format!(
         "{TABLE}; CREATE USER teller IDENTIFIED BY 'teller'; GRANT SELECT ON demo.* TO teller"
@@ -43,9 +44,16 @@ pub(in super::super) fn check(lab: &mut Lab) {
     let leader = lab.leader(1);
     let follower = leader % 3 + 1;
     lab.await_rows(follower, SOURCES, &[&["1", "1", ""]]);
-    a_filter_on_a_missing_field_names_the_fields(lab);
+    step!(a_filter_on_a_missing_field_names_the_fields(lab));
+    stage!(zeros_are_a_failure(lab, &is_wedged, leader, follower));
+    stage!(logins_fail_and_work_again(lab, leader, follower));
+    step!(the_work_is_caught_up(lab, follower));
+    lab.load_rag(CLEAR);
+    remove_targets(lab, "teller");
+}
 
-    // The leader finds the zeros by a new row, and another node by a search.
+/// The leader finds the zeros by a new row, and another node by a search.
+fn zeros_are_a_failure(lab: &Lab, is_wedged: &AtomicBool, leader: usize, follower: usize) {
     is_wedged.store(true, Ordering::SeqCst);
     let arguments = json!({"query_text": "anything"});
     let refusal = lab.call(follower, &lab.ann, "rag.search_vector", arguments);
@@ -57,14 +65,13 @@ pub(in super::super) fn check(lab: &mut Lab) {
         "SELECT subject, nodes LIKE '%,%' FROM stats_problems WHERE kind = 'endpoint_failing'";
     lab.await_rows(leader, sql, &[&["Endpoint m", "1"]]);
     is_wedged.store(false, Ordering::SeqCst);
+}
 
-    logins_fail_and_work_again(lab, leader, follower);
+fn the_work_is_caught_up(lab: &Lab, follower: usize) {
     lab.await_rows(follower, SOURCES, &[&["3", "3", ""]]);
     let sql =
         "SELECT kind FROM stats_problems WHERE kind IN ('endpoint_failing', 'target_failing')";
     lab.await_rows(follower, sql, &[]);
-    lab.load_rag(CLEAR);
-    remove_targets(lab, "teller");
 }
 
 fn on_both(lab: &Lab, sql: &str) {

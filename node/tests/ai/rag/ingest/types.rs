@@ -27,6 +27,7 @@ const OFFERS: &str = "\
     INSERT INTO offers VALUES ('a:b', 'c', '2026-01-02', '请检查网络设置', 5, 'dba'), \
         ('a', 'b:c', '2026-01-02', '网络故障', 5.5, 'web'), ('o''x', '\",', '2026-01-02', 'odd', 1, '')";
 
+#[has_steps]
 pub(in super::super) fn check(lab: &mut Lab) {
     let change = UNIX_EPOCH.elapsed().unwrap().as_secs() + 1200;
     create_tables(lab, change);
@@ -49,10 +50,10 @@ pub(in super::super) fn check(lab: &mut Lab) {
     for id in 91..=95 {
         await_content(lab, (1, id), &ROWS, |it| it.documents.len());
     }
-    ids_are_in_utc_and_texts_in_local_time(lab);
-    offers_are_filtered_and_fetched(lab);
-    changes_are_found_in_the_repeated_hour(lab);
-    hits_and_sql_tools_show_values_that_filters_find(lab);
+    step!(ids_are_in_utc_and_texts_in_local_time(lab));
+    step!(offers_are_filtered_and_fetched(lab));
+    step!(changes_are_found_in_the_repeated_hour(lab));
+    step!(hits_and_sql_tools_show_values_that_filters_find(lab));
     lab.load_rag(CLEAR);
     remove_targets(lab, "zoned");
     lab.on_mariadb("SET GLOBAL time_zone = DEFAULT");
