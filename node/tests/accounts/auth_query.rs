@@ -3,6 +3,8 @@
 use crate::lab::Lab;
 use crate::{NODES, create, denied, looked_up, raw, seen};
 
+const ERIN: (&str, &str) = ("erin", "hers");
+
 /// PgBouncer's advice, with a counter.
 const FUNCTION: &str = "CREATE SEQUENCE asked; SELECT nextval('asked'); \
     CREATE FUNCTION user_lookup(IN i_username text, OUT uname text, OUT phash text) RETURNS record AS $$ BEGIN \
@@ -10,6 +12,7 @@ const FUNCTION: &str = "CREATE SEQUENCE asked; SELECT nextval('asked'); \
     FROM pg_authid WHERE rolname = i_username AND rolcanlogin INTO uname, phash; RETURN; END $$ \
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp";
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
     let default =
         "SELECT variable_value FROM global_variables WHERE variable_name = 'pgsql-auth_query'";
@@ -23,32 +26,44 @@ pub(crate) async fn check(lab: &Lab) {
     .await;
     lab.set("auth_query", "SELECT * FROM user_lookup($1)").await;
     let asked = || lab.root("SELECT last_value FROM asked").parse().unwrap();
-    looked_up::check(lab, ("auth_user", "asker"), asked).await;
+    stages!(looked_up::check(lab, ("auth_user", "asker"), asked).await);
+    step!(an_unknown_name_gets_a_steady_salt(lab).await);
+    create(lab, ERIN.0, ERIN.1);
+    step!(a_missing_function_needs_auth_dbname(lab).await);
+    step!(a_conflict_with_recovery_is_no_wrong_password(lab).await);
+    step!(a_database_has_its_own_query(lab, &default, asked).await);
+    step!(needs_a_server = looked_up::needs_a_server(lab).await);
+}
+
+async fn an_unknown_name_gets_a_steady_salt(lab: &Lab) {
     for node in NODES {
         let (code, salt) = raw::challenge(lab, node, "nobody");
         assert_eq!((code, &salt), (10, &raw::challenge(lab, 1, "nobody").1));
         assert_eq!(salt.len(), raw::challenge(lab, node, "postgres").1.len());
     }
+}
 
-    // A database without the function is the operator's mistake, and one that does not exist the client's.
-    let erin = ("erin", "hers");
-    create(lab, erin.0, erin.1);
-    assert_eq!(seen(lab, 3, erin, "sbtest").await, "login 57P03");
-    assert_eq!(seen(lab, 3, erin, "none").await, denied(lab));
+/// A database without the function is the operator's mistake, and one that does not exist the
+/// client's.
+async fn a_missing_function_needs_auth_dbname(lab: &Lab) {
+    assert_eq!(seen(lab, 3, ERIN, "sbtest").await, "login 57P03");
+    assert_eq!(seen(lab, 3, ERIN, "none").await, denied(lab));
     for name in ["erin", "nobody"] {
         let salts = ["demo", "none"].map(|database| raw::challenge_in(lab, 3, name, database));
         assert_ne!(salts[0], salts[1], "salts would tell whether {name} exists");
     }
     lab.set("auth_dbname", "demo").await;
-    assert_eq!(seen(lab, 3, erin, "sbtest").await, "erin/sbtest");
+    assert_eq!(seen(lab, 3, ERIN, "sbtest").await, "erin/sbtest");
+}
 
-    // A standby's conflict with recovery is no wrong password.
+async fn a_conflict_with_recovery_is_no_wrong_password(lab: &Lab) {
     lab.root("CREATE FUNCTION conflict(text) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RAISE serialization_failure; END $$");
     lab.set("auth_query", "SELECT NULL, conflict($1)").await;
-    assert_eq!(seen(lab, 3, erin, "demo").await, "login 57P03");
+    assert_eq!(seen(lab, 3, ERIN, "demo").await, "login 57P03");
     lab.set("auth_query", "SELECT * FROM user_lookup($1)").await;
+}
 
-    // The default query, as a database's own setting.
+async fn a_database_has_its_own_query(lab: &Lab, default: &str, asked: impl Fn() -> u64) {
     lab.root("CREATE ROLE mighty SUPERUSER LOGIN PASSWORD 'its own'");
     let rows = [
         "INSERT INTO pgsql_users (username, password, frontend) VALUES ('mighty', 'its own', 0)",
@@ -59,7 +74,7 @@ pub(crate) async fn check(lab: &Lab) {
     ];
     lab.load("USERS", &rows).await;
     let before = asked();
-    assert_eq!(seen(lab, 2, erin, "own").await, "erin/sbtest");
+    assert_eq!(seen(lab, 2, ERIN, "own").await, "erin/sbtest");
     // A server cuts names at 63 bytes, which is no way around an inactive row.
     let barred = "b".repeat(63);
     create(lab, &barred, "hers");
@@ -73,5 +88,4 @@ pub(crate) async fn check(lab: &Lab) {
         );
     }
     assert_eq!(asked(), before);
-    looked_up::needs_a_server(lab).await;
 }

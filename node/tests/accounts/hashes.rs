@@ -20,7 +20,13 @@ async fn copy_role(lab: &Lab, name: &str) {
     store(lab, name, &stored).await;
 }
 
-pub(crate) async fn verifiers_pass_through(lab: &Lab) {
+#[has_steps]
+pub(crate) async fn on_postgresql(lab: &Lab) {
+    stage!(verifiers_pass_through(lab).await);
+    step!(clients_are_asked_by_the_method(lab).await);
+}
+
+async fn verifiers_pass_through(lab: &Lab) {
     create(lab, "hashed", "secret");
     copy_role(lab, "hashed").await;
     lab.root("SET password_encryption = md5; CREATE ROLE old LOGIN PASSWORD 'secret'");
@@ -75,7 +81,7 @@ pub(crate) async fn verifiers_pass_through(lab: &Lab) {
     );
 }
 
-pub(crate) async fn clients_are_asked_by_the_method(lab: &Lab) {
+async fn clients_are_asked_by_the_method(lab: &Lab) {
     // The protocol's codes: 3 = in clear, 5 = md5, 10 = SCRAM.
     for (method, codes) in [("1", [3, 3, 3]), ("2", [5, 5, 10]), ("3", [10, 5, 10])] {
         assert_eq!(lab.set("authentication_method", method).await, "");
@@ -93,11 +99,14 @@ pub(crate) async fn clients_are_asked_by_the_method(lab: &Lab) {
     }
 }
 
-pub(crate) async fn sha2_needs_no_tls(lab: &Lab) {
+pub(crate) async fn add_sha2_user(lab: &Lab) {
     create(lab, "hashed", "a password of more than twenty bytes");
     let stored =
         lab.root("SELECT HEX(authentication_string) FROM mysql.user WHERE user = 'hashed'");
     store(lab, "hashed", &format!("UNHEX('{stored}')")).await;
+}
+
+pub(crate) async fn sha2_needs_no_tls(lab: &Lab) {
     let key = raw::public_key(lab, 1, "hashed");
     assert!(key.starts_with("-----BEGIN PUBLIC KEY-----\n"), "{key}");
     // The server forgets the password too, so each node must have all of it.
@@ -118,7 +127,6 @@ pub(crate) async fn sha2_needs_no_tls(lab: &Lab) {
     }
 }
 
-/// Runs after [`sha2_needs_no_tls`], and reuses that case's user.
 pub(crate) async fn the_key_can_be_the_servers(lab: &mut Lab) {
     let path = lab
         .demo

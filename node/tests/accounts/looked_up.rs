@@ -12,6 +12,7 @@ use crate::{NODES, create, denied, raw, seen};
 const CAROL: (&str, &str) = ("carol", "hers");
 
 /// `switch` turns lookups on, and `asked` counts the lookups that have reached the server.
+#[has_steps]
 pub(crate) async fn check(lab: &Lab, switch: (&str, &str), asked: impl Fn() -> u64) {
     for name in ["carol", "dave", "barred"] {
         create(lab, name, "hers");
@@ -29,11 +30,26 @@ pub(crate) async fn check(lab: &Lab, switch: (&str, &str), asked: impl Fn() -> u
     for node in NODES {
         assert_eq!(seen(lab, node, CAROL, "demo").await, "carol/demo");
     }
+    step!(a_second_login_asks_no_server(lab, &asked).await);
+    step!(wrong_logins_are_refused(lab).await);
+    step!(has_the_limits_of_the_template(lab).await);
+    add_user_with_use_ssl(lab).await;
+    step!(hides_users_with_use_ssl(lab).await);
+    step!(has_a_firewall(lab).await);
+    step!(is_not_flooded(lab, asked).await);
+    step!(inherits_nothing_with_a_name(lab).await);
+    stage!(is_noticed_to_change(lab).await);
+}
+
+async fn a_second_login_asks_no_server(lab: &Lab, asked: impl Fn() -> u64) {
     let before = asked();
     for node in NODES {
         lab.login(node, CAROL, "demo").await.unwrap();
     }
-    assert_eq!(asked(), before, "a second login asks no server");
+    assert_eq!(asked(), before);
+}
+
+async fn wrong_logins_are_refused(lab: &Lab) {
     let refused = [
         ("carol", "wrong"),
         ("carol", ""),
@@ -49,12 +65,6 @@ pub(crate) async fn check(lab: &Lab, switch: (&str, &str), asked: impl Fn() -> u
             "{account:?}"
         );
     }
-    has_the_limits_of_the_template(lab).await;
-    hides_users_with_use_ssl(lab).await;
-    has_a_firewall(lab).await;
-    is_not_flooded(lab, asked).await;
-    inherits_nothing_with_a_name(lab).await;
-    is_noticed_to_change(lab).await;
 }
 
 async fn has_the_limits_of_the_template(lab: &Lab) {
@@ -88,13 +98,16 @@ async fn has_the_limits_of_the_template(lab: &Lab) {
     lab.load("USERS", &[&attributes("")]).await;
 }
 
-/// Without TLS, such a user is asked and answered like a name that the servers do not know.
-async fn hides_users_with_use_ssl(lab: &Lab) {
+async fn add_user_with_use_ssl(lab: &Lab) {
     create(lab, "secure", "hers");
     let row = format!(
         "INSERT INTO {{p}}_users (username, password, use_ssl, default_hostgroup) VALUES ('secure', 'hers', 1, {HOME})"
     );
     lab.load("USERS", &[&row]).await;
+}
+
+/// Without TLS, such a user is asked and answered like a name that the servers do not know.
+async fn hides_users_with_use_ssl(lab: &Lab) {
     assert_eq!(seen(lab, 1, ("secure", "hers"), "demo").await, denied(lab));
     if lab.pick(true, false) {
         let [secure, nobody] = ["secure", "nobody"].map(|name| raw::public_key(lab, 1, name));

@@ -60,13 +60,10 @@ fn create(lab: &Lab, name: &str, password: &str) {
 #[test]
 async fn accounts_on_postgresql() {
     let lab = &lab::start(Server::Postgres(Postgres::start(&[])), NODES.len()).await;
-    Box::pin(rotation::check(lab)).await;
-    Box::pin(hashes::verifiers_pass_through(lab)).await;
-    Box::pin(hashes::clients_are_asked_by_the_method(lab)).await;
-    Box::pin(mapping::users(lab)).await;
-    Box::pin(mapping::sessions_follow_the_default_hostgroup(lab)).await;
-    Box::pin(mapping::databases(lab)).await;
-    Box::pin(auth_query::check(lab)).await;
+    steps!(rotation::check(lab).await);
+    steps!(hashes = hashes::on_postgresql(lab).await);
+    steps!(mapping::check(lab).await);
+    steps!(auth_query::check(lab).await);
 }
 
 #[test]
@@ -89,31 +86,31 @@ async fn the_monitor_s_login_may_take_longer_than_a_check() {
 #[test]
 async fn accounts_on_mysql_9() {
     let lab = &mut lab::start(Server::Mysql9(Mysql9::start(1, &[])), NODES.len()).await;
-    Box::pin(rotation::check(lab)).await;
-    Box::pin(hashes::sha2_needs_no_tls(lab)).await;
-    Box::pin(mapping::users(lab)).await;
-    Box::pin(mapping::sessions_follow_the_default_hostgroup(lab)).await;
-    Box::pin(pass_through::check(lab)).await;
-    Box::pin(hashes::the_key_can_be_the_servers(lab)).await;
+    steps!(rotation::check(lab).await);
+    hashes::add_sha2_user(lab).await;
+    step!(hashes::sha2_needs_no_tls(lab).await);
+    steps!(mapping::check(lab).await);
+    steps!(pass_through::check(lab).await);
+    step!(hashes::the_key_can_be_the_servers(lab).await);
 }
 
 #[test]
 async fn accounts_on_mariadb() {
     let lab = &lab::start(Server::MariaDb(MariaDb::start(1, &[])), NODES.len()).await;
-    Box::pin(rotation::check(lab)).await;
-    Box::pin(pass_through::check(lab)).await;
+    steps!(rotation::check(lab).await);
+    steps!(pass_through::check(lab).await);
 }
 
 #[test]
 async fn references_and_tokens_on_postgresql() {
     let site = references::Site::start(Server::Postgres(Postgres::start(&[]))).await;
-    Box::pin(references::check(&site)).await;
-    Box::pin(tokens::on_postgresql(&site.lab)).await;
+    steps!(references::check(&site).await);
+    steps!(tokens = tokens::on_postgresql(&site.lab).await);
 }
 
 #[test]
 async fn references_and_tokens_on_mariadb() {
     let site = references::Site::start(Server::MariaDb(MariaDb::start(1, &[]))).await;
-    Box::pin(references::check(&site)).await;
-    Box::pin(tokens::on_mariadb(&site.lab)).await;
+    steps!(references::check(&site).await);
+    step!(tokens = tokens::on_mariadb(&site.lab).await);
 }

@@ -5,6 +5,15 @@ use quorumsql_harness::client::{Client, Form};
 use crate::lab::{HOME, Lab, OTHER};
 use crate::{NODES, create, denied, seen};
 
+#[has_steps]
+pub(crate) async fn check(lab: &Lab) {
+    stage!(users(lab).await);
+    step!(sessions_follow_the_default_hostgroup(lab).await);
+    if lab.is_pgsql() {
+        step!(databases(lab).await);
+    }
+}
+
 async fn value(client: &mut Client, sql: &str) -> String {
     client.values(Form::Text, sql).await
 }
@@ -18,7 +27,7 @@ async fn set_backend(lab: &Lab, user: &str, backend: &str) -> Result<String, Str
         .map_err(|error| error.message)
 }
 
-pub(crate) async fn users(lab: &Lab) {
+async fn users(lab: &Lab) {
     create(lab, "shop", "of the server");
     create(lab, "stock", "of the server");
     let rows = [
@@ -101,7 +110,7 @@ pub(crate) async fn users(lab: &Lab) {
     set_backend(lab, "ann", "stock").await.unwrap();
 }
 
-pub(crate) async fn sessions_follow_the_default_hostgroup(lab: &Lab) {
+async fn sessions_follow_the_default_hostgroup(lab: &Lab) {
     let move_to = async |hostgroup| {
         let update = format!(
             "UPDATE {{p}}_users SET default_hostgroup = {hostgroup} WHERE username = 'demo'"
@@ -131,8 +140,8 @@ pub(crate) async fn sessions_follow_the_default_hostgroup(lab: &Lab) {
     pinned.query("SELECT 1").await.unwrap_err();
 }
 
-/// Runs after [`users`], and reuses that case's accounts.
-pub(crate) async fn databases(lab: &Lab) {
+/// Reuses the accounts and the table of [`users`].
+async fn databases(lab: &Lab) {
     let demo = ("demo", "demo");
     let rows = format!(
         "INSERT INTO pgsql_databases (name, active, dbname, hostgroup, backend_user) VALUES \

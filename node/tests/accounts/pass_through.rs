@@ -7,6 +7,7 @@ use quorumsql_harness::wait::{PATIENCE, eventually};
 use crate::lab::Lab;
 use crate::{create, denied, looked_up, seen};
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
     // Counts refused logins, and logins that were followed by the query for the account.
     lab.root("SET GLOBAL log_output = 'TABLE', GLOBAL general_log = 1");
@@ -15,9 +16,16 @@ pub(crate) async fn check(lab: &Lab) {
             WHERE argument LIKE 'SELECT CURRENT_USER() LIMIT%' OR argument LIKE 'stranger%@%'";
         lab.root(count).parse().unwrap()
     };
-    looked_up::check(lab, ("passthrough_auth_enabled", "true"), asked).await;
+    stages!(looked_up::check(lab, ("passthrough_auth_enabled", "true"), asked).await);
 
-    // Names that the server takes for another account.
+    step!(names_of_other_accounts_are_refused(lab).await);
+    step!(clients_log_in_and_change_users(lab).await);
+    step!(needs_no_spare_connection(lab).await);
+    step!(needs_a_server = looked_up::needs_a_server(lab).await);
+}
+
+/// Names that the server takes for another account.
+async fn names_of_other_accounts_are_refused(lab: &Lab) {
     lab.root("CREATE USER ''@'%' IDENTIFIED BY 'anybody'");
     for account in [
         ("'barred'", "hers"),
@@ -31,7 +39,9 @@ pub(crate) async fn check(lab: &Lab) {
         );
     }
     lab.root("DROP USER ''@'%'");
+}
 
+async fn clients_log_in_and_change_users(lab: &Lab) {
     create(lab, "erin", "hers");
     create(lab, "fay", "other");
     for (node, tls) in [(1, "--skip-ssl"), (2, "--ssl")] {
@@ -65,8 +75,6 @@ pub(crate) async fn check(lab: &Lab) {
         client.values(Form::Text, "SELECT CURRENT_USER()").await,
         "fay@%"
     );
-    needs_no_spare_connection(lab).await;
-    looked_up::needs_a_server(lab).await;
 }
 
 /// A user can log in again although the account has reached the server's limit of connections.

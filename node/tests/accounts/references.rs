@@ -120,14 +120,19 @@ fn sessions(lab: &Lab, name: &str) -> Vec<String> {
     ids.lines().map(str::to_owned).collect()
 }
 
+#[has_steps]
 pub(crate) async fn check(site: &Site) {
-    load_refuses_what_is_in_doubt(&site.lab).await;
-    Box::pin(a_rotation_fails_no_session(site)).await;
-    Box::pin(what_cannot_be_read_admits_nobody(site)).await;
-    Box::pin(no_edit_opens_an_account(site)).await;
-    Box::pin(a_stored_password_ends_with_its_sessions(site)).await;
-    Box::pin(a_program_serves_logins_to_servers(site)).await;
-    Box::pin(the_monitor_follows_its_file(site)).await;
+    step!(load_refuses_what_is_in_doubt(&site.lab).await);
+    stage!(a_rotation_fails_no_session(site).await);
+    stage!(what_cannot_be_read_admits_nobody(site).await);
+    step!(no_edit_opens_an_account(site).await);
+    step!(a_stored_password_ends_with_its_sessions(site).await);
+    step!(a_program_serves_logins_to_servers(site).await);
+    step!(the_monitor_follows_its_file(site).await);
+    step!(no_file_or_log_has_a_password(site));
+}
+
+fn no_file_or_log_has_a_password(site: &Site) {
     site.lab.demo.create_backup(1);
     let mut grep = Command::new("grep");
     let found = grep

@@ -132,6 +132,7 @@ impl Rotation<'_> {
     }
 }
 
+#[has_steps]
 pub(crate) async fn check(lab: &Lab) {
     let rotation = Rotation {
         lab,
@@ -157,19 +158,25 @@ pub(crate) async fn check(lab: &Lab) {
         }
     };
     let rotate = async {
-        Box::pin(rotation.by_the_recipe()).await;
-        Box::pin(rotation.with_the_server_first()).await;
+        stage!(by_the_recipe = Box::pin(rotation.by_the_recipe()).await);
+        step!(with_the_server_first = Box::pin(rotation.with_the_server_first()).await);
         is_over.set(true);
     };
     tokio::join!(join_all(clients.iter_mut().map(work)), rotate);
+    step!(a_lock_holds_at_once(lab, &mut clients).await);
+    lab.set("connection_max_age_ms", default_age).await;
+    lab.load("USERS", &["DELETE FROM {p}_users WHERE username = 'rota'"])
+        .await;
+}
 
-    // A locked account gets no time for a rotation.
+/// A locked account gets no time for a rotation.
+async fn a_lock_holds_at_once(lab: &Lab, clients: &mut [Client]) {
     lab.set("connection_max_age_ms", "1000").await;
     lab.root(&format!(
         "ALTER USER {USER} {}",
         lab.pick("ACCOUNT LOCK", "NOLOGIN")
     ));
-    for client in &mut clients {
+    for client in clients {
         let error = eventually("the lock", PATIENCE, async || {
             client.query("SELECT 1").await.err()
         })
@@ -179,7 +186,4 @@ pub(crate) async fn check(lab: &Lab) {
             "{error:?}"
         );
     }
-    lab.set("connection_max_age_ms", default_age).await;
-    lab.load("USERS", &["DELETE FROM {p}_users WHERE username = 'rota'"])
-        .await;
 }

@@ -39,6 +39,11 @@ fn psql(lab: &Lab, (user, password): (&str, &str), options: &str, commands: &[&s
     try_output_trimmed(&mut psql).unwrap_or_else(|errors| errors)
 }
 
+fn who(lab: &Lab, account: (&str, &str), options: &str) -> String {
+    psql(lab, account, options, &["SELECT current_user"])
+}
+
+#[has_steps]
 pub(crate) async fn on_postgresql(lab: &Lab) {
     let mut directory = Slapd::start("lea", "of-ldap");
     lab.root("CREATE ROLE lea LOGIN; CREATE ROLE trusted LOGIN PASSWORD 'unused'");
@@ -57,14 +62,22 @@ pub(crate) async fn on_postgresql(lab: &Lab) {
     create(lab, "hashed", &hash_like);
     create(lab, "bearer", &token);
     pass_through(lab).await;
-    let who =
-        |account: (&str, &str), options| psql(lab, account, options, &["SELECT current_user"]);
     eventually("the role of LDAP", PATIENCE, async || {
-        equal(who(("lea", "of-ldap"), ""), "lea")
+        equal(who(lab, ("lea", "of-ldap"), ""), "lea")
     })
     .await;
-    assert_eq!(who(("una", "hers"), ""), "una");
-    assert_eq!(who(("bearer", &token), ""), "bearer");
+    step!(the_server_judges_each_login(lab, &hash_like, &token));
+    lab.set("authentication_method", "1").await;
+    step!(no_cleartext_without_tls(lab));
+    step!(a_new_password_ends_the_old(lab));
+    lab.set("auth_cache_ttl_ms", "0").await;
+    step!(without_the_directory_nobody_logs_in(lab, &mut directory));
+    step!(a_session_ends_with_its_token(lab));
+}
+
+fn the_server_judges_each_login(lab: &Lab, hash_like: &str, token: &str) {
+    assert_eq!(who(lab, ("una", "hers"), ""), "una");
+    assert_eq!(who(lab, ("bearer", token), ""), "bearer");
     for (account, options) in [
         (("lea", "wrong"), ""),
         (("lea", "of-ldap"), "sslmode=disable"),
@@ -72,35 +85,38 @@ pub(crate) async fn on_postgresql(lab: &Lab) {
         (("una", "hers"), "dbname=sbtest"),
         (("una", "hers"), "dbname=none"),
         (("trusted", "unused"), ""),
-        (("hashed", hash_like.as_str()), ""),
+        (("hashed", hash_like), ""),
         (("bearer", &token[1..]), ""),
         (("*", "any"), ""),
     ] {
-        let answer = who(account, options);
+        let answer = who(lab, account, options);
         assert!(answer.contains(DENIED), "{} {options}: {answer}", account.0);
     }
-    lab.set("authentication_method", "1").await;
-    assert_eq!(
-        raw::challenge(lab, 1, "lea").0,
-        10,
-        "no cleartext without TLS"
-    );
+}
 
-    // A new password shares no connection with the old password, and closes the old connection.
+fn no_cleartext_without_tls(lab: &Lab) {
+    assert_eq!(raw::challenge(lab, 1, "lea").0, 10, "SCRAM");
+}
+
+/// A new password shares no connection with the old password, and closes the old connection.
+fn a_new_password_ends_the_old(lab: &Lab) {
     let pid = |password| psql(lab, ("una", password), "", &["SELECT pg_backend_pid()"]);
     let first: u32 = pid("hers").parse().unwrap();
     alter(lab, "una", "new");
     assert_ne!(pid("new").parse::<u32>().unwrap(), first);
     assert!(pid("hers").contains(DENIED));
+}
 
-    lab.set("auth_cache_ttl_ms", "0").await;
+fn without_the_directory_nobody_logs_in(lab: &Lab, directory: &mut Slapd) {
     directory.process.stop();
     assert!(
-        who(("lea", "of-ldap"), "").contains(DENIED),
+        who(lab, ("lea", "of-ldap"), "").contains(DENIED),
         "despite its idle connection"
     );
+}
 
-    // The token expires, and the session loses its connection. Then comes a ping, or a statement.
+/// The token expires, and the session loses its connection. Then comes a ping, or a statement.
+fn a_session_ends_with_its_token(lab: &Lab) {
     let port = lab.server.port();
     let expire = format!(
         "\\! PGPASSWORD=postgres psql -Xq -h 127.0.0.1 -p {port} -U postgres \

@@ -33,7 +33,8 @@ struct Pooler {
     console: String,
 }
 
-pub(crate) async fn the_import_serves_clients_as_its_pgbouncer_does(lab: &Lab) {
+#[has_steps]
+pub(crate) async fn check(lab: &Lab) {
     let _ = lab.server.root(
         "postgres",
         "CREATE ROLE solo LOGIN PASSWORD 's'; CREATE ROLE keeper LOGIN PASSWORD 'keeper'",
@@ -65,7 +66,7 @@ pub(crate) async fn the_import_serves_clients_as_its_pgbouncer_does(lab: &Lab) {
         port: real.port,
         console: format!("port={} user=demo password=demo", real.port),
     };
-    theirs.serve_all().await;
+    steps!(pgbouncer = serve_all(&theirs).await);
 
     let directory = lab.demo.node_dir(1).join("data/import");
     let ini = ini.replace("{dir}/", "");
@@ -81,10 +82,13 @@ pub(crate) async fn the_import_serves_clients_as_its_pgbouncer_does(lab: &Lab) {
         port: 6133,
         console: "port=6132 user=stats password=stats".into(),
     };
-    ours.serve_all().await;
+    steps!(nodes = serve_all(&ours).await);
+    step!(a_reset_leaves_only_names_of_settings(&ours).await);
+}
 
-    // PgBouncer's reset leaves the names of custom settings and the random seed. The import allows
-    // only the names.
+/// PgBouncer's reset leaves the names of custom settings and the random seed. The import allows
+/// only the names.
+async fn a_reset_leaves_only_names_of_settings(ours: &Pooler) {
     for (sql, is_reused) in [("SET app.tenant = 'a'", true), ("SELECT setseed(0)", false)] {
         let first = ours.client("demo", "jobs").await;
         first.batch_execute(sql).await.unwrap();
@@ -97,105 +101,106 @@ pub(crate) async fn the_import_serves_clients_as_its_pgbouncer_does(lab: &Lab) {
     }
 }
 
-impl Pooler {
-    async fn serve_all(&self) {
-        self.names_are_resolved().await;
-        self.each_pair_has_its_pool().await;
-        self.session_mode_cleans_and_reuses().await;
-    }
+#[has_steps]
+async fn serve_all(pooler: &Pooler) {
+    step!(names_are_resolved(pooler).await);
+    step!(each_pair_has_its_pool(pooler).await);
+    step!(session_mode_cleans_and_reuses(pooler).await);
+}
 
-    async fn names_are_resolved(&self) {
-        for (user, database, expected) in [
-            ("ann", "shop", "ann in demo"),
-            ("ann", "Shop", "ann in sbtest"),
-            // A looked-up user would wait at PgBouncer for two minutes.
-            ("demo", "SHOP", "refused"),
-            // PgBouncer 1.18 would log in there with the SCRAM keys of a looked-up client.
-            ("far", "forced", "keeper in demo"),
-            ("keeper", "shop", "keeper in demo"),
-            ("far", "shop", "refused"),
-            ("far", "demo", "far in demo"),
-            ("solo", "forced", "refused"),
-            ("demo", "demo", "refused"),
-            ("demo", "sbtest", "demo in sbtest"),
-        ] {
-            let who = "SELECT session_user || ' in ' || current_database()";
-            let found = match self.login(user, database).await {
-                Ok(client) => value(&client, who).await,
-                Err(_) => "refused".into(),
-            };
-            assert_eq!(found, expected, "{user} at {database} on {}", self.port);
-        }
+async fn names_are_resolved(pooler: &Pooler) {
+    for (user, database, expected) in [
+        ("ann", "shop", "ann in demo"),
+        ("ann", "Shop", "ann in sbtest"),
+        // A looked-up user would wait at PgBouncer for two minutes.
+        ("demo", "SHOP", "refused"),
+        // PgBouncer 1.18 would log in there with the SCRAM keys of a looked-up client.
+        ("far", "forced", "keeper in demo"),
+        ("keeper", "shop", "keeper in demo"),
+        ("far", "shop", "refused"),
+        ("far", "demo", "far in demo"),
+        ("solo", "forced", "refused"),
+        ("demo", "demo", "refused"),
+        ("demo", "sbtest", "demo in sbtest"),
+    ] {
+        let who = "SELECT session_user || ' in ' || current_database()";
+        let found = match pooler.login(user, database).await {
+            Ok(client) => value(&client, who).await,
+            Err(_) => "refused".into(),
+        };
+        assert_eq!(found, expected, "{user} at {database} on {}", pooler.port);
     }
+}
 
-    /// All pools are full at once, and one more client of each gets a connection of its own pool.
-    async fn each_pair_has_its_pool(&self) {
-        let mut pools = Vec::new();
-        for (users, database) in [
-            (&["ann"; 3][..], "demo"),
-            (&["far"; 3], "demo"),
-            (&["ann"; 3], "sbtest"),
-            (&["ann"; 2], "shop"),
-            (&["demo"; 2], "Shop"),
-            (&["far", "demo"], "forced"),
-        ] {
-            let mut clients = Vec::new();
-            for user in users {
-                clients.push(self.client(user, database).await);
-            }
-            pools.push((clients, database));
+/// All pools are full at once, and one more client of each gets a connection of its own pool.
+async fn each_pair_has_its_pool(pooler: &Pooler) {
+    let mut pools = Vec::new();
+    for (users, database) in [
+        (&["ann"; 3][..], "demo"),
+        (&["far"; 3], "demo"),
+        (&["ann"; 3], "sbtest"),
+        (&["ann"; 2], "shop"),
+        (&["demo"; 2], "Shop"),
+        (&["far", "demo"], "forced"),
+    ] {
+        let mut clients = Vec::new();
+        for user in users {
+            clients.push(pooler.client(user, database).await);
         }
-        let mut full = Vec::new();
-        for (mut clients, database) in pools {
-            let last = clients.pop().unwrap();
-            let mut pids = Vec::new();
-            for client in &clients {
-                client.batch_execute("BEGIN").await.unwrap();
-                pids.push(pid(client).await);
-            }
-            let last = tokio::spawn(async move { pid(&last).await });
-            full.push((clients, pids, last, database));
-        }
-        self.await_waiters(full.len());
-        for (clients, pids, last, database) in full {
-            assert!(!last.is_finished(), "{database} on {}", self.port);
-            clients[0].batch_execute("COMMIT").await.unwrap();
-            let last = last.await.unwrap();
-            // A node gives no connection of one user to another.
-            assert!(
-                last == pids[0] || database == "forced",
-                "{database} on {}",
-                self.port
-            );
-        }
+        pools.push((clients, database));
     }
+    let mut full = Vec::new();
+    for (mut clients, database) in pools {
+        let last = clients.pop().unwrap();
+        let mut pids = Vec::new();
+        for client in &clients {
+            client.batch_execute("BEGIN").await.unwrap();
+            pids.push(pid(client).await);
+        }
+        let last = tokio::spawn(async move { pid(&last).await });
+        full.push((clients, pids, last, database));
+    }
+    pooler.await_waiters(full.len());
+    for (clients, pids, last, database) in full {
+        assert!(!last.is_finished(), "{database} on {}", pooler.port);
+        clients[0].batch_execute("COMMIT").await.unwrap();
+        let last = last.await.unwrap();
+        // A node gives no connection of one user to another.
+        assert!(
+            last == pids[0] || database == "forced",
+            "{database} on {}",
+            pooler.port
+        );
+    }
+}
 
-    async fn session_mode_cleans_and_reuses(&self) {
-        for (user, database) in [("demo", "jobs"), ("solo", "demo")] {
-            let mut client = self.client(user, database).await;
-            let first = value(&client, "SELECT pg_backend_pid()").await;
-            for sql in [LITTER, "SET work_mem = '9MB'", "SELECT 1"] {
-                client.batch_execute(sql).await.unwrap();
-                drop(client);
-                client = self.client(user, database).await;
-                let found = [pid(&client).await, value(&client, TRACES).await];
-                assert_eq!(found, [&first, "4MB"], "{sql} on {}", self.port);
-            }
-            let next = self.client(user, database).await;
-            let next = tokio::spawn(async move { pid(&next).await });
-            self.await_waiters(1);
-            assert!(pid(&client).await == first && !next.is_finished());
+async fn session_mode_cleans_and_reuses(pooler: &Pooler) {
+    for (user, database) in [("demo", "jobs"), ("solo", "demo")] {
+        let mut client = pooler.client(user, database).await;
+        let first = value(&client, "SELECT pg_backend_pid()").await;
+        for sql in [LITTER, "SET work_mem = '9MB'", "SELECT 1"] {
+            client.batch_execute(sql).await.unwrap();
             drop(client);
-            assert_eq!(next.await.unwrap(), first);
+            client = pooler.client(user, database).await;
+            let found = [pid(&client).await, value(&client, TRACES).await];
+            assert_eq!(found, [&first, "4MB"], "{sql} on {}", pooler.port);
         }
-        // The user's pool mode wins over that of the database.
-        let clients = [
-            self.client("far", "jobs").await,
-            self.client("far", "jobs").await,
-        ];
-        assert_eq!(pid(&clients[0]).await, pid(&clients[1]).await);
+        let next = pooler.client(user, database).await;
+        let next = tokio::spawn(async move { pid(&next).await });
+        pooler.await_waiters(1);
+        assert!(pid(&client).await == first && !next.is_finished());
+        drop(client);
+        assert_eq!(next.await.unwrap(), first);
     }
+    // The user's pool mode wins over that of the database.
+    let clients = [
+        pooler.client("far", "jobs").await,
+        pooler.client("far", "jobs").await,
+    ];
+    assert_eq!(pid(&clients[0]).await, pid(&clients[1]).await);
+}
 
+impl Pooler {
     fn await_waiters(&self, count: usize) {
         let login = format!("host={} dbname=pgbouncer {}", self.host, self.console);
         wait_for(

@@ -9,7 +9,18 @@ use quorumsql_harness::wait::wait_for;
 
 use crate::lab::{Answer, LIMIT, Lab, Row, pid, value};
 
-pub(crate) fn columns_and_types_are_pgbouncers(lab: &Lab) {
+#[has_steps]
+pub(crate) async fn check(lab: &Lab) {
+    step!(columns_and_types_are_pgbouncers(lab));
+    stage!(lists_cover_all_nodes(lab).await);
+    step!(debians_exporter_works(lab).await);
+    step!(prepared_statements_are_counted(lab).await);
+    step!(the_queries_of_prometheus_communitys_exporter_are_answered(
+        lab
+    ));
+}
+
+fn columns_and_types_are_pgbouncers(lab: &Lab) {
     // Debian's own Python, which has the exporter's psycopg2.
     let columns =
         |login: String| run(&["/usr/bin/python3", "-c", include_str!("columns.py"), &login]);
@@ -39,7 +50,7 @@ pub(crate) fn columns_and_types_are_pgbouncers(lab: &Lab) {
     );
 }
 
-pub(crate) async fn lists_cover_all_nodes(lab: &Lab) {
+async fn lists_cover_all_nodes(lab: &Lab) {
     let mut clients = Vec::new();
     for node in 1..=3 {
         let client = lab.client(node, "sbtest").await;
@@ -146,7 +157,7 @@ pub(crate) async fn lists_cover_all_nodes(lab: &Lab) {
     assert_eq!(elsewhere("SHOW POOLS")[0]["database"], "sbtest");
 }
 
-pub(crate) async fn prepared_statements_are_counted(lab: &Lab) {
+async fn prepared_statements_are_counted(lab: &Lab) {
     let client = lab.client(2, "postgres").await;
     let statement = client.prepare("SELECT 1").await.unwrap();
     for _ in 0..2 {
@@ -173,7 +184,7 @@ pub(crate) async fn prepared_statements_are_counted(lab: &Lab) {
 
 /// The exporter of prometheus-community (0.12) demands an answer to each query, a number in each
 /// column that becomes a metric, and no metric twice.
-pub(crate) fn the_queries_of_prometheus_communitys_exporter_are_answered(lab: &Lab) {
+fn the_queries_of_prometheus_communitys_exporter_are_answered(lab: &Lab) {
     let show = |list: &str| {
         let answer = Answer::of(lab.psql(3, "stats", "pgbouncer", &format!("SHOW {list};")));
         assert!(answer.is_ok && answer.messages.is_empty(), "{answer:?}");
@@ -219,7 +230,7 @@ pub(crate) fn the_queries_of_prometheus_communitys_exporter_are_answered(lab: &L
     }
 }
 
-pub(crate) async fn debians_exporter_works(lab: &Lab) {
+async fn debians_exporter_works(lab: &Lab) {
     let _clients = [lab.client(1, "demo").await, lab.client(3, "demo").await];
     let directory = tempfile::tempdir().unwrap();
     let port = free_port();

@@ -19,7 +19,8 @@ fn load(lab: &Lab, change: &str) {
     );
 }
 
-pub(crate) async fn no_write_goes_to_the_old_place(lab: &Lab) {
+#[has_steps]
+pub(crate) async fn check(lab: &Lab) {
     let nodes = &Nodes::of(&lab.demo, Protocol::Pgsql);
     let second = Postgres::start(&[]);
     for server in [&lab.server, &second] {
@@ -34,6 +35,17 @@ pub(crate) async fn no_write_goes_to_the_old_place(lab: &Lab) {
          INSERT INTO pgsql_databases (name, dbname, hostgroup) VALUES ('moving', 'demo', 40);
          INSERT INTO pgsql_users (username, password, fast_forward, attributes) VALUES ('fast', 'fast', 1, json_object('backend_user', 'demo'))"
     ));
+    stage!(no_write_goes_to_the_old_place(lab, nodes, [one, two]).await);
+    step!(clients_under_a_limit_follow(lab, nodes, &format!("{one}/sbtest")).await);
+    stage!(a_dedicated_login_follows(lab, nodes, &format!("{one}/demo")).await);
+    step!(sessions_that_cannot_follow_end(lab, nodes).await);
+    load(lab,
+        "DELETE FROM pgsql_databases; DELETE FROM pgsql_servers WHERE hostgroup_id >= 40;
+         DELETE FROM pgsql_users WHERE username = 'fast'; UPDATE pgsql_users SET default_hostgroup = 10",
+    );
+}
+
+async fn no_write_goes_to_the_old_place(lab: &Lab, nodes: &Nodes, [one, two]: [u16; 2]) {
     let new_port = format!("UPDATE pgsql_servers SET port = {two} WHERE hostgroup_id = 42");
     for (change, port, database) in [
         (
@@ -55,22 +67,19 @@ pub(crate) async fn no_write_goes_to_the_old_place(lab: &Lab) {
     ] {
         clients_follow(lab, nodes, change, &format!("{port}/{database}"), false).await;
     }
-    // Under a limit, statements wait before the pool, and a BEGIN takes no connection.
+}
+
+/// Under a limit, statements wait before the pool, and a BEGIN takes no connection.
+async fn clients_under_a_limit_follow(lab: &Lab, nodes: &Nodes, place: &str) {
     load(
         lab,
         "INSERT INTO workload_limits (protocol, class, max_concurrency) VALUES ('pgsql', 'oltp', 100)",
     );
     let rule = "INSERT INTO pgsql_query_rules (rule_id, active, destination_hostgroup, apply) VALUES (1, 1, 10, 1)";
-    clients_follow(lab, nodes, rule, &format!("{one}/sbtest"), true).await;
+    clients_follow(lab, nodes, rule, place, true).await;
     load(
         lab,
         "DELETE FROM workload_limits; DELETE FROM pgsql_query_rules",
-    );
-    a_dedicated_login_follows(lab, nodes, &format!("{one}/demo")).await;
-    sessions_that_cannot_follow_end(lab, nodes).await;
-    load(lab,
-        "DELETE FROM pgsql_databases; DELETE FROM pgsql_servers WHERE hostgroup_id >= 40;
-         DELETE FROM pgsql_users WHERE username = 'fast'; UPDATE pgsql_users SET default_hostgroup = 10",
     );
 }
 

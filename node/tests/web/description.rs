@@ -30,6 +30,7 @@ const FOR_STATS: [&str; 18] = [
     "Traffic_ReadTail",
 ];
 
+#[has_steps]
 pub(crate) fn check(demo: &Demo) {
     let secrets = format!(
         "INSERT INTO mysql_users (username, password) VALUES ('loaded', '{PASSWORD}');
@@ -38,6 +39,13 @@ pub(crate) fn check(demo: &Demo) {
     );
     demo.admin(1, &secrets);
     let as_admin = Rest::new(demo, 1, "admin");
+    step!(every_operation_fits(demo, &as_admin));
+    step!(wrong_requests_get_a_hint(&as_admin));
+    step!(passwords_are_masked(&as_admin));
+    demo.admin(1, "DELETE FROM pgsql_users WHERE username = 'staged'");
+}
+
+fn every_operation_fits(demo: &Demo, as_admin: &Rest) {
     let as_stats = Rest::new(demo, 1, "stats");
     wait_for("a point of the graphs", PATIENCE, || {
         as_stats.get("/overview").ok()["traffic"]["points"]
@@ -92,6 +100,9 @@ pub(crate) fn check(demo: &Demo) {
         }
     }
     assert!(called > 50, "only {called} calls");
+}
+
+fn wrong_requests_get_a_hint(as_admin: &Rest) {
     as_admin.get("/nothing").is_refused(404, "openapi.json");
     as_admin.get("/sql").is_refused(405, "openapi.json");
     as_admin
@@ -100,7 +111,9 @@ pub(crate) fn check(demo: &Demo) {
     as_admin
         .get("/config/history?limit=x")
         .is_refused(400, "INVALID_ARGUMENT");
+}
 
+fn passwords_are_masked(as_admin: &Rest) {
     for path in [
         "/config?from=memory",
         "/config/diff",
@@ -119,7 +132,6 @@ pub(crate) fn check(demo: &Demo) {
         text.contains("2A2A2A2A") && !text.contains(PASSWORD),
         "{text}"
     );
-    demo.admin(1, "DELETE FROM pgsql_users WHERE username = 'staged'");
 }
 
 /// The path with each value of the parameter filled in.

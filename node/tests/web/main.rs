@@ -28,12 +28,12 @@ fn rest_serves_the_services_to_those_who_may_call_them() {
     let directory = programs.path().to_str().unwrap();
     let mut demo = Demo::start_with(3, &[], &[("QUORUMSQL_NODE__PROGRAMS_DIR", directory)]);
     client::allow_slow_changes(&demo, 3);
-    description::check(&demo);
-    servers::check(&demo);
-    statements::check(&demo);
-    accounts::check(&demo);
-    programs::check(&demo, programs.path());
-    port::check(&mut demo);
+    steps!(description::check(&demo));
+    steps!(servers::check(&demo));
+    steps!(statements::check(&demo));
+    steps!(accounts::check(&demo));
+    step!(programs::check(&demo, programs.path()));
+    steps!(port::check(&mut demo));
 }
 
 #[test]

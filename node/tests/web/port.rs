@@ -9,13 +9,13 @@ use quorumsql_harness::wait::{PATIENCE, wait_for};
 
 use crate::client::{JSON, Rest, curl, wait_until_open};
 
+#[has_steps]
 pub(crate) fn check(demo: &mut Demo) {
-    a_view_is_current_on_request(demo);
-    variables_move_and_close_it(demo);
-    a_restart_refuses_nobody(demo);
-    demo.kill(3);
-    off_loopback_it_has_tls(demo);
-    without_a_quorum_it_shows_what_it_knows(demo);
+    step!(a_view_is_current_on_request(demo));
+    step!(variables_move_and_close_it(demo));
+    step!(a_restart_refuses_nobody(demo));
+    step!(off_loopback_it_has_tls(demo));
+    step!(without_a_quorum_it_shows_what_it_knows(demo));
 }
 
 fn set(demo: &Demo, assignment: &str) {
@@ -56,6 +56,7 @@ fn a_restart_refuses_nobody(demo: &Demo) {
 }
 
 fn off_loopback_it_has_tls(demo: &mut Demo) {
+    demo.kill(3);
     let port = free_port();
     demo.restart_with(3, &[("QUORUMSQL_LISTEN__WEB", &format!("0.0.0.0:{port}"))]);
     let address = format!("{}:{port}", demo.host(3));

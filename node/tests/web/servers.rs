@@ -7,7 +7,13 @@ use quorumsql_harness::wait::{PATIENCE, equal, wait_for};
 
 use crate::client::Rest;
 
+#[has_steps]
 pub(crate) fn check(demo: &Demo) {
+    step!(ctl_status_begins_with_them(demo));
+    step!(connections_of_other_nodes_count(demo));
+}
+
+fn ctl_status_begins_with_them(demo: &Demo) {
     let expected = "protocol role state lag\n\
         mysql writer online -\nmysql reader online 0\nmysql reader online 0\n\
         pgsql writer online -\npgsql reader online 0\npgsql reader online 0\n";
@@ -21,7 +27,9 @@ pub(crate) fn check(demo: &Demo) {
         let servers = text.lines().take_while(|line| !line.is_empty());
         equal(servers.map(brief).collect::<String>(), expected)
     });
+}
 
+fn connections_of_other_nodes_count(demo: &Demo) {
     // The connection is in the pool of another node.
     let client = Command::new("mariadb")
         .args([

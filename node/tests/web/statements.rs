@@ -10,9 +10,16 @@ use crate::client::{Rest, api};
 
 const HOSTILE: &str = r#"x'); DELETE FROM mysql_users; -- \' "?" <img src=x>"#;
 
+#[has_steps]
 pub(crate) fn check(demo: &Demo) {
     // Through a follower, unless there was an election.
     let rest = Rest::new(demo, 2, "admin");
+    step!(a_change_is_bound_watched_and_rolled_back(demo, &rest));
+    step!(an_admin_may_send_a_large_document(&rest));
+    step!(a_stats_account_only_reads(demo));
+}
+
+fn a_change_is_bound_watched_and_rolled_back(demo: &Demo, rest: &Rest) {
     let before = rest.get("/config").ok()["revision"].as_u64().unwrap();
     let mut watcher = Command::new("curl")
         .args(["-sN", "--noproxy", "*", "-m", "60", "-u", "admin:admin"])
@@ -67,7 +74,9 @@ pub(crate) fn check(demo: &Demo) {
     };
     roll_back(before).is_refused(409, "CONFLICT");
     assert_eq!(roll_back(before + 1).ok()["revision"], before + 2);
+}
 
+fn an_admin_may_send_a_large_document(rest: &Rest) {
     // Far more than a client without an account may send.
     let document = rest.get("/config").ok()["document"]
         .as_str()
@@ -76,7 +85,9 @@ pub(crate) fn check(demo: &Demo) {
     let document = document + &"# a long comment\n".repeat(20_000);
     let applied = rest.post("/config/apply", &json!({ "document": document }));
     assert_eq!(applied.ok()["committed"], false);
+}
 
+fn a_stats_account_only_reads(demo: &Demo) {
     let stats = Rest::new(demo, 2, "stats");
     stats
         .sql("DELETE FROM mysql_users", &[])
