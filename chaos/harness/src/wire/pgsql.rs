@@ -1,1 +1,0 @@
-//! A PostgreSQL client that sends and reads messages.
