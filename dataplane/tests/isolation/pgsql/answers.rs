@@ -2,8 +2,7 @@
 
 use std::collections::VecDeque;
 
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frontend;
+use quorumsql_harness::wire::pgsql::{ErrorFields, query};
 
 use super::dialogue::PgsqlDialogue;
 use super::grammar::SYNTAX;
@@ -125,7 +124,7 @@ impl PgsqlDialogue {
             tag == b'E' && (holds(body, CANCELLED) || holds(body, "C08006")) && !self.sees_end;
         if may_be_hit {
             self.end.push('!');
-            frontend::query(out, format!("SELECT '{}'", self.end).as_bytes());
+            out.extend(query(format!("SELECT '{}'", self.end)));
         }
         self.sees_end |= tag == b'D' && holds(body, &self.end);
         if tag == b'Z' && self.sees_end {

@@ -2,9 +2,10 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use quorumsql_wire::pgsql::auth::{CleartextPolicy, ClientAuth, ClientStep};
-use quorumsql_wire::pgsql::frontend::{self, Target};
-use quorumsql_wire::pgsql::{frame, startup};
+use quorumsql_harness::wire::pgsql::{
+    HEADER_SIZE, Login, Target, bind, cancel_request, close, copy_data, copy_done, copy_fail,
+    describe, execute, first_message, flush, function_call, parse, query, startup, sync, terminate,
+};
 
 use super::answers::{Due, Kind};
 use super::grammar::{COPY, STATEMENTS};
@@ -21,9 +22,7 @@ const SETTINGS: [&str; 2] = ["timezone", "datestyle"];
 /// The state of one connection of a client.
 pub(crate) struct PgsqlDialogue {
     pub(super) me: String,
-    login: Option<ClientAuth>,
-    is_logged_in: bool,
-    key: (u32, Vec<u8>),
+    login: Login,
     /// Settings of the login, to which RESET goes back.
     pub(super) start: Settings,
     pub(super) due: VecDeque<Due>,
@@ -72,19 +71,15 @@ impl Dialogue for PgsqlDialogue {
             start.insert(name, value.into());
             ledger.set_for_good(name, value);
         }
-        let all = [
+        let fixed = [
             ("user", "demo"),
             ("database", "demo"),
             ("search_path", path.as_str()),
-        ]
-        .into_iter()
-        .chain(parameters.iter().copied());
-        startup::startup_message(out, all);
+        ];
+        out.extend(startup(&[&fixed[..], &parameters].concat()));
         Self {
             me,
-            login: Some(ClientAuth::new("demo", "demo", CleartextPolicy::Refuse)),
-            is_logged_in: false,
-            key: (0, Vec::new()),
+            login: Login::new("demo", "demo"),
             start,
             due: VecDeque::new(),
             awaited: 0,
@@ -157,7 +152,7 @@ impl Dialogue for PgsqlDialogue {
                     );
                 }
                 self.expect_ready(ledger);
-                frontend::query(out, rest.as_bytes());
+                out.extend(query(rest));
             }
             "P" => {
                 self.texts.insert(name.into(), more.into());
@@ -168,7 +163,7 @@ impl Dialogue for PgsqlDialogue {
                     })),
                     ledger,
                 );
-                frontend::parse(out, unnamed(name).as_bytes(), more.as_bytes(), b"");
+                out.extend(parse(&unnamed(name), more));
             }
             "B" => {
                 let (statement, values) = more.split_once(' ').unwrap_or((more, ""));
@@ -195,12 +190,7 @@ impl Dialogue for PgsqlDialogue {
                     Some(Said::find(STATEMENTS, &text)),
                     ledger,
                 );
-                frontend::bind(
-                    out,
-                    unnamed(name).as_bytes(),
-                    unnamed(statement).as_bytes(),
-                    &arguments(&values),
-                );
+                out.extend(bind(&unnamed(name), &unnamed(statement), &values));
             }
             "D" => {
                 // The Parse before it may be answered from memory: then this is where a BEGIN waits for a server.
@@ -211,7 +201,7 @@ impl Dialogue for PgsqlDialogue {
                     .map(|text| Said::find(STATEMENTS, text))
                     .filter(Said::must_succeed);
                 self.expect(Kind::Describe, begin, ledger);
-                frontend::describe(out, target(), unnamed(more).as_bytes());
+                out.extend(describe(target(), &unnamed(more)));
             }
             "E" => {
                 let (_, text) = self.portals.get(name).cloned().unwrap_or_default();
@@ -220,41 +210,37 @@ impl Dialogue for PgsqlDialogue {
                     Some(Said::find(STATEMENTS, &text)),
                     ledger,
                 );
-                frontend::execute(out, unnamed(name).as_bytes(), more.parse().unwrap());
+                out.extend(execute(&unnamed(name), more.parse().unwrap()));
             }
             "C" => {
                 self.expect(Kind::Close, None, ledger);
-                frontend::close(out, target(), unnamed(more).as_bytes());
+                out.extend(close(target(), &unnamed(more)));
             }
             "S" => {
                 self.skips = false;
                 self.expect_ready(ledger);
-                frontend::sync(out);
+                out.extend(sync());
             }
             "H" => {
                 self.awaited = self.due.len();
-                frame::encode(out, b'H', |_| {});
+                out.extend(flush());
             }
             "F" => {
-                // int4pl(1, 2), with arguments and result as text.
+                // int4pl(1, 2).
                 self.expect(Kind::Call, None, ledger);
                 self.expect_ready(ledger);
-                frame::encode(out, b'F', |out| {
-                    out.extend_from_slice(b"\0\0\0\xb1\0\0\0\x02\0\0\0\x011\0\0\0\x012\0\0")
-                });
+                out.extend(function_call(177, &["1", "2"]));
             }
             "d" => {
                 self.copy(rest, ledger);
-                frame::encode(out, b'd', |out| {
-                    out.extend_from_slice(format!("{rest}\n").as_bytes())
-                });
+                out.extend(copy_data(format!("{rest}\n")));
             }
-            "c" => frame::encode(out, b'c', |_| {}),
-            "f" => frontend::copy_fail(out, rest.as_bytes()),
+            "c" => out.extend(copy_done()),
+            "f" => out.extend(copy_fail(rest)),
             "quit" => {
                 self.excuse(Trouble::Leaving);
                 self.holds_lock = false;
-                frontend::terminate(out);
+                out.extend(terminate());
             }
             _ => panic!("no message: {message}"),
         }
@@ -266,55 +252,31 @@ impl Dialogue for PgsqlDialogue {
         out: &mut Vec<u8>,
         ledger: &mut Ledger,
     ) -> Result<Option<Heard>, String> {
-        let Some(frame) = frame::decode(bytes, usize::MAX).map_err(|error| error.to_string())?
-        else {
+        let Some((tag, body)) = first_message(bytes).map_err(|error| error.to_string())? else {
             return Ok(None);
         };
-        let size = frame.size();
-        if self.is_logged_in {
-            let note = if self.is_wild {
-                self.on_wild(frame.tag, frame.body, out)
-            } else {
-                self.on_message(frame.tag, frame.body, ledger)?
-            };
-            return Ok(Some(Heard { size, note }));
-        }
-        match (frame.tag, &mut self.login) {
-            (b'R', Some(auth)) => {
-                if auth
-                    .on_request(frame.body, &[7; 18], out)
-                    .map_err(|error| format!("login: {error}"))?
-                    == ClientStep::Done
-                {
-                    self.login = None;
-                }
-            }
-            (b'K', _) => {
-                self.key = (
-                    u32::from_be_bytes(frame.body[..4].try_into().unwrap()),
-                    frame.body[4..].to_vec(),
-                )
-            }
-            (b'Z', _) => self.is_logged_in = true,
-            (b'S' | b'N', _) => {}
-            (tag, _) => {
-                return Err(format!(
-                    "login: {} {}",
-                    char::from(tag),
-                    String::from_utf8_lossy(frame.body)
-                ));
-            }
-        }
-        let note = self.is_logged_in.then(|| "logged in".into());
+        let size = HEADER_SIZE + body.len();
+        let note = if !self.is_logged_in() {
+            out.extend(
+                self.login
+                    .on_message(tag, body)
+                    .map_err(|error| error.to_string())?,
+            );
+            self.is_logged_in().then(|| "logged in".into())
+        } else if self.is_wild {
+            self.on_wild(tag, body, out)
+        } else {
+            self.on_message(tag, body, ledger)?
+        };
         Ok(Some(Heard { size, note }))
     }
 
     fn is_waiting(&self) -> bool {
-        !self.is_logged_in || self.awaited > 0
+        !self.is_logged_in() || self.awaited > 0
     }
 
     fn is_logged_in(&self) -> bool {
-        self.is_logged_in
+        self.login.is_complete
     }
 
     fn end(&mut self, ledger: &mut Ledger) {
@@ -338,13 +300,11 @@ impl Dialogue for PgsqlDialogue {
     }
 
     fn id(&self) -> u32 {
-        self.key.0
+        self.login.key.id
     }
 
     fn cancel_request(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        startup::cancel_request(&mut out, self.key.0, &self.key.1);
-        out
+        cancel_request(&self.login.key)
     }
 }
 
@@ -436,16 +396,4 @@ impl PgsqlDialogue {
         let parsed = self.settings_of.get(statement).filter(|_| !has_parameters);
         bound.into_iter().chain(parsed).cloned().collect()
     }
-}
-
-/// Encodes the part of Bind after the names, with all values as text.
-fn arguments(values: &[&str]) -> Vec<u8> {
-    let mut out = vec![0, 0];
-    out.extend((values.len() as u16).to_be_bytes());
-    for value in values {
-        out.extend((value.len() as u32).to_be_bytes());
-        out.extend(value.as_bytes());
-    }
-    out.extend([0, 0]);
-    out
 }

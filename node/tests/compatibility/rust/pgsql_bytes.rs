@@ -3,15 +3,14 @@
 //! Object ids that a run creates and ids of server processes are decoded so that `differences.rs`
 //! can name them. Everything else is the raw message.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-
 use anyhow::bail;
-use quorumsql_wire::pgsql::auth::{CleartextPolicy, ClientAuth, ClientStep};
-use quorumsql_wire::pgsql::backend::{decode_backend_key_data, decode_parameter_status, tag};
-use quorumsql_wire::pgsql::frontend::{self, Target as Object};
-use quorumsql_wire::pgsql::{frame, startup};
+use quorumsql_harness::wire::pgsql::{
+    Connection, Message, Target as Object, bind_with_formats, close, copy_data, copy_done,
+    describe, execute, flush, parse, query, sync, terminate,
+};
+use quorumsql_wire::pgsql::backend::{decode_parameter_status, tag};
 use serde_json::{Value, json};
+use tokio::runtime::{Builder, Runtime};
 
 use super::{hex, short};
 use crate::cases::{Parameter, Step};
@@ -23,8 +22,6 @@ pub(crate) const KINDS: &[&str] = &[
     "flush", "partial",
 ];
 
-/// Messages longer than any of the corpus are an error.
-const LONGEST: usize = 64 << 20;
 /// Rows and pieces of COPY of an answer that are shown one by one; the others are shown as one.
 const SHOWN: usize = 30;
 /// First object id that a server gives to what users create.
@@ -32,103 +29,68 @@ const FIRST_OWN_OID: u32 = 16_384;
 
 /// A client that takes values as text (format 0) or in binary form (format 1).
 pub(crate) struct Client<const FORMAT: u16> {
-    stream: TcpStream,
-    buffer: Vec<u8>,
+    runtime: Runtime,
+    connection: Connection,
 }
 
 impl<const FORMAT: u16> super::Client for Client<FORMAT> {
     fn connect(target: &Target) -> anyhow::Result<(Self, Value)> {
-        let stream = TcpStream::connect((target.host.as_str(), target.port))?;
-        stream.set_nodelay(true)?;
-        let mut connection = Self {
-            stream,
-            buffer: Vec::new(),
-        };
-        let mut bytes = Vec::new();
-        startup::startup_message(
-            &mut bytes,
-            [
-                ("user", "demo"),
-                ("database", "demo"),
-                ("application_name", "bytes"),
-            ],
-        );
-        connection.send(&bytes)?;
-        let mut auth = ClientAuth::new("demo", "demo", CleartextPolicy::Allow);
-        loop {
-            let (kind, body) = connection.message()?;
-            if kind == tag::ERROR {
-                bail!("{}", shown(kind, &body)?);
-            }
-            let mut answer = Vec::new();
-            if auth.on_request(&body, b"fixed nonce 123456", &mut answer)? == ClientStep::Done {
-                break;
-            }
-            connection.send(&answer)?;
-        }
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let mut connection =
+            runtime.block_on(Connection::open((target.host.as_str(), target.port)))?;
+        let parameters = [("database", "demo"), ("application_name", "bytes")];
         let mut facts = Vec::new();
-        loop {
-            let (kind, body) = connection.message()?;
+        for (kind, body) in runtime.block_on(connection.log_in(("demo", "demo"), &parameters))? {
             facts.push(match kind {
-                tag::BACKEND_KEY_DATA => {
-                    json!({ "backend_pid": decode_backend_key_data(&body)?.0 })
-                }
+                tag::BACKEND_KEY_DATA => json!({ "backend_pid": connection.key.id }),
                 tag::PARAMETER_STATUS => {
                     let (name, value) = decode_parameter_status(&body)?;
                     json!([short(name), short(value)])
                 }
                 _ => shown(kind, &body)?,
             });
-            if kind == tag::READY {
-                // The order of parameters is free.
-                facts.sort_by_key(ToString::to_string);
-                return Ok((connection, Value::Array(facts)));
-            }
         }
+        // The order of parameters is free.
+        facts.sort_by_key(ToString::to_string);
+        Ok((
+            Self {
+                runtime,
+                connection,
+            },
+            Value::Array(facts),
+        ))
     }
 
     fn step(&mut self, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<()> {
-        let mut out = Vec::new();
-        let text = step.sql.as_bytes();
+        let Step {
+            name, sql, sets, ..
+        } = step;
         let mut batches = 1;
-        match step.kind.as_str() {
-            "query" | "copy_in" | "copy_out" => frontend::query(&mut out, text),
-            "keep" => {
-                frontend::parse(&mut out, step.name.as_bytes(), text, &[]);
-                frontend::describe(&mut out, Object::Statement, step.name.as_bytes());
-                frontend::sync(&mut out);
-            }
+        let messages = match step.kind.as_str() {
+            "query" | "copy_in" | "copy_out" => vec![query(sql)],
+            "keep" => vec![parse(name, sql), describe(Object::Statement, name), sync()],
             "run" => {
-                batches = step.sets.len();
-                for set in &step.sets {
-                    Self::put_run(&mut out, step.name.as_bytes(), set, 0)?;
-                    frontend::sync(&mut out);
-                }
+                batches = sets.len();
+                sets.iter()
+                    .flat_map(|set| [Self::run(name, set, 0), sync()])
+                    .collect()
             }
-            "forget" => {
-                frontend::close(&mut out, Object::Statement, step.name.as_bytes());
-                frontend::sync(&mut out);
-            }
+            "forget" => vec![close(Object::Statement, name), sync()],
             "prepare" => {
-                frontend::parse(&mut out, b"", text, &[]);
-                frontend::describe(&mut out, Object::Statement, b"");
-                for set in &step.sets {
-                    Self::put_run(&mut out, b"", set, 0)?;
-                }
-                frontend::sync(&mut out);
+                let runs = sets.iter().flat_map(|set| Self::run("", set, 0)).collect();
+                vec![
+                    parse("", sql),
+                    describe(Object::Statement, ""),
+                    runs,
+                    sync(),
+                ]
             }
             "fetch" => return self.fetch(step, results),
             "flush" => return self.flush(step, results),
             "partial" => return self.partial(step, results),
-            _ => {
-                for (sql, parameters) in &step.pipeline {
-                    frontend::parse(&mut out, b"", sql.as_bytes(), &[]);
-                    Self::put_run(&mut out, b"", parameters, 0)?;
-                }
-                frontend::sync(&mut out);
-            }
-        }
-        self.send(&out)?;
+            _ => vec![Self::pipeline(step)],
+        };
+        self.send(&messages)?;
         let mut failed = false;
         for _ in 0..batches {
             failed |= self.answer(step, results)?;
@@ -137,68 +99,44 @@ impl<const FORMAT: u16> super::Client for Client<FORMAT> {
     }
 
     fn close(mut self) {
-        let mut out = Vec::new();
-        frontend::terminate(&mut out);
-        let _goodbye = self.send(&out);
-        let _end = self.stream.read(&mut [0]);
+        let _goodbye = self.send(&[terminate()]);
+        let _end = self.receive();
     }
 }
 
 impl<const FORMAT: u16> Client<FORMAT> {
     /// Bind with describe and execute, in the client's format.
-    fn put_run(
-        out: &mut Vec<u8>,
-        statement: &[u8],
-        set: &[Parameter],
-        rows: u32,
-    ) -> anyhow::Result<()> {
-        Self::put_bind(out, statement, set)?;
-        frontend::describe(out, Object::Portal, b"");
-        frontend::execute(out, b"", rows);
-        Ok(())
+    fn run(statement: &str, set: &[Parameter], rows: u32) -> Vec<u8> {
+        // Parameters are text: their types are the server's guess, which a client would have to ask for.
+        let texts: Vec<_> = set.iter().map(text).collect();
+        let values: Vec<_> = texts.iter().map(Option::as_deref).collect();
+        let bind = bind_with_formats("", statement, &values, &[FORMAT]);
+        [bind, describe(Object::Portal, ""), execute("", rows)].concat()
     }
 
-    fn put_bind(out: &mut Vec<u8>, statement: &[u8], set: &[Parameter]) -> anyhow::Result<()> {
-        // Parameters are text: their types are the server's guess, which a client would have to ask for.
-        let mut rest = vec![0, 0];
-        rest.extend(u16::try_from(set.len())?.to_be_bytes());
-        for parameter in set {
-            match text(parameter) {
-                Some(value) => {
-                    rest.extend(u32::try_from(value.len())?.to_be_bytes());
-                    rest.extend(value);
-                }
-                None => rest.extend([0xff; 4]),
-            }
-        }
-        rest.extend([0, 1]);
-        rest.extend(FORMAT.to_be_bytes());
-        frontend::bind(out, b"", statement, &rest);
-        Ok(())
+    /// The statements of the step's pipeline as one batch.
+    fn pipeline(step: &Step) -> Vec<u8> {
+        let statements = step.pipeline.iter();
+        let messages = statements.flat_map(|(sql, set)| [parse("", sql), Self::run("", set, 0)]);
+        messages.chain([sync()]).flatten().collect()
     }
 
     /// Executes a portal with a limit of rows until no row is left, in one batch.
     fn fetch(&mut self, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<()> {
-        let mut out = Vec::new();
-        frontend::parse(&mut out, b"", step.sql.as_bytes(), &[]);
-        Self::put_run(&mut out, b"", &[], step.size)?;
+        self.send(&[parse("", &step.sql), Self::run("", &[], step.size), flush()])?;
         loop {
-            out.extend([b'H', 0, 0, 0, 4]);
-            self.send(&out)?;
             let end = self.read_until(results, |kind| {
                 matches!(
                     kind,
                     tag::PORTAL_SUSPENDED | tag::COMMAND_COMPLETE | tag::ERROR
                 )
             })?;
-            out.clear();
             if end != tag::PORTAL_SUSPENDED {
-                frontend::sync(&mut out);
-                self.send(&out)?;
+                self.send(&[sync()])?;
                 let _failed = self.answer(step, results)?;
                 return failure(end == tag::ERROR);
             }
-            frontend::execute(&mut out, b"", step.size);
+            self.send(&[execute("", step.size), flush()])?;
         }
     }
 
@@ -206,11 +144,7 @@ impl<const FORMAT: u16> Client<FORMAT> {
     fn flush(&mut self, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<()> {
         let mut failed = false;
         for (sql, parameters) in &step.pipeline {
-            let mut out = Vec::new();
-            frontend::parse(&mut out, b"", sql.as_bytes(), &[]);
-            Self::put_run(&mut out, b"", parameters, 0)?;
-            out.extend([b'H', 0, 0, 0, 4]);
-            self.send(&out)?;
+            self.send(&[parse("", sql), Self::run("", parameters, 0), flush()])?;
             failed = self.read_until(results, |kind| {
                 matches!(kind, tag::COMMAND_COMPLETE | tag::EMPTY_QUERY | tag::ERROR)
             })? == tag::ERROR;
@@ -218,26 +152,19 @@ impl<const FORMAT: u16> Client<FORMAT> {
                 break;
             }
         }
-        let mut out = Vec::new();
-        frontend::sync(&mut out);
-        self.send(&out)?;
+        self.send(&[sync()])?;
         let _failed = self.answer(step, results)?;
         failure(failed)
     }
 
     /// Sends the first half of the pipeline byte by byte, and then the rest.
     fn partial(&mut self, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<()> {
-        let mut out = Vec::new();
-        for (sql, parameters) in &step.pipeline {
-            frontend::parse(&mut out, b"", sql.as_bytes(), &[]);
-            Self::put_run(&mut out, b"", parameters, 0)?;
+        let batch = Self::pipeline(step);
+        let (first, rest) = batch.split_at(batch.len() / 2);
+        for byte in first {
+            self.send(&[vec![*byte]])?;
         }
-        frontend::sync(&mut out);
-        let (first, rest) = out.split_at(out.len() / 2);
-        for byte in first.chunks(1) {
-            self.send(byte)?;
-        }
-        self.send(rest)?;
+        self.send(&[rest.to_vec()])?;
         let failed = self.answer(step, results)?;
         failure(failed)
     }
@@ -253,12 +180,8 @@ impl<const FORMAT: u16> Client<FORMAT> {
                 tag::READY => return Ok(failed),
                 tag::ERROR => failed = true,
                 _ => {
-                    let mut out = Vec::new();
-                    for piece in step.data.as_bytes().chunks(7) {
-                        frame::encode(&mut out, tag::COPY_DATA, |out| out.extend_from_slice(piece));
-                    }
-                    frame::encode(&mut out, tag::COPY_DONE, |_| {});
-                    self.send(&out)?;
+                    let pieces = step.data.as_bytes().chunks(7).flat_map(copy_data);
+                    self.send(&[pieces.collect(), copy_done()])?;
                 }
             }
         }
@@ -273,7 +196,7 @@ impl<const FORMAT: u16> Client<FORMAT> {
         let mut others = Vec::new();
         let mut count = 0;
         loop {
-            let (kind, body) = self.message()?;
+            let (kind, body) = self.receive()?;
             let many = matches!(kind, tag::DATA_ROW | tag::COPY_DATA);
             count += usize::from(many);
             if many && count > SHOWN {
@@ -291,24 +214,12 @@ impl<const FORMAT: u16> Client<FORMAT> {
         }
     }
 
-    fn send(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
-        Ok(self.stream.write_all(bytes)?)
+    fn send(&mut self, messages: &[Vec<u8>]) -> std::io::Result<()> {
+        self.runtime.block_on(self.connection.try_send(messages))
     }
 
-    fn message(&mut self) -> anyhow::Result<(u8, Vec<u8>)> {
-        loop {
-            if let Some(frame) = frame::decode(&self.buffer, LONGEST)? {
-                let size = frame.size();
-                let message = (frame.tag, frame.body.to_vec());
-                self.buffer.drain(..size);
-                return Ok(message);
-            }
-            let mut piece = vec![0; 256 << 10];
-            match self.stream.read(&mut piece)? {
-                0 => bail!("the connection was closed"),
-                read => self.buffer.extend_from_slice(&piece[..read]),
-            }
-        }
+    fn receive(&mut self) -> anyhow::Result<Message> {
+        self.runtime.block_on(self.connection.receive())
     }
 }
 

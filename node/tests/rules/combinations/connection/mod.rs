@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use anyhow::Result;
+use bytes::BytesMut;
 use quorumsql_harness::client::Protocol;
+use quorumsql_harness::wire::pgsql::{CancelKey, cancel_at};
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 
@@ -65,16 +67,12 @@ pub(super) struct Answer {
 /// Stands for the error code when a connection ends.
 pub(super) const CLOSED: &str = "closed";
 
-/// Identifies a session in a cancel request or KILL.
-#[derive(Clone, Default)]
-pub(super) struct CancelKey {
-    id: u32,
-    secret: Vec<u8>,
-}
-
 pub(super) struct Connection {
     login: Login,
     stream: BufReader<TcpStream>,
+    /// The bytes that follow the last PostgreSQL message that was read.
+    received: BytesMut,
+    /// Identifies the session in a cancel request or KILL.
     pub(super) key: CancelKey,
     pub(super) transaction: Transaction,
     /// The ids of prepared statements, by text.
@@ -92,6 +90,7 @@ impl Connection {
         let mut connection = Self {
             login: login.clone(),
             stream: BufReader::new(stream),
+            received: BytesMut::new(),
             key: CancelKey::default(),
             transaction: Transaction::None,
             prepared: HashMap::new(),
@@ -136,7 +135,7 @@ impl Connection {
     pub(super) async fn cancel(through: &Login, key: &CancelKey) -> Result<()> {
         match through.protocol {
             Protocol::Mysql => mysql::cancel(through, key).await,
-            Protocol::Pgsql => pgsql::cancel(through, key).await,
+            Protocol::Pgsql => cancel_at(&through.address, key).await,
         }
     }
 
