@@ -3,21 +3,19 @@
 use quorumsql_config::Protocol;
 use quorumsql_config::rules::RuleRow;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wire::pgsql::{
+    Connection, Target, bind, close, describe, execute, flush, parse, query, run_prepared,
+    run_unnamed, sync, terminate,
+};
 use quorumsql_servers::fence::{Fence, FenceScope};
-use quorumsql_wire::pgsql::frontend::{self, Target};
 use tokio::io::AsyncWriteExt as _;
 
-use crate::bytes::{NO_VALUES, Raw, run_prepared, run_unnamed};
-use crate::support::{Setup, WRITER, in_front_of_server, one, run};
+use crate::support::{Setup, WRITER, in_front_of_server, one, raw_client_at, run};
 
 /// An INSERT of `value` in a batch without Sync, all of which is answered.
-async fn insert_and_flush(raw: &mut Raw, value: u8) {
+async fn insert_and_flush(raw: &mut Connection, value: u8) {
     let sql = format!("INSERT INTO flushed VALUES ({value})");
-    raw.send(|out| {
-        run_unnamed(out, &sql);
-        frontend::flush(out);
-    })
-    .await;
+    raw.send(&[run_unnamed(&sql), flush()]).await;
     assert_eq!(raw.tags_until(b'C').await, "12C");
 }
 
@@ -27,7 +25,7 @@ async fn a_flushed_batch_is_one_transaction_until_its_sync() {
     let other = plane.client().await;
     run(&other, "CREATE TABLE flushed (i int PRIMARY KEY)").await;
     let count = || one(&other, "SELECT count(*) FROM flushed");
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     insert_and_flush(&mut raw, 1).await;
     assert_eq!(
         count().await,
@@ -35,21 +33,17 @@ async fn a_flushed_batch_is_one_transaction_until_its_sync() {
         "nobody else is on the connection of a transaction that is open"
     );
     insert_and_flush(&mut raw, 2).await;
-    raw.send(frontend::sync).await;
+    raw.send(&[sync()]).await;
     assert_eq!((raw.tags().await, count().await), ("ZI".into(), "2".into()));
     insert_and_flush(&mut raw, 3).await;
-    raw.send(|out| {
-        frontend::parse(out, b"", b"SELECT nothing", b"");
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[parse("", "SELECT nothing"), sync()]).await;
     assert_eq!(
         (raw.tags().await, count().await),
         ("EZI".into(), "2".into()),
         "what came before the error is undone with it"
     );
     insert_and_flush(&mut raw, 4).await;
-    raw.send(frontend::terminate).await;
+    raw.send(&[terminate()]).await;
     assert!(raw.next().await.is_none());
     assert_eq!(
         count().await,
@@ -68,7 +62,7 @@ async fn a_query_ends_the_batch_before_it_and_belongs_to_its_transaction() {
     let mut seen = Vec::new();
     for port in [server.port, plane.port] {
         run(&other, "TRUNCATE flushed").await;
-        let mut raw = Raw::login_at(port).await;
+        let mut raw = raw_client_at(port).await;
         let mut steps = Vec::new();
         for (value, sql) in (1..).zip(["SELECT 1", "SELECT 1/0", "BEGIN", "COMMIT"]) {
             insert_and_flush(&mut raw, value).await;
@@ -86,14 +80,10 @@ async fn a_query_ends_the_batch_before_it_and_belongs_to_its_transaction() {
     assert!(known.contains(&seen[0].as_str()), "{}", seen[0]);
 
     // 18 now reports no transaction, but has one, and would fail the next client's statement.
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     insert_and_flush(&mut raw, 5).await;
-    raw.send(|out| {
-        frontend::query(out, b"SELECT 1");
-        frontend::close(out, Target::Portal, b"");
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[query("SELECT 1"), close(Target::Portal, ""), sync()])
+        .await;
     assert!(raw.tags().await.starts_with("TDCZ"));
     assert_eq!(raw.tags().await, "3ZI");
     run(&other, "SET lock_timeout = '20s'; TRUNCATE flushed").await;
@@ -105,30 +95,32 @@ async fn what_was_not_synced_is_undone_however_its_client_leaves() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
     run(&other, "CREATE TABLE unsynced (i int PRIMARY KEY)").await;
-    let mut raw = Raw::login(&plane).await;
-    raw.send(|out| {
-        run_unnamed(out, "INSERT INTO unsynced VALUES (1)");
-        frontend::sync(out);
-        run_unnamed(out, "INSERT INTO unsynced VALUES (2)");
-        run_unnamed(out, "INSERT INTO unsynced SELECT 3 FROM pg_sleep(0.2)");
-        frontend::terminate(out);
-    })
+    let mut raw = plane.raw_client().await;
+    raw.send(&[
+        run_unnamed("INSERT INTO unsynced VALUES (1)"),
+        sync(),
+        run_unnamed("INSERT INTO unsynced VALUES (2)"),
+        run_unnamed("INSERT INTO unsynced SELECT 3 FROM pg_sleep(0.2)"),
+        terminate(),
+    ])
     .await;
     while raw.next().await.is_some() {}
-    let mut raw = Raw::login(&plane).await;
-    raw.send(|out| {
-        run_unnamed(out, "INSERT INTO unsynced VALUES (4)");
-        run_unnamed(out, "SELECT nothing");
-        run_unnamed(out, "INSERT INTO unsynced VALUES (5)");
-        frontend::terminate(out);
-    })
+    let mut raw = plane.raw_client().await;
+    raw.send(&[
+        run_unnamed("INSERT INTO unsynced VALUES (4)"),
+        run_unnamed("SELECT nothing"),
+        run_unnamed("INSERT INTO unsynced VALUES (5)"),
+        terminate(),
+    ])
     .await;
     while raw.next().await.is_some() {}
-    let mut raw = Raw::login(&plane).await;
-    raw.send(|out| run_unnamed(out, "INSERT INTO unsynced VALUES (6)"))
+    let mut raw = plane.raw_client().await;
+    raw.send(&[run_unnamed("INSERT INTO unsynced VALUES (6)")])
         .await;
-    raw.send(|out| run_unnamed(out, "INSERT INTO unsynced SELECT 7 FROM pg_sleep(0.2)"))
-        .await;
+    raw.send(&[run_unnamed(
+        "INSERT INTO unsynced SELECT 7 FROM pg_sleep(0.2)",
+    )])
+    .await;
     raw.socket.shutdown().await.unwrap();
     while raw.next().await.is_some() {}
     // The lock is free once all three sessions are gone from the server.
@@ -153,27 +145,24 @@ async fn an_answer_of_the_node_is_for_its_own_statement() {
     let plane = Setup::writer(&server, 2).rule(accept).start();
     let other = plane.client().await;
     run(&other, "CREATE TABLE flushed (i int)").await;
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     // The length of the values does not matter.
-    let value = [&b"\0\0\0\x01\0\x03\0\0"[..], &vec![b'x'; 3 << 16], b"\0\0"].concat();
-    raw.send(|out| {
-        frontend::parse(out, b"", b"UPDATE harmless SET t = $1", b"");
-        frontend::bind(out, b"", b"", &value);
-        frontend::execute(out, b"", 0);
-        frontend::sync(out);
-    })
+    let value = "x".repeat(3 << 16);
+    raw.send(&[
+        parse("", "UPDATE harmless SET t = $1"),
+        bind("", "", &[&value]),
+        execute("", 0),
+        sync(),
+    ])
     .await;
     assert_eq!(raw.tags().await, "12CZI");
-    let update = |out: &mut Vec<u8>| frontend::parse(out, b"", b"UPDATE harmless", b"");
     for is_flushed in [false, true] {
-        raw.send(|out| {
-            update(out);
-            if is_flushed {
-                frontend::flush(out);
-            }
-            run_unnamed(out, "INSERT INTO flushed VALUES (8)");
-            frontend::sync(out);
-        })
+        raw.send(&[
+            parse("", "UPDATE harmless"),
+            if is_flushed { flush() } else { Vec::new() },
+            run_unnamed("INSERT INTO flushed VALUES (8)"),
+            sync(),
+        ])
         .await;
         assert_eq!(raw.tags().await, if is_flushed { "112CZI" } else { "EZI" });
         let rows = if is_flushed { "1" } else { "0" };
@@ -194,20 +183,18 @@ async fn what_a_client_has_sent_before_its_goodbye_is_done_though_it_does_not_wa
         (1, "SELECT 1"),
         (2, "SELECT repeat('x', 10000) FROM generate_series(1, 3000)"),
     ] {
-        let mut raw = Raw::login(&plane).await;
-        raw.send(|out| {
-            frontend::query(
-                out,
-                format!("INSERT INTO done SELECT {number} FROM pg_sleep(0.2); {rows}").as_bytes(),
-            );
-            frontend::query(
-                out,
-                format!("INSERT INTO done SELECT {number} FROM pg_sleep(0.1)").as_bytes(),
-            );
-            run_unnamed(out, &format!("INSERT INTO done VALUES ({number})"));
-            frontend::sync(out);
-            frontend::terminate(out);
-        })
+        let mut raw = plane.raw_client().await;
+        raw.send(&[
+            query(format!(
+                "INSERT INTO done SELECT {number} FROM pg_sleep(0.2); {rows}"
+            )),
+            query(format!(
+                "INSERT INTO done SELECT {number} FROM pg_sleep(0.1)"
+            )),
+            run_unnamed(format!("INSERT INTO done VALUES ({number})")),
+            sync(),
+            terminate(),
+        ])
         .await;
         drop(raw);
         let done = format!("SELECT count(*) FROM done WHERE i = {number}");
@@ -230,7 +217,7 @@ async fn what_a_client_has_sent_before_its_goodbye_is_done_though_it_does_not_wa
 #[test]
 async fn only_what_has_run_ties_a_session_to_its_connection() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     for (hidden, makes) in [
         ("DO $$BEGIN LISTEN news; END$$", true),
         ("SELECT setseed(0.5)", true),
@@ -244,37 +231,25 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
     ] {
         // A DO block may be DDL, after which the connection waits for the catalog's verdict.
         let is_released = || plane.await_used(0, hidden);
-        raw.send(|out| {
-            run_unnamed(out, "SELECT 1/0");
-            run_unnamed(out, hidden);
-            frontend::sync(out);
-        })
-        .await;
+        raw.send(&[run_unnamed("SELECT 1/0"), run_unnamed(hidden), sync()])
+            .await;
         assert_eq!(raw.tags().await, "1EZI", "{hidden}: skipped");
         is_released().await;
-        raw.send(|out| {
-            run_unnamed(out, "SELECT 1/0");
-            frontend::query(out, hidden.as_bytes());
-            frontend::sync(out);
-        })
-        .await;
+        raw.send(&[run_unnamed("SELECT 1/0"), query(hidden), sync()])
+            .await;
         assert_eq!(raw.tags().await, "1EZI", "{hidden}: skipped as a Query");
         is_released().await;
-        raw.send(|out| {
-            frontend::parse(out, b"", hidden.as_bytes(), b"");
-            frontend::describe(out, Target::Statement, b"");
-            frontend::bind(out, b"", b"", NO_VALUES);
-            frontend::sync(out);
-        })
+        raw.send(&[
+            parse("", hidden),
+            describe(Target::Statement, ""),
+            bind("", "", &[]),
+            sync(),
+        ])
         .await;
         assert!(raw.tags().await.ends_with("2ZI"), "{hidden}");
         assert_eq!(plane.used(), 0, "{hidden}: bound, but not executed");
-        raw.send(|out| {
-            run_unnamed(out, "SELECT 1");
-            run_unnamed(out, hidden);
-            frontend::sync(out);
-        })
-        .await;
+        raw.send(&[run_unnamed("SELECT 1"), run_unnamed(hidden), sync()])
+            .await;
         assert!(raw.tags().await.ends_with("ZI"), "{hidden}");
         // The node's internal query after that answer ends before this query does.
         assert_eq!(raw.ask("SELECT 1").await, "TDCZI", "{hidden}");
@@ -283,24 +258,20 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
         is_released().await;
     }
     // A statement after DISCARD ALL, and a second batch that is sent before the first is answered.
-    raw.send(|out| {
-        run_unnamed(out, "DISCARD ALL");
-        run_unnamed(out, "LISTEN news");
-        frontend::sync(out);
-        frontend::parse(out, b"", b"DO $$BEGIN SET work_mem = '8MB'; END$$", b"");
-        frontend::bind(out, b"", b"", NO_VALUES);
-        frontend::flush(out);
-    })
+    raw.send(&[
+        run_unnamed("DISCARD ALL"),
+        run_unnamed("LISTEN news"),
+        sync(),
+        parse("", "DO $$BEGIN SET work_mem = '8MB'; END$$"),
+        bind("", "", &[]),
+        flush(),
+    ])
     .await;
     assert_eq!(
         (raw.tags().await, raw.tags_until(b'2').await),
         ("12C12CZI".into(), "12".into())
     );
-    raw.send(|out| {
-        frontend::execute(out, b"", 0);
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[execute("", 0), sync()]).await;
     assert_eq!((raw.tags().await, plane.used()), ("CZI".into(), 1));
     assert_eq!(raw.ask("UNLISTEN *").await, "CZI");
     // The setting of the DO block follows the session, and reaches no other client.
@@ -314,39 +285,31 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
 #[test]
 async fn statements_outlive_what_was_skipped() {
     let (server, plane) = in_front_of_server(1);
-    type Skipped = fn(&mut Vec<u8>);
-    let cases: [(&str, Skipped); 5] = [
-        ("a Query", |out| frontend::query(out, b"SELECT 1")),
-        ("another unnamed one", |out| {
-            frontend::parse(out, b"", b"SELECT 2", b"")
-        }),
-        ("a Close of the unnamed one", |out| {
-            frontend::close(out, Target::Statement, b"")
-        }),
-        ("a Close", |out| {
-            frontend::close(out, Target::Statement, b"s")
-        }),
-        ("another in its place", |out| {
-            frontend::close(out, Target::Statement, b"s");
-            frontend::parse(out, b"s", b"SELECT 3", b"");
-        }),
+    let cases = [
+        ("a Query", query("SELECT 1")),
+        ("another unnamed one", parse("", "SELECT 2")),
+        ("a Close of the unnamed one", close(Target::Statement, "")),
+        ("a Close", close(Target::Statement, "s")),
+        (
+            "another in its place",
+            [close(Target::Statement, "s"), parse("s", "SELECT 3")].concat(),
+        ),
     ];
     for (what, skipped) in cases {
         for port in [server.port, plane.port] {
-            let mut raw = Raw::login_at(port).await;
-            raw.send(|out| {
-                frontend::parse(out, b"s", b"SELECT 'named'::text", b"");
-                frontend::parse(out, b"bad", b"SELECT 1/0 FROM generate_series(1, 1)", b"");
-                frontend::parse(out, b"", b"SELECT 'unnamed'::text", b"");
-                frontend::sync(out);
-                run_prepared(out, b"bad");
-                skipped(out);
-                frontend::sync(out);
-                for name in [&b"s"[..], b""] {
-                    run_prepared(out, name);
-                }
-                frontend::sync(out);
-            })
+            let mut raw = raw_client_at(port).await;
+            raw.send(&[
+                parse("s", "SELECT 'named'::text"),
+                parse("bad", "SELECT 1/0 FROM generate_series(1, 1)"),
+                parse("", "SELECT 'unnamed'::text"),
+                sync(),
+                run_prepared("bad", &[]),
+                skipped.clone(),
+                sync(),
+                run_prepared("s", &[]),
+                run_prepared("", &[]),
+                sync(),
+            ])
             .await;
             let answers = (raw.tags().await, raw.tags().await, raw.tags().await);
             assert_eq!(
@@ -362,7 +325,7 @@ async fn statements_outlive_what_was_skipped() {
 async fn a_write_that_was_prepared_as_text_passes_no_fence_behind_a_read() {
     let (server, plane) = in_front_of_server(1);
     let _created = server.root("demo", "CREATE TABLE t (i int)");
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     assert_eq!(
         raw.ask("PREPARE w AS INSERT INTO t VALUES (1)").await,
         "CZI"
@@ -378,12 +341,8 @@ async fn a_write_that_was_prepared_as_text_passes_no_fence_behind_a_read() {
         renewed: None,
         lease,
     }]);
-    raw.send(|out| {
-        run_unnamed(out, "SELECT 1");
-        run_prepared(out, b"w");
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[run_unnamed("SELECT 1"), run_prepared("w", &[]), sync()])
+        .await;
     assert_eq!(raw.tags().await, "EZI");
     assert_eq!(server.root("demo", "SELECT i FROM t"), "");
 }

@@ -2,10 +2,9 @@
 //! last values.
 
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::frontend;
+use quorumsql_harness::wire::pgsql::{flush, run_unnamed, sync};
 use tokio_postgres::Client;
 
-use crate::bytes::{Raw, run_unnamed};
 use crate::support::{Plane, Setup, one, run, sqlstate, try_run};
 
 const SCHEMA: &str = "CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY (CACHE 100), v int);
@@ -108,37 +107,25 @@ async fn failed_transactions_and_open_batches_leak_nothing(plane: &Plane, other:
     assert_eq!(sqlstate(&client, LASTVAL).await, "55000");
     run(&client, "ROLLBACK").await;
 
-    let mut raw = Raw::login(plane).await;
+    let mut raw = plane.raw_client().await;
     run(other, INSERT).await;
     for sql in ["BEGIN", UPDATE, "SELECT 1/0"] {
         raw.ask(sql).await;
     }
-    raw.send(|out| {
-        run_unnamed(out, "ROLLBACK");
-        run_unnamed(out, LASTVAL);
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[run_unnamed("ROLLBACK"), run_unnamed(LASTVAL), sync()])
+        .await;
     assert_eq!(raw.tags().await, "12C12EZI");
 
     for ends_with_query in [false, true] {
-        let mut raw = Raw::login(plane).await;
+        let mut raw = plane.raw_client().await;
         run(other, INSERT).await;
-        raw.send(|out| {
-            run_unnamed(out, "DELETE FROM plain");
-            frontend::flush(out);
-        })
-        .await;
+        raw.send(&[run_unnamed("DELETE FROM plain"), flush()]).await;
         assert_eq!(raw.tags_until(b'C').await, "12C");
-        raw.send(|out| {
-            if ends_with_query {
-                frontend::query(out, LASTVAL.as_bytes());
-            } else {
-                run_unnamed(out, LASTVAL);
-                frontend::sync(out);
-            }
-        })
-        .await;
+        if ends_with_query {
+            raw.query(LASTVAL).await;
+        } else {
+            raw.send(&[run_unnamed(LASTVAL), sync()]).await;
+        }
         let expected = if ends_with_query { "TEZI" } else { "12EZI" };
         assert_eq!(raw.tags().await, expected);
     }

@@ -8,10 +8,9 @@ use quorumsql_config::{Protocol, ServerStatus, Variables};
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{PATIENCE, equal, eventually};
-use quorumsql_wire::pgsql::frontend;
+use quorumsql_harness::wire::pgsql::{run_unnamed, sync};
 use tokio_postgres::Client;
 
-use crate::bytes::{Raw, run_unnamed};
 use crate::stored_code::row;
 use crate::support::{
     POLLING, Plane, READER, Setup, config_at, connect, directly, one, quick, run, sqlstate,
@@ -119,7 +118,7 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     let block = "DO $$ BEGIN PERFORM locks(1); END $$";
     assert!(b.simple_query(block).await.is_err());
     let caller = plane.client().await;
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     plane.await_used(0, "the block is cleared").await;
     let blocker = block_reads(&server, "demo").await;
     let create = "CREATE FUNCTION locks(n int) RETURNS void LANGUAGE sql
@@ -128,11 +127,11 @@ async fn after_ddl_a_connection_stays_with_its_client_until_the_verdict() {
     drop(other);
     run(&b, block).await;
     run(&caller, "SELECT locks(2)").await;
-    raw.send(|out| {
-        run_unnamed(out, "SELECT 1 AS harmless");
-        run_unnamed(out, "SELECT locks(3)");
-        frontend::sync(out);
-    })
+    raw.send(&[
+        run_unnamed("SELECT 1 AS harmless"),
+        run_unnamed("SELECT locks(3)"),
+        sync(),
+    ])
     .await;
     let _seen = raw.tags().await;
     drop(blocker);

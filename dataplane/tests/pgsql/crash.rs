@@ -7,10 +7,11 @@ use quorumsql_config::Variables;
 use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{Polling, equal, eventually};
-use quorumsql_wire::pgsql::frontend;
+use quorumsql_harness::wire::pgsql::{
+    Connection, copy_data, copy_done, flush, query, run_unnamed, sync,
+};
 use rustix::process::Signal;
 
-use crate::bytes::{Raw, copy_data, copy_done, run_unnamed};
 use crate::phases::{ABORTED, LOST, ROLLED_BACK, UNKNOWN, outcome, read};
 use crate::support::{POLLING, Plane, SLEEPERS, Setup, directly, quick};
 
@@ -24,7 +25,7 @@ const TIMEOUT: &str = "57014 Query execution was interrupted, query_timeout exce
 struct Phase {
     name: &'static str,
     before: &'static [&'static str],
-    reach: fn(&mut Vec<u8>),
+    reach: fn() -> Vec<u8>,
     /// The start of what the server runs in this phase, and what it waits for.
     at: &'static str,
     wait: &'static str,
@@ -46,7 +47,7 @@ enum Then {
 const WAITING: Phase = Phase {
     name: "a locking read waits for its first answer",
     before: &[],
-    reach: |out| frontend::query(out, b"SELECT 1 FROM pg_sleep(600) FOR SHARE"),
+    reach: || query("SELECT 1 FROM pg_sleep(600) FOR SHARE"),
     at: "SELECT 1 FROM pg_sleep",
     wait: "PgSleep",
     ready: 1,
@@ -59,7 +60,7 @@ const PHASES: &[Phase] = &[
     WAITING,
     Phase {
         name: "a write is running",
-        reach: |out| frontend::query(out, b"INSERT INTO crash SELECT 1 FROM pg_sleep(600)"),
+        reach: || query("INSERT INTO crash SELECT 1 FROM pg_sleep(600)"),
         at: "INSERT INTO crash SELECT",
         tags: "E.",
         errors: &[UNKNOWN],
@@ -68,12 +69,7 @@ const PHASES: &[Phase] = &[
     },
     Phase {
         name: "half a result",
-        reach: |out| {
-            frontend::query(
-                out,
-                b"SELECT i, repeat('x', 1000) FROM generate_series(1, 1000000) i",
-            )
-        },
+        reach: || query("SELECT i, repeat('x', 1000) FROM generate_series(1, 1000000) i"),
         at: "SELECT i, repeat",
         wait: "ClientWrite",
         tags: "TDEZI",
@@ -81,7 +77,7 @@ const PHASES: &[Phase] = &[
     },
     Phase {
         name: "half a long row",
-        reach: |out| frontend::query(out, b"SELECT repeat('x', 100000000)"),
+        reach: || query("SELECT repeat('x', 100000000)"),
         at: "SELECT repeat",
         wait: "ClientWrite",
         tags: "T.",
@@ -92,7 +88,7 @@ const PHASES: &[Phase] = &[
     Phase {
         name: "a statement of a transaction",
         before: &["BEGIN", "INSERT INTO crash VALUES (2)"],
-        reach: |out| frontend::query(out, b"INSERT INTO crash SELECT 3 FROM pg_sleep(600)"),
+        reach: || query("INSERT INTO crash SELECT 3 FROM pg_sleep(600)"),
         at: "INSERT INTO crash SELECT",
         tags: "EZE",
         errors: &[ROLLED_BACK],
@@ -102,7 +98,7 @@ const PHASES: &[Phase] = &[
     Phase {
         name: "COMMIT",
         before: &["BEGIN", "INSERT INTO slow VALUES (1)"],
-        reach: |out| frontend::query(out, b"COMMIT"),
+        reach: || query("COMMIT"),
         at: "COMMIT",
         tags: "E.",
         errors: &[UNKNOWN],
@@ -111,12 +107,15 @@ const PHASES: &[Phase] = &[
     },
     Phase {
         name: "a pipeline half answered",
-        reach: |out| {
-            run_unnamed(out, "INSERT INTO crash VALUES (4)");
-            frontend::flush(out);
-            run_unnamed(out, "INSERT INTO crash SELECT 5 FROM pg_sleep(600)");
-            run_unnamed(out, "INSERT INTO crash VALUES (6)");
-            frontend::sync(out);
+        reach: || {
+            [
+                run_unnamed("INSERT INTO crash VALUES (4)"),
+                flush(),
+                run_unnamed("INSERT INTO crash SELECT 5 FROM pg_sleep(600)"),
+                run_unnamed("INSERT INTO crash VALUES (6)"),
+                sync(),
+            ]
+            .concat()
         },
         at: "INSERT INTO crash SELECT",
         tags: "12CE.",
@@ -127,12 +126,15 @@ const PHASES: &[Phase] = &[
     Phase {
         name: "a pipeline of several batches",
         before: &["BEGIN"],
-        reach: |out| {
-            run_unnamed(out, "INSERT INTO crash SELECT 7 FROM pg_sleep(600)");
-            frontend::sync(out);
-            run_unnamed(out, "INSERT INTO crash VALUES (8)");
-            frontend::sync(out);
-            frontend::query(out, b"INSERT INTO crash VALUES (9)");
+        reach: || {
+            [
+                run_unnamed("INSERT INTO crash SELECT 7 FROM pg_sleep(600)"),
+                sync(),
+                run_unnamed("INSERT INTO crash VALUES (8)"),
+                sync(),
+                query("INSERT INTO crash VALUES (9)"),
+            ]
+            .concat()
         },
         at: "INSERT INTO crash SELECT",
         ready: 3,
@@ -143,11 +145,8 @@ const PHASES: &[Phase] = &[
     },
     Phase {
         name: "COPY OUT",
-        reach: |out| {
-            frontend::query(
-                out,
-                b"COPY (SELECT repeat('x', 1000) FROM generate_series(1, 1000000)) TO STDOUT",
-            )
+        reach: || {
+            query("COPY (SELECT repeat('x', 1000) FROM generate_series(1, 1000000)) TO STDOUT")
         },
         at: "COPY (SELECT",
         wait: "ClientWrite",
@@ -156,10 +155,7 @@ const PHASES: &[Phase] = &[
     },
     Phase {
         name: "COPY IN",
-        reach: |out| {
-            frontend::query(out, b"COPY crash FROM STDIN");
-            copy_data(out, b"10\n");
-        },
+        reach: || [query("COPY crash FROM STDIN"), copy_data("10\n")].concat(),
         at: "COPY crash FROM STDIN",
         wait: "ClientRead",
         tags: "GEZI",
@@ -201,8 +197,13 @@ fn backends(server: &Postgres, phase: &Phase) -> Vec<u32> {
 }
 
 /// Brings a client into the phase. Returns the client and the pid of the serving backend.
-async fn reach(server: &Postgres, plane: &Plane, phase: &Phase, known: &[u32]) -> (Raw, u32) {
-    let mut raw = Raw::login(plane).await;
+async fn reach(
+    server: &Postgres,
+    plane: &Plane,
+    phase: &Phase,
+    known: &[u32],
+) -> (Connection, u32) {
+    let mut raw = plane.raw_client().await;
     for sql in phase.before {
         assert!(
             outcome(&mut raw, sql).await.0.starts_with("CZ"),
@@ -210,7 +211,7 @@ async fn reach(server: &Postgres, plane: &Plane, phase: &Phase, known: &[u32]) -
             phase.name
         );
     }
-    raw.send(phase.reach).await;
+    raw.send(&[(phase.reach)()]).await;
     let polling = Polling::every_ms(20, Duration::from_secs(20));
     let found = eventually(phase.name, polling, async || {
         let mut found = backends(server, phase);
@@ -258,7 +259,7 @@ fn collapse(tags: &str) -> String {
 }
 
 /// Checks the answer after the loss, and how the session goes on.
-async fn afterwards(plane: &Plane, raw: &mut Raw, phase: &Phase, errors: &[&str]) {
+async fn afterwards(plane: &Plane, raw: &mut Connection, phase: &Phase, errors: &[&str]) {
     let (tags, told) = read(raw, phase.ready).await;
     assert_eq!(collapse(&tags), phase.tags, "{}", phase.name);
     assert_eq!(told, errors, "{}", phase.name);
@@ -269,7 +270,7 @@ async fn afterwards(plane: &Plane, raw: &mut Raw, phase: &Phase, errors: &[&str]
                 "{}: the session has ended",
                 phase.name
             );
-            *raw = Raw::login(plane).await;
+            *raw = plane.raw_client().await;
         }
         Then::Failed => {
             assert_eq!(
@@ -284,11 +285,7 @@ async fn afterwards(plane: &Plane, raw: &mut Raw, phase: &Phase, errors: &[&str]
     }
     if phase.name == "COPY IN" {
         // Data that was already sent is ignored.
-        raw.send(|out| {
-            copy_data(out, b"11\n");
-            copy_done(out);
-        })
-        .await;
+        raw.send(&[copy_data("11\n"), copy_done()]).await;
     }
     // A server that has lost a backend ends the others, too, and the pool's connections with them: one that was about to end says so.
     let mut again = (String::new(), vec![LOST.to_owned()]);
@@ -339,8 +336,8 @@ async fn a_whole_server_killed_in_every_phase() {
 #[test]
 async fn a_server_killed_between_statements() {
     let (mut server, plane) = start(quick());
-    let mut idle = Raw::login(&plane).await;
-    let mut busy = Raw::login(&plane).await;
+    let mut idle = plane.raw_client().await;
+    let mut busy = plane.raw_client().await;
     assert_eq!(
         outcome(&mut idle, "SELECT count(*) FROM crash").await.0,
         "TDCZI"
@@ -424,10 +421,10 @@ async fn a_server_that_is_paused_at_login() {
         ..quick()
     };
     let plane = Setup::writer(&server, 2).variables(variables).start();
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     server.process.signal(Signal::STOP);
     // The connection of the login's probe serves the first; the second needs a new one.
-    let mut pinned = Raw::login(&plane).await;
+    let mut pinned = plane.raw_client().await;
     assert_eq!(outcome(&mut pinned, "LISTEN x").await.0, "CZI");
     let (tags, errors) = outcome(&mut raw, "SELECT 1").await;
     assert_eq!(tags, "EZI");

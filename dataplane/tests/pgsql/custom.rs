@@ -3,10 +3,9 @@
 //! never named is unset.
 
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::frontend;
+use quorumsql_harness::wire::pgsql::{run_unnamed, sync};
 use tokio_postgres::Client;
 
-use crate::bytes::{Raw, run_unnamed};
 use crate::phases::read;
 use crate::support::{Setup, config_at, connect, in_front_of_server, one, run};
 
@@ -174,12 +173,12 @@ async fn names_and_values_come_by_protocol_and_at_start_up() {
         );
     }
     // A statement that is skipped leaves no state.
-    let mut raw = Raw::login(&plane).await;
-    raw.send(|out| {
-        run_unnamed(out, "SELECT 1/0");
-        run_unnamed(out, "SET app.x = 'v'");
-        frontend::sync(out);
-    })
+    let mut raw = plane.raw_client().await;
+    raw.send(&[
+        run_unnamed("SELECT 1/0"),
+        run_unnamed("SET app.x = 'v'"),
+        sync(),
+    ])
     .await;
     assert_eq!(raw.tags().await, "1EZI");
     assert_eq!(one(&other, LOOK).await, "none");
@@ -289,18 +288,14 @@ async fn parameters_of_modules_go_back_to_their_defaults() {
 #[test]
 async fn a_server_answers_the_repeat_of_a_deferred_begin() {
     let (_server, plane) = in_front_of_server(2);
-    let mut other = Raw::login(&plane).await;
+    let mut other = plane.raw_client().await;
     other.ask("BEGIN; SET LOCAL app.x = 'v'; COMMIT").await;
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     raw.ask("BEGIN").await;
     plane.await_used(0, "the BEGIN is deferred").await;
     raw.ask("ROLLBACK").await;
-    raw.send(|out| {
-        run_unnamed(out, "BEGIN");
-        run_unnamed(out, "BEGIN");
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[run_unnamed("BEGIN"), run_unnamed("BEGIN"), sync()])
+        .await;
     // The notice says that a transaction is already in progress.
     assert_eq!(read(&mut raw, 1).await.0, "12C12NCZT");
 }

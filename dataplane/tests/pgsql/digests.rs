@@ -4,10 +4,9 @@ use bytes::Bytes;
 use futures::SinkExt as _;
 use quorumsql_config::Protocol;
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::frontend;
+use quorumsql_harness::wire::pgsql::{Connection, execute, parse, run_prepared, run_unnamed, sync};
 
-use crate::bytes::{Raw, run_prepared, run_unnamed};
-use crate::support::{Plane, Setup, in_front_of_server, one, run, told};
+use crate::support::{Plane, Setup, in_front_of_server, one, raw_client_with, run, told};
 
 #[test]
 async fn queries_and_executions_are_counted_with_their_rows() {
@@ -100,7 +99,7 @@ async fn no_mode_shows_values(plane: &Plane) {
 async fn the_encoding_of_a_role_shows_no_value(server: &Postgres) {
     let _set = server.root("demo", "ALTER ROLE demo SET client_encoding = GBK");
     let plane = Setup::writer(server, 1).start();
-    let mut raw = Raw::login_as(plane.port, &[]).await;
+    let mut raw = raw_client_with(plane.port, &[]).await;
     let sql = r"SELECT length(E'中\'), 'secret' -- '";
     assert_eq!(raw.ask(sql).await, "TDCZI");
     let rows = plane.plane.digests(Protocol::Pgsql, true).await;
@@ -111,7 +110,7 @@ async fn a_session_keeps_the_encoding_of_its_login(server: &Postgres) {
     const ENCODING: &str = "SHOW client_encoding";
     // In GBK, the text would call a function.
     const HIDING: &str = r"SELECT length(E'中\'), pg_backend_pid() -- ')";
-    let value = async |raw: &mut Raw, sql: &str| {
+    let value = async |raw: &mut Connection, sql: &str| {
         raw.query(sql).await;
         let messages = raw.messages().await;
         let row = messages.iter().find(|(tag, _)| *tag == b'D');
@@ -121,12 +120,12 @@ async fn a_session_keeps_the_encoding_of_its_login(server: &Postgres) {
     for new_default in ["GBK", "LATIN1"] {
         let _set = server.root("demo", "ALTER ROLE demo RESET client_encoding");
         let plane = Setup::writer(server, 2).start();
-        let mut old = Raw::login_as(plane.port, &[]).await;
+        let mut old = raw_client_with(plane.port, &[]).await;
         assert_eq!(value(&mut old, ENCODING).await, "UTF8");
         let change = format!("ALTER ROLE demo SET client_encoding = {new_default}");
         let _set = server.root("demo", &change);
         // This client takes the only connection from before the change.
-        let mut holder = Raw::login_as(plane.port, &[]).await;
+        let mut holder = raw_client_with(plane.port, &[]).await;
         assert_eq!(holder.ask("BEGIN; SELECT 1").await, "CTDCZT");
 
         assert_eq!(value(&mut old, HIDING).await, "25");
@@ -143,7 +142,7 @@ async fn a_batch_changes_no_mode_unseen(plane: &Plane) {
     const GBK: &str = r"SELECT length(E'中\'), set_config($$a.b$$, $$1$$, false) -- ')";
     const FUNCTION: &str = "CREATE FUNCTION legacy() RETURNS void LANGUAGE plpgsql \
                             AS 'BEGIN SET standard_conforming_strings = off; END'";
-    assert_eq!(Raw::login(plane).await.ask(FUNCTION).await, "CZI");
+    assert_eq!(plane.raw_client().await.ask(FUNCTION).await, "CZI");
     for (change, sql, tags) in [
         ("SET standard_conforming_strings = on", LEGACY, "12C12DCZI"),
         ("SET client_encoding = LATIN1", GBK, "12C12DCZI"),
@@ -151,27 +150,19 @@ async fn a_batch_changes_no_mode_unseen(plane: &Plane) {
         ("SELECT legacy()", LEGACY, "12DCEZI"),
         ("SET client_encoding = GBK", GBK, "12CEZI"),
     ] {
-        let mut raw = Raw::login(plane).await;
-        raw.send(|out| {
-            run_unnamed(out, change);
-            run_unnamed(out, sql);
-            frontend::sync(out);
-        })
-        .await;
+        let mut raw = plane.raw_client().await;
+        raw.send(&[run_unnamed(change), run_unnamed(sql), sync()])
+            .await;
         assert_eq!(raw.tags().await, tags, "{change}");
         assert_eq!(raw.ask("SELECT 1").await, "TDCZI");
     }
 
     // The text is known from above, but in another encoding.
-    let mut raw = Raw::login(plane).await;
+    let mut raw = plane.raw_client().await;
     let begin = "BEGIN; SET LOCAL client_encoding = GBK";
     assert_eq!(raw.ask(begin).await, "CCZT");
-    raw.send(|out| {
-        run_unnamed(out, "SELECT 1");
-        run_unnamed(out, GBK);
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[run_unnamed("SELECT 1"), run_unnamed(GBK), sync()])
+        .await;
     assert_eq!(raw.tags().await, "12DC12DCZT");
     assert_eq!(raw.ask("ROLLBACK").await, "CZI");
     let rows = plane.plane.digests(Protocol::Pgsql, true).await;
@@ -180,28 +171,20 @@ async fn a_batch_changes_no_mode_unseen(plane: &Plane) {
 
     // A statement that is parsed on another connection keeps its meaning, or fails.
     drop(raw);
-    let mut raw = Raw::login(plane).await;
-    raw.send(|out| {
-        frontend::parse(out, b"s", LEGACY.as_bytes(), b"");
-        frontend::sync(out);
-    })
-    .await;
+    let mut raw = plane.raw_client().await;
+    raw.send(&[parse("s", LEGACY), sync()]).await;
     assert_eq!(raw.tags().await, "1ZI");
-    let mut other = Raw::login(plane).await;
+    let mut other = plane.raw_client().await;
     let mut holders = Vec::new();
     let holds = r"SELECT FROM pg_prepared_statements WHERE statement LIKE '%AS secret%'";
     while other.ask(&format!("BEGIN; {holds}")).await != "CTDCZT" {
         assert!(holders.len() < 3, "no connection has the statement");
-        holders.push(std::mem::replace(&mut other, Raw::login(plane).await));
+        holders.push(std::mem::replace(&mut other, plane.raw_client().await));
     }
     drop(holders);
     let change = "SET standard_conforming_strings = off";
     assert_eq!(raw.ask(change).await, "CZI");
-    raw.send(|out| {
-        run_prepared(out, b"s");
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[run_prepared("s", &[]), sync()]).await;
     assert_eq!(raw.tags().await, "EZI");
 }
 
@@ -246,18 +229,14 @@ async fn what_follows_a_copy_is_counted() {
 #[test]
 async fn a_portal_that_was_not_bound_counts_for_no_other_statement() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     assert_eq!(
         raw.ask("BEGIN; DECLARE c CURSOR FOR VALUES (1), (2), (3)")
             .await,
         "CCZT"
     );
-    raw.send(|out| {
-        frontend::execute(out, b"c", 0);
-        run_unnamed(out, "SELECT 1");
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[execute("c", 0), run_unnamed("SELECT 1"), sync()])
+        .await;
     assert_eq!(raw.tags().await, "DDDC12DCZT");
     let rows = plane.plane.digests(Protocol::Pgsql, true).await;
     assert_eq!(

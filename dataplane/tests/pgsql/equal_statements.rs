@@ -3,33 +3,33 @@
 use quorumsql_config::Protocol;
 use quorumsql_config::rules::RuleRow;
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::frontend::{self, Target};
+use quorumsql_harness::wire::pgsql::{
+    Connection, Target, bind, copy_data, copy_done, describe, execute, flush, parse, query,
+    run_unnamed, sync,
+};
 
-use crate::bytes::{Raw, copy_data, copy_done, run_unnamed};
 use crate::support::{Setup, directly, in_front_of_server};
 
 const TABLE: &str = "CREATE TABLE t (v int); ALTER TABLE t OWNER TO demo";
 const INSERT: &str = "INSERT INTO t VALUES ($1)";
 
 /// Executes `sql` once for each of the `values`, as libpq does.
-fn run_each(out: &mut Vec<u8>, sql: &str, values: &[&str]) {
-    for value in values {
-        let length = u32::try_from(value.len()).unwrap().to_be_bytes();
-        let rest = [b"\0\0\0\x01", &length[..], value.as_bytes(), b"\0\0"].concat();
-        frontend::parse(out, b"", sql.as_bytes(), b"");
-        frontend::bind(out, b"", b"", &rest);
-        frontend::describe(out, Target::Portal, b"");
-        frontend::execute(out, b"", 0);
-    }
+fn run_each(sql: &str, values: &[&str]) -> Vec<u8> {
+    let run = |value: &&str| {
+        [
+            parse("", sql),
+            bind("", "", &[value]),
+            describe(Target::Portal, ""),
+            execute("", 0),
+        ]
+        .concat()
+    };
+    values.iter().flat_map(run).collect()
 }
 
 /// Sends a batch with its Sync, and returns the tags of the answer and its rows' only column.
-async fn batch(raw: &mut Raw, encode: impl FnOnce(&mut Vec<u8>)) -> (String, String) {
-    raw.send(|out| {
-        encode(out);
-        frontend::sync(out);
-    })
-    .await;
+async fn batch(raw: &mut Connection, messages: &[u8]) -> (String, String) {
+    raw.send(&[messages.to_vec(), sync()]).await;
     let messages = raw.messages().await;
     let rows = messages.iter().filter(|(tag, _)| *tag == b'D');
     let rows = rows.map(|(_, row)| String::from_utf8_lossy(&row[6..]));
@@ -41,12 +41,12 @@ async fn batch(raw: &mut Raw, encode: impl FnOnce(&mut Vec<u8>)) -> (String, Str
 async fn each_execution_is_answered_and_counted() {
     let (server, plane) = in_front_of_server(1);
     directly(&server, TABLE);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
 
     // More responses than a connection queues at a time.
-    let (tags, _) = batch(&mut raw, |out| run_each(out, INSERT, &["1"; 600])).await;
+    let (tags, _) = batch(&mut raw, &run_each(INSERT, &["1"; 600])).await;
     assert_eq!(tags, "12nC".repeat(600) + "Z");
-    let (tags, _) = batch(&mut raw, |out| run_each(out, INSERT, &["1", "2", "x", "4"])).await;
+    let (tags, _) = batch(&mut raw, &run_each(INSERT, &["1", "2", "x", "4"])).await;
     assert_eq!(tags, "12nC12nC1EZ");
     assert_eq!(directly(&server, "SELECT count(*) FROM t"), "600");
     let digests = plane.plane.digests(Protocol::Pgsql, false).await;
@@ -59,15 +59,15 @@ async fn each_execution_is_answered_and_counted() {
     // A text that is too long to be shared is planned once too.
     let long = format!("SELECT 1{}", " ".repeat(70_000));
     let before = plane.queries();
-    assert_eq!(batch(&mut raw, |out| run_unnamed(out, &long)).await.1, "1");
+    assert_eq!(batch(&mut raw, &run_unnamed(&long)).await.1, "1");
     assert_eq!(plane.queries() - before, 1);
 
-    raw.send(|out| {
-        frontend::query(out, b"COPY t FROM STDIN");
-        (0..10_000).for_each(|_| copy_data(out, b"7\n"));
-        copy_done(out);
-        frontend::query(out, b"COPY t TO STDOUT");
-    })
+    raw.send(&[
+        query("COPY t FROM STDIN"),
+        copy_data("7\n").repeat(10_000),
+        copy_done(),
+        query("COPY t TO STDOUT"),
+    ])
     .await;
     assert_eq!(raw.tags().await, "GCZI");
     assert_eq!(raw.tags().await, format!("H{}cCZI", "d".repeat(10_600)));
@@ -77,26 +77,22 @@ async fn each_execution_is_answered_and_counted() {
 async fn settings_between_and_in_equal_statements_stay_with_their_session() {
     const SHOW: &str = "SELECT $1 || current_setting('work_mem')";
     let (_server, plane) = in_front_of_server(2);
-    let mut raw = Raw::login(&plane).await;
-    let mut other = Raw::login(&plane).await;
-    let show = |out: &mut Vec<u8>| run_each(out, SHOW, &["a", "b"]);
-    let default = batch(&mut other, show).await.1;
+    let mut raw = plane.raw_client().await;
+    let mut other = plane.raw_client().await;
+    let show = run_each(SHOW, &["a", "b"]);
+    let default = batch(&mut other, &show).await.1;
 
-    let (_, rows) = batch(&mut raw, |out| {
-        show(out);
-        run_unnamed(out, "SET work_mem = '7MB'");
-        show(out);
-        run_each(
-            out,
-            "SELECT set_config('work_mem', $1, false)",
-            &["8MB", "9MB"],
-        );
-    })
-    .await;
+    let messages = [
+        show.clone(),
+        run_unnamed("SET work_mem = '7MB'"),
+        show.clone(),
+        run_each("SELECT set_config('work_mem', $1, false)", &["8MB", "9MB"]),
+    ];
+    let (_, rows) = batch(&mut raw, &messages.concat()).await;
 
     assert_eq!(rows, format!("{default} a7MB b7MB 8MB 9MB"));
-    assert_eq!(batch(&mut other, show).await.1, default);
-    assert_eq!(batch(&mut raw, show).await.1, "a9MB b9MB");
+    assert_eq!(batch(&mut other, &show).await.1, default);
+    assert_eq!(batch(&mut raw, &show).await.1, "a9MB b9MB");
 }
 
 #[test]
@@ -114,22 +110,14 @@ async fn rules_apply_between_equal_statements() {
         ..rule(1, pattern)
     };
     let plane = Setup::writer(&server, 1).rule(refusal("odd")).start();
-    let mut raw = Raw::login(&plane).await;
-    let twice = |out: &mut Vec<u8>| run_each(out, OLD, &["a", "b"]);
+    let mut raw = plane.raw_client().await;
+    let twice = run_each(OLD, &["a", "b"]);
 
-    let (tags, _) = batch(&mut raw, |out| {
-        twice(out);
-        run_each(out, "SELECT $1 || 'odd'", &["c", "d"]);
-        twice(out);
-    })
-    .await;
+    let odd = run_each("SELECT $1 || 'odd'", &["c", "d"]);
+    let (tags, _) = batch(&mut raw, &[&twice[..], &odd, &twice].concat()).await;
     assert_eq!(tags, "12TDC12TDCEZ");
 
-    raw.send(|out| {
-        twice(out);
-        frontend::flush(out);
-    })
-    .await;
+    raw.send(&[twice.clone(), flush()]).await;
     for _ in 0..2 {
         assert_eq!(raw.tags_until(b'C').await, "12TDC");
     }
@@ -137,12 +125,12 @@ async fn rules_apply_between_equal_statements() {
         replace_pattern: Some("new".into()),
         ..rule(2, "old")
     }]);
-    assert_eq!(batch(&mut raw, twice).await.1, "anew bnew");
+    assert_eq!(batch(&mut raw, &twice).await.1, "anew bnew");
 
     // A transaction keeps its connection, but not the plan of its last batch.
-    let insert = |out: &mut Vec<u8>| run_each(out, INSERT, &["1", "2"]);
+    let insert = run_each(INSERT, &["1", "2"]);
     assert_eq!(raw.ask("BEGIN").await, "CZT");
-    assert_eq!(batch(&mut raw, insert).await.0, "12nC12nCZ");
+    assert_eq!(batch(&mut raw, &insert).await.0, "12nC12nCZ");
     plane.load_rules(vec![refusal("INSERT")]);
-    assert_eq!(batch(&mut raw, insert).await.0, "EZ");
+    assert_eq!(batch(&mut raw, &insert).await.0, "EZ");
 }

@@ -1,8 +1,7 @@
 //! Prepared statements, pipelining, portals.
 
-use quorumsql_wire::pgsql::frontend::{self, Target};
+use quorumsql_harness::wire::pgsql::{Target, close, parse, run_prepared, sync};
 
-use crate::bytes::{Raw, run_prepared};
 use crate::phases::outcome;
 use crate::support::{in_front_of_server, one, run, told, value};
 
@@ -25,8 +24,8 @@ async fn statements_of_two_clients_share_one_connection() {
 #[test]
 async fn one_text_is_another_statement_in_another_encoding() {
     let (_server, plane) = in_front_of_server(1);
-    let mut latin = Raw::login(&plane).await;
-    let mut utf8 = Raw::login(&plane).await;
+    let mut latin = plane.raw_client().await;
+    let mut utf8 = plane.raw_client().await;
     assert_eq!(
         outcome(&mut latin, "SET client_encoding TO 'LATIN1'")
             .await
@@ -35,17 +34,12 @@ async fn one_text_is_another_statement_in_another_encoding() {
     );
     for (is_latin, length) in [(false, b'1'), (true, b'2'), (false, b'1')] {
         let raw = if is_latin { &mut latin } else { &mut utf8 };
-        raw.send(|out| {
-            frontend::parse(
-                out,
-                b"named",
-                "SELECT length('\u{e9}')::text".as_bytes(),
-                b"",
-            );
-            run_prepared(out, b"named");
-            frontend::close(out, Target::Statement, b"named");
-            frontend::sync(out);
-        })
+        raw.send(&[
+            parse("named", "SELECT length('\u{e9}')::text"),
+            run_prepared("named", &[]),
+            close(Target::Statement, "named"),
+            sync(),
+        ])
         .await;
         let mut row = None;
         for (tag, body) in raw.messages().await {

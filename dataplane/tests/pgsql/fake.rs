@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use quorumsql_harness::wait::{equal, eventually};
+use quorumsql_harness::wire::pgsql::{HEADER_SIZE, copy_data, first_message, message};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::frontend::FrontendMessage;
@@ -13,7 +14,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::bytes::copy_data;
 use crate::support::POLLING;
 
 /// The server. Texts of statements: `begin`, `commit`, `rollback` do as they say; `… hang` is never answered; `select half` answers with one of two rows,
@@ -229,10 +229,7 @@ impl Session {
         cancelled.mark_unchanged();
         let mut out = Vec::new();
         if sql.contains("pg_listening_channels") {
-            let mut notification = Vec::new();
-            frame::encode(&mut notification, b'A', |out| {
-                out.extend_from_slice(b"\0\0\0\x09news\0late\0")
-            });
+            let notification = message(b'A', &[b"\0\0\0\x09news\0late\0"]);
             self.write(&notification).await?;
         }
         let row = |out: &mut Vec<u8>| backend::data_row(out, [Some(&b"1"[..])].into_iter());
@@ -248,7 +245,7 @@ impl Session {
             "copy t from stdin" => out.extend_from_slice(b"G\0\0\0\x07\0\0\0"),
             "copy t to stdout" => {
                 out.extend_from_slice(b"H\0\0\0\x07\0\0\0");
-                copy_data(&mut out, b"1\n");
+                out.extend(copy_data("1\n"));
             }
             "alien" => backend::bind_complete(&mut out),
             "select bye" => ErrorFields::with_code(
@@ -295,9 +292,9 @@ impl Session {
 
     async fn next(&mut self) -> Result<(u8, Vec<u8>), Gone> {
         loop {
-            if let Some(frame) = frame::decode(&self.buffer, usize::MAX).map_err(|_| Gone)? {
-                let message = (frame.tag, frame.body.to_vec());
-                let size = frame.size();
+            if let Some((tag, body)) = first_message(&self.buffer).map_err(|_| Gone)? {
+                let message = (tag, body.to_vec());
+                let size = HEADER_SIZE + body.len();
                 self.buffer.drain(..size);
                 return Ok(message);
             }

@@ -5,22 +5,15 @@ use std::sync::Arc;
 use quorumsql_config::whitelist::{Entry, Whitelist};
 use quorumsql_config::{Protocol, Variables};
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::{frame, frontend};
+use quorumsql_harness::wire::pgsql::{
+    function_call, parse, query, run_prepared, run_unnamed, sync,
+};
 use quorumsql_wire::sql::spooky_hash64;
 
-use crate::bytes::{Raw, run_prepared, run_unnamed};
 use crate::fixtures::ShownTexts;
 use crate::support::{Plane, Setup};
 
 const LEGACY_MODE: &str = "SET standard_conforming_strings = off";
-
-/// A call of the function with this number, with the arguments 1 and 2.
-fn call(out: &mut Vec<u8>, number: u32) {
-    frame::encode(out, b'F', |out| {
-        out.extend_from_slice(&number.to_be_bytes());
-        out.extend_from_slice(b"\0\0\0\x02\0\0\0\x011\0\0\0\x012\0\0");
-    });
-}
 
 #[test]
 async fn no_message_runs_what_is_not_listed() {
@@ -53,42 +46,39 @@ async fn no_message_runs_what_is_not_listed() {
 }
 
 async fn each_kind_of_message_is_checked(plane: &Plane) {
-    let mut raw = Raw::login(plane).await;
-    type Messages = fn(&mut Vec<u8>);
-    let cases: [(&str, Messages, &str); 6] = [
-        ("a function", |out| call(out, 181), "EZI"),
-        ("a ping", |out| frontend::query(out, b"-- ping"), "IZI"),
+    let mut raw = plane.raw_client().await;
+    let cases = [
+        ("a function", function_call(181, &["1", "2"]), "EZI"),
+        ("a ping", query("-- ping"), "IZI"),
         (
             "what is prepared without a server",
-            |out| {
-                frontend::parse(out, b"b", b"BEGIN", b"");
-                run_prepared(out, b"b");
-                frontend::sync(out);
-            },
+            [parse("b", "BEGIN"), run_prepared("b", &[]), sync()].concat(),
             "1EZI",
         ),
         (
             "the second statement of a batch",
-            |out| {
-                run_unnamed(out, "INSERT INTO t VALUES (1)");
-                run_unnamed(out, "DROP TABLE t");
-                frontend::sync(out);
-            },
+            [
+                run_unnamed("INSERT INTO t VALUES (1)"),
+                run_unnamed("DROP TABLE t"),
+                sync(),
+            ]
+            .concat(),
             "12CEZI",
         ),
         (
             "a Query that ends a batch",
-            |out| {
-                run_unnamed(out, "INSERT INTO t VALUES (2)");
-                frontend::query(out, b"DROP TABLE t");
-            },
+            [
+                run_unnamed("INSERT INTO t VALUES (2)"),
+                query("DROP TABLE t"),
+            ]
+            .concat(),
             "12CEZI",
         ),
         // This case comes last, because the function pins the session.
-        ("a listed function", |out| call(out, 177), "VZI"),
+        ("a listed function", function_call(177, &["1", "2"]), "VZI"),
     ];
     for (what, messages, answer) in cases {
-        raw.send(messages).await;
+        raw.send(&[messages]).await;
         assert_eq!(raw.tags().await, answer, "{what}");
     }
 }
@@ -106,17 +96,13 @@ async fn a_batch_that_changes_its_mode_runs_and_shows_nothing_unseen(plane: &Pla
         (has_values, true),
     ];
     for (sql, is_query) in cases {
-        let mut raw = Raw::login(plane).await;
-        raw.send(|out| {
-            run_unnamed(out, LEGACY_MODE);
-            if is_query {
-                frontend::query(out, sql.as_bytes());
-            } else {
-                run_unnamed(out, sql);
-                frontend::sync(out);
-            }
-        })
-        .await;
+        let mut raw = plane.raw_client().await;
+        let statement = if is_query {
+            query(sql)
+        } else {
+            [run_unnamed(sql), sync()].concat()
+        };
+        raw.send(&[run_unnamed(LEGACY_MODE), statement]).await;
         assert_eq!(raw.tags().await, "12CEZI", "{sql}, {is_query}");
     }
     let texts = shown.after_errors(2).await;

@@ -9,12 +9,12 @@ use std::thread;
 use std::time::Duration;
 
 use quorumsql_config::Variables;
-use quorumsql_wire::pgsql::auth::{CleartextPolicy, ClientAuth};
+use quorumsql_harness::wire::pgsql::{
+    Connection, ErrorFields, HEADER_SIZE, Login, SSL_REQUEST, first_message, message, startup,
+};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::{frame, frontend, startup};
+use quorumsql_wire::pgsql::startup::{FirstPacket, decode_first_packet};
 
-use crate::bytes::Raw;
 use crate::support::{in_front_of_script, quick};
 
 const ROW: &[u8] = b"D\0\0\0\x0b\0\x01\0\0\0\x01";
@@ -126,12 +126,12 @@ fn serve(
         Some(())
     };
     let packet = loop {
-        match startup::decode_first_packet(&bytes).ok()? {
+        match decode_first_packet(&bytes).ok()? {
             Some((packet, _)) => break packet,
             None => more(&mut socket, &mut bytes)?,
         }
     };
-    if !matches!(packet, startup::FirstPacket::Startup(_)) {
+    if !matches!(packet, FirstPacket::Startup(_)) {
         return None;
     }
     bytes.clear();
@@ -150,9 +150,8 @@ fn serve(
     login.iter().for_each(|part| out.extend_from_slice(part));
     socket.write_all(&out).ok()?;
     loop {
-        while let Ok(Some(message)) = frame::decode(&bytes, usize::MAX) {
-            let tag = message.tag;
-            let size = message.size();
+        while let Ok(Some((tag, body))) = first_message(&bytes) {
+            let size = HEADER_SIZE + body.len();
             let text: Vec<u8> = bytes.drain(..size).collect();
             if tag == b'Q' {
                 let right: &[&[u8]] = &[b"C\0\0\0\x0dSELECT 1\0", READY];
@@ -173,7 +172,7 @@ fn serve(
 }
 
 /// Reads tags until the session is ready, or closed (`.`).
-async fn answer(client: &mut Raw) -> String {
+async fn answer(client: &mut Connection) -> String {
     let tags = client.ask("SELECT 1").await;
     if tags.ends_with("ZI") {
         tags
@@ -192,8 +191,8 @@ async fn what_a_hostile_server_says_reaches_nobody_else() {
             ..quick()
         };
         let plane = in_front_of_script(server.port, 1, variables);
-        let mut victim = Raw::login(&plane).await;
-        let mut other = Raw::login(&plane).await;
+        let mut victim = plane.raw_client().await;
+        let mut other = plane.raw_client().await;
         let _seen = answer(&mut victim).await;
         assert_eq!(answer(&mut other).await, "CZI", "{name}");
         assert_eq!(
@@ -209,7 +208,7 @@ async fn what_a_hostile_server_says_reaches_nobody_else() {
 async fn an_error_without_sqlstate_is_an_error() {
     let server = Hostile::start(&[], &[b"E\0\0\0\x09Mno\0\0", READY]);
     let plane = in_front_of_script(server.port, 1, quick());
-    let mut client = Raw::login(&plane).await;
+    let mut client = plane.raw_client().await;
     assert_eq!(
         (answer(&mut client).await, answer(&mut client).await),
         ("EZI".to_owned(), "CZI".to_owned())
@@ -226,7 +225,7 @@ async fn a_login_at_a_hostile_server_is_given_up() {
             ..quick()
         };
         let plane = in_front_of_script(server.port, 1, variables);
-        let mut client = Raw::login(&plane).await;
+        let mut client = plane.raw_client().await;
         assert_eq!(
             answer(&mut client).await,
             "CZI",
@@ -245,20 +244,8 @@ async fn published_attacks_of_clients_find_nothing() {
 }
 
 async fn malformed_logins(plane: &crate::support::Plane) {
-    let start = |parameters: &[(&str, &str)]| {
-        let mut out = Vec::new();
-        startup::startup_message(
-            &mut out,
-            [("user", "demo"), ("database", "demo")]
-                .into_iter()
-                .chain(parameters.iter().copied()),
-        );
-        out
-    };
-    let password_first = {
-        let mut out = Vec::new();
-        frontend::password(&mut out, b"demo");
-        out
+    let start = |more: &[(&str, &str)]| {
+        startup(&[&[("user", "demo"), ("database", "demo")], more].concat())
     };
     let attacks: [(&str, Vec<u8>); 5] = [
         (
@@ -273,32 +260,34 @@ async fn malformed_logins(plane: &crate::support::Plane) {
             "CVE-2026-6664: a SCRAM message with an absurd length",
             [start(&[]), b"p\xff\xff\xff\xffSCRAM".to_vec()].concat(),
         ),
-        ("a password before the start-up packet", password_first),
+        (
+            "a password before the start-up packet",
+            message(b'p', &[b"demo\0"]),
+        ),
         (
             "CVE-2021-3935: plain bytes behind a request for TLS",
-            [b"\0\0\0\x08\x04\xd2\x16\x2f".to_vec(), start(&[])].concat(),
+            [SSL_REQUEST.to_vec(), start(&[])].concat(),
         ),
     ];
     for (name, bytes) in attacks {
-        let mut raw = Raw::open(plane.port).await;
-        raw.send(|out| out.extend_from_slice(&bytes)).await;
+        let mut raw = Connection::open(("127.0.0.1", plane.port)).await.unwrap();
+        raw.send(&[bytes]).await;
         // A client that waits for nothing more: the node answers or closes, and holds nothing of it.
         drop(raw);
-        assert_eq!(answer(&mut Raw::login(plane).await).await, "CZI", "{name}");
+        assert_eq!(answer(&mut plane.raw_client().await).await, "CZI", "{name}");
     }
 }
 
 /// CVE-2026-107350: the second packet's user was logged in with the first one's password.
 async fn second_start_up_packet(plane: &crate::support::Plane) {
-    let mut raw = Raw::open(plane.port).await;
-    raw.send(|out| startup::startup_message(out, [("user", "demo"), ("database", "nowhere")]))
+    let mut raw = Connection::open(("127.0.0.1", plane.port)).await.unwrap();
+    raw.send(&[startup(&[("user", "demo"), ("database", "nowhere")])])
         .await;
-    let (_, challenge) = raw.next().await.expect("a request for a password");
-    let mut first = Vec::new();
-    let mut auth = ClientAuth::new("demo", "demo", CleartextPolicy::Refuse);
-    auth.on_request(&challenge, &[7; 18], &mut first)
+    let (tag, challenge) = raw.next().await.expect("a request for a password");
+    Login::new("demo", "demo")
+        .on_message(tag, &challenge)
         .expect("SCRAM is spoken");
-    raw.send(|out| startup::startup_message(out, [("user", "postgres"), ("database", "demo")]))
+    raw.send(&[startup(&[("user", "postgres"), ("database", "demo")])])
         .await;
     let mut last = None;
     while let Some((tag, body)) = raw.next().await {

@@ -1,8 +1,7 @@
 //! Two clients that share server connections never see each other's state.
 
-use quorumsql_wire::pgsql::frame;
+use quorumsql_harness::wire::pgsql::function_call;
 
-use crate::bytes::Raw;
 use crate::support::{in_front_of_server, one, run, sqlstate, told};
 
 #[test]
@@ -128,19 +127,8 @@ async fn what_a_function_call_leaves_is_seen_by_nobody_else() {
         (oid("set_config").await, &["work_mem", "8MB", "f"], 1),
         (oid("lo_creat").await, &["-1"], 0),
     ] {
-        let mut raw = Raw::login(&plane).await;
-        raw.send(|out| {
-            frame::encode(out, b'F', |out| {
-                out.extend_from_slice(&number.to_be_bytes());
-                out.extend_from_slice(&[0, 0, 0, arguments.len() as u8]);
-                for text in arguments {
-                    out.extend_from_slice(&(text.len() as u32).to_be_bytes());
-                    out.extend_from_slice(text.as_bytes());
-                }
-                out.extend_from_slice(&[0, 0]);
-            });
-        })
-        .await;
+        let mut raw = plane.raw_client().await;
+        raw.send(&[function_call(number, arguments)]).await;
         assert_eq!(
             (raw.tags().await, plane.used()),
             ("VZI".into(), keeps),

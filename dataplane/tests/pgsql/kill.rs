@@ -2,10 +2,8 @@
 
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::eventually;
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frontend;
+use quorumsql_harness::wire::pgsql::{Connection, ErrorFields, run_unnamed, sync};
 
-use crate::bytes::{Raw, run_unnamed};
 use crate::support::{
     POLLING, Plane, SLEEPERS, Setup, config_at, connect, directly, one, run, sqlstate, value,
 };
@@ -26,9 +24,9 @@ async fn a_session_is_ended_by_the_id_that_its_driver_shows() {
     step!(a_message_that_is_being_thrown_away_delays_nothing(&plane).await);
 }
 
-async fn login(plane: &Plane) -> (Raw, i32) {
-    let raw = Raw::login(plane).await;
-    let id = i32::from_be_bytes(*raw.key.first_chunk().unwrap());
+async fn login(plane: &Plane) -> (Connection, i32) {
+    let raw = plane.raw_client().await;
+    let id = raw.key.id.cast_signed();
     (raw, id)
 }
 
@@ -49,7 +47,7 @@ async fn a_statement_is_cancelled_and_a_transaction_rolled_back(server: &Postgre
     eventually("it runs", POLLING, async || sleeping()).await;
     run(&killer, "BEGIN").await;
     assert!(value::<bool>(&killer, "SELECT pg_terminate_backend($1)", &[&id]).await);
-    assert_eq!(victim.last_words().await.0, "57P01");
+    assert_eq!(victim.final_error().await.0, "57P01");
     eventually("the server has stopped it", POLLING, async || !sleeping()).await;
     assert_eq!(one(&killer, "SELECT count(*) FROM t").await, "0");
 }
@@ -88,7 +86,7 @@ async fn each_row_tells_of_its_own_session(plane: &Plane) {
         ]
     );
     assert_eq!(
-        [first.last_words().await.0, second.last_words().await.0],
+        [first.final_error().await.0, second.final_error().await.0],
         ["57P01", "57P01"]
     );
     assert_eq!(spared.ask("SELECT 1").await, "TDCZI");
@@ -99,13 +97,9 @@ async fn no_row_of_another_statement_is_changed(plane: &Plane) {
     let (_victim, id) = login(plane).await;
     let (mut killer, _) = login(plane).await;
     let call = format!("SELECT pg_cancel_backend(n) FROM unnest(ARRAY[{id}]) n OFFSET 1");
-    let batch = |out: &mut Vec<u8>| {
-        for sql in [&call, "SELECT false"] {
-            run_unnamed(out, sql);
-        }
-        frontend::sync(out);
-    };
-    killer.send(batch).await;
+    killer
+        .send(&[run_unnamed(&call), run_unnamed("SELECT false"), sync()])
+        .await;
     assert_eq!(
         killer.tags_until(b'C').await + &killer.tags_until(b'2').await,
         "12C12"
@@ -160,9 +154,7 @@ async fn a_session_ends_itself(plane: &Plane) {
 
 async fn a_message_that_is_being_thrown_away_delays_nothing(plane: &Plane) {
     let (mut victim, id) = login(plane).await;
-    victim
-        .send(|out| out.extend_from_slice(b"Q\x40\0\0\0SELECT"))
-        .await;
+    victim.send(&[b"Q\x40\0\0\0SELECT".to_vec()]).await;
     assert_eq!(victim.tags().await, "EZI", "it is too long");
     assert_eq!(
         one(
@@ -172,5 +164,5 @@ async fn a_message_that_is_being_thrown_away_delays_nothing(plane: &Plane) {
         .await,
         "t"
     );
-    assert_eq!(victim.last_words().await.0, "57P01");
+    assert_eq!(victim.final_error().await.0, "57P01");
 }

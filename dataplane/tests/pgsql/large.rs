@@ -2,9 +2,10 @@
 
 use quorumsql_config::{User, UserSharing};
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::frontend::{self, Target};
+use quorumsql_harness::wire::pgsql::{
+    Target, bind, close, describe, execute, parse, run_unnamed, sync,
+};
 
-use crate::bytes::{NO_VALUES, Raw, run_unnamed};
 use crate::support::{Setup, directly, user};
 
 #[test]
@@ -16,34 +17,29 @@ async fn what_one_connection_has_accepted_works_on_a_new_one() {
         ..user("demo", "demo")
     });
     let plane = setup.start();
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
 
     let parameters: Vec<_> = (1..=u16::MAX).map(|number| format!("${number}")).collect();
     let most_parameters = format!("SELECT cardinality(ARRAY[{}])", parameters.join(","));
-    let values = b"\0\0\0\x017".repeat(parameters.len());
-    let values = [b"\0\0\xff\xff", &values[..], b"\0\0"].concat();
+    let values = vec!["7"; parameters.len()];
     let columns: Vec<_> = (0..1664).map(|at| format!("1 AS c{at:062}")).collect();
     let most_columns = format!("SELECT {}", columns.join(","));
     let long_text = format!("SELECT length('{}')", "x".repeat(2 << 20));
     for (name, sql, values) in [
-        (b"p", most_parameters, &values[..]),
-        (b"c", most_columns, NO_VALUES),
-        (b"t", long_text, NO_VALUES),
+        ("p", most_parameters, &values[..]),
+        ("c", most_columns, &[]),
+        ("t", long_text, &[]),
     ] {
-        raw.send(|out| {
-            frontend::parse(out, name, sql.as_bytes(), b"");
-            frontend::sync(out);
-        })
-        .await;
+        raw.send(&[parse(name, sql), sync()]).await;
         assert_eq!(raw.tags().await, "1ZI");
         end_connections(&server);
-        raw.send(|out| {
-            frontend::describe(out, Target::Statement, name);
-            frontend::bind(out, b"", name, values);
-            frontend::execute(out, b"", 0);
-            frontend::close(out, Target::Statement, name);
-            frontend::sync(out);
-        })
+        raw.send(&[
+            describe(Target::Statement, name),
+            bind("", name, values),
+            execute("", 0),
+            close(Target::Statement, name),
+            sync(),
+        ])
         .await;
         assert_eq!(raw.tags().await, "tT2DC3ZI");
     }
@@ -58,17 +54,10 @@ async fn what_one_connection_has_accepted_works_on_a_new_one() {
     assert_eq!(raw.ask(check).await, "TDCZI");
 
     // The unnamed statement needs no room among the named ones.
-    raw.send(|out| {
-        (0..10_001).for_each(|at| frontend::parse(out, format!("s{at}").as_bytes(), b"END", b""));
-        frontend::sync(out);
-    })
-    .await;
+    let statements = (0..10_001).flat_map(|at| parse(&format!("s{at}"), "END"));
+    raw.send(&[statements.collect(), sync()]).await;
     assert!(raw.tags().await.ends_with("1EZI"));
-    raw.send(|out| {
-        run_unnamed(out, "SELECT 1");
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[run_unnamed("SELECT 1"), sync()]).await;
     assert_eq!(raw.tags().await, "12DCZI");
 }
 

@@ -8,11 +8,10 @@ use quorumsql_config::{Protocol, ServerStatus, Variables};
 use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{Polling, equal, eventually};
-use quorumsql_wire::pgsql::frontend;
+use quorumsql_harness::wire::pgsql::{bind, execute, flush, run_unnamed, sync, terminate};
 use rustix::process::Signal;
 use tokio_postgres::Client;
 
-use crate::bytes::{NO_VALUES, Raw, run_unnamed};
 use crate::phases::read;
 use crate::support::{
     POLLING, Plane, Setup, directly, in_front_of_server, one, quick, run, sqlstate, told,
@@ -114,12 +113,9 @@ async fn a_waiting_query_does_not_run_without_its_batch(server: &Postgres, plane
         },
         ..RuleRow::default()
     }]);
-    let mut raw = Raw::login(plane).await;
-    raw.send(|out| {
-        run_unnamed(out, "INSERT INTO lost VALUES (1)");
-        frontend::flush(out);
-    })
-    .await;
+    let mut raw = plane.raw_client().await;
+    raw.send(&[run_unnamed("INSERT INTO lost VALUES (1)"), flush()])
+        .await;
     assert_eq!(raw.tags_until(b'C').await, "12C");
     let planned = || plane.plane.stats().sessions(Protocol::Pgsql).queries;
     let before = planned();
@@ -135,16 +131,12 @@ async fn a_waiting_query_does_not_run_without_its_batch(server: &Postgres, plane
 #[test]
 async fn a_server_answers_the_repeated_end_of_a_lost_transaction() {
     let (server, plane) = in_front_of_server(2);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     raw.ask("BEGIN; SELECT 1").await;
     let _killed = server.root("demo", KILL);
     plane.await_used(0, "the loss is noticed").await;
-    raw.send(|out| {
-        run_unnamed(out, "ROLLBACK");
-        run_unnamed(out, "ROLLBACK");
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[run_unnamed("ROLLBACK"), run_unnamed("ROLLBACK"), sync()])
+        .await;
     // The notice says that no transaction is in progress.
     assert_eq!(read(&mut raw, 1).await.0, "12C12NCZI");
 }
@@ -246,12 +238,12 @@ async fn a_session_that_a_rule_pins_ends_with_its_connection() {
             ..RuleRow::default()
         })
         .start();
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     assert_eq!(raw.ask("SELECT 1").await, "TDCZI");
     let _killed = server.root("demo", KILL);
     plane.await_used(0, "the loss is noticed").await;
-    raw.send(|out| out.extend_from_slice(b"X\0\0\0\x04")).await;
-    assert_eq!(raw.last_words().await.0, "57P01");
+    raw.send(&[terminate()]).await;
+    assert_eq!(raw.final_error().await.0, "57P01");
 }
 
 /// JDBC prepares a named ROLLBACK for the rest of the session.
@@ -271,7 +263,7 @@ async fn a_rollback_that_is_prepared_in_a_lost_transaction_ends_later_ones() {
 #[test]
 async fn a_rollback_and_chain_whose_server_is_lost_fails() {
     let (server, plane) = in_front_of_server(2);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     assert_eq!(raw.ask("BEGIN").await, "CZT");
     let backend = directly(
         &server,
@@ -289,7 +281,7 @@ async fn a_rollback_and_chain_whose_server_is_lost_fails() {
 #[test]
 async fn a_begin_whose_server_is_lost_runs_on_another_connection() {
     let (server, plane) = in_front_of_server(2);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     assert_eq!(raw.ask("SELECT 42").await, "TDCZI");
     let backend = directly(
         &server,
@@ -347,14 +339,14 @@ async fn the_ping_before_a_write_leaves_the_unnamed_statement() {
         ..quick()
     };
     let plane = Setup::writer(&server, 1).variables(variables).start();
-    let mut raw = Raw::login(&plane).await;
-    raw.send(|out| {
-        run_unnamed(out, "SELECT 1 FOR SHARE");
-        frontend::sync(out);
-        frontend::bind(out, b"", b"", NO_VALUES);
-        frontend::execute(out, b"", 0);
-        frontend::sync(out);
-    })
+    let mut raw = plane.raw_client().await;
+    raw.send(&[
+        run_unnamed("SELECT 1 FOR SHARE"),
+        sync(),
+        bind("", "", &[]),
+        execute("", 0),
+        sync(),
+    ])
     .await;
     assert_eq!(read(&mut raw, 2).await.0, "12DCZI2DCZI");
     assert_eq!(plane.plane.stats().sessions(Protocol::Pgsql).pinged, 2);

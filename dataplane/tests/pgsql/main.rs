@@ -5,7 +5,6 @@
 extern crate quorumsql_harness;
 
 mod batches;
-mod bytes;
 mod cached_sequences;
 mod catalog_reads;
 mod copy;

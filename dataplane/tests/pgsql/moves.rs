@@ -8,7 +8,6 @@ use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{equal, eventually};
 use tokio_postgres::{Client, NoTls};
 
-use crate::bytes::Raw;
 use crate::support::{POLLING, Plane, SLEEPERS, Setup, directly, one, run, sqlstate, value};
 
 #[test]
@@ -63,8 +62,8 @@ async fn settings_statements_and_the_cancel_key_go_along(server: &Postgres, plan
 }
 
 async fn a_question_meets_a_moving_session_once(plane: &Plane) {
-    let mut raw = Raw::login(plane).await;
-    let session = u32::from_be_bytes(*raw.key.first_chunk().unwrap());
+    let mut raw = plane.raw_client().await;
+    let session = raw.key.id;
     let mut moves = 0;
     let mut before = sessions(plane)[0];
     while moves < 3 {

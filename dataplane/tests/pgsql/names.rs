@@ -1,14 +1,15 @@
 //! Names of prepared statements in text and protocol: DEALLOCATE, which drivers send, and that nobody reaches another session's.
 
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frontend::{self, Target};
+use quorumsql_harness::wire::pgsql::{
+    Connection, ErrorFields, Target, bind, close, describe, execute, parse, query, run_prepared,
+    sync,
+};
 
-use crate::bytes::{NO_VALUES, Raw, run_prepared};
-use crate::support::{Plane, in_front_of_server};
+use crate::support::{Plane, in_front_of_server, raw_client_at};
 
 /// Everything up to ReadyForQuery: tags, errors, rows and the status.
-async fn answer(raw: &mut Raw) -> Vec<String> {
+async fn answer(raw: &mut Connection) -> Vec<String> {
     let mut seen = Vec::new();
     for (tag, body) in raw.messages().await {
         match tag {
@@ -37,31 +38,30 @@ enum Step {
     Close(&'static str),
 }
 
-fn encode(step: &Step, out: &mut Vec<u8>) {
-    match step {
-        Step::Query(sql) => return frontend::query(out, sql.as_bytes()),
-        Step::Parse(name, sql) => frontend::parse(out, name.as_bytes(), sql.as_bytes(), b""),
-        Step::Run(name) => {
-            frontend::bind(out, b"", name.as_bytes(), NO_VALUES);
-            frontend::describe(out, Target::Statement, name.as_bytes());
-            frontend::execute(out, b"", 0);
-        }
-        Step::Close(name) => frontend::close(out, Target::Statement, name.as_bytes()),
-    }
-    frontend::sync(out);
+fn encode(step: &Step) -> Vec<u8> {
+    let batch = match step {
+        Step::Query(sql) => return query(sql),
+        Step::Parse(name, sql) => parse(name, sql),
+        Step::Run(name) => [
+            bind("", name, &[]),
+            describe(Target::Statement, name),
+            execute("", 0),
+        ]
+        .concat(),
+        Step::Close(name) => close(Target::Statement, name),
+    };
+    [batch, sync()].concat()
 }
 
 /// Sends the same steps to a server directly and through a plane: the answers are equal.
 async fn compare(server: &Postgres, plane: &Plane, steps: &[Step]) {
-    let mut direct = Raw::login_at(server.port).await;
-    let mut through = Raw::login(plane).await;
+    let mut direct = raw_client_at(server.port).await;
+    let mut through = plane.raw_client().await;
     for step in steps {
-        let mut bytes = Vec::new();
-        encode(step, &mut bytes);
-        let text = String::from_utf8_lossy(&bytes).into_owned();
+        let text = String::from_utf8_lossy(&encode(step)).into_owned();
         let mut answers = Vec::new();
         for raw in [&mut direct, &mut through] {
-            raw.send(|out| out.extend_from_slice(&bytes)).await;
+            raw.send(&[encode(step)]).await;
             answers.push(answer(raw).await);
         }
         assert_eq!(
@@ -128,8 +128,8 @@ async fn statements_of_the_protocol_are_forgotten_by_text() {
 #[test]
 async fn what_is_parsed_behind_a_discard_stays() {
     let (server, plane) = in_front_of_server(1);
-    let mut direct = Raw::login_at(server.port).await;
-    let mut through = Raw::login(&plane).await;
+    let mut direct = raw_client_at(server.port).await;
+    let mut through = plane.raw_client().await;
     let batches: [&[(&str, &str)]; 4] = [
         &[
             ("gone", "SELECT nothing"),
@@ -148,21 +148,20 @@ async fn what_is_parsed_behind_a_discard_stays() {
         .iter()
         .flat_map(|batch| [(batch, false), (batch, true)])
     {
+        let mut messages = Vec::new();
+        for (name, sql) in *batch {
+            if !sql.is_empty() {
+                messages.push(parse(name, sql));
+            }
+            messages.push(run_prepared(name, &[]));
+            if synced {
+                messages.push(sync());
+            }
+        }
+        messages.push(sync());
         let mut answers = Vec::new();
         for raw in [&mut direct, &mut through] {
-            raw.send(|out| {
-                for (name, sql) in *batch {
-                    if !sql.is_empty() {
-                        frontend::parse(out, name.as_bytes(), sql.as_bytes(), b"");
-                    }
-                    run_prepared(out, name.as_bytes());
-                    if synced {
-                        frontend::sync(out);
-                    }
-                }
-                frontend::sync(out);
-            })
-            .await;
+            raw.send(&messages).await;
             let mut all = answer(raw).await;
             for _ in 0..if synced { batch.len() } else { 0 } {
                 all.append(&mut answer(raw).await);
@@ -172,13 +171,11 @@ async fn what_is_parsed_behind_a_discard_stays() {
         assert_eq!(answers[1], answers[0], "{batch:?} {synced}");
     }
     drop(through);
-    let mut another = Raw::login(&plane).await;
+    let mut another = plane.raw_client().await;
     for sql in ["SELECT 2", "SELECT 3"] {
-        another
-            .send(|out| encode(&Step::Parse("k", sql), out))
-            .await;
-        another.send(|out| encode(&Step::Run("k"), out)).await;
-        another.send(|out| encode(&Step::Close("k"), out)).await;
+        another.send(&[encode(&Step::Parse("k", sql))]).await;
+        another.send(&[encode(&Step::Run("k"))]).await;
+        another.send(&[encode(&Step::Close("k"))]).await;
         let mut all = Vec::new();
         for _ in 0..3 {
             all.append(&mut answer(&mut another).await);
@@ -193,10 +190,10 @@ async fn what_is_parsed_behind_a_discard_stays() {
 #[test]
 async fn nobody_reaches_the_statement_of_another_session() {
     let (_server, plane) = in_front_of_server(1);
-    let mut owner = Raw::login(&plane).await;
-    let mut other = Raw::login(&plane).await;
+    let mut owner = plane.raw_client().await;
+    let mut other = plane.raw_client().await;
     owner
-        .send(|out| encode(&Step::Parse("mine", "SELECT 'secret'::text"), out))
+        .send(&[encode(&Step::Parse("mine", "SELECT 'secret'::text"))])
         .await;
     assert_eq!(answer(&mut owner).await, ["1", "Z I"]);
     other.query("SELECT name FROM pg_prepared_statements").await;
@@ -225,23 +222,13 @@ async fn nobody_reaches_the_statement_of_another_session() {
     // The session has statements as text, so that names that the proxy does not know are the server's.
     other.query("PREPARE t AS SELECT 1").await;
     assert_eq!(answer(&mut other).await, ["C PREPARE\0", "Z I"]);
-    other
-        .send(|out| {
-            frontend::bind(out, b"", name.as_bytes(), NO_VALUES);
-            frontend::sync(out);
-        })
-        .await;
+    other.send(&[bind("", &name, &[]), sync()]).await;
     assert_eq!(answer(&mut other).await, [unknown, "Z I".into()]);
-    other
-        .send(|out| {
-            frontend::close(out, Target::Statement, name.as_bytes());
-            frontend::sync(out);
-        })
-        .await;
+    other.send(&[close(Target::Statement, &name), sync()]).await;
     assert_eq!(answer(&mut other).await, ["3", "Z I"]);
     other.query("DEALLOCATE ALL").await;
     assert_eq!(answer(&mut other).await, ["C DEALLOCATE ALL\0", "Z I"]);
-    owner.send(|out| encode(&Step::Run("mine"), out)).await;
+    owner.send(&[encode(&Step::Run("mine"))]).await;
     let ran = answer(&mut owner).await;
     assert!(ran.iter().any(|line| line.ends_with("secret")), "{ran:?}");
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use quorumsql_config::{Protocol, Variables};
 use quorumsql_harness::wait::eventually;
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frontend;
+use quorumsql_harness::wire::pgsql::{
+    Connection, ErrorFields, copy_data, copy_done, parse, query, run_unnamed, sync,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::bytes::{Raw, copy_data, copy_done, run_unnamed};
 use crate::fake::Fake;
 use crate::support::{POLLING, in_front_of_script, quick};
 
@@ -23,7 +23,7 @@ pub(crate) const UNKNOWN: &str =
     "08007 outcome of this transaction is unknown: the writer was lost before it answered";
 
 /// Tags and errors up to the `ready`-th ReadyForQuery, whose status follows its tag, or the end (`.`).
-pub(crate) async fn read(raw: &mut Raw, mut ready: usize) -> (String, Vec<String>) {
+pub(crate) async fn read(raw: &mut Connection, mut ready: usize) -> (String, Vec<String>) {
     let mut tags = String::new();
     let mut errors = Vec::new();
     while ready > 0 {
@@ -48,7 +48,7 @@ pub(crate) async fn read(raw: &mut Raw, mut ready: usize) -> (String, Vec<String
 }
 
 /// Sends a Query and reads the answer with [`read`].
-pub(crate) async fn outcome(raw: &mut Raw, sql: &str) -> (String, Vec<String>) {
+pub(crate) async fn outcome(raw: &mut Connection, sql: &str) -> (String, Vec<String>) {
     raw.query(sql).await;
     read(raw, 1).await
 }
@@ -57,7 +57,7 @@ pub(crate) async fn outcome(raw: &mut Raw, sql: &str) -> (String, Vec<String>) {
 struct Phase {
     name: &'static str,
     before: &'static [&'static str],
-    reach: fn(&mut Vec<u8>),
+    reach: fn() -> Vec<u8>,
     /// The statement in whose middle the server dies.
     at: &'static str,
     ready: usize,
@@ -77,7 +77,7 @@ enum Then {
 const READ: Phase = Phase {
     name: "a locking read waits for its first answer",
     before: &[],
-    reach: |out| frontend::query(out, b"select for share hang"),
+    reach: || query("select for share hang"),
     at: "select for share hang",
     ready: 1,
     tags: "EZI",
@@ -89,7 +89,7 @@ const READ: Phase = Phase {
 const WRITE: Phase = Phase {
     name: "a write is running",
     before: &[],
-    reach: |out| frontend::query(out, b"insert hang"),
+    reach: || query("insert hang"),
     at: "insert hang",
     ready: 1,
     tags: "E.",
@@ -102,14 +102,14 @@ const PHASES: &[Phase] = &[
     WRITE,
     Phase {
         name: "half a result",
-        reach: |out| frontend::query(out, b"select half"),
+        reach: || query("select half"),
         at: "select half",
         tags: "TDEZI",
         ..READ
     },
     Phase {
         name: "half a row",
-        reach: |out| frontend::query(out, b"select torn"),
+        reach: || query("select torn"),
         at: "select torn",
         tags: "",
         errors: &[],
@@ -118,7 +118,7 @@ const PHASES: &[Phase] = &[
     Phase {
         name: "a statement of a transaction",
         before: &["begin"],
-        reach: |out| frontend::query(out, b"insert hang"),
+        reach: || query("insert hang"),
         at: "insert hang",
         tags: "EZE",
         errors: &[ROLLED_BACK],
@@ -128,17 +128,14 @@ const PHASES: &[Phase] = &[
     Phase {
         name: "COMMIT",
         before: &["begin"],
-        reach: |out| frontend::query(out, b"commit /* */ hang"),
+        reach: || query("commit /* */ hang"),
         at: "commit /* */ hang",
         ..WRITE
     },
     Phase {
         name: "COMMIT by protocol",
         before: &["begin"],
-        reach: |out| {
-            run_unnamed(out, "commit and no chain hang");
-            frontend::sync(out);
-        },
+        reach: || [run_unnamed("commit and no chain hang"), sync()].concat(),
         at: "commit and no chain hang",
         tags: "12E.",
         ..WRITE
@@ -146,10 +143,13 @@ const PHASES: &[Phase] = &[
     Phase {
         name: "COMMIT behind a write in one batch",
         before: &["begin"],
-        reach: |out| {
-            run_unnamed(out, "insert one");
-            run_unnamed(out, "commit /* of a batch */ hang");
-            frontend::sync(out);
+        reach: || {
+            [
+                run_unnamed("insert one"),
+                run_unnamed("commit /* of a batch */ hang"),
+                sync(),
+            ]
+            .concat()
         },
         at: "commit /* of a batch */ hang",
         tags: "12C12E.",
@@ -158,14 +158,14 @@ const PHASES: &[Phase] = &[
     Phase {
         name: "COMMIT among other statements",
         before: &["begin"],
-        reach: |out| frontend::query(out, b"insert one; commit; select hang"),
+        reach: || query("insert one; commit; select hang"),
         at: "insert one; commit; select hang",
         ..WRITE
     },
     Phase {
         name: "ROLLBACK",
         before: &["begin"],
-        reach: |out| frontend::query(out, b"rollback /* */ hang"),
+        reach: || query("rollback /* */ hang"),
         at: "rollback /* */ hang",
         tags: "CZI",
         errors: &[],
@@ -173,11 +173,14 @@ const PHASES: &[Phase] = &[
     },
     Phase {
         name: "a pipeline half answered",
-        reach: |out| {
-            run_unnamed(out, "insert one");
-            run_unnamed(out, "insert hang");
-            run_unnamed(out, "insert never");
-            frontend::sync(out);
+        reach: || {
+            [
+                run_unnamed("insert one"),
+                run_unnamed("insert hang"),
+                run_unnamed("insert never"),
+                sync(),
+            ]
+            .concat()
         },
         at: "insert hang",
         tags: "12C12E.",
@@ -186,12 +189,15 @@ const PHASES: &[Phase] = &[
     Phase {
         name: "a pipeline of several batches",
         before: &["begin"],
-        reach: |out| {
-            run_unnamed(out, "insert hang");
-            frontend::sync(out);
-            run_unnamed(out, "insert two");
-            frontend::sync(out);
-            frontend::query(out, b"insert three");
+        reach: || {
+            [
+                run_unnamed("insert hang"),
+                sync(),
+                run_unnamed("insert two"),
+                sync(),
+                query("insert three"),
+            ]
+            .concat()
         },
         at: "insert hang",
         ready: 3,
@@ -202,11 +208,14 @@ const PHASES: &[Phase] = &[
     Phase {
         name: "BEGIN and a write in one batch, with a further request",
         before: &[],
-        reach: |out| {
-            run_unnamed(out, "begin");
-            run_unnamed(out, "insert hang");
-            frontend::sync(out);
-            frontend::query(out, b"insert two");
+        reach: || {
+            [
+                run_unnamed("begin"),
+                run_unnamed("insert hang"),
+                sync(),
+                query("insert two"),
+            ]
+            .concat()
         },
         at: "insert hang",
         ready: 2,
@@ -216,7 +225,7 @@ const PHASES: &[Phase] = &[
     },
     Phase {
         name: "BEGIN and a write in one text",
-        reach: |out| frontend::query(out, b"begin; insert hang"),
+        reach: || query("begin; insert hang"),
         at: "begin; insert hang",
         tags: "EZE",
         errors: &[ROLLED_BACK],
@@ -225,37 +234,33 @@ const PHASES: &[Phase] = &[
     },
     Phase {
         name: "BEGIN and COMMIT in one text",
-        reach: |out| frontend::query(out, b"begin; insert one; commit; select hang"),
+        reach: || query("begin; insert one; commit; select hang"),
         at: "begin; insert one; commit; select hang",
         ..WRITE
     },
     Phase {
         name: "a write behind a BEGIN that is only prepared",
-        reach: |out| {
-            frontend::parse(out, b"", b"begin", b"");
-            run_unnamed(out, "insert hang");
-            frontend::sync(out);
-        },
+        reach: || [parse("", "begin"), run_unnamed("insert hang"), sync()].concat(),
         tags: "112E.",
         ..WRITE
     },
     Phase {
         name: "COPY OUT",
-        reach: |out| frontend::query(out, b"copy t to stdout"),
+        reach: || query("copy t to stdout"),
         at: "copy t to stdout",
         tags: "HdEZI",
         ..READ
     },
     Phase {
         name: "a protocol error of the server",
-        reach: |out| frontend::query(out, b"alien"),
+        reach: || query("alien"),
         at: "alien",
         ..WRITE
     },
     Phase {
         name: "a pinned session",
         before: &["listen x"],
-        reach: |out| frontend::query(out, b"select hang"),
+        reach: || query("select hang"),
         at: "select hang",
         errors: &["57P01 connection to server lost together with connection state (LISTEN)"],
         ..WRITE
@@ -267,7 +272,7 @@ async fn a_server_killed_in_every_phase() {
     for phase in PHASES {
         let fake = Fake::start().await;
         let plane = in_front_of_script(fake.port, 2, quick());
-        let mut raw = Raw::login(&plane).await;
+        let mut raw = plane.raw_client().await;
         for sql in phase.before {
             assert!(
                 outcome(&mut raw, sql).await.0.starts_with("CZ"),
@@ -275,7 +280,7 @@ async fn a_server_killed_in_every_phase() {
                 phase.name
             );
         }
-        raw.send(phase.reach).await;
+        raw.send(&[(phase.reach)()]).await;
         fake.reached(phase.at).await;
         fake.kill().await;
         let (tags, errors) = read(&mut raw, phase.ready).await;
@@ -331,20 +336,15 @@ async fn a_server_killed_in_every_phase() {
 async fn a_server_killed_during_copy_in() {
     let fake = Fake::start().await;
     let plane = in_front_of_script(fake.port, 2, quick());
-    let data = |out: &mut Vec<u8>| copy_data(out, b"1\n");
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     raw.query("copy t from stdin").await;
-    raw.send(data).await;
+    raw.send(&[copy_data("1\n")]).await;
     fake.copied().await;
     fake.kill().await;
     assert_eq!(read(&mut raw, 1).await, ("GEZI".into(), vec![LOST.into()]));
     // Data that was already sent is ignored.
-    raw.send(|out| {
-        data(out);
-        copy_done(out);
-        frontend::query(out, b"select after");
-    })
-    .await;
+    raw.send(&[copy_data("1\n"), copy_done(), query("select after")])
+        .await;
     assert_eq!(read(&mut raw, 1).await.0, "CZI");
     assert_eq!(fake.runs("copy t from stdin"), 1);
 }
@@ -353,7 +353,7 @@ async fn a_server_killed_during_copy_in() {
 async fn a_server_killed_between_statements() {
     let fake = Fake::start().await;
     let plane = in_front_of_script(fake.port, 2, quick());
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     assert_eq!(outcome(&mut raw, "select before").await.0, "CZI");
     // Idle in the pool: nobody notices.
     fake.kill().await;
@@ -388,7 +388,7 @@ async fn a_server_killed_between_statements() {
 async fn what_stands_behind_a_rollback_in_its_batch_is_run() {
     let fake = Fake::start().await;
     let plane = in_front_of_script(fake.port, 2, quick());
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     for (statements, tags, runs) in [
         (["rollback", "insert behind"], "12C12CZI", 1),
         // The earlier insert has run before the rollback.
@@ -397,11 +397,8 @@ async fn what_stands_behind_a_rollback_in_its_batch_is_run() {
         assert_eq!(outcome(&mut raw, "begin").await.0, "CZT");
         fake.kill().await;
         plane.await_used(0, "the loss is noticed").await;
-        raw.send(|out| {
-            statements.iter().for_each(|sql| run_unnamed(out, sql));
-            frontend::sync(out);
-        })
-        .await;
+        raw.send(&[statements.map(run_unnamed).concat(), sync()])
+            .await;
         assert_eq!(read(&mut raw, 1).await.0, tags, "{statements:?}");
         let inserts = statements.iter().filter(|sql| sql.starts_with("insert"));
         assert_eq!(
@@ -421,7 +418,7 @@ async fn a_server_that_stands_still() {
         ..quick()
     };
     let plane = in_front_of_script(fake.port, 2, variables);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     let timeout =
         || vec!["57014 Query execution was interrupted, query_timeout exceeded".to_owned()];
     assert_eq!(
@@ -435,7 +432,7 @@ async fn a_server_that_stands_still() {
         ("E.".into(), vec![UNKNOWN.into()]),
         "nobody knows whether it was done"
     );
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     for sql in ["select half", "copy t to stdout"] {
         let (tags, errors) = outcome(&mut raw, sql).await;
         assert!(tags.ends_with("EZI"), "{sql}: {tags}");
@@ -464,7 +461,7 @@ async fn a_server_that_stands_still() {
 async fn a_cancel_request_in_flight() {
     let fake = Fake::start().await;
     let plane = in_front_of_script(fake.port, 2, quick());
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     let cancelled = || {
         (
             "EZI".to_owned(),
@@ -473,13 +470,13 @@ async fn a_cancel_request_in_flight() {
     };
     raw.query("insert hang").await;
     fake.reached("insert hang").await;
-    raw.cancel(&plane).await;
+    raw.cancel().await;
     assert_eq!(read(&mut raw, 1).await, cancelled());
     // The server dies before obeying the cancel.
     fake.obey(false);
     raw.query("update hang").await;
     fake.reached("update hang").await;
-    raw.cancel(&plane).await;
+    raw.cancel().await;
     fake.cancelled(2).await;
     fake.kill().await;
     assert_eq!(
@@ -487,7 +484,7 @@ async fn a_cancel_request_in_flight() {
         ("E.".into(), vec![UNKNOWN.into()]),
         "it may have been committed"
     );
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     assert_eq!(outcome(&mut raw, "select after").await.0, "CZI");
     assert_eq!((fake.runs("insert hang"), fake.runs("update hang")), (1, 1));
 }
@@ -497,12 +494,12 @@ async fn a_connection_whose_cancel_request_is_not_confirmed_is_not_shared() {
     let fake = Fake::start().await;
     fake.stop_confirming();
     let plane = in_front_of_script(fake.port, 1, quick());
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     raw.query("select hang").await;
     fake.reached("select hang").await;
-    raw.cancel(&plane).await;
+    raw.cancel().await;
     assert_eq!(read(&mut raw, 1).await.0, "EZI");
-    let mut other = Raw::login(&plane).await;
+    let mut other = plane.raw_client().await;
     assert_eq!(outcome(&mut other, "select after").await.0, "CZI");
     assert_eq!(plane.opened(), 2);
     // The close is counted when the server has closed its end too.
@@ -540,7 +537,7 @@ async fn a_server_that_dies_or_stands_still_at_login() {
             ..quick()
         };
         let plane = in_front_of_script(fake.port, 2, variables);
-        let mut raw = Raw::login(&plane).await;
+        let mut raw = plane.raw_client().await;
         // The connection of the login's probe goes.
         fake.logins(login);
         fake.kill().await;
@@ -571,7 +568,7 @@ async fn a_server_that_dies_or_stands_still_at_login() {
             told.message
         );
         assert!(
-            code == "53300" || told.detail.is_some_and(|cause| !cause.is_empty()),
+            code == "53300" || !told.detail.is_empty(),
             "{expected}: the cause"
         );
         fake.logins(0);
@@ -594,7 +591,7 @@ async fn a_server_that_dies_or_stands_still_at_login() {
 async fn a_notification_among_our_own_answers_reaches_its_listener() {
     let fake = Fake::start().await;
     let plane = in_front_of_script(fake.port, 2, quick());
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     assert_eq!(raw.ask("listen news").await, "CZI");
     // The node asks the server whether the session still listens to any channel.
     assert_eq!(raw.ask("unlisten weather").await, "CZI");
@@ -608,7 +605,7 @@ async fn a_notification_among_our_own_answers_reaches_its_listener() {
 async fn no_error_is_told_within_a_row() {
     let fake = Fake::start().await;
     let plane = in_front_of_script(fake.port, 2, quick());
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     raw.query("select torn").await;
     let mut row = Vec::new();
     while row.len() < 100_000 {

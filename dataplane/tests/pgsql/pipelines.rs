@@ -2,9 +2,11 @@
 
 use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::frontend::{self, Target};
+use quorumsql_harness::wire::pgsql::{
+    Target, bind, close, describe, execute, flush, function_call, parse, query, run_prepared,
+    run_unnamed, sync,
+};
 
-use crate::bytes::{NO_VALUES, Raw, run_prepared, run_unnamed};
 use crate::support::{Plane, SLEEPERS, Setup, directly, in_front_of_server, one, run};
 
 /// The value of `app.user` that a new client reads.
@@ -20,13 +22,13 @@ async fn strangers_user(plane: &Plane) -> String {
 #[test]
 async fn a_setting_is_its_client_s_though_only_one_row_was_asked_for() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
-    raw.send(|out| {
-        frontend::parse(out, b"", b"SELECT set_config('app.user', $1, false)", b"");
-        frontend::bind(out, b"", b"", b"\0\0\0\x01\0\0\0\x05alice\0\0");
-        frontend::execute(out, b"", 1);
-        frontend::sync(out);
-    })
+    let mut raw = plane.raw_client().await;
+    raw.send(&[
+        parse("", "SELECT set_config('app.user', $1, false)"),
+        bind("", "", &["alice"]),
+        execute("", 1),
+        sync(),
+    ])
     .await;
     assert_eq!(raw.tags().await, "12DsZI");
     assert_eq!(strangers_user(&plane).await, "NULL");
@@ -35,13 +37,13 @@ async fn a_setting_is_its_client_s_though_only_one_row_was_asked_for() {
 #[test]
 async fn a_setting_is_not_taken_for_undone_by_what_was_sent_behind_it() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     assert_eq!(raw.ask("LISTEN news").await, "CZI");
-    raw.send(|out| {
-        frontend::query(out, b"SELECT set_config('app.user', 'alice', false)");
-        frontend::query(out, b"ROLLBACK");
-        frontend::query(out, b"UNLISTEN news");
-    })
+    raw.send(&[
+        query("SELECT set_config('app.user', 'alice', false)"),
+        query("ROLLBACK"),
+        query("UNLISTEN news"),
+    ])
     .await;
     assert_eq!(
         (raw.tags().await, raw.tags().await, raw.tags().await),
@@ -58,13 +60,10 @@ async fn a_temporary_table_behind_a_lost_transaction_is_its_client_s() {
         "demo",
         "CREATE FUNCTION mine() RETURNS int LANGUAGE sql AS 'SELECT 1'",
     );
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     assert_eq!(raw.ask("BEGIN").await, "CZT");
-    raw.send(|out| {
-        frontend::query(out, b"SELECT pg_sleep(60)");
-        frontend::query(out, b"SELECT mine()");
-    })
-    .await;
+    raw.send(&[query("SELECT pg_sleep(60)"), query("SELECT mine()")])
+        .await;
     let kill = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'SELECT pg_sleep%'";
     while directly(&server, kill) != "t" {}
     assert_eq!(
@@ -100,13 +99,13 @@ async fn a_rule_speaks_for_its_own_statement_of_a_batch() {
         // pgjdbc begins a transaction in this way.
         ("BEGIN", "SELECT 1 AS triggers"),
     ] {
-        let mut raw = Raw::login(&plane).await;
-        raw.send(|out| {
-            run_unnamed(out, first);
-            run_unnamed(out, second);
-            frontend::sync(out);
-            frontend::query(out, b"COMMIT");
-        })
+        let mut raw = plane.raw_client().await;
+        raw.send(&[
+            run_unnamed(first),
+            run_unnamed(second),
+            sync(),
+            query("COMMIT"),
+        ])
         .await;
         let _seen = (raw.tags().await, raw.tags().await);
         assert_eq!(plane.used(), 1, "{second} keeps the connection");
@@ -118,20 +117,19 @@ async fn a_rule_speaks_for_its_own_statement_of_a_batch() {
 #[test]
 async fn cursors_that_were_closed_do_not_keep_the_connection() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
-    raw.send(|out| {
-        frontend::query(out, b"BEGIN");
-        for number in 0..100 {
-            let portal = format!("C_{number}");
-            frontend::parse(out, b"", b"SELECT generate_series(1, 3)", b"");
-            frontend::bind(out, portal.as_bytes(), b"", NO_VALUES);
-            frontend::execute(out, portal.as_bytes(), 2);
-            frontend::close(out, Target::Portal, portal.as_bytes());
-        }
-        frontend::sync(out);
-        frontend::query(out, b"COMMIT");
-    })
-    .await;
+    let mut raw = plane.raw_client().await;
+    let cursors = (0..100).flat_map(|number| {
+        let portal = format!("C_{number}");
+        [
+            parse("", "SELECT generate_series(1, 3)"),
+            bind(&portal, "", &[]),
+            execute(&portal, 2),
+            close(Target::Portal, &portal),
+        ]
+        .concat()
+    });
+    raw.send(&[query("BEGIN"), cursors.collect(), sync(), query("COMMIT")])
+        .await;
     assert_eq!(
         (raw.tags().await, raw.tags().await),
         ("CZT".into(), format!("{}ZT", "12DDs3".repeat(100)))
@@ -147,14 +145,14 @@ async fn nothing_runs_behind_an_error_that_was_flushed() {
     let other = plane.client().await;
     run(&other, "CREATE TABLE skipped (i int)").await;
     for (begin, status) in [("LISTEN news", "I"), ("BEGIN", "E")] {
-        let mut raw = Raw::login(&plane).await;
+        let mut raw = plane.raw_client().await;
         let _begun = raw.ask(begin).await;
-        raw.send(|out| {
-            frontend::parse(out, b"a", b"SELECT nonsense", b"");
-            frontend::flush(out);
-            run_unnamed(out, "INSERT INTO skipped VALUES (1)");
-            frontend::sync(out);
-        })
+        raw.send(&[
+            parse("a", "SELECT nonsense"),
+            flush(),
+            run_unnamed("INSERT INTO skipped VALUES (1)"),
+            sync(),
+        ])
         .await;
         assert_eq!(raw.tags().await, format!("EZ{status}"), "{begin}");
     }
@@ -166,15 +164,13 @@ async fn nothing_runs_behind_an_error_that_was_flushed() {
 async fn a_statement_is_executed_thousands_of_times_in_the_batch_that_prepares_it() {
     const COUNT: usize = 3000;
     let (_server, plane) = in_front_of_server(1);
-    for name in [&b""[..], b"mine"] {
-        let mut raw = Raw::login(&plane).await;
-        raw.send(|out| {
-            frontend::parse(out, name, b"SELECT 1", b"");
-            for _ in 0..COUNT {
-                run_prepared(out, name);
-            }
-            frontend::sync(out);
-        })
+    for name in ["", "mine"] {
+        let mut raw = plane.raw_client().await;
+        raw.send(&[
+            parse(name, "SELECT 1"),
+            run_prepared(name, &[]).repeat(COUNT),
+            sync(),
+        ])
         .await;
         assert_eq!(raw.tags().await, format!("1{}ZI", "2DC".repeat(COUNT)));
     }
@@ -184,19 +180,14 @@ async fn a_statement_is_executed_thousands_of_times_in_the_batch_that_prepares_i
 #[test]
 async fn a_long_batch_is_passed_on_before_its_end_is_seen() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     let columns = vec![format!("1 AS {}", "x".repeat(60)); 1600];
-    raw.send(|out| {
-        frontend::parse(
-            out,
-            b"",
-            format!("SELECT {}", columns.join(", ")).as_bytes(),
-            b"",
-        );
+    raw.send(&[
+        parse("", format!("SELECT {}", columns.join(", "))),
         // The description is longer than the server's output buffer.
-        frontend::describe(out, Target::Statement, b"");
-        out.extend_from_slice(b"P\0\0\x80\0 a part of the next one");
-    })
+        describe(Target::Statement, ""),
+        b"P\0\0\x80\0 a part of the next one".to_vec(),
+    ])
     .await;
     assert_eq!(raw.next().await.unwrap().0, b'1');
 }
@@ -209,8 +200,8 @@ async fn no_memory_is_kept_for_a_message_that_is_too_long_for_its_kind() {
         b"H\x7f\xff\xff\xff",
         b"E\x7f\xff\xff\xff",
     ] {
-        let mut raw = Raw::login(&plane).await;
-        raw.send(|out| out.extend_from_slice(message)).await;
+        let mut raw = plane.raw_client().await;
+        raw.send(&[message.to_vec()]).await;
         assert!(raw.next().await.is_none(), "{message:?}");
     }
 }
@@ -219,42 +210,25 @@ async fn no_memory_is_kept_for_a_message_that_is_too_long_for_its_kind() {
 #[test]
 async fn an_unnamed_statement_outlives_a_stranger_s_write_on_its_connection() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
-    let mut other = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
+    let mut other = plane.raw_client().await;
     assert_eq!(other.ask("CREATE TABLE written (i int)").await, "CZI");
     other
-        .send(|out| {
-            frontend::parse(out, b"write", b"INSERT INTO written VALUES (1)", b"");
-            frontend::sync(out);
-        })
+        .send(&[parse("write", "INSERT INTO written VALUES (1)"), sync()])
         .await;
     assert_eq!(other.tags().await, "1ZI");
     for _ in 0..2 {
-        raw.send(|out| {
-            frontend::parse(
-                out,
-                b"",
-                b"INSERT INTO written VALUES ($1) RETURNING i",
-                b"",
-            );
-            frontend::describe(out, Target::Statement, b"");
-            frontend::sync(out);
-        })
+        raw.send(&[
+            parse("", "INSERT INTO written VALUES ($1) RETURNING i"),
+            describe(Target::Statement, ""),
+            sync(),
+        ])
         .await;
         assert_eq!(raw.tags().await, "1tTZI");
-        other
-            .send(|out| {
-                run_prepared(out, b"write");
-                frontend::sync(out);
-            })
-            .await;
+        other.send(&[run_prepared("write", &[]), sync()]).await;
         assert_eq!(other.tags().await, "2CZI");
-        raw.send(|out| {
-            frontend::bind(out, b"", b"", b"\0\0\0\x01\0\0\0\x015\0\0");
-            frontend::execute(out, b"", 0);
-            frontend::sync(out);
-        })
-        .await;
+        raw.send(&[bind("", "", &["5"]), execute("", 0), sync()])
+            .await;
         assert_eq!(raw.tags().await, "2DCZI");
     }
 }
@@ -271,12 +245,9 @@ async fn a_function_call_behind_a_statement_that_a_rule_answers_is_answered() {
         ..RuleRow::default()
     };
     let plane = Setup::writer(&server, 1).rule(rule).start();
-    let mut raw = Raw::login(&plane).await;
-    raw.send(|out| {
-        frontend::parse(out, b"", b"SELECT quiet", b"");
-        out.extend_from_slice(b"F\0\0\0\x0e\0\0\0\x01\0\0\0\0\0\0");
-    })
-    .await;
+    let mut raw = plane.raw_client().await;
+    raw.send(&[parse("", "SELECT quiet"), function_call(1, &[])])
+        .await;
     assert_eq!(raw.tags().await, "1EZI");
 }
 
@@ -285,13 +256,13 @@ async fn a_function_call_behind_a_statement_that_a_rule_answers_is_answered() {
 #[test]
 async fn a_very_long_error_of_a_cancelled_statement_is_whole() {
     let (server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     let sql = format!(
         "DO $a$ BEGIN EXECUTE $b$SELECT pg_sleep(60) /* {} */$b$; END $a$",
         "x".repeat(100_000)
     );
     raw.query(&sql).await;
     while directly(&server, SLEEPERS) != "1" {}
-    raw.cancel(&plane).await;
+    raw.cancel().await;
     assert_eq!(raw.tags().await, "EZI");
 }

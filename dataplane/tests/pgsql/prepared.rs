@@ -1,55 +1,32 @@
 //! The meaning of a prepared statement is fixed at Parse. Clients that take turns on one server
 //! connection, or use several, get the results of a direct connection.
 
-use quorumsql_wire::pgsql::frontend::{self, Target};
+use quorumsql_harness::wire::pgsql::{
+    Connection, Target, describe, flush, parse, run_prepared, sync,
+};
 
-use crate::bytes::Raw;
-use crate::support::{in_front_of_server, one, run};
-
-/// Bind and Execute with values as text.
-fn execute(out: &mut Vec<u8>, name: &str, values: &[&str]) {
-    let mut rest = vec![0, 0, 0, u8::try_from(values.len()).expect("a few values")];
-    for value in values {
-        rest.extend_from_slice(
-            &u32::try_from(value.len())
-                .expect("short values")
-                .to_be_bytes(),
-        );
-        rest.extend_from_slice(value.as_bytes());
-    }
-    rest.extend_from_slice(&[0, 0]);
-    frontend::bind(out, b"", name.as_bytes(), &rest);
-    frontend::execute(out, b"", 0);
-}
+use crate::support::{in_front_of_server, one, raw_client_at, run};
 
 /// Prepares a statement in a separate batch.
-async fn prepare(raw: &mut Raw, name: &str, sql: &str) {
+async fn prepare(raw: &mut Connection, name: &str, sql: &str) {
     prepare_in(raw, name, sql, 'I').await;
 }
 
 /// Like [`prepare`], and expects this transaction status.
-async fn prepare_in(raw: &mut Raw, name: &str, sql: &str, status: char) {
-    raw.send(|out| {
-        frontend::parse(out, name.as_bytes(), sql.as_bytes(), b"");
-        frontend::sync(out);
-    })
-    .await;
+async fn prepare_in(raw: &mut Connection, name: &str, sql: &str, status: char) {
+    raw.send(&[parse(name, sql), sync()]).await;
     assert_eq!(raw.tags().await, format!("1Z{status}"), "{sql}");
 }
 
 /// Executes a prepared statement in a separate batch.
-async fn run_with(raw: &mut Raw, name: &str, values: &[&str]) -> String {
-    raw.send(|out| {
-        execute(out, name, values);
-        frontend::sync(out);
-    })
-    .await;
+async fn run_with(raw: &mut Connection, name: &str, values: &[&str]) -> String {
+    raw.send(&[run_prepared(name, values), sync()]).await;
     raw.tags().await
 }
 
 /// A new client that has made one setting.
-async fn client(plane: &crate::support::Plane, setting: &str) -> Raw {
-    let mut raw = Raw::login(plane).await;
+async fn client(plane: &crate::support::Plane, setting: &str) -> Connection {
+    let mut raw = plane.raw_client().await;
     assert_eq!(raw.ask(setting).await, "CZI", "{setting}");
     raw
 }
@@ -150,7 +127,7 @@ async fn a_literal_means_what_its_client_has_set() {
         "SELECT set_config('TimeZone', 'Asia/Tokyo', true)",
         "SELECT 1",
     ] {
-        let mut raw = Raw::login(&plane).await;
+        let mut raw = plane.raw_client().await;
         assert!(raw.ask(&format!("BEGIN; {setting}")).await.ends_with("ZT"));
         prepare_in(
             &mut raw,
@@ -166,7 +143,7 @@ async fn a_literal_means_what_its_client_has_set() {
     assert_eq!(one(&admin, hours).await, "03,03,12");
     // 'now' is the moment of the client's own Parse.
     for _ in 0..2 {
-        let mut raw = Raw::login(&plane).await;
+        let mut raw = plane.raw_client().await;
         prepare(&mut raw, "s", "INSERT INTO seen VALUES (3, 'now')").await;
         assert_eq!(run_with(&mut raw, "s", &[]).await, "2CZI");
     }
@@ -222,12 +199,12 @@ async fn a_statement_means_the_same_on_another_connection() {
     .await;
     assert_eq!(late.ask("SET TimeZone = 'UTC'").await, "CZI");
     run(&other, "DEALLOCATE ALL").await;
-    late.send(|out| {
-        execute(out, "a", &[]);
-        execute(out, "b", &[]);
-        execute(out, "a", &[]);
-        frontend::sync(out);
-    })
+    late.send(&[
+        run_prepared("a", &[]),
+        run_prepared("b", &[]),
+        run_prepared("a", &[]),
+        sync(),
+    ])
     .await;
     assert_eq!(late.tags().await, "2DC2C2DCZI");
     late.query("SHOW TimeZone").await;
@@ -252,17 +229,17 @@ async fn a_statement_means_the_same_on_another_connection() {
 #[test]
 async fn a_long_parameter_reaches_a_statement_that_was_prepared_as_text() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     assert_eq!(
         raw.ask("PREPARE mine (text) AS SELECT length($1)").await,
         "CZI"
     );
     let long = "x".repeat(100_000);
-    raw.send(|out| {
-        frontend::parse(out, b"", b"SELECT 'not me', $1::text", b"");
-        execute(out, "mine", &[&long]);
-        frontend::sync(out);
-    })
+    raw.send(&[
+        parse("", "SELECT 'not me', $1::text"),
+        run_prepared("mine", &[&long]),
+        sync(),
+    ])
     .await;
     let mut length = None;
     while let Some((tag, body)) = raw.next().await {
@@ -278,15 +255,15 @@ async fn a_long_parameter_reaches_a_statement_that_was_prepared_as_text() {
 #[test]
 async fn who_asks_for_a_description_gets_one() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     for name in ["", "s"] {
-        raw.send(|out| {
-            frontend::parse(out, name.as_bytes(), b"SELECT $1::int", b"");
-            frontend::describe(out, Target::Statement, name.as_bytes());
-            execute(out, name, &["1"]);
-            frontend::describe(out, Target::Statement, name.as_bytes());
-            frontend::sync(out);
-        })
+        raw.send(&[
+            parse(name, "SELECT $1::int"),
+            describe(Target::Statement, name),
+            run_prepared(name, &["1"]),
+            describe(Target::Statement, name),
+            sync(),
+        ])
         .await;
         assert_eq!(raw.tags().await, "1tT2DCtTZI", "{name:?}");
     }
@@ -295,19 +272,19 @@ async fn who_asks_for_a_description_gets_one() {
 #[test]
 async fn a_statement_that_is_parsed_behind_discard_all_stays() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
-    raw.send(|out| {
-        frontend::parse(out, b"", b"DISCARD ALL", b"");
-        execute(out, "", &[]);
-        frontend::parse(out, b"s", b"SELECT 's'::text", b"");
-        frontend::flush(out);
-    })
+    let mut raw = plane.raw_client().await;
+    raw.send(&[
+        parse("", "DISCARD ALL"),
+        run_prepared("", &[]),
+        parse("s", "SELECT 's'::text"),
+        flush(),
+    ])
     .await;
     assert_eq!(
         (raw.tags_until(b'C').await, raw.tags_until(b'1').await),
         ("12C".into(), "1".into())
     );
-    raw.send(frontend::sync).await;
+    raw.send(&[sync()]).await;
     assert_eq!(raw.tags().await, "ZI");
     assert_eq!(run_with(&mut raw, "s", &[]).await, "2DCZI");
 }
@@ -317,12 +294,12 @@ async fn an_unnamed_statement_outlives_what_the_proxy_runs_in_between() {
     // asyncpg executes a text that is too long for the statement cache in this way, after a query
     // for a type.
     let (_server, plane) = in_front_of_server(1);
-    let mut other = Raw::login(&plane).await;
+    let mut other = plane.raw_client().await;
     assert_eq!(
         other.ask("SELECT set_config('jit', 'off', false)").await,
         "TDCZI"
     );
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     prepare(&mut raw, "", "SELECT $1::int4").await;
     prepare(&mut raw, "s", "SELECT set_config('jit', 'off', false)").await;
     assert_eq!(
@@ -337,7 +314,7 @@ async fn an_unnamed_statement_outlives_what_the_proxy_runs_in_between() {
 async fn a_fetch_has_the_columns_of_the_cursor_that_is_open() {
     let (server, plane) = in_front_of_server(3);
     for port in [server.port, plane.port] {
-        let mut raw = Raw::login_at(port).await;
+        let mut raw = raw_client_at(port).await;
         let mut others = Vec::new();
         prepare(&mut raw, "early", "/* no cursor yet */ fetch c").await;
         for columns in ["1", "'a', 2"] {
@@ -351,7 +328,7 @@ async fn a_fetch_has_the_columns_of_the_cursor_that_is_open() {
             }
             assert_eq!(raw.ask("COMMIT").await, "CZI");
             // Another client takes the connection that has the statements.
-            let mut other = Raw::login_at(port).await;
+            let mut other = raw_client_at(port).await;
             assert_eq!(other.ask("BEGIN; SELECT 1").await, "CTDCZT");
             others.push(other);
         }

@@ -6,14 +6,14 @@ use std::time::Duration;
 use quorumsql_harness::depth;
 use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frame;
-use quorumsql_wire::pgsql::frontend::{self, Target};
+use quorumsql_harness::wire::pgsql::{
+    Connection, ErrorFields, Target, bind, close, copy_data, copy_done, copy_fail, describe,
+    execute, flush, function_call, parse, query, run_prepared, sync, terminate,
+};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
-use crate::bytes::{NO_VALUES, Raw, copy_data, copy_done, run_prepared};
-use crate::support::Setup;
+use crate::support::{Setup, raw_client_at};
 
 /// Seeds of the dialogues of one run; `QUORUMSQL_DIALOGUES=FIRST..LAST` runs others.
 fn default_seeds() -> std::ops::Range<u64> {
@@ -98,12 +98,12 @@ fn message(dice: &mut SeededRandom) -> (String, Vec<u8>) {
     let text = match dice.below(31) {
         0..5 => {
             let sql = dice.of(QUERIES);
-            frontend::query(&mut out, sql.as_bytes());
+            out.extend(query(sql));
             // Only data follows a COPY until the COPY has ended.
             for _ in sql.matches("FROM STDIN") {
                 let data: &[u8] = if dice.below(4) == 0 { b"x\n" } else { b"8\n" };
-                copy_data(&mut out, data);
-                copy_done(&mut out);
+                out.extend(copy_data(data));
+                out.extend(copy_done());
             }
             format!("Q {sql:?}")
         }
@@ -112,63 +112,61 @@ fn message(dice: &mut SeededRandom) -> (String, Vec<u8>) {
             let sql = Some(dice.of(QUERIES))
                 .filter(|sql| !sql.ends_with("E a") && !sql.contains("STDIN"))
                 .unwrap_or("SELECT 10");
-            frontend::parse(&mut out, name.as_bytes(), sql.as_bytes(), b"");
+            out.extend(parse(name, sql));
             format!("P {name:?} {sql:?}")
         }
         9..13 => {
-            frontend::bind(&mut out, portal.as_bytes(), name.as_bytes(), NO_VALUES);
+            out.extend(bind(portal, name, &[]));
             format!("B {portal:?} {name:?}")
         }
         13 => {
-            frontend::describe(&mut out, Target::Statement, name.as_bytes());
+            out.extend(describe(Target::Statement, name));
             format!("D statement {name:?}")
         }
         14 => {
-            frontend::describe(&mut out, Target::Portal, portal.as_bytes());
+            out.extend(describe(Target::Portal, portal));
             format!("D portal {portal:?}")
         }
         15..19 => {
             let rows = dice.below(3) as u32;
-            frontend::execute(&mut out, portal.as_bytes(), rows);
+            out.extend(execute(portal, rows));
             format!("E {portal:?} {rows}")
         }
         19 => {
-            frontend::close(&mut out, Target::Statement, name.as_bytes());
+            out.extend(close(Target::Statement, name));
             format!("C statement {name:?}")
         }
         20 => {
-            frontend::close(&mut out, Target::Portal, portal.as_bytes());
+            out.extend(close(Target::Portal, portal));
             format!("C portal {portal:?}")
         }
         21 => {
-            frontend::flush(&mut out);
+            out.extend(flush());
             "H".into()
         }
         22..26 => {
-            frontend::sync(&mut out);
+            out.extend(sync());
             "S".into()
         }
         26 => {
-            copy_data(&mut out, b"9\n");
+            out.extend(copy_data("9\n"));
             "d".into()
         }
         27 => {
-            copy_data(&mut out, b"x\n");
+            out.extend(copy_data("x\n"));
             "d that is no number".into()
         }
         28 => {
-            copy_done(&mut out);
+            out.extend(copy_done());
             "c".into()
         }
         29 => {
-            // int4pl(1, 2), with arguments and result as text.
-            frame::encode(&mut out, b'F', |out| {
-                out.extend_from_slice(b"\0\0\0\xb1\0\0\0\x02\0\0\0\x011\0\0\0\x012\0\0")
-            });
+            // int4pl(1, 2).
+            out.extend(function_call(177, &["1", "2"]));
             "F".into()
         }
         _ => {
-            frontend::copy_fail(&mut out, b"no");
+            out.extend(copy_fail("no"));
             "f".into()
         }
     };
@@ -183,9 +181,7 @@ fn dialogue(seed: u64) -> Vec<Step> {
         let (text, bytes) = message(&mut dice);
         // A DEALLOCATE that the data plane handles locally is a separate request.
         if is_open && text.starts_with("Q \"DEALLOCATE") {
-            let mut out = Vec::new();
-            frontend::sync(&mut out);
-            steps.push(Step::Send("S".into(), out));
+            steps.push(Step::Send("S".into(), sync()));
         }
         is_open = text.starts_with(['P', 'B', 'D', 'E', 'C'])
             || is_open && !text.starts_with(['Q', 'F', 'S']);
@@ -194,9 +190,7 @@ fn dialogue(seed: u64) -> Vec<Step> {
         steps.push(Step::Send(text, bytes));
         if follows {
             let name = dice.of(NAMES);
-            let mut out = Vec::new();
-            run_prepared(&mut out, name.as_bytes());
-            steps.push(Step::Send(format!("B {name:?} E"), out));
+            steps.push(Step::Send(format!("B {name:?} E"), run_prepared(name, &[])));
         }
         // A server says without being asked what a client need not read yet: errors. The plane may wait for the rest of the batch.
         let is_asked = matches!(steps.last(), Some(Step::Send(text, _)) if matches!(text.as_bytes()[0], b'S' | b'H' | b'Q'));
@@ -227,7 +221,7 @@ fn shown(tag: u8, body: &[u8]) -> Option<String> {
 
 /// Plays a dialogue. At each [`Step::Read`] so many messages are awaited as `before` has seen by then; `None` = those that come at once.
 async fn play(
-    raw: &mut Raw,
+    raw: &mut Connection,
     steps: &[Step],
     before: Option<&[usize]>,
     dice: &mut SeededRandom,
@@ -273,10 +267,10 @@ async fn play(
         }
     }
     if dice.below(4) == 0 {
-        frontend::terminate(&mut pending);
+        pending.extend(terminate());
     } else {
-        frontend::sync(&mut pending);
-        frontend::query(&mut pending, format!("SELECT '{MARK}'").as_bytes());
+        pending.extend(sync());
+        pending.extend(query(format!("SELECT '{MARK}'")));
     }
     let _closed = raw.socket.write_all(&pending).await;
     let mut is_marked = false;
@@ -320,15 +314,15 @@ async fn a_client_reads_what_it_would_read_directly() {
     let ports = [servers[0].port, plane.port];
     let mut looks = Vec::new();
     for port in ports {
-        looks.push(Raw::login_at(port).await);
+        looks.push(raw_client_at(port).await);
     }
     let mut failed = Vec::new();
     for seed in range.unwrap_or_else(default_seeds) {
         let steps = dialogue(seed);
-        let mut direct = Raw::login_at(ports[0]).await;
+        let mut direct = raw_client_at(ports[0]).await;
         let (expected, counts) = play(&mut direct, &steps, None, &mut SeededRandom(seed)).await;
         drop(direct);
-        let mut through = Raw::login_at(ports[1]).await;
+        let mut through = raw_client_at(ports[1]).await;
         let (seen, _) = play(&mut through, &steps, Some(&counts), &mut SeededRandom(seed)).await;
         drop(through);
         let mut rows = Vec::new();

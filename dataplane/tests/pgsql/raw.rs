@@ -5,12 +5,13 @@ use std::time::Duration;
 use quorumsql_config::Variables;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{equal, eventually};
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frontend::{self, Target};
-use quorumsql_wire::pgsql::{frame, startup};
+use quorumsql_harness::wire::pgsql::{
+    Connection, ErrorFields, HEADER_SIZE, SSL_REQUEST, Target, bind, close, copy_data, copy_done,
+    copy_fail, describe, execute, first_message, flush, parse, query, run_prepared, run_unnamed,
+    startup, sync, terminate,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::bytes::{NO_VALUES, Raw, copy_data, copy_done, run_prepared, run_unnamed};
 use crate::support::{POLLING, Setup, connect, directly, in_front_of_server, quick, run, told};
 
 #[test]
@@ -28,17 +29,17 @@ async fn noise_and_limits_before_login_are_handled() {
         b"\0\0\0\x07\0\x03\0",
         b"\0\0\xff\xff\0\x03\0\0",
     ] {
-        let mut raw = Raw::open(plane.port).await;
+        let mut raw = Connection::open(("127.0.0.1", plane.port)).await.unwrap();
         raw.socket.write_all(noise).await.unwrap();
         assert!(
             raw.next().await.is_none(),
             "{noise:?} is closed without a word"
         );
     }
-    let mut silent = Raw::open(plane.port).await;
+    let mut silent = Connection::open(("127.0.0.1", plane.port)).await.unwrap();
     assert!(silent.next().await.is_none(), "the login deadline");
-    let mut raw = Raw::open(plane.port).await;
-    for request in [b"\0\0\0\x08\x04\xd2\x16\x30", b"\0\0\0\x08\x04\xd2\x16\x2f"] {
+    let mut raw = Connection::open(("127.0.0.1", plane.port)).await.unwrap();
+    for request in [b"\0\0\0\x08\x04\xd2\x16\x30", SSL_REQUEST] {
         raw.socket.write_all(request).await.unwrap();
         assert_eq!(raw.socket.read_u8().await.unwrap(), b'N');
     }
@@ -47,13 +48,13 @@ async fn noise_and_limits_before_login_are_handled() {
         .await
         .unwrap();
     assert_eq!(
-        raw.last_words().await,
+        raw.final_error().await,
         (
             "0A000".into(),
             "unsupported frontend protocol 2.0: server supports 3.0 to 3.2".into()
         )
     );
-    let mut raw = Raw::open(plane.port).await;
+    let mut raw = Connection::open(("127.0.0.1", plane.port)).await.unwrap();
     raw.socket
         .write_all(b"\0\0\0\x1c\0\x03\x27\x0fuser\0demo\0_pq_.x\x001\0\0")
         .await
@@ -68,11 +69,9 @@ async fn noise_and_limits_before_login_are_handled() {
         equal(plane.plane.stats().workers.iter().sum::<usize>(), 0)
     })
     .await;
-    let first = Raw::login(&plane).await;
-    let mut second = Raw::open(plane.port).await;
-    second
-        .send(|out| startup::startup_message(out, [("user", "demo")]))
-        .await;
+    let first = plane.raw_client().await;
+    let mut second = Connection::open(("127.0.0.1", plane.port)).await.unwrap();
+    second.send(&[startup(&[("user", "demo")])]).await;
     assert_eq!(
         second.next().await.map(|(tag, _)| tag),
         Some(b'R'),
@@ -89,58 +88,45 @@ async fn noise_and_limits_before_login_are_handled() {
 #[test]
 async fn partial_batches_errors_and_unknown_messages() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
-    raw.send(|out| {
-        frontend::parse(out, b"a", b"SELECT $1::int", b"");
-        frontend::describe(out, Target::Statement, b"a");
-        frontend::flush(out);
-    })
+    let mut raw = plane.raw_client().await;
+    raw.send(&[
+        parse("a", "SELECT $1::int"),
+        describe(Target::Statement, "a"),
+        flush(),
+    ])
     .await;
     assert_eq!(
         raw.tags_until(b'T').await,
         "1tT",
         "Flush brings answers without a Sync"
     );
-    raw.send(|out| {
-        frontend::bind(out, b"", b"a", b"\0\0\0\x01\0\0\0\x015\0\0");
-        frontend::execute(out, b"", 0);
-        frontend::close(out, Target::Statement, b"a");
-        frontend::close(out, Target::Statement, b"never");
-        frontend::sync(out);
-    })
+    raw.send(&[
+        bind("", "a", &["5"]),
+        execute("", 0),
+        close(Target::Statement, "a"),
+        close(Target::Statement, "never"),
+        sync(),
+    ])
     .await;
     assert_eq!(raw.tags().await, "2DC33ZI");
-    raw.send(|out| {
-        frontend::parse(out, b"", b"SELECT nonsense", b"");
-        frontend::bind(out, b"", b"", NO_VALUES);
-        frontend::flush(out);
-    })
-    .await;
+    raw.send(&[parse("", "SELECT nonsense"), bind("", "", &[]), flush()])
+        .await;
     assert_eq!(raw.tags_until(b'E').await, "E");
-    raw.send(|out| {
-        frontend::query(out, b"SELECT 'thrown away'");
-        frontend::sync(out);
-        frontend::sync(out);
-        frontend::query(out, b"");
-    })
-    .await;
+    raw.send(&[query("SELECT 'thrown away'"), sync(), sync(), query("")])
+        .await;
     assert_eq!(
         (raw.tags().await, raw.tags().await, raw.tags().await),
         ("ZI".into(), "ZI".into(), "IZI".into())
     );
-    raw.send(|out| {
-        run_prepared(out, b"missing");
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[run_prepared("missing", &[]), sync()]).await;
     assert_eq!(raw.tags().await, "EZI");
-    raw.send(|out| {
-        frontend::query(out, b"BEGIN");
-        frontend::parse(out, b"twice", b"SELECT 1", b"");
-        frontend::parse(out, b"twice", b"SELECT 1", b"");
-        frontend::sync(out);
-        frontend::query(out, b"ROLLBACK");
-    })
+    raw.send(&[
+        query("BEGIN"),
+        parse("twice", "SELECT 1"),
+        parse("twice", "SELECT 1"),
+        sync(),
+        query("ROLLBACK"),
+    ])
     .await;
     assert_eq!(
         (raw.tags().await, raw.tags().await, raw.tags().await),
@@ -148,7 +134,7 @@ async fn partial_batches_errors_and_unknown_messages() {
     );
     raw.socket.write_all(b"!\0\0\0\x04").await.unwrap();
     assert_eq!(
-        raw.last_words().await,
+        raw.final_error().await,
         ("08P01".into(), "invalid frontend message type 33".into())
     );
 }
@@ -156,27 +142,24 @@ async fn partial_batches_errors_and_unknown_messages() {
 #[test]
 async fn copy_data_that_is_sent_without_waiting() {
     let (server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     assert_eq!(raw.ask("CREATE TABLE blind (i int)").await, "CZI");
-    raw.send(|out| {
-        run_unnamed(out, "COPY blind FROM STDIN");
-        frontend::sync(out);
-        copy_data(out, b"1\n2\n");
-        copy_done(out);
-        frontend::sync(out);
-        frontend::query(out, b"SELECT count(*) FROM blind");
-    })
+    raw.send(&[
+        run_unnamed("COPY blind FROM STDIN"),
+        sync(),
+        copy_data("1\n2\n"),
+        copy_done(),
+        sync(),
+        query("SELECT count(*) FROM blind"),
+    ])
     .await;
     assert_eq!(
         (raw.tags().await, raw.tags().await),
         ("12GCZI".into(), "TDCZI".into())
     );
     // Statements before the Terminate are executed.
-    raw.send(|out| {
-        frontend::query(out, b"INSERT INTO blind VALUES (3)");
-        frontend::terminate(out);
-    })
-    .await;
+    raw.send(&[query("INSERT INTO blind VALUES (3)"), terminate()])
+        .await;
     while raw.next().await.is_some() {}
     assert_eq!(directly(&server, "SELECT count(*) FROM blind"), "3");
 }
@@ -188,19 +171,15 @@ async fn a_copy_ends_without_its_data_or_its_client() {
         "demo",
         "CREATE TABLE copied (i int); ALTER TABLE copied OWNER TO demo",
     );
-    let mut raw = Raw::login(&plane).await;
-    let begin = |out: &mut Vec<u8>| {
-        frontend::query(out, b"COPY copied FROM STDIN");
-        copy_data(out, b"1\n");
-    };
-    raw.send(|out| (begin(out), frontend::copy_fail(out, b"no")).1)
-        .await;
+    let mut raw = plane.raw_client().await;
+    let begin = [query("COPY copied FROM STDIN"), copy_data("1\n")].concat();
+    raw.send(&[begin.clone(), copy_fail("no")]).await;
     assert_eq!(raw.tags().await, "GEZI");
-    raw.send(begin).await;
+    raw.send(&[begin]).await;
     assert_eq!(raw.tags_until(b'G').await, "G");
-    raw.send(frontend::terminate).await;
+    raw.send(&[terminate()]).await;
     assert!(raw.next().await.is_none());
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     assert_eq!(raw.ask("SELECT 1 FROM copied").await, "TCZI");
 }
 
@@ -209,25 +188,18 @@ async fn a_pipeline_flows_while_both_directions_are_full() {
     const PARTS: usize = 30;
     const SIZE: usize = 1 << 20;
     let (_server, plane) = in_front_of_server(1);
-    let Raw { socket, .. } = Raw::login(&plane).await;
-    let (mut reader, mut writer) = socket.into_split();
+    let (mut reader, mut writer) = plane.raw_client().await.socket.into_split();
     let write = async move {
-        let mut out = Vec::new();
-        frontend::parse(&mut out, b"echo", b"SELECT $1::text", b"");
-        writer.write_all(&out).await.unwrap();
+        writer
+            .write_all(&parse("echo", "SELECT $1::text"))
+            .await
+            .unwrap();
         for part in 0..PARTS {
-            out.clear();
-            let mut rest = b"\0\0\0\x01".to_vec();
-            rest.extend_from_slice(&u32::try_from(SIZE).unwrap().to_be_bytes());
-            rest.resize(rest.len() + SIZE, b'a' + u8::try_from(part % 26).unwrap());
-            rest.extend_from_slice(b"\0\0");
-            frontend::bind(&mut out, b"", b"echo", &rest);
-            frontend::execute(&mut out, b"", 0);
-            writer.write_all(&out).await.unwrap();
+            let letter = char::from(b'a' + u8::try_from(part % 26).unwrap());
+            let messages = run_prepared("echo", &[&letter.to_string().repeat(SIZE)]);
+            writer.write_all(&messages).await.unwrap();
         }
-        out.clear();
-        frontend::sync(&mut out);
-        writer.write_all(&out).await.unwrap();
+        writer.write_all(&sync()).await.unwrap();
         writer
     };
     let read = async move {
@@ -246,12 +218,12 @@ async fn a_pipeline_flows_while_both_directions_are_full() {
     let (_writer, all) = tokio::join!(write, read);
     let mut rows = Vec::new();
     let mut rest = &all[..];
-    while let Some(frame) = frame::decode(rest, usize::MAX).unwrap() {
-        if frame.tag == b'D' {
-            assert_eq!(frame.body.len(), SIZE + 6);
-            rows.push(frame.body[6]);
+    while let Some((tag, body)) = first_message(rest).unwrap() {
+        if tag == b'D' {
+            assert_eq!(body.len(), SIZE + 6);
+            rows.push(body[6]);
         }
-        rest = &rest[frame.size()..];
+        rest = &rest[HEADER_SIZE + body.len()..];
     }
     let expected: Vec<u8> = (0..PARTS)
         .map(|part| b'a' + u8::try_from(part % 26).unwrap())
@@ -267,31 +239,23 @@ async fn statements_that_are_too_long_and_the_end_of_service() {
         ..quick()
     };
     let plane = Setup::writer(&server, 3).variables(variables).start();
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     let long = vec![b' '; 300_000];
-    raw.send(|out| frontend::query(out, &long)).await;
+    raw.send(&[query(&long)]).await;
     assert_eq!(raw.tags().await, "EZI");
-    raw.send(|out| {
-        frontend::parse(out, b"", &long, b"");
-        frontend::bind(out, b"", b"", NO_VALUES);
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[parse("", &long), bind("", "", &[]), sync()])
+        .await;
     assert_eq!(raw.tags().await, "EZI");
     assert_eq!(raw.ask("BEGIN").await, "CZT");
-    raw.send(|out| {
-        frontend::parse(out, b"", &long, b"");
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[parse("", &long), sync()]).await;
     assert_eq!(
         raw.tags().await,
         "EZE",
         "the transaction has failed as if the server had refused"
     );
 
-    let mut idle = Raw::login(&plane).await;
-    let mut pinned = Raw::login(&plane).await;
+    let mut idle = plane.raw_client().await;
+    let mut pinned = plane.raw_client().await;
     assert_eq!(pinned.ask("LISTEN news").await, "CZI");
     plane.plane.begin_drain();
     let goodbye = || {
@@ -301,7 +265,7 @@ async fn statements_that_are_too_long_and_the_end_of_service() {
         )
     };
     assert_eq!(
-        (idle.last_words().await, pinned.last_words().await),
+        (idle.final_error().await, pinned.final_error().await),
         (goodbye(), goodbye())
     );
     assert_eq!(
@@ -309,15 +273,15 @@ async fn statements_that_are_too_long_and_the_end_of_service() {
         "CZI",
         "a transaction is finished first"
     );
-    assert_eq!(raw.last_words().await, goodbye());
+    assert_eq!(raw.final_error().await, goodbye());
     assert_eq!(plane.plane.drained(Duration::from_secs(10)).await, 0);
 }
 
 #[test]
 async fn a_session_knows_its_own_notifications() {
     let (_server, plane) = in_front_of_server(2);
-    let mut listener = Raw::login(&plane).await;
-    let mut other = Raw::login(&plane).await;
+    let mut listener = plane.raw_client().await;
+    let mut other = plane.raw_client().await;
     for sql in ["LISTEN news", "NOTIFY news, 'mine'"] {
         listener.query(sql).await;
         if sql.starts_with('L') {
@@ -326,7 +290,7 @@ async fn a_session_knows_its_own_notifications() {
     }
     let tags = listener.tags_until(b'A').await;
     assert_eq!(tags, "CA", "with the answer of its statement");
-    let pid = listener.key[..4].to_vec();
+    let pid = listener.key.id.to_be_bytes();
     assert_eq!(listener.tags().await, "ZI");
     listener.query("NOTIFY news, 'mine'").await;
     let sender = loop {
@@ -360,23 +324,23 @@ async fn messages_that_a_session_ends_with() {
         b"S\0\0\0\x05x",
         b"H\0\0\0\x05x",
     ] {
-        let mut raw = Raw::login(&plane).await;
+        let mut raw = plane.raw_client().await;
         raw.socket.write_all(message).await.unwrap();
-        assert_eq!(raw.last_words().await.0, "08P01", "{message:?}");
+        assert_eq!(raw.final_error().await.0, "08P01", "{message:?}");
     }
     // Only the server sees that this message ends early, so the error is the server's.
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     raw.socket
         .write_all(b"B\0\0\0\x06\0\0S\0\0\0\x04")
         .await
         .unwrap();
     assert_eq!(raw.tags().await, "EZI");
-    let mut raw = Raw::login(&plane).await;
-    raw.send(|out| {
-        frontend::parse(out, b"mine", b"SELECT $1::int, $2::int", b"");
-        frontend::bind(out, b"", b"mine", b"\0\0\0\x01\0\0\0\x015\0\0");
-        frontend::sync(out);
-    })
+    let mut raw = plane.raw_client().await;
+    raw.send(&[
+        parse("mine", "SELECT $1::int, $2::int"),
+        bind("", "mine", &["5"]),
+        sync(),
+    ])
     .await;
     assert_eq!(raw.next().await.unwrap().0, b'1');
     let (tag, body) = raw.next().await.unwrap();
@@ -397,25 +361,17 @@ async fn an_unnamed_statement_keeps_the_rows_that_its_client_was_told_of() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
     run(&other, KEPT).await;
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     for (sql, change, answer) in [
         ("SELECT a FROM kept", "ALTER TABLE kept ADD b int", "2DCZI"),
         ("SELECT * FROM kept", "ALTER TABLE kept ADD c int", "EZI"),
     ] {
-        raw.send(|out| {
-            frontend::parse(out, b"", sql.as_bytes(), b"");
-            frontend::describe(out, Target::Statement, b"");
-            frontend::sync(out);
-        })
-        .await;
+        raw.send(&[parse("", sql), describe(Target::Statement, ""), sync()])
+            .await;
         assert_eq!(raw.tags().await, "1tTZI");
         run(&other, change).await;
         run(&other, "BEGIN").await;
-        raw.send(|out| {
-            run_prepared(out, b"");
-            frontend::sync(out);
-        })
-        .await;
+        raw.send(&[run_prepared("", &[]), sync()]).await;
         assert_eq!(raw.tags().await, answer, "{sql}");
         run(&other, "ROLLBACK").await;
     }
@@ -426,16 +382,16 @@ async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
     run(&other, KEPT).await;
-    let mut raw = Raw::login(&plane).await;
-    for portal in [&b""[..], b"portal"] {
-        raw.send(|out| {
-            frontend::parse(out, portal, b"SELECT * FROM kept", b"");
-            frontend::parse(out, b"mine", b"SELECT * FROM kept", b"");
-            frontend::bind(out, portal, b"mine", NO_VALUES);
-            frontend::describe(out, Target::Portal, portal);
-            frontend::execute(out, portal, 0);
-            frontend::sync(out);
-        })
+    let mut raw = plane.raw_client().await;
+    for portal in ["", "portal"] {
+        raw.send(&[
+            parse(portal, "SELECT * FROM kept"),
+            parse("mine", "SELECT * FROM kept"),
+            bind(portal, "mine", &[]),
+            describe(Target::Portal, portal),
+            execute(portal, 0),
+            sync(),
+        ])
         .await;
         assert_eq!(raw.tags().await, "112TDCZI");
         run(
@@ -445,22 +401,18 @@ async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
         .await;
         // The only connection that knows the statement is taken.
         run(&other, "BEGIN").await;
-        raw.send(|out| {
-            run_prepared(out, b"mine");
-            frontend::sync(out);
-        })
-        .await;
+        raw.send(&[run_prepared("mine", &[]), sync()]).await;
         let (tag, body) = raw.next().await.unwrap();
         assert_eq!(
             (tag, ErrorFields::decode(&body).unwrap().code.as_str()),
             (b'E', "0A000")
         );
         assert_eq!(raw.tags().await, "ZI");
-        raw.send(|out| {
-            frontend::close(out, Target::Statement, b"mine");
-            frontend::close(out, Target::Statement, portal);
-            frontend::sync(out);
-        })
+        raw.send(&[
+            close(Target::Statement, "mine"),
+            close(Target::Statement, portal),
+            sync(),
+        ])
         .await;
         assert_eq!(raw.tags().await, "33ZI");
         run(&other, "ROLLBACK; ALTER TABLE kept DROP COLUMN c").await;
@@ -470,15 +422,18 @@ async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
 #[test]
 async fn a_notification_names_its_sender_and_never_another_client() {
     let (_server, plane) = in_front_of_server(2);
-    let mut listener = Raw::login(&plane).await;
-    let mut first = Raw::login(&plane).await;
-    let mut second = Raw::login(&plane).await;
-    let complete = async |raw: &mut Raw, sql: &str| {
+    let mut listener = plane.raw_client().await;
+    let mut first = plane.raw_client().await;
+    let mut second = plane.raw_client().await;
+    let complete = async |raw: &mut Connection, sql: &str| {
         assert!(raw.ask(sql).await.starts_with("CZ"), "{sql}");
     };
     complete(&mut listener, "LISTEN news").await;
     complete(&mut first, "NOTIFY news").await;
-    assert_eq!(listener.next().await.unwrap().1[..4], first.key[..4]);
+    assert_eq!(
+        listener.next().await.unwrap().1[..4],
+        first.key.id.to_be_bytes()
+    );
     // The notification arrives when the connection already serves another client.
     complete(&mut listener, "BEGIN").await;
     complete(&mut first, "NOTIFY news").await;
@@ -489,13 +444,13 @@ async fn a_notification_names_its_sender_and_never_another_client() {
             break body;
         }
     };
-    assert_ne!(notification[..4], second.key[..4]);
+    assert_ne!(notification[..4], second.key.id.to_be_bytes());
 }
 
 #[test]
 async fn a_session_whose_client_does_not_read_can_be_killed() {
     let (server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     raw.query("SELECT repeat('x', 10000) FROM generate_series(1, 100000)")
         .await;
     let blocked = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ClientWrite'";

@@ -4,35 +4,33 @@
 use quorumsql_harness::process::{Signal, signal_pid};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{equal, eventually};
-use quorumsql_wire::pgsql::frontend::{self, Target};
+use quorumsql_harness::wire::pgsql::{
+    Target, bind, describe, execute, parse, query, run_unnamed, sync,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::bytes::{NO_VALUES, Raw, run_unnamed};
 use crate::phases::{LOST, outcome, read};
 use crate::support::{
     POLLING, Setup, WRITER, config_at, connect, directly, in_front_of_server, one, run,
 };
 
 /// Ways to send a statement. The last executes what the one before it has prepared.
-const FORMS: [fn(&mut Vec<u8>, &str); 4] = [
-    |out, sql| frontend::query(out, sql.as_bytes()),
-    |out, sql| {
-        run_unnamed(out, sql);
-        frontend::sync(out);
-    },
-    |out, sql| {
-        frontend::parse(out, b"named", sql.as_bytes(), b"");
-        execute_named(out);
-    },
-    |out, _| execute_named(out),
+const FORMS: [fn(&str) -> Vec<u8>; 4] = [
+    |sql| query(sql),
+    |sql| [run_unnamed(sql), sync()].concat(),
+    |sql| [parse("named", sql), execute_named()].concat(),
+    |_| execute_named(),
 ];
 
-fn execute_named(out: &mut Vec<u8>) {
-    frontend::bind(out, b"", b"named", NO_VALUES);
-    frontend::describe(out, Target::Portal, b"");
-    frontend::execute(out, b"", 0);
-    frontend::sync(out);
+fn execute_named() -> Vec<u8> {
+    [
+        bind("", "named", &[]),
+        describe(Target::Portal, ""),
+        execute("", 0),
+        sync(),
+    ]
+    .concat()
 }
 
 /// Ends the server process that waits for a lock, once there is one.
@@ -76,9 +74,9 @@ async fn a_read_that_somebody_has_ended_does_not_run_again() {
     let (server, plane) = in_front_of_server(2);
     let direct = connect(&config_at(server.port)).await.unwrap();
     run(&direct, "CREATE TABLE t (i int); COMMIT; BEGIN; LOCK t").await;
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     for form in &FORMS[..3] {
-        raw.send(|out| form(out, "SELECT * FROM t")).await;
+        raw.send(&[form("SELECT * FROM t")]).await;
         terminate_waiter(&server).await;
         let lost = "08006 Lost connection to PostgreSQL server during query";
         assert_eq!(read(&mut raw, 1).await, ("EZI".into(), vec![lost.into()]));
@@ -98,10 +96,10 @@ async fn a_plain_read_runs_again_once() {
     let gate = "CREATE TABLE t (i int); CREATE VIEW gate AS SELECT 1 FROM pg_advisory_xact_lock(1)";
     run(&direct, gate).await;
     let close_gate = "BEGIN; LOCK t; SELECT * FROM gate";
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     for (form, tags) in FORMS.into_iter().zip(["TDC", "12DC", "12TDC", "2TDC"]) {
         run(&direct, close_gate).await;
-        raw.send(|out| form(out, "SELECT * FROM gate")).await;
+        raw.send(&[form("SELECT * FROM gate")]).await;
         raw.query("INSERT INTO t VALUES (1)").await;
         terminate_waiter(&server).await;
         run(&direct, "COMMIT").await;
@@ -119,11 +117,7 @@ async fn a_plain_read_runs_again_once() {
     terminate_waiter(&server).await;
     assert_eq!(read(&mut raw, 1).await.1, [LOST], "not a third time");
 
-    raw.send(|out| {
-        frontend::parse(out, b"write", b"DELETE FROM t", b"");
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[parse("write", "DELETE FROM t"), sync()]).await;
     terminate_waiter(&server).await;
     run(&direct, "COMMIT").await;
     assert_eq!(
@@ -143,7 +137,7 @@ async fn a_plain_read_outlives_the_crash_of_its_server() {
         .await
         .parse()
         .unwrap();
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     raw.query("SELECT * FROM t").await;
     eventually("the read waits", POLLING, async || {
         equal(
@@ -164,12 +158,12 @@ async fn a_write_that_was_refused_as_read_only_runs_again() {
         $$ BEGIN IF nextval('tries') % 2 = 1 THEN RAISE read_only_sql_transaction; END IF; RETURN NEW; END $$; \
         CREATE TRIGGER refuse BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION every_second()";
     let _made = server.root("demo", table);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     for (form, tags) in FORMS
         .into_iter()
         .zip(["TDCZI", "12DCZI", "12TDCZI", "2TDCZI"])
     {
-        raw.send(|out| form(out, "INSERT INTO t VALUES (1) RETURNING i"))
+        raw.send(&[form("INSERT INTO t VALUES (1) RETURNING i")])
             .await;
         assert_eq!(read(&mut raw, 1).await, (tags.into(), vec![]));
     }
@@ -193,7 +187,7 @@ const HOLD_QUESTION: &str = "CREATE TABLE t (i int); CREATE FUNCTION f() RETURNS
 async fn a_write_that_waits_for_the_catalog_outlives_the_connection_that_reads_it() {
     let (server, plane) = in_front_of_server(1);
     let direct = connect(&config_at(server.port)).await.unwrap();
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     run(&direct, HOLD_QUESTION).await;
     raw.query("INSERT INTO t VALUES (f())").await;
     terminate_waiter(&server).await;
@@ -206,7 +200,7 @@ async fn a_write_that_waits_for_the_catalog_outlives_the_connection_that_reads_i
 async fn a_write_that_is_cancelled_before_it_was_sent_does_not_run() {
     let (server, plane) = in_front_of_server(1);
     let direct = connect(&config_at(server.port)).await.unwrap();
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     run(&direct, HOLD_QUESTION).await;
     raw.query("INSERT INTO t VALUES (f())").await;
     eventually("the question waits", POLLING, async || {
@@ -216,7 +210,7 @@ async fn a_write_that_is_cancelled_before_it_was_sent_does_not_run() {
         )
     })
     .await;
-    raw.cancel(&plane).await;
+    raw.cancel().await;
     assert_eq!(
         read(&mut raw, 1).await,
         (

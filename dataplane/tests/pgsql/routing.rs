@@ -3,9 +3,10 @@
 use quorumsql_config::Protocol;
 use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::frontend::{self, Target};
+use quorumsql_harness::wire::pgsql::{
+    Target, describe, flush, parse, query, run_prepared, run_unnamed, sync,
+};
 
-use crate::bytes::{Raw, run_prepared, run_unnamed};
 use crate::support::{READER, Setup, directly, one, run, sqlstate, told, value};
 
 pub(crate) fn to_reader() -> RuleRow {
@@ -86,19 +87,15 @@ async fn what_was_only_prepared_holds_no_read_on_the_writer() {
         .reader(&reader, 5)
         .rule(to_reader())
         .start();
-    let mut raw = Raw::login(&plane).await;
-    raw.send(|out| {
-        frontend::parse(out, b"a", b"SELECT current_setting('port')", b"");
-        frontend::describe(out, Target::Statement, b"a");
-        frontend::flush(out);
-    })
+    let mut raw = plane.raw_client().await;
+    raw.send(&[
+        parse("a", "SELECT current_setting('port')"),
+        describe(Target::Statement, "a"),
+        flush(),
+    ])
     .await;
     assert_eq!(raw.tags_until(b'T').await, "1tT");
-    raw.send(|out| {
-        run_prepared(out, b"a");
-        frontend::sync(out);
-    })
-    .await;
+    raw.send(&[run_prepared("a", &[]), sync()]).await;
     assert_eq!(raw.tags_until(b'2').await, "2");
     let (_, row) = raw.next().await.unwrap();
     assert_eq!(
@@ -203,18 +200,14 @@ async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
         let _made = database.root("demo", "CREATE TABLE w (i int)");
     }
     for first in ["SELECT 1", "BEGIN READ ONLY"] {
-        let mut raw = Raw::login(&plane).await;
-        raw.send(|out| {
-            run_unnamed(out, first);
-            frontend::flush(out);
-        })
-        .await;
+        let mut raw = plane.raw_client().await;
+        raw.send(&[run_unnamed(first), flush()]).await;
         let _answers = raw.tags_until(b'C').await;
-        raw.send(|out| {
-            run_unnamed(out, "SET TRANSACTION READ WRITE");
-            run_unnamed(out, "INSERT INTO w VALUES (1)");
-            frontend::sync(out);
-        })
+        raw.send(&[
+            run_unnamed("SET TRANSACTION READ WRITE"),
+            run_unnamed("INSERT INTO w VALUES (1)"),
+            sync(),
+        ])
         .await;
         assert_eq!(
             raw.tags_until(b'Z').await.get(..7),
@@ -233,24 +226,21 @@ async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
         assert_eq!(sqlstate(&client, text).await, "25006", "{text}");
         run(&client, "ROLLBACK").await;
     }
-    let mut raw = Raw::login(&plane).await;
-    raw.send(|out| {
-        frontend::query(out, b"SELECT 1");
-        frontend::query(out, b"INSERT INTO w VALUES (1)");
-    })
-    .await;
+    let mut raw = plane.raw_client().await;
+    raw.send(&[query("SELECT 1"), query("INSERT INTO w VALUES (1)")])
+        .await;
     assert_eq!(raw.tags_until(b'Z').await, "TDCZI");
     assert_eq!(
         raw.tags_until(b'Z').await,
         "CZI",
         "a Query waits for what is before it, and goes its own way"
     );
-    raw.send(|out| {
-        for sql in ["SELECT 1", "INSERT INTO w VALUES (1)"] {
-            run_unnamed(out, sql);
-            frontend::sync(out);
-        }
-    })
+    raw.send(&[
+        run_unnamed("SELECT 1"),
+        sync(),
+        run_unnamed("INSERT INTO w VALUES (1)"),
+        sync(),
+    ])
     .await;
     assert_eq!(raw.tags_until(b'Z').await, "12DCZI");
     assert_eq!(raw.tags_until(b'Z').await, "12CZI", "and so does a batch");

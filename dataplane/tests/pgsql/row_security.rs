@@ -3,11 +3,11 @@
 
 use quorumsql_config::UnsetSettings;
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frontend::{self, Target};
+use quorumsql_harness::wire::pgsql::{
+    ErrorFields, Target, describe, parse, query, run_prepared, run_unnamed, sync,
+};
 
-use crate::bytes::{Raw, run_unnamed};
-use crate::support::{Plane, Setup, user};
+use crate::support::{Plane, Setup, UTF8, raw_client_with, user};
 use Request::{Bound, Execute, Pipeline, Prepare, Query};
 
 const OBJECTS: &str = "
@@ -113,32 +113,20 @@ const EXACT: &[&[Request]] = &[
 ];
 
 impl Request {
-    fn encode(self, out: &mut Vec<u8>, tenant: &str) {
+    fn encode(self, tenant: &str) -> Vec<u8> {
         let own = |text: &str| text.replace("TENANT", tenant);
-        let execute = |out: &mut Vec<u8>, name: &[u8], values: &[&str]| {
-            let mut arguments = vec![0, 0, 0, values.len() as u8];
-            for value in values.iter().map(|value| own(value)) {
-                arguments.extend((value.len() as u32).to_be_bytes());
-                arguments.extend(value.bytes());
-            }
-            arguments.extend([0, 0]);
-            frontend::bind(out, b"", name, &arguments);
-            frontend::execute(out, b"", 0);
+        let run = |name: &str, values: &[&str]| {
+            let values: Vec<_> = values.iter().map(|value| own(value)).collect();
+            run_prepared(name, &Vec::from_iter(values.iter().map(String::as_str)))
         };
-        match self {
-            Query(sql) => return frontend::query(out, own(sql).as_bytes()),
-            Pipeline(texts) => texts.iter().for_each(|sql| run_unnamed(out, &own(sql))),
-            Bound(sql, values) => {
-                frontend::parse(out, b"", sql.as_bytes(), b"");
-                execute(out, b"", values);
-            }
-            Prepare(sql) => {
-                frontend::parse(out, b"named", sql.as_bytes(), b"");
-                frontend::describe(out, Target::Statement, b"named");
-            }
-            Execute(values) => execute(out, b"named", values),
-        }
-        frontend::sync(out);
+        let batch = match self {
+            Query(sql) => return query(own(sql)),
+            Pipeline(texts) => texts.iter().flat_map(|sql| run_unnamed(own(sql))).collect(),
+            Bound(sql, values) => [parse("", sql), run("", values)].concat(),
+            Prepare(sql) => [parse("named", sql), describe(Target::Statement, "named")].concat(),
+            Execute(values) => run("named", values),
+        };
+        [batch, sync()].concat()
     }
 }
 
@@ -149,15 +137,13 @@ async fn visit(
     requests: &[Request],
     tenant: usize,
 ) -> Vec<String> {
-    let mut client = Raw::login_with(port, startup).await;
+    let mut client = raw_client_with(port, &[&[UTF8], startup].concat()).await;
     let mut messages = Vec::new();
     for request in requests {
-        client
-            .send(|out| request.encode(out, &format!("t{tenant}")))
-            .await;
+        client.send(&[request.encode(&format!("t{tenant}"))]).await;
         for (tag, body) in client.messages().await {
             messages.push(match tag {
-                b'E' => ErrorFields::decode(&body).unwrap().code.to_string(),
+                b'E' => ErrorFields::decode(&body).unwrap().code,
                 _ => format!("{} {}", char::from(tag), body.escape_ascii()),
             });
         }

@@ -5,11 +5,11 @@ use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{equal, eventually};
 use tokio_postgres::Client;
 
-use crate::bytes::Raw;
 use crate::phases::outcome;
 use crate::routing::to_reader;
 use crate::support::{
-    POLLING, Plane, Setup, connect, directly, in_front_of_server, one, run, sqlstate, told,
+    POLLING, Plane, Setup, UTF8, connect, directly, in_front_of_server, one, raw_client_with, run,
+    sqlstate, told,
 };
 
 async fn client_with(plane: &Plane, options: &str) -> Client {
@@ -153,7 +153,7 @@ async fn the_name_of_an_application_comes_back_before_the_next_statement() {
 #[test]
 async fn the_name_of_an_application_is_told_as_it_is() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login_with(plane.port, &[("application_name", "mine")]).await;
+    let mut raw = raw_client_with(plane.port, &[UTF8, ("application_name", "mine")]).await;
     for (sql, told) in [
         ("SET application_name = 'x'", Some("x")),
         ("RESET ALL", Some("mine")),
@@ -236,7 +236,7 @@ async fn no_parameter_of_start_up_is_read_as_sql() {
             ("app.x", crafted),
         ],
     ] {
-        let mut hostile = Raw::login_with(plane.port, more).await;
+        let mut hostile = raw_client_with(plane.port, &[&[UTF8], more].concat()).await;
         for sql in [
             "SELECT 1",
             "SET work_mem = '6MB'",

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use futures::{SinkExt, TryStreamExt};
 use tokio_postgres::NoTls;
 
-use crate::bytes::Raw;
 use crate::support::{in_front_of_server, one, rows, run, sqlstate, told};
 
 #[test]
@@ -107,13 +106,13 @@ async fn a_cancel_request_stops_the_statement_and_no_other() {
 #[test]
 async fn cancelled_writes_cost_no_login_once_the_pool_has_a_second_connection() {
     let (server, plane) = in_front_of_server(2);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     let sleepers = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
     raw.ask("CREATE TABLE slow (n text)").await;
     for _ in 0..5 {
         raw.query("INSERT INTO slow SELECT pg_sleep(60)").await;
         while server.root("demo", sleepers).trim() != "1" {}
-        raw.cancel(&plane).await;
+        raw.cancel().await;
         assert_eq!(raw.tags().await, "EZI");
     }
     assert_eq!(raw.ask("SELECT 1").await, "TDCZI");
@@ -124,11 +123,11 @@ async fn cancelled_writes_cost_no_login_once_the_pool_has_a_second_connection() 
 #[test]
 async fn a_cancel_request_that_comes_late_stops_nothing_and_costs_no_login() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
     for turn in 0..60 {
         raw.query("SELECT pg_sleep(0.004)").await;
         tokio::time::sleep(Duration::from_micros(100 * turn)).await;
-        raw.cancel(&plane).await;
+        raw.cancel().await;
         let first = raw.tags().await;
         // The server looks for a request at each step of the answer, also behind the last row.
         assert!(

@@ -7,11 +7,10 @@ use quorumsql_config::{HostgroupId, Protocol, ReadConsistency, User, Variables};
 use quorumsql_harness::process::{Signal, signal_pid};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{PATIENCE, eventually};
+use quorumsql_harness::wire::pgsql::{Connection, run_unnamed, sync};
 use quorumsql_observe::stats::SessionStats;
-use quorumsql_wire::pgsql::frontend;
 use tokio_postgres::Client;
 
-use crate::bytes::{Raw, run_unnamed};
 use crate::routing::to_reader;
 use crate::support::{
     Plane, READER, Setup, WRITER, config_at, connect, one, quick, run, told, user,
@@ -247,15 +246,9 @@ async fn a_batch_is_routed_by_all_its_statements(pair: &Pair, plane: &Plane) {
     }
 }
 
-async fn send_batch(plane: &Plane, batch: [&str; 2]) -> Raw {
-    let mut raw = Raw::login(plane).await;
-    raw.send(|out| {
-        for sql in batch {
-            run_unnamed(out, sql);
-        }
-        frontend::sync(out);
-    })
-    .await;
+async fn send_batch(plane: &Plane, batch: [&str; 2]) -> Connection {
+    let mut raw = plane.raw_client().await;
+    raw.send(&[batch.map(run_unnamed).concat(), sync()]).await;
     raw
 }
 

@@ -12,6 +12,7 @@ use quorumsql_config::{
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{Polling, equal, eventually};
+use quorumsql_harness::wire::pgsql::Connection;
 use tokio_postgres::types::{FromSqlOwned, ToSql};
 use tokio_postgres::{Client, Config, GenericClient, NoTls, SimpleQueryMessage, ToStatement};
 
@@ -20,6 +21,9 @@ use crate::fixtures::{change_servers, first_state, listen, local_address, plain_
 /// Writer and reader hostgroups.
 pub(crate) const WRITER: HostgroupId = HostgroupId(10);
 pub(crate) const READER: HostgroupId = HostgroupId(20);
+
+/// The startup parameter that drivers send.
+pub(crate) const UTF8: (&str, &str) = ("client_encoding", "UTF8");
 
 /// Counts the statements that are in `pg_sleep`.
 pub(crate) const SLEEPERS: &str =
@@ -172,6 +176,13 @@ impl Plane {
         connect(&self.config()).await.expect("demo can log in")
     }
 
+    /// A client that sends single messages, logged in as demo.
+    pub(crate) async fn raw_client(&self) -> Connection {
+        let raw = raw_client_at(self.port).await;
+        assert_eq!(raw.key.id >> 24, 3, "process ids carry the slot");
+        raw
+    }
+
     /// Sets the status of all servers.
     pub(crate) fn set_status(&self, status: ServerStatus) {
         self.change_servers(|server| Server { status, ..server });
@@ -299,4 +310,18 @@ pub(crate) const POLLING: Polling = Polling::every_ms(0, Duration::from_secs(20)
 /// Whether `standard_conforming_strings` can be off, as before PostgreSQL 19.
 pub(crate) fn has_old_strings() -> bool {
     !quorumsql_harness::installed::is_chosen("postgresql-19")
+}
+
+/// A client that sends single messages, logged in as demo at a data plane or a server.
+pub(crate) async fn raw_client_at(port: u16) -> Connection {
+    raw_client_with(port, &[UTF8]).await
+}
+
+/// Logs in with no startup parameters but the user, the database and `more`.
+pub(crate) async fn raw_client_with(port: u16, more: &[(&str, &str)]) -> Connection {
+    let mut raw = Connection::open(("127.0.0.1", port)).await.unwrap();
+    let parameters = [&[("database", "demo")], more].concat();
+    let welcome = raw.log_in(("demo", "demo"), &parameters).await.unwrap();
+    assert!(welcome.iter().all(|(tag, _)| *tag != b'N'), "{welcome:?}");
+    raw
 }

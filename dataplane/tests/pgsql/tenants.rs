@@ -7,28 +7,19 @@ use std::time::Duration;
 use quorumsql_config::{HostgroupAttributes, Server, Variables};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{equal, eventually};
-use quorumsql_wire::pgsql::frontend;
+use quorumsql_harness::wire::pgsql::{
+    Connection, bind, parse, query, run_prepared, run_unnamed, sync,
+};
 
-use crate::bytes::{NO_VALUES, Raw, run_prepared};
 use crate::support::{POLLING, Setup, in_front_of_server, one, quick, run, try_run};
 
 /// Sends statements as one batch, where `prepared` is the statement of that name; the last value that comes back.
-async fn batch(raw: &mut Raw, statements: &[&str]) -> String {
-    raw.send(|out| {
-        for sql in statements {
-            let name = if *sql == "prepared" {
-                sql.as_bytes()
-            } else {
-                b""
-            };
-            if name.is_empty() {
-                frontend::parse(out, b"", sql.as_bytes(), b"");
-            }
-            run_prepared(out, name);
-        }
-        frontend::sync(out);
-    })
-    .await;
+async fn batch(raw: &mut Connection, statements: &[&str]) -> String {
+    let messages = statements.iter().flat_map(|sql| match *sql {
+        "prepared" => run_prepared(sql, &[]),
+        _ => run_unnamed(sql),
+    });
+    raw.send(&[messages.collect(), sync()]).await;
     let mut last = String::new();
     loop {
         match raw.next().await.expect("an answer") {
@@ -62,17 +53,13 @@ async fn a_statement_that_is_parsed_again_brings_back_no_earlier_setting() {
         ),
     ] {
         let plane = Setup::writer(&server, 2).start();
-        let mut raw = Raw::login(&plane).await;
-        let other = &mut Raw::login(&plane).await;
+        let mut raw = plane.raw_client().await;
+        let other = &mut plane.raw_client().await;
         batch(&mut raw, &[&format!("SET {parameter} = 'utc'")]).await;
-        raw.send(|out| {
-            frontend::parse(
-                out,
-                b"prepared",
-                format!("SELECT lower(current_setting('{parameter}'))").as_bytes(),
-                b"",
-            )
-        })
+        raw.send(&[parse(
+            "prepared",
+            format!("SELECT lower(current_setting('{parameter}'))"),
+        )])
         .await;
         assert_eq!(batch(&mut raw, &["prepared"]).await, "utc");
         batch(&mut raw, &[&format!("SET {parameter} = 'gmt'")]).await;
@@ -103,8 +90,8 @@ async fn settings_with_odd_names_or_committed_by_a_procedure_are_ones_own() {
         ("constraints.tenant", &[]),
         ("app.tenant", &["CALL commits()", "SELECT 1/0"]),
     ] {
-        let mut raw = Raw::login(&plane).await;
-        let mut other = Raw::login(&plane).await;
+        let mut raw = plane.raw_client().await;
+        let mut other = plane.raw_client().await;
         batch(
             &mut raw,
             &[&[&*format!("SET {name} = 'mine'")], behind].concat(),
@@ -139,21 +126,17 @@ async fn nothing_runs_that_is_pipelined_behind_a_begin_or_set_without_a_connecti
     };
     let plane = Setup::writer(&server, 1).variables(variables).start();
     let [mut holder, mut begins, mut sets] = [
-        Raw::login(&plane).await,
-        Raw::login(&plane).await,
-        Raw::login(&plane).await,
+        plane.raw_client().await,
+        plane.raw_client().await,
+        plane.raw_client().await,
     ];
     batch(&mut holder, &["BEGIN"]).await;
     for (raw, first) in [
         (&mut begins, "BEGIN"),
         (&mut sets, "SELECT set_config('role', 'demo', false)"),
     ] {
-        raw.send(|out| {
-            [first, "INSERT INTO t VALUES (1)", "COMMIT"]
-                .iter()
-                .for_each(|sql| frontend::query(out, sql.as_bytes()))
-        })
-        .await;
+        raw.send(&[first, "INSERT INTO t VALUES (1)", "COMMIT"].map(query))
+            .await;
     }
     assert_eq!(
         [begins.tags().await, sets.tags().await],
@@ -163,15 +146,15 @@ async fn nothing_runs_that_is_pipelined_behind_a_begin_or_set_without_a_connecti
 
     // The rest of the pipeline may still be on the network, which looks like a client that has read the error.
     let plane = Setup::writer(&server, 1).start();
-    let mut raw = Raw::login(&plane).await;
-    let mut holder = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
+    let mut holder = plane.raw_client().await;
     batch(&mut holder, &["BEGIN"]).await;
     raw.query("BEGIN").await;
     eventually("the BEGIN waits", POLLING, async || {
         equal(plane.queries(), 2)
     })
     .await;
-    raw.cancel(&plane).await;
+    raw.cancel().await;
     assert_eq!(raw.tags().await, "E", "the session ends");
     batch(&mut holder, &["COMMIT"]).await;
     assert_eq!(
@@ -192,8 +175,8 @@ async fn a_setting_that_the_server_reads_otherwise_than_it_is_written_reaches_no
         ),
         ("SET ROLE demo", "RESET session_authorization", "SHOW role"),
     ] {
-        let mut raw = Raw::login(&plane).await;
-        let mut other = Raw::login(&plane).await;
+        let mut raw = plane.raw_client().await;
+        let mut other = plane.raw_client().await;
         batch(&mut raw, &[set]).await;
         batch(&mut other, &[set, change]).await;
         seen.push([
@@ -208,20 +191,16 @@ async fn a_setting_that_the_server_reads_otherwise_than_it_is_written_reaches_no
 #[test]
 async fn a_syntax_error_ends_the_unnamed_statement_of_its_own_client_only() {
     let (_server, plane) = in_front_of_server(1);
-    let mut raw = Raw::login(&plane).await;
-    let mut other = Raw::login(&plane).await;
+    let mut raw = plane.raw_client().await;
+    let mut other = plane.raw_client().await;
     for client in [&mut other, &mut raw] {
-        client
-            .send(|out| frontend::parse(out, b"", b"SELECT 1", b""))
-            .await;
+        client.send(&[parse("", "SELECT 1")]).await;
         batch(client, &[]).await;
     }
     batch(&mut other, &["SELEC"]).await;
     for (client, expected) in [(&mut raw, "2ZI"), (&mut other, "EZI")] {
-        client
-            .send(|out| frontend::bind(out, b"", b"", NO_VALUES))
-            .await;
-        client.send(frontend::sync).await;
+        client.send(&[bind("", "", &[])]).await;
+        client.send(&[sync()]).await;
         assert_eq!(client.tags().await, expected);
     }
 }

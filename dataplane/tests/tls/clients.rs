@@ -8,6 +8,7 @@ use quorumsql_config::Protocol;
 use quorumsql_config::tls::ServerTls;
 use quorumsql_harness::certificates::{Authority, Certified, Files, Validity};
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
+use quorumsql_harness::wire::pgsql::{self, SSL_REQUEST};
 use quorumsql_wire::mysql::auth::Sha2Hash;
 
 use super::support::{Plane, program, python, shown, start, start_with};
@@ -278,8 +279,6 @@ fn pgsql_clients_verify_our_certificate() {
     }
 }
 
-const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 0xd2, 0x16, 0x2f];
-
 /// Sends bytes and reads until the other side closes.
 fn talk(port: u16, bytes: &[u8]) -> Vec<u8> {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
@@ -294,8 +293,8 @@ fn talk(port: u16, bytes: &[u8]) -> Vec<u8> {
 fn what_pgsql_clients_may_not_send_around_tls() {
     let made = Shown::new();
     let plane = showing(Protocol::Pgsql, &made.good, 1);
-    let startup = b"\0\0\0\x13\0\x03\0\0user\0demo\0\0";
-    let told = talk(plane.port, &[&SSL_REQUEST[..], startup].concat());
+    let startup = &pgsql::startup(&[("user", "demo")]);
+    let told = talk(plane.port, &[SSL_REQUEST, startup].concat());
     let text = String::from_utf8_lossy(&told);
     assert!(
         told.first() == Some(&b'E')
@@ -305,7 +304,7 @@ fn what_pgsql_clients_may_not_send_around_tls() {
     );
     // Plain text where the handshake should be: an alert, no answer.
     let mut socket = TcpStream::connect(("127.0.0.1", plane.port)).unwrap();
-    socket.write_all(&SSL_REQUEST).unwrap();
+    socket.write_all(SSL_REQUEST).unwrap();
     let mut answer = [0];
     socket.read_exact(&mut answer).unwrap();
     assert_eq!(answer, [b'S']);
