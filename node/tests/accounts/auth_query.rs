@@ -37,9 +37,15 @@ pub(crate) async fn check(lab: &Lab) {
 
 async fn an_unknown_name_gets_a_steady_salt(lab: &Lab) {
     for node in NODES {
-        let (code, salt) = raw::challenge(lab, node, "nobody");
-        assert_eq!((code, &salt), (10, &raw::challenge(lab, 1, "nobody").1));
-        assert_eq!(salt.len(), raw::challenge(lab, node, "postgres").1.len());
+        let (code, salt) = raw::challenge(lab, node, "nobody").await;
+        assert_eq!(
+            (code, &salt),
+            (10, &raw::challenge(lab, 1, "nobody").await.1)
+        );
+        assert_eq!(
+            salt.len(),
+            raw::challenge(lab, node, "postgres").await.1.len()
+        );
     }
 }
 
@@ -49,8 +55,9 @@ async fn a_missing_function_needs_auth_dbname(lab: &Lab) {
     assert_eq!(seen(lab, 3, ERIN, "sbtest").await, "login 57P03");
     assert_eq!(seen(lab, 3, ERIN, "none").await, denied(lab));
     for name in ["erin", "nobody"] {
-        let salts = ["demo", "none"].map(|database| raw::challenge_in(lab, 3, name, database));
-        assert_ne!(salts[0], salts[1], "salts would tell whether {name} exists");
+        let existing = raw::challenge_in(lab, 3, name, "demo").await;
+        let missing = raw::challenge_in(lab, 3, name, "none").await;
+        assert_ne!(existing, missing, "salts would tell whether {name} exists");
     }
     lab.set("auth_dbname", "demo").await;
     assert_eq!(seen(lab, 3, ERIN, "sbtest").await, "erin/sbtest");

@@ -47,12 +47,12 @@ async fn verifiers_pass_through(lab: &Lab) {
         );
         assert_eq!(seen(lab, node, ("old", "secret"), "demo").await, "old/demo");
         assert_eq!(
-            raw::challenge(lab, node, "nobody"),
-            raw::challenge(lab, 1, "nobody")
+            raw::challenge(lab, node, "nobody").await,
+            raw::challenge(lab, 1, "nobody").await
         );
         assert_eq!(
-            raw::challenge(lab, node, "demo"),
-            raw::challenge(lab, 1, "demo")
+            raw::challenge(lab, node, "demo").await,
+            raw::challenge(lab, 1, "demo").await
         );
     }
     assert_eq!(seen(lab, 1, ("hashed", "wrong"), "demo").await, denied(lab));
@@ -89,7 +89,11 @@ async fn clients_are_asked_by_the_method(lab: &Lab) {
             .into_iter()
             .zip(codes)
         {
-            assert_eq!(raw::challenge(lab, 2, user).0, code, "{method} {user}");
+            assert_eq!(
+                raw::challenge(lab, 2, user).await.0,
+                code,
+                "{method} {user}"
+            );
             assert_eq!(
                 seen(lab, 2, (user, password), "demo").await,
                 format!("{user}/demo")

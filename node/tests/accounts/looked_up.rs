@@ -115,8 +115,10 @@ async fn hides_users_with_use_ssl(lab: &Lab) {
         return;
     }
     lab.set("authentication_method", "1").await;
-    let asked = ["secure", "nobody", "carol"].map(|name| raw::challenge(lab, 1, name).0);
-    assert_eq!(asked, [10, 10, 3], "SCRAM, SCRAM and a cleartext password");
+    // The protocol's codes: 10 = SCRAM, 3 = in clear.
+    for (name, code) in [("secure", 10), ("nobody", 10), ("carol", 3)] {
+        assert_eq!(raw::challenge(lab, 1, name).await.0, code, "{name}");
+    }
     lab.set("authentication_method", "3").await;
 }
 

@@ -68,7 +68,7 @@ pub(crate) async fn on_postgresql(lab: &Lab) {
     .await;
     step!(the_server_judges_each_login(lab, &hash_like, &token));
     lab.set("authentication_method", "1").await;
-    step!(no_cleartext_without_tls(lab));
+    step!(no_cleartext_without_tls(lab).await);
     step!(a_new_password_ends_the_old(lab));
     lab.set("auth_cache_ttl_ms", "0").await;
     step!(without_the_directory_nobody_logs_in(lab, &mut directory));
@@ -94,8 +94,8 @@ fn the_server_judges_each_login(lab: &Lab, hash_like: &str, token: &str) {
     }
 }
 
-fn no_cleartext_without_tls(lab: &Lab) {
-    assert_eq!(raw::challenge(lab, 1, "lea").0, 10, "SCRAM");
+async fn no_cleartext_without_tls(lab: &Lab) {
+    assert_eq!(raw::challenge(lab, 1, "lea").await.0, 10, "SCRAM");
 }
 
 /// A new password shares no connection with the old password, and closes the old connection.
