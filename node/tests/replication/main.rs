@@ -44,7 +44,8 @@ async fn replication_clients_of_mariadb() {
 
 #[test]
 async fn replication_clients_of_postgresql() {
-    let first = Postgres::start(&["wal_level=logical"]);
+    // An automatic ANALYZE between the creation of two slots would reach only one of them.
+    let first = Postgres::start(&["wal_level=logical", "autovacuum=off"]);
     let second = first.standby();
     let mut lab = Lab::start(Pgsql, &[first.port, second.port]).await;
     steps!(fast_forward = fast_forward::on_postgresql(&lab, &first).await);
