@@ -5,12 +5,12 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{ChangeUserOpts, Conn, Error};
 use quorumsql_config::{Protocol, ServerStatus, UserSharing, Variables};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_harness::wire::mysql::{Client, Login, PLAIN};
 use quorumsql_wire::mysql::Capabilities;
 use quorumsql_wire::mysql::command::byte;
 
 use crate::fixtures::block_on;
 use crate::isolation::{close, direct};
-use crate::raw::{PLAIN, Raw};
 use crate::sets;
 use crate::support::{Proxy, Setup, error, own_id, run, text};
 
@@ -85,8 +85,12 @@ fn character_sets_are_those_of_a_direct_login(server: u16) {
         "SELECT @@character_set_client, @@collation_connection, @@character_set_results";
     let proxy = Setup::sharing(server).start();
     for id in [8, 33, 45, 46, 224] {
-        let [mut directly, mut one, mut other] =
-            [server, proxy.port, proxy.port].map(|port| Raw::log_in_with(port, PLAIN, id));
+        let login = Login {
+            collation: id,
+            ..Login::DEMO
+        };
+        let [mut directly, mut one, mut other] = [server, proxy.port, proxy.port]
+            .map(|port| Client::log_in_as(("127.0.0.1", port), &login));
         for (command, body) in [
             (byte::PING, ""),
             (byte::RESET_CONNECTION, ""),
@@ -114,7 +118,7 @@ fn character_sets_are_those_of_a_direct_login(server: u16) {
 fn an_interactive_client_has_its_timeout(server: u16) {
     let proxy = Setup::sharing(server).start();
     let capabilities = PLAIN.with(Capabilities::INTERACTIVE);
-    let [mut one, mut other] = [(); 2].map(|()| Raw::log_in(proxy.port, capabilities));
+    let [mut one, mut other] = [(); 2].map(|()| Client::log_in(proxy.port, capabilities));
     other.run("SET lock_wait_timeout = 9");
     assert_eq!(one.row("SELECT @@wait_timeout"), "\x03777");
 }

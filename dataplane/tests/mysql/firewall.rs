@@ -7,11 +7,11 @@ use mysql_async::Conn;
 use quorumsql_config::whitelist::{Entry, Whitelist};
 use quorumsql_config::{Protocol, ProtocolConfig, RuntimeConfig, RuntimeState};
 use quorumsql_harness::servers::MariaDb;
+use quorumsql_harness::wire::mysql::{Client, PLAIN};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::sql::{Dialect, ScanOptions, StatementFacts, scan_mysql, strict_digest};
 
 use crate::fixtures::{ShownTexts, mysql_login};
-use crate::raw::{PLAIN, Raw};
 use crate::support::{Proxy, Setup, error, run, text};
 
 #[test]
@@ -20,7 +20,7 @@ fn commands_that_read_or_kill_must_be_listed() {
     let mut setup = Setup::sharing(server.port);
     setup.variables.firewall_enabled = true;
     let proxy = setup.start();
-    let mut raw = Raw::log_in(proxy.port, PLAIN);
+    let mut raw = Client::log_in(proxy.port, PLAIN);
     for (command, body) in [
         (byte::FIELD_LIST, &b"t\0"[..]),
         (byte::PROCESS_KILL, b"\x01\0\0\0"),

@@ -2,9 +2,9 @@
 
 use quorumsql_config::UserSharing;
 use quorumsql_harness::servers::MariaDb;
+use quorumsql_harness::wire::mysql::{Client, PLAIN};
 use quorumsql_wire::mysql::column::kind;
 
-use crate::raw::{PLAIN, Raw};
 use crate::support::{Setup, end_connections};
 
 /// `server` must accept packets of 32 MiB.
@@ -14,7 +14,7 @@ pub(crate) fn prepared_statements_run_on_a_new_connection(server: &MariaDb) {
         ..Setup::sharing(server.port)
     };
     let proxy = setup().start();
-    let mut raw = Raw::log_in(proxy.port, PLAIN);
+    let mut raw = Client::log_in(proxy.port, PLAIN);
     let count = usize::from(u16::MAX);
     let most_parameters = format!("SELECT 0 IN ({}) OR 1", vec!["?"; count].join(","));
     let numbers = values(kind::LONG, count, &7_i32.to_le_bytes());
@@ -37,7 +37,7 @@ pub(crate) fn prepared_statements_run_on_a_new_connection(server: &MariaDb) {
     let mut small_packets = setup();
     small_packets.variables.max_allowed_packet = 1 << 20;
     let proxy = small_packets.start();
-    let mut raw = Raw::log_in(proxy.port, PLAIN);
+    let mut raw = Client::log_in(proxy.port, PLAIN);
     let sum = ["LENGTH(?)"; 8].join("+");
     let id = raw.prepare(&format!("SELECT CONCAT({sum})")).statement;
     (0..8).for_each(|parameter| raw.long_data(id, parameter, &vec![b'x'; 1_000_000]));
@@ -53,7 +53,7 @@ fn values(kind: u8, count: usize, value: &[u8]) -> Vec<u8> {
 }
 
 /// The number of columns of a result, and its only row.
-fn only_row(raw: &mut Raw) -> (usize, Vec<u8>) {
+fn only_row(raw: &mut Client) -> (usize, Vec<u8>) {
     let first = raw.packet();
     assert_ne!(first[0], 0xff, "{}", String::from_utf8_lossy(&first));
     let (columns, _) = raw.until_eof();

@@ -16,7 +16,6 @@ mod large;
 mod moves;
 mod mysql9_split;
 mod protocol;
-mod raw;
 mod sessions;
 mod sets;
 mod split;

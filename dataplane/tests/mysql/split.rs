@@ -11,11 +11,11 @@ use quorumsql_config::{
 };
 use quorumsql_harness::servers::MariaDb;
 use quorumsql_harness::wait::{PATIENCE, eventually};
+use quorumsql_harness::wire::mysql::{Client, PLAIN};
 use quorumsql_observe::stats::SessionStats;
 use quorumsql_wire::mysql::Status;
 
 use crate::fixtures::{block_on, mysql_login};
-use crate::raw::{PLAIN, Raw};
 use crate::support::{Proxy, READER, Setup, WRITER, error, rule, run, text};
 
 const SCHEMA: &str =
@@ -235,7 +235,7 @@ async fn an_implicit_begin_ties_nobody_to_a_replica(proxy: &Proxy) {
 }
 
 fn a_cursor_ties_nobody_to_a_replica(proxy: &Proxy) {
-    let mut raw = Raw::log_in(proxy.port, PLAIN);
+    let mut raw = Client::log_in(proxy.port, PLAIN);
     let id = raw.prepare("SELECT id FROM t").statement;
     raw.execute(id, 1, &[]);
     assert!(raw.columns().contains(Status::CURSOR_EXISTS));

@@ -7,10 +7,10 @@ use quorumsql_config::Protocol;
 use quorumsql_config::rules::RuleRow;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_harness::wait::eventually;
+use quorumsql_harness::wire::mysql::{Client, PLAIN};
 use quorumsql_wire::mysql::command::byte;
 
 use crate::fixtures::block_on;
-use crate::raw::{PLAIN, Raw};
 use crate::support::{Proxy, READER, Setup, WRITER, error, rule, run, text};
 
 /// The `server_id` of the writer.
@@ -382,7 +382,7 @@ async fn prepared_statements_and_other_character_sets_are_routed(proxy: &Proxy) 
 }
 
 fn a_schema_is_checked_where_its_rule_leads(proxy: &Proxy) {
-    let mut client = Raw::log_in(proxy.port, PLAIN);
+    let mut client = Client::log_in(proxy.port, PLAIN);
     for (command, body) in [
         (byte::INIT_DB, "far"),
         (byte::QUERY, "USE near"),

@@ -6,29 +6,18 @@ use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::client::mysql_login;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_harness::wire::mysql::Client;
 use quorumsql_wire::mysql::Capabilities;
-use quorumsql_wire::mysql::handshake::Greeting;
-use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
 
 use super::support::{MYSQL, admin, eventually, execute, mysql, one, python, text};
 
 /// Version, collation, and whether extended metadata are offered.
-async fn greeting(address: &str) -> (String, u8, bool) {
-    let mut socket = TcpStream::connect(address).await.expect("it listens");
-    let mut payload = vec![0; socket.read_u32_le().await.expect("a header") as usize];
-    socket.read_exact(&mut payload).await.expect("a payload");
-    let Greeting {
-        server_version,
-        charset,
-        capabilities,
-        ..
-    } = Greeting::decode(&payload).expect("a greeting");
-    (
-        server_version,
-        charset,
-        capabilities.contains(Capabilities::EXTENDED_METADATA),
-    )
+fn greeting(address: &str) -> (String, u8, bool) {
+    let (_, greeting) = Client::connect(address).expect("a greeting");
+    let has_metadata = greeting
+        .capabilities
+        .contains(Capabilities::EXTENDED_METADATA);
+    (greeting.server_version, greeting.charset, has_metadata)
 }
 
 fn a_driver_escapes_as_the_servers_read(host: &str) {
@@ -73,8 +62,8 @@ async fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
     let demo = Demo::bare(1, &[("mysql", &mariadb.address())], &[]);
     let node = format!("{}:{MYSQL}", demo.host(1));
     let mut operator = admin(&demo.host(1)).await;
-    let (version, collation, _) = greeting(&mariadb.address()).await;
-    assert_eq!(greeting(&node).await, (version.clone(), collation, true));
+    let (version, collation, _) = greeting(&mariadb.address());
+    assert_eq!(greeting(&node), (version.clone(), collation, true));
     step!(a_driver_escapes_as_the_servers_read(&demo.host(1)));
     let mut client = mysql(&demo.host(1)).await;
     for sql in [
@@ -99,7 +88,7 @@ async fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
     eventually(
         "MySQL to be found behind the rules",
         Duration::from_secs(30),
-        async || greeting(&node).await == without_metadata,
+        async || greeting(&node) == without_metadata,
     )
     .await;
 
@@ -114,7 +103,7 @@ async fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
         )),
         "{warnings}"
     );
-    assert_eq!(greeting(&node).await, greeting(&mysql9.address()).await);
+    assert_eq!(greeting(&node), greeting(&mysql9.address()));
     step!(a_first_statement_is_read_in_the_default_mode(&mut operator, &demo.host(1)).await);
 
     execute(
@@ -132,7 +121,7 @@ async fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
             .concat()
             .contains("MariaDB")
     );
-    assert_eq!(greeting(&node).await, ("8.4.0".into(), 33, false));
+    assert_eq!(greeting(&node), ("8.4.0".into(), 33, false));
     let by_interface =
         format!(r#"SET mysql-server_version_by_interface = '{{"{node}": "{version}"}}'"#);
     execute(
@@ -140,5 +129,5 @@ async fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
         &[&by_interface, "LOAD MYSQL VARIABLES TO RUNTIME"],
     )
     .await;
-    assert_eq!(greeting(&node).await, (version, 33, true));
+    assert_eq!(greeting(&node), (version, 33, true));
 }

@@ -1,15 +1,10 @@
 //! `mariadb-binlog` and real replicas.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-
 use quorumsql_harness::own_file;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_harness::wait::{equal, wait_for};
-use quorumsql_wire::mysql::client_auth::ClientAuth;
-use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse};
-use quorumsql_wire::mysql::server_auth::Proof;
-use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, binlog};
+use quorumsql_harness::wire::mysql::{Client, Login};
+use quorumsql_wire::mysql::{Capabilities, ErrPacket, binlog};
 
 use crate::lab::{Address, Lab, PATIENCE, Program};
 
@@ -112,40 +107,19 @@ pub(crate) fn check_mysql_replica(lab: &Lab, source: &Mysql9, replica: &Mysql9, 
 
 /// Each command of a replica is refused for `reason`. A real one would not get past its first statement.
 pub(crate) fn check_refusal((host, port): &Address, reason: &str) {
-    let mut socket = TcpStream::connect((&**host, *port)).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut ask = |sequence, payload: &[u8]| {
-        let mut bytes = Vec::new();
-        let mut header = [0; 4];
-        if !payload.is_empty() {
-            PacketWriter::new(&mut bytes, sequence).payload(payload);
-        }
-        socket.write_all(&bytes).unwrap();
-        socket.read_exact(&mut header).unwrap();
-        let mut answer = vec![0; usize::from(u16::from_le_bytes([header[0], header[1]]))];
-        socket.read_exact(&mut answer).unwrap();
-        answer
-    };
-    let greeting = Greeting::decode(&ask(0, b"")).unwrap();
-    let proof = Proof::Clear(b"demo".to_vec().into());
-    let (_, plugin, auth) =
-        ClientAuth::begin(proof, &greeting.plugin, greeting.scramble, false).unwrap();
-    let mut login = Vec::new();
-    HandshakeResponse {
-        capabilities: (Capabilities::PROTOCOL_41 | Capabilities::SECURE_CONNECTION)
-            .with(Capabilities::PLUGIN_AUTH),
-        max_packet: 1 << 24,
-        charset: greeting.charset,
-        user: b"demo",
-        auth: &auth,
+    let (mut client, greeting) = Client::connect((&**host, *port)).unwrap();
+    let login = Login {
+        capabilities: Capabilities::PROTOCOL_41
+            | Capabilities::SECURE_CONNECTION
+            | Capabilities::PLUGIN_AUTH,
+        collation: greeting.charset,
         schema: None,
-        plugin: Some(plugin.as_bytes()),
-        attributes: b"",
-    }
-    .encode(&mut login);
-    assert_eq!(ask(1, &login)[0], 0);
+        ..Login::DEMO
+    };
+    client.authenticate(&greeting, &login).unwrap();
     for command in [binlog::REGISTER_REPLICA, binlog::DUMP, binlog::DUMP_GTID] {
-        let error = ErrPacket::decode(&ask(0, &[command; 20])).unwrap();
+        client.command(command, &[command; 19]);
+        let error = ErrPacket::decode(&client.packet()).unwrap();
         assert!(error.message.contains(reason), "{error:?}");
     }
 }

@@ -1,5 +1,7 @@
 //! Servers whose answers break the protocol.
 
+use quorumsql_wire::mysql::PacketWriter;
+
 use super::*;
 
 /// Answers to `SELECT 1` that no server gives.
@@ -63,8 +65,8 @@ fn nonsense_behind_half_a_row_ends_the_session() {
         .for_each(|payload| packets.payload(payload));
     answer.extend_from_slice(&[0, 0, 0, 5]);
     fake.script(At::Command("Q:SELECT 1"), Act::Bytes(answer.leak()), 1);
-    let mut client = Raw::log_in(proxy.port, PLAIN);
+    let mut client = Client::log_in(proxy.port, PLAIN);
     client.query("SELECT 1");
     client.until_eof();
-    assert!(client.packet().is_empty());
+    client.closed();
 }

@@ -1,5 +1,7 @@
 //! KILL of sessions that wait for a server or for the client.
 
+use quorumsql_harness::wire::mysql::{ERR, Packet, frame};
+
 use super::*;
 
 #[test]
@@ -96,24 +98,22 @@ fn kill_ends_a_session_whose_server_is_silent_before_the_statement() {
 fn kill_does_not_wait_for_a_client_that_does_not_read() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::sharing(server.port).start();
-    let mut reader = Raw::log_in(proxy.port, PLAIN);
+    let mut reader = Client::log_in(proxy.port, PLAIN);
     reader.query("SELECT REPEAT('r', 100000) FROM seq_1_to_100000");
     while !is_blocked_writing(&server) {}
     switch(&proxy, ServerStatus::OfflineHard);
     while is_blocked_writing(&server) {}
     reader.columns();
-    let end = std::iter::repeat_with(|| reader.packet())
-        .find(|payload| payload.len() != 100_004)
-        .unwrap();
-    assert!(
-        end.is_empty() && !reader.bytes.contains(&0xff) || end.first() == Some(&0xff),
-        "{} bytes",
-        end.len()
-    );
+    let end = std::iter::from_fn(|| reader.receive_or_end().unwrap())
+        .find(|packet| packet.payload.len() != 100_004);
+    match &end {
+        Some(Packet { payload, .. }) => assert_eq!(payload[0], ERR, "{} bytes", payload.len()),
+        None => assert!(!reader.unread.contains(&ERR)),
+    }
     switch(&proxy, ServerStatus::Online);
 
     // The proxy's own answers fill all buffers, until the proxy stops reading from the client.
-    let [mut asker, mut killer] = Raw::clients(proxy.port);
+    let [mut asker, mut killer] = Client::several(proxy.port);
     asker.query("SELECT CONNECTION_ID()");
     asker.columns();
     let kill = format!("KILL {}", String::from_utf8_lossy(&asker.packet()[1..]));
@@ -121,12 +121,10 @@ fn kill_does_not_wait_for_a_client_that_does_not_read() {
         .socket
         .set_write_timeout(Some(Duration::from_millis(200)))
         .unwrap();
-    let mut questions = Vec::new();
-    (0..1000)
-        .for_each(|_| PacketWriter::new(&mut questions, 0).payload(b"\x03SELECT CONNECTION_ID()"));
+    let questions = frame(0, b"\x03SELECT CONNECTION_ID()").repeat(1000);
     while asker.socket.write_all(&questions).is_ok() {}
     killer.run(&kill);
     block_on(eventually("the end of the session", POLLING, async || {
-        proxy.plane.stats().sessions(Protocol::Mysql).connected == 2 - u64::from(end.is_empty())
+        proxy.plane.stats().sessions(Protocol::Mysql).connected == 2 - u64::from(end.is_none())
     }));
 }

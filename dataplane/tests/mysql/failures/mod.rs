@@ -16,11 +16,10 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
 use quorumsql_config::{Protocol, Server, ServerStatus};
 use quorumsql_harness::servers::MariaDb;
-use quorumsql_wire::mysql::PacketWriter;
+use quorumsql_harness::wire::mysql::{Client, PLAIN};
 use quorumsql_wire::mysql::command::byte;
 
 use crate::fixtures::{block_on, change_servers};
-use crate::raw::{PLAIN, Raw};
 use crate::support::{Proxy, Setup, end_connections, error, is_blocked_writing, run, text};
 use fake::{Act, At, Fake, Then};
 use quorumsql_dataplane::worker::kill::KillOutcome;
@@ -86,7 +85,7 @@ async fn goes_on(fake: &Fake, client: &mut Conn) -> bool {
 fn a_change_of_schema_does_not_hide_a_lost_transaction() {
     let fake = Fake::start();
     let proxy = in_front_of(&fake, 1);
-    let mut client = Raw::log_in(proxy.port, PLAIN);
+    let mut client = Client::log_in(proxy.port, PLAIN);
     client.run("BEGIN");
     fake.script(At::Command("14:"), Act::Close, 1);
     for (command, body) in [(byte::PING, &b""[..]), (byte::INIT_DB, b"other")] {

@@ -1,11 +1,11 @@
 //! Status flags that stored code or a SET STATEMENT leaves in a response.
 
+use quorumsql_harness::wire::mysql::{Client, PLAIN};
 use quorumsql_servers::backend::mysql::Product;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::response::PrepareOk;
 use quorumsql_wire::mysql::{Capabilities, OkPacket, Status};
 
-use crate::raw::{PLAIN, Raw};
 use crate::support::Setup;
 
 const OPENS: &str = "DECLARE v INT; DECLARE c CURSOR FOR SELECT 1 UNION SELECT 2; \
@@ -21,7 +21,7 @@ const STATEMENTS: [&str; 5] = [
 ];
 
 pub(super) fn check(server: u16, product: Product) {
-    let mut admin = Raw::log_in(server, PLAIN);
+    let mut admin = Client::log_in(server, PLAIN);
     admin.run("CREATE TABLE numbers (a INT PRIMARY KEY)");
     admin.run("INSERT INTO numbers VALUES (1), (2), (3)");
     admin.run("CREATE TABLE watched (a INT)");
@@ -52,9 +52,9 @@ pub(super) fn check(server: u16, product: Product) {
                     continue;
                 }
                 let [expected, seen] = [server, proxy.port].map(|port| {
-                    let mut client = Raw::log_in(port, capabilities);
+                    let mut client = Client::log_in(port, capabilities);
                     let packets = dialogue(&mut client, capabilities, sql, cursor);
-                    Raw::log_in(port, capabilities).run("DO 1");
+                    Client::log_in(port, capabilities).run("DO 1");
                     packets
                 });
                 assert_eq!(seen, expected, "{sql}, {cursor:?}, {capabilities:?}");
@@ -62,7 +62,7 @@ pub(super) fn check(server: u16, product: Product) {
         }
     }
     if product == Product::Mariadb {
-        let mut client = Raw::log_in(proxy.port, PLAIN);
+        let mut client = Client::log_in(proxy.port, PLAIN);
         client.row("SET STATEMENT sql_mode = 'NO_BACKSLASH_ESCAPES' FOR SELECT 1");
         client.command(byte::PING, &[]);
         let status = OkPacket::decode(&client.packet(), PLAIN).unwrap().status;
@@ -73,7 +73,7 @@ pub(super) fn check(server: u16, product: Product) {
 /// Runs a query, or an execution with these `cursor` flags. Returns the first byte of each packet of
 /// the response, and of a fetch if a cursor was asked for.
 fn dialogue(
-    client: &mut Raw,
+    client: &mut Client,
     capabilities: Capabilities,
     sql: &str,
     cursor: Option<u8>,

@@ -1,10 +1,10 @@
 //! The behaviour of MariaDB's drivers when the greeting says MariaDB.
 
 use quorumsql_harness::servers::MariaDb;
+use quorumsql_harness::wire::mysql::{Client, PLAIN};
 use quorumsql_wire::mysql::Capabilities;
 use quorumsql_wire::mysql::command::byte;
 
-use crate::raw::{PLAIN, Raw};
 use crate::support::Setup;
 
 const EXTENDED: Capabilities = PLAIN
@@ -12,7 +12,7 @@ const EXTENDED: Capabilities = PLAIN
     .with(Capabilities::EXTENDED_METADATA);
 
 /// The definition of a statement's only column.
-fn definition(client: &mut Raw, sql: &str) -> Vec<u8> {
+fn definition(client: &mut Client, sql: &str) -> Vec<u8> {
     client.query(sql);
     assert_eq!(client.packet(), [1]);
     let definition = client.packet();
@@ -29,14 +29,14 @@ fn extended_metadata_and_the_last_statement() {
     setup.variables.server_version.clear();
     let proxy = setup.start();
     // Without a monitor, the first login of the pool finds the server's version.
-    let mut plain = Raw::log_in(proxy.port, PLAIN);
+    let mut plain = Client::log_in(proxy.port, PLAIN);
     let as_text = definition(&mut plain, JSON);
-    let mut extended = Raw::log_in(proxy.port, EXTENDED);
+    let mut extended = Client::log_in(proxy.port, EXTENDED);
     let as_json = definition(&mut extended, JSON);
     assert!(as_json.windows(4).any(|name| name == b"json"));
     assert_eq!(
         as_json,
-        definition(&mut Raw::log_in(server.port, EXTENDED), JSON)
+        definition(&mut Client::log_in(server.port, EXTENDED), JSON)
     );
     assert_eq!(
         definition(&mut plain, JSON),

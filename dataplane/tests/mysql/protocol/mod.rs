@@ -1,4 +1,4 @@
-//! Raw packets that no driver sends on purpose, written with the client side of the codec.
+//! Raw packets that no driver sends on purpose.
 
 mod mariadb;
 mod prepared;
@@ -12,12 +12,12 @@ use std::time::Duration;
 use quorumsql_config::{Protocol, Variables};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_harness::wait::{PATIENCE, wait_for};
+use quorumsql_harness::wire::mysql::{Client, PLAIN, command};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::NATIVE;
-use quorumsql_wire::mysql::{Capabilities, OkPacket, PacketWriter};
+use quorumsql_wire::mysql::{Capabilities, OkPacket};
 
 use crate::fixtures::block_on;
-use crate::raw::{PLAIN, Raw};
 use crate::support::{Setup, end_connections, error, is_blocked_writing, run, text};
 
 #[test]
@@ -91,7 +91,7 @@ async fn a_setting_that_the_reader_refuses_keeps_reads_on_the_writer(mariadb: u1
 /// MySQL's answer to `COM_INIT_DB` counts the warnings of the previous statement, which must be
 /// this session's.
 fn schemas_show_no_warnings_of_others(port: u16) {
-    let [mut one, mut two] = Raw::clients(port);
+    let [mut one, mut two] = Client::several(port);
     for _ in 0..2 {
         assert_eq!(one.refusal("SELECT nothing"), 1054);
         two.command(byte::INIT_DB, b"demo");
@@ -103,7 +103,7 @@ fn schemas_show_no_warnings_of_others(port: u16) {
 
 /// An EOF cannot tell what has changed: MySQL does so in the next OK, which must not be another session's.
 fn state_that_shows_late(port: u16, name: &str) {
-    let [mut one, mut two, mut three] = Raw::clients(port);
+    let [mut one, mut two, mut three] = Client::several(port);
     one.run("CREATE FUNCTION hides() RETURNS INT NO SQL BEGIN SET @hidden = 2; RETURN 1; END");
     assert_eq!(one.row("SELECT hides()"), "\x011", "{name}");
     assert_eq!(one.row("SELECT @hidden"), "\x012", "{name}: its own");
@@ -117,7 +117,7 @@ fn state_that_shows_late(port: u16, name: &str) {
     );
     three.command(byte::QUIT, &[]);
     // A hint sets a variable for a moment: nobody else's statement is told so, and keeps the connection for it.
-    let [mut one, mut two, mut three] = Raw::clients(port);
+    let [mut one, mut two, mut three] = Client::several(port);
     assert_eq!(
         one.row("SELECT /*+ SET_VAR(sort_buffer_size = 262144) */ 1"),
         "\x011",
@@ -132,7 +132,7 @@ fn state_that_shows_late(port: u16, name: &str) {
 fn commands_that_are_answered_here() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::pool(server.port, 2).start();
-    let mut raw = Raw::log_in(proxy.port, PLAIN);
+    let mut raw = Client::log_in(proxy.port, PLAIN);
     raw.command(byte::PING, &[]);
     raw.ok();
     raw.command(byte::INIT_DB, b"mysql");
@@ -150,9 +150,9 @@ fn commands_that_are_answered_here() {
     let session = raw.row("PROXYSQL INTERNAL SESSION");
     assert!(session.contains(r#""username":"demo""#));
     assert_eq!(raw.refusal("PROXYSQL INTERNAL nonsense"), 1064);
-    for command in [0x00, 0x05, 0x08, 0x0a, 0x0d, 0x77] {
-        raw.command(command, &[0; 20]);
-        assert_eq!(raw.error(), 1047, "{command}");
+    for code in [0x00, 0x05, 0x08, 0x0a, 0x0d, 0x77] {
+        raw.command(code, &[0; 20]);
+        assert_eq!(raw.error(), 1047, "{code}");
     }
     raw.command(byte::SET_OPTION, &[0, 0]);
     assert_eq!(raw.packet()[0], 0xfe);
@@ -167,21 +167,18 @@ fn commands_that_are_answered_here() {
     assert!(raw.until_eof().0 > 3);
     raw.run("USE demo");
     // Commands that are sent before the answer to the one before has come.
-    let mut both = Vec::new();
-    for sql in [
+    let piped = [
         "DO 1",
         "CREATE TABLE piped (a INT)",
         "INSERT INTO piped VALUES (1)",
-    ] {
-        PacketWriter::new(&mut both, 0)
-            .packet(|out| out.extend_from_slice(&[&[byte::QUERY], sql.as_bytes()].concat()));
-    }
-    raw.socket.write_all(&both).unwrap();
+    ];
+    let commands = piped.map(|sql| command(byte::QUERY, sql.as_bytes()));
+    raw.socket.write_all(&commands.concat()).unwrap();
     for _ in 0..3 {
         raw.ok();
     }
     raw.command(byte::QUIT, &[]);
-    assert!(raw.packet().is_empty());
+    raw.closed();
 }
 
 #[test]
@@ -195,7 +192,7 @@ fn oversized_and_malformed_packets_are_refused() {
     };
     let proxy = setup.start();
 
-    let mut raw = Raw::log_in(proxy.port, PLAIN);
+    let mut raw = Client::log_in(proxy.port, PLAIN);
     assert_eq!(raw.refusal(&"x".repeat(200_000)), 1153);
 
     for payload in [
@@ -205,24 +202,24 @@ fn oversized_and_malformed_packets_are_refused() {
         &[0xff; 60],
         b"GET / HTTP/1.1\r\n\r\n",
     ] {
-        let (mut raw, greeting) = Raw::connect(proxy.port);
+        let (mut raw, greeting) = Client::connect(("127.0.0.1", proxy.port)).unwrap();
         assert_eq!(greeting.plugin, NATIVE);
-        raw.send_next(payload);
+        raw.reply(payload).unwrap();
         assert_eq!(raw.error(), 1043, "{payload:?}");
-        assert!(raw.packet().is_empty());
+        raw.closed();
     }
     // A packet that announces more than a login may have.
-    let (mut raw, _) = Raw::connect(proxy.port);
+    let (mut raw, _) = Client::connect(("127.0.0.1", proxy.port)).unwrap();
     raw.socket.write_all(&[0xff, 0xff, 0xff, 1]).unwrap();
-    assert!(raw.packet().is_empty());
+    raw.closed();
     // A client that says nothing.
-    let (mut raw, _) = Raw::connect(proxy.port);
-    assert!(raw.packet().is_empty());
+    let (mut raw, _) = Client::connect(("127.0.0.1", proxy.port)).unwrap();
+    raw.closed();
     // A client that leaves in the middle of a packet.
-    let mut raw = Raw::log_in(proxy.port, PLAIN);
+    let mut raw = Client::log_in(proxy.port, PLAIN);
     raw.socket.write_all(&[50, 0, 0, 0, 3, b'S']).unwrap();
     raw.socket.shutdown(Shutdown::Write).unwrap();
-    assert!(raw.packet().is_empty());
+    raw.closed();
 }
 
 /// Connections have our ids in every statement that names one, and a client's own `wait_timeout` ends its session.
@@ -234,8 +231,8 @@ fn ids_and_idle_times_are_the_client_s() {
     setup.variables.auto_increment_delay_multiplex_timeout = Duration::from_secs(3600);
     let proxy = setup.start();
     let several = PLAIN | Capabilities::MULTI_STATEMENTS;
-    let mut one = Raw::log_in(proxy.port, several);
-    let mut two = Raw::log_in(proxy.port, several);
+    let mut one = Client::log_in(proxy.port, several);
+    let mut two = Client::log_in(proxy.port, several);
     let mut ids = Vec::new();
     for sql in [
         "SELECT CONNECTION_ID()",
@@ -249,36 +246,36 @@ fn ids_and_idle_times_are_the_client_s() {
         assert_eq!(two.refusal(sql), 1235, "{sql}");
     }
     two.run(&format!("KILL HARD CONNECTION {}", ids[0]));
-    assert!(one.packet().is_empty());
-    for (mut client, seconds) in [(two, 1), (Raw::log_in(proxy.port, PLAIN), 0)] {
+    one.closed();
+    for (mut client, seconds) in [(two, 1), (Client::log_in(proxy.port, PLAIN), 0)] {
         client.run(&format!("SET wait_timeout = {seconds}"));
-        assert!(client.packet().is_empty());
+        client.closed();
     }
     // The time in which a session keeps its connection for LAST_INSERT_ID() counts as idle.
-    let mut writer = Raw::log_in(proxy.port, PLAIN);
+    let mut writer = Client::log_in(proxy.port, PLAIN);
     writer.run("CREATE TABLE numbered (id SERIAL)");
     writer.run("SET wait_timeout = 1");
     writer.run("INSERT INTO numbered VALUES ()");
-    assert!(writer.packet().is_empty());
+    writer.closed();
 }
 
 #[test]
 fn a_draining_node_lets_transactions_end() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::pool(server.port, 2).start();
-    let [mut idle, mut busy] = Raw::clients(proxy.port);
+    let [mut idle, mut busy] = Client::several(proxy.port);
     busy.run("BEGIN");
     proxy.plane.begin_drain();
     assert_eq!(idle.error(), 1053);
-    assert!(idle.packet().is_empty());
+    idle.closed();
     busy.run("DO 1");
     busy.run("COMMIT");
     assert_eq!(busy.error(), 1053);
-    assert!(busy.packet().is_empty());
+    busy.closed();
 }
 
 /// The statement with which another client interrupts `client`.
-fn kill_query(client: &mut Raw) -> String {
+fn kill_query(client: &mut Client) -> String {
     format!("KILL QUERY {}", &client.row("SELECT CONNECTION_ID()")[1..])
 }
 
@@ -286,7 +283,7 @@ fn kill_query(client: &mut Raw) -> String {
 fn kill_query_ends_a_statement_and_nothing_else() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::sharing(server.port).start();
-    let [mut one, mut two] = Raw::clients(proxy.port);
+    let [mut one, mut two] = Client::several(proxy.port);
     let kill = kill_query(&mut one);
     // Half a command: there is no statement yet.
     one.socket.write_all(b"\x05\0\0\0\x03D").unwrap();
@@ -317,7 +314,7 @@ fn kill_query_ends_a_statement_and_nothing_else() {
 fn kill_query_costs_no_login_once_the_pool_has_a_second_connection() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::pool(server.port, 2).start();
-    let [mut one, mut two] = Raw::clients(proxy.port);
+    let [mut one, mut two] = Client::several(proxy.port);
     let kill = kill_query(&mut one);
     for _ in 0..5 {
         one.query("SELECT SLEEP(60)");
@@ -340,7 +337,7 @@ fn kill_query_costs_no_login_once_the_pool_has_a_second_connection() {
 fn a_connection_whose_kill_is_not_confirmed_is_not_shared() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::pool(server.port, 2).start();
-    let [mut one, mut two] = Raw::clients(proxy.port);
+    let [mut one, mut two] = Client::several(proxy.port);
     let kill = kill_query(&mut one);
     one.query("DO SLEEP(60)");
     let sleeper = "SELECT id FROM information_schema.processlist WHERE info = 'DO SLEEP(60)'";
@@ -367,7 +364,7 @@ fn a_connection_whose_kill_is_not_confirmed_is_not_shared() {
 fn kill_query_waits_for_a_client_that_does_not_read() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::sharing(server.port).start();
-    let [mut one, mut two] = Raw::clients(proxy.port);
+    let [mut one, mut two] = Client::several(proxy.port);
     let kill = kill_query(&mut one);
     one.query("SELECT REPEAT('r', 100000) FROM seq_1_to_100000");
     while !is_blocked_writing(&server) {}
@@ -389,7 +386,7 @@ fn kill_query_waits_for_a_client_that_does_not_read() {
 fn a_slow_command_outlives_what_its_connection_is_kept_for() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::sharing(server.port).start();
-    let [mut slow, mut other] = Raw::clients(proxy.port);
+    let [mut slow, mut other] = Client::several(proxy.port);
     for sql in ["CREATE PROCEDURE nothing() DO 0", "CALL nothing()"] {
         slow.run(sql);
     }
@@ -403,7 +400,7 @@ fn a_slow_command_outlives_what_its_connection_is_kept_for() {
 fn kill_query_before_a_statement_is_sent_loses_nothing() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::sharing(server.port).start();
-    let [mut one, mut two] = Raw::clients(proxy.port);
+    let [mut one, mut two] = Client::several(proxy.port);
     for sql in [
         "CREATE TABLE locked (id INT)",
         "INSERT INTO locked VALUES (1)",
@@ -428,7 +425,7 @@ fn kill_query_before_a_statement_is_sent_loses_nothing() {
         for sql in before {
             one.run(sql);
         }
-        let mut locker = Raw::log_in(server.port, PLAIN);
+        let mut locker = Client::log_in(server.port, PLAIN);
         locker.run("LOCK TABLES locked WRITE");
         one.execute(statement, 0, &[]);
         while !server.root("SHOW PROCESSLIST").contains("metadata lock") {}

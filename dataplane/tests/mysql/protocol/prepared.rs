@@ -1,15 +1,14 @@
 //! The binary protocol: cursors, types that are not sent again, long data.
 
+use quorumsql_harness::wire::mysql::{Client, PLAIN};
 use quorumsql_wire::mysql::Status;
 use quorumsql_wire::mysql::column::kind;
 use quorumsql_wire::mysql::command::byte;
 
-use crate::raw::{PLAIN, Raw};
-
 /// Runs all cases on one server connection.
 #[has_steps]
 pub(crate) fn check(port: u16) {
-    let [mut one, mut two] = Raw::clients(port);
+    let [mut one, mut two] = Client::several(port);
     step!(cursor(&mut one));
     step!(cursors_are_ones_own(&mut one));
     step!(types_are_remembered(&mut one, &mut two));
@@ -19,12 +18,12 @@ pub(crate) fn check(port: u16) {
     step!(an_unknown_statement_is_refused(&mut one));
 }
 
-fn an_unknown_statement_is_refused(raw: &mut Raw) {
+fn an_unknown_statement_is_refused(raw: &mut Client) {
     raw.execute(999, 0, &[]);
     assert_eq!(raw.error(), 1243);
 }
 
-fn cursor(raw: &mut Raw) {
+fn cursor(raw: &mut Client) {
     let prepared = raw.prepare("SELECT 1 AS a UNION ALL SELECT 2 UNION ALL SELECT 3");
     let id = prepared.statement;
     raw.execute(id, 1, &[]);
@@ -49,7 +48,7 @@ fn cursor(raw: &mut Raw) {
 }
 
 /// The second client executes between the first's executions, with other types on the same connection.
-fn types_are_remembered(one: &mut Raw, two: &mut Raw) {
+fn types_are_remembered(one: &mut Client, two: &mut Client) {
     let sql = "SELECT CAST(? AS CHAR)";
     let first = one.prepare(sql);
     let second = two.prepare(sql);
@@ -79,7 +78,7 @@ fn types_are_remembered(one: &mut Raw, two: &mut Raw) {
     assert_eq!(one.error(), 1210, "a value that is cut off");
 }
 
-fn long_data(raw: &mut Raw) {
+fn long_data(raw: &mut Client) {
     let prepared = raw.prepare("SELECT LENGTH(?)");
     let id = prepared.statement;
     for piece in [&[b'x'; 70_000][..], b"yz"] {
@@ -102,11 +101,11 @@ fn long_data(raw: &mut Raw) {
 }
 
 /// A cursor stays open while its text is prepared again, executed by another statement, and many others are prepared.
-fn cursors_are_ones_own(raw: &mut Raw) {
+fn cursors_are_ones_own(raw: &mut Client) {
     const SQL: &str = "SELECT 1 AS a UNION ALL SELECT 2 UNION ALL SELECT 3";
     let first = raw.prepare(SQL).statement;
     let second = raw.prepare(SQL).statement;
-    let fetch = |raw: &mut Raw, id: u32| {
+    let fetch = |raw: &mut Client, id: u32| {
         raw.fetch(id, 1);
         raw.until_eof().0
     };
@@ -129,11 +128,11 @@ fn cursors_are_ones_own(raw: &mut Raw) {
 }
 
 /// Long data that the server refuses spoil one execution, and nobody else's statement.
-fn wrong_long_data(one: &mut Raw, two: &mut Raw) {
+fn wrong_long_data(one: &mut Client, two: &mut Client) {
     let first = one.prepare("SELECT LENGTH(?)").statement;
     let second = two.prepare("SELECT LENGTH(?)").statement;
     let text = &[0, 1, kind::BLOB, 0, 2, b'h', b'i'];
-    let length = |raw: &mut Raw, id: u32| {
+    let length = |raw: &mut Client, id: u32| {
         raw.execute(id, 0, text);
         raw.columns();
         assert_eq!(raw.packet()[..3], [0, 0, 2]);
@@ -157,7 +156,7 @@ fn wrong_long_data(one: &mut Raw, two: &mut Raw) {
 /// The error of a command without an answer must not appear where the client expects another
 /// command's answer.
 pub(crate) fn commands_without_an_answer(port: u16) {
-    let mut raw = Raw::log_in(port, PLAIN);
+    let mut raw = Client::log_in(port, PLAIN);
     raw.command(byte::STMT_SEND_LONG_DATA, &[1, 0]);
     raw.command(byte::STMT_CLOSE, &[1]);
     raw.run("DO 1");
@@ -169,7 +168,7 @@ pub(crate) fn commands_without_an_answer(port: u16) {
     );
     assert!(matches!(told, None | Some(1153)), "{told:?}");
     // Too many pieces end the session too.
-    let mut raw = Raw::log_in(port, PLAIN);
+    let mut raw = Client::log_in(port, PLAIN);
     let id = raw.prepare("SELECT LENGTH(?)").statement;
     for _ in 0..11 {
         raw.long_data(id, 0, &vec![b'x'; 500_000]);
@@ -179,7 +178,7 @@ pub(crate) fn commands_without_an_answer(port: u16) {
 
 /// An id from before a reset names no statement, and multi-statements stay off.
 pub(crate) fn a_reset_forgets_statements(port: u16) {
-    let mut raw = Raw::log_in(port, PLAIN);
+    let mut raw = Client::log_in(port, PLAIN);
     let old = raw.prepare("SELECT 1").statement;
     raw.command(byte::SET_OPTION, &[1, 0]);
     raw.until_eof();
@@ -194,7 +193,7 @@ pub(crate) fn a_reset_forgets_statements(port: u16) {
 
 /// When a server has reached the limit of prepared statements, the node closes the connection's
 /// statements to make room.
-fn full_server(one: &mut Raw, two: &mut Raw) {
+fn full_server(one: &mut Client, two: &mut Client) {
     one.run("SET GLOBAL max_prepared_stmt_count = 4");
     // The connection already has earlier statements.
     two.prepare("SELECT 0");

@@ -1,9 +1,8 @@
 //! A client that tracks session state gets the same reports of changes as from the server.
 
+use quorumsql_harness::wire::mysql::{Client, PLAIN};
 use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Capabilities, OkPacket, Status};
-
-use crate::raw::{PLAIN, Raw};
 
 const READS_STATE: Capabilities = Capabilities(PLAIN.0 | Capabilities::SESSION_TRACK.0);
 
@@ -32,9 +31,9 @@ const KEPT: &[&str] = &[
 
 /// Compares the proxy's answers with the server's.
 pub(crate) fn check(server: u16, proxy: u16) {
-    let mut direct = Raw::log_in(server, READS_STATE);
-    let mut one = Raw::log_in(proxy, READS_STATE);
-    let mut other = Raw::log_in(proxy, READS_STATE);
+    let mut direct = Client::log_in(server, READS_STATE);
+    let mut one = Client::log_in(proxy, READS_STATE);
+    let mut other = Client::log_in(proxy, READS_STATE);
     for sql in SHARED {
         let directly = told(&mut direct, sql);
         let expected = without_echo(sql, directly);
@@ -69,7 +68,7 @@ fn without_echo(sql: &str, told: (bool, Vec<String>)) -> (bool, Vec<String>) {
 }
 
 /// Whether the answer's status announces changes, and the changes; their order is the server's whim.
-fn told(raw: &mut Raw, sql: &str) -> (bool, Vec<String>) {
+fn told(raw: &mut Client, sql: &str) -> (bool, Vec<String>) {
     raw.query(sql);
     let payload = raw.packet();
     let ok = OkPacket::decode(&payload, READS_STATE)
