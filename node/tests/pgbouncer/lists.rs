@@ -15,9 +15,7 @@ pub(crate) async fn check(lab: &Lab) {
     stage!(lists_cover_all_nodes(lab).await);
     step!(debians_exporter_works(lab).await);
     step!(prepared_statements_are_counted(lab).await);
-    step!(the_queries_of_prometheus_communitys_exporter_are_answered(
-        lab
-    ));
+    step!(the_queries_of_prometheus_communitys_exporter_are_answered(lab).await);
 }
 
 fn columns_and_types_are_pgbouncers(lab: &Lab) {
@@ -184,7 +182,9 @@ async fn prepared_statements_are_counted(lab: &Lab) {
 
 /// The exporter of prometheus-community (0.12) demands an answer to each query, a number in each
 /// column that becomes a metric, and no metric twice.
-fn the_queries_of_prometheus_communitys_exporter_are_answered(lab: &Lab) {
+async fn the_queries_of_prometheus_communitys_exporter_are_answered(lab: &Lab) {
+    // Without a client or a connection there is no pool to list.
+    let _client = lab.client(1, "demo").await;
     let show = |list: &str| {
         let answer = Answer::of(lab.psql(3, "stats", "pgbouncer", &format!("SHOW {list};")));
         assert!(answer.is_ok && answer.messages.is_empty(), "{answer:?}");
