@@ -497,6 +497,7 @@ async fn a_reset_writer_begins_another_history(proxy: &Proxy, writer: &MariaDb) 
 }
 
 async fn positions_follow_a_switchover(proxy: &Proxy, source: &MariaDb, replica: &MariaDb) {
+    let _to_delete = source.root("INSERT INTO demo.log VALUES (4)");
     // As a reader, the writer lacks no write, until another server becomes the writer.
     place(proxy, proxy.plane.config(), &[source, source]);
     source.switch_over_to(replica);
