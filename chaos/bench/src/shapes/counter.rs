@@ -9,6 +9,7 @@ use anyhow::{Context as _, anyhow};
 use quorumsql_harness::process::try_output;
 use tempfile::TempDir;
 
+use super::worker::Worker;
 use crate::perf;
 use crate::rig::wanted;
 
@@ -73,9 +74,10 @@ impl Counter {
         words.chain([self.prefix_option()]).collect()
     }
 
-    /// Chooses the thread, by the kernel's id.
-    pub(super) fn attach(&mut self, pid: u32, thread: u32) -> anyhow::Result<()> {
-        (self.pid, self.thread) = (pid, thread.to_string());
+    /// Chooses the thread that is counted.
+    pub(super) fn attach(&mut self, worker: Worker) -> anyhow::Result<()> {
+        self.pid = worker.pid;
+        self.thread = worker.thread.to_string();
         if self.source == Source::Valgrind {
             let threads = self.ask_valgrind("v.info scheduler")?;
             let number = valgrind_number(&threads, &self.thread);

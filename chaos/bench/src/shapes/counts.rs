@@ -11,11 +11,8 @@ use super::counter::Source;
 use super::instructions::CountedProxy;
 use super::stored::StoredCounts;
 use super::{Shape, ShapeArgs};
-use crate::report::{Table, fine, median, thousands};
+use crate::report::{Table, fine, thousands};
 use crate::rig::{Field, PGBOUNCER, Protocol, Rig};
-
-/// A count that is to be stored, or that exceeds the stored one, is taken so many further times.
-const RECOUNTS: usize = 2;
 
 /// Prints the node's counts beside those of PgBouncer, another build and the stored ones.
 pub(super) fn run(
@@ -35,28 +32,19 @@ pub(super) fn run(
     let admits = |shape, count| {
         (stored.as_ref()).is_none_or(|stored| args.store || stored.admits(protocol, shape, count))
     };
-    let count_all = |proxy: CountedProxy, is_subject: bool| {
-        let count = |&shape: &Shape| {
-            let mut counts = vec![proxy.measure(shape)?];
-            if is_subject && (args.store || !admits(shape, counts[0])) {
-                for _ in 0..RECOUNTS {
-                    counts.push(proxy.measure(shape)?);
-                }
-            }
-            anyhow::Ok(median(counts))
-        };
-        let named = |shape: &Shape| count(shape).with_context(|| shape.name());
-        shapes.iter().map(named).collect::<Result<Vec<_>, _>>()
+    let count_all = |proxy: CountedProxy| {
+        let count = |&shape: &Shape| proxy.measure(shape).with_context(|| shape.name());
+        shapes.iter().map(count).collect::<Result<Vec<_>, _>>()
     };
     let node = |binary: &Path| CountedProxy::node(binary, protocol, direct, source);
-    let own = count_all(node(&binary())?, true)?;
+    let own = count_all(node(&binary())?)?;
     let mut others = Vec::new();
     if protocol == Protocol::Pgsql && field.has("pgbouncer", PGBOUNCER) {
         let peer = CountedProxy::pgbouncer(direct, source)?;
-        others.push((PGBOUNCER, count_all(peer, false)?));
+        others.push((PGBOUNCER, count_all(peer)?));
     }
     if let Some(other) = &field.against {
-        others.push(("Before", count_all(node(other)?, false)?));
+        others.push(("Before", count_all(node(other)?)?));
     }
     if let Some(stored) = &stored {
         let counts = shapes.iter().map(|&shape| stored.get(protocol, shape));

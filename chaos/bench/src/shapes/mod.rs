@@ -1,12 +1,14 @@
 //! The cost of the statements that applications send: processor time beside the peers, and
-//! instructions, which other programs on the machine hardly change.
+//! instructions, which other programs on the machine do not change.
 
 pub(crate) mod catalog;
 mod counter;
 mod counts;
 mod instructions;
+mod lockstep;
 mod sender;
 mod stored;
+mod worker;
 
 use std::path::PathBuf;
 use std::thread;

@@ -12,6 +12,10 @@ use crate::rig::Protocol;
 const HEADER: &str = "# Instructions for a request in the release build, counted by valgrind.\n\
     # `./deploy/test instructions` checks them, and with `--store` writes this file.";
 
+/// The factor by which a count may exceed the stored one. The room is for another toolchain or
+/// C library: runs of one program differ far less.
+const ALLOWANCE: f64 = 1.05;
+
 /// The counts, by protocol and shape.
 #[derive(PartialEq, Debug, Default)]
 pub(super) struct StoredCounts(BTreeMap<String, f64>);
@@ -36,17 +40,10 @@ impl StoredCounts {
         self.0.insert(key(protocol, shape), count.round());
     }
 
-    /// Whether `count` is within the noise of the stored count, or below. A shape that has no
+    /// Whether `count` is within the allowance of the stored count, or below. A shape that has no
     /// stored count never is.
     pub(super) fn admits(&self, protocol: Protocol, shape: Shape, count: f64) -> bool {
-        // The cost of a long message depends on the pieces in which the kernel delivers it. For
-        // PostgreSQL's table, one program's counts differ by a third between runs.
-        let allowance = match (protocol, shape) {
-            (Protocol::Pgsql, Shape::Table) => 2.0,
-            _ if shape.is_bulky() || shape == Shape::Vector => 1.25,
-            _ => 1.05,
-        };
-        (self.get(protocol, shape)).is_some_and(|stored| count <= stored * allowance)
+        (self.get(protocol, shape)).is_some_and(|stored| count <= stored * ALLOWANCE)
     }
 }
 
