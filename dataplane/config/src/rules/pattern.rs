@@ -20,6 +20,9 @@ const BACKTRACK_LIMIT: usize = 100_000;
 const MATCH_LIMIT: usize = 1000;
 /// The size limit of one compiled pattern, in bytes.
 const SIZE_LIMIT: usize = 4 << 20;
+/// The size limit of a backtracking pattern, in instructions. Its calls of groups are inlined, so a
+/// short pattern could grow without bound.
+const PROGRAM_LIMIT: usize = 100_000;
 /// The length limit of a pattern, in bytes.
 const MAX_PATTERN: usize = 16 << 10;
 
@@ -73,6 +76,7 @@ impl Pattern {
             .case_insensitive(caseless)
             .backtrack_limit(BACKTRACK_LIMIT)
             .delegate_size_limit(SIZE_LIMIT)
+            .max_prog_size(PROGRAM_LIMIT)
             .build();
         match fancy {
             Ok(regex) => Ok(Self::Backtracking(Box::new(Backtracking {
@@ -306,6 +310,12 @@ mod tests {
             (r"\d(?=\sa)", true, b"x 12 a", true),
             (r"a\<b\>c", true, b"a<b>c", true),
             (r"(a)\1", true, b"xaay", true),
+            ("((?i)select) (?=ID)", false, b"SELECT ID", true),
+            ("((?i)select) (?=ID)", false, b"SELECT id", false),
+            (r"(?=x|(x))\1x", true, b"xx", false),
+            (r"(?<!FOR )UPDATE", true, b"SELECT 1 FOR UPDATE", false),
+            (r"(?<=FROM\s+)t", true, b"SELECT 1 FROM  t", true),
+            (r"^UPDATE(?:(?!WHERE).)*$", true, b"UPDATE t SET a=1", true),
             (r"[\w.]+@(?=x)", true, b"me.you@x", true),
             (r"^a\hb\Z", true, b"a\tb", true),
             ("caf\u{e9}", true, "un caf\u{e9}".as_bytes(), true),
@@ -348,6 +358,7 @@ mod tests {
         );
         assert!(Pattern::compile(&"a".repeat(MAX_PATTERN + 1), true).is_err());
         assert!(Pattern::compile("((a{1000}){1000}){1000}", true).is_err());
+        assert!(Pattern::compile(r"(x\g<1>?\g<1>?\g<1>?\g<1>?)", true).is_err());
     }
 
     #[test]
