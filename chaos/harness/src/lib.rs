@@ -25,7 +25,6 @@ pub mod ledger;
 pub mod network;
 pub mod nodes;
 pub mod own_file;
-mod parts;
 pub mod ports;
 mod prepared;
 pub mod process;
@@ -37,5 +36,4 @@ pub mod wait;
 pub mod wire;
 
 pub use depth::depth;
-pub use parts::chosen_parts;
 pub use quorumsql_harness_macros::{has_steps, test};

@@ -14,7 +14,8 @@ pub(super) fn sandboxed(body: impl FnOnce()) {
     if is_sandboxed() {
         return body();
     }
-    let output = Command::new("unshare")
+    let mut unshare = Command::new("unshare");
+    unshare
         .args([
             "--net",
             "--pid",
@@ -25,21 +26,6 @@ pub(super) fn sandboxed(body: impl FnOnce()) {
             r#"ip link set lo up; "$@"; exit"#,
             "sh",
         ])
-        .arg(std::env::current_exe().expect("the test binary"))
-        .args([
-            "--show-output",
-            "--exact",
-            std::thread::current()
-                .name()
-                .expect("a test's thread has its name"),
-        ])
-        .env(INSIDE, "1")
-        .output()
-        .expect("unshare is installed");
-    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output.status.success() && said.contains(" 1 passed"),
-        "{said}"
-    );
-    print!("{said}");
+        .env(INSIDE, "1");
+    quorumsql_harness::runner::run_in_child(unshare);
 }

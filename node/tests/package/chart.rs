@@ -495,8 +495,12 @@ fn pods_form_a_cluster_and_return_at_other_addresses() {
         workspace.shell(&format!("sed -i s/1234/2345/ {file}"));
         pods[0].await_ctl(workspace, "", "config get | grep 'max_connections: 2345'");
 
-        a_refused_configuration_is_noticed(workspace, &release, &image, &pods[2]);
-        two_lost_volumes_are_recovered(workspace, &release, &image, pods);
+        stage!(a_refused_configuration_is_noticed(
+            workspace, &release, &image, &pods[2]
+        ));
+        step!(two_lost_volumes_are_recovered(
+            workspace, &release, &image, pods
+        ));
     });
 }
 

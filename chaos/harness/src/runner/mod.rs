@@ -13,7 +13,8 @@
 //!
 //! `step!(name = f(…))` gives another name. Choosing a test chooses its steps. Code without a mark
 //! is the fixture: it runs until the last chosen step has ended. A step that the test does not
-//! reach, such as one for the other protocol, is reported as ignored.
+//! reach, such as one for the other protocol or only for long runs, is reported as ignored. Marks
+//! work only on the test's own thread, and not inside another macro.
 //!
 //! After a failure the test starts again with a new fixture, for the steps that are left. Only
 //! those that need a failed stage cannot run.
@@ -21,6 +22,7 @@
 //! nextest starts a process for each test, so steps could share nothing. It is shown only the
 //! tests, and a test that fails names its failed steps.
 
+mod child;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -36,6 +38,7 @@ use clap::Parser;
 pub use inventory::submit;
 use libtest_mimic::{Arguments, Completion, Trial};
 
+pub use self::child::run_in_child;
 use self::plan::{Outcome, Plan};
 
 /// What `#[test]` registers.

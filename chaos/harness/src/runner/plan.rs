@@ -89,6 +89,17 @@ impl Plan {
         self.entries[index].outcome.clone()
     }
 
+    pub(super) fn due_names(&self) -> Vec<String> {
+        let due = self.entries.iter().filter(|entry| entry.is_due);
+        due.map(|entry| entry.name.clone()).collect()
+    }
+
+    pub(super) fn record(&mut self, name: &str, outcome: Outcome) {
+        if let Some(entry) = self.entries.iter_mut().find(|entry| entry.name == name) {
+            entry.outcome = Some(outcome);
+        }
+    }
+
     /// Chooses the named entries, and their inner steps that are not skipped.
     pub(super) fn choose(&mut self, names: impl Fn(&str) -> bool, skips: impl Fn(&str) -> bool) {
         for index in 0..self.entries.len() {

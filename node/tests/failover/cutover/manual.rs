@@ -111,7 +111,7 @@ const ROWS: &str =
 
 #[test]
 fn drivers_keep_their_sessions_through_the_scripts_upgrade_and_rollback() {
-    sandboxed(|| run(with_scripts()));
+    sandboxed(|| run(async { steps!(scripts = with_scripts().await) }));
 }
 
 #[test]
@@ -178,6 +178,7 @@ async fn on_debian() {
     hosts.check_end(&before, "new", &cluster).await;
 }
 
+#[has_steps]
 async fn with_scripts() {
     // The beginning of the names of the hosts that serve in the end.
     let kept = depth("new", "db");
@@ -210,7 +211,7 @@ async fn with_scripts() {
         }
     }
     hosts.query("db1", USE_TAGS);
-    hosts.check_guards();
+    step!(guards = hosts.check_guards());
     let changed = "psql postgres -qAtc \"SET ROLE executor; \
         SELECT is_changed FROM quorumsql_cutover.passwords WHERE role = 'app'\"";
     assert_eq!(hosts.run("new1", changed), "f\n");
