@@ -92,6 +92,7 @@ pub(super) async fn users_of_pgbouncer_reach_their_database(cluster: &Cluster, s
         .join("data/import")
         .display()
         .to_string();
+    std::fs::create_dir_all(&directory).expect("a directory");
     let settings = "[pgbouncer]\nauth_file = users.txt\npool_mode = transaction\nmax_db_client_connections = 5";
     let ini = format!(
         "[databases]\ndemo = host={host} port={port} connect_query='SET work_mem = 777'\n{settings}"
