@@ -7,8 +7,8 @@ use crate::lab::{Lab, READER, Role, SPLIT, VECTOR, WRITER};
 #[has_steps]
 pub(crate) async fn check(lab: &Lab<'_>) {
     step!(classes_are_counted_without_configuration(lab).await);
-    route(lab, VECTOR, "source").await;
-    step!(a_class_goes_to_its_replica(lab).await);
+    // Later steps need its route, and the catalog that the node reads from the destination.
+    stage!(a_class_goes_to_its_replica(lab).await);
     step!(fallbacks_hold_without_a_server(lab).await);
     if lab.protocol.name() == "mysql" {
         step!(myvector_is_routed_unchanged(lab).await);
@@ -78,6 +78,7 @@ async fn classes_are_counted_without_configuration(lab: &Lab<'_>) {
 }
 
 async fn a_class_goes_to_its_replica(lab: &Lab<'_>) {
+    route(lab, VECTOR, "source").await;
     let [primary, replica] = [Role::Primary, Role::Replica].map(|role| lab.port(role).to_string());
     let sql = whereabouts(lab);
     let mut client = lab.client(1).await;
