@@ -9,7 +9,7 @@ use crate::workload::Class;
 /// The longest delay of a statement, in milliseconds.
 pub const MAX_DELAY: u64 = 3_600_000;
 
-/// The actions of rules and comment hints other than routing. `None` means not set.
+/// The rarely used actions of rules and comment hints. `None` means not set.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RuleActions {
     /// `cache_ttl`, in milliseconds.
