@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use quorumsql_harness::process::try_output;
 use tempfile::TempDir;
 
@@ -14,6 +14,9 @@ use crate::perf;
 use crate::rig::wanted;
 
 const EVENT: &str = "instructions:u";
+/// How often a command goes to valgrind. On a busy machine, vgdb can end successfully without the
+/// answer.
+const ATTEMPTS: usize = 5;
 
 /// The source of the counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,7 +85,12 @@ impl Counter {
             let threads = self.ask_valgrind("v.info scheduler")?;
             let number = valgrind_number(&threads, &self.thread);
             self.thread = number.context("valgrind does not list the thread")?.into();
-            self.ask_valgrind("instrumentation on")?;
+            let state = self.ask_valgrind("instrumentation on -c instrumentation")?;
+            // Otherwise every count would be 0, which no stored count refuses.
+            ensure!(
+                state.contains("instrumentation: on"),
+                "valgrind says: {state}"
+            );
         }
         Ok(())
     }
@@ -105,6 +113,7 @@ impl Counter {
         format!("--vgdb-prefix={}/vgdb", self.directory.path().display())
     }
 
+    /// Returns the answer to a command, which must have one, and must be safe to repeat.
     fn ask_valgrind(&self, words: &str) -> anyhow::Result<String> {
         // valgrind does not answer another account, not even root.
         let owner = fs::metadata(format!("/proc/{}", self.pid))?;
@@ -115,7 +124,14 @@ impl Counter {
             .args([self.prefix_option(), format!("--pid={}", self.pid)])
             .args(["--max-invoke-ms=1", "--cmd-time-out=60"])
             .args(words.split(' '));
-        try_output(&mut command).map_err(|error| anyhow!("{command:?} failed: {error}"))
+        for _ in 0..ATTEMPTS {
+            let answer = try_output(&mut command);
+            let answer = answer.map_err(|error| anyhow!("{command:?} failed: {error}"))?;
+            if !answer.is_empty() {
+                return Ok(answer);
+            }
+        }
+        bail!("{command:?} got no answer")
     }
 }
 
