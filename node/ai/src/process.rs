@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use quorumsql_basics::backoff::Backoff;
 use quorumsql_host::process::own_program;
 use serde_json::{Map, Value};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
@@ -25,8 +26,11 @@ const INHERITED: [&str; 5] = [
 ];
 /// How long to wait for the rest of the log after the worker has ended.
 const LAST_WORDS_TIME: Duration = Duration::from_secs(1);
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// The pauses before restarts of a worker that keeps ending.
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(100),
+    longest: Duration::from_secs(10),
+};
 /// A worker that ran at least this long is not in a crash loop.
 const STABLE: Duration = Duration::from_secs(10);
 
@@ -120,9 +124,9 @@ impl Process {
 /// ended.
 pub(super) fn back_off(last: Duration, ran_for: Duration) -> Duration {
     if ran_for >= STABLE {
-        return FIRST_PAUSE;
+        return BACKOFF.first;
     }
-    (last * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE)
+    BACKOFF.after(last)
 }
 
 async fn relay_log(log: ChildStderr, lacked_memory: watch::Sender<bool>) {

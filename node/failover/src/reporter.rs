@@ -9,6 +9,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorumsql_basics::backoff::Backoff;
 use quorumsql_config::ServerAddress;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_runtime::Effective;
@@ -33,6 +34,12 @@ const DRAIN_REPORTS: Duration = Duration::from_millis(10);
 /// The time without a lease after which a cutover holds this node's clients no longer. An election
 /// takes far less.
 const CUT_OFF: Duration = Duration::from_secs(10);
+
+/// The pauses after reports that brought no lease.
+const BACKOFF: Backoff = Backoff {
+    first: RETRY,
+    longest: RETRY.saturating_mul(8),
+};
 
 /// The domains in step `drain`, each with its old writer.
 fn drains(effective: &Effective) -> Vec<(DomainId, &ServerAddress)> {
@@ -93,7 +100,7 @@ impl Reporter {
             dataplane,
             news,
             complete_at: Instant::now(),
-            back_off: RETRY,
+            back_off: BACKOFF.first,
             unanswered_since: None,
             guided_at: Instant::now(),
             fenced,
@@ -130,7 +137,7 @@ impl Reporter {
                 Ok(()) = leadership.changed() => {
                     let voters = &leadership.borrow_and_update().voters;
                     node.monitor.set_rank(voters.iter().position(|voter| *voter == node.id).unwrap_or(0), voters.len().max(1));
-                    (self.complete_at, self.back_off) = (Instant::now(), RETRY);
+                    (self.complete_at, self.back_off) = (Instant::now(), BACKOFF.first);
                 }
                 Ok(next) = effective.wait_for(|next| indexes(next) != indexes(&now) || next.overrides != now.overrides) => {
                     self.probe_opened(&now, &next);
@@ -245,12 +252,12 @@ impl Reporter {
                     sent,
                     confirmed_ago,
                 }),
-                RETRY,
+                BACKOFF.first,
             );
             self.complete_at.saturating_duration_since(Instant::now())
         } else {
             let pause = self.back_off;
-            self.back_off = (2 * pause).min(8 * RETRY);
+            self.back_off = BACKOFF.after(pause);
             pause
         };
         self.set_fences();

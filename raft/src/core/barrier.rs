@@ -9,10 +9,7 @@ use openraft::{
 use quorumsql_proto::peer as pb;
 use quorumsql_store::command::{ReadLevel, ReadMark, Rejection};
 
-use super::{
-    Core, left,
-    submit::{FIRST_BACK_OFF, LONGEST_BACK_OFF},
-};
+use super::{Core, left, submit::BACKOFF};
 use crate::{convert, type_config::LogId};
 
 impl Core {
@@ -63,7 +60,7 @@ impl Core {
     /// Gets a read index from the leader, retrying until `timeout`, and waits until this node has applied the index.
     async fn linearize(&self, timeout: Duration) -> Result<(), String> {
         let deadline = Instant::now() + timeout;
-        let mut back_off = FIRST_BACK_OFF;
+        let mut back_off = BACKOFF.first;
         loop {
             match self.leader_read_index(deadline).await {
                 Ok(index) => {
@@ -75,7 +72,7 @@ impl Core {
                 Err(reason) if left(deadline) <= back_off => return Err(reason),
                 Err(_) => {
                     tokio::time::sleep(back_off).await;
-                    back_off = (back_off * 2).min(LONGEST_BACK_OFF);
+                    back_off = BACKOFF.after(back_off);
                 }
             }
         }

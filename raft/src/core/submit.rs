@@ -8,6 +8,7 @@
 use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
+use quorumsql_basics::backoff::Backoff;
 use quorumsql_proto::peer as pb;
 use quorumsql_store::command::{Committed, Op, Outcome, Rejection, Request, RequestId, Value};
 use quorumsql_store::state_machine::known_result;
@@ -19,8 +20,11 @@ use crate::{
     proposer::ProposerAnswer,
 };
 
-pub(super) const FIRST_BACK_OFF: Duration = Duration::from_millis(5);
-pub(super) const LONGEST_BACK_OFF: Duration = Duration::from_millis(100);
+/// The pauses between attempts to reach a leader.
+pub(crate) const BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(5),
+    longest: Duration::from_millis(100),
+};
 
 /// How one attempt ended.
 enum Attempt {
@@ -96,7 +100,7 @@ impl Core {
         // `ask`: whether to ask for the request's outcome before sending the request again.
         let mut known = RequestHistory::default();
         let mut ask = false;
-        let mut back_off = FIRST_BACK_OFF;
+        let mut back_off = BACKOFF.first;
         loop {
             if let Some(reason) = self.read_only_reason(&self.metrics()) {
                 return if known.maybe_done {
@@ -142,7 +146,7 @@ impl Core {
             // A new leader ends the wait at once.
             let leader = self.metrics().current_leader;
             drop(tokio::time::timeout(back_off, self.leader_is_not(leader)).await);
-            back_off = (back_off * 2).min(LONGEST_BACK_OFF);
+            back_off = BACKOFF.after(back_off);
         }
     }
 

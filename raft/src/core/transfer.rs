@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorumsql_proto::peer::{self as pb, transfer_response::Result as Pb};
 use quorumsql_store::command::{Rejection, Transferred};
 
-use super::{Core, left, ms, submit::LONGEST_BACK_OFF};
+use super::{Core, left, ms, submit::BACKOFF};
 use crate::{
     membership::transfer,
     network::{client::never_sent, request},
@@ -37,11 +37,11 @@ impl Core {
                 }
                 None => {}
             }
-            if left(deadline) <= LONGEST_BACK_OFF {
+            if left(deadline) <= BACKOFF.longest {
                 return Err(Rejection::read_only(self.refusal(None)));
             }
             drop(
-                tokio::time::timeout(LONGEST_BACK_OFF, self.leader_is_not(metrics.current_leader))
+                tokio::time::timeout(BACKOFF.longest, self.leader_is_not(metrics.current_leader))
                     .await,
             );
         }

@@ -3,12 +3,16 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorumsql_basics::backoff::Backoff;
+
 /// The time between two reads of a file.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest time between two runs of a program for one server and user. It doubles with each
-/// run that does not help, [`MAX_DOUBLINGS`] times.
-const MIN_RUN_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_DOUBLINGS: u32 = 3;
+/// run that does not help.
+const RUN_INTERVALS: Backoff = Backoff {
+    first: Duration::from_secs(1),
+    longest: Duration::from_secs(8),
+};
 /// The time for which a server and a reference may disagree in a rotation. Kubernetes takes over a
 /// minute to update a mounted secret.
 pub(super) const ROTATION_TIME: Duration = Duration::from_secs(120);
@@ -97,7 +101,7 @@ impl Source {
                 if is_new && !self.is_program {
                     self.previous = old.map(|(password, _)| password);
                 }
-                lifetime.map(|lifetime| (lifetime * 2 / 3).max(MIN_RUN_INTERVAL))
+                lifetime.map(|lifetime| (lifetime * 2 / 3).max(RUN_INTERVALS.first))
             }
             Err(why) => {
                 self.error = Some(why);
@@ -112,15 +116,15 @@ impl Source {
     }
 
     fn next_interval(&mut self) -> Duration {
-        let interval = MIN_RUN_INTERVAL * (1 << self.runs_in_vain);
-        self.runs_in_vain = MAX_DOUBLINGS.min(self.runs_in_vain + 1);
+        let interval = RUN_INTERVALS.nth(self.runs_in_vain);
+        self.runs_in_vain = self.runs_in_vain.saturating_add(1);
         interval
     }
 
     /// Has a program run again as soon as its rate allows.
     pub(super) fn request_run(&mut self, now: Instant) {
         let last = self.read.unwrap_or(now);
-        let earliest = last + MIN_RUN_INTERVAL * (1 << self.runs_in_vain);
+        let earliest = last + RUN_INTERVALS.nth(self.runs_in_vain);
         let is_planned = self.due.is_some_and(|due| due <= earliest.max(now));
         if !self.is_reading && !is_planned {
             self.due = Some(last + self.next_interval());

@@ -2,21 +2,24 @@
 
 use std::time::{Duration, Instant};
 
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+use quorumsql_basics::backoff::Backoff;
 
-/// Pauses that double with each attempt.
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_secs(1),
+    longest: Duration::from_secs(300),
+};
+
+/// Counts the attempts at one task, and tells whether the pause after the last one has ended.
 #[derive(Default)]
-pub(super) struct Backoff {
+pub(super) struct RetryTimer {
     attempts: u32,
     until: Option<Instant>,
 }
 
-impl Backoff {
+impl RetryTimer {
     /// Counts an attempt, and returns the pause that begins at `now`.
     pub(super) fn count(&mut self, now: Instant) -> Duration {
-        let pause = FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(self.attempts));
-        let pause = pause.min(LONGEST_PAUSE);
+        let pause = BACKOFF.nth(self.attempts);
         self.attempts = self.attempts.saturating_add(1);
         self.until = Some(now + pause);
         pause
@@ -33,10 +36,10 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_their_cap() {
-        let mut backoff = Backoff::default();
+        let mut backoff = RetryTimer::default();
         let now = Instant::now();
         let pauses: Vec<_> = (0..40).map(|_| backoff.count(now).as_secs()).collect();
         assert_eq!((&pauses[..3], pauses[39]), (&[1, 2, 4][..], 300));
-        assert!(backoff.is_waiting(now) && !backoff.is_waiting(now + LONGEST_PAUSE));
+        assert!(backoff.is_waiting(now) && !backoff.is_waiting(now + BACKOFF.longest));
     }
 }

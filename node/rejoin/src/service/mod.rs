@@ -44,7 +44,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
 
 use self::archiver::Archiver;
-use self::backoff::Backoff;
+use self::backoff::RetryTimer;
 use self::cluster::{Cluster, Urgency};
 use self::config::{Config, Product};
 use self::host::Host;
@@ -82,7 +82,7 @@ pub fn run(args: &ServiceArgs) -> LocalBoxFuture<'_, anyhow::Result<()>> {
             is_terminated: false,
             attempts: Attempts::default(),
             automatic: Automatic::default(),
-            backoff: Backoff::default(),
+            backoff: RetryTimer::default(),
             paused_until: Instant::now(),
             last_report: String::new(),
         };
@@ -104,7 +104,7 @@ struct Service<'a> {
     automatic: Automatic,
     archiver: Archiver,
     /// Paces the actions, until the server is in use again.
-    backoff: Backoff,
+    backoff: RetryTimer,
     /// The end of the pause after an error. Only a rebuild goes on meanwhile.
     paused_until: Instant,
     last_report: String,
@@ -149,7 +149,7 @@ impl Service<'_> {
             Ok(Custody::Rebuild) => {
                 // The errors so far were about the old data.
                 self.paused_until = Instant::now();
-                self.backoff = Backoff::default();
+                self.backoff = RetryTimer::default();
                 Ok(Turn::Idle)
             }
             _ if is_paused => Ok(Turn::Idle),
@@ -186,7 +186,7 @@ impl Service<'_> {
         }
         let view = self.with_answer(&host, observed)?;
         if view.is_in_use() {
-            self.backoff = Backoff::default();
+            self.backoff = RetryTimer::default();
             self.keep_house(&host)?;
         }
         if view.server == LocalServer::Attachable {

@@ -13,7 +13,7 @@ use super::{
     dice::SeededRandom,
     node::{ATTEMPT, unknown},
 };
-use crate::core::submit::RequestHistory;
+use crate::core::submit::{BACKOFF, RequestHistory};
 
 /// How a client chooses request ids.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -144,7 +144,7 @@ impl Client {
         patience: Duration,
     ) -> Outcome {
         let deadline = Instant::now() + patience;
-        let mut back_off = ms(5);
+        let mut back_off = BACKOFF.first;
         let mut known = RequestHistory::default();
         let mut attempts = 0;
         loop {
@@ -189,7 +189,7 @@ impl Client {
                 };
             }
             tokio::time::sleep(back_off).await;
-            back_off = (back_off * 2).min(ms(100));
+            back_off = BACKOFF.after(back_off);
         }
     }
 }

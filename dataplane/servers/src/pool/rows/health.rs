@@ -5,14 +5,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_basics::backoff::Backoff;
 use quorumsql_config::Variables;
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::stats::LoginFailure;
 
 const WINDOW: Duration = Duration::from_secs(1);
-const FIRST_BACKOFF: Duration = Duration::from_millis(10);
-/// Leaves room for the tick by which a waiting statement may be late, to total one second.
-const LONGEST_BACKOFF: Duration = Duration::from_millis(900);
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(10),
+    // Leaves room for the tick by which a waiting statement may be late, to total one second.
+    longest: Duration::from_millis(900),
+};
 
 /// The connect failures of one server row, shared by all workers. The lock is taken only to open a
 /// connection, and while the server is shunned.
@@ -47,7 +50,9 @@ impl Health {
         let mut failures = self.failures.lock();
         let is_due = failures.next_attempt.is_none_or(|next| now >= next);
         if is_due {
-            failures.backoff = (failures.backoff * 2).min(LONGEST_BACKOFF);
+            if !failures.backoff.is_zero() {
+                failures.backoff = BACKOFF.after(failures.backoff);
+            }
             failures.next_attempt = (!failures.backoff.is_zero()).then(|| now + failures.backoff);
         }
         is_due
@@ -78,7 +83,7 @@ impl Health {
             if failures.count < limit {
                 return None;
             }
-            (failures.backoff, failures.next_attempt) = (FIRST_BACKOFF, Some(now + FIRST_BACKOFF));
+            (failures.backoff, failures.next_attempt) = (BACKOFF.first, Some(now + BACKOFF.first));
         }
         (limit > 0 && !is_last && !self.shunned.swap(true, Ordering::Relaxed))
             .then_some(failures.count)
@@ -86,7 +91,7 @@ impl Health {
 
     /// Delays the next attempt because the server has too many connections. This is not a failure.
     pub(crate) fn on_full(&self, now: Instant) {
-        self.failures.lock().next_attempt = Some(now + FIRST_BACKOFF);
+        self.failures.lock().next_attempt = Some(now + BACKOFF.first);
     }
 
     /// Ends back-off and shunning because the server has answered a login begun at `dialled`,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_ai_tool::{ErrorCode, ToolError};
+use quorumsql_basics::backoff::Backoff;
 use quorumsql_proto::feed::curated_client::CuratedClient;
 use quorumsql_proto::feed::feeds_client::FeedsClient;
 use quorumsql_proto::feed::{
@@ -22,9 +23,11 @@ use super::store::{self, Store};
 const FEED_PREFIX: &str = "harvest/";
 /// The largest batch, which the node checks too.
 const MAX_BATCH_BYTES: usize = 32 << 20;
-/// The first and the longest pause after a failure to catch up. The pause doubles with each
-/// failure.
-const RETRY_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// The pauses after failures to catch up.
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_secs(1),
+    longest: Duration::from_secs(30),
+};
 
 /// A harvest that the cluster has committed.
 #[derive(Clone, Debug)]
@@ -83,16 +86,16 @@ impl Replica {
     /// Applies what the cluster commits as it arrives, so that calls seldom wait and every node has
     /// every batch's file.
     pub(crate) async fn follow(&self) {
-        let mut pause = RETRY_PAUSE.0;
+        let mut pause = BACKOFF.first;
         loop {
             match self.catch_up_and_wait().await {
-                Ok(()) => pause = RETRY_PAUSE.0,
+                Ok(()) => pause = BACKOFF.first,
                 Err(error) => {
-                    if pause == RETRY_PAUSE.0 {
+                    if pause == BACKOFF.first {
                         tracing::warn!(reason = error.message, "this node's catalog is behind");
                     }
                     tokio::time::sleep(pause).await;
-                    pause = (pause * 2).min(RETRY_PAUSE.1);
+                    pause = BACKOFF.after(pause);
                 }
             }
         }

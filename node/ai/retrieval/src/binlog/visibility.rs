@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorumsql_ai_sql::connection::Connection;
 use quorumsql_ai_sql::dialect::Syntax;
 use quorumsql_ai_tool::ToolError;
+use quorumsql_basics::backoff::Backoff;
 use quorumsql_errors::ServerErrorKind;
 use tokio::time::{Instant, sleep};
 
@@ -16,7 +17,10 @@ use super::{BinlogError, Position};
 
 /// Longest wait for a server to catch up.
 const CATCH_UP_TIME: Duration = Duration::from_secs(3);
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(5),
+    longest: CATCH_UP_TIME,
+};
 
 const COMMITTED: &str = "SHOW STATUS LIKE 'Binlog_snapshot_%'";
 
@@ -30,7 +34,7 @@ pub(crate) async fn wait_for(
     position: &Position,
 ) -> Result<(), BinlogError> {
     let mut pauses = Pauses {
-        next: FIRST_PAUSE,
+        next: BACKOFF.first,
         until: Instant::now() + CATCH_UP_TIME,
     };
     let wanted = &position.gtids;
@@ -113,7 +117,7 @@ impl Pauses {
     async fn take(&mut self) -> Result<(), BinlogError> {
         let left = self.until.checked_duration_since(Instant::now());
         sleep(self.next.min(left.ok_or(BinlogError::Behind)?)).await;
-        self.next *= 2;
+        self.next = BACKOFF.after(self.next);
         Ok(())
     }
 }

@@ -22,6 +22,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorumsql_basics::backoff::Backoff;
 use quorumsql_wire::sql::quote::hex;
 
 use self::cache::Cache;
@@ -468,9 +469,11 @@ fn check_dimension(model: &Model, vector: Option<&[f32]>) -> Result<(), EmbedErr
 /// The pause after `failures` failures in a row: half a second, doubled up to 30 s, ± 20 %.
 #[must_use]
 pub(crate) fn back_off(failures: u32) -> Duration {
-    let pause = Duration::from_millis(250) * (1 << failures.clamp(1, 7));
+    const BACKOFF: Backoff = Backoff {
+        first: Duration::from_millis(500),
+        longest: Duration::from_secs(30),
+    };
+    let pause = BACKOFF.nth(failures.saturating_sub(1));
     let share = f64::from(getrandom::u32().unwrap_or(0)) / f64::from(u32::MAX);
-    pause
-        .min(Duration::from_secs(30))
-        .mul_f64(0.8 + 0.4 * share)
+    pause.mul_f64(0.8 + 0.4 * share)
 }

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tonic::Code;
 
 use super::plan::{self, Step};
-use super::{Error, Listing, RETRY_PAUSE, Replica, State, blocking};
+use super::{BACKOFF, Error, Listing, Replica, State, blocking};
 use crate::batch::Batch;
 use crate::copy;
 use crate::store::{self, Store};
@@ -39,7 +39,7 @@ impl Follower {
             store: None,
             has_warned: false,
         };
-        let mut pause = RETRY_PAUSE.0;
+        let mut pause = BACKOFF.first;
         while configs
             .borrow_and_update()
             .active()
@@ -49,10 +49,10 @@ impl Follower {
             if let Err(error) = follower.reach_head(batches).await {
                 follower.report(&error);
                 tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(RETRY_PAUSE.1);
+                pause = BACKOFF.after(pause);
                 continue;
             }
-            (pause, follower.has_warned) = (RETRY_PAUSE.0, false);
+            (pause, follower.has_warned) = (BACKOFF.first, false);
             tokio::select! {
                 Ok(()) = listings.changed() => {}
                 Ok(()) = configs.changed() => {}

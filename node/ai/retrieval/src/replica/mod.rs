@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorumsql_ai_tool::{ErrorCode, ToolError};
+use quorumsql_basics::backoff::Backoff;
 use quorumsql_proto::feed::feeds_client::FeedsClient;
 use quorumsql_proto::feed::{self, AppendRequest, ListRequest};
 use tokio::sync::{Semaphore, watch};
@@ -37,8 +38,11 @@ const MAX_MESSAGE_BYTES: usize = 33 << 20;
 const MAX_READERS: usize = 4;
 /// The most batches that are in memory at once to be applied.
 const MAX_APPLYING: usize = 2;
-/// The first and the longest pause after a failure. The pause doubles with each failure.
-const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// The pauses after failures of the supervisor or of a follower.
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(100),
+    longest: Duration::from_secs(5),
+};
 
 /// The name of a source's feed.
 pub(crate) fn feed_name(source_id: i64) -> String {

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::task::{self, JoinSet};
 
 use super::follower::Follower;
-use super::{Error, Listing, RETRY_PAUSE, Replica, blocking, source_of};
+use super::{BACKOFF, Error, Listing, Replica, blocking, source_of};
 use crate::config::RagConfig;
 
 pub(super) struct Supervisor {
@@ -33,7 +33,7 @@ impl Supervisor {
             followers: JoinSet::new(),
             followed: HashMap::new(),
         };
-        let mut pause = RETRY_PAUSE.0;
+        let mut pause = BACKOFF.first;
         loop {
             let config = configs.borrow_and_update().clone();
             let round = config.is_enabled.then(|| supervisor.round(&config));
@@ -42,11 +42,11 @@ impl Supervisor {
                 match outcome {
                     None => std::future::pending().await,
                     Some(Ok(index)) if feeds.wait(Position { index }).await.is_ok() => {
-                        pause = RETRY_PAUSE.0;
+                        pause = BACKOFF.first;
                     }
                     Some(_) => {
                         tokio::time::sleep(pause).await;
-                        pause = (pause * 2).min(RETRY_PAUSE.1);
+                        pause = BACKOFF.after(pause);
                     }
                 }
             };

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorumsql_ai_tool::{ErrorCode, Marker, ToolError};
+use quorumsql_basics::backoff::Backoff;
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_proto::ai::{Login, Target, TargetCheck};
 use tokio::sync::{Notify, watch};
@@ -28,8 +29,11 @@ const AFTER_PASS: Duration = Duration::from_secs(3600);
 /// How long a pass holds while later checks fail. The account may have got more privileges since.
 const MAX_PASS_AGE: Duration = Duration::from_secs(2 * 3600);
 
-/// First and longest pause after a check that did not pass.
-const RETRY: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
+/// The pauses after checks that did not pass.
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_millis(500),
+    longest: Duration::from_secs(10),
+};
 
 /// Facts about the server on which an account has passed the check.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -264,15 +268,14 @@ async fn watch_account(
     check_now: Arc<Notify>,
     changed: Arc<Notify>,
 ) {
-    let [first, longest] = RETRY;
-    let mut retry = first;
+    let mut retry = BACKOFF.first;
     let mut judged = Instant::now();
     loop {
         let found = check(&target).await;
         let pause;
         (pause, retry) = match found {
-            Verdict::Usable(_) => (AFTER_PASS, first),
-            _ => (retry, (retry * 2).min(longest)),
+            Verdict::Usable(_) => (AFTER_PASS, BACKOFF.first),
+            _ => (retry, BACKOFF.after(retry)),
         };
         match &found {
             // A workload limit says nothing about the target.

@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use quorumsql_basics::backoff::Backoff;
 use quorumsql_topology::promotion::{Lack, LackKind};
 
 use super::Mysql;
@@ -18,8 +19,10 @@ use crate::executor::sessions::within;
 
 /// The pause before hidden filters are asked for again. The pause doubles, because a question
 /// without an answer leaves a session on the server.
-const FIRST_PAUSE: Duration = Duration::from_secs(5);
-const LAST_PAUSE: Duration = Duration::from_secs(600);
+const BACKOFF: Backoff = Backoff {
+    first: Duration::from_secs(5),
+    longest: Duration::from_secs(600),
+};
 /// The pause from which a server that is always too slow is protected without an answer.
 const GIVING_UP: Duration = Duration::from_secs(40);
 /// The longest wait for the filters.
@@ -49,10 +52,10 @@ impl Mysql {
         monitor: Option<Monitor<'_>>,
     ) -> Result<Option<Lack>, ExecutorError> {
         let next_pause = match self.log_filters {
-            LogFilters::Unread => Some(FIRST_PAUSE),
+            LogFilters::Unread => Some(BACKOFF.first),
             LogFilters::Hidden {
                 asked_at, pause, ..
-            } if asked_at.elapsed() >= pause => Some(LAST_PAUSE.min(pause * 2)),
+            } if asked_at.elapsed() >= pause => Some(BACKOFF.after(pause)),
             LogFilters::Hidden { .. } | LogFilters::Read(_) => None,
         };
         if let Some(pause) = next_pause {

@@ -12,7 +12,7 @@ use quorumsql_topology::rejoin::{HostAction, HostView, LocalServer, Standing, ne
 use crate::discarded::Discarded;
 use crate::service::config::Product;
 use crate::service::host::Host;
-use crate::service::{Backoff, Service, binlog, mysql, set_status};
+use crate::service::{RetryTimer, Service, binlog, mysql, set_status};
 
 /// The attempts at one action after which a rejoin counts as impossible.
 const MAX_ATTEMPTS: u32 = 3;
@@ -36,7 +36,7 @@ pub(crate) struct Automatic {
     /// The rejoin's last action, and how often it was tried.
     tried: Option<(HostAction, u32)>,
     running_since: Option<Instant>,
-    backoff: Backoff,
+    backoff: RetryTimer,
 }
 
 impl Automatic {

@@ -23,7 +23,7 @@ pub(super) use self::journal::Journal;
 use self::journal::Task;
 use self::start::Watch;
 use super::host::Host;
-use super::{Backoff, Service, set_status};
+use super::{RetryTimer, Service, set_status};
 
 /// The time after which unchanged progress is reported again, for a new leader.
 const REPORT_AGE: Duration = Duration::from_secs(15);
@@ -33,7 +33,7 @@ const REPORT_AGE: Duration = Duration::from_secs(15);
 pub(super) struct Attempts {
     /// The order's id, repeats and source.
     key: (u64, u32, String),
-    backoff: Backoff,
+    backoff: RetryTimer,
     /// The end of a pause that is longer than that of `backoff`.
     resumes_at: Option<Instant>,
     failed_copies: u32,

@@ -10,7 +10,7 @@ use super::start::Watch;
 use crate::rebuild::Step;
 use crate::rebuild::places::{Place, Plan};
 use crate::service::host::{self, Host};
-use crate::service::{Backoff, Service, mysql, orphans, pgsql};
+use crate::service::{RetryTimer, Service, mysql, orphans, pgsql};
 
 /// Each copy is a burden for the writer.
 const MAX_FAILED_COPIES: u32 = 8;
@@ -241,7 +241,7 @@ impl Service<'_> {
             );
             return Err(error);
         }
-        self.attempts.backoff = Backoff::default();
+        self.attempts.backoff = RetryTimer::default();
         self.attempts.watch = Watch::default();
         journal.enter(Phase::Copied, &self.state)
     }
