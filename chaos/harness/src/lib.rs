@@ -28,11 +28,12 @@ pub mod own_file;
 pub mod ports;
 mod prepared;
 pub mod process;
-pub mod random;
 mod reservation;
 pub mod runner;
 pub mod servers;
 pub mod wait;
+
+pub use quorumsql_basics::random;
 pub mod wire;
 
 pub use depth::depth;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use quorumsql_harness::random::SeededRandom;
+use quorumsql_basics::random::SeededRandom;
 
 use super::Scenario;
 use super::faults::Round;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use quorumsql_harness::random::SeededRandom;
+use quorumsql_basics::random::SeededRandom;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 

@@ -34,8 +34,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::ledger::{Ledger, Pace};
-use quorumsql_harness::random::SeededRandom;
 
 use self::actions::Action;
 use self::consumer::Consumer;

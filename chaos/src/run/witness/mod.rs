@@ -24,7 +24,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use quorumsql_harness::random::SeededRandom;
+use quorumsql_basics::random::SeededRandom;
 
 use self::clients::Clients;
 use self::faults::Faults;

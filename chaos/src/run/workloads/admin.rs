@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error};
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::admin;
-use quorumsql_harness::random::SeededRandom;
 
 use super::WorkloadContext;
 use crate::run::history::{AdminAnswer, AdminOperation, TableView};

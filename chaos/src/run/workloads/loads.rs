@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::admin;
 use quorumsql_harness::demo_client::execute;
-use quorumsql_harness::random::SeededRandom;
 
 use super::WorkloadContext;
 

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::process::Signal;
-use quorumsql_harness::random::SeededRandom;
 use quorumsql_proto::admin::create_join_token_request::Role;
 use quorumsql_proto::admin::{RemoveRequest, StatusResponse};
 use tokio::time::sleep;

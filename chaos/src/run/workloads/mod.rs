@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorumsql_harness::random::SeededRandom;
+use quorumsql_basics::random::SeededRandom;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -66,7 +66,7 @@ impl Workloads {
         });
         let mut clients = JoinSet::new();
         let mut seeds = SeededRandom(seed);
-        let mut random = || SeededRandom(seeds.below(1 << 31) as u64);
+        let mut random = || SeededRandom(seeds.draw());
         for node in 1..=layout.nodes {
             for protocol in PROTOCOLS {
                 clients.spawn(traffic::run(context.clone(), node, protocol, random()));
@@ -107,7 +107,7 @@ impl Workloads {
         self.guests.spawn(membership::run(
             self.context.clone(),
             template,
-            SeededRandom(self.random.0),
+            self.random.clone(),
         ));
     }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use mysql_async::prelude::Queryable as _;
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::client::Protocol;
 use quorumsql_harness::demo_client::DemoClient;
-use quorumsql_harness::random::SeededRandom;
 
 use super::WorkloadContext;
 use crate::run::history::Transaction;

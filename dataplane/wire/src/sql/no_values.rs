@@ -4,9 +4,7 @@
 //! the tests know what is a value without asking a lexer.
 
 use super::skeleton::samples::Choices;
-use super::{
-    Dialect, Encoding, ScanOptions, StatementFacts, scan_mysql, scan_pgsql, spooky_hash64,
-};
+use super::{Dialect, Encoding, ScanOptions, StatementFacts, scan_mysql, scan_pgsql};
 
 /// Every value, and nothing else, holds one of these.
 const SECRETS: [&[u8]; 3] = [b"secret", b"77", b"1010"];
@@ -45,7 +43,7 @@ struct Writer {
 
 impl Writer {
     fn new(dialect: Dialect, seed: u64) -> Self {
-        let mut choices = Choices(spooky_hash64(&seed.to_le_bytes()));
+        let mut choices = Choices::new(seed);
         let shared = choices.options();
         let (options, encoding) = choices.session(dialect, shared);
         Self {

@@ -215,8 +215,8 @@ fn parse_versions(list: &str) -> Option<TlsVersions> {
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_basics::random::SeededRandom;
     use quorumsql_config::Protocol;
-    use quorumsql_harness::random::SeededRandom;
 
     use super::*;
     use crate::variable_map::VariableMap;

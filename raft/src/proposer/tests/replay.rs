@@ -1,6 +1,6 @@
 //! Equal logs give equal states, whether applied entry by entry, in batches or through a snapshot.
 
-use quorumsql_harness::random::SeededRandom;
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_store::state_machine::{StorageError, root_hash};
 
 use super::*;

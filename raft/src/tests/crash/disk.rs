@@ -10,7 +10,8 @@ use std::{
     process::Command,
 };
 
-use super::SeededRandom;
+use quorumsql_basics::random::SeededRandom;
+
 use crate::own_file;
 
 const SECTOR: u64 = 512;
@@ -169,7 +170,7 @@ impl Recording {
             .iter()
             .position(|event| matches!(event, Event::Acknowledged(_)))
             .unwrap();
-        first + 1 + dice.below((self.events.len() - first) as u64) as usize
+        first + 1 + dice.below(self.events.len() - first)
     }
 
     /// The number of operations that were acknowledged before `point`.
@@ -199,7 +200,7 @@ impl Recording {
                 _ => {}
             }
         }
-        let cut = point.saturating_sub(dice.below(40) as usize);
+        let cut = point.saturating_sub(dice.below(40));
         let mut disk = Disk::default();
         for (position, event) in events.iter().enumerate() {
             let durable = match event {
@@ -236,7 +237,7 @@ impl Recording {
                     }
                 }
                 Loss::Random => [Kept::Whole, Kept::Nothing, Kept::Sectors]
-                    [dice.below(if is_name { 2 } else { 3 }) as usize],
+                    [dice.below(if is_name { 2 } else { 3 })],
             };
             disk.take(event, kept, dice);
         }
@@ -296,14 +297,14 @@ impl Disk {
         let content = &mut self.contents[file];
         let end = at + bytes.len() as u64;
         let mut from = at;
-        let torn_at = dice.below(bytes.len() as u64);
+        let torn_at = dice.below_u64(bytes.len() as u64);
         while from < end {
             let to = end.min(from / SECTOR * SECTOR + SECTOR);
             let here = match kept {
                 Kept::Whole => true,
                 Kept::Nothing => false,
                 Kept::Beginning => from - at < torn_at,
-                Kept::Sectors => dice.below(2) == 0,
+                Kept::Sectors => dice.once_in(2),
             };
             if here {
                 if content.len() < to as usize {

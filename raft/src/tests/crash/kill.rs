@@ -5,10 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::depth;
 
 use super::{
-    Acks, Orders, SeededRandom,
+    Acks, Orders,
     log::{Model, check, writer},
 };
 use crate::LogStoreKind;
@@ -44,7 +45,7 @@ async fn kill_again_and_again(store: LogStoreKind) {
             operations: OPERATIONS,
         };
         let mut child = orders.start(&[]);
-        let enough = dice.below(120);
+        let enough = dice.below_u64(120);
         while Acks::read(&root).is_none_or(|acks| acks < enough) {
             assert!(
                 child.try_wait().unwrap().is_none(),

@@ -10,8 +10,9 @@ use openraft::{
     storage::{IOFlushed, RaftLogStorage},
     type_config::TypeConfigExt,
 };
+use quorumsql_basics::random::SeededRandom;
 
-use super::{Acks, Orders, SeededRandom};
+use super::{Acks, Orders};
 use crate::{
     LogStoreKind,
     error::StartError,
@@ -107,12 +108,12 @@ impl Model {
 /// The deterministic entry for a log id. Some entries are large enough to need several rows.
 fn entry(term: u64, index: u64) -> Entry {
     let mut dice = SeededRandom(term << 32 | index);
-    let size = if dice.below(8) == 0 {
-        dice.below(12_000)
+    let size = if dice.once_in(8) {
+        dice.below_u64(12_000)
     } else {
-        dice.below(300)
+        dice.below_u64(300)
     };
-    let bytes: Vec<u8> = (0..size).map(|_| dice.next() as u8).collect();
+    let bytes: Vec<u8> = (0..size).map(|_| dice.draw() as u8).collect();
     Entry {
         log_id: log_id(term, index),
         payload: EntryPayload::Normal(Payload(bytes.into())),
@@ -144,24 +145,24 @@ impl Plan {
     fn next(&mut self) -> (Operation, Vec<Step>) {
         let first = self.model.purged.map_or(0, |(_, index)| index + 1);
         let end = self.model.end();
-        let (operation, steps) = match self.dice.below(20) {
+        let (operation, steps) = match self.dice.below_u64(20) {
             0 | 1 => {
                 self.term += 1;
                 let term = self.term;
-                let node = self.dice.below(5);
+                let node = self.dice.below_u64(5);
                 (Operation::Vote { term, node }, vec![Step::Vote(term, node)])
             }
             2 if end > first + 20 => {
                 // Later entries get a new term, as after a change of leader.
                 self.term += 1;
-                let after = end - 1 - self.dice.below(12);
+                let after = end - 1 - self.dice.below_u64(12);
                 (
                     Operation::Truncate { after },
                     (after + 1..end).rev().map(Step::Remove).collect(),
                 )
             }
             3 if end > first + 60 => {
-                let upto = first + self.dice.below(end - first - 20);
+                let upto = first + self.dice.below_u64(end - first - 20);
                 let term = self.model.entries[&upto];
                 (
                     Operation::Purge { term, upto },
@@ -172,7 +173,7 @@ impl Plan {
             _ => {
                 let term = self.term;
                 let from = end;
-                let to = end + 1 + self.dice.below(6);
+                let to = end + 1 + self.dice.below_u64(6);
                 (
                     Operation::Append { term, from, to },
                     (from..to).map(|index| Step::Put(index, term)).collect(),

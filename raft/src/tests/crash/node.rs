@@ -2,13 +2,14 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_store::command::{
     AcceptAll, Channel, Op, Origin, Outcome, ReadLevel, Request, RequestId,
 };
 use quorumsql_store::state_machine::StateMachine;
 
 use super::{
-    Acks, Orders, SeededRandom,
+    Acks, Orders,
     disk::{Loss, Recording},
     power::record,
 };
@@ -160,7 +161,7 @@ async fn failures(
     dice: &mut SeededRandom,
 ) -> Vec<String> {
     let mut points: Vec<(usize, SeededRandom)> = (0..POINTS)
-        .map(|_| (recording.point(dice), SeededRandom(dice.next())))
+        .map(|_| (recording.point(dice), SeededRandom(dice.draw())))
         .collect();
     let mut failures = Vec::new();
     while !points.is_empty() {

@@ -2,8 +2,10 @@
 
 use std::{fs, path::Path};
 
+use quorumsql_basics::random::SeededRandom;
+
 use super::{
-    Orders, SeededRandom,
+    Orders,
     disk::{Loss, Recording, recorder},
     log::{Model, check, writer},
 };

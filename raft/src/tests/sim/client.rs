@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_store::command::{
     Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Request, RequestId,
 };
@@ -10,7 +11,6 @@ use tokio::time::Instant;
 use super::{
     checker::NO_ROW,
     cluster::{Cluster, NODES, ms},
-    dice::SeededRandom,
     node::{ATTEMPT, unknown},
 };
 use crate::core::submit::{BACKOFF, RequestHistory};
@@ -44,7 +44,7 @@ impl Client {
             number,
             written: 0,
             seq: 0,
-            dice: SeededRandom::of(seed, &[CLIENT, number]),
+            dice: SeededRandom::stream(seed, &[CLIENT, number]),
             ids: Ids::Right,
             forgetful: false,
             then: None,
@@ -112,7 +112,7 @@ impl Client {
             } else {
                 self.insert(cluster, None, ms(4000)).await;
             }
-            tokio::time::sleep(ms(20 + self.dice.below(200))).await;
+            tokio::time::sleep(ms(20 + self.dice.below_u64(200))).await;
         }
     }
 
@@ -150,7 +150,8 @@ impl Client {
         loop {
             attempts += 1;
             let door = self.then.filter(|_| attempts > 1).or(door);
-            let node = door.unwrap_or_else(|| NODES.start + self.dice.below(NODES.count() as u64));
+            let node =
+                door.unwrap_or_else(|| NODES.start + self.dice.below_u64(NODES.count() as u64));
             let seq = match self.ids {
                 Ids::Right => self.seq,
                 Ids::EachAttempt => self.seq * 1000 + attempts,

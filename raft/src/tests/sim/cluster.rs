@@ -14,12 +14,12 @@ use std::{
 
 use openraft::{Config, ServerState};
 use parking_lot::Mutex;
+use quorumsql_basics::random::SeededRandom;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::{
     checker::{Journal, Violation},
-    dice::SeededRandom,
     disk::{Disk, Tail},
     network::Network,
     node::{Mutation, Node, Parts},
@@ -55,6 +55,11 @@ impl Plan {
 
 pub(crate) const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
+}
+
+pub(crate) fn random_time(dice: &mut SeededRandom, range: &Range<Duration>) -> Duration {
+    let width = u64::try_from((range.end - range.start).as_micros()).expect("a short range");
+    range.start + Duration::from_micros(dice.below_u64(width))
 }
 
 const fn us(us: u64) -> Duration {
@@ -108,7 +113,7 @@ impl Cluster {
                 .map(|id| {
                     (
                         id,
-                        Disk::new(SeededRandom::of(seed, &[DISK, id]), flush.clone()),
+                        Disk::new(SeededRandom::stream(seed, &[DISK, id]), flush.clone()),
                     )
                 })
                 .collect(),
@@ -154,7 +159,7 @@ impl Cluster {
     /// Starts a node that is down.
     pub(crate) async fn start(&self, id: u64) {
         let life = self.lives.fetch_add(1, Ordering::Relaxed);
-        let host = Host::new(SeededRandom::of(self.seed, &[HOST, id, life]));
+        let host = Host::new(SeededRandom::stream(self.seed, &[HOST, id, life]));
         let mutation = self.mutations.lock().get(&id).copied().unwrap_or_default();
         self.save_state(id).expect("files can be copied");
         let parts = Parts {

@@ -14,9 +14,10 @@ use std::{
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorumsql_basics::random::SeededRandom;
 use tokio::time::Instant;
 
-use super::dice::SeededRandom;
+use super::cluster::random_time;
 use crate::log_store::{Backend, BackendReader, MetaKey, Scanned, WriterLoop};
 
 /// The unflushed writes that survive a crash.
@@ -39,7 +40,7 @@ struct Inner {
     flushing_since: Mutex<Option<Instant>>,
     /// The mutant: acknowledges a flush before flushing.
     lies: AtomicBool,
-    dice: SeededRandom,
+    dice: Mutex<SeededRandom>,
 }
 
 #[derive(Clone, Default)]
@@ -80,7 +81,7 @@ impl Disk {
             paused_until: Mutex::new(Instant::now()),
             flushing_since: Mutex::default(),
             lies: AtomicBool::new(false),
-            dice,
+            dice: Mutex::new(dice),
         };
         Self(Arc::new(inner))
     }
@@ -128,9 +129,7 @@ impl Disk {
         let unflushed = content.unflushed.len();
         let kept = match tail {
             Tail::Dropped => 0,
-            Tail::SomeKept => {
-                usize::try_from(self.0.dice.below(unflushed as u64 + 1)).expect("fits")
-            }
+            Tail::SomeKept => self.0.dice.lock().below(unflushed + 1),
         };
         content.settle(kept);
         content.unflushed.clear();
@@ -156,7 +155,7 @@ impl Disk {
                 batch.push(next);
             }
             writes.stage(&batch).expect("this disk has no errors");
-            let flush = self.0.dice.in_range(&self.0.flush.lock());
+            let flush = random_time(&mut self.0.dice.lock(), &self.0.flush.lock());
             if self.0.lies.load(Ordering::Relaxed) {
                 writes.answer(std::mem::take(&mut batch), &Ok(()));
             }

@@ -2,23 +2,23 @@
 
 use std::sync::Arc;
 
+use quorumsql_basics::random::SeededRandom;
 use tokio::{task::JoinHandle, time::Instant};
 
 use super::{
     cluster::{Cluster, NODES, Rows, ms},
-    dice::SeededRandom,
     disk::Tail,
 };
 
 /// Injects one fault after another until `end`. Each lasting fault is repaired after a while.
 pub(crate) async fn run(cluster: Arc<Cluster>, end: Instant) {
-    let dice = SeededRandom::of(cluster.seed, &[FAULTS]);
+    let mut dice = SeededRandom::stream(cluster.seed, &[FAULTS]);
     let mut repairs = Vec::new();
     while Instant::now() < end {
         // Some faults come in quick succession, and others hit a cluster that has recovered.
         let quiet = if dice.percent(30) { 300 } else { 3000 };
-        tokio::time::sleep(ms(50 + dice.below(quiet))).await;
-        repairs.extend(strike(&cluster, &dice));
+        tokio::time::sleep(ms(50 + dice.below_u64(quiet))).await;
+        repairs.extend(strike(&cluster, &mut dice));
         if let Some(leader) = cluster.known_leader() {
             cluster
                 .journal
@@ -31,11 +31,11 @@ pub(crate) async fn run(cluster: Arc<Cluster>, end: Instant) {
 }
 
 /// Injects one fault, and returns the tasks that will repair the fault.
-fn strike(cluster: &Arc<Cluster>, dice: &SeededRandom) -> Vec<JoinHandle<()>> {
-    let any = NODES.start + dice.below(NODES.count() as u64);
+fn strike(cluster: &Arc<Cluster>, dice: &mut SeededRandom) -> Vec<JoinHandle<()>> {
+    let any = NODES.start + dice.below_u64(NODES.count() as u64);
     let leader = cluster.known_leader().map(|leader| leader.id);
     let victim = leader.filter(|_| dice.percent(60)).unwrap_or(any);
-    match dice.below(100) {
+    match dice.below_u64(100) {
         0..4 => pause(cluster, dice, &[victim]),
         4..6 => pause(cluster, dice, &NODES.collect::<Vec<_>>()),
         6..40 => crash(cluster, dice, &[victim]),
@@ -57,15 +57,15 @@ fn strike(cluster: &Arc<Cluster>, dice: &SeededRandom) -> Vec<JoinHandle<()>> {
         }
         68..78 => {
             for _ in 0..4 {
-                let from = NODES.start + dice.below(5);
-                let to = NODES.start + dice.below(5);
+                let from = NODES.start + dice.below_u64(5);
+                let to = NODES.start + dice.below_u64(5);
                 cluster.journal.note(format!("cut {from} to {to}"));
                 cluster.network.cut(from, to);
             }
             vec![repair_later(cluster, dice)]
         }
         78..84 => {
-            let percent = 5 + dice.below(30);
+            let percent = 5 + dice.below_u64(30);
             cluster
                 .journal
                 .note(format!("{percent} % of all messages are lost"));
@@ -95,7 +95,7 @@ fn strike(cluster: &Arc<Cluster>, dice: &SeededRandom) -> Vec<JoinHandle<()>> {
 }
 
 /// Crashes nodes, each of which restarts at once or after a while.
-fn crash(cluster: &Arc<Cluster>, dice: &SeededRandom, ids: &[u64]) -> Vec<JoinHandle<()>> {
+fn crash(cluster: &Arc<Cluster>, dice: &mut SeededRandom, ids: &[u64]) -> Vec<JoinHandle<()>> {
     let running = ids.iter().copied().filter(|id| cluster.is_up(*id));
     let crash = |id| {
         let tail = if dice.percent(50) {
@@ -113,9 +113,9 @@ fn crash(cluster: &Arc<Cluster>, dice: &SeededRandom, ids: &[u64]) -> Vec<JoinHa
             },
         );
         let down = if dice.percent(50) {
-            ms(1 + dice.below(50))
+            ms(1 + dice.below_u64(50))
         } else {
-            ms(dice.below(2500))
+            ms(dice.below_u64(2500))
         };
         let cluster = cluster.clone();
         tokio::spawn(async move {
@@ -127,8 +127,8 @@ fn crash(cluster: &Arc<Cluster>, dice: &SeededRandom, ids: &[u64]) -> Vec<JoinHa
 }
 
 /// Holds the flushes of some nodes, often for longer than the storage timeout.
-fn pause(cluster: &Cluster, dice: &SeededRandom, ids: &[u64]) -> Vec<JoinHandle<()>> {
-    let duration = ms(dice.below(12_000));
+fn pause(cluster: &Cluster, dice: &mut SeededRandom, ids: &[u64]) -> Vec<JoinHandle<()>> {
+    let duration = ms(dice.below_u64(12_000));
     cluster
         .journal
         .note(format!("the disks of {ids:?} pause for {duration:?}"));
@@ -138,9 +138,9 @@ fn pause(cluster: &Cluster, dice: &SeededRandom, ids: &[u64]) -> Vec<JoinHandle<
     vec![tokio::spawn(tokio::time::sleep(duration))]
 }
 
-fn repair_later(cluster: &Arc<Cluster>, dice: &SeededRandom) -> JoinHandle<()> {
+fn repair_later(cluster: &Arc<Cluster>, dice: &mut SeededRandom) -> JoinHandle<()> {
     let cluster = cluster.clone();
-    let after = ms(200 + dice.below(2500));
+    let after = ms(200 + dice.below_u64(2500));
     tokio::spawn(async move {
         tokio::time::sleep(after).await;
         cluster.journal.note("the network is repaired".into());

@@ -12,7 +12,6 @@ mod abstentions;
 mod checker;
 mod client;
 mod cluster;
-mod dice;
 mod disk;
 mod elections;
 mod faults;

@@ -20,10 +20,11 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use prost::Message;
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_proto::peer as pb;
 use tokio::sync::oneshot;
 
-use super::{dice::SeededRandom, node::Node};
+use super::{cluster::random_time, node::Node};
 use crate::own_file;
 use crate::{
     convert,
@@ -143,8 +144,8 @@ impl Network {
             let dice = wires
                 .dice
                 .entry((from, to))
-                .or_insert_with(|| SeededRandom::of(seed, &[from, to]));
-            (dice.in_range(&delay), dice.percent(loss))
+                .or_insert_with(|| SeededRandom::stream(seed, &[from, to]));
+            (random_time(dice, &delay), dice.percent(loss))
         };
         tokio::time::sleep(delay).await;
         !lost && !self.0.lock().cut.contains(&(from, to))

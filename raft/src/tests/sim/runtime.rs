@@ -15,9 +15,8 @@ use futures::FutureExt;
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use openraft_rt::deterministic_rng::DeterministicRng;
 use parking_lot::Mutex;
+use quorumsql_basics::random::SeededRandom;
 use tokio::task::{AbortHandle, JoinHandle};
-
-use super::dice::SeededRandom;
 
 type Seeded = DeterministicRng<TokioRuntime>;
 
@@ -27,7 +26,7 @@ tokio::task_local! {
 
 /// A simulated process from start to stop. Killing the host aborts all of the host's tasks.
 pub(crate) struct Host {
-    dice: SeededRandom,
+    dice: Mutex<SeededRandom>,
     dead: AtomicBool,
     tasks: Mutex<Vec<AbortHandle>>,
 }
@@ -35,7 +34,7 @@ pub(crate) struct Host {
 impl Host {
     pub(crate) fn new(dice: SeededRandom) -> Arc<Self> {
         Arc::new(Self {
-            dice,
+            dice: Mutex::new(dice),
             dead: AtomicBool::new(false),
             tasks: Mutex::default(),
         })
@@ -67,7 +66,7 @@ impl Host {
 
 /// How long blocking work takes on the simulated clock; `None` outside the simulation.
 pub(crate) fn blocking_pause() -> Option<Duration> {
-    HOST.try_with(|host| Duration::from_micros(host.dice.below(600)))
+    HOST.try_with(|host| Duration::from_micros(host.dice.lock().below_u64(600)))
         .ok()
 }
 
@@ -126,11 +125,13 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        let seed = HOST.try_with(|host| host.dice.next()).unwrap_or_else(|_| {
-            let mut random = [0; 8];
-            getrandom::fill(&mut random).expect("the system has random numbers");
-            u64::from_be_bytes(random)
-        });
+        let seed = HOST
+            .try_with(|host| host.dice.lock().draw())
+            .unwrap_or_else(|_| {
+                let mut random = [0; 8];
+                getrandom::fill(&mut random).expect("the system has random numbers");
+                u64::from_be_bytes(random)
+            });
         Seeded::scope(seed, async { Seeded::thread_rng() })
             .now_or_never()
             .expect("is ready at once")

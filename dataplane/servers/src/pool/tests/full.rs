@@ -1,6 +1,8 @@
 //! Simulates more clients than connections in a seeded order, and checks how many connections are
 //! opened and how fairly the clients are served.
 
+use quorumsql_basics::random::SeededRandom;
+
 use super::*;
 
 /// Steps of warm-up, in which the users' shares settle. The same number of steps is then measured.
@@ -59,7 +61,7 @@ fn play(workers: usize, limit: u32, clients: &[Client], haste: usize) -> Outcome
         let mut all_turns = 0;
         let mut longest_wait = 0;
         let mut opened = 0;
-        let mut seed = 1_usize;
+        let mut random = SeededRandom(1);
         for round in 0..2 * STEPS {
             if round == STEPS {
                 (opened, longest_wait) = (counts(&workers, 0).2, 0);
@@ -81,8 +83,7 @@ fn play(workers: usize, limit: u32, clients: &[Client], haste: usize) -> Outcome
                 }
             }
             workers.deliver();
-            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let Some(&at) = next.get((seed >> 33) % next.len().max(1)) else {
+            let Some(&at) = next.get(random.below(next.len())) else {
                 continue;
             };
             match std::mem::replace(&mut steps[at], Step::Thinking) {

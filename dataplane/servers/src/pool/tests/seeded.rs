@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_io::driver::yield_now;
 
 use super::limits::{client, limited};
@@ -24,7 +25,7 @@ enum Activity {
 
 struct World {
     seed: u64,
-    random: u64,
+    random: SeededRandom,
     clients: Vec<(Rc<User>, Activity)>,
     workers: Workers,
     state: RuntimeState,
@@ -90,7 +91,7 @@ impl World {
         let session = |number| (Rc::new(user(&workers, number)), Activity::Idle);
         Self {
             seed,
-            random: seed,
+            random: SeededRandom(seed),
             clients: (0..CLIENTS).map(session).collect(),
             workers,
             state,
@@ -99,12 +100,6 @@ impl World {
             places: usize::MAX,
             has_rival: false,
         }
-    }
-
-    /// A number below `bound`, from Knuth's linear congruential generator.
-    fn below(&mut self, bound: usize) -> usize {
-        self.random = (self.random.wrapping_mul(6_364_136_223_846_793_005)).wrapping_add(1);
-        (self.random >> 33) as usize % bound
     }
 
     /// Starts a request, or releases the client's connection.
@@ -143,7 +138,7 @@ impl World {
         let answer = answer.or(is_full.then_some(Answer::Refuse(Fault::Full)));
         let count = self.running_logins();
         if count > 0 {
-            let at = self.below(count);
+            let at = self.random.below(count);
             let mut running = self.workers.script.running.lock();
             assert!(running.as_mut().unwrap().remove(at).send(answer).is_ok());
         }
@@ -156,8 +151,8 @@ impl World {
     }
 
     fn random_step(&mut self) {
-        let client = self.below(CLIENTS);
-        match self.below(40) {
+        let client = self.random.below(CLIENTS);
+        match self.random.below(40) {
             0..24 => self.proceed(client),
             // Cancels a request, or closes a connection.
             24..28 => self.clients[client].1 = Activity::Idle,
@@ -180,8 +175,8 @@ impl World {
 
     /// Like [`Self::random_step`], but only the `active` clients work, and nothing fails.
     fn steady_step(&mut self, active: &[usize]) {
-        let client = active[self.below(active.len())];
-        match self.below(4) {
+        let client = self.random.of(active);
+        match self.random.below(4) {
             0 | 1 => self.proceed(client),
             2 => self.end_login(None),
             _ => self.tick(),

@@ -2,11 +2,7 @@
 
 use super::samples::Choices;
 use super::{Dialect, NoSkeleton, Skeleton};
-use crate::sql::{ScanOptions, StatementFacts, scan_mysql, scan_pgsql, spooky_hash64};
-
-fn choices(seed: u64) -> Choices {
-    Choices(spooky_hash64(&seed.to_le_bytes()))
-}
+use crate::sql::{ScanOptions, StatementFacts, scan_mysql, scan_pgsql};
 
 pub(super) fn scan(dialect: Dialect, sql: &[u8], options: &ScanOptions) -> StatementFacts {
     let mut facts = StatementFacts::new();
@@ -23,8 +19,8 @@ fn texts_of_one_skeleton_scan_alike_in_all_sessions() {
         let mut skeleton = Skeleton::new(dialect);
         let mut compared = 0;
         for seed in 0..8000 {
-            let mut form = choices(seed);
-            let mut data = choices(!seed);
+            let mut form = Choices::new(seed);
+            let mut data = Choices::new(!seed);
             let shared = form.options();
             let mut read = || {
                 let text = form.clone().text(&mut data);
@@ -73,7 +69,7 @@ fn a_run_of_values_scans_as_its_tokens_do() {
             .replace("7)", "7e1)")
             .replace("a'", "a'''");
         for dialect in [Dialect::Mysql, Dialect::Pgsql] {
-            let (options, _) = choices(!seed).session(dialect, choices(seed).options());
+            let (options, _) = Choices::new(!seed).session(dialect, Choices::new(seed).options());
             let facts = |sql: &str| format!("{:?}", scan(dialect, sql.as_bytes(), &options));
             assert_eq!(facts(text), facts(&slow), "{text}: {options:?}");
         }

@@ -1,5 +1,7 @@
 //! Makes pairs of texts that differ in literals, comments and the lengths of lists.
 
+use quorumsql_basics::random::SeededRandom;
+
 use crate::sql::{Dialect, Encoding, ScanOptions};
 
 const STARTS: &[u8] =
@@ -34,17 +36,17 @@ const VALUES: [&[u8]; 8] = [
     STRINGS,
 ];
 
-/// A sequence of choices that its seed decides.
+/// Chooses options and the parts of statements. The seed decides every choice.
 #[derive(Clone)]
-pub(in crate::sql) struct Choices(pub(in crate::sql) u64);
+pub(in crate::sql) struct Choices(SeededRandom);
 
 impl Choices {
+    pub(in crate::sql) fn new(seed: u64) -> Self {
+        Self(SeededRandom::stream(seed, &[]))
+    }
+
     pub(in crate::sql) fn below(&mut self, count: usize) -> usize {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
-        (self.0 >> 33) as usize % count
+        self.0.below(count)
     }
 
     pub(in crate::sql) fn among(&mut self, parts: &'static [u8]) -> &'static [u8] {

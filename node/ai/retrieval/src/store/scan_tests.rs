@@ -1,10 +1,11 @@
 //! The 8-bit scan against the exact one, and the index of metadata against the filter itself.
 
+use quorumsql_basics::random::SeededRandom;
 use serde_json::json;
 
 use super::rounded::Bounds;
 use super::shortlist::{Entry, Shortlist};
-use super::tests::{Dice, Scratch, document, model, vector};
+use super::tests::{Scratch, document, model, vector};
 use super::*;
 use crate::batch::{Batch, Document, FieldTypes};
 use crate::filter::{Filter, meets};
@@ -12,12 +13,12 @@ use crate::filter::{Filter, meets};
 /// Odd, so that the last word of a vector is half empty.
 const DIM: usize = 65;
 
-fn noise(dice: &mut Dice, size: f32) -> Vec<f32> {
+fn noise(dice: &mut SeededRandom, size: f32) -> Vec<f32> {
     let value = |_| size * (dice.below(20_001) as f32 / 10_000.0 - 1.0);
     (0..DIM).map(value).collect()
 }
 
-fn near(dice: &mut Dice, center: &[f32], spread: f32) -> Vec<f32> {
+fn near(dice: &mut SeededRandom, center: &[f32], spread: f32) -> Vec<f32> {
     let pairs = center.iter().zip(noise(dice, spread));
     pairs.map(|(center, noise)| center + noise).collect()
 }
@@ -51,7 +52,7 @@ fn nearest(scratch: &Scratch, query: &[f32], metric: Metric, is_exact: bool) -> 
 
 #[test]
 fn an_8_bit_scan_finds_what_an_exact_scan_finds() {
-    let mut dice = Dice(3);
+    let mut dice = SeededRandom(3);
     let center = noise(&mut dice, 1.0);
     let mut with_outlier = center.clone();
     with_outlier[8] = -30.0;
@@ -107,7 +108,7 @@ fn an_8_bit_scan_finds_what_an_exact_scan_finds() {
 
 #[test]
 fn a_shortlist_is_bounded_and_the_same_in_any_order() {
-    let mut dice = Dice(5);
+    let mut dice = SeededRandom(5);
     // Narrow bounds keep four times `k`, and wide ones reach the cap.
     for (width, owners) in [(1, 40..45), (3_000, 45..1000), (9_000_000, 4096..4105)] {
         let entry = |chunk| {
@@ -138,7 +139,7 @@ fn a_shortlist_is_bounded_and_the_same_in_any_order() {
 }
 
 /// A document of up to 300 equal chunks, so that a few documents span several blocks.
-fn random_document(dice: &mut Dice) -> Document {
+fn random_document(dice: &mut SeededRandom) -> Document {
     let teams = [
         json!("dba"),
         json!("dba "),
@@ -173,7 +174,7 @@ fn the_index_of_metadata_selects_exactly_the_chunks_that_meet_a_filter() {
         json!({"metadata": {}, "created_after": 1, "created_before": 0}),
     ];
     let filters = filters.map(|filter| serde_json::from_value::<Filter>(filter).unwrap());
-    let mut dice = Dice(11);
+    let mut dice = SeededRandom(11);
     let mut scratch = Scratch::new(0);
     let mut batch = Batch::default();
     batch.layout.active = model("m", 1);

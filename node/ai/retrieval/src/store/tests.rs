@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_proto::feed;
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
@@ -168,22 +169,13 @@ fn answers(scratch: &Scratch) -> String {
     })
 }
 
-pub(super) struct Dice(pub(super) u64);
-
-impl Dice {
-    pub(super) fn below(&mut self, sides: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005) | 1;
-        (self.0 >> 33) as usize % sides
-    }
-
-    fn text(&mut self, lines: usize) -> String {
-        let mut line = |_| [(); 2].map(|()| WORDS[self.below(WORDS.len())]).join(" ");
-        (0..lines).map(&mut line).collect::<Vec<_>>().join("\n")
-    }
+fn random_text(dice: &mut SeededRandom, lines: usize) -> String {
+    let line = |_| [(); 2].map(|()| dice.of(&WORDS)).join(" ");
+    (0..lines).map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// A batch of random changes, which are also made in `rows`. `None` there is a skipped row.
-fn random_batch(dice: &mut Dice, rows: &mut BTreeMap<String, Option<Document>>) -> Batch {
+fn random_batch(dice: &mut SeededRandom, rows: &mut BTreeMap<String, Option<Document>>) -> Batch {
     let mut batch = Batch::default();
     for _ in 0..dice.below(4) {
         batch.deleted.push(dice.below(30).to_string());
@@ -196,7 +188,7 @@ fn random_batch(dice: &mut Dice, rows: &mut BTreeMap<String, Option<Document>>) 
     for _ in 0..dice.below(9) {
         let key = dice.below(30).to_string();
         let lines = dice.below(4);
-        let document = document(&key, &dice.text(1), &dice.text(lines));
+        let document = document(&key, &random_text(dice, 1), &random_text(dice, lines));
         rows.insert(key, Some(document.clone()));
         batch.documents.push(document);
     }
@@ -215,7 +207,7 @@ fn skipped(key: &str) -> Skipped {
 fn a_store_that_was_changed_at_random_answers_like_one_built_at_once() {
     // About 25 vectors, so that the store goes to 8 bits and back.
     const FLAT_MAX_BYTES: u64 = 25 * 20 * 4;
-    let mut dice = Dice(7);
+    let mut dice = SeededRandom(7);
     let mut rows = BTreeMap::new();
     let mut changed = Scratch::new(FLAT_MAX_BYTES);
     let mut layout = Layout {

@@ -1,5 +1,7 @@
 //! Drains simulated applications, in steps of a millisecond.
 
+use quorumsql_basics::random::SeededRandom;
+
 use super::*;
 
 const NODES: u32 = 3;
@@ -125,11 +127,9 @@ impl Worker {
 }
 
 /// The milliseconds after which the last transaction has ended; `None` if one outlasts the drain.
-fn drain(application: Application, mut seed: u32) -> Option<u32> {
-    let mut random = |below: u32| {
-        seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        (seed >> 8) % below
-    };
+fn drain(application: Application, seed: u64) -> Option<u32> {
+    let mut dice = SeededRandom(seed);
+    let mut random = |limit: u32| dice.below_u64(limit.into()) as u32;
     let period = application.idle_ms + application.inner_ms + application.pause_ms;
     let mut workers: Vec<_> = (0..application.workers)
         .map(|number| Worker::new(application, number, random(period)))

@@ -1,7 +1,9 @@
 //! Liveness: a single writable server is opened whenever no acknowledged write is missing. A
 //! simulated failover manager moves the primary at random, in every way that loses nothing.
 
-use super::properties::Dice;
+use quorumsql_basics::random::SeededRandom;
+
+use super::properties::pick_word;
 use super::{Flavour, Stage, address};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -12,7 +14,7 @@ const BUDGET: usize = 5;
 struct Drill {
     stage: Stage,
     flavour: Flavour,
-    dice: Dice,
+    dice: SeededRandom,
     primary: &'static str,
     position: u64,
     timeline: u32,
@@ -30,7 +32,7 @@ impl Drill {
 
     /// Writes that reach all servers, or none on a quiet database.
     fn write(&mut self) {
-        self.position += self.dice.pick("0 0 1 7").parse::<u64>().unwrap();
+        self.position += self.dice.of(&[0, 0, 1, 7]);
         let at = self.position;
         self.step(&format!("abc at={at} acked=?"));
     }
@@ -40,7 +42,7 @@ impl Drill {
         let at = self.position;
         let next = self.position + 1;
         let ways = "read_only shutdown offline_mode crash waiting_commit";
-        match (self.dice.pick(ways).as_str(), self.flavour) {
+        match (pick_word(&mut self.dice, ways).as_str(), self.flavour) {
             ("read_only", Flavour::Mysql) => "ro".into(),
             ("offline_mode", _) => "votes=sss shut_down".into(),
             (way @ ("crash" | "waiting_commit"), flavour) if self.failures < BUDGET => {
@@ -58,17 +60,18 @@ impl Drill {
     fn move_primary(&mut self) {
         let old = self.primary;
         let others: Vec<_> = NAMES.into_iter().filter(|name| *name != old).collect();
-        let first = usize::from(self.dice.pick("0 1") == "1");
+        let first = self.dice.below(2);
         let new = others[first];
         let other = others[1 - first];
         let end = self.end_of_primary();
         self.timeline += 1;
         let at = self.position;
         let timeline = self.timeline;
-        let clears = self.flavour == Flavour::Mysql && self.dice.pick("keeps clears") == "clears";
+        let clears =
+            self.flavour == Flavour::Mysql && pick_word(&mut self.dice, "keeps clears") == "clears";
         let cleared = if clears { " at=?" } else { "" };
         let promotion = format!("{new} rw timeline={timeline}{cleared}");
-        if self.dice.pick("together apart") == "apart" {
+        if pick_word(&mut self.dice, "together apart") == "apart" {
             self.step(&format!("{old} {end}"));
             self.step(&promotion);
         } else {
@@ -90,19 +93,19 @@ fn the_one_writable_server_is_opened_when_nothing_acknowledged_is_missing() {
             let mut drill = Drill {
                 stage: Stage::open(flavour),
                 flavour,
-                dice: Dice(seed),
+                dice: SeededRandom(seed),
                 primary: "a",
                 position: 5,
                 timeline: 1,
                 failures: 0,
                 story: format!("{flavour:?}, seed {seed}"),
             };
-            let policy = drill.dice.pick("serve_last_known fence_writes");
+            let policy = pick_word(&mut drill.dice, "serve_last_known fence_writes");
             drill.step(&format!(
                 "set minority_policy={policy}, a machines=AAA, b machines=BBB, c machines=CCC"
             ));
             for _ in 0..12 {
-                if drill.dice.pick("same same new") == "new" {
+                if pick_word(&mut drill.dice, "same same new") == "new" {
                     drill.step("set new_holder");
                 }
                 drill.write();

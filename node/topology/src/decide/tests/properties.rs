@@ -2,22 +2,16 @@
 
 use std::time::Duration;
 
+use quorumsql_basics::random::SeededRandom;
+
 use super::{Flavour, Stage, address, command, decide, request};
 use crate::verdict::Verdict;
 use crate::{Phase, Role};
 
-/// A generator of choices, from its seed.
-pub(super) struct Dice(pub(super) u64);
-
-impl Dice {
-    pub(super) fn pick(&mut self, words: &str) -> String {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        let mut words = words.split(' ').cycle();
-        words.nth((self.0 >> 56) as usize).unwrap().to_owned()
-    }
+/// Chooses one of the `words`, which spaces separate.
+pub(super) fn pick_word(dice: &mut SeededRandom, words: &str) -> String {
+    let words: Vec<_> = words.split(' ').collect();
+    dice.of(&words).to_owned()
 }
 
 const ORDERS: [[usize; 3]; 6] = [
@@ -97,8 +91,8 @@ fn random_faults_never_give_two_writers_and_decisions_come_to_rest() {
     ] {
         let events = format!("{ALL} {own}");
         for seed in 0..50_u64 {
-            let mut dice = Dice(seed);
-            let mut pick = |words: &str| dice.pick(words);
+            let mut dice = SeededRandom(seed);
+            let mut pick = |words: &str| pick_word(&mut dice, words);
             let mut stage = Stage::open(flavour);
             let mut story = format!("{flavour:?}");
             for round in 0..30 {

@@ -1,6 +1,7 @@
 //! Checks the invariant under random writes, confirmations, network cuts, crashes, commands and
 //! changes of the leader. A failure prints its seed and the log.
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_types::Protocol;
 
 use super::cluster::Cluster;
@@ -29,24 +30,12 @@ pub(super) fn seeds() -> std::ops::Range<u64> {
     }
 }
 
-/// SplitMix64.
-pub(super) struct Random(pub(super) u64);
-
-impl Random {
-    pub(super) fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % limit as u64) as usize
-    }
-}
-
 /// The cluster after the events of `seed`; an error is the cluster that has lost a write.
 fn simulate(seed: u64, mutate: fn(&mut Servers)) -> Result<Cluster, Box<Cluster>> {
     let protocol = [Protocol::Mysql, Protocol::Pgsql][seed as usize % 2];
     let (count, min_copies) = [(3, 2), (4, 2), (2, 1), (3, 1)][seed as usize / 2 % 4];
     let mut cluster = Cluster::new(protocol, count, min_copies);
-    let mut random = Random(seed);
+    let mut random = SeededRandom(seed);
     if seed >= FIRST_WITH_ZONES {
         let (zones, min_copies) = LAYOUTS[seed as usize / 2 % 4];
         cluster = Cluster::with_zones(protocol, zones, min_copies);
@@ -65,7 +54,7 @@ fn simulate(seed: u64, mutate: fn(&mut Servers)) -> Result<Cluster, Box<Cluster>
     Ok(cluster)
 }
 
-pub(super) fn event(cluster: &mut Cluster, random: &mut Random) {
+pub(super) fn event(cluster: &mut Cluster, random: &mut SeededRandom) {
     let at = random.below(cluster.servers.all.len());
     match random.below(100) {
         0..6 => cluster.servers.write(at),
@@ -79,7 +68,7 @@ pub(super) fn event(cluster: &mut Cluster, random: &mut Random) {
 
 /// Crashes or cuts off the target in step `promote`, which is too short for other disturbances to
 /// hit often. Returns whether that step is running.
-fn lose_target(cluster: &mut Cluster, random: &mut Random) -> bool {
+fn lose_target(cluster: &mut Cluster, random: &mut SeededRandom) -> bool {
     let promotion = &cluster.state.promotion;
     let Some(target) =
         (promotion.target.as_ref()).filter(|_| promotion.step == Some(Step::Promote))
@@ -96,7 +85,7 @@ fn lose_target(cluster: &mut Cluster, random: &mut Random) -> bool {
     true
 }
 
-fn disturb(cluster: &mut Cluster, random: &mut Random, at: usize) {
+fn disturb(cluster: &mut Cluster, random: &mut SeededRandom, at: usize) {
     let server = address(at);
     let writer = cluster.writer();
     let primary = writer.or(cluster.state.promotion.target.as_ref().map(index));
@@ -278,7 +267,7 @@ fn writes_resume_after_the_loss_of_a_zone_or_of_its_writer_at_any_moment() {
     for seed in seeds() {
         let protocol = [Protocol::Mysql, Protocol::Pgsql][seed as usize % 2];
         let (zones, min_copies) = LAYOUTS[seed as usize / 2 % 4];
-        let mut random = Random(seed);
+        let mut random = SeededRandom(seed);
         let mut cluster = Cluster::with_zones(protocol, zones, min_copies);
         for _ in 0..random.below(60) {
             let at = random.below(zones.len());
@@ -327,7 +316,7 @@ fn no_write_is_lost_that_a_copy_confirmed_before_the_last_round() {
     for seed in seeds() {
         let protocol = [Protocol::Mysql, Protocol::Pgsql][seed as usize % 2];
         let count = 2 + seed as usize / 2 % 2;
-        let mut random = Random(seed);
+        let mut random = SeededRandom(seed);
         let mut cluster = super::protected(protocol, count, 1);
         cluster.servers.displace(1);
         (0..random.below(40)).for_each(|_| cluster.tick());
@@ -351,7 +340,7 @@ fn no_write_is_lost_that_a_copy_confirmed_before_the_last_round() {
 fn nothing_but_force_undoes_a_restore() {
     for seed in seeds() {
         let mut cluster = super::protected(Protocol::Pgsql, 3, 2);
-        let mut random = Random(seed);
+        let mut random = SeededRandom(seed);
         cluster.restore(1 + seed as u32 % 2);
         cluster.pass(1);
         (0..EVENTS / 2).for_each(|_| event(&mut cluster, &mut random));

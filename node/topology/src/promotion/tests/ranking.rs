@@ -1,9 +1,10 @@
 //! The choice among replicas of which one is errant, paused or stuck.
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_types::Protocol::{Mysql, Pgsql};
 
 use super::cluster::Cluster;
-use super::model::{Random, seeds};
+use super::model::seeds;
 use super::protected;
 use super::servers::address;
 use crate::decide::{AlertKind, RoleRequest};
@@ -21,7 +22,7 @@ fn die_after_commit(cluster: &mut Cluster, receivers: &[usize]) {
 fn a_sound_replica_with_every_write_is_promoted_and_refusals_are_foretold() {
     let mut refusals = 0;
     for seed in seeds() {
-        let mut random = Random(seed);
+        let mut random = SeededRandom(seed);
         let count = 2 + random.below(3);
         let mut cluster = protected(Mysql, count, 1);
         cluster.domain.members[1].rule = PromotionRule::Prefer;

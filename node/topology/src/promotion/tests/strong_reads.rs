@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_types::Protocol::{Mysql, Pgsql};
 use quorumsql_types::ServerAddress;
 
 use super::cluster::{Cluster, TICK};
-use super::model::{Random, event, seeds};
+use super::model::{event, seeds};
 use super::protected;
 use super::servers::{address, index};
 use crate::promotion::{Entry, TESTIMONY_TIME, Testimony, Waiting, writer_proven_at};
@@ -114,7 +115,7 @@ fn simulate(seed: u64, is_testimony_ignored: bool) -> Result<usize, Vec<String>>
     let protocol = [Mysql, Pgsql][seed as usize % 2];
     let (count, min_copies) = [(3, 2), (4, 2), (2, 1), (3, 1)][seed as usize / 2 % 4];
     let mut cluster = protected(protocol, count, min_copies);
-    let mut random = Random(seed);
+    let mut random = SeededRandom(seed);
     let mut unseen_openings = 0;
     cluster.add_node().is_testimony_ignored = is_testimony_ignored;
     for _ in 0..3000 {

@@ -5,7 +5,7 @@ mod all_tables;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorumsql_harness::random::SeededRandom;
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_store::command::{EditConflicts, Layer, LayerCopy, Value};
 use quorumsql_store::state_machine::root_hash;
 use quorumsql_store::tables::Schema;
@@ -21,7 +21,7 @@ struct Generator(SeededRandom);
 
 impl Generator {
     fn below(&mut self, limit: u64) -> u64 {
-        self.0.below(usize::try_from(limit).unwrap()) as u64
+        self.0.below_u64(limit)
     }
 
     fn op(&mut self) -> Op {

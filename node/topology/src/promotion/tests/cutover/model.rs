@@ -1,7 +1,9 @@
 //! Checks the invariant of a cutover under random writes, crashes, network cuts, failed operations,
 //! commands and changes of the leader. A failure prints its seed and the log.
 
-use super::super::model::{Random, seeds};
+use quorumsql_basics::random::SeededRandom;
+
+use super::super::model::seeds;
 use super::super::servers::address;
 use super::leader::{Bug, Leader};
 use super::sides::{LIMIT, SIZE, identity};
@@ -78,7 +80,7 @@ fn follower(writer: usize) -> usize {
 }
 
 fn simulate(leader: &mut Leader, seed: u64) -> Result<(), &'static str> {
-    let mut random = Random(seed);
+    let mut random = SeededRandom(seed);
     let calm = [15, 40, 100][random.below(3)];
     // Without this, early faults would keep most runs from the later stages.
     let first_fault = random.below(160);
@@ -127,7 +129,7 @@ fn simulate(leader: &mut Leader, seed: u64) -> Result<(), &'static str> {
     leader.check_service()
 }
 
-fn disturb(leader: &mut Leader, random: &mut Random) {
+fn disturb(leader: &mut Leader, random: &mut SeededRandom) {
     let at = [0, SIZE, random.below(2 * SIZE)][random.below(3)];
     match random.below(16) {
         0..3 => leader.sides.crash(at),
