@@ -10,6 +10,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use data_encoding::HEXLOWER;
+
 use crate::error::StartError;
 use crate::own_file;
 
@@ -234,7 +236,7 @@ pub(crate) fn new_uuid() -> io::Result<String> {
 
 /// The usual text form of a UUID.
 pub(crate) fn uuid_text(bytes: &[u8; 16]) -> String {
-    let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
+    let hex = HEXLOWER.encode(bytes);
     [0..8, 8..12, 12..16, 16..20, 20..32]
         .map(|part| &hex[part])
         .join("-")

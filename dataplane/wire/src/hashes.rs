@@ -3,6 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use ed25519_dalek::VerifyingKey;
 
 /// MySQL and MariaDB store this for an account whose password admits nobody.
@@ -13,7 +14,10 @@ const NO_PASSWORD: &[u8] = b"*THISISNOTAVALIDPASSWORDTHATCANBEUSEDHERE";
 #[must_use]
 pub fn is_hash(text: &[u8]) -> bool {
     let digits = text.strip_prefix(b"0x").unwrap_or(text);
-    has_shape(text) || unhex(digits).is_some_and(|bytes| has_shape(&bytes))
+    has_shape(text)
+        || HEXLOWER_PERMISSIVE
+            .decode(digits)
+            .is_ok_and(|bytes| has_shape(&bytes))
 }
 
 /// Whether `text` is a valid key of MariaDB's plugin `ed25519`. Such a key has no prefix, and one
@@ -45,14 +49,6 @@ fn has_shape(text: &[u8]) -> bool {
                 && text.iter().filter(|byte| b"$:".contains(byte)).eq(b"$:$:")
         }
     }
-}
-
-/// The bytes that pairs of hex digits stand for.
-#[must_use]
-pub fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from(digit(&pair[0])? * 16 + digit(pair.get(1)?)?).ok();
-    digits.chunks(2).map(byte).collect()
 }
 
 #[cfg(test)]

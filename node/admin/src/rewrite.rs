@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use quorumsql_sql::Face;
 use quorumsql_sql::engine::EngineError;
 use quorumsql_sql::functions::{ClientFacts, register};
 use quorumsql_sql::lexer::{Kind, Token, tokens};
 use quorumsql_store::tables::Schema;
-use quorumsql_wire::hashes::unhex;
 use quorumsql_wire::sql::quote;
 use rusqlite::Connection;
 
@@ -354,7 +354,8 @@ pub(crate) fn hex_strings(sql: &str) -> Cow<'_, str> {
 
 /// The text with these hex `digits`, if a driver would escape it and a literal can hold it.
 fn escaped_text(digits: &str) -> Option<String> {
-    let text = String::from_utf8(unhex(digits.as_bytes())?).ok()?;
+    let bytes = HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?;
+    let text = String::from_utf8(bytes).ok()?;
     let is_escaped = text.contains(['\\', '\'', '"', '\n', '\r', '\x1a']);
     (is_escaped && !text.contains('\0')).then_some(text)
 }

@@ -1,6 +1,7 @@
 //! Hashes the passwords that no server needs in clear, into the forms that `mysql_users` and
 //! `pgsql_users` accept.
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use quorumsql_wire::hashes::may_be_ed25519_key;
 use quorumsql_wire::mysql::auth::{StoredPassword, native_hash_text};
 use quorumsql_wire::pgsql::password::StoredPassword as PgsqlPassword;
@@ -32,13 +33,9 @@ pub fn stored(table: &str, column: &str, value: &str) -> Option<String> {
 /// Decodes an `additional_password`, which ProxySQL stores as `HEX(password)`. Any other text, such
 /// as a hash from [`stored`], is returned unchanged.
 pub fn additional_password(written: &str) -> String {
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let bytes = written
-        .as_bytes()
-        .chunks(2)
-        .map(|pair| u8::try_from(digit(pair[0])? * 16 + digit(*pair.get(1)?)?).ok());
-    bytes
-        .collect::<Option<_>>()
+    HEXLOWER_PERMISSIVE
+        .decode(written.as_bytes())
+        .ok()
         .and_then(|bytes| String::from_utf8(bytes).ok())
         .unwrap_or_else(|| written.to_owned())
 }

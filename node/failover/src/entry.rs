@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use quorumsql_config::ServerAddress;
 use quorumsql_proto::log::{self as pb, decision::Effect};
 use quorumsql_topology::cutover::{self, Cutover};
@@ -347,10 +348,7 @@ fn bounded(mut evidence: Value) -> String {
 }
 
 fn digest(text: &str) -> String {
-    Sha256::digest(text)
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    HEXLOWER.encode(&Sha256::digest(text))
 }
 
 #[cfg(test)]

@@ -53,6 +53,7 @@ mod weak_commits;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use futures::future::join_all;
 use quorumsql_config::Protocol;
 use quorumsql_documents::Document;
@@ -531,7 +532,7 @@ impl Checker {
         let protocol = tables::prefix(protocol);
         let hash = Sha256::digest(format!("{purpose} password\0{protocol}\0{name}\0{secret}"));
         // The prefix satisfies policies that demand both cases and a special character.
-        Some(format!("Qs-{}", statements::hex(&hash[..bytes])))
+        Some(format!("Qs-{}", HEXLOWER.encode(&hash[..bytes])))
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use quorumsql_config::{ProbeAccount, Protocol};
 use quorumsql_dataplane::DataPlane;
 use quorumsql_runtime::Effective;
@@ -14,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::group::{Account, DEFAULT_MONITOR_PASSWORD, Group, Origin};
-use crate::statements::{Product, hex};
+use crate::statements::Product;
 use crate::survey::probed;
 use crate::visit::{PGSQL_HAS_ROLE, column, probe_account};
 
@@ -141,7 +142,7 @@ impl Creation {
             Protocol::Mysql => {
                 let sql = format!(
                     "SELECT IF(COUNT(*), 't', 'f') FROM mysql.user WHERE User = 0x{}",
-                    hex(name.as_bytes())
+                    HEXLOWER.encode(name.as_bytes())
                 );
                 connection.query(&sql).await?
             }

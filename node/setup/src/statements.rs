@@ -7,6 +7,7 @@
 
 use std::net::IpAddr;
 
+use data_encoding::HEXLOWER;
 use quorumsql_config::Protocol;
 use quorumsql_documents::password_hashes;
 use quorumsql_servers::versions::{ServerVersion, is_mariadb};
@@ -34,10 +35,6 @@ pub(crate) enum Product {
     /// The server sent no greeting, as when no account matches the node's host. Statements use only
     /// the syntax that all products share.
     MariadbOrMysql,
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    quote::hex(bytes).to_lowercase()
 }
 
 /// Whether a name needs no quotes in PostgreSQL and in `pg_hba.conf`. Only the reserved words that
@@ -253,7 +250,7 @@ fn caching_sha2(password: &[u8]) -> Option<String> {
     let hash = Sha2Hash::new(password, salt.map(|byte| b'0' + byte % 64));
     Some(format!(
         "IDENTIFIED WITH caching_sha2_password AS 0x{}",
-        hex(&hash.text())
+        HEXLOWER.encode(&hash.text())
     ))
 }
 

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use data_encoding::HEXLOWER;
 use subtle::ConstantTimeEq as _;
 
 const MAX_AGE: Duration = Duration::from_secs(8 * 3600);
@@ -31,7 +32,7 @@ impl SessionKeys {
         let secret = || {
             let mut bytes = [0_u8; 32];
             getrandom::fill(&mut bytes)?;
-            Ok::<_, getrandom::Error>(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+            Ok::<_, getrandom::Error>(HEXLOWER.encode(&bytes))
         };
         Ok(Self {
             cookie: secret()?,

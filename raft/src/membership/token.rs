@@ -4,6 +4,7 @@
 //! Tokens of earlier builds have the hash of the authority's certificate instead of the key hashes.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use data_encoding::HEXLOWER_PERMISSIVE;
 use sha2::{Digest, Sha256};
 
 use crate::{identity::uuid_text, network::tls::KeyHash};
@@ -46,10 +47,7 @@ impl JoinToken {
 
     pub(crate) fn encode(&self) -> Option<String> {
         let hex = self.cluster_id.replace('-', "");
-        let mut bytes = Vec::with_capacity(16 + 32 * (MAX_PINS + 1));
-        for pair in hex.as_bytes().chunks(2) {
-            bytes.push(u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?);
-        }
+        let mut bytes = HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).ok()?;
         let whole = bytes.len() == 16 && !self.pins.is_empty();
         bytes.extend(self.pins.iter().flatten());
         bytes.extend_from_slice(&self.secret);

@@ -6,6 +6,7 @@
 
 use std::io;
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 use super::{authority::Authority, certificates::write_file};
@@ -24,8 +25,7 @@ pub(crate) fn load(layout: &Layout) -> Option<String> {
     let hash = Sha256::new()
         .chain_update("secret of logins")
         .chain_update(Authority::load(layout).ok()?.key_pem.trim());
-    let digits = hash.finalize().into_iter().map(|b| format!("{b:02x}"));
-    Some(digits.collect())
+    Some(HEXLOWER.encode(&hash.finalize()))
 }
 
 /// Stores the secret from the leader's answer to a join, or from a backup.

@@ -1,5 +1,6 @@
 //! The refusals that clients see.
 
+use data_encoding::HEXLOWER;
 use quorumsql_errors::NodeError;
 use quorumsql_proto::log as pb;
 
@@ -64,7 +65,7 @@ impl Rejection {
 
     /// No answer came in time, so the outcome is unknown.
     pub fn no_answer(waited_ms: u128, client: &[u8; 16], seq: u64) -> Self {
-        let client: String = client.iter().map(|byte| format!("{byte:02x}")).collect();
+        let client = HEXLOWER.encode(client);
         Self::unknown(format!(
             "no answer within {waited_ms} ms; the change may still be applied (request {client}:{seq})"
         ))

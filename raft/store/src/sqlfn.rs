@@ -1,6 +1,7 @@
 //! The SQL functions that the admin interface adds to SQLite.
 
 use chrono::{DateTime, Datelike as _};
+use data_encoding::HEXUPPER;
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Result};
@@ -78,10 +79,7 @@ fn native_password(context: &Context<'_>) -> String {
     let Some(password) = text(context, 0) else {
         return WRONG_TYPE.into();
     };
-    let hash: String = Sha1::digest(Sha1::digest(password))
-        .iter()
-        .map(|byte| format!("{byte:02X}"))
-        .collect();
+    let hash = HEXUPPER.encode(&Sha1::digest(Sha1::digest(password)));
     format!("*{hash}")
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use data_encoding::HEXLOWER;
 use quorumsql_wire::mysql::params::Value;
 
 /// A value is truncated to this many bytes.
@@ -27,9 +28,7 @@ impl Parameters {
     /// Adds a binary value, in hexadecimal.
     pub fn binary(&mut self, value: &[u8]) {
         let mut digits = String::from("0x");
-        for byte in value.iter().take(MAX_VALUE) {
-            let _infallible = write!(digits, "{byte:02x}");
-        }
+        HEXLOWER.encode_append(&value[..value.len().min(MAX_VALUE)], &mut digits);
         self.add(Some(&digits), value.len() > MAX_VALUE);
     }
 

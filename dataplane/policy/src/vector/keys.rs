@@ -3,8 +3,9 @@
 //! A generated literal has only hexadecimal digits between its quotes, so no `sql_mode` or
 //! character set can change its meaning.
 
+use data_encoding::HEXUPPER;
 use quorumsql_wire::mysql::column::kind;
-use quorumsql_wire::sql::quote::{hex, mysql_hex_string};
+use quorumsql_wire::sql::quote::mysql_hex_string;
 
 /// The kind of value in the indexed table's key column.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,7 +51,7 @@ impl KeyType {
     /// Converts a key that the server returned as bytes to the index's text form.
     pub fn text(self, value: Vec<u8>) -> Option<String> {
         match self {
-            Self::Binary => Some(hex(&value)),
+            Self::Binary => Some(HEXUPPER.encode(&value)),
             Self::Number | Self::Padded | Self::Text => String::from_utf8(value).ok(),
         }
     }

@@ -1,5 +1,6 @@
 //! Passwords as they are stored and compared.
 
+use data_encoding::HEXLOWER;
 use md5::{Digest, Md5};
 use subtle::ConstantTimeEq;
 
@@ -119,10 +120,7 @@ fn md5_hex(parts: &[&[u8]]) -> [u8; 32] {
         hash.update(part);
     }
     let mut hex = [0; 32];
-    for (pair, byte) in hex.chunks_exact_mut(2).zip(hash.finalize()) {
-        pair[0] = b"0123456789abcdef"[usize::from(byte >> 4)];
-        pair[1] = b"0123456789abcdef"[usize::from(byte & 15)];
-    }
+    HEXLOWER.encode_mut(&hash.finalize(), &mut hex);
     hex
 }
 

@@ -11,6 +11,8 @@
 //! | PostgreSQL with `standard_conforming_strings=on` | [`string`] |
 //! | PostgreSQL with any settings | [`pgsql_string`] |
 
+use data_encoding::HEXUPPER;
+
 use super::Dialect;
 
 /// Quotes a name for `dialect`.
@@ -44,20 +46,12 @@ pub fn mysql_string(text: &str) -> String {
 
 /// Writes a string in hexadecimal digits, so that no `sql_mode` or character set changes its meaning.
 pub fn mysql_hex_string(text: &str) -> String {
-    format!("_utf8mb4 X'{}'", hex(text.as_bytes()))
+    format!("_utf8mb4 X'{}'", HEXUPPER.encode(text.as_bytes()))
 }
 
 /// Quotes a string as `E'…'`, which does not depend on `standard_conforming_strings`.
 pub fn pgsql_string(text: &str) -> String {
     format!("E{}", mysql_string(text))
-}
-
-/// Writes `bytes` as upper-case hexadecimal digits, as they stand in `X'…'`. Stored keys and ids of
-/// retrieval indexes depend on this form.
-pub fn hex(bytes: &[u8]) -> String {
-    let halves = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    let digit = |half: u8| char::from(b"0123456789ABCDEF"[usize::from(half)]);
-    halves.map(digit).collect()
 }
 
 #[cfg(test)]

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use data_encoding::HEXUPPER;
 use quorumsql_ai_sql::raw::ValueKind;
 use quorumsql_ai_sql::time::{parse_time, split_offset};
 use quorumsql_ai_sql::value::{binary_bytes, binary_summary, typed};
 use quorumsql_ai_tool::large_integer;
-use quorumsql_wire::sql::quote::hex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -243,7 +243,7 @@ fn wanted_terms(value: &Value) -> Vec<Term> {
 fn binary_terms(bytes: Vec<u8>, is_key: bool) -> Vec<Term> {
     let mut terms = vec![Term::Json(canonical(&binary_summary(&bytes, bytes.len())))];
     if is_key {
-        let of_mysql = hex(&bytes);
+        let of_mysql = HEXUPPER.encode(&bytes);
         let of_pgsql = format!("\\x{}", of_mysql.to_lowercase());
         terms.extend([of_mysql, of_pgsql].map(Term::Text));
     } else {

@@ -3,7 +3,7 @@
 //! A stored text never depends on the session. A `TIMESTAMP` or `timestamptz` is stored as a
 //! session in UTC prints it.
 
-use quorumsql_wire::sql::quote::hex;
+use data_encoding::HEXUPPER;
 
 use crate::dialect::Syntax;
 use crate::raw::{Cell, ValueKind};
@@ -95,7 +95,8 @@ impl Column {
         };
         let text = std::str::from_utf8(&bytes).ok();
         Some(match (self.kind, self.syntax) {
-            (ValueKind::Binary, _) => hex(&bytes),
+            // Indexes store this text, so its case must not change.
+            (ValueKind::Binary, _) => HEXUPPER.encode(&bytes),
             // MySQL pads only under PAD_CHAR_TO_FULL_LENGTH, and never in the binary log.
             (ValueKind::Padded, Syntax::Mysql) => text?.trim_end_matches(' ').into(),
             _ => stored_text(text?, self.kind),

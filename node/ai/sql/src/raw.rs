@@ -1,6 +1,8 @@
 //! Rows as the server has sent them, for retrieval's ingest, which must tell text from bytes and
 //! never index a value that was cut.
 
+use data_encoding::HEXLOWER_PERMISSIVE;
+
 /// One value of a raw row.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Cell {
@@ -102,11 +104,10 @@ impl PageBuilder {
     }
 }
 
-/// Decodes the text of a `bytea`: `\x` and hexadecimal digits.
+/// Decodes the text of a `bytea`: `\x` and hexadecimal digits. The text may be cut within a byte.
 pub fn from_hex(text: &[u8]) -> Vec<u8> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
-    let pairs = text.get(2..).unwrap_or_default().as_chunks::<2>().0.iter();
-    pairs
-        .map(|[high, low]| digit(*high) << 4 | digit(*low))
-        .collect()
+    let (pairs, _) = text.get(2..).unwrap_or_default().as_chunks::<2>();
+    HEXLOWER_PERMISSIVE
+        .decode(pairs.as_flattened())
+        .unwrap_or_default()
 }

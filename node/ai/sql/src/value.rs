@@ -5,11 +5,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use quorumsql_ai_tool::{is_large_integer, parse_json_with, replace_numbers};
-use quorumsql_wire::sql::quote::hex;
 use serde_json::{Value, json};
 
-use crate::raw::{ValueKind, from_hex};
+use crate::raw::ValueKind;
 
 /// How much of a binary value its summary shows.
 pub const SUMMARY_BYTES: usize = 64;
@@ -50,7 +50,7 @@ pub fn bits_text(bytes: &[u8]) -> String {
 
 /// The summary of a binary value of `length` bytes that begins with `head`.
 pub fn binary_summary(head: &[u8], length: usize) -> Value {
-    json!({"$bytes": length, "hex": hex(head).to_lowercase()})
+    json!({"$bytes": length, "hex": HEXLOWER.encode(head)})
 }
 
 pub(crate) fn binary_in_base64(head: &[u8], length: usize) -> Value {
@@ -61,10 +61,7 @@ pub(crate) fn binary_in_base64(head: &[u8], length: usize) -> Value {
 pub fn binary_bytes(value: &Value) -> Option<Vec<u8>> {
     let length = value["$bytes"].as_u64()?;
     let bytes = match value["hex"].as_str() {
-        Some(digits) => {
-            let bytes = from_hex(format!("\\x{digits}").as_bytes());
-            hex(&bytes).eq_ignore_ascii_case(digits).then_some(bytes)?
-        }
+        Some(digits) => HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?,
         None => STANDARD.decode(value["base64"].as_str()?).ok()?,
     };
     (bytes.len() as u64 == length).then_some(bytes)

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use quorumsql_host::own_file;
 use quorumsql_proto::feed::Batch;
 use quorumsql_proto::peer::BatchCall;
@@ -166,7 +167,7 @@ impl Files {
     }
 
     fn path(&self, sha256: &[u8]) -> PathBuf {
-        let name: String = sha256.iter().map(|byte| format!("{byte:02x}")).collect();
+        let name = HEXLOWER.encode(sha256);
         self.directory.join(format!("{name}.batch"))
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use data_encoding::HEXUPPER;
 use quorumsql_stats::audit::{Audit, AuditEvent};
 use quorumsql_store::command::{Channel, Origin};
 use quorumsql_wire::hashes::is_hash;
@@ -175,7 +176,7 @@ fn matches(stored: &str, password: &str) -> bool {
     let given = match stored.strip_prefix('*') {
         Some(digits) if digits.len() == 40 && digits.bytes().all(|b| b.is_ascii_hexdigit()) => {
             let twice = Sha1::digest(Sha1::digest(password.as_bytes()));
-            let hex: String = twice.iter().map(|byte| format!("{byte:02X}")).collect();
+            let hex = HEXUPPER.encode(&twice);
             return equal(hex.as_bytes(), digits.to_ascii_uppercase().as_bytes());
         }
         // Other hashes take too long to check for each call.

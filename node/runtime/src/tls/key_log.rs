@@ -1,12 +1,12 @@
 //! `admin-ssl_keylog_file`: secrets of TLS sessions with clients and servers, for tools that decrypt captures.
 
-use std::fmt::Write as _;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use rustix::fs::OFlags;
 
@@ -135,9 +135,7 @@ impl rustls::KeyLog for KeyLogFile {
         let mut line = String::from(label);
         for part in [client_random, secret] {
             line.push(' ');
-            for byte in part {
-                let _infallible = write!(line, "{byte:02x}");
-            }
+            HEXLOWER.encode_append(part, &mut line);
         }
         line.push('\n');
         if let Some((path, file)) = &mut self.open.lock().file

@@ -1,5 +1,6 @@
 //! Encodes results, errors and notices as PostgreSQL messages.
 
+use data_encoding::HEXLOWER;
 use quorumsql_errors::NodeError;
 use quorumsql_wire::pgsql::backend::{self, Column as WireColumn, oid};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
@@ -93,12 +94,9 @@ fn plain(value: &Value, kind: ColumnKind) -> Option<Vec<u8>> {
         return text(value).map(std::borrow::Cow::into_owned);
     }
     let bytes = text(value)?;
-    let mut hex = Vec::with_capacity(2 + 2 * bytes.len());
-    hex.extend_from_slice(b"\\x");
-    for byte in bytes.iter() {
-        hex.extend_from_slice(format!("{byte:02x}").as_bytes());
-    }
-    Some(hex)
+    let mut hex = String::from("\\x");
+    HEXLOWER.encode_append(&bytes, &mut hex);
+    Some(hex.into_bytes())
 }
 
 fn binary(value: &Value, kind: ColumnKind) -> Option<Vec<u8>> {

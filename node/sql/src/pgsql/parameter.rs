@@ -54,6 +54,7 @@ fn text_parameter(text: &str, type_oid: u32) -> Option<Value> {
         },
         oid::BYTEA => {
             let digits = text.strip_prefix("\\x")?;
+            // Unlike `data_encoding`, this takes a last single digit for a byte.
             let pairs = digits.as_bytes().chunks(2).map(|pair| {
                 std::str::from_utf8(pair)
                     .ok()

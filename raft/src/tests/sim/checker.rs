@@ -5,6 +5,7 @@ use std::{
     fmt,
 };
 
+use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags, types::ValueRef};
 use tokio::time::Instant;
@@ -280,6 +281,6 @@ fn cell(value: ValueRef<'_>) -> String {
         ValueRef::Integer(number) => number.to_string(),
         ValueRef::Real(number) => number.to_string(),
         ValueRef::Text(text) => String::from_utf8_lossy(text).into_owned(),
-        ValueRef::Blob(bytes) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+        ValueRef::Blob(bytes) => HEXLOWER.encode(bytes),
     }
 }

@@ -1,6 +1,7 @@
 //! Tests that the schema of a closed feature level never changes. A cluster at that level has run its
 //! migration already, so a column that is added there would never reach the cluster.
 
+use data_encoding::HEXLOWER;
 use rusqlite::Connection;
 use sha2::{Digest as _, Sha256};
 
@@ -37,7 +38,7 @@ fn fingerprint(level: u32) -> String {
         text += &format!("\n{} {}", variable.name, variable.kind.as_str());
     }
     let hash = Sha256::digest(text);
-    hash[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(&hash[..8])
 }
 
 #[test]

@@ -6,6 +6,7 @@ pub(super) mod signatures;
 
 use std::fmt;
 
+use data_encoding::HEXUPPER;
 use rsa::PublicKey;
 use rsa::pkcs8::DecodePublicKey;
 use sha1::Sha1;
@@ -124,17 +125,12 @@ impl StoredPassword {
     #[must_use]
     pub fn stand_in(like: &str, secret: &[u8], user: &str) -> String {
         let random = |what: &[u8]| sha256(&[secret, what, user.as_bytes()]);
-        let hex = |bytes: &[u8]| {
-            bytes
-                .iter()
-                .fold(String::new(), |text, byte| text + &format!("{byte:02X}"))
-        };
         match Self::parse(like.as_bytes()) {
-            Self::Native(_) => format!("*{}", hex(&random(b"native")[..20])),
+            Self::Native(_) => format!("*{}", HEXUPPER.encode(&random(b"native")[..20])),
             Self::Sha2(hash) => {
                 String::from_utf8_lossy(&hash.stand_in(&random(b"sha2")).text()).into_owned()
             }
-            Self::Clear(_) | Self::Empty => hex(&random(b"clear")),
+            Self::Clear(_) | Self::Empty => HEXUPPER.encode(&random(b"clear")),
         }
     }
 
@@ -163,7 +159,8 @@ impl fmt::Debug for StoredPassword {
     }
 }
 
-/// `*` and 40 hex digits.
+/// `*` and 40 hex digits. A `+` may stand for the leading zero of a byte, which `data_encoding`
+/// would refuse; the stored text would then count as a password in clear.
 fn parse_native(text: &[u8]) -> Option<[u8; 20]> {
     let digits = text
         .strip_prefix(b"*")
@@ -178,13 +175,8 @@ fn parse_native(text: &[u8]) -> Option<[u8; 20]> {
 /// The `*HEX` form of a password.
 #[must_use]
 pub fn native_hash_text(password: &[u8]) -> String {
-    use std::fmt::Write;
-    native_stage2(&native_stage1(password))
-        .iter()
-        .fold(String::from("*"), |mut text, byte| {
-            let _ = write!(text, "{byte:02X}");
-            text
-        })
+    let stage2 = native_stage2(&native_stage1(password));
+    format!("*{}", HEXUPPER.encode(&stage2))
 }
 
 /// Why a password could not be encrypted for a server.

@@ -1,12 +1,11 @@
+use data_encoding::HEXLOWER_PERMISSIVE;
+
 use super::*;
 
 const SCRAMBLE: &Scramble = b"abcdefgh12345678ABCD";
 
 fn hex(text: &str) -> Vec<u8> {
-    (0..text.len())
-        .step_by(2)
-        .map(|i| u8::from_str_radix(&text[i..i + 2], 16).unwrap())
-        .collect()
+    HEXLOWER_PERMISSIVE.decode(text.as_bytes()).unwrap()
 }
 
 /// `authentication_string` of a user with password `secret`, made by MySQL 9.7.

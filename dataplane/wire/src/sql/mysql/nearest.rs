@@ -16,10 +16,11 @@ mod unsupported;
 
 use std::ops::Range;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
+
 pub use self::unsupported::Unsupported;
 use super::files::unescape;
 use super::lexer::Lexer;
-use crate::hashes::unhex;
 use crate::sql::token::Token;
 use crate::sql::{Encoding, ScanOptions};
 
@@ -390,6 +391,7 @@ impl<'a> Cursor<'a> {
     /// A string or a parameter. Drivers write bytes as `_binary'…'`, `X'…'` or `0x…`.
     fn constant(&mut self) -> Option<Vec<u8>> {
         self.word(INTRODUCERS);
+        let unhex = |digits| HEXLOWER_PERMISSIVE.decode(digits).ok();
         let (value, length) = match (self.peek(), self.ahead(1)) {
             (Token::Word(_, b"x" | b"X"), Token::String(digits)) => (unhex(digits), 2),
             (Token::Number([b'0', b'x', digits @ ..]), _) => (unhex(digits), 1),

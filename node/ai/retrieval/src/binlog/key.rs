@@ -1,9 +1,9 @@
 //! Converts a key in a row image to the text that the index stores.
 
+use data_encoding::HEXUPPER;
 use mysql_common::binlog::value::BinlogValue;
 use mysql_common::value::Value;
 use quorumsql_ai_sql::time::mysql_timestamp;
-use quorumsql_wire::sql::quote::hex;
 
 /// The type of a key column. A row image shows neither signedness nor character set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -137,7 +137,7 @@ fn time(value: &Value, digits: usize) -> Option<String> {
 }
 
 fn padded_hex(bytes: &[u8], length: usize) -> String {
-    format!("{:0<width$}", hex(bytes), width = 2 * length)
+    format!("{:0<width$}", HEXUPPER.encode(bytes), width = 2 * length)
 }
 
 /// Both possible spellings of a UUID. MariaDB stores the five groups in order or reversed,

@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_encoding::HEXUPPER;
 use parking_lot::Mutex;
 use quorumsql_proto::admin::{GetIngestRequest, IngestRun, StartIngestRequest};
 use quorumsql_proto::ai::Topic;
-use quorumsql_wire::sql::quote::hex;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
@@ -109,7 +109,7 @@ impl Runs {
         getrandom::fill(&mut id).map_err(|error| Status::internal(error.to_string()))?;
         let (reports, progress) = watch::channel(Progress::default());
         let run = Arc::new(Run {
-            id: hex(&id),
+            id: HEXUPPER.encode(&id),
             source: request.source.clone(),
             progress,
             outcome: watch::Sender::new(Outcome::Running),

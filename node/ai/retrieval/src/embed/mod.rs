@@ -21,9 +21,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use data_encoding::HEXUPPER;
 use parking_lot::Mutex;
 use quorumsql_basics::backoff::Backoff;
-use quorumsql_wire::sql::quote::hex;
 
 use self::cache::Cache;
 use self::health::Health;
@@ -404,7 +404,7 @@ impl Model {
             window.is_none() && recipe.pooling == plain.pooling && recipe.passage_prefix.is_empty();
         if !is_plain && !self.is_column() {
             let settings = serde_json::json!([window, recipe.pooling, recipe.passage_prefix]);
-            let mark = hex(&digest([settings.to_string().as_bytes()])[..8]);
+            let mark = HEXUPPER.encode(&digest([settings.to_string().as_bytes()])[..8]);
             let end = self.id.trim_end_matches(REQUESTED_SUFFIX).len();
             self.id.insert_str(end, &format!("/{mark}"));
         }

@@ -4,9 +4,9 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use data_encoding::HEXUPPER;
 use quorumsql_ai_sql::raw::Page;
 use quorumsql_ai_tool::now_ms;
-use quorumsql_wire::sql::quote::hex;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -136,7 +136,7 @@ impl Definition {
         let filter = json!([source.where_sql, watermark.tombstone_column]).to_string();
         let mode = json!(watermark.mode).to_string();
         let shape = digest([&self.salt(fit)[..], filter.as_bytes(), mode.as_bytes()]);
-        hex(&shape)
+        HEXUPPER.encode(&shape)
     }
 }
 

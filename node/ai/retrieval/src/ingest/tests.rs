@@ -1,8 +1,8 @@
 //! Tests of the pure parts: chunks, documents, cursors and decisions.
 
+use data_encoding::HEXUPPER;
 use quorumsql_ai_sql::raw::{Cell, ValueKind};
 use quorumsql_proto::ai;
-use quorumsql_wire::sql::quote::hex;
 use serde_json::{Value, json};
 
 use super::cursor::{Pass, Place};
@@ -310,7 +310,7 @@ fn a_model_with_vectors_stays_until_its_successor_has_all() {
 #[test]
 fn the_stored_hash_stays_what_it_is() {
     assert_eq!(
-        hex(&digest([&b"a"[..], b"bc"])),
+        HEXUPPER.encode(&digest([&b"a"[..], b"bc"])),
         "9A8ACCA1B6C6C0BEFD3FBC756AED625D"
     );
 }

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
+use data_encoding::HEXUPPER;
 use quorumsql_ai_sql::dialect::Syntax;
-use quorumsql_wire::sql::quote::hex;
 
 use crate::batch::{Document, Hash, Model};
 use crate::config::{Sink, SinkFormat};
@@ -46,8 +46,9 @@ impl Entry {
         }
         let model_id = model.map_or("", |model| &model.id);
         Self {
-            row_id: hex(&digest([&source_id.to_le_bytes()[..], key.as_bytes()])),
-            version: hex(&digest([&document.row_hash[..], model_id.as_bytes()])),
+            // Sinks store both values, so their case must not change.
+            row_id: HEXUPPER.encode(&digest([&source_id.to_le_bytes()[..], key.as_bytes()])),
+            version: HEXUPPER.encode(&digest([&document.row_hash[..], model_id.as_bytes()])),
             vectors: model.map(|_| vectors),
             document,
             written,

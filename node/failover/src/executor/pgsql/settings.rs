@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use data_encoding::HEXLOWER;
 use quorumsql_config::{ProbeAccount, Protocol, ServerAddress};
 use quorumsql_topology::promotion::{Waiting, parse_conninfo, replication_options};
 use sha2::{Digest, Sha256};
@@ -26,8 +27,7 @@ const MAX_CONNINFO: usize = 1023;
 /// The `application_name` of the standby at `address`.
 pub(crate) fn standby_name(address: &ServerAddress) -> String {
     let hash = Sha256::digest(address.to_string());
-    let digits: Vec<_> = hash[..8].iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("quorumsql_{}", digits.concat())
+    format!("quorumsql_{}", HEXLOWER.encode(&hash[..8]))
 }
 
 /// Whether [`standby_name`] gives this name to some address.

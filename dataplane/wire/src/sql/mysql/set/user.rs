@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use data_encoding::HEXUPPER;
+
+use crate::sql::ScanOptions;
 use crate::sql::mysql::files::unescape;
 use crate::sql::mysql::lexer::{Lexer, is_value};
 use crate::sql::token::Token;
-use crate::sql::{ScanOptions, quote};
 
 /// The longest name that MySQL accepts.
 const MAX_NAME: usize = 64;
@@ -180,7 +182,7 @@ fn binary(parts: &[Part]) -> Option<String> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    format!("x'{}'", quote::hex(bytes))
+    format!("x'{}'", HEXUPPER.encode(bytes))
 }
 
 /// An expression for the string `value` that means the same with and without NO_BACKSLASH_ESCAPES.

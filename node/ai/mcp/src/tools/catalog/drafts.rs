@@ -1,9 +1,9 @@
 //! Builds the entry that each writing `llm.*` tool stores, from the tool's arguments.
 
+use data_encoding::HEXLOWER;
 use quorumsql_ai_retrieval::words::words;
 use quorumsql_ai_sql::read_only::check_read_only;
 use quorumsql_ai_tool::{ErrorCode, ToolError};
-use quorumsql_wire::sql::quote::hex;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -62,7 +62,7 @@ fn key(view: &View<'_>, parameter: &str) -> Result<String, Error> {
 }
 
 fn hash(text: &str) -> String {
-    hex(&Sha256::digest(text)[..8]).to_lowercase()
+    HEXLOWER.encode(&Sha256::digest(text)[..8])
 }
 
 /// `llm.summary_upsert`.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use data_encoding::HEXUPPER;
 use quorumsql_config::{HostgroupId, ServerAddress};
 use quorumsql_store::command::{TableRows, Value};
 use quorumsql_topology::cutover::Cause;
@@ -198,7 +199,7 @@ fn constant(value: &Value) -> String {
         Value::Integer(number) => number.to_string(),
         Value::Real(number) => number.to_string(),
         Value::Text(text) => quote::string(text),
-        Value::Blob(bytes) => format!("X'{}'", quote::hex(bytes)),
+        Value::Blob(bytes) => format!("X'{}'", HEXUPPER.encode(bytes)),
     }
 }
 
