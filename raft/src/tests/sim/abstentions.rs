@@ -54,6 +54,8 @@ fn a_leader_whose_disk_pauses_is_succeeded_and_returns() {
 fn nothing_is_acknowledged_while_all_disks_pause_and_all_go_on() {
     simulate(async {
         let cluster = Cluster::form(plan()).await;
+        // When the first leader is known, the others may not have stored the membership yet.
+        cluster.settle().await;
         let mut client = Client::new(1, 1);
         NODES.for_each(|id| cluster.disk(id).pause(PAUSE));
         let outcome = client.insert(&cluster, None, PAUSE - ms(5000)).await;

@@ -14,6 +14,9 @@ const EVENTS: usize = 3000;
 /// The seeds from this one on have zones.
 const FIRST_WITH_ZONES: u64 = 1 << 20;
 
+/// A seed that enlists a replica in the primary's own segment, which few seeds do.
+const ENLISTS_IN_OWN_SEGMENT: u64 = FIRST_WITH_ZONES + 36;
+
 /// The zone of each server, and `min_copies`. Each layout outlasts its first zone.
 const LAYOUTS: [(&[u32], u8); 4] = [
     (&[1, 1, 2, 2], 2),
@@ -155,7 +158,9 @@ fn no_acknowledged_write_is_lost_and_every_domain_recovers() {
         "because no other segment does",
         "is in the primary's segment",
     ];
-    let all = seeds().chain(FIRST_WITH_ZONES..FIRST_WITH_ZONES + seeds().end / 2);
+    let all = seeds()
+        .chain(FIRST_WITH_ZONES..FIRST_WITH_ZONES + seeds().end / 2)
+        .chain([ENLISTS_IN_OWN_SEGMENT]);
     for seed in all.clone() {
         let mut cluster = simulate(seed, |_| {}).unwrap_or_else(|lost| {
             panic!(
