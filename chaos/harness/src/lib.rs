@@ -32,8 +32,6 @@ mod reservation;
 pub mod runner;
 pub mod servers;
 pub mod wait;
-
-pub use quorumsql_basics::random;
 pub mod wire;
 
 pub use depth::depth;

@@ -1,6 +1,6 @@
 //! The helpers with which both grammars write random steps.
 
-use quorumsql_harness::random::SeededRandom;
+use quorumsql_basics::random::SeededRandom;
 
 use crate::checks::marker;
 use crate::script::Step;

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use futures::future::select_all;
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_config::rules::RuleRow;
-use quorumsql_harness::random::SeededRandom;
 use tokio::time::timeout;
 
 use crate::checks::{self, CLIENTS, Found, Stored};

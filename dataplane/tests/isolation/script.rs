@@ -9,7 +9,7 @@
 
 use std::fmt;
 
-use quorumsql_harness::random::SeededRandom;
+use quorumsql_basics::random::SeededRandom;
 
 /// A socket write of a client, or another action.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::depth;
-use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wire::pgsql::{
     Connection, ErrorFields, Target, bind, close, copy_data, copy_done, copy_fail, describe,

@@ -4,13 +4,13 @@ use std::future::Future;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+pub(crate) use quorumsql_basics::random::SeededRandom;
 pub(crate) use quorumsql_harness::admin::admin;
 use quorumsql_harness::admin::connect;
 use quorumsql_harness::client::{Rows, mysql_login, pgsql_login, rows};
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::process;
 use quorumsql_harness::process::python_program;
-pub(crate) use quorumsql_harness::random::SeededRandom;
 pub(crate) use quorumsql_harness::wait::eventually;
 use quorumsql_harness::wait::{PATIENCE, equal};
 

@@ -158,7 +158,7 @@ async fn myvector_is_routed_unchanged(lab: &Lab<'_>) {
     let seen = "SET GLOBAL general_log = 0; SELECT HEX(argument) FROM mysql.general_log";
     let seen = lab.root(Role::Replica, seen);
     for text in texts {
-        let hex: String = text.bytes().map(|byte| format!("{byte:02X}")).collect();
+        let hex = data_encoding::HEXUPPER.encode(text.as_bytes());
         assert!(seen.lines().any(|line| line == hex), "{text}");
     }
     lab.root(Role::Primary, "DROP FUNCTION myvector_distance");

@@ -12,10 +12,10 @@ mod dialects;
 
 use std::time::{Duration, Instant};
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_config::{Protocol, Server as PlacedServer};
 use quorumsql_harness::client::{Client, Rows};
 use quorumsql_harness::depth;
-use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres, Server};
 use quorumsql_harness::wait::{PATIENCE, Polling, eventually};
 use tokio::time::timeout;

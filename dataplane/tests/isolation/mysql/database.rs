@@ -2,8 +2,8 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::installed::is_chosen;
-use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 
 use super::dialogue::MysqlDialogue;

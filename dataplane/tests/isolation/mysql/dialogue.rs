@@ -174,9 +174,9 @@ impl Dialogue for MysqlDialogue {
                 out.extend(command(byte::QUIT, b""));
             }
             "raw" => {
-                let bytes: Vec<u8> = (0..rest.len() / 2)
-                    .map(|i| u8::from_str_radix(&rest[2 * i..2 * i + 2], 16).unwrap())
-                    .collect();
+                let bytes = data_encoding::HEXLOWER_PERMISSIVE
+                    .decode(rest.as_bytes())
+                    .unwrap();
                 self.plain(message, out, bytes[0], &bytes[1..]);
             }
             _ => panic!("no message: {message}"),

@@ -1,6 +1,6 @@
 //! Direct connections to PostgreSQL, for set-up and for the expected results.
 
-use quorumsql_harness::random::SeededRandom;
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::servers::Postgres;
 use tokio_postgres::Client;
 

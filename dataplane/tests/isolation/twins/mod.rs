@@ -8,10 +8,10 @@ mod postgres;
 
 use std::time::{Duration, Instant};
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_config::Protocol;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_harness::depth;
-use quorumsql_harness::random::SeededRandom;
 
 use crate::script::dice;
 use crate::{block_on, variable};

@@ -83,13 +83,11 @@ fn hex(bytes: &[u8]) -> String {
         hasher.write(bytes);
         return format!("{} bytes: {:016x}", bytes.len(), hasher.finish());
     }
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(bytes)
 }
 
 /// Decodes the hex notation of the cases.
 fn unhex(text: &str) -> Vec<u8> {
-    let digit = |at: usize| {
-        u8::from_str_radix(text.get(at..at + 2).unwrap_or_default(), 16).expect("hex in a case")
-    };
-    (0..text.len()).step_by(2).map(digit).collect()
+    let bytes = data_encoding::HEXLOWER_PERMISSIVE.decode(text.as_bytes());
+    bytes.expect("hex in a case")
 }

@@ -1,6 +1,6 @@
 //! The features of a round, and random configurations as admin statements.
 
-use quorumsql_harness::random::SeededRandom;
+use quorumsql_basics::random::SeededRandom;
 
 use super::lab::{PRIMARY_AGAIN, READER, REPLICA_AGAIN, SEPARATE, WRITER};
 

@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering::SeqCst;
 
 use anyhow::{Result, anyhow, ensure};
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::client::Protocol;
 use quorumsql_harness::depth;
-use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::wait::try_eventually;
 use tokio::time::sleep;
 

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::client::Protocol;
-use quorumsql_harness::random::SeededRandom;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::RwLock;
 

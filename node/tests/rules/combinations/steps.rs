@@ -2,8 +2,8 @@
 //! with each statement. Sessions change only their own rows, so no answer depends on timing. Rules
 //! find statements by the aliases `report` and `overdue`.
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::client::Protocol;
-use quorumsql_harness::random::SeededRandom;
 
 use super::connection::{Form, Transaction};
 

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::depth;
 use quorumsql_harness::process::signal_pid;
-use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::Embeddings;
 use quorumsql_harness::wait::wait_for;
 use rustix::process::Signal;

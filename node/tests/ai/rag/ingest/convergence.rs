@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
+use quorumsql_basics::random::SeededRandom;
 use quorumsql_harness::depth;
 use quorumsql_harness::process::{Signal, free_port, signal_pid};
-use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::{MariaDb, Postgres, Relay};
 use quorumsql_harness::wait::wait_for;
 use serde_json::json;
