@@ -1,5 +1,6 @@
 //! Decodes the parameters of Bind, in text or binary format.
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use quorumsql_errors::NodeError;
 use quorumsql_wire::pgsql::backend::oid;
 use quorumsql_wire::pgsql::frontend::Format;
@@ -54,13 +55,8 @@ fn text_parameter(text: &str, type_oid: u32) -> Option<Value> {
         },
         oid::BYTEA => {
             let digits = text.strip_prefix("\\x")?;
-            // Unlike `data_encoding`, this takes a last single digit for a byte.
-            let pairs = digits.as_bytes().chunks(2).map(|pair| {
-                std::str::from_utf8(pair)
-                    .ok()
-                    .and_then(|pair| u8::from_str_radix(pair, 16).ok())
-            });
-            pairs.collect::<Option<Vec<u8>>>().map(Value::Blob)
+            let bytes = HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?;
+            Some(Value::Blob(bytes))
         }
         _ => Some(Value::Text(text.into())),
     }
@@ -133,6 +129,7 @@ mod tests {
                 Some(Value::Text("x".into())),
             ),
             (b"x", oid::INT4, Format::Text, None),
+            (b"\\x00f", oid::BYTEA, Format::Text, None),
             (b"\0", oid::INT8, Format::Binary, None),
             (b"\0\x01", oid::NUMERIC, Format::Binary, None),
         ] {

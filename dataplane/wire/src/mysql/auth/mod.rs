@@ -6,7 +6,7 @@ pub(super) mod signatures;
 
 use std::fmt;
 
-use data_encoding::HEXUPPER;
+use data_encoding::{HEXUPPER, HEXUPPER_PERMISSIVE};
 use rsa::PublicKey;
 use rsa::pkcs8::DecodePublicKey;
 use sha1::Sha1;
@@ -159,17 +159,10 @@ impl fmt::Debug for StoredPassword {
     }
 }
 
-/// `*` and 40 hex digits. A `+` may stand for the leading zero of a byte, which `data_encoding`
-/// would refuse; the stored text would then count as a password in clear.
+/// `*` and 40 hex digits.
 fn parse_native(text: &[u8]) -> Option<[u8; 20]> {
-    let digits = text
-        .strip_prefix(b"*")
-        .filter(|digits| digits.len() == 40)?;
-    let mut stage2 = [0; 20];
-    for (byte, pair) in stage2.iter_mut().zip(digits.chunks(2)) {
-        *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-    }
-    Some(stage2)
+    let digits = text.strip_prefix(b"*")?;
+    HEXUPPER_PERMISSIVE.decode(digits).ok()?.try_into().ok()
 }
 
 /// The `*HEX` form of a password.
