@@ -138,7 +138,7 @@ fn an_ordinary_user_serves_pgbouncers_file_and_others_join_later() {
         let mut node = home.start("./quorumsql run pgbouncer.ini");
         wait_for_port(&mut node, 6432);
         assert!(can_log_in(6432, "demo") && !can_log_in(6432, "later"));
-        another_node_joins(&home);
+        step!(another_node_joins(&home));
     });
 }
 

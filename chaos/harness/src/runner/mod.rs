@@ -14,7 +14,8 @@
 //! `step!(name = f(…))` gives another name. Choosing a test chooses its steps. Code without a mark
 //! is the fixture: it runs until the last chosen step has ended. A step that the test does not
 //! reach, such as one for the other protocol or only for long runs, is reported as ignored. Marks
-//! work only on the test's own thread, and not inside another macro.
+//! work only on the test's own thread, and not inside another macro. An attribute on a mark has no
+//! effect.
 //!
 //! After a failure the test starts again with a new fixture, for the steps that are left. Only
 //! those that need a failed stage cannot run.
