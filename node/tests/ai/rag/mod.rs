@@ -37,7 +37,7 @@ fn rows_are_found_through_three_nodes() {
 #[test]
 fn binlogs_sinks_distance_and_access_checks_work() {
     let lab = &mut lab::start(depth(1, 3), &PATIENT);
-    step!(binlog::check(lab));
+    steps!(binlog::check(lab));
     steps!(sink::check(lab));
     steps!(distance::check(lab));
     steps!(deletions = ingest::deletions::check(lab));
