@@ -215,7 +215,7 @@ fn no_acknowledged_write_is_lost_in_a_managed_domain() {
         let (first_round, _) = output.split_once("whole and quiet").expect("a round");
         // MySQL may refuse a failover after a stall.
         assert!(first_round.contains("replaced after") || servers.starts_with("mysql"));
-        assert!(first_round.contains("no replica reaches the writer"));
+        assert!(first_round.contains("no replica reaches the primary"));
         assert!(!output.contains("the primary changed in 0 "));
         assert!(!output.contains("clients gave up 0 "));
     }
