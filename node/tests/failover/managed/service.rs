@@ -2,13 +2,14 @@
 //! replicas are rebuilt.
 
 use std::env::var;
+use std::path::PathBuf;
 use std::time::Instant;
 
-use quorumsql_harness::depth;
 use quorumsql_harness::installed::SERVER_ACCOUNT;
 use quorumsql_harness::process::{Signal, run as run_program, signal_pid};
 use quorumsql_harness::servers::{ManagedServer, Mysql9, Product, RejoinService};
 use quorumsql_harness::wait::eventually;
+use quorumsql_harness::{depth, own_file};
 
 use super::host_setup;
 use super::lab::Lab;
@@ -440,6 +441,25 @@ async fn nothing_happens_without_a_quorum_or_in_a_downtime(hosts: &mut Hosts) {
     hosts.wait_back(old).await;
 }
 
+/// Nothing shows what a stopped server has committed since the failover.
+async fn a_rebuild_keeps_the_binary_log_of_a_stopped_primary(hosts: &mut Hosts) {
+    let [old, first, second] = hosts.lab.roles();
+    let _created = hosts.lab[old].query("CREATE DATABASE last_write");
+    hosts.lab.servers[old].shut_down();
+    hosts.lab.wait_writer(&[first, second]).await;
+    hosts.install_example_command(old);
+    let order = format!("FAILOVER REBUILD '{}'", hosts.lab[old].address());
+    hosts.lab.command(order).await;
+    hosts.wait_back(old).await;
+    hosts.lab.wait_whole().await;
+    let has_last_write = |file: &PathBuf| {
+        let log = own_file::read(file).expect("a kept file");
+        String::from_utf8_lossy(&log).contains("last_write")
+    };
+    let files = hosts.services[old].kept_files();
+    assert!(files.iter().any(has_last_write), "{files:?}");
+}
+
 async fn nothing_happens_after_force(hosts: &mut Hosts) {
     let [old, first, _] = hosts.lab.roles();
     let from = hosts.log_length(old);
@@ -605,10 +625,10 @@ async fn broken_standbys_return_without_a_person() {
     let mut hosts = Hosts::start(Product::Postgres, 1).await;
     step!(host_setup::one_command_writes_the_files_of_a_working_service(&hosts.lab).await);
     hosts.lab.set_policy("min_copies = 1").await;
-    step!(a_standby_past_the_fork_is_rewound(&mut hosts,).await);
+    step!(a_standby_past_the_fork_is_rewound(&mut hosts).await);
     hosts.promote_by_force().await;
-    stage!(a_standby_that_lacks_wal_is_rebuilt_where_the_host_has_opted_in(&mut hosts,).await);
-    step!(a_standby_past_a_forced_fork_keeps_its_rows(&mut hosts,).await);
+    stage!(a_standby_that_lacks_wal_is_rebuilt_where_the_host_has_opted_in(&mut hosts).await);
+    step!(a_standby_past_a_forced_fork_keeps_its_rows(&mut hosts).await);
 }
 
 impl Drop for Hosts {
@@ -644,13 +664,13 @@ async fn mysql_is_cloned_despite_a_named_time_zone_and_a_persisted_character_set
 async fn postgresql_returns_without_a_person() {
     use Incident::{Frozen, Killed, Rebooted, SwitchedOver};
     let mut hosts = Hosts::start(Product::Postgres, 3).await;
-    step!(nothing_needed_is_destroyed(&mut hosts,).await);
-    step!(crashed_servers_that_are_needed_are_started(&mut hosts,).await);
+    step!(nothing_needed_is_destroyed(&mut hosts).await);
+    step!(crashed_servers_that_are_needed_are_started(&mut hosts).await);
     // `promote_and_rebuild` has a killed primary too.
     let incidents = [Frozen, Killed, Rebooted, SwitchedOver];
     step!(each_incident_is_survived = hosts.survive_in_turn(&incidents, depth(1, 10)).await);
-    step!(nothing_happens_without_a_quorum_or_in_a_downtime(&mut hosts,).await);
-    step!(nothing_happens_after_force(&mut hosts,).await);
+    step!(nothing_happens_without_a_quorum_or_in_a_downtime(&mut hosts).await);
+    step!(nothing_happens_after_force(&mut hosts).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
@@ -659,8 +679,9 @@ async fn mariadb_returns_without_a_person() {
     let mut hosts = Hosts::start(Product::MariaDb, depth(1, 3)).await;
     let incidents = [Crashed, Frozen, Killed, Rebooted, SwitchedOver];
     step!(each_incident_is_survived = hosts.survive_in_turn(&incidents, depth(2, 10)).await);
-    step!(crashed_servers_that_are_needed_are_started(&mut hosts,).await);
-    step!(nothing_happens_after_force(&mut hosts,).await);
+    step!(crashed_servers_that_are_needed_are_started(&mut hosts).await);
+    step!(a_rebuild_keeps_the_binary_log_of_a_stopped_primary(&mut hosts).await);
+    step!(nothing_happens_after_force(&mut hosts).await);
 }
 
 mod long {

@@ -132,7 +132,8 @@ impl Service<'_> {
         }
         self.check(order, &journal.plan)?;
         journal.plan.require_not_in_use()?;
-        if order.is_automatic {
+        // A restart hides a former writer's errant transactions from `has_written`.
+        if order.is_automatic || is_replaced && !order.discard {
             self.keep_binlog(host, order.id);
         }
         if self.state.has_begun() {
