@@ -344,11 +344,11 @@ async fn work_ends_on_a_former_address_that_falls_silent(lab: &mut Lab) {
 #[has_steps]
 async fn all_cases(servers: [Database; 3]) {
     let mut lab = Lab::start(servers).await;
-    stage!(a_position_holds_only_for_the_replica_that_told_it(&lab,).await);
-    step!(reads_find_the_replica_that_keeps_up(&lab,).await);
-    step!(a_kill_goes_to_the_machine_of_its_statement(&lab,).await);
-    stage!(the_position_of_the_writer_follows_its_address(&lab,).await);
-    step!(work_ends_on_a_former_address_that_falls_silent(&mut lab,).await);
+    stage!(a_position_holds_only_for_the_replica_that_told_it(&lab).await);
+    step!(reads_find_the_replica_that_keeps_up(&lab).await);
+    step!(a_kill_goes_to_the_machine_of_its_statement(&lab).await);
+    stage!(the_position_of_the_writer_follows_its_address(&lab).await);
+    step!(work_ends_on_a_former_address_that_falls_silent(&mut lab).await);
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
