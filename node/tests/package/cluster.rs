@@ -45,6 +45,8 @@ impl<'a> Cluster<'a> {
         workspace.shell(&format!(
             "cp -a /var/lib/dpkg .; : > dpkg/triggers/File; mkdir -m 700 {HOME}"
         ));
+        // systemd gets a /tmp of its own, which would hide the tools of a checkout there.
+        workspace.shell(&format!("install -Dt {HOME}/bin \"$(command -v grpcurl)\""));
         let hosts = Hosts::start(workspace, databases);
         let boot = |name| {
             let own_files = format!(
@@ -70,7 +72,7 @@ impl<'a> Cluster<'a> {
         // The variables stand for the passwords that the reader types at prompts.
         let script = format!(
             "export QUORUMSQL_APP_PASSWORD={PASSWORD} QUORUMSQL_DBA_PASSWORD={PASSWORD} \
-             PGPASSWORD={PASSWORD}; cd {HOME}\n{commands}"
+             PGPASSWORD={PASSWORD} PATH=$PATH:{HOME}/bin; cd {HOME}\n{commands}"
         );
         match self.nodes.get(host) {
             Some(systemd) => systemd.try_run(self.workspace, &script),
