@@ -31,12 +31,17 @@ const MAX_INDEX_BYTES: usize = 16 << 20;
 /// The incident's name until the recovery has shown where the log is truncated.
 const PENDING: &str = "pending";
 
-/// The last files of the log, the oldest first.
-fn last_files(host: &Host<'_>, index: &Path) -> anyhow::Result<Vec<PathBuf>> {
+/// The files of the log, the oldest first.
+fn files(host: &Host<'_>, index: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let text = user_file::read_from(host.open(index)?, MAX_INDEX_BYTES)?;
-    let names: Vec<_> = text.lines().collect();
-    let last = names[names.len().saturating_sub(FILES)..].iter();
-    Ok(last.map(|name| host.config.data_dir.join(name)).collect())
+    let names = text.lines();
+    Ok(names.map(|name| host.config.data_dir.join(name)).collect())
+}
+
+/// The files that a recovery can affect, the oldest first.
+fn last_files(host: &Host<'_>, index: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let mut files = files(host, index)?;
+    Ok(files.split_off(files.len().saturating_sub(FILES)))
 }
 
 /// Whether the server has ended without closing its log.
@@ -68,13 +73,17 @@ impl<'a> Copies<'a> {
         }
     }
 
-    /// Copies the end of the log, as far as the cap allows.
-    pub(super) fn make(&self) -> anyhow::Result<()> {
+    fn create_pending(&self) -> anyhow::Result<PathBuf> {
         // An interrupted recovery may have truncated the log already.
         if self.discarded.path(PENDING).exists() {
             self.trim()?;
         }
-        let pending = self.discarded.create(PENDING)?;
+        Ok(self.discarded.create(PENDING)?)
+    }
+
+    /// Copies what a recovery can truncate, as far as the cap allows.
+    pub(super) fn make(&self) -> anyhow::Result<()> {
+        let pending = self.create_pending()?;
         let mut room = self.discarded.cap_bytes;
         for path in last_files(self.host, self.index)?.iter().rev() {
             let copy = pending.join(path.file_name().unwrap_or_default());
@@ -83,14 +92,37 @@ impl<'a> Copies<'a> {
         Ok(quorumsql_host::own_file::open(&pending)?.sync_all()?)
     }
 
-    /// Keeps the end of the log whole, as `incident`.
+    /// Keeps as much of the log's end as the cap allows, as `incident`.
     pub(super) fn keep(&self, incident: &str) -> anyhow::Result<()> {
+        // The server has no log, or has lost its files.
+        if !self.index.try_exists()? {
+            return Ok(());
+        }
         let kept = self.discarded.path(incident);
         if !kept.exists() {
-            self.make()?;
-            fs::rename(self.discarded.path(PENDING), &kept)?;
+            let pending = self.create_pending()?;
+            if let Err(error) = self.fill(&pending) {
+                // The rebuild's journal needs room on the same disk.
+                fs::remove_dir_all(&pending)?;
+                return Err(error);
+            }
+            fs::rename(&pending, &kept)?;
         }
         Ok(self.discarded.prune(&kept)?)
+    }
+
+    /// Copies files from the newest on, until the cap is reached. No count of files will do,
+    /// because each start of the server begins another.
+    fn fill(&self, directory: &Path) -> anyhow::Result<()> {
+        let mut room = self.discarded.cap_bytes;
+        for path in files(self.host, self.index)?.iter().rev() {
+            // Operators delete the oldest files by hand when a disk is full.
+            if room > 0 && path.try_exists()? {
+                let copy = directory.join(path.file_name().unwrap_or_default());
+                room -= copy_end(&self.host.open(path)?, &copy, room)?;
+            }
+        }
+        Ok(quorumsql_host::own_file::open(directory)?.sync_all()?)
     }
 
     /// Reduces the copies to the part that the log has lost since [`Self::make`]. Returns a line

@@ -270,6 +270,18 @@ impl Hosts {
              'bash', '{host}rebuild', '--defaults-file={host}my.cnf']\n"
         ));
     }
+
+    /// Runs `script` in the stopped server's data directory, before the rebuild is ordered.
+    async fn stop_and_rebuild_the_primary(&mut self, script: &str) {
+        let [old, first, second] = self.lab.roles();
+        self.lab.servers[old].shut_down();
+        self.lab.wait_writer(&[first, second]).await;
+        shell("root", &self.lab[old].data(), script);
+        self.install_example_command(old);
+        let order = format!("FAILOVER REBUILD '{}'", self.lab[old].address());
+        self.lab.command(order).await;
+        self.wait_back(old).await;
+    }
 }
 
 /// Broken replicas.
@@ -443,14 +455,11 @@ async fn nothing_happens_without_a_quorum_or_in_a_downtime(hosts: &mut Hosts) {
 
 /// Nothing shows what a stopped server has committed since the failover.
 async fn a_rebuild_keeps_the_binary_log_of_a_stopped_primary(hosts: &mut Hosts) {
-    let [old, first, second] = hosts.lab.roles();
+    let old = hosts.lab.writer;
     let _created = hosts.lab[old].query("CREATE DATABASE last_write");
-    hosts.lab.servers[old].shut_down();
-    hosts.lab.wait_writer(&[first, second]).await;
-    hosts.install_example_command(old);
-    let order = format!("FAILOVER REBUILD '{}'", hosts.lab[old].address());
-    hosts.lab.command(order).await;
-    hosts.wait_back(old).await;
+    // Restarts rotate the log too.
+    let _rotated = hosts.lab[old].query(&"FLUSH LOCAL BINARY LOGS;".repeat(4));
+    hosts.stop_and_rebuild_the_primary("true").await;
     hosts.lab.wait_whole().await;
     let has_last_write = |file: &PathBuf| {
         let log = own_file::read(file).expect("a kept file");
@@ -458,6 +467,18 @@ async fn a_rebuild_keeps_the_binary_log_of_a_stopped_primary(hosts: &mut Hosts) 
     };
     let files = hosts.services[old].kept_files();
     assert!(files.iter().any(has_last_write), "{files:?}");
+}
+
+async fn a_rebuild_keeps_the_old_data_if_it_cannot_save_the_binary_log(hosts: &mut Hosts) {
+    let address = hosts.lab[hosts.lab.writer].address();
+    // The agent reads only files of the data directory's owner.
+    let damage = "chown root $(tail -1 binlog.index)";
+    hosts.stop_and_rebuild_the_primary(damage).await;
+    let status = ["old data is kept", "its binary log could not be saved"];
+    hosts.lab.wait_alert(&status).await;
+    let release = format!("FAILOVER RELEASE '{address}'");
+    hosts.lab.command(release).await;
+    hosts.lab.wait_whole().await;
 }
 
 async fn nothing_happens_after_force(hosts: &mut Hosts) {
@@ -681,6 +702,7 @@ async fn mariadb_returns_without_a_person() {
     step!(each_incident_is_survived = hosts.survive_in_turn(&incidents, depth(2, 10)).await);
     step!(crashed_servers_that_are_needed_are_started(&mut hosts).await);
     step!(a_rebuild_keeps_the_binary_log_of_a_stopped_primary(&mut hosts).await);
+    step!(a_rebuild_keeps_the_old_data_if_it_cannot_save_the_binary_log(&mut hosts).await);
     step!(nothing_happens_after_force(&mut hosts).await);
 }
 

@@ -156,14 +156,12 @@ impl Service<'_> {
     }
 
     /// Keeps the end of the binary log, as a rejoin would.
-    pub(super) fn keep_binlog(&self, host: &Host<'_>, id: u64) {
-        if let Product::MariaDb(settings) | Product::Mysql(settings) = &self.config.product {
-            let discarded = Discarded::new(self.state.path("discarded"), self.config.keep_mib);
-            let copies = binlog::Copies::new(host, &settings.binlog_index, &discarded);
-            if let Err(error) = copies.keep(&format!("rebuild-{id}")) {
-                tracing::warn!("cannot keep the end of the binary log: {error:#}");
-            }
-        }
+    pub(super) fn keep_binlog(&self, host: &Host<'_>, id: u64) -> anyhow::Result<()> {
+        let (Product::MariaDb(settings) | Product::Mysql(settings)) = &self.config.product else {
+            return Ok(());
+        };
+        let discarded = Discarded::new(self.state.path("discarded"), self.config.keep_mib);
+        binlog::Copies::new(host, &settings.binlog_index, &discarded).keep(&format!("rebuild-{id}"))
     }
 }
 

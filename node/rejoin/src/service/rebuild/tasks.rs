@@ -133,8 +133,15 @@ impl Service<'_> {
         self.check(order, &journal.plan)?;
         journal.plan.require_not_in_use()?;
         // A restart hides a former writer's errant transactions from `has_written`.
-        if order.is_automatic || is_replaced && !order.discard {
-            self.keep_binlog(host, order.id);
+        if (order.is_automatic || is_replaced && !order.discard)
+            && let Err(error) = self.keep_binlog(host, order.id)
+        {
+            tracing::warn!("cannot keep the end of the binary log: {error:#}");
+            if is_replaced {
+                let doubt = "its binary log could not be saved";
+                journal.plan.doubt.get_or_insert(doubt.into());
+                self.check(order, &journal.plan)?;
+            }
         }
         if self.state.has_begun() {
             self.state.finish()?;
