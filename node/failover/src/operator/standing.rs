@@ -159,6 +159,7 @@ impl Operator {
                 writer_timeline: timelines.map_or(0, |timelines| timelines.writer),
                 oldest_lossless_timeline: timelines
                     .map_or(0, |timelines| timelines.oldest_lossless),
+                is_writer: state.writers().any(|writer| *writer == server),
             })
         })
         .await
