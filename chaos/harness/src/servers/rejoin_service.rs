@@ -136,9 +136,18 @@ impl RejoinService {
     /// # Panics
     /// When the file cannot be written.
     pub fn add_section(&mut self, section: &str) {
+        self.edit(|config| config + section);
+    }
+
+    /// [`Self::add_section`] for a line outside the sections.
+    pub fn add_key(&mut self, line: &str) {
+        self.edit(|config| format!("{line}\n{config}"));
+    }
+
+    fn edit(&mut self, change: impl FnOnce(String) -> String) {
         let file = self.path("rejoin.toml");
         let config = crate::own_file::read_to_string(&file).expect("the service's file");
-        fs::write(file, config + section).expect("the directory is ours");
+        fs::write(file, change(config)).expect("the directory is ours");
         self.restart();
     }
 

@@ -1,5 +1,5 @@
-//! Detects a crash from a server's binary log, and copies the part that MariaDB's recovery
-//! truncates.
+//! Detects a crash from a server's binary log, and copies the part that MariaDB's recovery or a
+//! rebuild would delete.
 //!
 //! A copy has the size of the original, with a hole after the first events. Positions thus stay
 //! valid for `mariadb-binlog --start-position`, even in an encrypted log.
@@ -13,6 +13,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::Context as _;
 use quorumsql_host::user_file;
 use rustix::fs::FallocateFlags;
+use serde::{Deserialize, Serialize};
 
 use super::host::Host;
 use crate::discarded::Discarded;
@@ -31,6 +32,13 @@ const MAX_INDEX_BYTES: usize = 16 << 20;
 /// The incident's name until the recovery has shown where the log is truncated.
 const PENDING: &str = "pending";
 
+/// A place in the log.
+#[derive(Deserialize, PartialEq, Eq, Serialize)]
+pub(super) struct Position {
+    file: PathBuf,
+    offset: u64,
+}
+
 /// The files of the log, the oldest first.
 fn files(host: &Host<'_>, index: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let text = user_file::read_from(host.open(index)?, MAX_INDEX_BYTES)?;
@@ -44,10 +52,37 @@ fn last_files(host: &Host<'_>, index: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(files.split_off(files.len().saturating_sub(FILES)))
 }
 
+pub(super) fn end(host: &Host<'_>, index: &Path) -> anyhow::Result<Position> {
+    let file = last_file(host, index)?;
+    let offset = fs::metadata(&file)?.len();
+    Ok(Position { file, offset })
+}
+
+/// The size of the log behind `start`. All of it counts if `start` has been purged or reset.
+pub(super) fn bytes_since(
+    host: &Host<'_>,
+    index: &Path,
+    start: Option<&Position>,
+) -> anyhow::Result<u64> {
+    let mut bytes = 0;
+    for file in files(host, index)?.iter().rev() {
+        let size = fs::metadata(file).map_or(0, |it| it.len());
+        if let Some(start) = start.filter(|it| it.file == *file && it.offset <= size) {
+            return Ok(bytes + size - start.offset);
+        }
+        bytes += size;
+    }
+    Ok(bytes)
+}
+
+fn last_file(host: &Host<'_>, index: &Path) -> anyhow::Result<PathBuf> {
+    let last = files(host, index)?.pop();
+    last.with_context(|| format!("{} names no binary log", index.display()))
+}
+
 /// Whether the server has ended without closing its log.
 pub(super) fn is_in_use(host: &Host<'_>, index: &Path) -> anyhow::Result<bool> {
-    let last = last_files(host, index)?.pop();
-    let last = last.with_context(|| format!("{} names no binary log", index.display()))?;
+    let last = last_file(host, index)?;
     let mut head = [0; FLAGS_OFFSET + 1];
     match host.open(&last)?.read_exact_at(&mut head, 0) {
         // The server crashed while creating the file.
@@ -94,10 +129,6 @@ impl<'a> Copies<'a> {
 
     /// Keeps as much of the log's end as the cap allows, as `incident`.
     pub(super) fn keep(&self, incident: &str) -> anyhow::Result<()> {
-        // The server has no log, or has lost its files.
-        if !self.index.try_exists()? {
-            return Ok(());
-        }
         let kept = self.discarded.path(incident);
         if !kept.exists() {
             let pending = self.create_pending()?;

@@ -49,7 +49,9 @@ struct ConfigFile {
     /// The agent's own directory, by default `/var/lib/quorumsql-rejoin/UNIT`. The server's user
     /// must be able to enter it.
     state_dir: Option<PathBuf>,
-    /// The most MiB of discarded transactions that are kept, by default 1024.
+    /// The most MiB of discarded transactions that are kept, by default 1024. A rebuild keeps the
+    /// old data of a former MySQL or MariaDB primary that has logged more since the agent last saw
+    /// it in use, unless the value is 0.
     keep_mib: Option<u32>,
     /// A command that replaces `systemctl`, as a list of words. It runs as root, so `pg_ctl` needs
     /// `runuser -u postgres --` before it. On PostgreSQL, use a fast shutdown. **On MySQL and

@@ -141,7 +141,10 @@ impl Service<'_> {
 
     async fn take_turn(&mut self) -> anyhow::Result<Turn> {
         if self.cluster.is_outdated(Urgency::Routine) {
+            let end = self.binlog_end();
             self.cluster.ask().await;
+            // An older record only makes a rebuild more careful.
+            let _is_repeated = end.map(|end| self.note_use(&end));
         }
         let custody = self.tend_rebuild().await;
         let is_paused = self.is_terminated || Instant::now() < self.paused_until;

@@ -68,8 +68,16 @@ impl State {
         read().with_context(|| format!("cannot read {}", path.display()))
     }
 
-    /// Replaces a record atomically and durably.
+    /// Replaces a record atomically and durably, even on a full disk.
     pub(super) fn write(&self, name: &str, record: &impl Serialize) -> anyhow::Result<()> {
+        self.write_if_room(name, record).or_else(|_| {
+            files::remove(&self.path(RESERVE))?;
+            self.write_if_room(name, record)
+        })
+    }
+
+    /// Replaces a record atomically and durably, but leaves the reserve to a rebuild.
+    pub(super) fn write_if_room(&self, name: &str, record: &impl Serialize) -> anyhow::Result<()> {
         let path = self.path(name);
         let new = self.path("record.new");
         let write = || {
@@ -78,9 +86,7 @@ impl State {
             fs::rename(&new, &path)?;
             anyhow::Ok(own_file::open(&self.0)?.sync_all()?)
         };
-        let written =
-            write().or_else(|_| files::remove(&self.path(RESERVE)).and_then(|()| write()));
-        written.with_context(|| format!("cannot write {}", path.display()))
+        write().with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// Creates a subdirectory that belongs to the server's owner. The service writes nothing there.

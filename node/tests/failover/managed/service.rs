@@ -271,12 +271,18 @@ impl Hosts {
         ));
     }
 
-    /// Runs `script` in the stopped server's data directory, before the rebuild is ordered.
-    async fn stop_and_rebuild_the_primary(&mut self, script: &str) {
+    /// Writes twice as much as a service with `keep_mib = 1` saves.
+    fn lengthen_the_binary_log(&self) {
+        let _written = self.lab[self.lab.writer].query(
+            "CREATE DATABASE IF NOT EXISTS bulk; CREATE OR REPLACE TABLE bulk.t (b LONGBLOB); \
+             SET binlog_format = ROW; INSERT INTO bulk.t VALUES (repeat('x', 2 << 20))",
+        );
+    }
+
+    async fn stop_and_rebuild_the_primary(&mut self) {
         let [old, first, second] = self.lab.roles();
         self.lab.servers[old].shut_down();
         self.lab.wait_writer(&[first, second]).await;
-        shell("root", &self.lab[old].data(), script);
         self.install_example_command(old);
         let order = format!("FAILOVER REBUILD '{}'", self.lab[old].address());
         self.lab.command(order).await;
@@ -456,10 +462,16 @@ async fn nothing_happens_without_a_quorum_or_in_a_downtime(hosts: &mut Hosts) {
 /// Nothing shows what a stopped server has committed since the failover.
 async fn a_rebuild_keeps_the_binary_log_of_a_stopped_primary(hosts: &mut Hosts) {
     let old = hosts.lab.writer;
+    // What the server has logged while in use is no reason to keep its data.
+    hosts.lengthen_the_binary_log();
+    hosts.services[old].process.kill();
+    let from = hosts.log_length(old);
+    hosts.services[old].add_key("keep_mib = 1");
+    hosts.wait_logged(old, from, "the server runs").await;
     let _created = hosts.lab[old].query("CREATE DATABASE last_write");
     // Restarts rotate the log too.
     let _rotated = hosts.lab[old].query(&"FLUSH LOCAL BINARY LOGS;".repeat(4));
-    hosts.stop_and_rebuild_the_primary("true").await;
+    hosts.stop_and_rebuild_the_primary().await;
     hosts.lab.wait_whole().await;
     let has_last_write = |file: &PathBuf| {
         let log = own_file::read(file).expect("a kept file");
@@ -470,11 +482,14 @@ async fn a_rebuild_keeps_the_binary_log_of_a_stopped_primary(hosts: &mut Hosts) 
 }
 
 async fn a_rebuild_keeps_the_old_data_if_it_cannot_save_the_binary_log(hosts: &mut Hosts) {
-    let address = hosts.lab[hosts.lab.writer].address();
-    // The agent reads only files of the data directory's owner.
-    let damage = "chown root $(tail -1 binlog.index)";
-    hosts.stop_and_rebuild_the_primary(damage).await;
-    let status = ["old data is kept", "its binary log could not be saved"];
+    let old = hosts.lab.writer;
+    let address = hosts.lab[old].address();
+    hosts.services[old].add_key("keep_mib = 1");
+    // To the service, these writes may as well be from after the failover.
+    hosts.services[old].process.kill();
+    hosts.lengthen_the_binary_log();
+    hosts.stop_and_rebuild_the_primary().await;
+    let status = ["old data is kept", "has grown by more than keep_mib"];
     hosts.lab.wait_alert(&status).await;
     let release = format!("FAILOVER RELEASE '{address}'");
     hosts.lab.command(release).await;

@@ -9,10 +9,8 @@ use quorumsql_topology::promotion::ReplicaFault;
 use quorumsql_topology::promotion::rebuild::Event;
 use quorumsql_topology::rejoin::{HostAction, HostView, LocalServer, Standing, next_action};
 
-use crate::discarded::Discarded;
-use crate::service::config::Product;
 use crate::service::host::Host;
-use crate::service::{RetryTimer, Service, binlog, mysql, set_status};
+use crate::service::{RetryTimer, Service, set_status};
 
 /// The attempts at one action after which a rejoin counts as impossible.
 const MAX_ATTEMPTS: u32 = 3;
@@ -27,8 +25,6 @@ const DAY_MS: u64 = 86_400_000;
 
 /// The file with the times of the last day's automatic rebuilds.
 const TIMES: &str = "automatic-rebuilds.json";
-/// The file that says whether the server has committed something since its last use.
-const HAS_WRITTEN: &str = "has-written.json";
 
 /// The signs that a server cannot come back with its own data.
 #[derive(Default)]
@@ -128,40 +124,6 @@ impl Service<'_> {
             self.state.write(TIMES, &times)?;
         }
         outcome
-    }
-
-    pub(super) fn has_written(&self) -> anyhow::Result<bool> {
-        self.state.read(HAS_WRITTEN)
-    }
-
-    /// Records that a running MySQL or MariaDB has committed something while out of use. Its GTIDs do
-    /// not tell such errant transactions from the commits that waited when it was replaced.
-    pub(in crate::service) async fn note_writes(&self) -> anyhow::Result<()> {
-        let (Product::MariaDb(settings) | Product::Mysql(settings)) = &self.config.product else {
-            return Ok(());
-        };
-        let before = self.has_written()?;
-        let after = match self.cluster.standing() {
-            Some(Standing::Replica) => false,
-            Some(Standing::Replaced | Standing::Exempt | Standing::Unproven) => {
-                before || mysql::has_committed_alone(settings).await?
-            }
-            Some(Standing::Replaceable | Standing::Needed) | None => before,
-        };
-        if after == before {
-            Ok(())
-        } else {
-            self.state.write(HAS_WRITTEN, &after)
-        }
-    }
-
-    /// Keeps the end of the binary log, as a rejoin would.
-    pub(super) fn keep_binlog(&self, host: &Host<'_>, id: u64) -> anyhow::Result<()> {
-        let (Product::MariaDb(settings) | Product::Mysql(settings)) = &self.config.product else {
-            return Ok(());
-        };
-        let discarded = Discarded::new(self.state.path("discarded"), self.config.keep_mib);
-        binlog::Copies::new(host, &settings.binlog_index, &discarded).keep(&format!("rebuild-{id}"))
     }
 }
 

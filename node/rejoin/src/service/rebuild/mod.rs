@@ -8,6 +8,7 @@
 //! files. The cluster's rules are in [`quorumsql_topology::promotion::rebuild`].
 
 mod automatic;
+mod errant;
 mod journal;
 mod start;
 mod tasks;

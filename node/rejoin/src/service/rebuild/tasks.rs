@@ -138,8 +138,8 @@ impl Service<'_> {
         {
             tracing::warn!("cannot keep the end of the binary log: {error:#}");
             if is_replaced {
-                let doubt = "its binary log could not be saved";
-                journal.plan.doubt.get_or_insert(doubt.into());
+                let doubt = format!("its binary log could not be saved ({error:#})");
+                journal.plan.doubt.get_or_insert(doubt);
                 self.check(order, &journal.plan)?;
             }
         }
