@@ -472,6 +472,7 @@ async fn a_rebuild_keeps_the_binary_log_of_a_stopped_primary(hosts: &mut Hosts) 
     // Restarts rotate the log too.
     let _rotated = hosts.lab[old].query(&"FLUSH LOCAL BINARY LOGS;".repeat(4));
     hosts.stop_and_rebuild_the_primary().await;
+    hosts.wait_logged(old, from, "deleting the old data").await;
     hosts.lab.wait_whole().await;
     let has_last_write = |file: &PathBuf| {
         let log = own_file::read(file).expect("a kept file");
