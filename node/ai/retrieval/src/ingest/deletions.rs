@@ -2,12 +2,14 @@
 //! needs neither all keys in memory nor the server's sort order.
 //!
 //! Every pass looks up all keys of a small source. In a large one it does so on evidence: the table
-//! has fewer rows than the index, or a sample of the keys lacks a row, as after a reload.
+//! has fewer rows than the index, or a sample of the keys lacks a row, as after a reload. If the
+//! table has more rows than the index, or cannot be counted, the keys are looked up after a rest.
 //!
 //! A document without a row is removed at once, however many there are. In case the deletion was a
 //! mistake, the store keeps the row's key and vectors for [`KEEP_DELETED`]. A restored row has its
 //! old watermark, so the kept keys are looked up too.
 
+use std::cmp::Ordering;
 use std::collections::HashSet;
 use std::time::Duration;
 
@@ -27,11 +29,40 @@ const SMALL_SOURCE_KEYS: usize = 10_000;
 /// The random keys that each refresh looks up in a larger source. They take one statement, and
 /// notice the loss of 1 % of the rows in 99 of 100 refreshes.
 const SAMPLE_KEYS: usize = 500;
-/// After a count of its rows, a table rests this many times as long, so that counting takes at most
+/// After a count or a comparison, a table rests this many times as long, so that each takes at most
 /// 1 % of one of the server's processes.
-const COUNT_REST_FACTOR: u32 = 100;
+const REST_FACTOR: u32 = 100;
 /// The pause between comparisons of a table that can hide rows without moving a watermark.
 const PRIVACY_PAUSE_MS: u64 = 60_000;
+
+/// The pause after work that reads a whole table.
+#[derive(Default)]
+pub(super) struct Rest {
+    until: Option<Instant>,
+}
+
+impl Rest {
+    fn after_work_since(began: Instant) -> Self {
+        Self {
+            until: Some(began + began.elapsed() * REST_FACTOR),
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        self.until.is_none_or(|until| Instant::now() >= until)
+    }
+}
+
+/// `rows_to_keys` compares the table's rows with the index's keys; `None` if a count is missing.
+fn calls_for_comparison(rows_to_keys: Option<Ordering>, rest: &Rest) -> bool {
+    match rows_to_keys {
+        Some(Ordering::Less) => true,
+        Some(Ordering::Equal) => false,
+        // Rows that the index leaves out can hide a deletion. They are usual and they stay, so they
+        // must not cause a comparison at every pass.
+        Some(Ordering::Greater) | None => rest.is_over(),
+    }
+}
 
 impl Task {
     /// Whether `reconcile_hours` have passed, or an older build has left documents without a row.
@@ -73,7 +104,7 @@ impl Task {
         if keys.await?.len() <= SMALL_SOURCE_KEYS || self.manual_run.is_some() {
             return Ok(true);
         }
-        if self.has_fewer_rows(table).await? {
+        if self.is_count_suspicious(table).await? {
             return Ok(true);
         }
         let sample = self.index.read(|store| store.random_keys(SAMPLE_KEYS));
@@ -81,19 +112,21 @@ impl Task {
         Ok(!self.missing(table, sample).await?.is_empty())
     }
 
-    /// Whether the table has fewer rows than the index has keys, after a pass has read all changes.
-    async fn has_fewer_rows(&mut self, table: &Table) -> Result<bool, IngestError> {
-        let began = Instant::now();
-        if self.reading.next_count.is_some_and(|next| began < next) {
+    /// Whether the number of rows calls for a comparison, after a pass has read all changes.
+    async fn is_count_suspicious(&mut self, table: &Table) -> Result<bool, IngestError> {
+        if !self.reading.count_rest.is_over() {
             return Ok(false);
         }
+        let began = Instant::now();
         let rows = table.count().await;
-        self.reading.next_count = Some(began + began.elapsed() * COUNT_REST_FACTOR);
-        // A table may be too large to count within the time limit, and must still be indexed.
-        let Ok(Some(rows)) = rows else {
-            return Ok(false);
+        self.reading.count_rest = Rest::after_work_since(began);
+        let rows_to_keys = match rows {
+            Ok(Some(rows)) => self.key_count(rows).await?.map(|keys| rows.cmp(&keys)),
+            // A table may be too large to count within the time limit, and must still be indexed.
+            Ok(None) | Err(_) => None,
         };
-        Ok(self.key_count(rows).await?.is_some_and(|keys| keys > rows))
+        let rest = &self.reading.comparison_rest;
+        Ok(calls_for_comparison(rows_to_keys, rest))
     }
 
     /// Deletes the documents that have no row. `scanned` is the number of rows that a scan has just
@@ -108,7 +141,10 @@ impl Task {
             None => false,
         };
         if !is_whole {
-            self.compare(table).await?;
+            let began = Instant::now();
+            let compared = self.compare(table).await;
+            self.reading.comparison_rest = Rest::after_work_since(began);
+            compared?;
         }
         self.index.cursor.reconciled_ms = now_ms();
         self.index.cursor.refusal.clear();
@@ -218,5 +254,27 @@ impl Task {
             self.stage(key, Change::Delete).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_count_that_proves_nothing_calls_for_a_comparison_after_a_rest() {
+        use Ordering::{Equal, Greater, Less};
+        let decisions = |rest: &Rest| {
+            [Some(Less), Some(Equal), Some(Greater), None].map(|it| calls_for_comparison(it, rest))
+        };
+        assert_eq!(decisions(&Rest::default()), [true, false, true, true]);
+
+        let began = Instant::now();
+        tokio::time::advance(Duration::from_secs(6)).await;
+        let rest = Rest::after_work_since(began);
+        tokio::time::advance(Duration::from_secs(593)).await;
+        assert_eq!(decisions(&rest), [true, false, false, false]);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(decisions(&rest), [true, false, true, true]);
     }
 }

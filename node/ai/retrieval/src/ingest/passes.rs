@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::chunks::WindowFit;
 use super::cursor::{Pass, Place};
+use super::deletions::Rest;
 use super::document::{Change, Row, Skip};
 use super::table::{PAGE_ROWS, Rows, Table, Window};
 use super::task::Task;
@@ -43,8 +44,8 @@ pub(super) struct ReadState {
     page_rows: usize,
     scan_time: Duration,
     scanned_at: Option<Instant>,
-    /// The table's rows are not counted again before this time.
-    pub(super) next_count: Option<Instant>,
+    pub(super) count_rest: Rest,
+    pub(super) comparison_rest: Rest,
     /// Whether a pass has ended since the task began.
     has_synced: bool,
 }

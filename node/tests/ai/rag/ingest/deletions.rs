@@ -58,8 +58,13 @@ fn rows_that_return_keep_their_vectors(lab: &Lab, model: &Embeddings) {
 fn rows_leave_a_large_source(lab: &Lab) {
     let count = |content: &Content| content.documents.len();
     await_content(lab, (1, LARGE), &10_100, count);
-    // No sample would find this one row, and the new row makes up for it in number.
-    lab.on_postgres("DELETE FROM stock WHERE id = 7; INSERT INTO stock (body) VALUES ('')");
+    // The index never gets rows below the watermark, so the table has more rows than it has keys.
+    lab.on_postgres("DELETE FROM stock WHERE id = 6; INSERT INTO stock VALUES (-1, ''), (-2, '')");
+    await_content(lab, (1, LARGE), &10_099, count);
+    // A sample rarely finds this one row, and the new row makes up for it in number.
+    lab.on_postgres(
+        "DELETE FROM stock WHERE id IN (-1, -2, 7); INSERT INTO stock (body) VALUES ('')",
+    );
     let has = |content: &Content| ["7", "10101"].map(|key| content.documents.contains_key(key));
     await_content(lab, (1, LARGE), &[false, true], has);
     // No count would find these, whose new keys are below the watermark.
