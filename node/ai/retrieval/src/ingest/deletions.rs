@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use super::IngestError;
 use super::document::Change;
+use super::rest::Rest;
 use super::table::{PAGE_ROWS, Table};
 use super::task::Task;
 use crate::machine::Machine;
@@ -31,27 +32,9 @@ const SMALL_SOURCE_KEYS: usize = 10_000;
 const SAMPLE_KEYS: usize = 500;
 /// After a count or a comparison, a table rests this many times as long, so that each takes at most
 /// 1 % of one of the server's processes.
-const REST_FACTOR: u32 = 100;
+const REST_FACTOR: u32 = 99;
 /// The pause between comparisons of a table that can hide rows without moving a watermark.
 const PRIVACY_PAUSE_MS: u64 = 60_000;
-
-/// The pause after work that reads a whole table.
-#[derive(Default)]
-pub(super) struct Rest {
-    until: Option<Instant>,
-}
-
-impl Rest {
-    fn after_work_since(began: Instant) -> Self {
-        Self {
-            until: Some(began + began.elapsed() * REST_FACTOR),
-        }
-    }
-
-    fn is_over(&self) -> bool {
-        self.until.is_none_or(|until| Instant::now() >= until)
-    }
-}
 
 /// `rows_to_keys` compares the table's rows with the index's keys; `None` if a count is missing.
 fn calls_for_comparison(rows_to_keys: Option<Ordering>, rest: &Rest) -> bool {
@@ -119,7 +102,7 @@ impl Task {
         }
         let began = Instant::now();
         let rows = table.count().await;
-        self.reading.count_rest = Rest::after_work_since(began);
+        self.reading.count_rest = Rest::after_work_since(began, REST_FACTOR);
         let rows_to_keys = match rows {
             Ok(Some(rows)) => self.key_count(rows).await?.map(|keys| rows.cmp(&keys)),
             // A table may be too large to count within the time limit, and must still be indexed.
@@ -143,7 +126,7 @@ impl Task {
         if !is_whole {
             let began = Instant::now();
             let compared = self.compare(table).await;
-            self.reading.comparison_rest = Rest::after_work_since(began);
+            self.reading.comparison_rest = Rest::after_work_since(began, REST_FACTOR);
             compared?;
         }
         self.index.cursor.reconciled_ms = now_ms();
@@ -271,7 +254,7 @@ mod tests {
 
         let began = Instant::now();
         tokio::time::advance(Duration::from_secs(6)).await;
-        let rest = Rest::after_work_since(began);
+        let rest = Rest::after_work_since(began, REST_FACTOR);
         tokio::time::advance(Duration::from_secs(593)).await;
         assert_eq!(decisions(&rest), [true, false, false, false]);
         tokio::time::advance(Duration::from_secs(1)).await;

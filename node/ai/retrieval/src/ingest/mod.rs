@@ -21,6 +21,7 @@ mod index;
 mod layout;
 mod passes;
 mod progress;
+mod rest;
 mod table;
 mod task;
 #[cfg(test)]

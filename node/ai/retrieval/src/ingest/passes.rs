@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::chunks::WindowFit;
 use super::cursor::{Pass, Place};
-use super::deletions::Rest;
 use super::document::{Change, Row, Skip};
+use super::rest::Rest;
 use super::table::{PAGE_ROWS, Rows, Table, Window};
 use super::task::Task;
 use super::{Cursor, Definition, IngestError, Progress, State};
@@ -42,8 +42,8 @@ pub(super) struct ReadState {
     pub(super) notice: String,
     idle: Option<IdleTable>,
     page_rows: usize,
-    scan_time: Duration,
-    scanned_at: Option<Instant>,
+    /// Holds back only the scans that are not urgent.
+    pub(super) scan_rest: Rest,
     pub(super) count_rest: Rest,
     pub(super) comparison_rest: Rest,
     /// Whether a pass has ended since the task began.
@@ -61,12 +61,6 @@ struct IdleTable {
 impl ReadState {
     pub(super) fn is_following(&self, cursor: &Cursor) -> bool {
         cursor.position.is_some() && self.notice.is_empty()
-    }
-
-    /// Whether a scan that is not urgent may begin.
-    pub(super) fn has_rested(&self) -> bool {
-        let rest = self.scan_time * REST_FACTOR;
-        self.scanned_at.is_none_or(|at| at.elapsed() >= rest)
     }
 
     /// Drops everything that was known about the table, as after a failure. The cursor and the
@@ -298,8 +292,7 @@ impl Task {
             self.commit_if_overdue().await?;
         }
         self.delete_missing(table, Some(pass.rows)).await?;
-        self.reading.scan_time = began.elapsed();
-        self.reading.scanned_at = Some(Instant::now());
+        self.reading.scan_rest = Rest::after_work_since(began, REST_FACTOR);
         self.index.cursor.scanned_ms = now_ms();
         self.end_pass(pass);
         Ok(true)
@@ -386,7 +379,7 @@ impl Task {
             name: source.table.clone(),
             key_columns: source.key_columns.clone(),
         };
-        let rest = self.reading.scan_time * REST_FACTOR;
+        let rest = self.reading.scan_rest.length;
         match Follower::open(channel, reader, &table, from, rest).await {
             Ok(follower) => {
                 self.reading.notice.clear();
