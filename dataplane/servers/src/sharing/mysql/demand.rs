@@ -97,7 +97,9 @@ impl Demand {
             Kind::Table => {}
             Kind::Hidden => self.uses.values_mut().for_each(|known| known.ticket = None),
         }
-        self.doubt(schemas, catalog);
+        for name in reaching(schemas, catalog) {
+            self.entry(name).ticket = None;
+        }
         true
     }
 
@@ -117,7 +119,11 @@ impl Demand {
         });
         // The new catalog may show further ways into the schemas that have changed meanwhile.
         if !self.changed.is_empty() {
-            self.doubt(self.changed.iter().copied().collect(), catalog);
+            for name in reaching(self.changed.iter().copied(), catalog) {
+                // The read for an open ticket has not begun, so it sees the change. A new ticket
+                // would leave the statements that wait for that read without a verdict.
+                self.entry(name).ticket = self.wanted.get(&name).map(|open| *open.end());
+            }
         }
         self.wanted
             .values()
@@ -137,12 +143,6 @@ impl Demand {
         recent.map(|(name, _)| *name).collect()
     }
 
-    fn doubt(&mut self, changed: Vec<NameKey>, catalog: &Catalog) {
-        for name in catalog.dependents.reaching(changed).into_iter().flatten() {
-            self.entry(name).ticket = None;
-        }
-    }
-
     fn want(&mut self, name: NameKey, requests: &mut Requests) -> u64 {
         let ticket = requests.issue_partial(Instant::now());
         let open = self.wanted.entry(name).or_insert(ticket..=ticket);
@@ -156,5 +156,43 @@ impl Demand {
             self.changed.clear();
         }
         self.uses.entry(name).or_default()
+    }
+}
+
+/// The `changed` schemas, and those whose code leads to them.
+fn reaching(changed: impl IntoIterator<Item = NameKey>, catalog: &Catalog) -> HashSet<NameKey> {
+    catalog.dependents.reaching(changed).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_during_a_read_is_served_by_the_next_read() {
+        let [shop, reports] = [&b"shop"[..], b"reports"].map(NameKey::of);
+        let mut catalog = Catalog::default();
+        catalog.dependents.add(reports, Some(shop));
+        let mut demand = Demand::default();
+        let mut requests = Requests::default();
+        let end_read = |demand: &mut Demand, requests: &mut Requests, ticket| {
+            let served = demand.note_verdict(ticket, &HashSet::new(), &catalog);
+            requests.note_attempt(served, true, Instant::now());
+        };
+        for name in [shop, reports] {
+            demand.note_use(name, true, &catalog, &mut requests);
+        }
+        let running = requests.issued;
+        let awaited = demand.require_read(shop, &mut requests);
+        end_read(&mut demand, &mut requests, running);
+        assert!(requests.needs_writer(awaited));
+
+        demand.changed.clear();
+        end_read(&mut demand, &mut requests, awaited);
+        // Nobody has asked for `reports` since the change, so that read has left it out.
+        for (name, lacks_verdict) in [(shop, false), (reports, true)] {
+            let ticket = demand.note_use(name, true, &catalog, &mut requests);
+            assert_eq!(requests.needs_writer(ticket), lacks_verdict);
+        }
     }
 }
