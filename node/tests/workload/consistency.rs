@@ -17,6 +17,7 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     stage!(a_route_is_taken_once_its_replica_has_the_write(lab).await);
     step!(a_read_is_diverted_once_the_replica_has_the_write(lab).await);
     if lab.protocol.name() == "mysql" {
+        step!(a_search_stays_with_the_index_while_stored_code_is_unread(lab).await);
         step!(a_search_stays_with_the_index_of_myvector(lab).await);
     }
     lab.root(
@@ -136,6 +137,23 @@ async fn a_read_is_diverted_once_the_replica_has_the_write(lab: &Lab<'_>) {
     .await;
     drop(lock);
     running.await.unwrap().unwrap();
+}
+
+/// The function's name is new to the node, and the lock keeps the node from looking it up.
+async fn a_search_stays_with_the_index_while_stored_code_is_unread(lab: &Lab<'_>) {
+    lab.rules(&[]).await;
+    route(lab, READER, "wait").await;
+    let function = "SET sql_log_bin = 0; \
+                    CREATE FUNCTION myvector_ann_set(a INT) RETURNS INT DETERMINISTIC RETURN 1";
+    lab.root(Role::Replica, function);
+    let mut client = lab.client(1).await;
+    let _lock = lab.lock("mysql.proc").await;
+    let search = "SELECT @@port FROM accounts WHERE id = 10 AND myvector_ann_set(id)";
+    let found = tokio::time::timeout(PATIENCE, client.values(Form::Text, search)).await;
+    assert_eq!(
+        found.expect("only the primary has the lock"),
+        lab.port(Role::Replica).to_string()
+    );
 }
 
 /// A stored function stands in for the plugin.

@@ -193,7 +193,7 @@ pub fn diverted(read: ReadRoute, side: &ProtocolConfig, hostgroup: HostgroupId) 
     let writer = read.writer.unwrap_or(side.writer_of(hostgroup));
     let mut route = on_replica(side, writer, read.since_if_diverted);
     route.if_behind = read.if_behind;
-    route.may_rerun &= read.if_behind == IfBehind::UseWriter;
+    route.may_rerun &= !read.is_confined();
     route
 }
 

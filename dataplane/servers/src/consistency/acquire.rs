@@ -51,6 +51,11 @@ impl ReadRoute {
         }
     }
 
+    /// Whether the read uses an index that the writer lacks.
+    pub fn is_confined(self) -> bool {
+        self.if_behind != IfBehind::UseWriter
+    }
+
     /// The hostgroup that runs the statement again if a reader rejects it.
     pub fn after_refusal(self) -> Option<HostgroupId> {
         self.writer.filter(|_| self.may_rerun)
@@ -90,7 +95,7 @@ impl Readers {
             // Another machine behind the same address has the commits, but not this one.
             let may_wait = std::mem::take(&mut read.must_wait);
             if !Box::pin(self.await_machine(found, writer, request.since, may_wait)).await {
-                if read.if_behind != IfBehind::UseWriter {
+                if read.is_confined() {
                     return Err(lacks_writes(request.hostgroup, Duration::ZERO));
                 }
                 self.count_on_writer(D::PROTOCOL, is_strong);

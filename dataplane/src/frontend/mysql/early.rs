@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use quorumsql_config::Protocol;
 use quorumsql_servers::backend::mysql::{Backend, Mysql, SessionChanges};
-use quorumsql_servers::consistency::{EarlyRead, IfBehind};
+use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::pool::{Dialect as _, PooledConnection};
 use quorumsql_wire::mysql::ResponseScanner;
 
@@ -27,7 +27,7 @@ impl Request {
             self.may_leave_state() || self.may_pin || self.command.asks_for_cursor(&self.packet);
         let is_observed =
             self.cache.is_used() || self.mirrored.is_some() || self.admission.is_limited();
-        is_plain && !may_pin && !is_observed && self.route.read().if_behind == IfBehind::UseWriter
+        is_plain && !may_pin && !is_observed && !self.route.read().is_confined()
     }
 }
 

@@ -216,8 +216,11 @@ impl MysqlSession {
         {
             self.change_domain(request);
         }
-        // A statement that asks for a reader's warnings must stay on its connection.
-        let must_stay = || request.on_held && self.state.affinity.concerns(&request.traits);
+        // The writer has neither a reader's warnings nor a replica's own index.
+        let must_stay = || {
+            request.on_held && self.state.affinity.concerns(&request.traits)
+                || request.route.read().is_confined()
+        };
         if request.may_leave_state() || request.may_pin && !must_stay() {
             self.move_to_writer(request);
         }
