@@ -12,7 +12,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use quorumsql_harness::cluster::{Demo, binary, gone};
+use quorumsql_harness::cluster::{Demo, PATIENT, binary, gone};
 use quorumsql_harness::own_file;
 use quorumsql_harness::wait::wait_for;
 use quorumsql_proto::admin::RemoveRequest;
@@ -212,7 +212,7 @@ fn fourth(demo: &Demo) -> String {
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
-    let mut demo = Demo::start(3, &[]);
+    let mut demo = Demo::start_with(3, &[], &PATIENT);
     stage!(a_dead_node_is_replaced(&mut demo).await);
 
     stage!(the_leader_removes_itself(&mut demo).await);
@@ -384,7 +384,7 @@ async fn the_last_voter_stays(demo: &Demo) {
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_planned_stop_of_the_leader_fails_no_write_through_the_others() {
-    let demo = Demo::start(3, &[]);
+    let demo = Demo::start_with(3, &[], &PATIENT);
     let leads = leader(&demo, &[1]).await.expect("a leader");
     let mut writers = Vec::new();
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
