@@ -172,6 +172,25 @@ fn a_replica_past_the_fork_is_quarantined_and_a_standby_learns_of_the_fork() {
 }
 
 #[test]
+fn a_standby_past_the_fork_is_not_enlisted_when_it_connects_for_a_moment() {
+    let mut cluster = with_replica_past_the_fork(Pgsql);
+    let end = cluster.servers.all[3].log.len();
+    // While the writer's LSN passes the standby's, the standby seems to keep up.
+    for length in [end - 1, end + 1] {
+        while cluster.servers.all[1].log.len() < length {
+            cluster.servers.write(1);
+        }
+        for _ in 0..80 {
+            cluster.servers.receive(2);
+            cluster.servers.apply(2);
+            cluster.servers.all[3].is_connected = true;
+            cluster.tick();
+            assert!(!cluster.state.promotion.ackers.contains(&address(3)));
+        }
+    }
+}
+
+#[test]
 fn a_standby_that_reads_the_archive_lacks_no_wal() {
     let mut cluster = protected(Pgsql, 3, 2);
     cluster.outrun();

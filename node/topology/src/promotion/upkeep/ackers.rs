@@ -44,8 +44,9 @@ impl Upkeep<'_> {
     /// Whether a replica has shown that it can follow the writer, or can follow only as a
     /// synchronous replica.
     fn is_addable(&self, server: &ServerAddress, replica: &Inspection) -> bool {
-        let follows =
-            (replica.link_to(self.writer)).is_some_and(|link| link.is_running && link.is_receiving);
+        let follows = (replica.link_to(self.writer))
+            .is_some_and(|link| link.is_running && link.is_receiving)
+            && !self.never_streamed.contains(server);
         let is_in_wanted_zone = self.needs_own_zone || !self.is_in_own_zone(server);
         let is_wanted = is_in_wanted_zone && !self.is_defective_spare(server);
         self.situation.objection(server).is_none()
