@@ -1,6 +1,6 @@
 //! Interprets the answers of `POST /embeddings`. Pure.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use quorumsql_ai_tool::first_chars;
@@ -168,9 +168,12 @@ fn without_key(message: &str, key: Option<&str>) -> String {
 
 /// How long the service wants no further request: by `Retry-After`, or because one of OpenAI's rate
 /// limits is used up.
-pub(super) fn hold(headers: &HeaderMap) -> Option<Duration> {
+pub(super) fn hold(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let header = |name: &str| headers.get(name)?.to_str().ok().map(str::trim);
     let number = |name| header(name)?.parse::<f64>().ok();
+    let date = |name| httpdate::parse_http_date(header(name)?).ok();
+    // A date is by the service's clock, which may differ from this node's.
+    let until = |end: SystemTime| end.duration_since(date("date").unwrap_or(now)).ok();
     let reset = |allowance: &str| {
         let is_used_up = header(&format!("x-ratelimit-remaining-{allowance}"))? == "0";
         seconds(header(&format!("x-ratelimit-reset-{allowance}"))?).filter(|_| is_used_up)
@@ -179,6 +182,7 @@ pub(super) fn hold(headers: &HeaderMap) -> Option<Duration> {
     let seconds = number("retry-after-ms")
         .map(|ms| ms / 1000.0)
         .or_else(|| number("retry-after"))
+        .or_else(|| Some(until(date("retry-after")?)?.as_secs_f64()))
         .or_else(|| resets().reduce(f64::max))?;
     Duration::try_from_secs_f64(seconds.clamp(0.0, MAX_HOLD.as_secs_f64())).ok()
 }

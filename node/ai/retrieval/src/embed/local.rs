@@ -2,10 +2,8 @@
 //! another, so its memory does not depend on the number of callers.
 
 mod network;
-mod normalizer;
 mod settings;
 mod tokens;
-mod unigram;
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

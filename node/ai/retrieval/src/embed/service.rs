@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use quorumsql_host::renewal::{Renewable, system_authorities};
@@ -321,7 +321,7 @@ impl Service {
         let sent = Instant::now();
         let response = request.body(body.to_string()).send().await;
         let response = response.map_err(|error| lost(call, &error))?;
-        let pause = answer::hold(response.headers());
+        let pause = answer::hold(response.headers(), SystemTime::now());
         let status = response.status();
         if !status.is_success() {
             let body = read(call, response, MAX_ERROR_BYTES).await;

@@ -409,7 +409,8 @@ fn pauses_are_read_from_headers() {
     let hold = |headers: &[(&'static str, &str)]| {
         let pair = |(name, value): &(&str, &str)| (name.parse().unwrap(), value.parse().unwrap());
         let headers: HeaderMap = headers.iter().map(pair).collect();
-        answer::hold(&headers).map(|pause| pause.as_millis())
+        let now = httpdate::parse_http_date("Tue, 05 Jan 2027 10:00:00 GMT").unwrap();
+        answer::hold(&headers, now).map(|pause| pause.as_millis())
     };
     assert_eq!(hold(&[("retry-after", "2")]), Some(2000));
     assert_eq!(
@@ -418,6 +419,12 @@ fn pauses_are_read_from_headers() {
     );
     assert_eq!(hold(&[("retry-after", "1e30")]), Some(120_000));
     assert_eq!(hold(&[("retry-after", "NaN")]), None);
+    let later = ("retry-after", "Tue, 05 Jan 2027 10:00:30 GMT");
+    assert_eq!(hold(&[later]), Some(30_000));
+    let clock = |time| hold(&[later, ("date", time)]);
+    assert_eq!(clock("Tue, 05 Jan 2027 10:00:25 GMT"), Some(5000));
+    assert_eq!(clock("Tue, 05 Jan 2027 10:00:31 GMT"), None);
+    assert_eq!(clock("Tue, 05 Jan 2027 09:00:00 GMT"), Some(120_000));
     let reset = ("x-ratelimit-reset-tokens", "1m1.5s");
     assert_eq!(
         hold(&[reset, ("x-ratelimit-remaining-tokens", "0")]),

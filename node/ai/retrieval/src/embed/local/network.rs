@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 use rten::{Model, NodeId, RunOptions, ThreadPool, Value};
-use rten_text::TokenId;
 
 use crate::batch::Pooling;
 
@@ -61,7 +60,7 @@ impl Network {
     }
 
     /// The text's vector, of length 1.
-    pub(super) fn run(&self, ids: &[TokenId], pooling: Pooling) -> Result<Vec<f32>, String> {
+    pub(super) fn run(&self, ids: &[u32], pooling: Pooling) -> Result<Vec<f32>, String> {
         let mut inputs = Vec::new();
         for (node, input) in &self.inputs {
             let values = (0..).zip(ids).map(|(position, id)| match input {
