@@ -752,6 +752,8 @@ pub enum Topic {
     StartIngest = 6,
     GetIngest = 7,
     Query = 8,
+    /// The keys of rows that a search has found changed or gone.
+    Reindex = 9,
 }
 impl Topic {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -769,6 +771,7 @@ impl Topic {
             Self::StartIngest => "TOPIC_START_INGEST",
             Self::GetIngest => "TOPIC_GET_INGEST",
             Self::Query => "TOPIC_QUERY",
+            Self::Reindex => "TOPIC_REINDEX",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -783,6 +786,7 @@ impl Topic {
             "TOPIC_START_INGEST" => Some(Self::StartIngest),
             "TOPIC_GET_INGEST" => Some(Self::GetIngest),
             "TOPIC_QUERY" => Some(Self::Query),
+            "TOPIC_REINDEX" => Some(Self::Reindex),
             _ => None,
         }
     }

@@ -5,6 +5,7 @@
 
 use prost::Message;
 
+use crate::hash::digest;
 use crate::words::check_tokenizer;
 
 const MAGIC: &[u8] = b"qrag";
@@ -241,6 +242,13 @@ impl Document {
     /// The text of one of the document's chunks; empty if the range does not fit the body.
     pub fn text(&self, chunk: &Chunk) -> &str {
         self.range(chunk).unwrap_or_default()
+    }
+
+    /// A hash of all that a caller can see of the document. Unlike `row_hash`, this hash does not
+    /// depend on chunks and models, so a change of those settings hides no hit.
+    pub(crate) fn fingerprint(&self) -> Hash {
+        let texts = [&self.doc_id, &self.title, &self.body, &self.metadata];
+        digest(texts.map(String::as_bytes))
     }
 
     fn range(&self, chunk: &Chunk) -> Option<&str> {

@@ -6,6 +6,7 @@ use quorumsql_ai_sql::account::Accounts;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
+use crate::check::Checker;
 use crate::config::RagConfig;
 use crate::embed::Embedder;
 use crate::replica::Replica;
@@ -20,6 +21,8 @@ pub struct RagContext {
     pub(crate) config: watch::Receiver<Arc<RagConfig>>,
     /// The checks of the targets' accounts. A table is read only after its account has passed.
     pub(crate) accounts: Arc<Accounts>,
+    /// Compares hits with their rows.
+    pub(crate) checker: Checker,
     /// This node's stores.
     pub(crate) replica: Arc<Replica>,
 }

@@ -23,10 +23,12 @@
 //!    no longer has a batch that a store lacks, `copy` fetches the store of another member.
 //! 6. **Search.** [`query`] waits until the store has the last batch that its node knows, or asks
 //!    another member ([`peers`]). `search` ranks chunks by words and by vectors.
+//! 7. **Check.** `check` reads the rows of the hits with the target's account. A hit whose row is
+//!    gone or has changed gives way to the next best, and the leader reads that row again.
 //!
 //! # Access, upgrades and other users
 //!
-//! The leader checks each source's account on new connections (`ingest::access`, which asks
+//! The leader also tries each source's account on new connections (`ingest::access`, which asks
 //! `node/ai/src/access.rs`), because pooled connections keep working after an account is locked.
 //! The verdict is a feed of its own, which every read of documents consults first.
 //!
@@ -39,6 +41,7 @@
 
 pub mod batch;
 mod binlog;
+mod check;
 pub mod config;
 mod context;
 pub mod control;

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tonic::Status;
 use tonic::transport::Channel;
 
+use crate::check::Checker;
 use crate::config::RagConfig;
 use crate::context::RagContext;
 use crate::control::{self, Runs};
@@ -42,6 +43,7 @@ impl Retrieval {
         let copies = Arc::new(Copies::new(data_dir));
         let rag = Arc::new(RagContext {
             replica: Replica::start(channel.clone(), data_dir, config.clone()),
+            checker: Checker::default(),
             embedder: Embedder::default(),
             channel,
             config,
@@ -94,6 +96,10 @@ impl Retrieval {
                 Topic::StartIngest => encode(&runs.start(rag, ingest, &decode(body)?).await?),
                 Topic::GetIngest => encode(&runs.follow(&decode(body)?).await?),
                 Topic::Query => encode(&control::query(rag, decode(body)?).await?),
+                Topic::Reindex => {
+                    ingest.reindex(decode(body)?);
+                    Ok(Vec::new())
+                }
                 other => Err(Status::unimplemented(other.as_str_name())),
             }
         })

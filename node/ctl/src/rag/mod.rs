@@ -68,6 +68,20 @@ async fn query(client: &mut Client, args: &QueryArgs, as_json: bool) -> anyhow::
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let by_words = |why| format!("only words were used: {}", text(why));
     warn(&list("degraded_reasons").map(by_words).collect::<Vec<_>>());
+    let hidden = |name| format!("the account of {} cannot read its table", text(name));
+    let unchecked = |name| {
+        format!(
+            "the database of {} does not answer, so its hits are unchecked",
+            text(name)
+        )
+    };
+    let mut remarks = Vec::from_iter(list("hidden_sources").map(hidden));
+    remarks.extend(list("unchecked_sources").map(unchecked));
+    if result["reindexing"] == true || result["truncated"] == true {
+        remarks
+            .push("some hits are left out; if their rows have changed, repeat the search".into());
+    }
+    warn(&remarks);
     let row = |hit: &Value| {
         let score = format!("{:.4}", hit["score"].as_f64().unwrap_or_default());
         let [title, snippet] = ["title", "snippet"].map(|key| shortened(&text(&hit[key])));

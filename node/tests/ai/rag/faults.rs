@@ -241,7 +241,7 @@ fn late_and_new_members_copy_the_index(lab: &mut Lab) -> usize {
         1,
         "SET genai-rag_keep_batches = 1; LOAD GENAI VARIABLES TO RUNTIME WAIT ALL",
     );
-    deny_one_of_two_sources(lab);
+    add_sources_on_postgres(lab);
     add_source(lab, 45, "sheets");
     lab.await_error("denied", "the documents are hidden");
     lab.postgres.kill_all();
@@ -264,29 +264,44 @@ fn late_and_new_members_copy_the_index(lab: &mut Lab) -> usize {
             lab.demo.logs(node)
         );
         assert_eq!(hits(lab, node), expected);
-        // With PostgreSQL down, the new leader can only keep both verdicts.
+        // With PostgreSQL down, the new leader can only keep the verdicts.
         let found = ctl(&lab.demo, node, "query wages --mode fts --json").json();
         assert_eq!(found["stats"]["k_returned"], 1, "{found}");
         assert_eq!(found["hidden_sources"], json!(["denied"]));
+        assert_eq!(found["unchecked_sources"], json!(["unchecked"]));
     }
+    let refused = ctl(&lab.demo, survivor, "query bonus --mode fts");
+    let reason = "the hits of the source checked cannot be checked against the database";
+    assert!(refused.error.contains(reason), "{refused:?}");
     // A copied index goes on from the batch at which the copy was made.
     add_row(lab, "sheets");
     await_docs(lab, 4, "sheets", 5);
     survivor
 }
 
-fn deny_one_of_two_sources(lab: &Lab) {
-    let sources = [(46, "denied"), (47, "granted")].map(|(id, table)| {
+fn add_sources_on_postgres(lab: &Lab) {
+    let tables = [
+        (46, "denied", "wages"),
+        (47, "unchecked", "wages"),
+        (48, "checked", "bonus"),
+    ];
+    let sources = tables.map(|(id, table, body)| {
         lab.on_postgres(&format!(
-            "CREATE TABLE {table} AS SELECT 1 AS id, 'wages' AS body"
+            "CREATE TABLE {table} AS SELECT 1 AS id, '{body}' AS body"
         ));
         source(id, table, "pg", 1)
     });
-    lab.load_rag(&sources.join("; "));
-    await_docs(lab, 1, "denied", 1);
-    await_docs(lab, 1, "granted", 1);
-    // Only the pooled connections are left to find the denial.
-    lab.on_postgres("ALTER ROLE agent CONNECTION LIMIT 0; REVOKE SELECT ON denied FROM agent");
+    lab.load_rag(&format!(
+        "{}; UPDATE rag_sources SET watermark_json = \
+         json_set(watermark_json, '$.serve_unchecked', json('true')) WHERE source_id IN (46, 47)",
+        sources.join("; ")
+    ));
+    for (_, table, _) in tables {
+        await_docs(lab, 1, table, 1);
+    }
+    lab.on_postgres("REVOKE SELECT ON denied FROM agent");
+    // A run by hand checks the account at once.
+    ctl(&lab.demo, 1, "ingest --source denied");
 }
 
 fn a_restored_cluster_indexes_anew(lab: &mut Lab, node: usize) {

@@ -41,6 +41,7 @@ fn binlogs_sinks_distance_and_access_checks_work() {
     steps!(sink::check(lab));
     steps!(distance::check(lab));
     steps!(deletions = ingest::deletions::check(lab));
+    steps!(checks = ingest::checks::check(lab));
     steps!(access = ingest::access::check(lab));
 }
 

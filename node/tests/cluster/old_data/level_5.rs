@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::own_net;
 use quorumsql_store::tables::newest_level;
 
-use super::mcp::assert_mcp_answers;
+use super::mcp::{assert_mcp_answers, assert_unchecked_mcp_answers};
 use super::{assert_contents, layout, start, unpack};
 use crate::support::{admin, one, run, text};
 use crate::upgrade::{NEXT, ctl, done, finalize};
@@ -64,7 +64,7 @@ fn a_data_directory_of_level_5_keeps_its_rows_history_tokens_and_indexes() {
             "`effective` has moved: {targets:?}"
         );
     });
-    assert_mcp_answers(&host, MCP);
+    assert_unchecked_mcp_answers(&host, MCP);
 }
 
 #[test]
@@ -76,5 +76,6 @@ fn the_snapshot_and_the_feeds_of_level_5_restore_a_lost_state_and_lost_indexes()
     fs::remove_dir_all(directory.path().join("data/ai")).expect("it is there");
     let _node = start(directory.path(), &host, &[]);
     run(assert_contents(&host, ROWS, 0));
-    assert_mcp_answers(&host, MCP);
+    run(finalize(&host));
+    assert_unchecked_mcp_answers(&host, MCP);
 }

@@ -7,7 +7,7 @@ use std::fs;
 use quorumsql_harness::cluster::own_net;
 use quorumsql_store::tables::newest_level;
 
-use super::mcp::assert_mcp_answers;
+use super::mcp::{assert_mcp_answers, assert_unchecked_mcp_answers};
 use super::{assert_contents, layout, start, unpack};
 use crate::support::{admin, one, run};
 use crate::upgrade::{ctl, done, finalize, said};
@@ -57,7 +57,7 @@ fn a_data_directory_of_level_6_keeps_its_rows_promotions_and_indexes() {
         assert_eq!(one(&mut conn, rule).await, "first");
         done(&mut conn, &POSITIONAL_INSERTS).await;
     });
-    assert_mcp_answers(&host, MCP);
+    assert_unchecked_mcp_answers(&host, MCP);
 }
 
 #[test]
@@ -69,5 +69,6 @@ fn the_snapshot_and_the_feeds_of_level_6_restore_a_lost_state_and_lost_indexes()
     fs::remove_dir_all(directory.path().join("data/ai")).expect("it is there");
     let _node = start(directory.path(), &host, &[]);
     run(assert_contents(&host, ROWS, 0));
-    assert_mcp_answers(&host, MCP);
+    run(finalize(&host));
+    assert_unchecked_mcp_answers(&host, MCP);
 }

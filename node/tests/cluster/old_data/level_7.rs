@@ -3,7 +3,7 @@
 
 use quorumsql_harness::cluster::own_net;
 
-use super::mcp::assert_mcp_answers;
+use super::mcp::{assert_mcp_answers, assert_unchecked_mcp_answers};
 use super::{assert_contents, layout, start, unpack};
 use crate::support::{admin, one, run};
 use crate::upgrade::{NEXT, done, finalize};
@@ -31,4 +31,5 @@ fn a_data_directory_of_level_7_keeps_its_rows_history_and_index() {
         let source = "SELECT comment FROM runtime_discovery_sources";
         assert_eq!(one(&mut conn, source).await, "first");
     });
+    assert_unchecked_mcp_answers(&host, MCP);
 }

@@ -5,8 +5,35 @@ use std::process::Command;
 use quorumsql_harness::wait::{PATIENCE, wait_for};
 use serde_json::{Value, json};
 
-/// `kept` is JSON with a valid token, a revoked one, and calls with their results.
+use crate::support::{admin, run};
+use crate::upgrade::done;
+
+/// `kept` is JSON with a valid token, a revoked one, and calls with their results. The databases are
+/// gone, so a call that finds indexed text must fail for the lack of its check.
 pub(super) fn assert_mcp_answers(host: &str, kept: &str) {
+    let unchecked = json!({"error": {"code": "BACKEND_UNAVAILABLE"}});
+    assert_answers(host, kept, |result| {
+        let has_items = |list: &str| result[list][0]["source_name"].is_string();
+        match ["results", "docs", "chunks"].into_iter().any(has_items) {
+            true => unchecked.clone(),
+            false => result.clone(),
+        }
+    });
+}
+
+/// Lets the sources of an upgraded cluster serve unchecked, and compares all results.
+pub(super) fn assert_unchecked_mcp_answers(host: &str, kept: &str) {
+    let statements = [
+        "UPDATE rag_sources SET watermark_json = \
+         json_set(watermark_json, '$.serve_unchecked', json('true'))",
+        "LOAD RAG TO RUNTIME",
+    ];
+    run(async { done(&mut admin(host).await, &statements).await });
+    assert_answers(host, kept, Value::clone);
+}
+
+/// `expected` turns a kept result into the one that this build must give.
+fn assert_answers(host: &str, kept: &str, expected: impl Fn(&Value) -> Value) {
     let kept: Value = serde_json::from_str(kept).expect("JSON");
     let calls = kept["calls"].as_array().expect("a list of calls");
     for kept_call in calls {
@@ -15,7 +42,7 @@ pub(super) fn assert_mcp_answers(host: &str, kept: &str) {
         wait_for(&kept_call["tool"].to_string(), PATIENCE, || {
             let (status, answer) = call(host, &kept["token"], kept_call);
             let result = &answer["result"]["structuredContent"];
-            let is_as_kept = includes(result, &kept_call["result"]);
+            let is_as_kept = includes(result, &expected(&kept_call["result"]));
             if !is_as_kept && last.replace(answer.clone()).as_ref() != Some(&answer) {
                 println!("HTTP {status}: {answer}");
             }

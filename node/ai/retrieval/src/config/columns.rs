@@ -378,8 +378,11 @@ pub struct Watermark {
     pub overlap: Duration,
     /// A column that is neither NULL, 0 nor false in rows that count as deleted.
     pub tombstone_column: Option<String>,
-    /// The interval of the comparison of all keys, which finds deleted rows; `None` for never.
+    /// The interval of the comparison of all keys, which frees the space of deleted rows; `None`
+    /// for never.
     pub reconcile: Option<Duration>,
+    /// Whether hits are served unchecked while the database does not answer.
+    pub serves_unchecked: bool,
 }
 
 /// How new and changed rows are found.
@@ -404,6 +407,7 @@ struct WatermarkJson {
     overlap_sec: Option<u64>,
     tombstone_column: Option<String>,
     reconcile_hours: Option<f64>,
+    serve_unchecked: bool,
     /// Accepted for the sources of older builds, and without effect.
     max_delete_fraction: Option<f64>,
 }
@@ -435,6 +439,7 @@ impl Watermark {
             overlap: Duration::from_secs(overlap),
             tombstone_column: optional_name(json.tombstone_column)?,
             reconcile: (hours > 0.0).then(|| Duration::from_secs_f64(hours * 3600.0)),
+            serves_unchecked: json.serve_unchecked,
         })
     }
 }

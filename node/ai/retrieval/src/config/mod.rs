@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use quorumsql_ai_sql::skip::SkipReason;
 use quorumsql_proto::ai;
+use serde_json::Value;
 
 pub use self::columns::{
     Chunking, DocMap, Embedding, IdPiece, Mode, Piece, Sink, SinkFormat, Unit, Watermark,
@@ -254,21 +255,32 @@ pub fn check(rag: &ai::Rag) -> Result<(), String> {
     Ok(())
 }
 
-/// Refuses a composite key while the cluster may have members that are too old to read it, and
-/// would drop its source.
+/// Refuses a setting while the cluster may have members that are too old to read it, and would drop
+/// its source.
 ///
 /// # Errors
 /// A text that names the row and says what to do.
 pub fn check_level(level: u32, rag: &ai::Rag) -> Result<(), String> {
     const COMPOSITE_KEYS: u32 = 6;
-    match rag.sources.iter().find(|row| row.pk_column.contains(',')) {
-        Some(row) if level < COMPOSITE_KEYS => Err(format!(
-            "rag_sources ({}): pk_column with several columns needs feature level \
-             {COMPOSITE_KEYS}: upgrade all nodes, then run `quorumsql ctl upgrade finalize`",
-            row.id
-        )),
-        _ => Ok(()),
+    const SERVE_UNCHECKED: u32 = 11;
+    for row in &rag.sources {
+        let watermark: Value = serde_json::from_str(&row.watermark_json).unwrap_or_default();
+        let (setting, needed) = if watermark.get("serve_unchecked").is_some() {
+            ("serve_unchecked in watermark_json", SERVE_UNCHECKED)
+        } else if row.pk_column.contains(',') {
+            ("pk_column with several columns", COMPOSITE_KEYS)
+        } else {
+            continue;
+        };
+        if level < needed {
+            return Err(format!(
+                "rag_sources ({}): {setting} needs feature level {needed}: upgrade all nodes, \
+                 then run `quorumsql ctl upgrade finalize`",
+                row.id
+            ));
+        }
     }
+    Ok(())
 }
 
 /// Checks the name of a table or column. Code that puts the name into a statement must quote it.

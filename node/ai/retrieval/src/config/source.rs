@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorumsql_proto::ai;
 
-use super::columns::{Chunking, DocMap, Embedding, Sink, Watermark};
+use super::columns::{Chunking, DocMap, Embedding, Mode, Sink, Watermark};
 use super::{identifier, plain_name, table_name};
 
 /// The most columns of a key, as of an index in MySQL.
@@ -53,6 +53,14 @@ impl Source {
         let vectors = self.embedding.as_ref().and_then(|it| it.column.as_deref());
         let names = self.doc_map.columns().into_iter().chain(vectors);
         names.map(str::to_owned).collect()
+    }
+
+    /// The source without its columns of vectors and watermarks, which no search returns.
+    pub(crate) fn as_served(&self) -> Self {
+        let mut source = self.clone();
+        source.embedding = None;
+        source.watermark.mode = Mode::Hash;
+        source
     }
 
     /// Parses a row. `endpoints` are all rows of `genai_endpoints`.

@@ -153,7 +153,7 @@ fn a_mistake_is_refused_with_its_row_and_column() {
 }
 
 #[test]
-fn a_composite_key_waits_for_level_6() {
+fn a_setting_waits_for_the_level_that_knows_it() {
     let mut rag = ai::Rag::default();
     rag.sources.push(ai::RagSource {
         pk_column: "a, b".into(),
@@ -162,4 +162,9 @@ fn a_composite_key_waits_for_level_6() {
     let refusal = check_level(5, &rag).unwrap_err();
     assert!(refusal.contains("needs feature level 6"), "{refusal}");
     assert_eq!(check_level(6, &rag), Ok(()));
+
+    rag.sources[0].watermark_json = r#"{"serve_unchecked": false}"#.into();
+    let refusal = check_level(10, &rag).unwrap_err();
+    assert!(refusal.contains("needs feature level 11"), "{refusal}");
+    assert_eq!(check_level(11, &rag), Ok(()));
 }

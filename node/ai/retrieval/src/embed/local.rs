@@ -32,7 +32,8 @@ const MAX_TOKENS_FILE_BYTES: usize = 64 << 20;
 /// The files of all models may take the worker's memory divided by this number. Loading and running
 /// them takes about as much again.
 const MEMORY_PARTS: u64 = 3;
-/// A parsed vocabulary takes about this many times the size of its file.
+/// A parsed vocabulary takes about this many times the size of its file. Unigram takes three times
+/// that, which fits into the part of the memory that models leave free.
 const TOKENS_FACTOR: u64 = 10;
 /// How long a model stays loaded after its last use, once no endpoint names it. Searches still need
 /// the model while its successor's vectors are collected.

@@ -29,7 +29,7 @@ impl Task {
         self.note_history();
         let former = self.index.cursor.machine.clone();
         // Leaving a machine costs a scan, unless every pass is one.
-        let is_affordable = self.reading.scan_rest.is_over()
+        let is_affordable = self.reading.can_afford_scan()
             || self.definition.source.watermark.mode == Mode::Hash
             || !self.reading.notice.is_empty();
         let choice = if is_full {

@@ -27,15 +27,11 @@ pub(crate) struct Cursor {
     pub(super) machine: Option<Machine>,
     /// A hash of the settings that decide which documents there are; empty while a scan must begin.
     pub(super) shape: String,
-    /// Like `shape`, but without the model's window. Older builds have stored only `shape`.
-    pub(super) definition: Option<String>,
     pub(super) pass: Option<Pass>,
     /// When all keys were last compared.
     pub(super) reconciled_ms: u64,
     /// When all rows were last read.
     pub(super) scanned_ms: u64,
-    /// Why an older build has kept documents without a row. The next pass removes them.
-    pub(super) refusal: String,
 }
 
 /// A pass that has begun.
@@ -87,7 +83,7 @@ impl Cursor {
             },
             |cursor| {
                 (cursor.pass, cursor.mark, cursor.position) = (None, None, None);
-                (cursor.shape, cursor.definition) = (String::new(), None);
+                cursor.shape.clear();
             },
         ];
         let mut cursor = self.clone();

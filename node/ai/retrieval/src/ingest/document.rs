@@ -52,14 +52,14 @@ impl Change {
 
 /// A row as a source reads it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Row {
-    pub(super) key: String,
+pub(crate) struct Row {
+    pub(crate) key: String,
     /// The values of [`Source::document_columns`].
     pub(super) cells: Vec<Cell>,
 }
 
 /// A source's mapping from rows to documents, for the current types of its columns.
-pub(super) struct Mapper {
+pub(crate) struct Mapper {
     source: Arc<Source>,
     columns: Vec<String>,
     kinds: Vec<ValueKind>,
@@ -144,21 +144,38 @@ impl Mapper {
         Ok(Change::Skip(skipped, reason))
     }
 
+    /// The [`Document::fingerprint`] that `row` would get; `None` if the row would be skipped.
+    pub(crate) fn fingerprint(&self, row: &Row) -> Option<Hash> {
+        self.texts(row).ok().as_ref().map(Document::fingerprint)
+    }
+
+    /// The document of `row`, without its chunks.
+    fn texts(&self, row: &Row) -> Result<Document, Skip> {
+        if row.cells.contains(&Cell::TooLarge) {
+            return Err(Skip::TooLarge);
+        }
+        let map = &self.source.doc_map;
+        Ok(Document {
+            key: row.key.clone(),
+            title: self.concat(row, &map.title, MAX_TITLE_BYTES)?,
+            body: self.concat(row, &map.body, Page::MAX_BYTES)?,
+            doc_id: self.doc_id(row)?,
+            metadata: self.metadata(row)?,
+            ..Document::default()
+        })
+    }
+
     fn document(
         &self,
         row: &Row,
         vector: Option<&[f32]>,
         fit: Option<&WindowFit>,
     ) -> Result<Document, Skip> {
-        if row.cells.contains(&Cell::TooLarge) {
-            return Err(Skip::TooLarge);
-        }
-        let map = &self.source.doc_map;
-        let title = self.concat(row, &map.title, MAX_TITLE_BYTES)?;
-        let body = self.concat(row, &map.body, Page::MAX_BYTES)?;
-        let mut ranges = chunks::split(&body, &self.source.chunking).ok_or(Skip::TooLarge)?;
+        let mut document = self.texts(row)?;
+        let Document { title, body, .. } = &document;
+        let mut ranges = chunks::split(body, &self.source.chunking).ok_or(Skip::TooLarge)?;
         if let Some(fit) = fit {
-            ranges = fit.apply(&title, &body, &self.source.chunking, ranges);
+            ranges = fit.apply(title, body, &self.source.chunking, ranges);
         }
         if ranges.is_empty() && (!title.trim().is_empty() || vector.is_some()) {
             ranges.push(0..0);
@@ -167,19 +184,12 @@ impl Mapper {
         let chunk = |range: std::ops::Range<usize>| Chunk {
             start: range.start as u32,
             end: range.end as u32,
-            is_truncated: fit.is_some_and(|fit| !fit.window.holds(&title, &body[range.clone()])),
+            is_truncated: fit.is_some_and(|fit| !fit.window.holds(title, &body[range.clone()])),
             text_hash: (vector_hash.clone())
-                .unwrap_or_else(|| digest([embed::input(&title, &body[range]).as_bytes()])),
+                .unwrap_or_else(|| digest([embed::input(title, &body[range]).as_bytes()])),
         };
-        Ok(Document {
-            key: row.key.clone(),
-            row_hash: Hash::new(),
-            doc_id: self.doc_id(row)?,
-            metadata: self.metadata(row)?,
-            chunks: ranges.into_iter().map(chunk).collect(),
-            title,
-            body,
-        })
+        document.chunks = ranges.into_iter().map(chunk).collect();
+        Ok(document)
     }
 
     fn doc_id(&self, row: &Row) -> Result<String, Skip> {

@@ -21,7 +21,8 @@ mod index;
 mod layout;
 mod passes;
 mod progress;
-mod rest;
+mod reported;
+mod selection;
 mod table;
 mod task;
 #[cfg(test)]
@@ -39,8 +40,12 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use self::access::Access;
+pub(crate) use self::access::is_denial;
 pub(crate) use self::cursor::Cursor;
 pub(crate) use self::progress::{Progress, State, Status};
+pub(crate) use self::reported::Report;
+use self::reported::ReportedKeys;
+pub(crate) use self::selection::{Selection, description};
 use self::task::{Request, Task};
 use crate::binlog::BinlogError;
 use crate::config::{Endpoint, RagConfig, ReaderError, Source};
@@ -170,6 +175,7 @@ struct Running {
     status: watch::Receiver<Status>,
     sink: Option<Arc<Sink>>,
     access: Arc<Access>,
+    reported: Arc<ReportedKeys>,
     /// Dropping the set ends the tasks.
     _tasks: JoinSet<()>,
 }
@@ -192,6 +198,7 @@ impl Running {
             access.clone(),
             statuses,
         );
+        let reported = task.reported.clone();
         tasks.spawn(boxed(task.run(waiting)));
         Self {
             definition,
@@ -199,6 +206,7 @@ impl Running {
             status,
             sink,
             access,
+            reported,
             _tasks: tasks,
         }
     }
@@ -260,6 +268,13 @@ impl Ingest {
             return Err(IngestError::Busy);
         }
         outcome.await.map_err(|_| IngestError::Interrupted)?
+    }
+
+    /// Has the reported rows read again, if this worker indexes their source.
+    pub(crate) fn reindex(&self, report: Report) {
+        if let Some(running) = self.running.lock().get(&report.source_id) {
+            running.reported.add(report.keys);
+        }
     }
 
     /// The status of a source; `None` unless this worker indexes it.

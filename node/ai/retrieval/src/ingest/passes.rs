@@ -7,16 +7,17 @@ use std::time::Duration;
 use data_encoding::HEXUPPER;
 use quorumsql_ai_sql::raw::Page;
 use quorumsql_ai_tool::now_ms;
+use quorumsql_tasks::boxed;
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::chunks::WindowFit;
 use super::cursor::{Pass, Place};
 use super::document::{Change, Row, Skip};
-use super::rest::Rest;
-use super::table::{PAGE_ROWS, Rows, Table, Window};
+use super::selection::Rows;
+use super::table::{PAGE_ROWS, Table, Window};
 use super::task::Task;
-use super::{Cursor, Definition, IngestError, Progress, State};
+use super::{Cursor, Definition, IngestError, Progress, Run, State};
 use crate::batch::Hash;
 use crate::binlog::{self, Follower, Item, Position};
 use crate::config::Mode;
@@ -42,10 +43,11 @@ pub(super) struct ReadState {
     pub(super) notice: String,
     idle: Option<IdleTable>,
     page_rows: usize,
-    /// Holds back only the scans that are not urgent.
-    pub(super) scan_rest: Rest,
-    pub(super) count_rest: Rest,
-    pub(super) comparison_rest: Rest,
+    /// The end of the last scan, and the pause until the next one that is not urgent.
+    scanned_at: Option<Instant>,
+    scan_pause: Duration,
+    /// The last deleted key that was looked up, in case its row has returned.
+    pub(super) last_deleted_key: Option<String>,
     /// Whether a pass has ended since the task began.
     has_synced: bool,
 }
@@ -61,6 +63,11 @@ struct IdleTable {
 impl ReadState {
     pub(super) fn is_following(&self, cursor: &Cursor) -> bool {
         cursor.position.is_some() && self.notice.is_empty()
+    }
+
+    pub(super) fn can_afford_scan(&self) -> bool {
+        let has_paused = |end: Instant| end.elapsed() >= self.scan_pause;
+        self.scanned_at.is_none_or(has_paused)
     }
 
     /// Drops everything that was known about the table, as after a failure. The cursor and the
@@ -117,15 +124,8 @@ impl Definition {
         digest(parts.iter().flatten().map(String::as_bytes))
     }
 
-    /// Whether every document up to `cursor` was read under this definition.
-    pub(super) fn has_read_all(&self, cursor: &Cursor) -> bool {
-        let is_scanning = cursor.pass.as_ref().is_some_and(|pass| pass.is_scan);
-        let definition = cursor.definition.as_ref().unwrap_or(&cursor.shape);
-        *definition == self.shape(None) && !is_scanning && cursor.refusal.is_empty()
-    }
-
     /// The cursor's `shape`.
-    fn shape(&self, fit: Option<&WindowFit>) -> String {
+    pub(super) fn shape(&self, fit: Option<&WindowFit>) -> String {
         let source = &self.source;
         let watermark = &self.source.watermark;
         let filter = json!([source.where_sql, watermark.tombstone_column]).to_string();
@@ -135,21 +135,34 @@ impl Definition {
     }
 }
 
+/// Which of the rows that were read are staged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Staging {
+    /// The rows whose hash the index does not have.
+    Changed,
+    /// All rows. A document can differ from its row despite an equal hash, as after a change of a
+    /// column's type, and no search would ever serve it.
+    All,
+}
+
 impl Task {
-    /// Stages the changes since the cursor. Returns whether the pass has reached the table's end.
-    pub(super) async fn sync(&mut self, is_full: bool) -> Result<bool, IngestError> {
+    /// Chooses the machine, describes the table, and gives the index its layout.
+    pub(super) async fn open_table(&mut self, is_full: bool) -> Result<Arc<Table>, IngestError> {
         self.index.catch_up().await?;
-        if self.reading.follower.is_none() {
-            self.access.check_for_pass().await;
-        }
         self.access.admit()?;
         self.describe_model().await;
         let reader = self.choose_machine(is_full).await?;
         let table = self.table(&reader).await?;
         self.adopt_layout().await?;
+        Ok(table)
+    }
+
+    /// Stages the changes since the cursor. Returns whether the pass has reached the table's end.
+    pub(super) async fn sync(&mut self, is_full: bool) -> Result<bool, IngestError> {
+        let table = self.open_table(is_full).await?;
         self.embedding.plan_retry(is_full);
         let layout = &mut self.index.layout;
-        layout.field_types = Some(table.mapper.field_types());
+        layout.field_types = Some(table.selection.mapper.field_types());
         // An older index gets bigrams only in a full run, because every node must then index all
         // words again.
         layout.has_bigrams |= layout.edition > 0 || is_full && self.definition.edition > 0;
@@ -226,7 +239,6 @@ impl Task {
         cursor.shape = shape;
         cursor.position = position;
         cursor.machine = table.reader.machine();
-        cursor.definition = Some(self.definition.shape(None));
         cursor.pass = Some(Pass {
             is_scan: true,
             began_ms,
@@ -283,16 +295,17 @@ impl Task {
                 let mark = String::new();
                 pass.after = Some(Place { mark, key });
             }
-            self.take_rows(table, rows.live, rows.tombstoned, count)
+            self.take_rows(table, rows.live, rows.tombstoned, count, Staging::Changed)
                 .await?;
             self.index.cursor.pass = Some(pass.clone());
             if count < limit && !is_cut {
                 break;
             }
-            self.commit_if_overdue().await?;
+            self.between_pages(table).await?;
         }
         self.delete_missing(table, Some(pass.rows)).await?;
-        self.reading.scan_rest = Rest::after_work_since(began, REST_FACTOR);
+        self.reading.scanned_at = Some(Instant::now());
+        self.reading.scan_pause = began.elapsed() * REST_FACTOR;
         self.index.cursor.scanned_ms = now_ms();
         self.end_pass(pass);
         Ok(true)
@@ -330,13 +343,13 @@ impl Task {
                 .places_after(from.as_deref(), pass.after.as_ref(), limit)
                 .await?;
             let keys: Vec<_> = places.iter().map(|place| place.key.clone()).collect();
-            self.take_keys(table, &keys, None).await?;
+            self.take_keys(table, &keys, None, Staging::Changed).await?;
             pass.after = places.into_iter().next_back().or(pass.after);
             self.index.cursor.pass = Some(pass.clone());
-            self.commit_if_overdue().await?;
+            self.between_pages(table).await?;
         }
         self.restore_returned(table).await?;
-        if self.is_comparison_due(table).await? {
+        if self.is_comparison_due() {
             self.delete_missing(table, None).await?;
         }
         self.end_pass(pass);
@@ -379,7 +392,7 @@ impl Task {
             name: source.table.clone(),
             key_columns: source.key_columns.clone(),
         };
-        let rest = self.reading.scan_rest.length;
+        let rest = self.reading.scan_pause;
         match Follower::open(channel, reader, &table, from, rest).await {
             Ok(follower) => {
                 self.reading.notice.clear();
@@ -403,7 +416,8 @@ impl Task {
             Ok(Item::Keys { keys, position }) => {
                 if !keys.is_empty() {
                     self.begin_counting();
-                    self.take_keys(table, &keys, Some(&position)).await?;
+                    self.take_keys(table, &keys, Some(&position), Staging::Changed)
+                        .await?;
                 }
                 let cursor = &mut self.index.cursor;
                 (cursor.position, cursor.synced_ms) = (Some(position), asked_ms);
@@ -426,6 +440,7 @@ impl Task {
         table: &Table,
         mut keys: &[String],
         position: Option<&Position>,
+        staging: Staging,
     ) -> Result<(), IngestError> {
         while !keys.is_empty() {
             let (asked, rest) = keys.split_at(self.reading.page_rows().min(keys.len()));
@@ -437,33 +452,35 @@ impl Task {
             let present: HashSet<_> = rows.live.iter().map(|row| &row.key).collect();
             let gone = asked.iter().filter(|key| !present.contains(key));
             let gone = gone.cloned().collect();
-            self.take_rows(table, rows.live, gone, asked.len()).await?;
+            self.take_rows(table, rows.live, gone, asked.len(), staging)
+                .await?;
             keys = rest;
         }
         Ok(())
     }
 
-    /// Stages the rows whose hash the index does not have, and the deletion of `gone`.
+    /// Stages `rows`, and the deletion of `gone`.
     async fn take_rows(
         &mut self,
         table: &Table,
         rows: Vec<Row>,
         mut gone: Vec<String>,
         rows_read: usize,
+        staging: Staging,
     ) -> Result<(), IngestError> {
         self.access.admit()?;
         let keys = rows.iter().map(|row| &row.key).chain(&gone);
         let known = self.index.row_hashes(keys.cloned().collect()).await?;
         gone.retain(|key| known.contains_key(key));
-        let mapper = table.mapper.clone();
+        let mapper = table.selection.mapper.clone();
         let count = rows.len();
         let fit = self.fit().cloned();
         let mapped = quorumsql_tasks::spawn_blocking(move || {
             let change = |row: Row| {
                 let hash = mapper.row_hash(&row);
                 let former = known.get(&row.key);
-                let change =
-                    (former != Some(&hash)).then(|| mapper.map(&row, hash, fit.as_ref()))?;
+                let is_staged = staging == Staging::All || former != Some(&hash);
+                let change = is_staged.then(|| mapper.map(&row, hash, fit.as_ref()))?;
                 Some(change.map(|change| (row.key, change, former.is_some())))
             };
             rows.into_iter()
@@ -493,7 +510,12 @@ impl Task {
         Ok(())
     }
 
-    async fn commit_if_overdue(&mut self) -> Result<(), IngestError> {
+    /// Keeps reported rows and staged changes from waiting for the end of a long pass.
+    pub(super) async fn between_pages(&mut self, table: &Table) -> Result<(), IngestError> {
+        let is_restricted = |run: Run| run.dry_run || run.limit.is_some();
+        if !self.manual_run.is_some_and(is_restricted) {
+            boxed(self.take_reported(table)).await?;
+        }
         if self.index.is_overdue() {
             self.commit().await?;
         }

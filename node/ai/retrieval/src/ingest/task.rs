@@ -11,6 +11,7 @@ use super::access::Access;
 use super::index::Index;
 use super::passes::ReadState;
 use super::progress::Reporter;
+use super::reported::ReportedKeys;
 use super::vectors::Embedding;
 use super::{Definition, IngestError, Progress, Run, State, Status};
 use crate::binlog::BinlogError;
@@ -33,6 +34,14 @@ pub(super) struct Request {
     pub(super) run: Run,
     pub(super) progress: watch::Sender<Progress>,
     pub(super) answer: oneshot::Sender<Result<Progress, IngestError>>,
+}
+
+/// Why the task has stopped waiting.
+enum Wake {
+    Request(Request),
+    /// A search has reported rows that are changed or gone.
+    Report,
+    Timer,
 }
 
 /// The timer of one kind of work: reading or embedding. Each kind fails and backs off
@@ -65,12 +74,13 @@ impl Schedule {
 }
 
 /// The task that indexes one source. More of its methods are in `continuity`, `passes`, `deletions`,
-/// `layout` and `vectors`.
+/// `reported`, `layout` and `vectors`.
 pub(super) struct Task {
     pub(super) rag: Arc<RagContext>,
     pub(super) definition: Arc<Definition>,
     pub(super) sink: Option<Arc<Sink>>,
     pub(super) access: Arc<Access>,
+    pub(super) reported: Arc<ReportedKeys>,
     pub(super) index: Index,
     pub(super) reporter: Reporter,
     pub(super) reading: ReadState,
@@ -99,6 +109,7 @@ impl Task {
                 status,
                 caller: None,
             },
+            reported: Arc::default(),
             reading: ReadState::default(),
             embedding: Embedding::default(),
             manual_run: None,
@@ -125,17 +136,23 @@ impl Task {
             let Some(requests) = &mut self.requests else {
                 return;
             };
-            let request = tokio::select! {
+            let wake = tokio::select! {
                 biased;
                 request = requests.recv() => match request {
-                    Some(request) => Some(request),
+                    Some(request) => Wake::Request(request),
                     None => return,
                 },
-                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => None,
+                () = self.reported.added.notified() => Wake::Report,
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => Wake::Timer,
             };
-            match request {
-                Some(request) => self.serve(request).await,
-                None => self.work().await,
+            match wake {
+                Wake::Request(request) => self.serve(request).await,
+                Wake::Report => self.reindex().await,
+                Wake::Timer => {}
+            }
+            // A stream of reports must not hold back the passes.
+            if due.is_some() {
+                self.work().await;
             }
         }
     }
@@ -167,6 +184,19 @@ impl Task {
         }
     }
 
+    async fn reindex(&mut self) {
+        match self.read_reported().await {
+            Ok(()) => {}
+            Err(error @ (IngestError::Moved | IngestError::Index(_))) => self.note_failure(&error),
+            // The next search reports the rows again, and the next pass shows a lasting failure.
+            Err(error) => {
+                let source = &self.definition.source.name;
+                tracing::debug!(source, %error, "reported rows cannot be read");
+            }
+        }
+        self.conclude().await;
+    }
+
     async fn serve(&mut self, request: Request) {
         if request.answer.is_closed() {
             return;
@@ -174,7 +204,7 @@ impl Task {
         (self.manual_run, self.answer) = (Some(request.run), Some(request.answer));
         self.reporter.caller = Some(request.progress);
         self.reporter.count(|all| *all = Progress::default());
-        self.access.check(Duration::ZERO).await;
+        self.access.check().await;
         let outcome = if request.run.dry_run {
             self.dry_run(request.run).await
         } else {
@@ -185,10 +215,6 @@ impl Task {
             let failure = self.conclude().await;
             outcome.and_then(|()| failure.map_or(Ok(()), Err))
         };
-        if outcome.is_ok() && self.access.is_hidden() {
-            // The run may have removed the columns that are denied.
-            self.access.check(Duration::ZERO).await;
-        }
         (self.manual_run, self.reporter.caller) = (None, None);
         self.publish();
         if let Some(answer) = self.answer.take() {

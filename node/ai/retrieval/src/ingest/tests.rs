@@ -343,7 +343,7 @@ fn a_cursor_of_level_5_fits_its_source_and_names_the_same_moment() {
     let config = RagConfig::new(&ai::Rag::default(), &[target.into()]);
     let definition = Definition::new(&Source::parse(&row, &[]).unwrap().into(), &config);
     let cursor = Cursor::decode(CURSOR_OF_LEVEL_5.as_bytes());
-    assert!(definition.has_read_all(&cursor));
+    assert_eq!(definition.shape(None), cursor.shape);
     let mark = Column::new(Syntax::Mysql, "ch".into(), ValueKind::Timestamp);
     let range = watermark::overlapping(&mark, cursor.mark.as_deref(), 60);
     assert!(

@@ -35,11 +35,13 @@ pub(super) async fn answer(
     deadline: Instant,
 ) -> Result<Value, ToolError> {
     let listing = rag.replica.listing().await?;
-    let hidden = remove_hidden(&mut request, &listing);
+    let mut hidden = remove_hidden(&mut request, &listing);
     for source in &mut request.sources {
         source.head = listing.head(source.id).map_or(0, |head| head.index);
     }
     let mut result = answer_anywhere(rag, request, deadline).await?;
+    let denied = result["hidden_sources"].as_array().into_iter().flatten();
+    hidden.extend(denied.filter_map(Value::as_str).map(str::to_owned));
     if !hidden.is_empty() {
         result["hidden_sources"] = hidden.into();
     }

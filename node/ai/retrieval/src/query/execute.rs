@@ -1,19 +1,21 @@
-//! Answers a request from this node's stores.
+//! Answers a request from this node's stores, with the documents that the database confirms.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use quorumsql_ai_tool::{ErrorCode, ToolError};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
+use super::evidence::{Documents, Draft, Evidence, Use, mark_as_short};
 use super::request::{Request, RequestedSource, Task, VectorQuery};
 use super::results;
 use crate::batch::Model;
+use crate::check::{Checked, Fingerprints, check};
 use crate::context::RagContext;
 use crate::filter::{Condition, Field, Filter, Term, Test};
-use crate::search::{Method, Part};
+use crate::search::{Hit, Method, Part, Search};
 use crate::store::{self, Snapshots};
 
 /// The query's vector from each model in use, or why there is none.
@@ -27,30 +29,60 @@ pub(super) async fn execute(
     let started = Instant::now();
     let ids: Vec<_> = request.sources.iter().map(|source| source.id).collect();
     let mut embeddings = Embeddings::new();
-    // The first round only finds out the models. A third round is needed if a model is switched
-    // meanwhile.
+    let mut evidence = Evidence::default();
     loop {
-        let request_copy = request.clone();
-        let known = embeddings.clone();
-        let work = move |stores: &Snapshots<'_>| answer(stores, &request_copy, &known);
-        let models = match rag.replica.read_all(&ids, work).await? {
-            Step::Embed(models) => models,
-            Step::Done(result) => {
-                let mut result = result?;
-                result["stats"]["ms"] = (started.elapsed().as_millis() as u64).into();
-                return Ok(result);
+        let inputs = (request.clone(), embeddings.clone(), evidence.clone());
+        let work = move |stores: &Snapshots<'_>| answer(stores, &inputs.0, &inputs.1, &inputs.2);
+        let mut draft = match rag.replica.read_all(&ids, work).await? {
+            // This step repeats if a model is switched meanwhile.
+            Step::Embed(models) => {
+                embeddings.extend(embed(rag, request, models, deadline).await);
+                continue;
             }
+            Step::Done(draft) => draft?,
         };
-        embeddings.extend(embed(rag, request, models, deadline).await);
+        check_all(rag, request, draft.unconfirmed, &mut evidence, deadline).await?;
+        if evidence.confirms_all(&draft.served) {
+            evidence.remark_on(request, &mut draft.result);
+            draft.result["stats"]["ms"] = (started.elapsed().as_millis() as u64).into();
+            return Ok(draft.result);
+        }
     }
 }
 
-/// The result of one round on the stores.
+/// The result of one look at the stores.
 #[derive(Debug)]
 pub(super) enum Step {
     /// The query must be embedded with these models first.
     Embed(Vec<Model>),
-    Done(Result<Value, ToolError>),
+    Done(Result<Draft, ToolError>),
+}
+
+/// Reads the rows of `documents`, of all sources at once, and adds the findings to `evidence`.
+async fn check_all(
+    rag: &RagContext,
+    request: &Request,
+    documents: Documents,
+    evidence: &mut Evidence,
+    deadline: Instant,
+) -> Result<(), ToolError> {
+    // A database that hangs must leave time for a clear error, or for an unchecked answer.
+    let until = deadline - (deadline - Instant::now()) / 4;
+    let config = &rag.current();
+    let check_one = |(at, indexed): (usize, Fingerprints)| async move {
+        let requested = &request.sources[at];
+        let source = config.source(requested.id);
+        let checked = match source.filter(|source| source.target_id == requested.target_id) {
+            Some(source) => check(rag, source, &indexed, until).await?,
+            None => Checked::Denied,
+        };
+        Ok::<_, ToolError>((at, indexed, checked))
+    };
+    for (at, indexed, checked) in try_join_all(documents.into_iter().map(check_one)).await? {
+        evidence.add(at, indexed, checked);
+    }
+    evidence.rounds += 1;
+    Ok(())
 }
 
 async fn embed(
@@ -101,19 +133,20 @@ pub(super) fn answer(
     stores: &Snapshots<'_>,
     request: &Request,
     embeddings: &Embeddings,
+    evidence: &Evidence,
 ) -> Result<Step, store::Error> {
     // After a change of a source's target, the store keeps the old target's rows for a while. They
     // must not be shown.
     let mut models = Vec::new();
     for (at, source) in request.sources.iter().enumerate() {
         let layout = stores.on(at, |store| Ok(store.layout().clone()))?;
-        if layout.target_id == source.target_id {
+        if layout.target_id == source.target_id && !evidence.is_denied(at) {
             models.push((at, layout.active));
         }
     }
     let Task::Search(search, vector_query) = &request.task else {
         let visible: Vec<_> = models.iter().map(|(at, _)| *at).collect();
-        return results::by_ids(stores, request, &visible).map(Step::Done);
+        return results::by_ids(stores, request, &visible, evidence).map(Step::Done);
     };
     if let Some(VectorQuery::Text(_)) = vector_query {
         let active = models.iter().filter_map(|(_, model)| model.clone());
@@ -140,26 +173,52 @@ pub(super) fn answer(
                 )));
             }
         }
-        parts.push(Part { store, vector });
+        parts.push(Part {
+            store,
+            vector,
+            excluded: evidence.outdated(store),
+        });
     }
     if let (Method::Vectors { .. }, Some(error)) = (search.method, refusal(&gaps, &parts)) {
         return Ok(Step::Done(Err(error)));
     }
-    let hits = search.run(stores, &parts)?;
-    if hits.is_empty()
+    let with_spares = Search {
+        k: search.k + evidence.spare_hits().unwrap_or(0),
+        ..Search::clone(search)
+    };
+    let found = with_spares.run(stores, &parts)?;
+    if found.is_empty()
         && let Some(error) = mismatched_field(stores, &parts, &search.filter)?
     {
         return Ok(Step::Done(Err(error)));
     }
-    let mut result = results::hits(stores, request, search, &parts, &hits)?;
-    if let (Ok(result), Some(_)) = (&mut result, vector_query) {
-        result["degraded"] = (!gaps.is_empty()).into();
-        if !gaps.is_empty() {
-            result["degraded_reasons"] =
-                json!(gaps.iter().map(VectorGap::reason).collect::<Vec<_>>());
+    let wanted = found.len().min(search.k);
+    let mut draft = Draft::default();
+    let mut hits: Vec<Hit> = Vec::new();
+    for (place, hit) in found.into_iter().enumerate() {
+        let purpose = if place < wanted {
+            Use::Served
+        } else {
+            Use::Spare
+        };
+        let is_taken = draft.take(stores, evidence, hit.store, &hit.chunk.key, purpose)?;
+        if is_taken && purpose == Use::Served {
+            hits.push(hit);
         }
     }
-    Ok(Step::Done(result))
+    let result = results::hits(stores, request, search, &parts, &hits)?;
+    Ok(Step::Done(result.map(|mut result| {
+        if hits.len() < wanted {
+            mark_as_short(&mut result);
+        }
+        if vector_query.is_some() {
+            result["degraded"] = (!gaps.is_empty()).into();
+        }
+        if !gaps.is_empty() {
+            result["degraded_reasons"] = json!(Vec::from_iter(gaps.iter().map(VectorGap::reason)));
+        }
+        Draft { result, ..draft }
+    })))
 }
 
 /// The refusal of a list or an object for a field that has none. Models mean a choice of values or

@@ -2,9 +2,11 @@
 //!
 //! The arguments of an [`Operation`] become a `Request`, which names the sources that the caller
 //! may use. `dispatch` decides whether this node or a peer answers the request, and `execute`
-//! builds the result. The MCP tools `rag.*` and `ctl rag` both come here.
+//! builds the result from the documents that `evidence` confirms. The MCP tools `rag.*` and
+//! `ctl rag` both come here.
 
 mod dispatch;
+mod evidence;
 mod execute;
 mod request;
 mod results;

@@ -4,6 +4,7 @@ use quorumsql_ai_sql::value::for_client;
 use quorumsql_ai_tool::{ErrorCode, ToolError, count_within, first_chars, now_ms};
 use serde_json::{Value, json};
 
+use super::evidence::{Draft, Evidence, Use};
 use super::request::{Request, RequestedSource, ResultFields, Task};
 use crate::search::{Hit, Method, Part, Search};
 use crate::store::{Error, Passage, Snapshot, Snapshots};
@@ -18,7 +19,7 @@ const REST_OF_IDS: &str = "for the rest, call again with the ids in omitted; \
     read a document with body_truncated by its chunks, DOC_ID#0 and on";
 
 /// A result, or the refusal of one that is too large.
-type Outcome = Result<Result<Value, ToolError>, Error>;
+type Outcome<T = Value> = Result<Result<T, ToolError>, Error>;
 
 /// The items of a result.
 struct Items {
@@ -164,23 +165,36 @@ fn index(stores: &Snapshots<'_>, parts: &[Part]) -> Result<Value, Error> {
 }
 
 /// The chunks, documents or keys that a request names, from the stores at the positions `visible`.
-pub(super) fn by_ids(stores: &Snapshots<'_>, request: &Request, visible: &[usize]) -> Outcome {
-    type Find =
-        fn(&Snapshot<'_>, &RequestedSource, &str, ResultFields) -> Result<Option<Value>, Error>;
+pub(super) fn by_ids(
+    stores: &Snapshots<'_>,
+    request: &Request,
+    visible: &[usize],
+    evidence: &Evidence,
+) -> Outcome<Draft> {
+    type Find = fn(&Snapshot<'_>, &RequestedSource, &str, ResultFields) -> Found;
     let (ids, find): (&[String], Find) = match &request.task {
         Task::Chunks(ids) => (ids, chunk),
         Task::Documents(ids) => (ids, document),
         Task::Keys(ids) => (ids, key),
         Task::Search(..) => (&[], key),
     };
-    let mut found_at = Vec::new();
+    let mut found_at: Vec<usize> = Vec::new();
     let pairs = (0..ids.len()).flat_map(|place| visible.iter().map(move |at| (place, *at)));
-    let found = pairs.filter_map(|(place, at)| {
+    let mut draft = Draft::default();
+    let mut look_up = |place: usize, at: usize| {
         let found = stores.on(at, |store| {
             find(store, &request.sources[at], &ids[place], request.shown)
-        });
-        found.transpose().inspect(|_| found_at.push(place))
-    });
+        })?;
+        let Some((key, item)) = found else {
+            return Ok(None);
+        };
+        // Keys only lead to rows, which their caller reads from the database.
+        let is_shown = matches!(request.task, Task::Keys(_))
+            || draft.take(stores, evidence, at, &key, Use::Served)?;
+        found_at.extend(is_shown.then_some(place));
+        Ok::<_, Error>(is_shown.then_some(item))
+    };
+    let found = pairs.filter_map(|(place, at)| look_up(place, at).transpose());
     let items = collect(found, request.max_bytes)?;
     Ok(items.map(|Items { list, is_cut }| {
         // The last item that was found is either left out, or in the list with a part of its body.
@@ -196,30 +210,23 @@ pub(super) fn by_ids(stores: &Snapshots<'_>, request: &Request, visible: &[usize
             result["omitted"] = ids[done..].into();
             result["hint"] = REST_OF_IDS.into();
         }
-        result
+        Draft { result, ..draft }
     }))
 }
 
-fn chunk(
-    store: &Snapshot<'_>,
-    of: &RequestedSource,
-    id: &str,
-    shown: ResultFields,
-) -> Result<Option<Value>, Error> {
-    let Some(chunk) = store.find_chunk(id)? else {
+/// The key of an item's row, and the item, if the store has it.
+type Found = Result<Option<(String, Value)>, Error>;
+
+fn chunk(store: &Snapshot<'_>, of: &RequestedSource, id: &str, shown: ResultFields) -> Found {
+    let Some((chunk, key)) = store.find_chunk(id)? else {
         return Ok(None);
     };
     let mut item = item(of, store.passage(chunk)?, shown);
     item["chunk_id"] = id.into();
-    Ok(Some(item))
+    Ok(Some((key, item)))
 }
 
-fn document(
-    store: &Snapshot<'_>,
-    of: &RequestedSource,
-    id: &str,
-    shown: ResultFields,
-) -> Result<Option<Value>, Error> {
+fn document(store: &Snapshot<'_>, of: &RequestedSource, id: &str, shown: ResultFields) -> Found {
     let found = store.key_of(id)?.map(|key| store.document(&key));
     Ok(found.transpose()?.flatten().map(|document| {
         let whole = Passage {
@@ -230,16 +237,14 @@ fn document(
         };
         let mut item = item(of, whole, shown);
         item["chunk_count"] = document.chunks.len().into();
-        item
+        (document.key, item)
     }))
 }
 
-fn key(
-    store: &Snapshot<'_>,
-    of: &RequestedSource,
-    id: &str,
-    _: ResultFields,
-) -> Result<Option<Value>, Error> {
-    let item = |key| json!({"doc_id": id, "source_id": of.id, "key": key});
+fn key(store: &Snapshot<'_>, of: &RequestedSource, id: &str, _: ResultFields) -> Found {
+    let item = |key: String| {
+        let item = json!({"doc_id": id, "source_id": of.id, "key": key});
+        (key, item)
+    };
     Ok(store.key_of(id)?.map(item))
 }

@@ -4,9 +4,11 @@
 use quorumsql_proto::ai;
 use serde_json::json;
 
+use super::evidence::Evidence;
 use super::execute::{Embeddings, Step, answer};
 use super::*;
 use crate::batch::{Batch, Document, Layout, Model};
+use crate::check::{Checked, Fingerprints};
 use crate::config::Limits;
 use crate::config::tests::source_row;
 use crate::store::read_all;
@@ -18,6 +20,8 @@ struct Sources {
     max_bytes: usize,
     /// The vector that the model returns for any text.
     embedding: Result<Arc<[f32]>, String>,
+    /// The answer of the database to a check of these documents.
+    database: fn(Fingerprints) -> Checked,
 }
 
 impl Sources {
@@ -54,6 +58,7 @@ impl Sources {
             ],
             max_bytes: usize::MAX,
             embedding: Ok([1.0, 0.0].into()),
+            database: Checked::Rows,
         }
     }
 
@@ -80,12 +85,23 @@ impl Sources {
         let store = |id: i64| &self.all[id as usize - 1].1.store;
         let stores: Vec<_> = request.sources.iter().map(|it| store(it.id)).collect();
         let mut embeddings = Embeddings::new();
+        let mut evidence = Evidence::default();
         loop {
             let step = read_all(&stores, &Arc::default(), |all| {
-                answer(all, &request, &embeddings)
+                answer(all, &request, &embeddings, &evidence)
             });
             match step.unwrap() {
-                Step::Done(result) => return result,
+                Step::Done(draft) => {
+                    let mut draft = draft?;
+                    for (source, indexed) in draft.unconfirmed {
+                        evidence.add(source, indexed.clone(), (self.database)(indexed));
+                    }
+                    evidence.rounds += 1;
+                    if evidence.confirms_all(&draft.served) {
+                        evidence.remark_on(&request, &mut draft.result);
+                        return Ok(draft.result);
+                    }
+                }
                 Step::Embed(models) => {
                     let embed = |model: Model| match model.endpoint.as_str() {
                         "broken" => (model, Err("HTTP 500".into())),
@@ -164,6 +180,69 @@ fn rows_of_a_former_target_are_never_shown() {
         .unwrap();
     assert_eq!(docs["docs"][0]["body"], "the disk is full\nremove old logs");
     assert_eq!(docs["missing"], json!(["t:4"]));
+}
+
+#[test]
+fn a_hit_whose_row_differs_gives_way_to_the_next() {
+    let mut sources = Sources::new();
+    sources.database = |mut rows| {
+        rows.entry("2".into()).and_modify(Vec::clear);
+        rows.remove("3");
+        Checked::Rows(rows)
+    };
+    for (tool, arguments) in [
+        (SEARCH_FTS, json!({"query": "storage full", "k": 1})),
+        (SEARCH_VECTOR, json!({"query_text": "storage", "k": 1})),
+        (SEARCH_HYBRID, json!({"query": "storage", "k": 1})),
+    ] {
+        let found = sources.call(tool, arguments).unwrap();
+        assert_eq!(chunk_ids(&found), ["t:1#0"], "{}", tool.name);
+        assert!(found["reindexing"] == true && found["truncated"] == false);
+    }
+    let docs = sources.call(GET_DOCS, json!({"doc_ids": ["t:3", "t:1"]}));
+    let docs = docs.unwrap();
+    assert_eq!(docs["docs"][0]["doc_id"], "t:1");
+    assert_eq!(
+        json!([docs["missing"], docs["reindexing"]]),
+        json!([["t:3"], null])
+    );
+    let chunks = sources.call(GET_CHUNKS, json!({"chunk_ids": ["t:2#0"]}));
+    assert_eq!(chunks.unwrap()["missing"], json!(["t:2#0"]));
+}
+
+#[test]
+fn a_search_among_too_many_outdated_rows_says_that_it_is_short() {
+    let batch = Batch {
+        documents: Vec::from_iter((1000..2000).map(|key| document(&key.to_string(), "", "disk"))),
+        ..Batch::default()
+    };
+    let mut sources = Sources {
+        all: vec![source(1, "reloaded", "t", None, batch)],
+        ..Sources::new()
+    };
+    sources.database = |mut rows| {
+        rows.retain(|key, _| ["1300", "1999"].contains(&key.as_str()));
+        Checked::Rows(rows)
+    };
+    let search = |k: usize| sources.call(SEARCH_FTS, json!({"query": "disk", "k": k}));
+    for (k, is_short) in [(1, false), (2, true)] {
+        let found = search(k).unwrap();
+        assert_eq!(chunk_ids(&found), ["t:1300#0"]);
+        assert_eq!(found["truncated"], is_short);
+    }
+}
+
+#[test]
+fn denied_and_unchecked_sources_are_named() {
+    let mut sources = Sources::new();
+    sources.database = |rows| match rows.contains_key("3") {
+        true => Checked::Unchecked,
+        false => Checked::Denied,
+    };
+    let found = sources.call(SEARCH_FTS, json!({"query": "disk"})).unwrap();
+    assert_eq!(chunk_ids(&found), ["t:3#0"]);
+    assert_eq!(found["hidden_sources"], json!(["notes"]));
+    assert_eq!(found["unchecked_sources"], json!(["mail"]));
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! The feed `rag/ID/access`, whose only batch says whether a source is hidden. The denial is the
-//! batch's cursor, so a node knows it from the Raft log alone. The batch's content is a JSON list
-//! of statements.
+//! batch's cursor, so a node knows it from the Raft log alone.
 
 use quorumsql_proto::feed::{self, AppendRequest};
 use tonic::Code;
@@ -14,10 +13,6 @@ pub(super) const SUFFIX: &str = "/access";
 pub(crate) struct AccessRecord {
     /// The server's refusal; empty unless the source is hidden.
     pub denial: String,
-    /// The statements that the account must be allowed to run. There can be several: after a change
-    /// of the source, the index holds columns of former definitions until all rows have been read
-    /// again.
-    pub statements: Vec<String>,
     /// The log index of the record's batch; 0 for none.
     index: u64,
 }
@@ -45,11 +40,9 @@ impl Replica {
         let mut record = AccessRecord::default();
         if let Some(batch) = listing.access(source_id) {
             match self.feeds.clone().read(batch.clone()).await {
-                Ok(file) => {
+                Ok(_) => {
                     record = AccessRecord {
                         denial: String::from_utf8_lossy(&batch.cursor).into_owned(),
-                        statements: serde_json::from_slice(&file.get_ref().content)
-                            .unwrap_or_default(),
                         index: batch.index,
                     };
                 }
@@ -61,17 +54,18 @@ impl Replica {
         Ok((record, listing.head(source_id).cloned()))
     }
 
-    /// Commits a changed record, unless another leader has replaced it since it was read.
-    pub(crate) async fn set_access(
+    /// Commits `denial`, unless another leader has replaced `former` since it was read.
+    pub(crate) async fn set_denial(
         &self,
         source_id: i64,
-        record: &AccessRecord,
+        former: &AccessRecord,
+        denial: &str,
     ) -> Result<(), Error> {
         let request = AppendRequest {
             feed: feed_name(source_id) + SUFFIX,
-            after: Some(record.index),
-            cursor: record.denial.clone().into(),
-            content: serde_json::json!(record.statements).to_string().into(),
+            after: Some(former.index),
+            cursor: denial.into(),
+            content: serde_json::json!(denial).to_string().into(),
             keep: 1,
         };
         self.feeds.clone().append(request).await?;

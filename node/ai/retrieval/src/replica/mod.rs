@@ -23,7 +23,6 @@ use tokio::sync::{Semaphore, watch};
 use tonic::Status;
 use tonic::transport::Channel;
 
-pub(crate) use self::access::AccessRecord;
 use self::files::Folder;
 use self::supervisor::Supervisor;
 use crate::batch::{self, Batch};

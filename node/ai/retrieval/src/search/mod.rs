@@ -76,6 +76,8 @@ pub(crate) struct Part {
     pub store: usize,
     /// The query's vector from the store's active model, if there is one.
     pub vector: Option<Arc<[f32]>>,
+    /// The keys of the rows that must not be found.
+    pub excluded: Vec<String>,
 }
 
 /// A chunk's place in one ranking.
@@ -116,7 +118,9 @@ impl Search {
         let conditions = self.filter.conditions();
         let mut sources = Vec::new();
         for part in parts {
-            let among = stores.on(part.store, |it| it.select_chunks(doc_ids, &conditions))?;
+            let among = stores.on(part.store, |store| {
+                store.without_rows(store.select_chunks(doc_ids, &conditions)?, &part.excluded)
+            })?;
             sources.push((part, among));
         }
         let rankings = Rankings {

@@ -58,6 +58,7 @@ fn search(method: Method, text: &str) -> Search {
 fn run(search: &Search, stores: &[&Scratch], has_model: bool) -> Vec<Hit> {
     let stores: Vec<_> = stores.iter().map(|scratch| &scratch.store).collect();
     let part = |store| Part {
+        excluded: Vec::new(),
         store,
         vector: has_model.then(|| [2.0, 0.0].into()),
     };

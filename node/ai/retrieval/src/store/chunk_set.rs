@@ -69,6 +69,13 @@ impl ChunkSet {
         !self.has_other_blocks && self.blocks.values().all(|bitmap| **bitmap == Bitmap::EMPTY)
     }
 
+    pub(super) fn remove(&mut self, chunk: i64) {
+        let (block, offset) = locate(chunk);
+        let former = self.block(block).clone();
+        let bitmap = self.blocks.entry(block).or_insert_with(|| Box::new(former));
+        bitmap.0[usize::from(offset / 8)] &= !(1 << (offset % 8));
+    }
+
     pub(super) fn contains(&self, chunk: i64) -> bool {
         let (block, offset) = locate(chunk);
         self.block(block).contains(offset)

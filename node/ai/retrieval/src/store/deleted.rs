@@ -58,10 +58,4 @@ impl Snapshot<'_> {
         let page = (after.unwrap_or_default(), limit(rows));
         all(&self.connection, &sql, page, |row| Ok(row.get(0)?))
     }
-
-    /// A random sample of the keys of deleted rows.
-    pub(crate) fn random_deleted_keys(&self, rows: usize) -> Result<Vec<String>, Error> {
-        let sql = "SELECT key FROM deleted_rows GROUP BY key ORDER BY random() LIMIT ?1";
-        all(&self.connection, sql, [limit(rows)], |row| Ok(row.get(0)?))
-    }
 }

@@ -93,12 +93,6 @@ impl Snapshot<'_> {
         all(&self.connection, &sql, page, read)
     }
 
-    /// A random sample of the keys of all rows, indexed or skipped.
-    pub(crate) fn random_keys(&self, rows: usize) -> Result<Vec<String>, Error> {
-        let sql = "SELECT key FROM documents ORDER BY random() LIMIT ?1";
-        all(&self.connection, sql, [limit(rows)], |row| Ok(row.get(0)?))
-    }
-
     /// The document of a row, as its batch had it.
     pub(crate) fn document(&self, key: &str) -> Result<Option<Document>, Error> {
         let sql = "SELECT id, row_hash, doc_id, title, metadata,
@@ -138,14 +132,14 @@ impl Snapshot<'_> {
         Ok(all(&self.connection, sql, [doc_id], |row| Ok(row.get(0)?))?.pop())
     }
 
-    /// The id in this snapshot of the chunk that callers know as `chunk_id`.
-    pub(crate) fn find_chunk(&self, chunk_id: &str) -> Result<Option<i64>, Error> {
+    /// The id in this snapshot of the chunk that callers know as `chunk_id`, and its row's key.
+    pub(crate) fn find_chunk(&self, chunk_id: &str) -> Result<Option<(i64, String)>, Error> {
         let Some((doc_id, position)) = chunk_id.rsplit_once('#') else {
             return Ok(None);
         };
-        let sql = "SELECT chunks.id FROM documents JOIN chunks ON documents.id = document
+        let sql = "SELECT chunks.id, key FROM documents JOIN chunks ON documents.id = document
                    WHERE doc_id = ?1 AND CAST(position AS TEXT) = ?2 ORDER BY key LIMIT 1";
-        let read = |row: &Row<'_>| Ok(row.get(0)?);
+        let read = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?));
         Ok(all(&self.connection, sql, [doc_id, position], read)?.pop())
     }
 
@@ -181,6 +175,22 @@ impl Snapshot<'_> {
         let mut chunks = self.chunks_where("doc_id", doc_ids)?;
         chunks.retain(|chunk| by_metadata.as_ref().is_none_or(|set| set.contains(*chunk)));
         Ok(Some(chunks.into_iter().collect()))
+    }
+
+    /// `among`, where `None` stands for all chunks, without the chunks of the rows with `keys`.
+    pub(crate) fn without_rows(
+        &self,
+        mut among: Option<ChunkSet>,
+        keys: &[String],
+    ) -> Result<Option<ChunkSet>, Error> {
+        for chunk in self.chunks_where("key", keys)? {
+            let all = || ChunkSet {
+                has_other_blocks: true,
+                ..ChunkSet::default()
+            };
+            among.get_or_insert_with(all).remove(chunk);
+        }
+        Ok(among)
     }
 
     /// The chunks of the documents that have one of `values` in `column`.

@@ -123,7 +123,9 @@ fn a_locked_account_hides_all(lab: &Lab) {
     lab.on_postgres("ALTER ROLE clerk NOLOGIN");
     // A run by hand checks at once. Without one, the next check is up to 15 s away.
     if depth(true, false) {
-        assert_eq!(sync(lab, 87)["state"], "failed");
+        for (id, ..) in SOURCES {
+            assert_eq!(sync(lab, id)["state"], "failed");
+        }
     }
     await_sources(lab, "m33", &[]);
     await_error(lab, 81, "account is locked");
@@ -164,7 +166,8 @@ fn a_revoked_column_hides_until_the_index_has_lost_it(lab: &Lab) {
     lab.load_rag(&format!(
         "UPDATE rag_sources SET doc_map_json = '{map}' WHERE source_id = 87"
     ));
-    await_error(lab, 87, "permission denied");
+    await_error(lab, 85, "permission denied");
+    // The account may read the new column, but the index still has the text of the former one.
     await_sources(lab, "m33", &[83, 86]);
     assert_eq!(sync(lab, 87)["state"], "done");
     on_both(lab, GRANT);

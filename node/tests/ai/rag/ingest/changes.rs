@@ -13,7 +13,7 @@ use quorumsql_harness::wait::wait_for;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{CLEAR, Content, Document, await_content, endpoint, source};
+use super::{CLEAR, Content, Document, EVERY_PASS, await_content, endpoint, source};
 use crate::lab::{Lab, NODES, PATIENCE};
 
 const COLUMNS: &str = "id INT PRIMARY KEY, body TEXT, team TEXT, is_gone INT, version BIGINT";
@@ -119,6 +119,9 @@ fn watermark((.., mode, column): Source) -> Value {
     let mut watermark = json!({"mode": mode});
     if !column.is_empty() {
         watermark["column"] = column.into();
+    }
+    if matches!(mode, "column" | "pk") {
+        watermark["reconcile_hours"] = EVERY_PASS.into();
     }
     // With one writer, numbers commit in their order, and no overlap can hide a wrong cursor.
     if column != "updated_at" {

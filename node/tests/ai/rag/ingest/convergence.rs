@@ -1,5 +1,5 @@
 //! Seeded lag, promotions that lose writes, and restarts, under every mode. Each index must end
-//! equal to its table.
+//! with its table's rows.
 //!
 //! MariaDB and PostgreSQL each have a primary and a replica. One hostgroup lists both servers, and
 //! another has a load balancer in front of both. Keys and versions come from the table `clock`, so
@@ -214,15 +214,19 @@ fn write(pairs: &[Pair; 2], random: &mut SeededRandom, appended: usize) {
 
 fn await_indexes(lab: &Lab, pairs: &[Pair; 2]) {
     for pair in pairs {
-        for (id, (_, table, _)) in pair.sources() {
+        for (id, (_, table, mode)) in pair.sources() {
             let rows = (pair.primary).run(&format!("SELECT concat(id, ':', body) FROM {table}"));
             let rows = rows.lines().filter_map(|line| line.split_once(':'));
-            let rows = rows.map(|(key, body)| (key.to_owned(), body.to_owned()));
+            let rows =
+                BTreeMap::from_iter(rows.map(|(key, body)| (key.to_owned(), body.to_owned())));
             let bodies = |content: &Content| {
-                let documents = content.documents.iter();
+                // No watermark shows a deletion. Comparing the keys often would also scan a
+                // replica often, and so hide a wrong watermark.
+                let counts = |key: &String| mode != "column" || rows.contains_key(key);
+                let documents = content.documents.iter().filter(|(key, _)| counts(key));
                 BTreeMap::from_iter(documents.map(|(key, it)| (key.clone(), it.chunks.concat())))
             };
-            await_content(lab, (1, id), &BTreeMap::from_iter(rows), bodies);
+            await_content(lab, (1, id), &rows, bodies);
         }
     }
 }

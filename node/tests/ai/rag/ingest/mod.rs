@@ -2,6 +2,7 @@
 
 pub(super) mod access;
 pub(super) mod changes;
+pub(super) mod checks;
 pub(super) mod convergence;
 pub(super) mod deletions;
 pub(super) mod endpoints;
@@ -24,6 +25,9 @@ use super::lab::insert;
 use crate::lab::{Lab, PATIENCE};
 
 const CLEAR: &str = "DELETE FROM rag_sources; DELETE FROM genai_endpoints";
+
+/// A `reconcile_hours` with which every pass compares all keys, and so removes deleted rows.
+const EVERY_PASS: f64 = 0.0001;
 
 /// The content of a store, without anything that depends on the store's history.
 #[derive(Clone, PartialEq, Debug, Default)]

@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 use serde_json::{Value, json};
 
 use super::super::watch::await_equal;
-use super::{CLEAR, Content, add_targets, await_content, remove_targets, source};
+use super::{CLEAR, Content, EVERY_PASS, add_targets, await_content, remove_targets, source};
 use crate::lab::{Lab, NODES};
 
 /// More rows than the first page has.
@@ -35,7 +35,7 @@ pub(in super::super) fn check(lab: &mut Lab) {
     let sources = SOURCES.map(|(id, target, table, key, mark)| {
         let mut columns = json!({
             "pk_column": key, "fetch_columns": "body",
-            "watermark_json": if mark.is_empty() { json!({"mode": "binlog"}) } else { json!({"column": mark}) },
+            "watermark_json": if mark.is_empty() { json!({"mode": "binlog"}) } else { json!({"column": mark, "reconcile_hours": EVERY_PASS}) },
             "doc_map_json": {"body": {"concat": [{"col": "body"}]}, "metadata": {"pick": ["price", "team"]}},
         });
         if table == "visits" {

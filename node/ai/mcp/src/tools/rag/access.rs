@@ -30,8 +30,8 @@ impl SourceVerdicts {
         let mut all = Vec::new();
         let mut known = HashMap::new();
         for source in sources {
-            // An index stays searchable while its target has no server, but not after an admin
-            // sets `active = 0`.
+            // A target without a server stays in the call, because its sources decide between an
+            // error and unchecked hits. A target with `active = 0` does not.
             let target = request.config.target(&source.target_id).filter(|it| {
                 request.caller.user.has_target(&it.id)
                     && SkipReason::parse(&it.skip_reason) != Some(SkipReason::Inactive)

@@ -34,7 +34,7 @@ const fn tool(
 pub(crate) const TOOLS: &[Tool] = &[
     tool(
         SEARCH_HYBRID.name,
-        "Find passages of the indexed rows by words and by meaning together. Use this first. Read a hit with rag.get_chunks, or ask for include_body. degraded says that only words were used for some source.",
+        "Find passages of the indexed rows by words and by meaning together. Use this first. Read a hit with rag.get_chunks, or ask for include_body. degraded says that only words were used for some source; reindexing, that changed rows are missing for a moment.",
         SEARCH_HYBRID.parameters,
         |call| Box::pin(read(call, SEARCH_HYBRID)),
     ),
@@ -58,7 +58,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     ),
     tool(
         GET_DOCS.name,
-        "Whole documents, as they were indexed.",
+        "Whole documents, if their rows are unchanged.",
         GET_DOCS.parameters,
         |call| Box::pin(read(call, GET_DOCS)),
     ),
