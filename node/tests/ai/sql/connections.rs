@@ -11,13 +11,21 @@ use crate::lab::PATIENCE;
 #[has_steps]
 pub(super) fn check(servers: &Servers<'_>, target: &str) {
     step!(calls_reuse_them(servers, target));
+    step!(other_agents_statements_are_closed(servers, target));
     step!(a_lock_of_stored_code_ends(servers, target));
 }
 
 fn calls_reuse_them(servers: &Servers<'_>, target: &str) {
     let connection = match target {
         "pg" => "SELECT inet_client_port()",
-        _ => "SELECT id FROM information_schema.processlist WHERE info LIKE '%processlist%'",
+        _ => {
+            servers.root(
+                target,
+                "CREATE VIEW shop.own_session AS SELECT id FROM information_schema.processlist \
+                 WHERE info LIKE '%own_session%'",
+            );
+            "SELECT id FROM own_session"
+        }
     };
     // The call before may still be rolling back, so a few connections take turns.
     let mut seen = HashSet::new();
@@ -25,6 +33,20 @@ fn calls_reuse_them(servers: &Servers<'_>, target: &str) {
     while seen.insert(servers.rows(target, connection).to_string()) {
         calls += 1;
         assert!(calls < 30, "each call has opened a server connection");
+    }
+}
+
+fn other_agents_statements_are_closed(servers: &Servers<'_>, target: &str) {
+    let (schema, table) = match target {
+        "pg" => ("pg_catalog", "pg_stat_activity"),
+        _ => ("information_schema", "PROCESSLIST"),
+    };
+    let sql = format!("SELECT * FROM {table}");
+    for (tool, arguments) in [
+        ("run_sql_readonly", json!({"schema": schema, "sql": sql})),
+        ("sample_rows", json!({"schema": schema, "table": table})),
+    ] {
+        servers.assert_refused(target, tool, arguments, "FORBIDDEN");
     }
 }
 

@@ -212,6 +212,23 @@ fn profiles(servers: &Servers<'_>, target: &str) {
         each(&city["top_values"], "/value"),
         json!(["Oslo", "Lima", null])
     );
+    assert_eq!(city["truncated"], json!(null));
+
+    servers.root(
+        target,
+        "CREATE VIEW shop.pairs AS SELECT a.id, 1 AS one FROM shop.sales a, shop.sales b",
+    );
+    let of_pairs = |tool, arguments| {
+        let found = servers.call(target, tool, arguments);
+        assert_eq!(found["scanned_rows"], 100_000, "{found}");
+        let says_why = found["hint"].to_string().contains("first 100000 rows");
+        found["truncated"] == true && says_why
+    };
+    let ones = json!({"table": "pairs", "column": "one"});
+    assert!(of_pairs("column_profile", ones.clone()) && of_pairs("sample_distinct", ones));
+    let exactly = json!({"table": "pairs", "column": "one", "where": "id <= 100"});
+    assert!(!of_pairs("sample_distinct", exactly));
+    servers.root(target, "DROP VIEW shop.pairs");
 }
 
 fn qualified_names(servers: &Servers<'_>, target: &str) {

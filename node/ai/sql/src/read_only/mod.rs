@@ -5,6 +5,7 @@
 //! clear error before anything runs, and refuses what those three barriers let through: locks,
 //! sleeps, signals and access to files.
 
+mod activity;
 mod functions;
 mod schemas;
 #[cfg(test)]
@@ -346,6 +347,12 @@ fn check_objects(
     {
         let message = format!("{name} is not open to this target");
         return Err(ToolError::new(ErrorCode::Forbidden, message));
+    }
+    if let Some(name) = (0..tokens.count()).find_map(|at| activity::refused(target, tokens, at)) {
+        let name = first_chars(&name, MAX_QUOTED_CHARS);
+        let message = format!("{name} shows other agents' statements, and is not open");
+        return Err(ToolError::new(ErrorCode::Forbidden, message)
+            .hint("an admin can name it in the target's attribute allow_functions"));
     }
     Ok(())
 }

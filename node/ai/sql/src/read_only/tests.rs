@@ -102,6 +102,10 @@ fn mysql_refuses_files_locks_and_comments_that_run() {
         ("SELECT * FROM mysql.user", "FORBIDDEN"),
         ("SELECT * FROM t, `performance_schema`.threads", "FORBIDDEN"),
         ("SHOW TABLES FROM sys", "FORBIDDEN"),
+        ("SELECT info FROM INFORMATION_SCHEMA . `ProcessList`", "FORBIDDEN"),
+        ("SELECT info FROM processlist", "FORBIDDEN"),
+        ("SELECT info FROM .processlist", "FORBIDDEN"),
+        ("SELECT * FROM shop.processlist", "ok"),
     ]);
 }
 
@@ -126,7 +130,20 @@ fn pgsql_refuses_signals_locks_and_sql_in_strings() {
         ("SELECT * FROM t FOR NO KEY UPDATE", "clause FOR NO KEY UPDATE"),
         ("EXPLAIN (COSTS off, \"analyze\") SELECT 1", "statement kind EXPLAIN ANALYZE"),
         ("SELECT * FROM pg_catalog.pg_authid", "FORBIDDEN"),
+        ("SELECT query FROM pg_catalog.pg_stat_activity", "FORBIDDEN"),
+        ("SELECT * FROM pg_stat_get_activity(NULL)", "FORBIDDEN"),
+        ("SELECT (1).pg_stat_get_backend_activity", "FORBIDDEN"),
+        ("TABLE pg_stat_statements", "FORBIDDEN"),
     ]);
+}
+
+#[test]
+fn a_target_can_open_the_list_of_sessions() {
+    let open = Target {
+        allow_functions: vec!["pg_stat_activity".into()],
+        ..target(Protocol::Pgsql)
+    };
+    assert_verdicts(&open, &[("SELECT query FROM pg_stat_activity", "ok")]);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::result::compact;
 use super::run::select;
-use super::sample::{MAX_SCANNED_ROWS, frequent_values};
+use super::sample::{MAX_SCANNED_ROWS, frequent_values, has_unscanned_rows, partial_if};
 use super::subject::NamedTable;
 use crate::call::Call;
 use crate::output::Output;
@@ -47,6 +47,9 @@ pub(super) async fn table_profile(call: &Call) -> Result<Output, ToolError> {
     let mut output = Output::list(call, "columns", profiles.into_iter().map(compact).collect());
     output.value["rows_est"] = subject.table.rows_est.into();
     output.value["rows_exact"] = rows_exact.into();
+    if rows_exact.is_some() && subject.table.columns.len() > MAX_PROFILED_COLUMNS {
+        output.value["scanned_columns"] = format!("only the first {MAX_PROFILED_COLUMNS}").into();
+    }
     output.value["time_span"] = time_span.into();
     output.value = compact(output.value);
     Ok(subject.with_caveat(output))
@@ -65,6 +68,8 @@ pub(super) async fn column_profile(call: &Call) -> Result<Output, ToolError> {
     let mut profiles =
         [json!({"name": column.name, "type": column.column_type, "domain_of": column.domain_of})];
     let scanned_rows = scan(call, &mut subject, &source, &[column], &mut profiles).await?;
+    let is_partial =
+        scanned_rows == MAX_SCANNED_ROWS && has_unscanned_rows(call, &mut subject).await?;
     let limit = call.arguments.count("max_top_values");
     let top = frequent_values(call, &mut subject, limit.unwrap_or(DEFAULT_TOP_VALUES)).await?;
     let [mut profile] = profiles;
@@ -73,7 +78,8 @@ pub(super) async fn column_profile(call: &Call) -> Result<Output, ToolError> {
     let mut profile = compact(profile);
     let count = top.values.len();
     profile["top_values"] = top.values.into();
-    Ok(subject.with_caveat(Output::data(profile).rows(count, false)))
+    let output = Output::data(profile).rows(count, false);
+    Ok(subject.with_caveat(partial_if(is_partial, output)))
 }
 
 /// A profile for each column from the server's statistics, without reading the table.

@@ -22,6 +22,9 @@ pub(super) const MAX_SCANNED_ROWS: u64 = 100_000;
 /// The number of rows from which the random sample of a larger table is drawn.
 const LARGE_TABLE_DRAW: u64 = 10_000;
 
+const ONLY_FIRST_ROWS: &str = "only the first 100000 rows were read, and the others may differ; \
+    for all rows, use run_sql_readonly";
+
 const DEFAULT_ROWS: usize = 20;
 const DEFAULT_VALUES: usize = 50;
 
@@ -48,6 +51,7 @@ pub(super) async fn sample_rows(call: &Call) -> Result<Output, ToolError> {
     let columns = columns.join(", ");
     let condition = condition(call, &subject)?;
     let order = arguments.text("order_by").filter(|text| !text.is_empty());
+    let mut is_partial = false;
     let query = match (arguments.text("method"), order) {
         (Some("random"), Some(_)) => {
             return Err(ToolError::argument(
@@ -55,7 +59,11 @@ pub(super) async fn sample_rows(call: &Call) -> Result<Output, ToolError> {
                 "left out of a random sample",
             ));
         }
-        (Some("random"), None) => random(&subject, &columns, &condition),
+        (Some("random"), None) => {
+            let source = random_part(&subject, &condition);
+            is_partial = source.is_none() && is_large(&subject);
+            shuffled(&subject, &columns, &condition, source)
+        }
         (_, order) => {
             let order = order.map(|text| order_by(&subject, text)).transpose()?;
             let table = subject.quoted_table();
@@ -66,7 +74,10 @@ pub(super) async fn sample_rows(call: &Call) -> Result<Output, ToolError> {
     let limit = arguments.count("limit").unwrap_or(DEFAULT_ROWS);
     let sql = format!("{query} LIMIT {limit}");
     let result = select(call, &mut subject.connection, &sql, limit).await?;
-    let output = row_set(call, &subject.connection, result, "rows")?;
+    let mut output = row_set(call, &subject.connection, result, "rows")?;
+    if is_partial {
+        output.value["drawn_from"] = format!("the first {MAX_SCANNED_ROWS} matching rows").into();
+    }
     Ok(subject.with_caveat(output))
 }
 
@@ -74,13 +85,41 @@ pub(super) async fn sample_distinct(call: &Call) -> Result<Output, ToolError> {
     let mut subject = NamedTable::open(call, &[Part::Columns]).await?;
     let limit = call.arguments.count("limit").unwrap_or(DEFAULT_VALUES);
     let frequent = frequent_values(call, &mut subject, limit).await?;
+    // A result that was cut leaves the connection unable to ask.
+    let is_partial = frequent.scanned_rows == MAX_SCANNED_ROWS
+        && (frequent.truncated || has_unscanned_rows(call, &mut subject).await?);
     let count = frequent.values.len();
     let value = json!({
         "values": frequent.values,
         "truncated": frequent.truncated,
         "scanned_rows": frequent.scanned_rows,
     });
-    Ok(subject.with_caveat(Output::data(value).rows(count, frequent.truncated)))
+    let output = Output::data(value).rows(count, frequent.truncated);
+    Ok(subject.with_caveat(partial_if(is_partial, output)))
+}
+
+/// Whether more than [`MAX_SCANNED_ROWS`] meet the call's `where`.
+pub(super) async fn has_unscanned_rows(
+    call: &Call,
+    subject: &mut NamedTable,
+) -> Result<bool, ToolError> {
+    let sql = format!(
+        "SELECT 1 FROM {} WHERE {} LIMIT 1 OFFSET {MAX_SCANNED_ROWS}",
+        subject.quoted_table(),
+        condition(call, subject)?,
+    );
+    let result = select(call, &mut subject.connection, &sql, 1).await?;
+    Ok(!result.rows.is_empty())
+}
+
+/// Marks a result that describes only the first rows of its table.
+pub(super) fn partial_if(is_partial: bool, mut output: Output) -> Output {
+    if is_partial {
+        output.truncated = true;
+        output.value["truncated"] = true.into();
+        output.value["hint"] = ONLY_FIRST_ROWS.into();
+    }
+    output
 }
 
 /// The `limit` most frequent values of the call's column.
@@ -153,32 +192,46 @@ fn order_by(subject: &NamedTable, text: &str) -> Result<String, ToolError> {
     }
 }
 
-/// A query for rows in random order, which never sorts a large table.
-fn random(subject: &NamedTable, columns: &str, condition: &str) -> String {
-    let table = subject.quoted_table();
-    let family = subject.connection.family();
-    let rows = subject.table.rows_est.unwrap_or(0);
-    let share = LARGE_TABLE_DRAW as f64 / rows as f64;
+fn is_large(subject: &NamedTable) -> bool {
+    subject.table.rows_est.unwrap_or(0) > MAX_SCANNED_ROWS
+}
+
+/// The FROM clause for a random part of a large table, if the server can choose one.
+fn random_part(subject: &NamedTable, condition: &str) -> Option<String> {
     // A query with a condition samples from the filtered rows: a random part of the table might
     // have no row that meets it.
-    let is_large = rows > MAX_SCANNED_ROWS && condition == "1 = 1";
-    let source = match (family, integer_key(subject)) {
-        (Family::Pgsql, _) if is_large && subject.table.kind != TableKind::Foreign => {
+    if !is_large(subject) || condition != "1 = 1" {
+        return None;
+    }
+    let table = subject.quoted_table();
+    let share = LARGE_TABLE_DRAW as f64 / subject.table.rows_est? as f64;
+    match (subject.connection.family(), integer_key(subject)) {
+        (Family::Pgsql, _) if subject.table.kind != TableKind::Foreign => {
             let percent = 100.0 * share;
-            format!("{table} TABLESAMPLE SYSTEM ({percent:.9}) LIMIT {MAX_SCANNED_ROWS}")
+            Some(format!(
+                "{table} TABLESAMPLE SYSTEM ({percent:.9}) LIMIT {MAX_SCANNED_ROWS}"
+            ))
         }
-        (Family::Mysql | Family::Mariadb, Some(key)) if is_large => {
+        (Family::Mysql | Family::Mariadb, Some(key)) => {
             let chance = RandomState::new().hash_one(()) as f64 / u64::MAX as f64;
             let place = chance * (1.0 - share);
-            format!(
+            Some(format!(
                 "{table} WHERE {key} >= \
                  (SELECT floor(min({key}) * (1 - {place:.9}) + max({key}) * {place:.9}) FROM {table}) \
                  ORDER BY {key} LIMIT {LARGE_TABLE_DRAW}"
-            )
+            ))
         }
-        _ => format!("{table} WHERE {condition} LIMIT {MAX_SCANNED_ROWS}"),
-    };
-    let function = match family {
+        _ => None,
+    }
+}
+
+/// A query for rows in random order, which never sorts a large table: the rows are those of `part`,
+/// or else the first that meet `condition`.
+fn shuffled(subject: &NamedTable, columns: &str, condition: &str, part: Option<String>) -> String {
+    let table = subject.quoted_table();
+    let first = || format!("{table} WHERE {condition} LIMIT {MAX_SCANNED_ROWS}");
+    let source = part.unwrap_or_else(first);
+    let function = match subject.connection.family() {
         Family::Mysql | Family::Mariadb => "rand",
         Family::Pgsql | Family::Sqlite => "random",
     };
