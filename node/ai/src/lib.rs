@@ -140,9 +140,8 @@ pub fn load_warnings(
     let is_loaded = |name: &str| modules.iter().any(|module| module == name);
     let state = stats.state();
     let mut warnings = Vec::new();
-    let is_well = ["", supervisor::STARTING, supervisor::RUNNING].contains(&&*state.worker);
-    if is_loaded("MCP VARIABLES") && !is_well {
-        warnings.push(format!("this node does not serve MCP: {}", state.worker));
+    if is_loaded("MCP VARIABLES") && !state.failure.is_empty() {
+        warnings.push(format!("this node does not serve MCP: {}", state.failure));
     }
     if is_loaded(MCP_PROFILES) {
         let config = dataplane.config();

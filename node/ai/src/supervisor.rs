@@ -24,7 +24,7 @@ use super::service::{self, PrivateSockets, Shared};
 use super::targets::{Resolved, Versions};
 use super::{Link, config_of, port, rag};
 
-pub(super) const STARTING: &str = "starting";
+const STARTING: &str = "starting";
 pub(super) const RUNNING: &str = "running";
 
 /// The time between two questions to the leader, and between two retries of a failed step.
@@ -259,6 +259,10 @@ impl Supervisor {
         let shared = &self.shared;
         let text = state.text();
         let before = std::mem::replace(&mut shared.statistics.mcp.state().worker, text.into());
+        shared.statistics.mcp.state().failure = match &state {
+            WorkerState::Failed(why) => why.clone(),
+            _ => String::new(),
+        };
         match &state {
             _ if text == before => {}
             WorkerState::Starting => {}
@@ -326,10 +330,9 @@ impl Supervisor {
         let name = Some(&settings.audit_filename).filter(|name| !name.is_empty());
         let path = name.map(|name| self.parts.data_dir.join(name));
         block_in_place(|| {
-            self.shared
-                .audit
-                .lock()
-                .configure(path, settings.audit_filesize)
+            let mut file = self.shared.audit.lock();
+            file.configure(path, settings.audit_filesize);
+            self.shared.statistics.mcp.restore(file.former_records());
         });
         self.shared.write_audit(Vec::new()).await;
     }

@@ -32,7 +32,7 @@ const KINDS = {
   sessions: ["logins_refused", "password_unreadable"],
   statements: ["statements_failing"],
   workload: ["breaker_open"],
-  agents: ["target_failing", "endpoint_failing", "issuer_failing"],
+  agents: ["mcp_down", "target_failing", "endpoint_failing", "issuer_failing"],
   nodes: [
     "no_quorum",
     "node_lost",

@@ -23,6 +23,7 @@ use crate::output::DATA_NOTICE;
 use crate::pipeline::{self, Callee, Reply};
 use crate::registry;
 use crate::request::Request;
+use crate::rules::BLOCK;
 use crate::scope::Scope;
 use crate::tool::{Effect, Prompt, Resource, TargetUse, Tool};
 
@@ -97,6 +98,8 @@ impl Handler {
     fn unknown(&self, kind: &str, name: &str, tool: Option<Callee<'_>>) -> ErrorData {
         let record = ai::Record {
             tool: tool.map(|tool| tool.name().into()).unwrap_or_default(),
+            // The tool exists, but is beyond the caller's scopes.
+            verdict: tool.map_or("", |_| BLOCK).into(),
             error_code: "UNKNOWN_TOOL".into(),
             ..self.0.record.clone()
         };

@@ -24,7 +24,7 @@ use crate::config::{Config, target_unavailable};
 use crate::curated::CuratedTool;
 use crate::output::Output;
 use crate::request::Request;
-use crate::rules::{Action, RuleInput, Subject, Verdict};
+use crate::rules::{Action, BLOCK, RuleInput, Subject, Verdict};
 use crate::scope::Scope;
 use crate::tool::{TARGET_ID, TargetUse, Tool};
 use crate::tools::rag::{SourceVerdicts, target_of_documents};
@@ -113,6 +113,10 @@ pub(crate) async fn run(
     let reply = reply(id, outcome);
     let code = reply.error.as_ref().map(|error| error.code);
     record.error_code = code.map_or("", ErrorCode::name).into();
+    // The verdict is that of the rules so far, which may have allowed what the node then refuses.
+    if let Some(ErrorCode::NotReadOnly | ErrorCode::Forbidden | ErrorCode::CostExceeded) = code {
+        record.verdict = BLOCK.into();
+    }
     record.bytes = reply.text.len() as u64;
     record.duration_us = started.elapsed().as_micros() as u64;
     let is_denied = !audit.has_begun && code.is_some();

@@ -1,10 +1,12 @@
 //! The audit of MCP calls: the limits on a record, and the files with one JSON object on each line.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use chrono::DateTime;
+use quorumsql_host::own_file;
 use quorumsql_proto::ai::{Phase, Record};
 use quorumsql_store::mcp_tokens;
 use serde_json::{Value, json};
@@ -18,6 +20,8 @@ const MAX_TEXT_BYTES: usize = 64 << 10;
 /// The most bytes of lines that wait while the file cannot be written. No call runs meanwhile.
 const MAX_PENDING_BYTES: usize = 16 << 20;
 const KEPT_FILES: u64 = 10;
+/// The most bytes at the end of a file that are read after a restart.
+const MAX_TAIL_BYTES: u64 = 2 << 20;
 
 /// Removes tokens from a record, wherever a client has put them, and bounds the record's size.
 pub(super) fn clean(record: &mut Record) {
@@ -123,6 +127,44 @@ fn line(record: &Record, node: &str) -> Value {
     line
 }
 
+/// The reverse of [`line`]; `None` for anything else, such as the end of a line.
+fn record(line: &[u8]) -> Option<Record> {
+    use Phase::{AuthFailed, Begin, Denied, End, Security};
+    let line: Value = serde_json::from_slice(line).ok()?;
+    let text = |key: &str| line[key].as_str().unwrap_or_default().to_owned();
+    let mut phases = [Begin, End, Denied, AuthFailed, Security].into_iter();
+    let time = DateTime::parse_from_rfc3339(&text("ts")).ok()?;
+    Some(Record {
+        time_us: time.timestamp_micros().try_into().ok()?,
+        phase: phases
+            .find(|phase| line["phase"] == phase_name(*phase))?
+            .into(),
+        call_id: text("call_id"),
+        user: text("user"),
+        subject: text("subject"),
+        token_id: text("token_id"),
+        address: text("address"),
+        client_name: text("client_name"),
+        era: text("era"),
+        endpoint: text("endpoint"),
+        tool: text("tool"),
+        target_id: text("target_id"),
+        schema: text("schema"),
+        digest: u64::from_str_radix(text("digest").strip_prefix("0x")?, 16).ok()?,
+        digest_text: text("digest_text"),
+        arguments: text("args"),
+        rules: Vec::from_iter(line["rules"].as_array()?.iter().filter_map(Value::as_i64)),
+        verdict: text("verdict"),
+        rows: line["rows"].as_u64()?,
+        bytes: line["bytes"].as_u64()?,
+        truncated: line["truncated"] == true,
+        duration_us: (line["duration_ms"].as_f64()? * 1000.0).round() as u64,
+        error_code: text("error_code"),
+        // Only the counters use it, so no line has it.
+        run_id: 0,
+    })
+}
+
 /// The files `NAME.00000001`, `NAME.00000002` and so on.
 #[derive(Default)]
 pub struct AuditFile {
@@ -130,12 +172,32 @@ pub struct AuditFile {
     name: Option<PathBuf>,
     max_bytes: u64,
     pending: Vec<u8>,
+    has_read_former: bool,
 }
 
 impl AuditFile {
     /// Sets the files' name, and the size at which the next file begins.
     pub fn configure(&mut self, name: Option<PathBuf>, max_bytes: u64) {
         (self.name, self.max_bytes) = (name, max_bytes);
+    }
+
+    /// The newest records that earlier processes have written, oldest first. Only the first call
+    /// with a configured file returns any. Blocks.
+    pub fn former_records(&mut self) -> Vec<Record> {
+        let Some(name) = self.name.as_ref().filter(|_| !self.has_read_former) else {
+            return Vec::new();
+        };
+        self.has_read_former = true;
+        let newest = newest(name).unwrap_or(1);
+        let mut lines = tail(&path(name, newest), MAX_TAIL_BYTES).unwrap_or_default();
+        // The newest file may have just begun.
+        let room = MAX_TAIL_BYTES - lines.len() as u64;
+        let before = tail(&path(name, newest.saturating_sub(1)), room);
+        lines.splice(..0, before.unwrap_or_default());
+        lines
+            .split(|byte| *byte == b'\n')
+            .filter_map(record)
+            .collect()
     }
 
     /// Queues records for [`Self::flush`], and returns how many had no room.
@@ -179,6 +241,17 @@ fn append(name: &Path, max_bytes: u64, lines: &[u8]) -> io::Result<()> {
     // Half a line would spoil the next one, too.
     file.write_all(lines)
         .inspect_err(|_| drop(file.set_len(size)))
+}
+
+/// The last `bytes` of a file.
+fn tail(path: &Path, bytes: u64) -> io::Result<Vec<u8>> {
+    let mut file = own_file::open(path)?;
+    file.seek(SeekFrom::Start(
+        file.metadata()?.len().saturating_sub(bytes),
+    ))?;
+    let mut tail = Vec::new();
+    file.take(bytes).read_to_end(&mut tail)?;
+    Ok(tail)
 }
 
 fn path(name: &Path, number: u64) -> PathBuf {

@@ -15,7 +15,7 @@ pub struct Tally {
     pub calls: u64,
     /// Calls that failed, for any reason.
     pub errors: u64,
-    /// Calls that a rule has blocked.
+    /// Calls that were not allowed: by a rule, the read-only check, a scope or the target's settings.
     pub blocked: u64,
     /// Calls that were refused for a limit of rate, concurrency or memory.
     pub limited: u64,
@@ -128,7 +128,7 @@ impl Tally {
         }
         self.calls += 1;
         self.errors += u64::from(!call.error_code.is_empty());
-        self.blocked += u64::from(call.error_code == "BLOCKED_BY_RULE");
+        self.blocked += u64::from(call.verdict == "block");
         self.limited += u64::from(call.error_code == "BUSY");
         self.rows += call.rows;
         self.bytes += call.bytes;

@@ -6,7 +6,7 @@ mod counts;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use parking_lot::{Mutex, MutexGuard};
 use quorumsql_config::{HostgroupId, Protocol};
@@ -44,6 +44,8 @@ pub struct McpState {
     pub counts: Counts,
     /// `running`, or why the worker does not run; empty while MCP is off.
     pub worker: String,
+    /// Why this node serves no calls although MCP is on; empty if it does, or is starting to.
+    pub failure: String,
     /// The number of times that a worker was started.
     pub worker_starts: u64,
     /// Open HTTP connections.
@@ -111,17 +113,31 @@ impl McpStats {
     /// Ends the calls of a worker that has ended, and returns their records.
     pub fn end_calls(&self, now_us: u64) -> Vec<Record> {
         let calls = std::mem::take(&mut self.state().calls);
-        let ended = |call: Record| Record {
-            phase: Phase::End.into(),
-            error_code: "WORKER_ENDED".into(),
-            duration_us: now_us.saturating_sub(call.time_us),
-            time_us: now_us,
-            ..call
-        };
+        let ended = |call| interrupted(call, now_us);
         self.add(ReportRequest {
             records: calls.into_values().map(ended).collect(),
             ..ReportRequest::default()
         })
+    }
+
+    /// Puts the records of the node's earlier processes before those in `stats_mcp_audit`. The
+    /// counters stay those of this process.
+    pub fn restore(&self, records: Vec<Record>) {
+        let mut ended = HashSet::new();
+        let mut state = self.state();
+        for mut record in records.into_iter().rev() {
+            audit::clean(&mut record);
+            shorten(&mut record);
+            let is_last_of_call = ended.insert(record.call_id.clone());
+            if is_last_of_call && record.phase() == Phase::Begin {
+                // Without an end, the call would seem to be running.
+                let end = interrupted(record.clone(), record.time_us);
+                state.audit.push_front(end);
+            }
+            state.audit.push_front(record);
+        }
+        let surplus = state.audit.len().saturating_sub(KEPT_RECORDS);
+        state.audit.drain(..surplus);
     }
 
     /// Requests the cancellation of a call. Returns false if the call does not run on this node.
@@ -139,12 +155,27 @@ impl McpStats {
     }
 }
 
+/// The last record of a call whose worker has ended at `time_us`.
+fn interrupted(call: Record, time_us: u64) -> Record {
+    Record {
+        phase: Phase::End.into(),
+        error_code: "WORKER_ENDED".into(),
+        duration_us: time_us.saturating_sub(call.time_us),
+        time_us,
+        ..call
+    }
+}
+
+fn shorten(record: &mut Record) {
+    audit::cut(&mut record.digest_text, KEPT_BYTES);
+    audit::cut(&mut record.arguments, KEPT_BYTES);
+}
+
 impl McpState {
     /// Counts a record. Returns false if the record is left out of the audit.
     fn add(&mut self, record: &Record) -> bool {
         let mut record = record.clone();
-        audit::cut(&mut record.digest_text, KEPT_BYTES);
-        audit::cut(&mut record.arguments, KEPT_BYTES);
+        shorten(&mut record);
         self.counts.add(&record);
         match record.phase() {
             Phase::Begin if self.calls.len() < MAX_CALLS => {

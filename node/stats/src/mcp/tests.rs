@@ -74,6 +74,38 @@ fn files_rotate_and_lines_wait_for_one_that_can_be_written() {
 }
 
 #[test]
+fn a_new_process_lists_the_calls_of_the_audit() {
+    let root = tempfile::tempdir().unwrap();
+    let open = || {
+        let mut file = AuditFile::default();
+        file.configure(Some(root.path().join("audit")), 1);
+        file
+    };
+    let blocked = Record {
+        time_us: 1_798_761_600_000_007,
+        digest: u64::MAX,
+        rules: vec![3],
+        verdict: "block".into(),
+        duration_us: 1001,
+        ..record(Phase::End, "1")
+    };
+    let mut file = open();
+    for record in [blocked.clone(), record(Phase::Begin, "2")] {
+        file.push(&[record], "node1");
+        file.flush().unwrap();
+    }
+    let stats = McpStats::default();
+    let mut file = open();
+    stats.restore(file.former_records());
+    stats.restore(file.former_records());
+    let state = stats.state();
+    let codes = Vec::from_iter(state.audit.iter().map(|record| &*record.error_code));
+    assert_eq!(codes, ["", "", "WORKER_ENDED"]);
+    assert_eq!(state.audit[0], blocked);
+    assert_eq!((state.calls.len(), state.counts.total.calls), (0, 0));
+}
+
+#[test]
 fn times_are_those_of_the_calendar() {
     assert_eq!(time(1), "1970-01-01T00:00:00.000001Z");
     assert_eq!(time(1_709_251_199_000_000), "2024-02-29T23:59:59.000000Z");

@@ -83,6 +83,9 @@ words! {
         /// Warning. A circuit breaker refuses statements. Relieve the hostgroup that
         /// `stats_workload_breakers` names.
         BreakerOpen = "breaker_open",
+        /// Warning. For 6 s, a node has refused all MCP calls: it has no quorum, cannot write its
+        /// audit, cannot open the port, or its `ai-worker` has ended.
+        McpDown = "mcp_down",
         /// Warning. Logins to an MCP target fail.
         TargetFailing = "target_failing",
         /// Warning. An embedding endpoint gives no usable vectors.
@@ -153,6 +156,8 @@ impl Kind {
             }
             // The other nodes may take some seconds longer to notice a death.
             Self::NodeCutOff => 5500,
+            // A node that starts has yet to hear from a quorum.
+            Self::McpDown => 5500,
             // A single failed lookup at the default interval is no problem.
             Self::DiscoveryFailing => 6500,
             Self::ReplicaStopped

@@ -61,6 +61,8 @@ pub(super) struct Observations {
     pub(super) tls_faults: Vec<String>,
     pub(super) unreadable_passwords: Vec<UnreadablePassword>,
     pub(super) dns_failures: Failures,
+    /// Why the node serves no MCP calls; empty if it does, or if MCP is off.
+    pub(super) mcp_failure: String,
     /// The MCP targets, by id.
     pub(super) targets: BTreeMap<String, TargetState>,
     /// The last error of each embedding endpoint that fails, by id.

@@ -132,6 +132,7 @@ impl Observer {
         let expiries = board.expiries.lock().clone();
         let tls_faults = board.tls_faults.lock().clone();
         let dns_failures = board.dns_failures.lock().clone();
+        let mcp_failure = self.statistics.mcp.state().failure.clone();
         let targets = self.statistics.mcp.state().targets.clone();
         let failing_endpoints = self.statistics.mcp.state().failing_endpoints.clone();
         let issuer_error = self.statistics.mcp.state().issuer_error.clone();
@@ -158,6 +159,7 @@ impl Observer {
             tls_faults,
             unreadable_passwords: self.statistics.dataplane.passwords().unreadable(),
             dns_failures,
+            mcp_failure,
             targets,
             failing_endpoints,
             issuer_error,

@@ -13,6 +13,7 @@ use crate::lab::{Lab, NODES, PATIENCE, answer};
 #[has_steps]
 pub(crate) fn check(lab: &mut Lab) {
     step!(rules_are_checked_explained_and_counted(lab));
+    step!(a_refused_write_counts_as_blocked(lab));
     step!(no_secret_is_kept(lab));
     step!(an_operator_can_end_a_call(lab));
     step!(no_call_runs_without_its_audit(lab));
@@ -55,6 +56,17 @@ fn rules_are_checked_explained_and_counted(lab: &Lab) {
         2,
         "DELETE FROM mcp_query_rules; LOAD MCP QUERY RULES TO RUNTIME FORCE WAIT ALL",
     );
+}
+
+fn a_refused_write_counts_as_blocked(lab: &Lab) {
+    let blocked = "SELECT coalesce(sum(blocked), 0) FROM stats_mcp_users WHERE name = 'ann'";
+    let before: u64 = lab.admin(3, blocked)[0][0].parse().unwrap();
+    let refusal = lab.sql(3, "my", "DROP TABLE audited").unwrap_err();
+    assert!(refusal.starts_with("NOT_READ_ONLY"), "{refusal}");
+    let audited = "SELECT verdict FROM stats_mcp_audit \
+                   WHERE digest_text = 'DROP TABLE audited' AND phase = 'end'";
+    lab.await_rows(3, audited, &[&["block"]]);
+    assert_eq!(lab.admin(3, blocked), [[(before + 1).to_string()]]);
 }
 
 /// Whether a file under `path` has `text`.

@@ -64,6 +64,12 @@ fn a_node_without_a_quorum_stops_taking_tokens(lab: &mut Lab) {
     let others = NODES.into_iter().filter(|node| *node != follower);
     let others: Vec<_> = others.collect();
     let worker = lab.worker(follower).expect("a worker");
+    lab.sql(follower, "my", "SELECT 1 AS before_restart")
+        .unwrap();
+    let file = lab.data_dir(follower).join("mcp_audit.log.00000001");
+    wait_for("the audit", PATIENCE, || {
+        own_file::read_to_string(&file).is_ok_and(|lines| lines.contains("before_restart"))
+    });
     lab.demo.kill(follower);
     await_end(worker);
     let warnings = lab.admin(
@@ -88,6 +94,8 @@ fn a_node_without_a_quorum_stops_taking_tokens(lab: &mut Lab) {
     signal_others(lab, Signal::CONT);
     lab.await_service(follower);
     assert_eq!(status(lab, &token), 401);
+    let listed = "SELECT phase FROM stats_mcp_audit WHERE digest_text LIKE '%before_restart'";
+    assert_eq!(lab.admin(follower, listed), [["begin"], ["end"]]);
 
     let set_grace = |lab: &Lab, grace: &str| {
         let sql =
@@ -97,6 +105,8 @@ fn a_node_without_a_quorum_stops_taking_tokens(lab: &mut Lab) {
     set_grace(lab, "1");
     signal_others(lab, Signal::STOP);
     wait_for("a refusal", PATIENCE, || equal(status(lab, &lab.bob), 503));
+    let down = "SELECT cause LIKE '%no quorum%' FROM stats_problems WHERE kind = 'mcp_down'";
+    lab.await_rows(follower, down, &[&["1"]]);
     signal_others(lab, Signal::CONT);
     set_grace(lab, "30000");
     NODES.into_iter().for_each(|node| lab.await_service(node));

@@ -14,11 +14,25 @@ function caller({ username, subject }) {
   return subject ? `${username} (${subject})` : username;
 }
 
+/**
+ * How a call has ended. `verdict` alone cannot tell: an allowed call may still fail.
+ * @param {Call} call
+ */
+function ending({ phase, verdict, error_code }) {
+  if (phase === "begin") return "running";
+  if (verdict === "block") return "blocked";
+  if (phase === "denied" || phase === "auth_failed") return "refused";
+  if (phase !== "end" || error_code !== "") return "failed";
+  if (verdict === "rewrite") return "rewritten";
+  return verdict === "answer" ? "answered by a rule" : "done";
+}
+
 /** @param {Call} call */
-function outcome({ phase, verdict, error_code }) {
-  if (phase === "begin") return badge("quiet", "running");
-  const hasFailed = phase !== "end" || error_code !== "";
-  return [badge(hasFailed ? "bad" : "good", verdict || phase), quiet(error_code)];
+function outcome(call) {
+  const word = ending(call);
+  if (word === "running") return badge("quiet", word);
+  const hasFailed = ["blocked", "refused", "failed"].includes(word);
+  return [badge(hasFailed ? "bad" : "good", word), quiet(call.error_code)];
 }
 
 /**
@@ -47,11 +61,11 @@ export function agentsPage(context) {
   /** @type {Table<Call>} */
   const calls = new Table({
     title: "MCP calls",
-    hint: "The newest of each node",
-    empty: "No agent has called a tool.",
+    hint: "The newest in each node's audit",
+    empty: "The nodes' audits have no calls.",
     key: (call) => [call.node, call.call_id, call.ts],
-    search: ({ username, subject, tool, target_id, digest_text, verdict }) =>
-      [username, subject, tool, target_id, digest_text, verdict].join(" "),
+    search: (call) =>
+      [caller(call), call.tool, call.target_id, call.digest_text, ending(call)].join(" "),
     columns: [
       { title: "Time, UTC", cell: (call) => dateAndTime(Date.parse(call.ts)) },
       { title: "User", cell: (call) => [caller(call), quiet(` · ${call.node}`)] },
@@ -68,8 +82,8 @@ export function agentsPage(context) {
   /** @type {Table<Group<Views["mcp-users"]>>} */
   const users = new Table({
     title: "MCP users",
-    hint: "Sums over all nodes",
-    empty: "No MCP user has made a call.",
+    hint: "Sums over all nodes, since each node's start",
+    empty: "No MCP user has made a call since the nodes started.",
     sortedBy: "Calls",
     key: ({ first }) => [first.name],
     columns: [

@@ -14,6 +14,9 @@ use regex_syntax::ast::parse::Parser;
 
 pub use self::explain::explain;
 
+/// The verdict in the audit for a call that was not allowed.
+pub(crate) const BLOCK: &str = "block";
+
 /// The most memory that one compiled pattern takes.
 const MAX_PATTERN_BYTES: usize = 1 << 20;
 /// The longest text that a rule may make.
@@ -87,7 +90,7 @@ impl Verdict {
     /// The name of the verdict in the audit and in statistics.
     pub(crate) fn word(&self) -> &'static str {
         match self.action {
-            Action::Block(..) => "block",
+            Action::Block(..) => BLOCK,
             Action::Answer(_) => "answer",
             Action::Run if self.rewritten.is_some() => "rewrite",
             Action::Run if self.timeout_ms.is_some() => "timeout",

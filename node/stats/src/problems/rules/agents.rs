@@ -1,4 +1,5 @@
-//! MCP targets whose logins fail, and embedding endpoints and OAuth issuers that fail.
+//! An MCP server that is down, targets whose logins fail, and embedding endpoints and OAuth
+//! issuers that fail.
 
 use crate::mcp::{LoginFault, TargetState};
 use crate::problems::finding::{Cause, Finding, Kind, Severity, Subject};
@@ -15,11 +16,24 @@ pub(super) fn findings(seen: &Observations, others: &[Finding]) -> Vec<Finding> 
     let endpoints = seen.failing_endpoints.iter().take(MAX_LISTED);
     let endpoints = endpoints.map(|(id, error)| endpoint(id, error, node));
     let issuer = (!seen.issuer_error.is_empty()).then(|| issuer(&seen.issuer_error, node));
+    let down = (!seen.mcp_failure.is_empty()).then(|| server(&seen.mcp_failure, node));
     targets
         .take(MAX_LISTED)
         .chain(endpoints)
         .chain(issuer)
+        .chain(down)
         .collect()
+}
+
+fn server(failure: &str, node: &str) -> Finding {
+    Finding {
+        summary: format!("MCP is down on {node}: it refuses all calls of agents."),
+        cause: format!("The reason is: {}.", sentence(failure)),
+        action: "Remove that cause, and the node serves MCP again by itself. Until then, send \
+                 agents to a node that has a quorum and serves MCP."
+            .into(),
+        ..Finding::new(Kind::McpDown, Severity::Warning, Subject::Node(node.into()))
+    }
 }
 
 fn target(id: &str, state: &TargetState, node: &str, others: &[Finding]) -> Option<Finding> {

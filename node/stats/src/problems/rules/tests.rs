@@ -313,6 +313,7 @@ fn each_condition_has_the_severity_of_its_harm() {
         (warn_at_login, "warning server_warning"),
         (|seen| seen.is_monitor_behind = true, "warning checks_behind"),
         // Agents.
+        (|it| it.mcp_failure = "no quorum".into(), "warning mcp_down"),
         (|it| fail_target(it, LoginFault::NoPassword), "warning target_failing"),
         (|it| { fail_target(it, LoginFault::Refused); fail_logins(it, 1, LoginFailureKind::AccessDenied, "db"); }, "warning target_failing: server_logins_refused"),
         (|it| { fail_target(it, LoginFault::NoConnection); kill_primary(it); }, "critical no_writer: server_down target_failing"),
