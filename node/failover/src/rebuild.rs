@@ -131,13 +131,15 @@ fn refusal(server: &ServerAddress, why: &str) -> CommandError {
     }
 }
 
-/// One alert for each order: `rebuild`, or `rebuild_stopped` if the host needs help.
+/// One alert for each order: `rebuild`, unless the host needs an operator.
 pub(crate) fn alerts(view: &DomainView) -> impl Iterator<Item = Alert> {
     view.state.rebuilds.iter().map(|(server, order)| {
         let (has_stopped, progress) = progress(view, server, order);
         Alert {
             name: if has_stopped {
                 StatusAlert::RebuildStopped
+            } else if progress.starts_with(rebuild::KEEPS_OLD_DATA) {
+                StatusAlert::RebuildKeptData
             } else {
                 StatusAlert::Rebuild
             }

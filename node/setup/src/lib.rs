@@ -340,7 +340,8 @@ impl Checker {
                 server: server.to_string(),
                 is_primary: layout.writer == Some(index),
                 service: if hands_over {
-                    service::steps(&command, password.as_deref())
+                    let agent = service::steps(&command, password.as_deref());
+                    [service::password_file_step(group), agent].concat()
                 } else {
                     Vec::new()
                 },

@@ -22,7 +22,7 @@ pub(crate) struct Step {
 pub(crate) struct Host {
     pub(crate) server: String,
     pub(crate) is_primary: bool,
-    /// The lines that install the service for database hosts.
+    /// The lines that provide the password file, and install the service for database hosts.
     pub(crate) service: Vec<String>,
 }
 

@@ -6,15 +6,15 @@ use quorumsql_config::Protocol;
 use quorumsql_documents::Document;
 use quorumsql_host::escape::shell_quoted;
 use quorumsql_host::own_file;
+use quorumsql_topology::promotion::password_file;
+pub(crate) use quorumsql_topology::rejoin::AGENT_ACCOUNT as ACCOUNT;
 
 use crate::findings::{Check, Finding};
-use crate::group::{Group, Server};
+use crate::group::{Group, Origin, Server};
 use crate::survey::Survey;
 use crate::tables::{Tables, text};
 use crate::{EXECUTOR, endpoints, promotion};
 
-/// The stats account with which the service asks the nodes.
-pub(crate) const ACCOUNT: &str = "rejoin";
 const STATS_ACCOUNTS: &str = "admin-stats_credentials";
 
 /// Adds the service's account with `password`, unless the operator has made that account. Returns
@@ -32,6 +32,28 @@ pub(crate) fn add_account(planned: &mut Document, password: &str) -> bool {
     }
     accounts.push_str(&format!("{ACCOUNT}:{password}"));
     true
+}
+
+/// The step that keeps the failover user's password out of a PostgreSQL standby's settings. The
+/// agent would write the file only after the handover.
+pub(crate) fn password_file_step(group: &Group) -> Vec<String> {
+    let executor = group.executor.as_ref();
+    let Some(executor) = executor.filter(|_| group.protocol == Protocol::Pgsql) else {
+        return Vec::new();
+    };
+    let password = match executor.origin {
+        Origin::Generated => executor.password.as_str(),
+        Origin::Given | Origin::Stored => "PASSWORD",
+    };
+    vec![
+        format!(
+            "By hand: put this line into the password file {} in the data directory, with the \
+             server's user as owner and mode 0600. Without a password file, the failover user's \
+             password gets into primary_conninfo and the server's log.",
+            password_file::NAME
+        ),
+        format!("  {}", password_file::line(&executor.name, password)),
+    ]
 }
 
 /// The last lines of a server's script. `password` is that of [`ACCOUNT`], if setup has made it.

@@ -58,6 +58,9 @@ local all         postgres             trust
 host  all         all      127.0.0.0/8 scram-sha-256
 host  replication executor 127.0.0.0/8 scram-sha-256
 EOF
+    # The standbys copy this file, so no setting needs the password.
+    # shellcheck disable=SC2016
+    as_owner sh -c 'umask 077; echo "*:*:*:executor:executor" >"$0"' "$data/$1/quorumsql.pgpass"
     start "$1"
     sql "$1" -v name="$DEMO_USER" -v password="$DEMO_PASSWORD" <<'EOF'
 CREATE ROLE monitor LOGIN PASSWORD 'monitor' IN ROLE pg_monitor;
@@ -77,7 +80,9 @@ EOF
 }
 
 create_standby() {
-    as_owner pg_basebackup -D "$data/$1" -h "$host" -p "${ports[0]}" -U executor --write-recovery-conf --checkpoint=fast --no-sync
+    as_owner pg_basebackup -D "$data/$1" -h "$host" -p "${ports[0]}" -U executor --checkpoint=fast --no-sync
+    as_owner touch "$data/$1/standby.signal"
+    echo "primary_conninfo = 'host=$host port=${ports[0]} user=executor passfile=quorumsql.pgpass'" >>"$data/$1/postgresql.auto.conf"
     echo "port = $1" >>"$data/$1/postgresql.conf"
     start "$1"
 }

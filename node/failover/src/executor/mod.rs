@@ -18,6 +18,7 @@ mod mysql;
 mod parity;
 mod pgsql;
 mod prepare;
+mod secrets;
 mod server;
 mod sessions;
 mod statements;
@@ -290,6 +291,9 @@ impl<S: Server> Executor<'_, S> {
     fn end_pauses_if_due(&mut self) {
         let index = self.holder.effective().committed.index;
         let is_wanted = std::mem::take(&mut *self.held.wants_retry.lock());
+        if is_wanted {
+            self.sessions.acknowledge();
+        }
         if std::mem::replace(&mut self.configured, index) != index || is_wanted {
             self.memory.try_again();
         }

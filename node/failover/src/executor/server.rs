@@ -9,10 +9,15 @@ use quorumsql_topology::promotion::{Inspection, Lack, LongStatement, Operation};
 
 use super::connection::Connection;
 use super::error::ExecutorError;
+use super::secrets::Secrets;
 
 /// How long a replica gets to stream in a takeover, and again after it was put back. A standby first
 /// asks its archive, which may be slow.
 pub(super) const TRIAL_TIME: Duration = Duration::from_secs(15);
+
+/// The most waits of [`TRIAL_TIME`] in a takeover: for three password files, for the password
+/// itself, and after the replica was put back.
+pub(super) const MAX_TRIALS: u32 = 5;
 
 /// The timeouts that a replica with `must_not` gets for work of many round trips, while no write
 /// waits for it.
@@ -45,6 +50,9 @@ pub(crate) trait Server {
     fn new(connection: ProbeConnection, login: Login) -> Self;
 
     fn connection(&mut self) -> &mut Connection;
+
+    /// Gives the session what earlier sessions have learned about the password on this server.
+    fn recall(&mut self, secrets: Secrets);
 
     /// Ends the account's other sessions, except those that replicate, rewind, watch or are barriers,
     /// and returns when they are gone. No statement of a former leader can take effect afterwards.

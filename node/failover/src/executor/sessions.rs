@@ -23,7 +23,8 @@ use super::error::ExecutorError;
 use super::failures::Failures;
 use super::marks::Search;
 use super::prepare::login;
-use super::server::{Login, Monitor, Server, TIMEOUTS_IF_FAR, TRIAL_TIME};
+use super::secrets::Secrets;
+use super::server::{Login, MAX_TRIALS, Monitor, Server, TIMEOUTS_IF_FAR, TRIAL_TIME};
 use crate::holder::Holder;
 use crate::view::DomainView;
 
@@ -43,6 +44,7 @@ pub(super) struct Sessions<'a, S> {
     /// work closes the session.
     idle: RefCell<BTreeMap<ServerAddress, Session<S>>>,
     failures: Failures,
+    secrets: RefCell<BTreeMap<ServerAddress, Secrets>>,
 }
 
 struct Session<S> {
@@ -80,7 +82,16 @@ impl<'a, S: Server> Sessions<'a, S> {
             connector,
             idle,
             failures,
+            secrets: RefCell::default(),
         }
+    }
+
+    /// Ends the reminders to change the password, and lets standbys try their password files again.
+    pub(super) fn acknowledge(&self) {
+        self.secrets
+            .borrow()
+            .values()
+            .for_each(Secrets::acknowledge);
     }
 
     /// Inspects the members and the synchronous replicas. The primary comes last, so that its
@@ -96,6 +107,7 @@ impl<'a, S: Server> Sessions<'a, S> {
         self.idle
             .borrow_mut()
             .retain(|server, _| known.contains(server));
+        (self.secrets.borrow_mut()).retain(|server, _| known.contains(server));
         self.failures.forget_expired();
         let primary = match promotion.step {
             None => view.state.writers().next(),
@@ -221,7 +233,7 @@ impl<'a, S: Server> Sessions<'a, S> {
         let mut session =
             session.ok_or_else(|| ExecutorError::precondition("the connection has ended"))?;
         let limit = match operation {
-            Operation::TakeOver(_) => timeout + TRIAL_TIME * 2,
+            Operation::TakeOver(_) => timeout + TRIAL_TIME * MAX_TRIALS,
             Operation::Attach { .. } if session.login.may_lag => timeout * TIMEOUTS_IF_FAR,
             _ => timeout,
         };
@@ -241,7 +253,11 @@ impl<'a, S: Server> Sessions<'a, S> {
             return Ok(session);
         }
         let connection = self.connector.connect(&login.server, &login.account).await;
+        let secrets = (self.secrets.borrow_mut().entry(server.clone()))
+            .or_default()
+            .clone();
         let mut server = S::new(connection?, login.clone());
+        server.recall(secrets);
         confirm_lock(self.holder, self.id, self.token).await?;
         check_unclaimed(self.holder, self.id, server.connection()).await?;
         server.end_other_sessions().await?;

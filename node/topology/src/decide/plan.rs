@@ -281,6 +281,10 @@ words! {
         /// settings back. It now pauses for 30 s to 5 minutes, or for 5 s while commits wait. Fix
         /// the named cause. `FAILOVER ACK HOSTGROUP n` tries again at once.
         Ineffective = "ineffective",
+        /// A server shows the failover user's password in a setting, or has logged it. Give
+        /// PostgreSQL a [password file](../start/automatic-failover.md#the-failover-users-password),
+        /// or turn MariaDB's `general_log` off. Then change the password.
+        PasswordExposed = "password_exposed",
         /// The loss of the primary's zone would stop writes. Bring back or add replicas in other
         /// zones.
         ZoneAtRisk = "zone_at_risk",
@@ -324,6 +328,9 @@ words! {
         CutoverAbandoned = "cutover_abandoned",
         /// A server is being rebuilt.
         Rebuild = "rebuild",
+        /// A rebuilt server's old data may have writes that exist nowhere else. Save what you need
+        /// from the named place, and delete it.
+        RebuildKeptData = "rebuild_kept_data",
         /// A rebuild has failed. Fix the named cause; the agent then tries again.
         RebuildStopped = "rebuild_stopped",
         /// A server is in maintenance mode. `FAILOVER END DOWNTIME` ends it.

@@ -36,6 +36,7 @@ pub(super) fn of_members(situation: &Situation<'_>, memory: &mut Memory) -> Vec<
         ]
     });
     let mut alerts: Vec<_> = each.flatten().collect();
+    alerts.extend(super::exposure::alerts(situation));
     let count = situation.members().count();
     if count <= usize::from(situation.domain.policy.min_copies) {
         let text = format!(

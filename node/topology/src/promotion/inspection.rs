@@ -78,6 +78,8 @@ pub struct Inspection {
     pub wal: Option<Wal>,
     /// PostgreSQL's replication slots.
     pub slots: super::Slots,
+    /// How the server shows the failover user's password, if it does.
+    pub exposure: Option<super::Exposure>,
     /// The grants and settings that the server is missing.
     pub lacks: Vec<Lack>,
     /// The evidence about the server as the next writer, which may be older than the rest.

@@ -34,11 +34,13 @@ mod defects;
 mod diagnosis;
 mod doubt;
 mod errant;
+mod exposure;
 mod fitness;
 mod inspection;
 mod loss;
 mod memory;
 mod options;
+pub mod password_file;
 pub mod rebuild;
 mod rehearsal;
 mod relay_logs;
@@ -67,6 +69,7 @@ pub use self::diagnosis::{
     DIVERGED, Diagnoses, Diagnosis, ReplicaFault, Upstream, diagnose, explain_alerts,
 };
 pub use self::errant::mark_errant;
+pub use self::exposure::{Exposure, FileTrial};
 pub use self::fitness::{Fitness, Harm, Obstacle};
 pub use self::loss::needs_write_probe;
 pub use self::memory::Memory;

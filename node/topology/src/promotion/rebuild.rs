@@ -26,6 +26,9 @@ const ERRANT: &str = "it may have errant transactions, which the primary lacks";
 
 const FORCED: &str = "it may have writes that FORCE has given up";
 
+/// The beginning of the progress that a host reports for as long as it keeps old data.
+pub const KEEPS_OLD_DATA: &str = "the server is rebuilt. Its old data is kept";
+
 const SLOT_PREFIX: &str = "quorumsql_rebuild_";
 
 /// The lag in bytes up to which a PostgreSQL copy has caught up: the usual size of a WAL segment.
@@ -408,8 +411,8 @@ fn require_hopeless(
 }
 
 /// A replica's host gets an order if the replica only lacks the writer's log, or if the rewind of a
-/// standby keeps failing. Any stats account can make such a request, so the leader checks all that
-/// it can see itself.
+/// standby keeps failing. All hosts share one account, so the leader checks all that it can see
+/// itself.
 fn require_broken_replica(
     situation: &Situation<'_>,
     server: &ServerAddress,
@@ -509,8 +512,8 @@ fn covered_by_history(
     timelines.covers(timeline).then_some(history.role_version)
 }
 
-/// Returns [`Order::covered_at`], or why the old data may be wanted. PostgreSQL's files are also
-/// judged by the host.
+/// Returns [`Order::covered_at`], or why the old data may be wanted. The host also judges
+/// PostgreSQL's files, and keeps the data of a replaced writer whose last commits may be writes.
 fn judge(
     situation: &Situation<'_>,
     server: &ServerAddress,

@@ -13,6 +13,9 @@ mod timelines;
 
 pub use self::{action::*, standing::*, timelines::*};
 
+/// The stats account of the agents. No other stats account may report on a rebuild.
+pub const AGENT_ACCOUNT: &str = "rejoin";
+
 /// The file in a PostgreSQL data directory that names where a rejoin has kept WAL that the archive
 /// lacks. No backup copies a file from this place.
 pub const UNARCHIVED_NOTICE: &str = "pg_wal/quorumsql_unarchived";

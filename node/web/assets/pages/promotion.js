@@ -14,7 +14,7 @@ const STEPS = ["drain", "revoke", "promote", "open"];
 /** The alerts that tell why a promotion does not begin or go on. */
 const OBSTACLES = ["promotion_refused", "promotion_waits"];
 /** The alerts with the progress of a rebuild. */
-const REBUILDS = ["rebuild", "rebuild_stopped"];
+const REBUILDS = ["rebuild", "rebuild_kept_data", "rebuild_stopped"];
 /** @type {Record<Stage["state"], Tone>} */
 const TONES = { done: "info", running: "warn", refused: "bad", stalled: "bad", pending: "quiet" };
 

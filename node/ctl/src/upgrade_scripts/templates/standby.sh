@@ -16,6 +16,8 @@ EXECUTOR=__EXECUTOR__
 CONNECTION_OPTIONS=__REPLICATION_OPTIONS__
 
 main() {
+    # pg_basebackup would write this password into primary_conninfo.
+    unset PGPASSWORD
     check
     if ! is_built; then
         begin_work

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorumsql_config::ServerAddress;
 use quorumsql_topology::Position;
-use quorumsql_topology::promotion::{Backlog, Inspection, ReplayWait, Source, Waiting};
+use quorumsql_topology::promotion::{Backlog, Exposure, Inspection, ReplayWait, Source, Waiting};
 use quorumsql_wire::sql::quote;
 
 use super::dialect::{Dialect, common_name};
@@ -266,6 +266,8 @@ impl Mysql {
         found.hold = self.hold(&found, channel).await?;
         found.pending_flushes = self.pending_flushes(&found).await?;
         found.has_recent_commit = self.flushes.has_recent_commit();
+        let was_exposed = self.secrets.of(&self.login.account).was_exposed;
+        found.exposure = was_exposed.then_some(Exposure::InLog);
         Ok(found)
     }
 }
@@ -313,6 +315,7 @@ fn inspection(
         long_statements: Vec::new(),
         wal: None,
         slots: Default::default(),
+        exposure: None,
         lacks: Vec::new(),
         fitness: Default::default(),
     }

@@ -32,6 +32,7 @@ pub(super) use self::requirements::parse_version;
 use super::connection::Connection;
 use super::error::ExecutorError;
 use super::marks::MYSQL_NAMED;
+use super::secrets::Secrets;
 use super::server::{Login, Monitor, Server};
 
 const FOR_EVER: &str = quorumsql_topology::promotion::SEMI_SYNC_TIMEOUT;
@@ -48,6 +49,7 @@ pub(crate) struct Mysql {
     has_pending_stop: bool,
     /// The id of the connection whose write probe has not been answered.
     pending_probe: Option<u64>,
+    secrets: Secrets,
 }
 
 impl Server for Mysql {
@@ -66,11 +68,16 @@ impl Server for Mysql {
             log_filters: LogFilters::Unread,
             has_pending_stop: false,
             pending_probe: None,
+            secrets: Secrets::default(),
         }
     }
 
     fn connection(&mut self) -> &mut Connection {
         &mut self.connection
+    }
+
+    fn recall(&mut self, secrets: Secrets) {
+        self.secrets = secrets;
     }
 
     async fn end_other_sessions(&mut self) -> Result<(), ExecutorError> {

@@ -49,11 +49,29 @@ impl Mysql {
         let options = &self.login.replication_options;
         let sql = (self.dialect).change_source(source, account, options, turns_on_gtids);
         let sql = sql.map_err(ExecutorError::Precondition)?;
+        self.send_password(&sql).await
+    }
+
+    /// Runs a change of the source that has the password. MySQL masks the password in its logs.
+    /// MariaDB does not, and only an account with `SUPER` can keep a statement out of the general log.
+    pub(super) async fn send_password(&mut self, sql: &str) -> Result<(), ExecutorError> {
+        let account = &self.login.account;
+        if self.dialect == Dialect::Mariadb {
+            self.connection
+                .execute("SET SESSION slow_query_log = 0")
+                .await?;
+            let logs = "SELECT 1 FROM DUAL WHERE @@general_log AND NOT @@sql_log_off";
+            if !self.connection.rows(logs).await?.is_empty() {
+                self.connection
+                    .rows_if_allowed("SET SESSION sql_log_off = 1")
+                    .await?;
+                let is_logged = !self.connection.rows(logs).await?.is_empty();
+                self.secrets.of(account).was_exposed |= is_logged;
+            }
+        }
         let title = self.dialect.change_source_title();
-        (self
-            .connection
-            .execute_secret(title, &sql, account.password.text().unwrap_or_default()))
-        .await
+        let password = account.password.text().unwrap_or_default();
+        self.connection.execute_secret(title, sql, password).await
     }
 
     /// Makes the server read-only. Semi-sync is never turned off to speed this up, because the

@@ -57,10 +57,10 @@ impl Mysql {
         let own = self.channel().await?.ok_or(ExecutorError::NoRow)?;
         let dialect = self.dialect;
         let title = self.dialect.change_source_title();
-        let account = self.login.account.clone();
+        let account = &self.login.account;
         let options = &self.login.replication_options;
         let change = dialect
-            .change_source(source, &account, options, true)
+            .change_source(source, account, options, true)
             .map_err(ExecutorError::Precondition)?;
         let host = dialect.variable("source_host");
         let settings = connection_settings::copied(&own, dialect);
@@ -73,10 +73,7 @@ impl Mysql {
             let applied = self.positions(None).await?.applied;
             self.resume_at(&applied).await?;
         }
-        let password = account.password.text().unwrap_or_default();
-        self.connection
-            .execute_secret(title, &for_trial(&change), password)
-            .await?;
+        self.send_password(&for_trial(&change)).await?;
         self.on_trial("START REPLICA IO_THREAD").await?;
         let refusal = self.await_stream(TRIAL).await?;
         refusal.map_or(Ok(()), |why| Err(ExecutorError::PutBack(why)))

@@ -116,6 +116,9 @@ impl Pgsql {
         } else {
             kept_wal::read(&mut self.connection, state.number("timeline")?).await?
         };
+        let exposure = self
+            .exposure(state.text("conninfo"), source.as_ref())
+            .await?;
         let hides_timeline = is_revoked || in_recovery && !is_receiving;
         Ok(Inspection {
             is_writable: !in_recovery,
@@ -156,6 +159,7 @@ impl Pgsql {
                     .collect(),
             }),
             slots: self.slots(known).await?,
+            exposure,
             lacks: Vec::new(),
             fitness: Default::default(),
         })

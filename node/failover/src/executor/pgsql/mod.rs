@@ -7,6 +7,7 @@ mod hba;
 mod inspection;
 mod kept_wal;
 mod operations;
+mod passwords;
 mod profile;
 pub(super) mod requirements;
 mod revocation;
@@ -29,6 +30,7 @@ pub(crate) use self::settings::standby_name;
 use super::connection::{Connection, pause};
 use super::error::ExecutorError;
 use super::marks::PGSQL_NAMED;
+use super::secrets::Secrets;
 use super::server::{Login, Monitor, Server};
 
 /// Overrides the defaults of the server, the database and the role. `transaction_timeout` exists
@@ -53,6 +55,7 @@ pub(crate) struct Pgsql {
     /// The server's processes have been told of every `ALTER SYSTEM`. False in a new session,
     /// because a former leader may have been stopped before its reload.
     is_reloaded: bool,
+    secrets: Secrets,
 }
 
 impl Pgsql {
@@ -61,6 +64,7 @@ impl Pgsql {
             connection,
             login,
             is_reloaded: false,
+            secrets: Secrets::default(),
         }
     }
 
@@ -89,6 +93,10 @@ impl Server for Pgsql {
 
     fn connection(&mut self) -> &mut Connection {
         &mut self.connection
+    }
+
+    fn recall(&mut self, secrets: Secrets) {
+        self.secrets = secrets;
     }
 
     async fn end_other_sessions(&mut self) -> Result<(), ExecutorError> {

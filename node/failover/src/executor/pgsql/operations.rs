@@ -6,8 +6,9 @@ use quorumsql_config::ServerAddress;
 use quorumsql_topology::Position;
 use quorumsql_wire::sql::quote;
 
+use super::Pgsql;
+use super::passwords::{self, Choice};
 use super::settings::{self, NOBODY, PENDING, any_of, standby_name};
-use super::{Pgsql, connection_settings};
 use crate::executor::connection::pause;
 use crate::executor::error::ExecutorError;
 
@@ -61,6 +62,9 @@ impl Pgsql {
         let title = format!("ALTER SYSTEM SET {name}");
         let sql = format!("{title} = {}", quote::pgsql_string(value));
         self.is_reloaded = false;
+        if name == CONNINFO && passwords::has_password(value, &self.login.account) {
+            self.secrets.of(&self.login.account).was_exposed = true;
+        }
         let password = self.login.account.password.text().unwrap_or_default();
         (self.connection.execute_secret(&title, &sql, password)).await
     }
@@ -160,9 +164,8 @@ impl Pgsql {
         within: Option<&Position>,
     ) -> Result<(), ExecutorError> {
         let before = self.setting(CONNINFO).await?;
-        let login = &self.login;
-        let options = &connection_settings::with_kept(&login.replication_options, &before)?;
-        let conninfo = settings::conninfo(&login.server.address, source, &login.account, options)?;
+        let Choice { first, fallback } = self.choose_source(source).await?;
+        let conninfo = self.conninfo_for(source, &before, &first)?;
         if !self.progress().await?.in_recovery {
             return Err(ExecutorError::precondition(
                 "it is a primary, which only quorumsql rejoin makes a standby",
@@ -181,7 +184,14 @@ impl Pgsql {
         }
         (self.set(&[(STANDBY_NAMES, NOBODY), (CONNINFO, &conninfo)])).await?;
         // After a restart of its primary, a standby would sleep for `wal_retrieve_retry_interval`.
-        self.connection.execute("SELECT pg_reload_conf()").await
+        self.connection.execute("SELECT pg_reload_conf()").await?;
+        if let Some(fallback) = fallback
+            && self.fails_to_log_in(source).await?
+        {
+            let conninfo = self.conninfo_for(source, &before, &fallback)?;
+            self.set(&[(CONNINFO, &conninfo)]).await?;
+        }
+        Ok(())
     }
 
     /// Backups and `pg_receivewal` replay nothing, and logical consumers have a database, so they stay.

@@ -11,6 +11,7 @@ use crate::executor::error::ExecutorError;
 use crate::executor::grants::{
     PGSQL_FUNCTIONS, PGSQL_PARAMETERS, PGSQL_REWIND_FUNCTIONS, PGSQL_ROLES,
 };
+use crate::executor::secrets::PasswordSource;
 use crate::executor::server::Login;
 
 const MIN_VERSION: u32 = 150_000;
@@ -80,7 +81,8 @@ pub(super) async fn lacks(
         lacks.push(unreachable_socket());
     }
     let options = &login.replication_options;
-    if let Err(problem) = settings::conninfo(address, address, &login.account, options) {
+    let password = &PasswordSource::Setting;
+    if let Err(problem) = settings::conninfo(address, address, &login.account, options, password) {
         let remedy = "change pgsql-executor_password or replication_options";
         lacks.push(blocking(problem.to_string(), remedy));
     }

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use super::inspection::Progress;
 use super::operations::CONNINFO;
-use super::{Pgsql, connection_settings, settings, wal};
+use super::{Pgsql, settings, wal};
 use crate::executor::connection::{Row, pause};
 use crate::executor::error::ExecutorError;
 
@@ -59,10 +59,8 @@ impl Pgsql {
         if !self.has_slow_archive().await? {
             return Ok(());
         }
-        let login = &self.login;
-        let own = &self.login.server.address;
-        let options = connection_settings::with_kept(&login.replication_options, &conninfo)?;
-        let conninfo = settings::conninfo(own, own, &login.account, &options)?;
+        let password = self.certain_source().await?;
+        let conninfo = self.conninfo_for(&self.login.server.address, &conninfo, &password)?;
         // The standby has no slot for streaming from itself. A later attachment sets the slot name
         // again.
         (self.set(&[("primary_slot_name", ""), (CONNINFO, &conninfo)])).await

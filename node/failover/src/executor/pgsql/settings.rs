@@ -8,6 +8,7 @@ use quorumsql_topology::promotion::{Waiting, parse_conninfo, replication_options
 use sha2::{Digest, Sha256};
 
 use crate::executor::error::ExecutorError;
+use crate::executor::secrets::PasswordSource;
 
 /// A name that no standby has, so that commits wait and nobody can confirm them.
 pub(super) const NOBODY: &str = "quorumsql_none";
@@ -77,12 +78,14 @@ pub(super) fn waiting(setting: &str, known: &BTreeSet<ServerAddress>) -> Waiting
     }
 }
 
-/// The `primary_conninfo` with which `standby` follows `source`.
+/// The `primary_conninfo` with which `standby` follows `source`. A `passfile` among the `options`
+/// overrides `password`.
 pub(super) fn conninfo(
     standby: &ServerAddress,
     source: &ServerAddress,
     account: &ProbeAccount,
     options: &str,
+    password: &PasswordSource,
 ) -> Result<String, ExecutorError> {
     let options =
         replication_options(Protocol::Pgsql, options).map_err(ExecutorError::Precondition)?;
@@ -95,7 +98,13 @@ pub(super) fn conninfo(
         ("user", &account.user),
     ];
     if !options.iter().any(|option| option.name == "passfile") {
-        pairs.push(("password", account.password.text().unwrap_or_default()));
+        pairs.extend(match password {
+            PasswordSource::Setting => {
+                Some(("password", account.password.text().unwrap_or_default()))
+            }
+            PasswordSource::File(path) => Some(("passfile", path.as_str())),
+            PasswordSource::DefaultFile => None,
+        });
     }
     pairs.extend((options.iter()).map(|option| (&*option.name, &*option.value)));
     let pairs: Vec<_> = pairs.into_iter().map(pair).collect();
@@ -237,7 +246,16 @@ mod tests {
             password: r"a' host=b \".into(),
             database: "postgres".into(),
         };
-        let text = conninfo(&address(1), &address(2), &account, "sslmode=require").unwrap();
+        let with = |options| {
+            conninfo(
+                &address(1),
+                &address(2),
+                &account,
+                options,
+                &PasswordSource::Setting,
+            )
+        };
+        let text = with("sslmode=require").unwrap();
         assert_eq!(source_address(&text), Some(address(2)));
         let values = parse_conninfo(&text).unwrap().into_iter().skip(3);
         let values: Vec<_> = values.map(|option| option.value).collect();
@@ -251,7 +269,7 @@ mod tests {
             ]
         );
         assert_eq!(with_defaults(&text, &account).unwrap(), text);
-        let text = conninfo(&address(1), &address(2), &account, "passfile=/p").unwrap();
+        let text = with("passfile=/p").unwrap();
         assert!(!text.contains("password"), "{text}");
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! Once the standby has read the new settings, the old ones return to the file, without a reload.
 //! So an interrupted trial is undone by the next reload, with which every executor's session begins.
+//!
+//! Each source of the password gets a trial. The old settings are not put in force between the
+//! trials, because the server would log the password that they may hold.
 
 use std::time::{Duration, Instant};
 
@@ -9,16 +12,21 @@ use quorumsql_config::ServerAddress;
 
 use super::operations::{CONNINFO, STANDBY_NAMES};
 use super::revocation::NO_SOURCE;
-use super::{Pgsql, connection_settings, settings};
+use super::{Pgsql, settings};
 use crate::executor::connection::{Row, pause};
 use crate::executor::error::ExecutorError;
 use crate::executor::grants::pg_hba_line;
+use crate::executor::secrets::PasswordSource;
 use crate::executor::server::TRIAL_TIME;
 
 const SLOT_NAME: &str = "primary_slot_name";
 
 /// Until this time, the startup process may sleep because of an earlier failure.
 const TIME_TO_WAKE: Duration = Duration::from_millis(500);
+
+/// The longest that an attachment waits to learn whether a password file works. A standby that
+/// has not tried by then is attached again, like any that does not stream.
+const TIME_TO_LOG_IN: Duration = Duration::from_secs(1);
 
 /// A receiver calls itself streaming before the sender has accepted its request, so a connection
 /// must last this long.
@@ -40,29 +48,39 @@ struct Change {
 impl Pgsql {
     pub(super) async fn take_over(&mut self, source: &ServerAddress) -> Result<(), ExecutorError> {
         let before = self.connection.row(RECEIVER).await?;
-        let changes = self.plan_takeover(source).await?;
-        let outcome = self.try_out(&changes, &before, source).await;
-        if outcome.is_ok() {
-            self.store_new(&changes).await?;
-            self.reload_if_due().await?;
-            return self.set(&[(STANDBY_NAMES, settings::NOBODY)]).await;
+        let passwords = self.begin_trials(source).await?;
+        let mut plans = Vec::new();
+        for password in &passwords {
+            plans.push(self.plan_takeover(source, password).await?);
         }
-        self.store_old(&changes).await?;
+        let mut failure = self.refusal(&before, source, &passwords);
+        let mut receiver = before.get("pid").filter(|_| before.is_on("streams"));
+        for changes in &plans {
+            let outcome = self.try_out(changes, receiver.take(), source).await;
+            if matches!(outcome, Ok(true)) {
+                self.store_new(changes).await?;
+                self.reload_if_due().await?;
+                return self.set(&[(STANDBY_NAMES, settings::NOBODY)]).await;
+            }
+            self.store_old(changes).await?;
+            if let Err(error) = outcome {
+                failure = error;
+                break;
+            }
+        }
         self.reload_if_due().await?;
         // The next replica's turn comes when this one works again.
         self.await_stream(Instant::now()).await?;
-        outcome
+        Err(failure)
     }
 
     async fn plan_takeover(
         &mut self,
         source: &ServerAddress,
+        password: &PasswordSource,
     ) -> Result<Vec<Change>, ExecutorError> {
         let before = self.setting(CONNINFO).await?;
-        let login = &self.login;
-        let options = connection_settings::with_kept(&login.replication_options, &before)?;
-        let conninfo = settings::conninfo(&login.server.address, source, &login.account, &options)?;
-        let mut wanted = vec![(CONNINFO, conninfo)];
+        let mut wanted = vec![(CONNINFO, self.conninfo_for(source, &before, password)?)];
         // The new source may lack the slot that the standby has on the old one.
         if settings::source_address(&before).as_ref() != Some(source) {
             wanted.push((SLOT_NAME, String::new()));
@@ -80,19 +98,20 @@ impl Pgsql {
         Ok(changes)
     }
 
-    /// `before` is a row of [`RECEIVER`].
+    /// Whether the standby streams with the `changes`. `receiver` is the process id of a receiver
+    /// that streams with the old settings.
     async fn try_out(
         &mut self,
         changes: &[Change],
-        before: &Row,
+        receiver: Option<&str>,
         source: &ServerAddress,
-    ) -> Result<(), ExecutorError> {
+    ) -> Result<bool, ExecutorError> {
         self.store_new(changes).await?;
         // A second signal could make the startup process read the old settings again.
         self.connection.execute("SELECT pg_reload_conf()").await?;
         let began = Instant::now();
-        if before.is_on("streams") && !changes.is_empty() {
-            while self.connection.row(RECEIVER).await?.get("pid") == before.get("pid") {
+        if receiver.is_some() && !changes.is_empty() {
+            while self.connection.row(RECEIVER).await?.get("pid") == receiver {
                 if began.elapsed() >= TRIAL_TIME {
                     let why = "a standby connects anew only when its replay has caught up";
                     return Err(ExecutorError::PutBack(why.into()));
@@ -102,21 +121,57 @@ impl Pgsql {
             self.store_old(changes).await?;
         }
         let receiver = self.await_stream(began).await?.unwrap_or_default();
-        if settings::has_name_of(receiver.text("conninfo"), &self.login.server.address)
+        Ok(self.has_reached(&receiver, source))
+    }
+
+    /// Whether a row of [`RECEIVER`] shows a login to `source` with the executor's settings.
+    fn has_reached(&self, receiver: &Row, source: &ServerAddress) -> bool {
+        settings::has_name_of(receiver.text("conninfo"), &self.login.server.address)
             && receiver.text("sender_host") == &*source.host
             && receiver.number("sender_port").ok() == Some(source.port)
-        {
-            return Ok(());
-        }
+    }
+
+    /// The error for a standby that has streamed with none of the `passwords`. `before` is a row of
+    /// [`RECEIVER`].
+    fn refusal(
+        &self,
+        before: &Row,
+        source: &ServerAddress,
+        passwords: &[PasswordSource],
+    ) -> ExecutorError {
         let user = &self.login.account.user;
         let line = before
             .text("address")
             .parse()
             .map(|address| format!(" ({})", pg_hba_line(user, address)));
-        Err(ExecutorError::PutBack(format!(
-            "most often, the pg_hba.conf of {source} does not allow {user} for replication{}",
+        let files = if passwords.contains(&PasswordSource::Setting) {
+            ""
+        } else {
+            ", or the standby's password file lacks the password or the mode 0600"
+        };
+        ExecutorError::PutBack(format!(
+            "most often, the pg_hba.conf of {source} does not allow {user} for replication{}{files}",
             line.unwrap_or_default()
-        )))
+        ))
+    }
+
+    /// Whether a standby that was just attached gives up without a login to `source`.
+    pub(super) async fn fails_to_log_in(
+        &mut self,
+        source: &ServerAddress,
+    ) -> Result<bool, ExecutorError> {
+        let began = Instant::now();
+        while began.elapsed() < TIME_TO_LOG_IN {
+            let receiver = self.connection.row(RECEIVER).await?;
+            if self.has_reached(&receiver, source) {
+                break;
+            }
+            if receiver.text("wait_event") == NO_SOURCE && began.elapsed() >= TIME_TO_WAKE {
+                return Ok(true);
+            }
+            pause().await;
+        }
+        Ok(false)
     }
 
     /// The row of a receiver that streams; `None` once the standby has given up for the moment.

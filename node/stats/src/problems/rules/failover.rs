@@ -174,6 +174,11 @@ fn alert(
             "has an order to rebuild a server",
             "SHOW FAILOVER STATUS {hostgroup} has the progress.",
         ),
+        None if name == StatusAlert::RebuildKeptData.as_str() => (
+            Warning,
+            "has a rebuilt server whose old data may have writes that exist nowhere else",
+            "Save what you need, and delete the old data. SHOW FAILOVER STATUS {hostgroup} has its place.",
+        ),
         None if name == StatusAlert::RebuildStopped.as_str() => (
             Warning,
             "has a server whose rebuild has stopped",
@@ -396,6 +401,8 @@ fn judge(kind: AlertKind) -> Option<(Severity, &'static str, &'static str)> {
             "Bring back or add replicas in other segments."),
         Alert::Unprepared => (Warning, "has a server that lacks a grant or a setting for promotion",
             "Apply the remedies that FAILOVER PREPARE {hostgroup} lists."),
+        Alert::PasswordExposed => (Warning, "has a server on which others may read the failover user's password",
+            "Apply the remedy that SHOW FAILOVER STATUS {hostgroup} gives, and change the password."),
         Alert::Ineffective => (Warning, "has a server on which a change of replication has no effect",
             "Fix the named cause, then run FAILOVER ACK {hostgroup}."),
         Alert::NeedsRejoin => (Warning, "has a former primary that is no replica yet, and gets no traffic",

@@ -65,6 +65,7 @@ pub(super) struct Server {
     pub(super) is_locked: bool,
     /// Keeps MySQL from becoming read-only.
     pub(super) long_statements: Vec<crate::promotion::LongStatement>,
+    pub(super) exposure: Option<crate::promotion::Exposure>,
     pub(super) fitness: crate::promotion::Fitness,
     /// No source admits the executor's account from this server.
     pub(super) is_refused: bool,
@@ -134,6 +135,7 @@ impl Servers {
             is_stalled: false,
             is_locked: false,
             long_statements: Vec::new(),
+            exposure: None,
             fitness: Default::default(),
             is_refused: false,
             is_taken_over: false,
@@ -446,6 +448,7 @@ impl Servers {
             wal: self.is_pgsql.then(|| self.inspect_wal(at)),
             slots: self.inspect_slots(at),
             lacks: Vec::new(),
+            exposure: self.all[at].exposure,
             fitness: self.all[at].fitness.clone(),
         }
     }
@@ -483,6 +486,7 @@ impl Servers {
             _ if server.is_deaf => {}
             Operation::TakeOver(_) if server.is_refused => return Err("access denied".into()),
             Operation::TakeOver(source) => {
+                server.exposure = server.exposure.map(|_| crate::promotion::Exposure::InLog);
                 server.slots.is_used &= server.source == Some(index(source));
                 let source = source.clone();
                 let confirms = false;

@@ -5,6 +5,7 @@ use quorumsql_types::Protocol::{Mysql, Pgsql};
 use super::cluster::Cluster;
 use super::protected;
 use crate::decide::AlertKind;
+use crate::promotion::{Exposure, FileTrial};
 
 impl Cluster {
     /// The number of operations in the next `seconds`.
@@ -25,6 +26,24 @@ impl Cluster {
         let entries = self.history.len();
         assert_eq!((self.operations_in(5), self.history.len()), (0, entries));
         assert!(!self.has_lost_writes());
+    }
+}
+
+#[test]
+fn a_password_file_is_guessed_only_while_another_replica_confirms() {
+    for (servers, trial, is_tried) in [
+        (3, Some(FileTrial::Guessed), true),
+        (2, Some(FileTrial::Guessed), false),
+        (2, Some(FileTrial::Expected), true),
+        (3, None, false),
+    ] {
+        let mut cluster = Cluster::new(Pgsql, servers, 1);
+        cluster.pass(5);
+        cluster.servers.all[1].exposure = Some(Exposure::InSetting(trial));
+        assert_eq!(cluster.operations_in(5), usize::from(is_tried), "{trial:?}");
+        let alert = cluster.alert(AlertKind::PasswordExposed);
+        assert_eq!(alert.contains("is in primary_conninfo"), !is_tried);
+        assert!(cluster.state.promotion.protected);
     }
 }
 

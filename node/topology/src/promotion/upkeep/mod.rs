@@ -181,6 +181,7 @@ impl<'a> Upkeep<'a> {
             })
             .or_else(|| self.attach_others())
             .or_else(|| self.quarantine_diverged())
+            .or_else(|| self.try_password_file())
     }
 
     /// Whether commits would complete although the domain cannot become protected.

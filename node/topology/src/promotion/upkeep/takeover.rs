@@ -8,7 +8,9 @@ use quorumsql_types::ServerAddress;
 
 use super::{Upkeep, keeps_up};
 use crate::promotion::memory::Topic;
-use crate::promotion::{Inspection, Memory, Operation, Situation, Work, bystanders};
+use crate::promotion::{
+    Exposure, FileTrial, Inspection, Memory, Operation, ReplayWait, Situation, Work, bystanders,
+};
 
 /// How long a replica may be without a connection, and still count as working.
 const TIME_TO_RECONNECT: Duration = Duration::from_secs(2);
@@ -60,6 +62,38 @@ impl Upkeep<'_> {
             .map(|server| ((*server).clone(), Operation::TakeOver(self.writer.clone())));
         Some(Work {
             afterwards: vec![due.find(|one| !self.memory.is_cooling_down(one))?],
+            ..Work::default()
+        })
+    }
+
+    /// Takes over a standby again that has the password in its settings, so that it tries a password
+    /// file. A trial that fails interrupts replication for longer, so a mere guess needs another
+    /// replica that confirms meanwhile.
+    pub(super) fn try_password_file(&self) -> Option<Work> {
+        let situation = self.situation;
+        if !situation.is_automatic() || self.well().count() < self.promotion.ackers.len() {
+            return None;
+        }
+        let is_due = |(server, standby): &(&ServerAddress, &Inspection)| {
+            let is_affordable = match standby.exposure {
+                Some(Exposure::InSetting(Some(FileTrial::Expected))) => true,
+                Some(Exposure::InSetting(Some(FileTrial::Guessed))) => {
+                    self.well().any(|(other, _)| other != *server)
+                }
+                _ => false,
+            };
+            // A standby connects anew only when its replay has caught up.
+            let is_current = standby.hold.is_none()
+                && standby.replay_wait != Some(ReplayWait::Delay)
+                && keeps_up(standby, self.writer, self.memory);
+            is_affordable
+                && is_current
+                && standby.receives_from(self.writer)
+                && situation.exemption(server).is_none()
+        };
+        let (server, _) = situation.answers().find(is_due)?;
+        Some(Work {
+            afterwards: vec![(server.clone(), Operation::TakeOver(self.writer.clone()))],
             ..Work::default()
         })
     }
