@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use data_encoding::HEXUPPER;
 use quorumsql_stats::audit::{Audit, AuditEvent};
 use quorumsql_store::command::{Channel, Origin};
+use quorumsql_topology::rejoin::AGENT_ACCOUNT;
 use quorumsql_wire::hashes::is_hash;
 use sha1::{Digest as _, Sha1};
 use tonic::{Request, Status};
@@ -23,6 +24,8 @@ type Source = Arc<dyn Fn(&str) -> String + Send + Sync>;
 pub enum Right {
     /// A stats account or an admin account.
     Read,
+    /// The agents' stats account, or an admin account.
+    Report,
     /// An admin account.
     Change,
 }
@@ -116,11 +119,15 @@ impl Credentials {
         let listed_in = |variable| decide(&(self.source)(variable), &user, &password, from);
         if listed_in("admin-admin_credentials").is_err() {
             listed_in("admin-stats_credentials")?;
-            if right == Right::Change {
-                return Err(Status::permission_denied(format!(
-                    "User '{user}' may only read: this call needs an admin account"
-                )));
-            }
+            let needed = match right {
+                Right::Read => return Ok(user),
+                Right::Report if user == AGENT_ACCOUNT => return Ok(user),
+                Right::Report => format!("the agents' account '{AGENT_ACCOUNT}'"),
+                Right::Change => "an admin account".into(),
+            };
+            return Err(Status::permission_denied(format!(
+                "User '{user}' may only read: this call needs {needed}"
+            )));
         }
         Ok(user)
     }

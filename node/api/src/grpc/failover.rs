@@ -335,7 +335,7 @@ impl Failover for FailoverService {
         &self,
         request: Request<RebuildReport>,
     ) -> Result<Response<PlanList>, Status> {
-        let origin = self.origin(&request, Right::Read)?;
+        let origin = self.origin(&request, Right::Report)?;
         let warnings = self.barrier().await?;
         let plans = self
             .operator
