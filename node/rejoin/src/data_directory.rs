@@ -14,6 +14,7 @@ use anyhow::{Context as _, ensure};
 use quorumsql_host::{own_file, user_file};
 use rustix::fs::{CWD, FileType, FlockOperation, Mode};
 
+use super::password_file;
 use super::wal::History;
 
 const STANDBY_SIGNAL: &str = "standby.signal";
@@ -148,6 +149,11 @@ impl DataDirectory {
         self.replace(STANDBY_SIGNAL, |path| {
             Ok(rustix::fs::mknodat(CWD, path, FileType::Fifo, mode, 0)?)
         })
+    }
+
+    /// Puts a password that has just worked into the password file.
+    pub(super) fn provide_password(&self, user: &str, password: &str) -> anyhow::Result<()> {
+        password_file::provide(&self.handle, user, password, None).map(drop)
     }
 
     /// Makes the server an ordinary standby that connects with `conninfo`.

@@ -18,6 +18,7 @@ mod discarded;
 mod files;
 mod obstacles;
 mod own_files;
+mod password_file;
 mod programs;
 pub mod rebuild;
 mod rewind;

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use super::data_directory::COMMAND_LINE;
 use super::files::Tree;
 
-const EXTENSIONS: [&str; 8] = ["conf", "crt", "key", "pem", "crl", "log", "csv", "json"];
+const EXTENSIONS: [&str; 9] = [
+    "conf", "crt", "key", "pgpass", "pem", "crl", "log", "csv", "json",
+];
 /// The names that PostgreSQL's manual uses for logs, and the list of the current logs.
 const LOGS: [&str; 5] = ["log", "pg_log", "logfile", "serverlog", "current_logfiles"];
 
@@ -23,6 +25,8 @@ pub(super) fn is_own(name: &Path, log_directory: Option<&Path>) -> bool {
     let extension = name.extension().unwrap_or_default();
     let mut logs = LOGS.iter().map(Path::new).chain(log_directory);
     name == Path::new(COMMAND_LINE)
+        || name.ends_with("pgpass")
+        || name.ends_with(".pgpass")
         || EXTENSIONS.iter().any(|it| extension == *it)
         || logs.any(|log| name.starts_with(log))
 }
@@ -46,11 +50,13 @@ mod tests {
     fn configuration_keys_and_logs_are_a_servers_own_files_and_data_is_not() {
         let root = tempfile::tempdir().unwrap();
         let own = [
+            ".pgpass",
             "a/b/Mon",
             "conf.d/a.conf",
             "pg_hba.conf",
             "pg_log/a.gz",
             "postmaster.opts",
+            "quorumsql.pgpass",
             "server.key",
         ];
         let others = [

@@ -140,16 +140,45 @@ impl Programs {
         if from >= to {
             return Some(0);
         }
+        let (commits, ending) = self.dump_commits(data, timeline, from, Some(to))?;
+        ending.status.success().then_some(commits)
+    }
+
+    /// Whether the WAL of `timeline` is known to have no commit after `from`. The server may have
+    /// crashed, so the end of the WAL is where `pg_waldump` finds no further record.
+    pub(super) fn has_no_commit_after(
+        &self,
+        data: &DataDirectory,
+        timeline: u32,
+        from: Lsn,
+    ) -> bool {
+        self.dump_commits(data, timeline, from, None)
+            .is_some_and(|(commits, ending)| {
+                let error = String::from_utf8_lossy(&ending.stderr);
+                let has_read_all = error.contains("error in WAL record")
+                    || error.contains("could not find a valid record");
+                commits == 0 && has_read_all
+            })
+    }
+
+    fn dump_commits(
+        &self,
+        data: &DataDirectory,
+        timeline: u32,
+        from: Lsn,
+        to: Option<Lsn>,
+    ) -> Option<(usize, std::process::Output)> {
         let mut command = self.command("pg_waldump");
         command.arg("--path").arg(data.pg_wal());
         command.args(["--rmgr=Transaction", &format!("--timeline={timeline}")]);
-        command.args([format!("--start={from}"), format!("--end={to}")]);
-        let dump = command.stdout(Stdio::piped()).stderr(Stdio::null());
+        command.arg(format!("--start={from}"));
+        command.args(to.map(|to| format!("--end={to}")));
+        let dump = command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut dump = dump.spawn().ok()?;
         let records = BufReader::new(dump.stdout.take()?).split(b'\n');
         let is_commit = |record: &Vec<u8>| String::from_utf8_lossy(record).contains("desc: COMMIT");
         let commits = records.map_while(Result::ok).filter(is_commit).count();
-        dump.wait().ok()?.success().then_some(commits)
+        Some((commits, dump.wait_with_output().ok()?))
     }
 
     /// Where the checkpoint with the record at `position` began; `None` if the WAL cannot be read.

@@ -196,8 +196,7 @@ impl Rewind<'_> {
         };
         archive.end_rewind(plan.timeline, self.segment_size)?;
         self.source.write_record(programs);
-        let password = std::env::var("PGPASSWORD").ok();
-        data.end_rewind(&self.source.primary_conninfo(password.as_deref()))
+        self.source.make_standby(data)
     }
 
     /// Puts back the WAL that a failed pg_rewind has emptied, and repeats the checks.

@@ -2,8 +2,9 @@
 
 use anyhow::{Context as _, bail, ensure};
 use quorumsql_config::{Protocol, ServerAddress};
-use quorumsql_topology::promotion::{check_replication_options, parse_conninfo};
+use quorumsql_topology::promotion::{check_replication_options, parse_conninfo, password_file};
 
+use super::data_directory::DataDirectory;
 use super::files::Sizes;
 use super::programs::Programs;
 use super::wal::History;
@@ -74,16 +75,26 @@ impl<'a> Source<'a> {
         format!("{TIMEOUTS} {settings} dbname=postgres application_name=pg_rewind")
     }
 
+    /// Makes the server a standby of this source. A password from the environment goes into the
+    /// password file. Without one, the standby finds its password where this command has.
+    pub(super) fn make_standby(&self, data: &DataDirectory) -> anyhow::Result<()> {
+        let options = parse_conninfo(self.options).unwrap_or_default();
+        let names_file = options.iter().any(|option| option.name == "passfile");
+        let password = std::env::var("PGPASSWORD").ok().filter(|_| !names_file);
+        if let Some(password) = &password {
+            data.provide_password(self.user, password)?;
+        }
+        data.end_rewind(&self.primary_conninfo(password.is_some()))
+    }
+
     /// The standby's connection string. No primary waits for this `application_name`, so the
     /// standby confirms no commit before the executor has recorded it as a synchronous replica.
-    pub(super) fn primary_conninfo(&self, password: Option<&str>) -> String {
-        let options = parse_conninfo(self.options).unwrap_or_default();
-        let password = password
-            .filter(|_| options.iter().all(|option| option.name != "passfile"))
-            .map(|password| format!(" password={}", quote(password)));
-        let settings = self.settings();
-        let password = password.unwrap_or_default();
-        format!("{settings}{password} application_name=rejoined")
+    fn primary_conninfo(&self, uses_password_file: bool) -> String {
+        let mut conninfo = self.settings();
+        if uses_password_file {
+            conninfo += &format!(" passfile={}", password_file::NAME);
+        }
+        conninfo + " application_name=rejoined"
     }
 
     fn settings(&self) -> String {
@@ -178,16 +189,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_quoted_and_a_passfile_replaces_the_password() {
+    fn values_are_quoted_and_the_standby_gets_a_password_file() {
         let address = parse_address("[::1]:5432").unwrap();
-        let conninfo =
-            |options| Source::new(&address, "a b", options).primary_conninfo(Some(r"'\"));
         assert_eq!(
-            conninfo(""),
-            r"host='::1' port=5432 user='a b' password='\'\\' application_name=rejoined"
+            Source::new(&address, r"'\", "").primary_conninfo(true),
+            r"host='::1' port=5432 user='\'\\' passfile=quorumsql.pgpass application_name=rejoined"
         );
         assert_eq!(
-            conninfo("passfile=/p"),
+            Source::new(&address, "a b", "passfile=/p").primary_conninfo(false),
             "passfile='/p' host='::1' port=5432 user='a b' application_name=rejoined"
         );
         for wrong in ["db", ":5432", "db:0", "db:x", "a,b:5432"] {

@@ -117,7 +117,7 @@ impl<'a> Server<'a> {
         Ok(Plan {
             places: [vec![places.data], places.others].concat(),
             own_files: own_files(&data_dir),
-            doubt: None,
+            ..Plan::default()
         })
     }
 

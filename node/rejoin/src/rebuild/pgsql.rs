@@ -62,6 +62,7 @@ impl<'a> Server<'a> {
                 .ok()
                 .and_then(|it| it.log_directory);
         }
+        let may_have_writes = data.as_ref().is_ok_and(|data| self.may_have_writes(data));
         let doubt = match data.and_then(|data| self.doubt(&data)) {
             Ok(doubt) => doubt.map(String::from),
             Err(_) if !root.join("base").exists() && !root.join(WAL).exists() => None,
@@ -79,6 +80,7 @@ impl<'a> Server<'a> {
             places,
             own_files,
             doubt,
+            may_have_writes,
         })
     }
 
@@ -140,6 +142,16 @@ impl<'a> Server<'a> {
         }
         .awaited(&control, fork)?;
         Ok((!awaited.is_empty()).then_some("it has unarchived WAL"))
+    }
+
+    /// Whether a former primary may have commits after the fork. A rewind keeps a copy of those.
+    fn may_have_writes(&self, data: &DataDirectory) -> bool {
+        let has_none = || {
+            let timeline = self.programs.control(data).ok()?.timeline;
+            let fork = wal::fork(&data.history(timeline).ok()?, &self.primary.history)?;
+            Some(self.programs.has_no_commit_after(data, timeline, fork))
+        };
+        !data.is_standby() && has_none() != Some(true)
     }
 
     /// The source's tablespaces: each link, and where it leads.
@@ -306,8 +318,7 @@ impl<'a> Server<'a> {
         files::remove(&conf)?;
         write_private(&conf, &merged)?;
         files::remove(&path.join("recovery.signal"))?;
-        let password = std::env::var("PGPASSWORD").ok();
-        data.end_rewind(&self.source.primary_conninfo(password.as_deref()))
+        self.source.make_standby(&data)
     }
 }
 

@@ -48,6 +48,10 @@ pub(crate) struct Plan {
     pub(super) own_files: Vec<PathBuf>,
     /// Why the old data may be wanted.
     pub(crate) doubt: Option<String>,
+    /// The server is a former primary whose last commits the writer may lack. Nothing tells a commit
+    /// that waited in vain for a replica from a write that a client has made there directly.
+    #[serde(default)]
+    pub(crate) may_have_writes: bool,
 }
 
 impl Place {

@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::time::Instant;
 
-use quorumsql_topology::rejoin::{HostAction, HostView, Standing, next_action};
+use quorumsql_topology::rejoin::{HostAction, HostView, LocalServer, Standing, next_action};
 
 use super::config::Product;
 use super::host::{self, Host};
@@ -27,6 +27,8 @@ impl Service<'_> {
             tracing::info!(
                 "stopping the standby, which is past the fork to the timeline of {writer}"
             );
+        } else if view.server == LocalServer::Frozen {
+            tracing::warn!("killing the frozen server, which {writer} has replaced");
         } else {
             tracing::info!("stopping the server, which {writer} has replaced");
         }

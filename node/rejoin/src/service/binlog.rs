@@ -1,5 +1,5 @@
-//! Detects a crash from a server's binary log, and copies the part that MariaDB's recovery or a
-//! rebuild would delete.
+//! Detects a crash from a server's binary log, and copies the part that MariaDB's recovery would
+//! delete.
 //!
 //! A copy has the size of the original, with a hole after the first events. Positions thus stay
 //! valid for `mariadb-binlog --start-position`, even in an encrypted log.
@@ -13,7 +13,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::Context as _;
 use quorumsql_host::user_file;
 use rustix::fs::FallocateFlags;
-use serde::{Deserialize, Serialize};
 
 use super::host::Host;
 use crate::discarded::Discarded;
@@ -32,13 +31,6 @@ const MAX_INDEX_BYTES: usize = 16 << 20;
 /// The incident's name until the recovery has shown where the log is truncated.
 const PENDING: &str = "pending";
 
-/// A place in the log.
-#[derive(Deserialize, PartialEq, Eq, Serialize)]
-pub(super) struct Position {
-    file: PathBuf,
-    offset: u64,
-}
-
 /// The files of the log, the oldest first.
 fn files(host: &Host<'_>, index: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let text = user_file::read_from(host.open(index)?, MAX_INDEX_BYTES)?;
@@ -50,29 +42,6 @@ fn files(host: &Host<'_>, index: &Path) -> anyhow::Result<Vec<PathBuf>> {
 fn last_files(host: &Host<'_>, index: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = files(host, index)?;
     Ok(files.split_off(files.len().saturating_sub(FILES)))
-}
-
-pub(super) fn end(host: &Host<'_>, index: &Path) -> anyhow::Result<Position> {
-    let file = last_file(host, index)?;
-    let offset = fs::metadata(&file)?.len();
-    Ok(Position { file, offset })
-}
-
-/// The size of the log behind `start`. All of it counts if `start` has been purged or reset.
-pub(super) fn bytes_since(
-    host: &Host<'_>,
-    index: &Path,
-    start: Option<&Position>,
-) -> anyhow::Result<u64> {
-    let mut bytes = 0;
-    for file in files(host, index)?.iter().rev() {
-        let size = fs::metadata(file).map_or(0, |it| it.len());
-        if let Some(start) = start.filter(|it| it.file == *file && it.offset <= size) {
-            return Ok(bytes + size - start.offset);
-        }
-        bytes += size;
-    }
-    Ok(bytes)
 }
 
 fn last_file(host: &Host<'_>, index: &Path) -> anyhow::Result<PathBuf> {
@@ -108,52 +77,19 @@ impl<'a> Copies<'a> {
         }
     }
 
-    fn create_pending(&self) -> anyhow::Result<PathBuf> {
+    /// Copies what a recovery can truncate, as far as the cap allows.
+    pub(super) fn make(&self) -> anyhow::Result<()> {
         // An interrupted recovery may have truncated the log already.
         if self.discarded.path(PENDING).exists() {
             self.trim()?;
         }
-        Ok(self.discarded.create(PENDING)?)
-    }
-
-    /// Copies what a recovery can truncate, as far as the cap allows.
-    pub(super) fn make(&self) -> anyhow::Result<()> {
-        let pending = self.create_pending()?;
+        let pending = self.discarded.create(PENDING)?;
         let mut room = self.discarded.cap_bytes;
         for path in last_files(self.host, self.index)?.iter().rev() {
             let copy = pending.join(path.file_name().unwrap_or_default());
             room -= copy_end(&self.host.open(path)?, &copy, room)?;
         }
         Ok(quorumsql_host::own_file::open(&pending)?.sync_all()?)
-    }
-
-    /// Keeps as much of the log's end as the cap allows, as `incident`.
-    pub(super) fn keep(&self, incident: &str) -> anyhow::Result<()> {
-        let kept = self.discarded.path(incident);
-        if !kept.exists() {
-            let pending = self.create_pending()?;
-            if let Err(error) = self.fill(&pending) {
-                // The rebuild's journal needs room on the same disk.
-                fs::remove_dir_all(&pending)?;
-                return Err(error);
-            }
-            fs::rename(&pending, &kept)?;
-        }
-        Ok(self.discarded.prune(&kept)?)
-    }
-
-    /// Copies files from the newest on, until the cap is reached. No count of files will do,
-    /// because each start of the server begins another.
-    fn fill(&self, directory: &Path) -> anyhow::Result<()> {
-        let mut room = self.discarded.cap_bytes;
-        for path in files(self.host, self.index)?.iter().rev() {
-            // Operators delete the oldest files by hand when a disk is full.
-            if room > 0 && path.try_exists()? {
-                let copy = directory.join(path.file_name().unwrap_or_default());
-                room -= copy_end(&self.host.open(path)?, &copy, room)?;
-            }
-        }
-        Ok(quorumsql_host::own_file::open(directory)?.sync_all()?)
     }
 
     /// Reduces the copies to the part that the log has lost since [`Self::make`]. Returns a line

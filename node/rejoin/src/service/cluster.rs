@@ -83,12 +83,6 @@ impl<'a> Cluster<'a> {
         self.answer.as_ref().ok().map(|answer| answer.standing)
     }
 
-    /// Whether the server is the writer or a replica.
-    pub(super) fn is_in_use(&self) -> bool {
-        (self.answer.as_ref())
-            .is_ok_and(|it| it.details.is_writer || it.standing == Standing::Replica)
-    }
-
     /// Whether the need for the server may soon pass: one missed answer of a replica refuses a
     /// promotion. A start would make MariaDB keep its waiting commits, and PostgreSQL checkpoint.
     pub(super) fn is_need_new(&self) -> bool {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use quorumsql_config::ServerAddress;
 use quorumsql_host::{own_file, toml_file, user_file};
+use quorumsql_topology::rejoin::AGENT_ACCOUNT;
 use serde::Deserialize;
 
 use crate::{discarded, source};
@@ -49,9 +50,7 @@ struct ConfigFile {
     /// The agent's own directory, by default `/var/lib/quorumsql-rejoin/UNIT`. The server's user
     /// must be able to enter it.
     state_dir: Option<PathBuf>,
-    /// The most MiB of discarded transactions that are kept, by default 1024. A rebuild keeps the
-    /// old data of a former MySQL or MariaDB primary that has logged more since the agent last saw
-    /// it in use, unless the value is 0.
+    /// The most MiB of discarded transactions that are kept, by default 1024.
     keep_mib: Option<u32>,
     /// A command that replaces `systemctl`, as a list of words. It runs as root, so `pg_ctl` needs
     /// `runuser -u postgres --` before it. On PostgreSQL, use a fast shutdown. **On MySQL and
@@ -75,7 +74,8 @@ pub(super) struct ClusterSettings {
     pub(super) nodes: Vec<String>,
     /// A copy of a node's `tls/client-ca.pem`.
     pub(super) ca: Option<PathBuf>,
-    /// An account of `admin-stats_credentials`.
+    /// The account `rejoin` of `admin-stats_credentials`. With another stats account, the agent
+    /// cannot rebuild its server.
     pub(super) user: String,
     /// The file with that account's password.
     pub(super) password_file: PathBuf,
@@ -89,8 +89,8 @@ pub(super) struct PgsqlSettings {
     pub(super) bindir: PathBuf,
     /// The failover user.
     pub(super) user: String,
-    /// The file with its password. Without this key, the owner's `~/.pgpass` or a `passfile` among
-    /// the options applies.
+    /// The file with its password, which the agent also puts into `quorumsql.pgpass` in the data
+    /// directory. Without this key, the owner's `~/.pgpass` or a `passfile` among the options applies.
     pub(super) password_file: Option<PathBuf>,
     /// The value of `failover_domains.replication_options`.
     #[serde(default)]
@@ -222,6 +222,15 @@ impl Config {
             product,
         })
     }
+}
+
+/// The warning for an agent that asks the nodes as `user`.
+pub(super) fn account_warning(user: &str) -> Option<String> {
+    (user != AGENT_ACCOUNT).then(|| {
+        format!(
+            "of the stats accounts, only {AGENT_ACCOUNT} may report on a rebuild, and this agent logs in as {user}. To do: add {AGENT_ACCOUNT} to admin-stats_credentials, and run quorumsql rejoin-setup with --overwrite and without --user"
+        )
+    })
 }
 
 /// Reads a password anew for each use, so that a change needs no restart.

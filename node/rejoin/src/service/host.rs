@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use quorumsql_config::ServerAddress;
 use rustix::fs::{Mode, OFlags};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::config::Config;
 use crate::programs::wait_until;
@@ -78,10 +79,39 @@ impl<'a> Host<'a> {
     }
 
     pub(super) fn require_ended(&self, processes: &[i32]) -> anyhow::Result<()> {
-        let is_gone = |pid: &i32| self.is_server(*pid).is_ok_and(|runs| !runs);
-        let has_ended = wait_until(EXIT_TIME, || processes.iter().all(is_gone));
+        let has_ended = self.end_within(processes, EXIT_TIME);
         ensure!(has_ended, "the server still runs after the command `stop`");
         Ok(())
+    }
+
+    /// Waits for `processes` to end, and returns whether they have.
+    pub(super) fn end_within(&self, processes: &[i32], limit: Duration) -> bool {
+        let is_gone = |pid: &i32| self.is_server(*pid).is_ok_and(|runs| !runs);
+        wait_until(limit, || processes.iter().all(is_gone))
+    }
+
+    /// Kills those of `processes` that still belong to the server.
+    pub(super) fn kill(&self, processes: &[i32]) {
+        let left = (processes.iter()).filter(|pid| self.is_server(**pid).unwrap_or(false));
+        for pid in left.filter_map(|pid| Pid::from_raw(*pid)) {
+            let _has_ended_meanwhile = kill_process(pid, Signal::KILL);
+        }
+    }
+
+    /// Opens the data directory, unless the owner has put another in its place.
+    pub(super) fn open_data_dir(&self) -> anyhow::Result<File> {
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let directory = File::from(rustix::fs::open(
+            &self.config.data_dir,
+            flags,
+            Mode::empty(),
+        )?);
+        let metadata = directory.metadata()?;
+        ensure!(
+            (metadata.dev(), metadata.ino()) == self.identity,
+            "the data directory was replaced"
+        );
+        Ok(directory)
     }
 
     /// Opens a regular file that belongs to the owner. The owner must not be able to make root read

@@ -14,6 +14,7 @@
 //! processes from acting at the same time.
 
 mod actions;
+mod activity;
 mod archiver;
 mod backoff;
 mod before_start;
@@ -85,6 +86,7 @@ pub fn run(args: &ServiceArgs) -> LocalBoxFuture<'_, anyhow::Result<()>> {
             backoff: RetryTimer::default(),
             paused_until: Instant::now(),
             last_report: String::new(),
+            password_file_error: None,
         };
         if args.before_start {
             service.before_start().await
@@ -108,6 +110,8 @@ struct Service<'a> {
     /// The end of the pause after an error. Only a rebuild goes on meanwhile.
     paused_until: Instant,
     last_report: String,
+    /// Why the password file could not be written in the last turn.
+    password_file_error: Option<String>,
 }
 
 /// The result of one turn of the agent's loop.
@@ -123,6 +127,9 @@ impl Service<'_> {
         // The operator should learn this now, and not in the first repair.
         if let Err(error) = crate::files::require_writable_mount(&self.config.data_dir) {
             tracing::warn!("{error:#}");
+        }
+        if let Some(warning) = config::account_warning(&self.config.cluster.user) {
+            tracing::warn!("{warning}");
         }
         loop {
             let pause = match self.take_turn().await {
@@ -141,10 +148,7 @@ impl Service<'_> {
 
     async fn take_turn(&mut self) -> anyhow::Result<Turn> {
         if self.cluster.is_outdated(Urgency::Routine) {
-            let end = self.binlog_end();
             self.cluster.ask().await;
-            // An older record only makes a rebuild more careful.
-            let _is_repeated = end.map(|end| self.note_use(&end));
         }
         let custody = self.tend_rebuild().await;
         let is_paused = self.is_terminated || Instant::now() < self.paused_until;
@@ -183,6 +187,12 @@ impl Service<'_> {
     async fn tend_server(&mut self) -> anyhow::Result<Turn> {
         let host = Host::new(self.config)?;
         let observed = self.observe(&host).await?;
+        if matches!(
+            observed.server,
+            LocalServer::Attachable | LocalServer::Primary
+        ) {
+            self.provide_password_file(&host);
+        }
         let has_answer = self.cluster.standing().is_some();
         if has_answer && self.cluster.is_outdated(Urgency::of(observed.server)) {
             self.cluster.ask().await;
@@ -204,6 +214,22 @@ impl Service<'_> {
             return Ok(Turn::Idle);
         }
         self.act(&host).await
+    }
+
+    /// Needs no quorum, because the cluster should find the file when it takes the server over. A
+    /// failure is logged once, and holds up no rejoin.
+    fn provide_password_file(&mut self, host: &Host<'_>) {
+        let Product::Postgres(settings) = &self.config.product else {
+            return;
+        };
+        let outcome = pgsql::provide_password_file(host, settings);
+        let error = outcome.err().map(|error| format!("{error:#}"));
+        if error != self.password_file_error
+            && let Some(error) = &error
+        {
+            tracing::warn!("the server has no password file: {error}");
+        }
+        self.password_file_error = error;
     }
 
     /// Keeps a working PostgreSQL server ready for a rewind, and completes its archive.
@@ -280,6 +306,7 @@ impl Service<'_> {
     fn report(&mut self, view: HostView) {
         let server = match view.server {
             LocalServer::Busy => "is starting or stopping, or its owner works in its directory",
+            LocalServer::Frozen => "is frozen: it neither answers nor works",
             LocalServer::Restored => "is being restored from a backup, and is left alone",
             LocalServer::Rewinding => "has an unfinished rewind, and must not be started",
             LocalServer::Attachable | LocalServer::Primary => "runs",

@@ -10,6 +10,7 @@ use mysql_async::{Conn, OptsBuilder};
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_topology::rejoin::LocalServer;
 
+use super::activity::Activity;
 use super::binlog;
 use super::config::{MysqlSettings, read_password};
 use super::host::{self, Host};
@@ -17,7 +18,7 @@ use super::state::State;
 use crate::discarded::Discarded;
 use crate::programs;
 
-/// A server that takes longer to answer counts as busy.
+/// A server that takes longer to answer counts as busy, or as frozen if it does nothing meanwhile.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 /// With these options, crash recovery drops the commits that waited for a replica, and no client or
@@ -36,7 +37,8 @@ pub(super) async fn observe(
     settings: &MysqlSettings,
     is_mariadb: bool,
 ) -> anyhow::Result<LocalServer> {
-    if host.processes()?.is_empty() {
+    let processes = host.processes()?;
+    if processes.is_empty() {
         // The instance that the database's package makes has never had a binary log.
         ensure!(
             settings.binlog_index.exists(),
@@ -52,12 +54,18 @@ pub(super) async fn observe(
         });
     }
     let options = login(settings)?;
+    let before = Activity::of(&processes);
     let (port, commits_wait) = match tokio::time::timeout(ANSWER_TIME, ask(options)).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(mysql_async::Error::Server(error)))
             if ServerErrorKind::of_mysql(error.code) == ServerErrorKind::WrongPassword =>
         {
             return Err(error).with_context(|| format!("cannot log in at {}", settings.socket));
+        }
+        // The questions to a stopped server have filled its socket's queue.
+        Ok(Err(_)) if before.is_stopped => return Ok(LocalServer::Frozen),
+        Err(_) if Activity::of(&host.processes()?).is_idle_since(&before) => {
+            return Ok(LocalServer::Frozen);
         }
         Ok(Err(_)) | Err(_) => return Ok(LocalServer::Busy),
     };

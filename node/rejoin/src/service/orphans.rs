@@ -6,7 +6,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorumsql_host::own_file;
-use rustix::process::{Pid, Signal, kill_process};
 
 use super::host::Host;
 use crate::programs::wait_until;
@@ -55,7 +54,7 @@ pub(super) fn end(host: &Host<'_>) -> anyhow::Result<()> {
     orphans.retain(|pid| is_orphan(*pid));
     for pid in &orphans {
         tracing::warn!("ending process {pid} of the crashed server");
-        let _has_ended_meanwhile = Pid::from_raw(*pid).map(|pid| kill_process(pid, Signal::KILL));
     }
+    host.kill(&orphans);
     host.require_ended(&orphans)
 }

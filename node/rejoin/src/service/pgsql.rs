@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use quorumsql_topology::promotion::password_file::NAME;
 use quorumsql_topology::rejoin::LocalServer;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -16,10 +17,13 @@ use super::config::{PgsqlSettings, read_password};
 use super::host::{self, Host};
 use super::state::State;
 use super::{lost_and_found, orphans};
-use crate::{archive, data_directory, programs};
+use crate::{archive, data_directory, password_file, programs};
 
 /// The time for the server's own archiver, which a stop could interrupt in the middle of a file.
 const ARCHIVER_TIME: Duration = Duration::from_secs(5);
+/// The time after which a server that ignores an immediate shutdown counts as frozen. A working
+/// postmaster kills its children after 5 s (`SIGKILL_CHILDREN_AFTER_SECS` in `postmaster.c`).
+const QUIT_TIME: Duration = Duration::from_secs(7);
 /// The offset of `ControlFileData.state` (pg_control.h, the same since PostgreSQL 8).
 const STATE_OFFSET: u64 = 16;
 /// `DB_SHUTDOWNED` and `DB_SHUTDOWNED_IN_RECOVERY`.
@@ -86,16 +90,40 @@ fn postmaster(host: &Host<'_>, processes: &[i32]) -> anyhow::Result<Option<Postm
 pub(super) fn stop(host: &Host<'_>) -> anyhow::Result<()> {
     let processes = host.processes()?;
     // pg_rewind accepts a standby only after an orderly shutdown.
-    if !host.config.data_dir.join("standby.signal").exists()
-        && let Some(postmaster) = postmaster(host, &processes)?
-        && let Some(pid) = Pid::from_raw(postmaster.pid)
-    {
-        let _has_ended_meanwhile = kill_process(pid, Signal::QUIT);
-    }
-    // The command keeps a service manager from restarting the server, and may find it gone already.
-    let told = host::run_command(&host.config.stop);
+    let is_standby = host.config.data_dir.join("standby.signal").exists();
+    let postmaster = postmaster(host, &processes)?.filter(|_| !is_standby);
+    let told = std::thread::scope(|scope| {
+        if let Some(pid) = postmaster.and_then(|postmaster| Pid::from_raw(postmaster.pid)) {
+            let _has_ended_meanwhile = kill_process(pid, Signal::QUIT);
+            // The command below would wait for a frozen server.
+            scope.spawn(|| {
+                if !host.end_within(&processes, QUIT_TIME) {
+                    tracing::warn!("killing the frozen server, which ignores its shutdown");
+                    host.kill(&processes);
+                }
+            });
+        }
+        // The command keeps a service manager from restarting the server, and may find it gone already.
+        host::run_command(&host.config.stop)
+    });
     host.require_ended(&processes)
         .or_else(|error| told.and(Err(error)))
+}
+
+/// Puts the failover user's password where the server's WAL receiver finds it.
+pub(super) fn provide_password_file(
+    host: &Host<'_>,
+    settings: &PgsqlSettings,
+) -> anyhow::Result<()> {
+    let Some(file) = &settings.password_file else {
+        return Ok(());
+    };
+    let password = read_password(file)?;
+    let known_at = fs::metadata(file)?.modified().ok();
+    if password_file::provide(&host.open_data_dir()?, &settings.user, &password, known_at)? {
+        tracing::info!("wrote the password file {NAME} in the data directory");
+    }
+    Ok(())
 }
 
 /// Makes the checks of `quorumsql rejoin` while the server still runs, and lets its archiver finish.

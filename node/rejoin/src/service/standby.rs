@@ -61,7 +61,9 @@ fn may_be_past_fork(view: HostView) -> bool {
         } => has_crashed || view.has_begun,
         // A standby lacks `standby.signal` during the crash recovery before its rewind.
         LocalServer::Down { .. } | LocalServer::Rewinding => is_own_work,
-        LocalServer::Busy | LocalServer::Primary | LocalServer::Restored => false,
+        LocalServer::Busy | LocalServer::Frozen | LocalServer::Primary | LocalServer::Restored => {
+            false
+        }
     }
 }
 

@@ -76,8 +76,7 @@ impl State {
         })
     }
 
-    /// Replaces a record atomically and durably, but leaves the reserve to a rebuild.
-    pub(super) fn write_if_room(&self, name: &str, record: &impl Serialize) -> anyhow::Result<()> {
+    fn write_if_room(&self, name: &str, record: &impl Serialize) -> anyhow::Result<()> {
         let path = self.path(name);
         let new = self.path("record.new");
         let write = || {

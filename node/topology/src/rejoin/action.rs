@@ -13,6 +13,8 @@ pub enum LocalServer {
     /// The server runs, and cannot become a replica by SQL: a PostgreSQL primary, or a MySQL or
     /// MariaDB with commits that wait.
     Primary,
+    /// MySQL or MariaDB neither answers nor works. A frozen PostgreSQL shows as what it was.
+    Frozen,
     /// The server does not run.
     Down {
         /// The server ended without a shutdown, so nobody has stopped it on purpose.
@@ -96,13 +98,13 @@ pub enum HostAction {
 
 /// The service's next action, if any. Each action needs a new answer from the cluster.
 pub fn next_action(view: HostView) -> Option<HostAction> {
-    use LocalServer::{Attachable, Down, Primary, Rewinding};
+    use LocalServer::{Attachable, Down, Frozen, Primary, Rewinding};
     if view.may_rewind_standby() {
         return next_for_rewind(view);
     }
     match (view.server, view.standing) {
         (Attachable, _) => view.has_begun.then_some(HostAction::Finish),
-        (Primary, Some(Standing::Replaced)) => Some(HostAction::Stop),
+        (Primary | Frozen, Some(Standing::Replaced)) => Some(HostAction::Stop),
         (Primary, Some(_)) => view.has_begun.then_some(HostAction::Finish),
         (Rewinding, Some(Standing::Replaced)) => view.has_begun.then_some(HostAction::Discard),
         (
@@ -132,7 +134,9 @@ fn next_for_rewind(view: HostView) -> Option<HostAction> {
         LocalServer::Down { .. } | LocalServer::Rewinding => {
             view.has_begun.then_some(HostAction::Discard)
         }
-        LocalServer::Busy | LocalServer::Primary | LocalServer::Restored => None,
+        LocalServer::Busy | LocalServer::Frozen | LocalServer::Primary | LocalServer::Restored => {
+            None
+        }
     }
 }
 
@@ -152,7 +156,7 @@ pub fn start_waits(view: HostView, is_mariadb: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::HostAction::{Discard, Finish, Start, Stop};
-    use super::LocalServer::{Attachable, Busy, Primary, Restored, Rewinding};
+    use super::LocalServer::{Attachable, Busy, Frozen, Primary, Restored, Rewinding};
     use super::Standing::{Exempt, Needed, Replaceable, Replaced, Replica, Unproven};
     use super::*;
 
@@ -204,6 +208,7 @@ mod tests {
     fn a_replaced_server_is_stopped_cleaned_and_started_unless_an_operator_has_stopped_it() {
         for (server, has_begun, expected) in [
             (Primary, false, Some(Stop)),
+            (Frozen, false, Some(Stop)),
             (Rewinding, true, Some(Discard)),
             (Rewinding, false, None),
             (Restored, true, None),
@@ -232,6 +237,7 @@ mod tests {
             (down(false, true), false, &[]),
             (down(false, false), false, &[]),
             (Primary, false, &[]),
+            (Frozen, false, &[]),
             (Rewinding, true, &[]),
             (Restored, true, &[]),
         ] {

@@ -99,7 +99,7 @@ impl Journal {
 
     /// The next task, given a quorum's answer.
     pub(super) fn task(&self, order: Option<&RebuildOrder>) -> Option<Task> {
-        // Any stats account can ask for an automatic order in this host's name, and with any id.
+        // Any host can ask for an automatic order in this host's name, and with any id.
         let is_data_untouched = matches!(self.phase, Phase::Stopping | Phase::Ended);
         let is_unasked = order.is_some_and(|order| order.is_automatic) && !self.is_requested;
         let is_own =

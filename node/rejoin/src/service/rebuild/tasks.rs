@@ -2,7 +2,7 @@
 
 use anyhow::{anyhow, bail, ensure};
 use quorumsql_proto::admin::RebuildOrder;
-use quorumsql_topology::promotion::rebuild::{Event, slot_name};
+use quorumsql_topology::promotion::rebuild::{Event, KEEPS_OLD_DATA, slot_name};
 use quorumsql_topology::rejoin::{LocalServer, Standing};
 
 use super::journal::{Journal, Phase};
@@ -15,10 +15,17 @@ use crate::service::{RetryTimer, Service, mysql, orphans, pgsql};
 /// Each copy is a burden for the writer.
 const MAX_FAILED_COPIES: u32 = 8;
 
+/// Why the old data is likely to be wanted, so that only an operator may order the rebuild.
+fn doubt(order: &RebuildOrder, plan: &Plan) -> Option<String> {
+    let of_cluster = Some(order.reason_to_keep.clone()).filter(|it| !it.is_empty());
+    plan.doubt.clone().or(of_cluster)
+}
+
 /// Why the old data must not be deleted.
 fn reason_to_keep(order: &RebuildOrder, plan: &Plan) -> Option<String> {
-    let of_cluster = Some(order.reason_to_keep.clone()).filter(|it| !it.is_empty());
-    plan.doubt.clone().or(of_cluster).filter(|_| !order.discard)
+    let of_former_primary = (plan.may_have_writes)
+        .then(|| "it was the primary, and may have taken writes since the failover".into());
+    (doubt(order, plan).or(of_former_primary)).filter(|_| !order.discard)
 }
 
 impl Service<'_> {
@@ -59,7 +66,7 @@ impl Service<'_> {
         }
         let reason = reason_to_keep(order, plan);
         let advice = self.advice_to_discard();
-        if let Some(reason) = reason.as_ref().filter(|_| order.is_automatic) {
+        if let Some(reason) = doubt(order, plan).filter(|_| order.is_automatic) {
             bail!(
                 "the old data may be wanted: {reason}. To do: run FAILOVER REBUILD '{}', which keeps it",
                 self.config.server
@@ -132,17 +139,6 @@ impl Service<'_> {
         }
         self.check(order, &journal.plan)?;
         journal.plan.require_not_in_use()?;
-        // A restart hides a former writer's errant transactions from `has_written`.
-        if (order.is_automatic || is_replaced && !order.discard)
-            && let Err(error) = self.keep_binlog(host, order.id)
-        {
-            tracing::warn!("cannot keep the end of the binary log: {error:#}");
-            if is_replaced {
-                let doubt = format!("its binary log could not be saved ({error:#})");
-                journal.plan.doubt.get_or_insert(doubt);
-                self.check(order, &journal.plan)?;
-            }
-        }
         if self.state.has_begun() {
             self.state.finish()?;
         }
@@ -276,7 +272,7 @@ impl Service<'_> {
             return self.end(journal);
         };
         let progress = format!(
-            "the server is rebuilt. Its old data is kept in {paths}, because {reason}. To do: delete it when it is no longer wanted, or end this reminder with FAILOVER RELEASE '{}'",
+            "{KEEPS_OLD_DATA} in {paths}, because {reason}. To do: delete it when it is no longer wanted, or end this reminder with FAILOVER RELEASE '{}'",
             self.config.server
         );
         self.tell(progress, false).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use quorumsql_topology::promotion::rebuild::Stage;
+use quorumsql_topology::rejoin::Standing;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::time::timeout;
 
@@ -39,7 +40,13 @@ impl Service<'_> {
         host: &Host<'_>,
         journal: &Journal,
     ) -> anyhow::Result<Plan> {
-        let plan = self.run_step(host, Step::Survey, journal).await?.plan;
+        let mut plan = self.run_step(host, Step::Survey, journal).await?.plan;
+        // A former MySQL or MariaDB primary that has nothing of its own soon becomes a replica. A
+        // downtime hides the standing, so the earlier survey counts too.
+        if !self.is_postgres() {
+            plan.may_have_writes =
+                journal.plan.may_have_writes || self.cluster.standing() == Some(Standing::Replaced);
+        }
         // Root creates these directories, on the word of another user's process.
         for place in plan.places.iter().filter(|place| !place.keeps_within()) {
             let owner = place.path.metadata().map(|metadata| metadata.uid());

@@ -31,7 +31,7 @@ pub use self::args::SetupArgs;
 use self::files::ServiceFiles;
 use self::local::{LocalServer, Software};
 use self::nodes::Membership;
-use super::config::{Config, read_password};
+use super::config::{Config, account_warning, read_password};
 
 /// The directory in which the package's units look for their files.
 const CONFIG_ROOT: &str = "/etc/quorumsql-rejoin";
@@ -85,6 +85,7 @@ fn check(args: &SetupArgs, report: &mut Report) -> anyhow::Result<Plan> {
         "--password-file",
     )?;
     let membership = ask_nodes(args, &local, authority.as_deref(), &password, report)?;
+    report.warnings.extend(account_warning(&args.user));
 
     files.set("server", membership.server.to_string());
     files.set_path("data_dir", &local.data_dir);
