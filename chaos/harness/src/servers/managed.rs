@@ -1,13 +1,18 @@
 //! A primary with replicas that are prepared for a managed domain, as the manual's page on promotion
 //! says. The account `executor`/`executor` is no superuser, and also serves replication.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, OpenOptions, Permissions};
 use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
 use super::{MariaDb, Mysql9, Postgres, own_group};
+use crate::installed::give_to_server;
 use crate::process::{Signal, run, signal_pid};
+
+/// The password file that `ctl setup` asks for, in a PostgreSQL data directory.
+const PASSWORD_FILE: &str = "quorumsql.pgpass";
 
 /// Creates the executor's account on PostgreSQL, without the optional grants.
 pub const POSTGRES_ACCOUNT: &str = "\
@@ -123,7 +128,15 @@ fn start_postgres(start: fn(&[&str]) -> Postgres, settings: &[&str]) -> Postgres
         .expect("the directory is ours");
     let _reloaded = server.root("postgres", "SELECT pg_reload_conf()");
     let _created = server.root("postgres", POSTGRES_ACCOUNT);
+    write_password_file(&server);
     server
+}
+
+fn write_password_file(server: &Postgres) {
+    let path = server.data().join(PASSWORD_FILE);
+    fs::write(&path, "*:*:*:executor:executor\n").expect("the directory is ours");
+    fs::set_permissions(&path, Permissions::from_mode(0o600)).expect("we are root");
+    give_to_server(&path.display().to_string());
 }
 
 fn start_mariadb(id: u32) -> MariaDb {
@@ -255,10 +268,14 @@ impl ManagedServer {
     /// Makes a replica follow a source asynchronously, as before the domain is managed.
     pub fn follow(&self, host: &str, port: u16) {
         match self {
-            Self::Postgres(server) => server.set(
-                "primary_conninfo",
-                &format!("host={host} port={port} user=executor password=executor"),
-            ),
+            Self::Postgres(server) => {
+                write_password_file(server);
+                let login = format!("user=executor passfile={PASSWORD_FILE}");
+                server.set(
+                    "primary_conninfo",
+                    &format!("host={host} port={port} {login}"),
+                );
+            }
             Self::MariaDb(_) => drop(self.query(&format!(
                 "STOP SLAVE; CHANGE MASTER TO MASTER_HOST = '{host}', MASTER_PORT = {port}, \
                  MASTER_USER = 'executor', MASTER_PASSWORD = 'executor', MASTER_CONNECT_RETRY = 1, \

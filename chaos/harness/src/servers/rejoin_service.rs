@@ -16,7 +16,7 @@ const START: &str = r#"touch "$0"; while [ -e "$0" ] && kill -0 $PPID; do sleep 
 /// The service's command `stop`, for a signal and a pid file.
 const STOP: &str = r#"kill -s "$0" "$(head -n 1 "$1")""#;
 
-/// A running service. The service logs in as `stats`, so the nodes must be on the loopback network.
+/// A running service.
 #[derive(Debug)]
 pub struct RejoinService {
     /// The service's process.
@@ -28,6 +28,12 @@ pub struct RejoinService {
 }
 
 impl RejoinService {
+    /// The admin statements that add the account with which the service logs in.
+    pub const ACCOUNT: [&str; 2] = [
+        "SET admin-stats_credentials = 'stats:stats;rejoin:rejoin'",
+        "LOAD ADMIN VARIABLES TO RUNTIME",
+    ];
+
     /// `address` is the cluster's name for `server`, and `nodes` are the nodes' hosts.
     ///
     /// # Panics
@@ -63,11 +69,11 @@ impl RejoinService {
             "server = '{address}'\ndata_dir = '{base_text}/data'\nstate_dir = '{own}/state'\n\
              stop = ['sh', '-c', {STOP:?}, '{signal}', '{base_text}/{pid_file}']\n\
              start = ['sh', '-c', {START:?}, '{own}/start']\n\
-             [cluster]\nnodes = {nodes:?}\nuser = 'stats'\npassword_file = '{own}/stats'\n{section}\n"
+             [cluster]\nnodes = {nodes:?}\nuser = 'rejoin'\npassword_file = '{own}/rejoin'\n{section}\n"
         );
         for (name, text) in [
             ("rejoin.toml", config.as_str()),
-            ("stats", "stats"),
+            ("rejoin", "rejoin"),
             ("executor", "executor"),
         ] {
             fs::write(dir.path().join(name), text).expect("the directory is ours");
@@ -136,18 +142,9 @@ impl RejoinService {
     /// # Panics
     /// When the file cannot be written.
     pub fn add_section(&mut self, section: &str) {
-        self.edit(|config| config + section);
-    }
-
-    /// [`Self::add_section`] for a line outside the sections.
-    pub fn add_key(&mut self, line: &str) {
-        self.edit(|config| format!("{line}\n{config}"));
-    }
-
-    fn edit(&mut self, change: impl FnOnce(String) -> String) {
         let file = self.path("rejoin.toml");
         let config = crate::own_file::read_to_string(&file).expect("the service's file");
-        fs::write(file, change(config)).expect("the directory is ours");
+        fs::write(file, config + section).expect("the directory is ours");
         self.restart();
     }
 

@@ -212,7 +212,7 @@ impl Scenario {
         self.site.heal().await
     }
 
-    /// A writer that cannot rejoin returns without an operator.
+    /// A writer that cannot rejoin returns without an operator, and keeps its extra commit aside.
     pub(super) async fn crash_beyond_rejoin(&mut self, writer: Host) -> anyhow::Result<()> {
         // A longer stall than the timeout would end the protection.
         let timeout = |ms: u32| {
@@ -238,6 +238,8 @@ impl Scenario {
             Ok(())
         })
         .await?;
+        self.wait_alert("Its old data is kept").await?;
+        writer.call(&["delete_old_data"]).await?;
         self.wait_rebuilt(writer).await
     }
 }

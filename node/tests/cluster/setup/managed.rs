@@ -88,6 +88,7 @@ fn the_first_run_lists_every_step(output: &str, [primary, standby]: &[Postgres; 
         &heading(standby),
         restart,
         "ALTER SYSTEM SET max_slot_wal_keep_size",
+        "*:*:*:executor:Qs-",
         service,
         &heading(primary),
         restart,

@@ -27,6 +27,7 @@ async fn the_former_primary_is_left_running_and_starts_unchanged_after_a_crash()
     }
     lab.cutover(&lab.new, "").await;
 
+    lab.cluster.execute(&RejoinService::ACCOUNT).await;
     let mut former = ManagedServer::Postgres(lab.old.primary);
     let nodes = [lab.cluster.demo.host(1)];
     let mut service = RejoinService::start(&former, &former.address(), &nodes, "");

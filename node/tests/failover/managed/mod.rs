@@ -15,6 +15,7 @@ mod holders;
 mod host_setup;
 mod lab;
 mod losses;
+mod passwords;
 mod ranking;
 mod refusals;
 mod rehearsal;
@@ -59,7 +60,7 @@ async fn a_mariadb_switchover_outlasts_its_holder() {
     if depth(false, true) {
         step!(refusals::without_the_setting_no_server_is_touched(&mut lab).await);
     }
-    lab.manage("min_copies = 2").await;
+    stage!(passwords::mariadb_logs_the_password_only_with_an_alert(&lab).await);
     step!(features::features_go_on_after_a_switchover(&mut lab).await);
     step!(switchovers::abort_goes_back(&mut lab).await);
     if depth(false, true) {

@@ -5,11 +5,13 @@ use std::env::var;
 use std::path::PathBuf;
 use std::time::Instant;
 
+use quorumsql_ctl::standing::NodeClient;
+use quorumsql_harness::depth;
 use quorumsql_harness::installed::SERVER_ACCOUNT;
 use quorumsql_harness::process::{Signal, run as run_program, signal_pid};
 use quorumsql_harness::servers::{ManagedServer, Mysql9, Product, RejoinService};
 use quorumsql_harness::wait::eventually;
-use quorumsql_harness::{depth, own_file};
+use quorumsql_proto::admin::RebuildReport;
 
 use super::host_setup;
 use super::lab::Lab;
@@ -27,6 +29,8 @@ enum Incident {
     Crashed,
     /// The writer is silent for a while, and still has a waiting commit.
     Frozen,
+    /// The writer's processes stop for good.
+    StaysFrozen,
     /// An operator shuts the writer down, and starts the server again after the failover.
     Rebooted,
     SwitchedOver,
@@ -44,6 +48,7 @@ impl Hosts {
             start_archiving(&mut servers[0]);
         }
         let lab = Lab::start_on(product, nodes, servers).await;
+        lab.cluster.execute(&RejoinService::ACCOUNT).await;
         let nodes: Vec<_> = (1..=nodes).map(|it| lab.cluster.demo.host(it)).collect();
         let start =
             |server: &ManagedServer| RejoinService::start(server, &server.address(), &nodes, "");
@@ -126,6 +131,15 @@ impl Hosts {
                     lab[old].signal(Signal::CONT);
                 }
                 assert!(commit.await.expect("no panic").is_err());
+            }
+            Incident::StaysFrozen => {
+                lab[old].signal(Signal::STOP);
+                lab.set_silence(1000).await;
+                let port = lab[old].port();
+                lab.cluster.wait_role(port, "offline writer_down 1").await;
+                lab.set_silence(20_000).await;
+                let is_killed = async || !lab.servers[old].runs();
+                eventually("the end of the frozen server", LIMIT * 2, is_killed).await;
             }
             Incident::Rebooted => lab.servers[old].shut_down(),
             Incident::SwitchedOver => lab.command(lab.switchover_to(first)).await,
@@ -271,22 +285,27 @@ impl Hosts {
         ));
     }
 
-    /// Writes twice as much as a service with `keep_mib = 1` saves.
-    fn lengthen_the_binary_log(&self) {
-        let _written = self.lab[self.lab.writer].query(
-            "CREATE DATABASE IF NOT EXISTS bulk; CREATE OR REPLACE TABLE bulk.t (b LONGBLOB); \
-             SET binlog_format = ROW; INSERT INTO bulk.t VALUES (repeat('x', 2 << 20))",
-        );
-    }
-
-    async fn stop_and_rebuild_the_primary(&mut self) {
-        let [old, first, second] = self.lab.roles();
-        self.lab.servers[old].shut_down();
-        self.lab.wait_writer(&[first, second]).await;
-        self.install_example_command(old);
-        let order = format!("FAILOVER REBUILD '{}'", self.lab[old].address());
-        self.lab.command(order).await;
+    /// Orders a rebuild of the former primary, and expects its data to stay.
+    async fn rebuild_and_keep(&mut self, old: usize) -> PathBuf {
+        let address = self.lab[old].address();
+        self.lab
+            .command(format!("FAILOVER REBUILD '{address}'"))
+            .await;
         self.wait_back(old).await;
+        let alert = ["rebuild_kept_data", "may have taken writes"];
+        self.lab.wait_alert(&alert).await;
+        self.lab
+            .command(format!("FAILOVER RELEASE '{address}'"))
+            .await;
+        self.lab.wait_whole().await;
+        let host = self.lab[old].data().with_file_name("");
+        let mut paths = host
+            .read_dir()
+            .expect("a directory")
+            .flatten()
+            .map(|entry| entry.path());
+        let kept = paths.find(|path| path.to_string_lossy().contains(".quorumsql-old-"));
+        kept.expect("the old data")
     }
 }
 
@@ -459,42 +478,55 @@ async fn nothing_happens_without_a_quorum_or_in_a_downtime(hosts: &mut Hosts) {
     hosts.wait_back(old).await;
 }
 
-/// Nothing shows what a stopped server has committed since the failover.
-async fn a_rebuild_keeps_the_binary_log_of_a_stopped_primary(hosts: &mut Hosts) {
-    let old = hosts.lab.writer;
-    // What the server has logged while in use is no reason to keep its data.
-    hosts.lengthen_the_binary_log();
+/// The agent never sees the server between its write and its shutdown.
+async fn a_rebuild_keeps_a_direct_write_on_a_former_primary(hosts: &mut Hosts) {
+    let [old, first, second] = hosts.lab.roles();
     hosts.services[old].process.kill();
-    let from = hosts.log_length(old);
-    hosts.services[old].add_key("keep_mib = 1");
-    hosts.wait_logged(old, from, "the server runs").await;
-    let _created = hosts.lab[old].query("CREATE DATABASE last_write");
-    // Restarts rotate the log too.
-    let _rotated = hosts.lab[old].query(&"FLUSH LOCAL BINARY LOGS;".repeat(4));
-    hosts.stop_and_rebuild_the_primary().await;
-    hosts.wait_logged(old, from, "deleting the old data").await;
-    hosts.lab.wait_whole().await;
-    let has_last_write = |file: &PathBuf| {
-        let log = own_file::read(file).expect("a kept file");
-        String::from_utf8_lossy(&log).contains("last_write")
+    hosts.lab.servers[old].shut_down();
+    hosts.lab.wait_writer(&[first, second]).await;
+    let address = hosts.lab[old].address();
+    let downtime = format!("FAILOVER DOWNTIME '{address}' FOR 600 REASON 'repair'");
+    hosts.lab.command(downtime).await;
+    hosts.lab.servers[old].restart();
+    let is_postgres = hosts.lab.product == Product::Postgres;
+    let place = if is_postgres {
+        hosts.lab[old].query("SET synchronous_commit = local; CREATE TABLE late ()");
+        hosts.lab[old].query("SELECT pg_relation_filepath('late')")
+    } else {
+        hosts.lab[old].query("CREATE DATABASE late");
+        "late".into()
     };
-    let files = hosts.services[old].kept_files();
-    assert!(files.iter().any(has_last_write), "{files:?}");
+    hosts.lab.servers[old].shut_down();
+    hosts
+        .lab
+        .command(format!("FAILOVER END DOWNTIME '{address}'"))
+        .await;
+    if is_postgres {
+        hosts.services[old].restart();
+    } else {
+        hosts.install_example_command(old);
+    }
+    let kept = hosts.rebuild_and_keep(old).await;
+    assert!(kept.join(place).exists());
 }
 
-async fn a_rebuild_keeps_the_old_data_if_it_cannot_save_the_binary_log(hosts: &mut Hosts) {
-    let old = hosts.lab.writer;
-    let address = hosts.lab[old].address();
-    hosts.services[old].add_key("keep_mib = 1");
-    // To the service, these writes may as well be from after the failover.
-    hosts.services[old].process.kill();
-    hosts.lengthen_the_binary_log();
-    hosts.stop_and_rebuild_the_primary().await;
-    let status = ["old data is kept", "has grown by more than keep_mib"];
-    hosts.lab.wait_alert(&status).await;
-    let release = format!("FAILOVER RELEASE '{address}'");
-    hosts.lab.command(release).await;
-    hosts.lab.wait_whole().await;
+async fn only_the_agents_account_may_report(hosts: &Hosts) {
+    let node = format!("{}:6034", hosts.lab.cluster.demo.host(1));
+    let report = RebuildReport {
+        protocol: hosts.lab.cluster.protocol.into(),
+        server: hosts.lab[hosts.lab.roles()[1]].address(),
+        event: "ended".into(),
+        ..RebuildReport::default()
+    };
+    for (account, refusal) in [
+        ("stats", "may only read"),
+        ("rejoin", "does not fit its order"),
+    ] {
+        let client = NodeClient::connect(&node, None, (account, account)).await;
+        let answer = client.expect("a node").report(report.clone()).await;
+        let error = format!("{:#}", answer.expect_err("no order is open"));
+        assert!(error.contains(refusal), "{error}");
+    }
 }
 
 async fn nothing_happens_after_force(hosts: &mut Hosts) {
@@ -668,6 +700,13 @@ async fn broken_standbys_return_without_a_person() {
     step!(a_standby_past_a_forced_fork_keeps_its_rows(&mut hosts).await);
 }
 
+#[test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_postgresql_primary_returns_from_a_freeze_and_keeps_its_writes() {
+    let mut hosts = Hosts::start(Product::Postgres, 1).await;
+    step!(a_frozen_primary_is_killed = hosts.survive(Incident::StaysFrozen, 0).await);
+    step!(a_rebuild_keeps_a_direct_write_on_a_former_primary(&mut hosts).await);
+}
+
 impl Drop for Hosts {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -717,8 +756,9 @@ async fn mariadb_returns_without_a_person() {
     let incidents = [Crashed, Frozen, Killed, Rebooted, SwitchedOver];
     step!(each_incident_is_survived = hosts.survive_in_turn(&incidents, depth(2, 10)).await);
     step!(crashed_servers_that_are_needed_are_started(&mut hosts).await);
-    step!(a_rebuild_keeps_the_binary_log_of_a_stopped_primary(&mut hosts).await);
-    step!(a_rebuild_keeps_the_old_data_if_it_cannot_save_the_binary_log(&mut hosts).await);
+    step!(only_the_agents_account_may_report(&hosts).await);
+    step!(a_rebuild_keeps_a_direct_write_on_a_former_primary(&mut hosts).await);
+    step!(a_frozen_primary_is_killed = hosts.survive(Incident::StaysFrozen, 0).await);
     step!(nothing_happens_after_force(&mut hosts).await);
 }
 
