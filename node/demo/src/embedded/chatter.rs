@@ -51,11 +51,12 @@ pub(super) struct SessionFacts<'a> {
 pub(super) fn recognise(sql: &str, facts: &SessionFacts<'_>) -> Result<Option<Chatter>, SqlError> {
     let tokens = tokens(sql);
     let word = |at: usize, text: &str| tokens.get(at).is_some_and(|token| token.is(text));
-    Ok(Some(match verb(sql).as_str() {
+    let verb = verb(sql);
+    if let Some(rows) = stored_code(&verb, &tokens) {
+        return Ok(Some(Chatter::StatementResult(rows)));
+    }
+    Ok(Some(match verb.as_str() {
         "SET" => set(&tokens[1..], facts.face)?,
-        // A node shares connections without a catalog of stored code only for lack of a grant.
-        "SHOW" if word(1, "GRANTS") => return Err(catalog_denied()),
-        "WITH" if tokens.iter().any(|token| token.is("pg_attrdef")) => return Err(catalog_denied()),
         "SHOW" => show(&tokens[1..], facts)?,
         "USE" => Chatter::Use(tokens.get(1).map(Token::unquoted).unwrap_or_default()),
         "SHUTDOWN" => Chatter::Shutdown,
@@ -85,9 +86,22 @@ pub(super) fn recognise(sql: &str, facts: &SessionFacts<'_>) -> Result<Option<Ch
     }))
 }
 
-fn catalog_denied() -> SqlError {
-    let message = "the embedded backend of the demo shows no grants, triggers, views or functions";
-    SqlError::new(1227, "42000", "42501", message)
+/// Answers a node's queries for stored code: there is none that could write or leave state. Without
+/// that answer, the node would take every read for a possible write.
+fn stored_code(verb: &str, tokens: &[Token<'_>]) -> Option<Rows> {
+    const LISTS: [&str; 4] = ["TRIGGERS", "VIEWS", "ROUTINES", "REGEXP"];
+    let has = |word: &str| tokens.iter().any(|token| token.is(word));
+    let value = match verb {
+        "SHOW" if tokens.get(1)?.is("GRANTS") => {
+            Some("GRANT SELECT, SHOW VIEW, TRIGGER ON *.* TO PUBLIC")
+        }
+        "SELECT" if has("information_schema") && has("SCHEMATA") => Some("demo"),
+        "SELECT" if has("information_schema") && LISTS.into_iter().any(has) => None,
+        "WITH" if has("pg_inherits") => None,
+        _ => return None,
+    };
+    let rows = value.map(|text| vec![Value::Text(text.into())]);
+    Some(Rows::text(&["value"], Vec::from_iter(rows)))
 }
 
 /// Answers one of the [`MACHINE_QUERIES`], without which no position counts. A pooled PostgreSQL
