@@ -1,6 +1,6 @@
 //! Carries requests between the data planes of different nodes, over the peer port: to end sessions
-//! and statements (KILL, cancel requests), and to close idle connections to a database that is
-//! being dropped.
+//! and statements (KILL, cancel requests), to close idle connections to a database that is being
+//! dropped, and to tell of changed stored code.
 
 use quorumsql_config::Protocol;
 use quorumsql_dataplane::DataPlane;
@@ -13,6 +13,16 @@ use quorumsql_raft::Consensus;
 pub(crate) fn connect(consensus: &Consensus, dataplane: &DataPlane) {
     connect_sessions(consensus, dataplane);
     connect_pools(consensus, dataplane);
+    connect_catalogs(consensus, dataplane);
+}
+
+fn connect_catalogs(consensus: &Consensus, dataplane: &DataPlane) {
+    let peers = consensus.clone();
+    dataplane.notify_elsewhere_by(Box::new(move |json| peers.notify_others(json)));
+    let catalogs = dataplane.clone();
+    consensus.notices_by(Box::new(move |json| {
+        (catalogs.take_notice(json)).map_err(|error| error.to_string())
+    }));
 }
 
 fn connect_pools(consensus: &Consensus, dataplane: &DataPlane) {

@@ -822,6 +822,14 @@ pub struct VacateRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VacateAnswer {}
+/// A client of the caller has changed stored code. dataplane/servers/src/sharing/notice.rs defines the content.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NotifyRequest {
+    #[prost(string, tag = "1")]
+    pub json: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NotifyAnswer {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KillByUser {
     #[prost(string, tag = "1")]
@@ -1814,6 +1822,28 @@ pub mod internal_client {
                 .insert(GrpcMethod::new("quorumsql.peer.v1.Internal", "Vacate"));
             self.inner.unary(req, path, codec).await
         }
+        /// For the catalogs of the called node; never passed on. Builds below level 11 answer UNIMPLEMENTED.
+        pub async fn notify(
+            &mut self,
+            request: impl tonic::IntoRequest<super::NotifyRequest>,
+        ) -> std::result::Result<tonic::Response<super::NotifyAnswer>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorumsql.peer.v1.Internal/Notify",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorumsql.peer.v1.Internal", "Notify"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Asked of all voters by a node whose tables are contradicted.
         pub async fn compare_tables(
             &mut self,
@@ -2179,6 +2209,11 @@ pub mod internal_server {
             &self,
             request: tonic::Request<super::VacateRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::VacateAnswer>, tonic::Status>> + std::marker::Send;
+        /// For the catalogs of the called node; never passed on. Builds below level 11 answer UNIMPLEMENTED.
+        fn notify(
+            &self,
+            request: tonic::Request<super::NotifyRequest>,
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::NotifyAnswer>, tonic::Status>> + std::marker::Send;
         /// Asked of all voters by a node whose tables are contradicted.
         fn compare_tables(
             &self,
@@ -2529,6 +2564,49 @@ pub mod internal_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = VacateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorumsql.peer.v1.Internal/Notify" => {
+                    #[allow(non_camel_case_types)]
+                    struct NotifySvc<T: Internal>(pub Arc<T>);
+                    impl<T: Internal> tonic::server::UnaryService<super::NotifyRequest>
+                    for NotifySvc<T> {
+                        type Response = super::NotifyAnswer;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::NotifyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Internal>::notify(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = NotifySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

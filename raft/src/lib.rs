@@ -64,8 +64,8 @@ mod tests;
 mod type_config;
 
 pub use self::core::{
-    BatchHandler, FailoverHandler, KillHandler, LEADER_WAIT, Leadership, Readiness, Shortfall,
-    StatsHandler, VacateHandler,
+    BatchHandler, FailoverHandler, KillHandler, LEADER_WAIT, Leadership, NoticeHandler, Readiness,
+    Shortfall, StatsHandler, VacateHandler,
 };
 pub use divergence::Leave;
 pub use handle::Consensus;

@@ -95,6 +95,7 @@ impl Fence {
 
 /// Effects by which a statement of any class may change data.
 pub const UNSEEN_WRITES: Effects = Effects::CALLS_UNKNOWN
+    .with(Effects::WRITES_IMPLICITLY)
     .with(Effects::NEXTVAL)
     .with(Effects::EXECUTE_TEXT)
     .with(Effects::AMBIGUOUS)
@@ -102,7 +103,7 @@ pub const UNSEEN_WRITES: Effects = Effects::CALLS_UNKNOWN
     .with(Effects::HIDDEN);
 
 /// Whether fencing treats a statement as a write. Only statements known to change no data are
-/// exempt.
+/// exempt, so `effects` must be those of a request that the catalog has judged.
 ///
 /// `in_write_transaction` means that the open transaction has already run such a write. A `BEGIN`
 /// without `READ ONLY` counts as one.

@@ -36,6 +36,7 @@ use tokio::sync::broadcast;
 
 pub use self::drains::TransactionCounts;
 use crate::private::{PrivateListener, Target};
+use crate::worker::announce::RemoteNotify;
 use crate::worker::find::{Found, RemoteFind};
 use crate::worker::kill::{KillOutcome, KillRequest, RemoteKill};
 use crate::worker::session::Signal;
@@ -359,6 +360,21 @@ impl DataPlane {
     /// first call has an effect.
     pub fn vacate_elsewhere_by(&self, remote: RemoteVacate) {
         let _ = self.plane.shared.other_pools.vacate.set(remote);
+    }
+
+    /// Sets how other nodes are told that stored code has changed. Only the first call has an effect.
+    pub fn notify_elsewhere_by(&self, remote: RemoteNotify) {
+        let _ = self.plane.shared.other_catalogs.set(remote);
+    }
+
+    /// Applies another node's notice that stored code has changed.
+    ///
+    /// # Errors
+    /// The text is no notice that this build knows.
+    pub fn take_notice(&self, json: &str) -> Result<(), serde_json::Error> {
+        let notice = quorumsql_servers::sharing::Notice::decode(json)?;
+        self.plane.shared.databases.note_ddl(&notice);
+        Ok(())
     }
 
     /// Sets the index that emulates `DISTANCE()`. Only the first call has an effect.

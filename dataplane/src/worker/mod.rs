@@ -19,6 +19,7 @@
 //! ```
 
 mod accept;
+pub mod announce;
 mod audit;
 pub mod find;
 pub(crate) mod inspect;

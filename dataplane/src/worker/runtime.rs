@@ -31,6 +31,7 @@ use tokio::sync::{Notify, RwLock, mpsc};
 
 use super::WorkerContext;
 use super::accept::{self, NewClient, Ports};
+use super::announce::RemoteNotify;
 use super::kill::OtherNodes;
 use super::moves::{MovingSession, Resume};
 use super::options::DataPlaneOptions;
@@ -87,6 +88,7 @@ pub(crate) struct SharedState {
     pub(crate) logs: Arc<Logs>,
     pub(crate) other_nodes: OtherNodes,
     pub(crate) other_pools: OtherPools,
+    pub(crate) other_catalogs: OnceLock<RemoteNotify>,
     pub(crate) vector_index: OnceLock<Arc<dyn VectorIndex>>,
     pub(crate) named_connections: NamedConnectionCounts,
     pub(crate) weak_committers: WeakCommitters,
@@ -225,6 +227,7 @@ impl SharedState {
             logs: Arc::default(),
             other_nodes: OtherNodes::default(),
             other_pools: OtherPools::default(),
+            other_catalogs: OnceLock::new(),
             vector_index: OnceLock::new(),
             named_connections: NamedConnectionCounts::default(),
             weak_committers: WeakCommitters::default(),

@@ -33,6 +33,12 @@ pub(crate) async fn fence_writes_refuses_all_but_reads(server: &Database) {
         "CREATE FUNCTION adds() RETURNS INT DETERMINISTIC RETURN 1",
         "CREATE FUNCTION adds() RETURNS INT LANGUAGE sql AS 'INSERT INTO t VALUES (109) RETURNING id'",
     ));
+    server.root(server.pick(
+        "\nDELIMITER //\nCREATE FUNCTION draws() RETURNS INT DETERMINISTIC \
+         BEGIN INSERT INTO t VALUES (108); RETURN 1; END //",
+        "CREATE FUNCTION draws() RETURNS INT LANGUAGE sql AS 'SELECT adds()'",
+    ));
+    server.root("CREATE VIEW ticket AS SELECT draws()");
     let proxy = Proxy::start(server);
     let fenced = fenced(server);
     proxy.lease(FenceScope::Writes, LIMIT);
@@ -64,6 +70,7 @@ pub(crate) async fn fence_writes_refuses_all_but_reads(server: &Database) {
         "DROP TABLE t",
         "SELECT id FROM t FOR UPDATE",
         "SELECT adds()",
+        "SELECT * FROM ticket",
         "SELECT 1; DELETE FROM t",
         "CALL p()",
     ] {

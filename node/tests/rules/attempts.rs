@@ -7,6 +7,7 @@ use quorumsql_harness::client::{Client, FORMS, Form};
 use quorumsql_harness::wait::{PATIENCE, eventually};
 use tokio::net::TcpListener;
 
+use crate::definitions::create_writing_view;
 use crate::lab::Lab;
 use crate::relay;
 
@@ -72,6 +73,7 @@ async fn lost_connections(lab: &Lab) {
     assert_eq!(warnings.matches("rule_id").count(), 3, "{warnings}");
     step!(a_read_runs_again(lab, &cutter).await);
     step!(a_write_runs_once(lab, &cutter).await);
+    step!(a_read_of_a_view_that_writes_runs_once(lab, &cutter).await);
     lab.set("shun_on_failures", "5").await;
     lab.load(
         "SERVERS",
@@ -126,6 +128,19 @@ async fn a_write_runs_once(lab: &Lab, cutter: &Cutter) {
         assert_eq!(lost.code, lab.pick("2013", "08007"), "{lost:?}");
         assert_eq!(cutter.left.swap(0, Ordering::SeqCst), 99, "{form:?}");
     }
+}
+
+async fn a_read_of_a_view_that_writes_runs_once(lab: &Lab, cutter: &Cutter) {
+    cutter.left.store(0, Ordering::SeqCst);
+    create_writing_view(lab, &mut lab.client(1).await, "drawn").await;
+    for form in FORMS {
+        cutter.left.store(100, Ordering::SeqCst);
+        let mut client = lab.client(1).await;
+        let lost = client.run(form, "SELECT a FROM drawn").await.unwrap_err();
+        assert_eq!(lost.code, lab.pick("2013", "08007"), "{lost:?}");
+        assert_eq!(cutter.left.swap(0, Ordering::SeqCst), 99, "{form:?}");
+    }
+    assert_eq!(lab.root("SELECT count(*) FROM drawn_log"), "2");
 }
 
 async fn a_delayed_statement_has_not_run_and_can_be_cancelled(lab: &Lab) {

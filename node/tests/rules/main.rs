@@ -13,6 +13,7 @@ extern crate quorumsql_harness;
 mod attempts;
 mod cache;
 mod combinations;
+mod definitions;
 mod firewall;
 mod flags;
 mod hints;
@@ -50,6 +51,7 @@ async fn cluster_features(server: Server) {
     steps!(cache::check(lab).await);
     steps!(firewall::check(lab).await);
     steps!(traffic::check(lab).await);
+    steps!(definitions::check(lab).await);
 }
 
 #[test]

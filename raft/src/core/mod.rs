@@ -18,6 +18,7 @@ pub(crate) mod inquiry;
 mod kill;
 pub(crate) mod leadership;
 mod locate;
+mod notices;
 mod raft_log;
 mod readiness;
 mod reports;
@@ -50,6 +51,7 @@ pub use self::{
     failover::FailoverHandler,
     kill::KillHandler,
     leadership::Leadership,
+    notices::NoticeHandler,
     readiness::{LEADER_WAIT, Readiness, Shortfall},
     stats::StatsHandler,
     vacate::VacateHandler,
@@ -138,6 +140,7 @@ pub(crate) struct Core {
     pub(crate) ceded_term: AtomicU64,
     /// Closes idle connections to a database.
     pub(crate) vacate_handler: OnceLock<VacateHandler>,
+    pub(crate) notices: notices::Notices,
     pub(crate) stats_handler: OnceLock<StatsHandler>,
     /// Stores and hands out the batch files of feeds.
     pub(crate) batch_handler: OnceLock<BatchHandler>,

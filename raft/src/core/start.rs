@@ -153,6 +153,7 @@ impl Core {
             leadership: watch::Sender::default(),
             ceded_term: AtomicU64::new(0),
             vacate_handler: OnceLock::new(),
+            notices: Default::default(),
             stats_handler: OnceLock::new(),
             batch_handler: OnceLock::new(),
         });

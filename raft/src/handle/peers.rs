@@ -102,6 +102,20 @@ impl Consensus {
         let _ = self.inner.core.vacate_handler.set(handler);
     }
 
+    /// Sends a notice of changed stored code to all other members. Completes when they have taken it,
+    /// but waits only briefly for a member that does not answer.
+    pub fn notify_others(&self, json: String) -> BoxFuture<'static, ()> {
+        let task = self.spawn(|core| core.notify_others(json));
+        Box::pin(async move {
+            let _done = task.await;
+        })
+    }
+
+    /// Installs the handler for [`Self::notify_others`]. Later calls of this method are ignored.
+    pub fn notices_by(&self, handler: core::NoticeHandler) {
+        let _ = self.inner.core.notices.handler.set(handler);
+    }
+
     /// Forwards a client's KILL or cancel request to the member in `slot`.
     pub fn kill_at(&self, slot: u8, request: KillRequest) -> BoxFuture<'_, KillOutcome> {
         Box::pin(async move {

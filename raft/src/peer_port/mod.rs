@@ -345,6 +345,18 @@ impl Internal for Service {
         Ok(Response::new(pb::VacateAnswer {}))
     }
 
+    async fn notify(
+        &self,
+        request: Request<pb::NotifyRequest>,
+    ) -> Result<Response<pb::NotifyAnswer>, Status> {
+        peer(&request)?;
+        // A node without a handler has no catalogs yet.
+        if let Some(handler) = self.core.notices.handler.get() {
+            handler(&request.get_ref().json).map_err(Status::invalid_argument)?;
+        }
+        Ok(Response::new(pb::NotifyAnswer {}))
+    }
+
     async fn kill(
         &self,
         request: Request<pb::KillRequest>,

@@ -14,7 +14,7 @@ pub use answer::{Answer, SummaryBuilder};
 pub use report::{MirrorKey, MirrorRow, Report, merge};
 
 /// The plan for the mirrored copy of a statement.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct MirrorPlan {
     /// The hostgroup that the copy goes to.
     pub hostgroup: HostgroupId,

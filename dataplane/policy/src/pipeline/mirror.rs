@@ -85,6 +85,15 @@ pub(super) fn apply(
     Some(Rc::new(plan))
 }
 
+/// Amends the plan for the copy of a read that may write through a view or the like. The read has
+/// run in the hostgroup `original`.
+pub fn assume_write(side: &ProtocolConfig, plan: &mut MirrorPlan, original: HostgroupId) {
+    plan.may_write = true;
+    plan.repeats_write |=
+        side.variables.routing_guard != GuardMode::Off && plan.rewritten.is_none();
+    plan.skipped = plan.skipped.or(guard(side, plan, original));
+}
+
 /// Whether the statement behaves the same on any connection that has the session's settings.
 fn is_session_independent(facts: &StatementFacts) -> bool {
     use StatementClass::{Call, Ddl, LockingRead, Neutral, Other, Read, Write};

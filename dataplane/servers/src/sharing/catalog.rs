@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::StatementClass::{Call, Ddl, LockingRead, Other, Read, Write};
 use quorumsql_wire::sql::{
-    DefinedRoutine, Definition, Effects, Lifelong, NameKey, Names, StatementFacts, Suspect,
+    Code, DefinedRoutine, Definition, Effects, Lifelong, NameKey, Names, StatementFacts, Suspect,
+    note_pgsql_call,
 };
 
 use super::dependents::Dependents;
@@ -61,6 +62,8 @@ pub struct Catalog {
     pub(super) dependents: Dependents,
     /// MySQL: all schemas of the server. `schemas` has only those that have been read.
     pub(super) listed: HashSet<NameKey>,
+    /// Some read may write through a view, a policy or the like.
+    has_writing_reads: bool,
     /// A cached plan may contain the value of a setting.
     freezes_settings: bool,
     /// A trigger or default reads the session's last generated id, as `lastval()` does.
@@ -111,6 +114,11 @@ impl Catalog {
 
     fn note_object(&mut self, index: usize, node: Node<'_>) {
         let object = node.object;
+        let implicit = Reached {
+            effects: node.implicit(),
+            cause: None,
+        };
+        self.has_writing_reads |= implicit.effects.writes;
         let effects = node.effects;
         let mut reason = node.reason;
         let mut lifelong = effects.lifelong();
@@ -136,10 +144,6 @@ impl Catalog {
             });
         }
         self.causes.extend(cause.map(|cause| (index, cause)));
-        let implicit = Reached {
-            effects: effects.implicit(),
-            cause: None,
-        };
         if implicit.effects != CodeEffects::default() {
             self.types.extend(&object.types);
             self.functions.extend(&object.oids);
@@ -223,6 +227,12 @@ impl Catalog {
         !self.has_no_hidden_code() && self.reach.pins(&schema_key(schema)) == Some(Runs::Always)
     }
 
+    /// Whether a read in `schema` may write through code that it does not call by name.
+    #[inline]
+    pub(super) fn read_may_write(&self, schema: &str, facts: &StatementFacts) -> bool {
+        self.has_writing_reads && self.reached(schema, facts).effects.writes
+    }
+
     /// Whether this MySQL schema has been read, or needs no read. `schema` is its name in lower case.
     pub fn covers(&self, schema: &str) -> bool {
         !self.is_never_read()
@@ -299,11 +309,17 @@ impl Catalog {
                 && (known.reads_settings && !new.is_immutable || !reads_settings)
         };
         let is_inert = |name| self.effects_of(name).implicit() == CodeEffects::default();
+        let writes = |name: &str| {
+            let mut builtin = Code::default();
+            note_pgsql_call(name, &mut builtin);
+            builtin.writes || self.effects_of(name).writes
+        };
         let may_reach_effects = ddl.may_reach_all && (self.has_effects() || !self.is_read());
         !ddl.may_have_effects
             && !may_reach_effects
             && !self.leads_to_effects(("", &[]), &ddl.sources)
             && ddl.calls.iter().all(|name| is_inert(name))
+            && !ddl.calls_of_reads.iter().any(|name| writes(name))
             && ddl.trigger_functions.iter().all(|name| is_known(name))
             && ddl.routines.iter().all(is_foreseen)
     }
@@ -472,9 +488,7 @@ fn runs_in(facts: &StatementFacts) -> Runs {
     let only_reads =
         || facts.statements > 1 && !facts.writes && !facts.effects.contains(Effects::EXECUTE_TEXT);
     match facts.class {
-        Ddl | Other if may_add_code(Protocol::Pgsql, facts) || facts.verb() == "REFRESH" => {
-            Runs::OnDdl
-        }
+        Ddl | Other if may_add_code(facts) || facts.verb() == "REFRESH" => Runs::OnDdl,
         Other if only_reads() => Runs::Always,
         Ddl | Other | Write | Call => Runs::OnWrite,
         _ => Runs::Always,

@@ -13,7 +13,8 @@ use tokio::sync::{Notify, watch};
 
 use super::accounts::Failure;
 use super::catalog::{Catalog, Schema};
-use super::mysql::ddl::Kind;
+use super::mysql::ddl::Ddl;
+use super::notice::{Change, Notice};
 use super::quota::Quota;
 use super::state::{Freshness, ReaderPhase, State, Verdict};
 use super::{SharingRow, UnreadCatalog};
@@ -205,9 +206,26 @@ impl Databases {
         meant.map(|(_, database)| Arc::clone(database)).collect()
     }
 
-    /// Records that DDL has ended in a PostgreSQL database.
+    /// Records DDL that has ended, through this node or another.
     #[cold]
-    pub fn note_pgsql_ddl(&self, key: &Key, definition: &Definition) {
+    pub fn note_ddl(&self, notice: &Notice) {
+        match &notice.change {
+            Change::Mysql(ddl) => self.note_mysql_ddl(notice.hostgroup(), ddl),
+            Change::Pgsql {
+                database,
+                definition,
+            } => {
+                let key = Key {
+                    protocol: Protocol::Pgsql,
+                    hostgroup: notice.hostgroup(),
+                    scope: database.clone(),
+                };
+                self.note_pgsql_ddl(&key, definition);
+            }
+        }
+    }
+
+    fn note_pgsql_ddl(&self, key: &Key, definition: &Definition) {
         let Some(database) = self.known(key) else {
             return;
         };
@@ -218,15 +236,11 @@ impl Databases {
         }
     }
 
-    /// Records that a text for which [`may_add_code`] holds has run in `schema`, on the MySQL servers
-    /// of the writer `hostgroup`. A changed schema is read again when a statement next needs it.
-    #[cold]
-    pub fn note_mysql_ddl(&self, hostgroup: HostgroupId, schema: &str, facts: &StatementFacts) {
-        let kind = Kind::of(facts);
-        let schema = schema.to_lowercase();
+    /// A changed schema is read again when a statement next needs it.
+    fn note_mysql_ddl(&self, hostgroup: HostgroupId, ddl: &Ddl) {
         for database in self.select(Protocol::Mysql, |key| key.hostgroup == hostgroup) {
             let state = &mut *database.state.lock();
-            if (state.demand).note_change(kind, &schema, facts, &state.catalog) {
+            if state.demand.note_change(ddl, &state.catalog) {
                 database.advance_epoch();
             }
         }
@@ -274,43 +288,25 @@ impl Databases {
     }
 }
 
-/// Whether a statement may add or remove stored code. Plain table DDL does not count for MySQL,
-/// because its catalog is expensive to read.
+/// Whether a PostgreSQL statement may add or remove stored code, or a table that leads to code.
 #[inline]
-pub fn may_add_code(protocol: Protocol, facts: &StatementFacts) -> bool {
+pub fn may_add_code(facts: &StatementFacts) -> bool {
     match facts.class {
         // The types of the new table's columns may lead to code.
         _ if facts.selects_into => true,
         // The digest text may end before the words that tell.
         _ if facts.is_uncertain => facts.has_ddl,
-        StatementClass::Ddl | StatementClass::Other => has_words_of_code(protocol, facts),
+        StatementClass::Ddl | StatementClass::Other => has_words_of_code(facts),
         _ => false,
     }
 }
 
 #[cold]
-fn has_words_of_code(protocol: Protocol, facts: &StatementFacts) -> bool {
-    let words: &[&str] = match protocol {
-        Protocol::Mysql => &[
-            "trigger",
-            "view",
-            "function",
-            "procedure",
-            "package",
-            "rename",
-            "grant",
-            "revoke",
-            "execute",
-        ],
-        Protocol::Pgsql => &["create", "alter", "drop", "do", "grant", "revoke"],
-    };
+fn has_words_of_code(facts: &StatementFacts) -> bool {
+    const WORDS: [&str; 6] = ["create", "alter", "drop", "do", "grant", "revoke"];
     let is_temporary = facts.statements == 1 && facts.effects.contains(Effects::TEMP_TABLE);
-    // A MariaDB column default can use session state.
-    let has_default = protocol == Protocol::Mysql
-        && facts.class == StatementClass::Ddl
-        && (facts.effects).intersects(Effects::PINS.without(Effects::TEMP_TABLE));
     let is_known =
-        |word: &[u8]| (words.iter()).any(|known| word.eq_ignore_ascii_case(known.as_bytes()));
+        |word: &[u8]| (WORDS.iter()).any(|known| word.eq_ignore_ascii_case(known.as_bytes()));
     let mut text = (facts.digest_text).split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
-    !is_temporary && (has_default || text.any(is_known))
+    !is_temporary && text.any(is_known)
 }

@@ -76,6 +76,15 @@ impl<'o> Node<'o> {
         self.effects != before
     }
 
+    /// The effects on a statement that runs the object implicitly. A write counts only for code that
+    /// a read runs, and code that pins for life may be such that nobody can read it.
+    pub(super) fn implicit(&self) -> CodeEffects {
+        let may_write = self.effects.writes || self.effects.lifelong().is_some();
+        let mut effects = self.effects.implicit();
+        effects.writes = may_write && self.object.runs == Some(Runs::Always);
+        effects
+    }
+
     fn pin(&mut self, reason: Lifelong) {
         if self.effects.keeps.is_none() {
             self.effects.keeps = Some(reason);
@@ -178,7 +187,7 @@ fn index(protocol: Protocol, nodes: &[Node<'_>], reach: &mut Reach) {
         // already pin the session.
         let is_named = !node.reads_earlier_id(protocol);
         let behind = if is_named { &object.behind[..] } else { &[] };
-        let effects = node.effects.implicit();
+        let effects = node.implicit();
         let cause = Some(index);
         reach.add(object, behind, runs, &Reached { effects, cause });
     }

@@ -17,7 +17,7 @@
 //!
 //! Step 1 can be late. A statement has no verdict if the catalog is unread or too old
 //! (`state::Verdict`), lacks a routine that it calls, or is in doubt after DDL (`pgsql::ddl`,
-//! `mysql::demand`). The statement then waits briefly for the read, unless that concerns mostly other
+//! `mysql::ddl`) of which any node has given [`Notice`]. The statement then waits briefly for the read, unless that concerns mostly other
 //! tenants. If it runs without a verdict, step 2 must wait too, because the question needs names:
 //! PostgreSQL lists no custom setting, and MySQL lists no session state to an ordinary account. Asking
 //! for all kinds at once would miss a tenant's id, and the reset would take that id from its client.
@@ -44,6 +44,7 @@ mod errand;
 mod graph;
 mod hold;
 mod mysql;
+mod notice;
 mod object;
 mod pgsql;
 mod progress;
@@ -68,12 +69,14 @@ pub use accounts::ClientLogin;
 pub use catalog::{CatalogSource, MissingName};
 pub use database::{Databases, Key, may_add_code};
 pub use hold::Hold;
+pub use mysql::ddl::composes_ddl;
 pub use mysql::grants::Grants;
+pub use notice::Notice;
 pub use object::CodeEffects;
 pub use record::Finding;
 pub use sequences::SequenceUse;
 pub use survey::{CatalogSurvey, SurveyedCode};
-pub use view::{Basis, CatalogWait, Catalogs, Lookup, View};
+pub use view::{Basis, CatalogWait, Catalogs, Lookup, ReadRisk, View};
 
 /// The most bytes of the response to a catalog query.
 const MAX_ANSWER: usize = 256 << 20;

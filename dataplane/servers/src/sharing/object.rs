@@ -73,7 +73,7 @@ pub struct CodeEffects {
     pub(super) keeps: Option<Lifelong>,
     /// Implicitly run code, such as a trigger of a table that the object writes, pins its session.
     pub(super) keeps_implicitly: Option<Lifelong>,
-    /// For a statement: a routine that it calls needs the writer, or is unknown.
+    /// For a statement: a routine or view that it uses needs the writer, or is unknown.
     pub writes: bool,
     pub(super) reads_settings: bool,
     pub(super) reads_numbers: bool,

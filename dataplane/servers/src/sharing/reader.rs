@@ -158,6 +158,7 @@ pub(super) fn ensure(catalogs: &Rc<Catalogs>, database: &Arc<Database>, state: &
         return;
     }
     state.reader = ReaderPhase::Running;
+    state.requests.note_reader(Instant::now());
     state.clients.uses = uses;
     let reader = Reader {
         catalogs: Rc::clone(catalogs),

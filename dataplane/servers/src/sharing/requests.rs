@@ -69,6 +69,14 @@ impl Requests {
         self.issued
     }
 
+    /// Records that a reader starts. Another node's DDL may have issued a ticket long before anybody
+    /// needed the catalog here, so the wait for that ticket begins only now.
+    pub(super) fn note_reader(&mut self, now: Instant) {
+        if self.is_pending() {
+            self.waits_until = Some(now + MAX_WAIT);
+        }
+    }
+
     pub(super) fn note_outdated(&mut self, now: Instant) {
         self.outdated = self.issue(now);
         self.doubted = self.outdated;
@@ -169,6 +177,16 @@ mod tests {
         assert_eq!(requests.wait(requests.issued, now), None);
         requests.note_attempt(requests.issued, true, now);
         assert!(!requests.is_in_doubt());
+    }
+
+    #[test]
+    fn statements_wait_for_a_ticket_that_has_had_no_reader() {
+        let mut requests = Requests::default();
+        let now = Instant::now();
+        let ticket = requests.issue_partial(now);
+        let later = now + 2 * MAX_WAIT;
+        requests.note_reader(later);
+        assert_eq!(requests.wait(ticket, later), Some(MAX_WAIT));
     }
 
     #[test]

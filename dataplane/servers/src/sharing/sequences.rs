@@ -4,7 +4,6 @@
 //! Only `DISCARD SEQUENCES` removes those values, and it also throws away the numbers that the
 //! connection has reserved from a sequence with `CACHE` above 1.
 
-use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{Effects, StatementFacts};
 
 use super::{CodeEffects, may_add_code};
@@ -33,7 +32,7 @@ impl SequenceUse {
             .with(Effects::AMBIGUOUS);
         // The catalog shows neither temporary objects nor the DDL of an open transaction.
         let defines_unseen_code =
-            facts.effects.contains(Effects::TEMP_TABLE) || may_add_code(Protocol::Pgsql, facts);
+            facts.effects.contains(Effects::TEMP_TABLE) || may_add_code(facts);
         if facts.effects.intersects(MAY_READ)
             || code.may_read_numbers()
             || code.may_leave_state()

@@ -10,7 +10,7 @@ use super::catalog::{Catalog, MissingName, Schema};
 use super::object::{Object, Runs, routine_key};
 use crate::pins::Pin;
 
-fn object(schema: &str, name: &str, runs: Option<Runs>, body: &str) -> Object {
+pub(super) fn object(schema: &str, name: &str, runs: Option<Runs>, body: &str) -> Object {
     let mut code = read_mysql_code(body.as_bytes(), "", &[]);
     for call in &mut code.calls {
         *call = routine_key(Protocol::Mysql, schema, call);
@@ -35,7 +35,7 @@ fn behind(table: &str, runs: Runs, body: &str) -> Object {
     }
 }
 
-fn catalog(objects: &[Object]) -> Catalog {
+pub(super) fn catalog(objects: &[Object]) -> Catalog {
     let schemas = ["shop", "audit", "other"].map(|name| (name.into(), Schema::default()));
     Catalog::new(Protocol::Mysql, objects, BTreeMap::from(schemas))
 }
@@ -298,4 +298,33 @@ fn a_chain_that_is_too_long_to_follow_pins_every_write() {
     let mut objects: Vec<_> = (0..500).map(link).collect();
     objects.push(behind("t500", Runs::OnWrite, "DO NEXTVAL(s)"));
     assert!(pin(&catalog(&objects), "shop", "DELETE FROM t0").is_some());
+}
+
+#[test]
+fn a_read_may_write_only_through_code_that_writes() {
+    let catalog = catalog(&[
+        object("shop", "draw", None, "INSERT INTO tickets VALUES (1)"),
+        object("shop", "peek", None, "RETURN (SELECT 1 FROM next_ticket)"),
+        object("shop", "add", None, "RETURN 1 + 1"),
+        behind("next_ticket", Runs::Always, "SELECT draw()"),
+        behind("lobby", Runs::Always, "SELECT * FROM next_ticket"),
+        behind("desk", Runs::Always, "SELECT peek()"),
+        behind("sums", Runs::Always, "SELECT add() FROM tickets"),
+        behind("tickets", Runs::OnWrite, "INSERT INTO log VALUES (1)"),
+    ]);
+    for (schema, table, expected) in [
+        ("shop", "next_ticket", true),
+        ("shop", "lobby", true),
+        ("shop", "desk", true),
+        ("other", "shop.lobby", true),
+        ("other", "lobby", false),
+        ("shop", "sums", false),
+        ("shop", "tickets", false),
+    ] {
+        let sql = format!("SELECT * FROM {table}");
+        let mut facts = StatementFacts::new();
+        scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts);
+        assert_eq!(catalog.read_may_write(schema, &facts), expected, "{sql}");
+        assert!(!judge(&catalog, schema, &sql).may_leave_state(), "{sql}");
+    }
 }

@@ -10,10 +10,11 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
+use quorumsql_wire::sql::StatementClass::{LockingRead, Read, Set};
 use quorumsql_wire::sql::{NameKey, StatementFacts};
 
 use super::accounts::ClientLogin;
-use super::catalog::{Catalog, MissingName};
+use super::catalog::{Catalog, CatalogSource, MissingName};
 use super::database::{Database, Databases, Key};
 use super::mysql::ddl::{only_defines, schemas_of};
 use super::object::{CodeEffects, routine_key};
@@ -94,6 +95,18 @@ impl Basis {
     pub fn is_provisional(self) -> bool {
         self == Self::PROVISIONAL
     }
+}
+
+/// Whether a statement that looks like a read writes, through a view, a policy or the like.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum ReadRisk {
+    /// The statement does not write that way, or is no read.
+    #[default]
+    None,
+    /// The verdict has not come yet, so [`View::needs_writer`] decides where the read runs.
+    Unknown,
+    /// The catalog shows code that writes, or the accounts may not read the catalog.
+    MayWrite,
 }
 
 /// A statement's wait for a read of the catalog.
@@ -183,18 +196,21 @@ impl View {
         if views.len() >= LIMIT {
             views.clear();
         }
-        Rc::clone(views.entry(key).or_insert_with_key(|key| {
-            Rc::new(Self {
-                key: key.clone(),
-                database: RefCell::new(catalogs.databases.find(key)),
-                catalog: RefCell::default(),
-                checked: Cell::default(),
-                oldest_connection: Cell::default(),
-                requests: Cell::default(),
-                missed: RefCell::default(),
-                current: RefCell::default(),
-            })
-        }))
+        let new = |key: &Key| Rc::new(Self::new(&catalogs.databases, key));
+        Rc::clone(views.entry(key).or_insert_with_key(new))
+    }
+
+    pub(super) fn new(databases: &Databases, key: &Key) -> Self {
+        Self {
+            key: key.clone(),
+            database: RefCell::new(databases.find(key)),
+            catalog: RefCell::default(),
+            checked: Cell::default(),
+            oldest_connection: Cell::default(),
+            requests: Cell::default(),
+            missed: RefCell::default(),
+            current: RefCell::default(),
+        }
     }
 
     /// The catalog as of the last [`Self::check`] or wait.
@@ -389,6 +405,33 @@ impl View {
             reader::ensure(catalogs, &database, state);
         }
         ticket
+    }
+
+    /// Judges whether a statement in `schema` writes although it looks like a read. May replace the
+    /// catalog, so none must be borrowed.
+    #[inline]
+    pub fn read_risk(
+        &self,
+        catalogs: &Rc<Catalogs>,
+        schema: &str,
+        facts: &StatementFacts,
+    ) -> ReadRisk {
+        if !matches!(facts.class, Read | LockingRead | Set) {
+            return ReadRisk::None;
+        }
+        let ticket = if self.requests.get().has_partial_doubt() {
+            self.ticket_for(catalogs, schema, facts)
+        } else {
+            0
+        };
+        let catalog = self.catalog();
+        match catalog.source {
+            _ if catalog.read_may_write(schema, facts) => ReadRisk::MayWrite,
+            _ if !facts.names_table => ReadRisk::None,
+            CatalogSource::NotGranted => ReadRisk::MayWrite,
+            CatalogSource::Read if ticket <= self.requests.get().cleared => ReadRisk::None,
+            CatalogSource::Read | CatalogSource::NeverRead => ReadRisk::Unknown,
+        }
     }
 
     /// Judges the routines that a statement in `schema` calls.

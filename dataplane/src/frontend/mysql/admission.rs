@@ -85,7 +85,9 @@ impl SessionState {
         request: &mut Request,
     ) -> Entry {
         let locks = self.locks(request);
-        let may_divert = !request.may_leave_state() && !self.affinity.pins.is_hard();
+        let may_divert = !request.may_leave_state()
+            && !request.writes_implicitly()
+            && !self.affinity.pins.is_hard();
         let admission = &mut request.admission;
         if !request.command.runs() && self.begin.is_none() {
             admission.exempt();

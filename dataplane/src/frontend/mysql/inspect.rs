@@ -172,9 +172,9 @@ impl MysqlSession {
             Phase::Idle => self.held.as_ref(),
             Phase::Running(running) => Some(&running.server),
             Phase::Dialogue(task) => match &**task {
-                Task::QuerySessionState(running, _) | Task::Upload(running, _) => {
-                    Some(&running.server)
-                }
+                Task::QuerySessionState(running, _)
+                | Task::Announce(running, _)
+                | Task::Upload(running, _) => Some(&running.server),
                 Task::Check(server) | Task::GiveBack(server) => Some(server),
                 Task::Acquire(request, server) => server.as_ref().filter(|_| request.on_held),
                 Task::ChangeUser(_) | Task::Replicate(_) => None,

@@ -8,6 +8,7 @@ use quorumsql_io::driver;
 use quorumsql_observe::mirror::{Capture, MirrorPlan, SummaryBuilder};
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
+use quorumsql_policy::pipeline::mirror::assume_write;
 use quorumsql_servers::backend::mysql::align::AlignError;
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::settings::Settings;
@@ -322,6 +323,10 @@ impl SessionState {
             return;
         };
         note_answer(&mut capture.tally, answer);
+        if request.writes_implicitly() {
+            let plan = Rc::make_mut(&mut capture.plan);
+            assume_write(&request.config.mysql, plan, server.hostgroup);
+        }
         let copy = MysqlCopy::of(self, request, &capture.plan);
         let leaves_state = request.may_leave_state() || request.basis.is_provisional();
         mirror.submit(

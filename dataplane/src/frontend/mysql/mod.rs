@@ -13,6 +13,7 @@
 mod accounts;
 mod acquire;
 mod admission;
+mod announce;
 mod begin;
 mod binlog;
 mod cache;
@@ -83,6 +84,7 @@ use crate::session::mysql::state::SessionState;
 use crate::session::mysql::statements::ClientStatement;
 use crate::session::parts::{Log, Mirror, SESSION_ENDED, SessionCore, TransactionSlot, Wait};
 use crate::worker::WorkerContext;
+use crate::worker::announce::Delivery;
 use crate::worker::inspect::Inspect as _;
 use crate::worker::moves::{Departure, Resume, are_movable};
 use crate::worker::session::{SessionGuard, Signal};
@@ -174,6 +176,8 @@ enum Task {
     Wait(Request, Wait),
     /// Queries the server for session state that its response did not report.
     QuerySessionState(Box<RunningRequest>, SessionChanges),
+    /// Waits until the other nodes know of the request's DDL, and then relays its answer.
+    Announce(Box<RunningRequest>, Delivery),
     /// Forwards the client's file for `LOAD DATA LOCAL` to the server.
     Upload(Box<RunningRequest>, UploadScanner),
     /// Asks a server whether the session has a lock, or state that stored code may have left.
@@ -237,6 +241,7 @@ impl Session for MysqlSession {
 
     fn on_event(&mut self, event: SessionEvent) -> Next {
         let next = match event {
+            SessionEvent::Server if self.may_define() => self.announce_and_relay(),
             SessionEvent::Server => self.run(Progress::Answer).into(),
             SessionEvent::ServerClosed(cause) => self.on_loss(LossCause::Server(cause)),
             SessionEvent::Client | SessionEvent::Sent => Next::Wait,
@@ -294,6 +299,9 @@ impl Session for MysqlSession {
             Task::Wait(request, wait) => self.await_request(request, wait).await,
             Task::QuerySessionState(running, changed) => {
                 Box::pin(self.query_session_state(running, changed)).await
+            }
+            Task::Announce(running, delivery) => {
+                Box::pin(self.relay_announced(running, delivery)).await
             }
             Task::Upload(running, upload) => Box::pin(self.upload(running, upload)).await,
             Task::Check(server) => Box::pin(self.check(server)).await,

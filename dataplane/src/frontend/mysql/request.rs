@@ -83,6 +83,11 @@ impl Request {
         self.cache.leave();
     }
 
+    /// Whether the request is a read that may write through a view or the like.
+    pub(super) fn writes_implicitly(&self) -> bool {
+        self.traits.effects.contains(Effects::WRITES_IMPLICITLY)
+    }
+
     /// The settings that the request changes, if the session can remember all of them.
     pub(super) fn changes(&self) -> Option<&SettingChanges> {
         match self.running()? {

@@ -4,13 +4,12 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
-use quorumsql_config::Protocol;
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::{ConnectionAffinity, is_declared_stateless};
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_servers::sharing::{CatalogWait, CodeEffects, View, may_add_code};
+use quorumsql_servers::sharing::{CatalogWait, CodeEffects, ReadRisk, View};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
@@ -29,7 +28,7 @@ pub(super) struct Parked {
 
 impl SessionState {
     /// The schema in which the request's unqualified names are resolved.
-    fn schema_of<'a>(&'a self, request: &Request) -> &'a str {
+    pub(super) fn schema_of<'a>(&'a self, request: &Request) -> &'a str {
         let prepared = request.command.statement(self);
         prepared.map_or(&self.settings.schema, |bound| &bound.text.schema)
     }
@@ -122,11 +121,6 @@ impl MysqlSession {
             }
         }
         let core = &mut self.core;
-        if may_add_code(Protocol::Mysql, &request.facts) && request.command.runs() {
-            let writer = request.config.mysql.writer_of(request.route.hostgroup());
-            let schema = self.state.schema_of(request);
-            (core.ctx.shared().databases).note_mysql_ddl(writer, schema, &request.facts);
-        }
         if let Some(view) = core.lookup.outdated_view(request.basis) {
             let text = request.pin.is_none().then_some(&request.facts);
             let schema = self.state.schema_of(request);
@@ -156,7 +150,8 @@ impl MysqlSession {
         // A plain SET or USE runs no stored code, and does not wait for a writer.
         let traits = request.traits;
         let is_plain = matches!(traits.class, StatementClass::Set | StatementClass::Use)
-            && !(traits.effects).intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
+            && !(traits.effects).intersects(Effects::CALLS_UNKNOWN | Effects::MULTI)
+            && !request.facts.names_table;
         if request.command.runs() && !is_plain && !is_declared_stateless(traits.multiplex) {
             match request.view(&self.core) {
                 Some(view) => {
@@ -182,6 +177,7 @@ impl MysqlSession {
 
     #[inline]
     pub(super) fn judge_by(&mut self, request: &mut Request, view: &View, ticket: u64) {
+        self.judge_read(request, view);
         request.basis = view.basis(ticket);
         request.may_pin = self.core.awaits_verdict(view, ticket);
         if request.may_pin {
@@ -194,7 +190,8 @@ impl MysqlSession {
         } else {
             CodeEffects::default()
         };
-        request.calls_write = calls.writes && !request.facts.calls_only_vectors;
+        request.calls_write =
+            calls.writes && !request.facts.calls_only_vectors || request.writes_implicitly();
         request.code = view.catalog().judge(schema, &request.facts, calls);
         request.pin = request.code.pin();
         if view.catalog().reads_may_pin(schema) && self.state.opens_transaction(request) {
@@ -203,6 +200,20 @@ impl MysqlSession {
         // Vector functions only read, and the catalog has shown that these leave no session state.
         if request.facts.calls_only_vectors && !request.may_leave_state() {
             request.traits.effects = request.traits.effects.without(Effects::CALLS_UNKNOWN);
+        }
+    }
+
+    /// Treats a read as a write unless the catalog shows that it is none.
+    #[inline]
+    fn judge_read(&self, request: &mut Request, view: &View) {
+        let schema = self.state.schema_of(request);
+        let risk = view.read_risk(&self.core.ctx.catalogs, schema, &request.facts);
+        if risk != ReadRisk::None {
+            request.traits.effects |= Effects::WRITES_IMPLICITLY;
+            request.cache.leave();
+        }
+        if risk == ReadRisk::MayWrite {
+            self.move_to_writer(request);
         }
     }
 

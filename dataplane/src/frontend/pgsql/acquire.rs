@@ -191,6 +191,7 @@ impl PgsqlSession {
             check: Check::of(self.entry.id()),
             has_mirrored: false,
             listens: None,
+            delivery: None,
             transaction: TransactionChanges::default(),
         }));
     }

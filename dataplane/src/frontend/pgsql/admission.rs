@@ -135,7 +135,9 @@ impl PgsqlSession {
                 request.admission.take_over(&mut server.transaction.slot);
                 server.standing(class)
             });
-        let may_divert = !request.verdict.may_leave_state() && self.server.is_none();
+        let may_divert = !request.verdict.may_leave_state()
+            && !request.writes_implicitly()
+            && self.server.is_none();
         let admission = &mut request.admission;
         let route = &mut request.route;
         match admission.enter(

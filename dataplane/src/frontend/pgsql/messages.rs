@@ -72,6 +72,9 @@ impl PgsqlSession {
     /// Handles the client's messages as far as possible without a wait, and releases the connection
     /// if it is free.
     pub(super) fn advance(&mut self) -> Result<Next, End> {
+        if (self.server.as_deref()).is_some_and(|server| server.delivery.is_some()) {
+            return Ok(Next::Dialogue);
+        }
         if let Some(server) = self.server.as_deref()
             && (server.is_killing() || server.awaits_cancel())
         {

@@ -10,7 +10,7 @@ use quorumsql_config::Server;
 use quorumsql_io::driver;
 use quorumsql_observe::mirror::{Capture, SummaryBuilder};
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
+use quorumsql_policy::pipeline::mirror::{MAX_STATEMENT, assume_write};
 use quorumsql_servers::backend::AckWait;
 use quorumsql_servers::backend::pgsql::names::SettingNames;
 use quorumsql_servers::backend::pgsql::settings::Settings;
@@ -161,6 +161,10 @@ impl AttachedServer {
     ) {
         if self.has_own_state() {
             return core.stats().mirror_skipped.add(1);
+        }
+        if self.request.writes_implicitly() {
+            let plan = Rc::make_mut(&mut capture.plan);
+            assume_write(&config.pgsql, plan, self.conn.hostgroup());
         }
         let mut names = core.account.login.names.clone();
         names.add_those_of(&capture.facts.changes);

@@ -87,6 +87,7 @@ use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::client_limits::Permit;
 use crate::session::parts::{CommitWatch, DeferredBegin, Log, SessionCore, TransactionSlot};
 use crate::worker::WorkerContext;
+use crate::worker::announce::Delivery;
 use crate::worker::moves::{Departure, Resume, are_movable};
 use crate::worker::session::SessionGuard;
 use crate::worker::vacate::Vacating;
@@ -255,6 +256,8 @@ struct AttachedServer {
     /// A statement on this connection was mirrored, so a response may have a capture.
     has_mirrored: bool,
     listens: Option<ListenStart>,
+    /// The notice of committed DDL, until the other nodes have it. The client gets nothing meanwhile.
+    delivery: Option<Delivery>,
     transaction: TransactionChanges,
 }
 
@@ -318,6 +321,8 @@ struct TransactionChanges {
     has_ddl: bool,
     /// The transaction's changes to stored code.
     ddl: Option<Box<Definition>>,
+    /// All of `ddl` was announced at its COMMIT.
+    is_announced: bool,
     /// The transaction has changed the defaults of new sessions.
     redefines: bool,
     /// The transaction has written or taken row or advisory locks, or may have.
@@ -422,7 +427,11 @@ impl Session for PgsqlSession {
 
     async fn dialogue(&mut self) -> Next {
         self.entry.activity.borrow_mut().0 = self.core.ctx.ticker().now();
-        let outcome = if std::mem::take(&mut self.input.awaits_scan) {
+        let delivery = (self.server.as_mut()).and_then(|server| server.delivery.take());
+        let outcome = if let Some(delivery) = delivery {
+            Box::pin(self.core.ctx.await_delivery(delivery)).await;
+            Ok(())
+        } else if std::mem::take(&mut self.input.awaits_scan) {
             Box::pin(self.await_scan()).await
         } else if self.is_unconfirmed() {
             self.confirm_early().await

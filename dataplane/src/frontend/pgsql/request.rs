@@ -166,6 +166,20 @@ impl Request {
         self.cache.leave();
     }
 
+    /// Treats the request's reads as writes, because they may write through a view or the like.
+    #[cold]
+    pub(super) fn assume_implicit_write(&mut self) {
+        self.effects |= Effects::WRITES_IMPLICITLY;
+        self.only_sets = false;
+        self.retry_after = self.retry_after.filter(|_| self.only_prepares);
+        self.cache.leave();
+    }
+
+    /// Whether the request has a read that may write through a view or the like.
+    pub(super) fn writes_implicitly(&self) -> bool {
+        self.effects.contains(Effects::WRITES_IMPLICITLY)
+    }
+
     /// Whether the rules allow a retry on another connection after `failure`.
     pub(super) fn has_retry(&self, failure: Failure) -> bool {
         let config = self.config.as_ref();

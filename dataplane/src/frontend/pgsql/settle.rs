@@ -5,7 +5,6 @@
 
 use std::rc::Rc;
 
-use quorumsql_config::Protocol;
 use quorumsql_config::rules::Multiplex;
 use quorumsql_errors::NodeError;
 use quorumsql_io::ticker::micros;
@@ -22,7 +21,7 @@ use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::{CatalogSource, CodeEffects, may_add_code};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass};
+use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass, Transaction};
 
 use super::log::count;
 use super::names::note_sent;
@@ -167,8 +166,11 @@ impl PgsqlSession {
         }
         server.note_pins(&self.core, &self.state, None);
         let is_idle = server.conn.status == TransactionStatus::Idle;
-        let ddl = server.transaction.ddl.take_if(|_| is_idle);
-        server.settle_hold(&mut self.core, &self.state, ddl.as_deref());
+        if is_idle && !server.transaction.is_announced {
+            server.announce_ddl(&self.core);
+        }
+        let has_ddl = is_idle && server.transaction.ddl.is_some();
+        server.settle_hold(&mut self.core, &self.state, has_ddl);
         if is_idle {
             let ended = std::mem::take(&mut server.transaction);
             for key in ended.spoiled {
@@ -418,7 +420,15 @@ impl AttachedServer {
                 self.transaction.redefines = true
             }
             b"SAVEPOINT\0" => self.doubt_transaction(&state.settings),
-            b"COMMIT\0" | b"PREPARE TRANSACTION\0" => self.transaction.before = None,
+            b"COMMIT\0" => {
+                self.transaction.before = None;
+                // The client may read this tag long before the request ends, or chain a transaction.
+                self.announce_ddl(core);
+                // Other requests may run some of their DDL only after the COMMIT.
+                self.transaction.is_announced =
+                    self.request.class == StatementClass::Transaction(Transaction::Commit);
+            }
+            b"PREPARE TRANSACTION\0" => self.transaction.before = None,
             b"ROLLBACK\0" => {
                 self.check.may_have_ended = true;
                 self.undo_settings(state);
@@ -469,12 +479,13 @@ impl AttachedServer {
         if !judgement.suspects.is_empty() {
             self.suspect(&judgement.suspects, Some(text));
         }
-        self.transaction.has_ddl |= may_add_code(Protocol::Pgsql, text);
+        self.transaction.has_ddl |= may_add_code(text);
         if let Some(definition) = &text.definition {
             self.transaction
                 .ddl
                 .get_or_insert_default()
                 .merge(definition);
+            self.transaction.is_announced = false;
         }
         if judgement.pin().is_none()
             && !is_declared_stateless

@@ -9,9 +9,11 @@ use quorumsql_config::{Protocol, ProtocolConfig, RuntimeConfig};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::pins::{Pin, PinSet};
-use quorumsql_servers::sharing::{Basis, CatalogSource, CodeEffects, Key, SequenceUse, View};
+use quorumsql_servers::sharing::{
+    Basis, CatalogSource, CodeEffects, Notice, ReadRisk, SequenceUse, View,
+};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-use quorumsql_wire::sql::{Definition, Effects, FIRST_USER_OID, Names, StatementFacts, Suspects};
+use quorumsql_wire::sql::{Effects, FIRST_USER_OID, Names, StatementFacts, Suspects};
 
 use super::request::Request;
 use super::{AttachedServer, PgsqlCore, PgsqlSession, Phase, SessionState};
@@ -181,31 +183,33 @@ impl AttachedServer {
         }
     }
 
-    /// Reports the `ddl` of a transaction that has just ended, and records the answered request if
-    /// its verdict is outdated.
+    /// Tells all nodes of the transaction's DDL, if it has any.
+    #[inline]
+    pub(super) fn announce_ddl(&mut self, core: &PgsqlCore) {
+        if let Some(ddl) = &self.transaction.ddl {
+            let writer = core.ctx.config().pgsql.writer_of(self.conn.hostgroup());
+            let notice = Notice::of_pgsql(writer, &core.account.key.parts().database, ddl);
+            self.delivery = core.ctx.announce(&notice);
+        }
+    }
+
+    /// Records the answered request if its verdict is outdated. With `has_ddl`, the request has ended
+    /// a transaction with DDL.
     #[inline]
     pub(super) fn settle_hold(
         &mut self,
         core: &mut PgsqlCore,
         state: &SessionState,
-        ddl: Option<&Definition>,
+        has_ddl: bool,
     ) {
-        if let Some(ddl) = ddl {
-            let key = Key {
-                protocol: Protocol::Pgsql,
-                hostgroup: core.ctx.config().pgsql.writer_of(self.conn.hostgroup()),
-                scope: core.account.key.parts().database.as_str().into(),
-            };
-            core.ctx.shared().databases.note_pgsql_ddl(&key, ddl);
-        }
         if let Some(view) = core.lookup.outdated_view(self.request.verdict.basis) {
             // The texts of a provisional request were recorded when they were sent. Any other
             // request may have waited for the DDL's lock, and then run its code.
-            let is_recorded = ddl.is_some() || self.request.verdict.basis.is_provisional();
+            let is_recorded = has_ddl || self.request.verdict.basis.is_provisional();
             let bound = state.portals.iter().map(|portal| &portal.text.scanned);
             let texts = (self.request.text.iter().chain(bound)).filter(|_| !is_recorded);
             let catalogs = &core.ctx.catalogs;
-            (core.hold).record(catalogs, &view, &mut self.conn, "", texts, ddl.is_some());
+            (core.hold).record(catalogs, &view, &mut self.conn, "", texts, has_ddl);
         }
     }
 }
@@ -247,7 +251,12 @@ impl PgsqlSession {
                     request.verdict.stage = Stage::HasWaited;
                     return Break(Wait::Catalog(wait));
                 }
+                let risk = self.read_risk(request, &view);
                 self.judge_by(request, &view, ticket);
+                if risk != ReadRisk::None {
+                    request.assume_implicit_write();
+                }
+                request.verdict.needs_writer |= risk == ReadRisk::MayWrite;
             }
             None if is_declared_stateless => {}
             None => request.verdict.pin = self.core.pin_of_user(),
@@ -268,6 +277,16 @@ impl PgsqlSession {
             Some(database) => Break(Wait::Vacancy(database.into())),
             None => Continue(()),
         }
+    }
+
+    /// Whether any read of the request writes.
+    #[inline]
+    fn read_risk(&self, request: &Request, view: &View) -> ReadRisk {
+        // The rule of the first statement may declare that it only reads.
+        let is_declared = request.multiplex == Some(Multiplex::AssumeStateless);
+        let texts = request.verdict.texts().skip(usize::from(is_declared));
+        let risks = texts.map(|text| view.read_risk(&self.core.ctx.catalogs, "", text));
+        risks.max().unwrap_or_default()
     }
 
     /// Sets the request's verdict from the catalog `view`.

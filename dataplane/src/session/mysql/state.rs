@@ -41,6 +41,8 @@ pub(crate) struct SessionState {
     pub(crate) row_count: i64,
     /// The `flagIN` at which the rules start for the next statement, set by `next_query_flagIN`.
     pub(crate) flag: u32,
+    /// A string of the session has shown DDL, which an EXECUTE may run.
+    pub(crate) has_composed_ddl: bool,
     /// Prepared statements.
     pub(crate) statements: Statements,
     /// Parameter data from COM_STMT_SEND_LONG_DATA, kept for each statement's next execution.
@@ -78,6 +80,7 @@ impl SessionState {
             found_rows: Some(0),
             row_count: 0,
             flag: 0,
+            has_composed_ddl: false,
             statements: Statements::default(),
             long_data: LongData::default(),
             affinity: ConnectionAffinity::default(),
@@ -191,6 +194,7 @@ impl SessionState {
             found_rows,
             row_count,
             flag,
+            has_composed_ddl,
             statements,
             long_data,
             affinity,
@@ -210,6 +214,7 @@ impl SessionState {
             found_rows,
             row_count,
             flag,
+            has_composed_ddl,
             statements: statements(ctx, texts),
             long_data,
             affinity,

@@ -62,7 +62,8 @@ impl<R: Request> Mirror<R> {
     ) {
         let original = capture.tally.finish();
         // The application will retry a failed write, so the mirror would apply it twice.
-        if capture.plan.may_write && original.error.is_some() {
+        let is_failed_write = capture.plan.may_write && original.error.is_some();
+        if is_failed_write || capture.plan.skipped.is_some() {
             return scope.stats().mirror_skipped.add(1);
         }
         let client = Client {

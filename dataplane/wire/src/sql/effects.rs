@@ -110,6 +110,9 @@ effects! {
     DEFINES_FUNCTION = 42;
     /// PostgreSQL: the only column is a call of `pg_cancel_backend`.
     CANCELS = 43;
+    /// A read that may write through a view, a policy or the like. No scan finds this: a session
+    /// adds it from its database's catalog.
+    WRITES_IMPLICITLY = 47;
     /// MySQL: changes privileges, or locks or drops an account. Open connections keep what they had.
     CHANGES_ACCOUNTS = 50;
     /// A read that asks about its server's role or replication.

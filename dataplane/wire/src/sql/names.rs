@@ -3,6 +3,8 @@
 //! Every word counts as a name, because most keywords can also name a table. Different names may
 //! get the same key, which only makes a statement seem to reach more than it does.
 
+use serde::{Deserialize, Serialize};
+
 use super::pgsql::Lexer;
 use super::token::Token;
 use super::values::{Kind, Value};
@@ -19,8 +21,9 @@ const SIGNIFICANT: usize = 60;
 /// name anything.
 const MAX_KEYS: usize = 8192;
 
-/// The key of a name, whatever its case and schema.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+/// The key of a name, whatever its case and schema. Nodes send each other keys, so all builds must
+/// compute the same.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct NameKey(u32);
 
 impl NameKey {
@@ -71,11 +74,12 @@ impl NameKey {
 }
 
 /// The names in a text.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Names {
     keys: Vec<NameKey>,
     is_open: bool,
     /// The last tokens, as far as they are characters of operators; otherwise 0.
+    #[serde(skip)]
     symbols: [u8; 3],
 }
 

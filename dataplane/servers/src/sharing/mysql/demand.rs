@@ -6,9 +6,9 @@ use std::collections::{HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::time::Instant;
 
-use quorumsql_wire::sql::{NameKey, StatementFacts};
+use quorumsql_wire::sql::NameKey;
 
-use super::ddl::{Kind, schemas_of};
+use super::ddl::{Ddl, Kind};
 use crate::sharing::catalog::Catalog;
 use crate::sharing::requests::Requests;
 use crate::sharing::state::IDLE_LIMIT;
@@ -79,21 +79,16 @@ impl Demand {
         self.want(name, requests)
     }
 
-    /// Records DDL that has run in `schema`, and returns whether it puts any statement in doubt.
-    pub(in crate::sharing) fn note_change(
-        &mut self,
-        kind: Kind,
-        schema: &str,
-        facts: &StatementFacts,
-        catalog: &Catalog,
-    ) -> bool {
-        let schemas: Vec<_> = schemas_of(schema, facts).collect();
-        // A read that is under way may bring code that the trigger reaches.
+    /// Records DDL that has run, and returns whether it puts any statement in doubt.
+    pub(in crate::sharing) fn note_change(&mut self, ddl: &Ddl, catalog: &Catalog) -> bool {
+        let schemas: Vec<_> = ddl.schemas().collect();
+        // A read that is under way may bring code that the names reach.
         let may_reach_effects = schemas.iter().any(|name| self.wanted.contains_key(name))
-            || catalog.leads_to_effects((schema, &facts.qualifiers), &facts.names);
-        match kind {
-            Kind::PlainTrigger if !may_reach_effects => return false,
-            Kind::PlainTrigger | Kind::Code => self.changed.extend(&schemas),
+            || catalog.leads_to_effects((&ddl.schema, &ddl.qualifiers), &ddl.names);
+        match ddl.kind {
+            Kind::Plain if !may_reach_effects => return false,
+            Kind::Grant if catalog.is_for_everybody => return false,
+            Kind::Plain | Kind::Grant | Kind::Code => self.changed.extend(&schemas),
             Kind::Table => {}
             Kind::Hidden => self.uses.values_mut().for_each(|known| known.ticket = None),
         }

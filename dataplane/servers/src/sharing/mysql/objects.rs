@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use quorumsql_config::Protocol;
-use quorumsql_wire::sql::{Lifelong, NameKey, Suspect, is_mysql_builtin, read_mysql_code};
+use quorumsql_wire::sql::{Code, Lifelong, NameKey, Suspect, is_mysql_builtin, read_mysql_code};
 
 use super::queries::{Account, GARBLED, SchemaRows};
 use super::visibility::{Visibility, spread_problems};
@@ -38,6 +38,7 @@ impl SchemaCode {
         {
             if matches!(kind, "trigger" | "view") && definition.text.is_empty() {
                 is_verified = false;
+                objects.extend((kind == "view").then(|| hidden_view(id, &definition)));
                 continue;
             }
             let mut object = object(id, &definition);
@@ -49,14 +50,16 @@ impl SchemaCode {
         }
         // A view that no account sees may lead to any table of its schema.
         if !is_verified {
-            objects.iter_mut().for_each(|object| object.behind.clear());
+            let of_tables = (objects.iter_mut()).filter(|object| object.runs != Some(Runs::Always));
+            of_tables.for_each(|object| object.behind.clear());
         }
         let uses: BTreeSet<_> = objects.iter().flat_map(other_schemas).collect();
         let shows_routines = allow("EXECUTE", Some(&name)) || allow("SELECT", None);
         let is_plain = |Object { code, .. }: &Object| {
             !code.has_effects() && (shows_routines || code.calls.is_empty())
         };
-        let is_inert = uses.is_empty() && objects.iter().all(is_plain);
+        let is_inert =
+            uses.is_empty() && objects.iter().all(is_plain) && !may_write_in_reads(&objects);
         if is_inert {
             objects.retain(|object| object.key.is_some());
             objects.shrink_to_fit();
@@ -74,6 +77,12 @@ impl SchemaCode {
             is_inert,
         }
     }
+}
+
+/// Whether a read may write through one of the `objects`, all of whose calls stay among them.
+fn may_write_in_reads(objects: &[Object]) -> bool {
+    let mut run_by_reads = (objects.iter()).filter(|object| object.runs == Some(Runs::Always));
+    run_by_reads.any(|Object { code, .. }| code.writes || !code.calls.is_empty())
 }
 
 fn other_schemas(object: &Object) -> impl Iterator<Item = NameKey> {
@@ -164,6 +173,17 @@ fn definitions<'r>(rows: impl Iterator<Item = &'r Vec<String>>) -> Definitions<'
         }
     }
     all
+}
+
+/// A view whose text no account may see. A read of it may write.
+fn hidden_view(id: (&str, &str, &str), definition: &Definition<'_>) -> Object {
+    Object {
+        code: Code {
+            writes: true,
+            ..Code::default()
+        },
+        ..object(id, definition)
+    }
 }
 
 fn object((kind, schema, name): (&str, &str, &str), definition: &Definition<'_>) -> Object {

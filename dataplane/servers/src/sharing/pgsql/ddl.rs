@@ -124,9 +124,26 @@ mod tests {
             "CREATE TEMP TABLE visits (a int DEFAULT remember())",
             "GRANT CREATE, USAGE ON SCHEMA s TO app; DROP SCHEMA old CASCADE",
             "DO $$ BEGIN EXECUTE format('ALTER TABLE %I.logins ADD n int', s); END $$",
+            "DO $$ BEGIN EXECUTE 'SET search_path = ' || s; EXECUTE 'CREATE TABLE ' || t; END $$",
+            "CREATE POLICY p ON visits FOR UPDATE USING (true); ALTER TABLE visits ADD n int DEFAULT note()",
             "BEGIN; INSERT INTO visits VALUES (1) ON CONFLICT DO NOTHING; COMMIT",
         ] {
             assert_eq!(doubted(ddl), "", "{ddl}");
+        }
+    }
+
+    #[test]
+    fn what_shows_no_ddl_defines_nothing() {
+        for sql in [
+            "DO $$ BEGIN EXECUTE 'SELECT count(*) FROM ' || quote_ident(t) INTO n; END $$",
+            "DO $$ BEGIN EXECUTE 'SELECT remember() FROM view WHERE ' || a; END $$",
+            "DO $$ BEGIN EXECUTE a; END $$",
+            "DO $$ BEGIN EXECUTE 'CREATE TEMP TABLE ' || t || ' ()'; END $$",
+            "DO 'BEGIN PERFORM ''a''; END'",
+            "DO LANGUAGE plperl $$ return $$",
+            "LOCK TABLE logins; TRUNCATE logins; CREATE STATISTICS s ON a, b FROM logins",
+        ] {
+            assert_eq!(scan(sql).definition, None, "{sql}");
         }
     }
 
@@ -191,7 +208,20 @@ mod tests {
             ("CREATE EXTENSION dblink", ALL),
             ("CREATE RULE r AS ON DELETE TO visits DO SELECT 1", ALL),
             ("DO $$ BEGIN EXECUTE 'CREATE VIEW ' || a; END $$", ALL),
-            ("DO $$ BEGIN EXECUTE a; END $$", ALL),
+            ("DO $$ BEGIN EXECUTE pg_get_functiondef(a); END $$", ALL),
+            (
+                "DO $$ BEGIN q := 'ALTER TABLE t ADD a text'; EXECUTE q || ' DEFAULT remember()'; END $$",
+                ALL,
+            ),
+            (
+                "DO LANGUAGE plperl $$ spi_exec_query('CREATE VIEW v') $$",
+                ALL,
+            ),
+            ("CREATE VIEW visits AS SELECT note()", "visits"),
+            (
+                "CREATE POLICY p ON visits USING (nextval('s') > 0)",
+                "visits",
+            ),
         ] {
             assert_eq!(doubted(ddl), tables, "{ddl}");
         }

@@ -1,15 +1,17 @@
 //! The objects that DDL changes, and the code that it gives them.
 //!
-//! A statement that is not understood may lead any name to the code that exists.
+//! Only what a text shows counts. DDL that is not understood may lead any name to the code that exists.
 
 use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
 
 use super::code::read_pgsql_code;
 use super::composed;
 use super::lexer::Lexer;
 use crate::sql::code::{Code, Cursor, Word};
 use crate::sql::token::Token;
-use crate::sql::{NameKey, Names, StatementClass, StatementFacts, Suspect};
+use crate::sql::{NameKey, Names, StatementClass, StatementFacts};
 
 /// The longest text that is read.
 const MAX_TEXT: usize = 1 << 20;
@@ -18,8 +20,8 @@ const MAX_ROUTINES: usize = 4096;
 /// The words between a verb and the kind of its object.
 const MODIFIERS: &str = "or replace unique unlogged materialized recursive constraint global local";
 /// The kinds of objects that have no code. `GRANT CREATE ON` looks like one more.
-const WITHOUT_CODE: &str =
-    "database group on publication role schema subscription tablespace temp temporary user";
+const WITHOUT_CODE: &str = "collation database group on publication role schema server statistics \
+    subscription system tablespace temp temporary user";
 /// The words with which `ALTER TABLE` lets other names lead to the table's code.
 const LINKS: &str = "attach inherit references";
 /// The words of a statement that may bring code, or a sequence's cache, which its text does not show.
@@ -27,9 +29,12 @@ const UNSEEN_CODE: &str = "aggregate cache extension function language procedure
 /// The words of composed DDL that may lead a name to the code behind another.
 const COMPOSED_LINKS: &str =
     "attach inherit inherits like partition policy references rename rule trigger view";
+/// The functions that yield the DDL or the code of an object, which a block may edit and run.
+const COPY_CODE: &str = "pg_get_functiondef pg_get_ruledef pg_get_triggerdef pg_get_viewdef";
 
 /// The changes that one or more DDL statements make to stored code.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Definition {
     /// The tables, views and routines whose use may now run other code.
     pub targets: Names,
@@ -37,6 +42,8 @@ pub struct Definition {
     pub sources: Names,
     /// The routines that the new code may call.
     pub calls: BTreeSet<Box<str>>,
+    /// Those of `calls` that a read may run, as through a view or a policy.
+    pub calls_of_reads: BTreeSet<Box<str>>,
     /// The functions of new triggers. Unlike `calls`, all of these exist.
     pub trigger_functions: BTreeSet<Box<str>>,
     /// The routines that are created or replaced.
@@ -52,7 +59,7 @@ pub struct Definition {
 }
 
 /// The properties of a new routine that decide where its callers may run.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct DefinedRoutine {
     /// The name in lower case, without its schema.
     pub name: Box<str>,
@@ -88,7 +95,7 @@ pub(super) fn read(
         definition.calls.extend(facts.calls.iter().cloned());
     }
     if facts.is_uncertain || sql.len() > MAX_TEXT || backslash_escapes && sql.contains(&b'\\') {
-        definition.note_unknown();
+        definition.note_unread(sql);
     } else {
         definition.read_text(sql, false);
     }
@@ -96,11 +103,22 @@ pub(super) fn read(
 }
 
 impl Definition {
+    /// The changes of DDL about which nothing is known.
+    #[must_use]
+    pub fn unknown() -> Self {
+        let mut definition = Self::default();
+        definition.targets.open();
+        definition.may_have_effects = true;
+        definition
+    }
+
     /// Adds the changes of `other`.
     pub fn merge(&mut self, other: &Self) {
         self.targets.merge(&other.targets);
         self.sources.merge(&other.sources);
         self.calls.extend(other.calls.iter().cloned());
+        self.calls_of_reads
+            .extend(other.calls_of_reads.iter().cloned());
         self.trigger_functions
             .extend(other.trigger_functions.iter().cloned());
         self.routines.extend(other.routines.iter().cloned());
@@ -108,21 +126,22 @@ impl Definition {
         self.may_reach_all |= other.may_reach_all;
         self.drops |= other.drops;
         if self.calls.len().max(self.routines.len()) > MAX_ROUTINES {
-            *self = Self::default();
-            self.note_unknown();
+            *self = Self::unknown();
         }
     }
 
-    fn note_unknown(&mut self) {
-        self.targets.open();
-        self.may_have_effects = true;
+    /// Judges a text whose statements cannot be told apart, by its words alone.
+    fn note_unread(&mut self, text: &[u8]) {
+        if shows_ddl(text) {
+            self.merge(&Self::unknown());
+        }
     }
 
     fn read_text(&mut self, sql: &[u8], is_block: bool) {
         let mut lexer = Lexer::new(sql, false);
         let words = Word::all(sql, || lexer.next_with_span());
         if lexer.has_escaped_names() {
-            return self.note_unknown();
+            return self.note_unread(sql);
         }
         // CREATE is a reserved word, and also stands within CREATE SCHEMA and EXPLAIN.
         let is_verb = |here: &Cursor<'_>| match here.word(0) {
@@ -133,7 +152,7 @@ impl Definition {
         };
         let verbs = Cursor::all(&words).filter(is_verb);
         if verbs.clone().any(|verb| verb.word(0) == "execute") {
-            self.read_composed(sql, &composed::texts(&words));
+            self.read_composed(&words);
         }
         for start in verbs {
             let is_within = |here: &Cursor<'_>| !here.is(0, b';') && !is_verb(here);
@@ -141,38 +160,50 @@ impl Definition {
             if self.read_statement(sql, verb, is_block).is_none() {
                 self.targets.open();
                 self.may_reach_all = true;
-                self.may_have_effects |= verb.word(0) == "do" || has(verb, UNSEEN_CODE);
-                self.note_code(&code_after(verb));
+                self.may_have_effects |= has(verb, UNSEEN_CODE);
+                self.note_code_of_reads(&code_after(verb));
             }
         }
     }
 
-    /// Judges the dynamic SQL of a `block` by the `texts` of its literals. The polls find what the
-    /// computed parts define.
-    fn read_composed(&mut self, block: &[u8], texts: &[Vec<u8>]) {
-        let literals = String::from_utf8_lossy(&texts.join(&b' ')).to_lowercase();
+    /// Judges the dynamic SQL of a `block` by its literals. The polls find what the computed parts
+    /// define.
+    fn read_composed(&mut self, block: &[Word<'_>]) {
+        if Cursor::all(block).any(|here| is_among(here.word(0), COPY_CODE)) {
+            return self.merge(&Self::unknown());
+        }
+        let texts = composed::texts(block);
         let has_word_of = |list| {
-            let mut words =
-                literals.split(|symbol: char| !symbol.is_alphanumeric() && symbol != '_');
-            words.any(|word| is_among(word, list))
+            let mut words = texts.iter().flat_map(|text| words_of(text));
+            words.any(|word| is_listed(word, list))
         };
-        let code = read_pgsql_code(block);
-        let is_plain = code.suspects.iter().all(|it| *it == Suspect::Composed);
+        if !texts.iter().any(|text| shows_ddl(text)) {
+            return;
+        }
         self.targets.open();
-        self.calls.extend(code.calls);
         self.may_reach_all |= has_word_of(COMPOSED_LINKS);
-        self.may_have_effects |=
-            !is_plain || code.keeps.is_some() || code.names_settings || has_word_of(UNSEEN_CODE);
+        self.may_have_effects |= has_word_of(UNSEEN_CODE);
+        let is_for_reads = has_word_of("policy view");
+        // Any literal may be a part of the DDL. The comma keeps a leading SET, which is the block's
+        // own or a clause, from counting as new code.
+        for text in &texts {
+            let code = read_pgsql_code(&[b", ", &text[..]].concat());
+            self.may_have_effects |= code.has_effects();
+            if is_for_reads {
+                self.calls_of_reads.extend(code.calls.iter().cloned());
+            }
+            self.calls.extend(code.calls);
+        }
     }
 
     /// Reads the statement of `sql` that begins at `verb`. Returns `None` if it is not understood.
     fn read_statement(&mut self, sql: &[u8], verb: Cursor<'_>, is_block: bool) -> Option<()> {
         let kind = verb.after(1).skip(|here| is_among(here.word(0), MODIFIERS));
         match (verb.word(0), kind.word(0)) {
-            ("do", _) if !is_block && has_known_language(verb) => {
-                self.read_text(body(verb.after(1)).or_else(|| body(verb.after(3)))?, true);
-            }
-            ("do", _) => return None,
+            ("do", _) => match body(verb.after(1)).or_else(|| body(verb.after(3))) {
+                Some(block) if !is_block && has_known_language(verb) => self.read_text(block, true),
+                _ => verb.rest().for_each(|here| self.note_unread(here.text())),
+            },
             ("execute", _) => {}
             ("drop", "database") if has(verb, "force") => {
                 self.forced_drop = super::exclusive_database(sql);
@@ -185,8 +216,12 @@ impl Definition {
             (_, "sequence" | "table") if verb.rest().any(sets_cache) => return None,
             (_, "sequence") => {}
             (_, "type") if has_pair(verb, "as", "enum") || has_pair(verb, "add", "value") => {}
-            (_, "table" | "view") => self.read_relation(verb, kind.after(1))?,
-            (_, "index" | "policy" | "trigger") => self.read_relation(verb, after(verb, "on")?)?,
+            (_, kind_word @ ("table" | "view")) => {
+                self.read_relation(verb, kind_word, kind.after(1))?;
+            }
+            (_, kind @ ("index" | "policy" | "trigger")) => {
+                self.read_relation(verb, kind, after(verb, "on")?)?;
+            }
             ("create", "function" | "procedure") => self.read_routine(verb, kind.after(1))?,
             ("alter", _) if has_pair(verb, "owner", "to") => {}
             _ => return None,
@@ -194,8 +229,8 @@ impl Definition {
         Some(())
     }
 
-    /// Reads a statement about the table or view whose name begins at `start`.
-    fn read_relation(&mut self, verb: Cursor<'_>, start: Cursor<'_>) -> Option<()> {
+    /// Reads a statement about an object of this `kind`. The name of its table or view begins at `start`.
+    fn read_relation(&mut self, verb: Cursor<'_>, kind: &str, start: Cursor<'_>) -> Option<()> {
         let own = last_part(start);
         let name = own.name(0)?;
         if own.word(-2) == "pg_temp" {
@@ -222,7 +257,11 @@ impl Definition {
         if is_linked || verb.word(1) == "or" {
             self.sources.add(name.as_bytes());
         }
-        self.note_code(&code_after(own));
+        if matches!(kind, "view" | "policy") {
+            self.note_code_of_reads(&code_after(own));
+        } else {
+            self.note_code(&code_after(own));
+        }
         Some(())
     }
 
@@ -260,6 +299,29 @@ impl Definition {
         self.sources.merge(&code.names);
         self.calls.extend(code.calls.iter().cloned());
     }
+
+    fn note_code_of_reads(&mut self, code: &Code) {
+        self.note_code(code);
+        self.calls_of_reads.extend(code.calls.iter().cloned());
+    }
+}
+
+/// The words of a text, also those in its strings and comments.
+fn words_of(text: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
+    let words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
+    words.filter(|word| !word.is_empty())
+}
+
+/// Whether a text has a CREATE or ALTER of an object that may have code.
+fn shows_ddl(text: &[u8]) -> bool {
+    let kinds = words_of(text).skip(1).chain([&b""[..]]);
+    (words_of(text).zip(kinds))
+        .any(|(verb, kind)| is_listed(verb, "alter create") && !is_listed(kind, WITHOUT_CODE))
+}
+
+/// Like [`is_among`], in any case.
+fn is_listed(word: &[u8], list: &str) -> bool {
+    (list.split(' ')).any(|listed| word.eq_ignore_ascii_case(listed.as_bytes()))
 }
 
 /// Whether the statement has one of the words in `list`.
