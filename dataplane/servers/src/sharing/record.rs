@@ -120,7 +120,7 @@ impl Record {
         is_late && (is_given_up || is_in_the_way && is_server_full)
     }
 
-    fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>) {
+    pub(super) fn add(&mut self, schema: &str, statement: &Rc<KnownStatement>) {
         // DDL names the code that it defines without running it.
         if self.is_ddl(statement) && statement.calls.is_empty() && statement.suspects.is_empty() {
             return;

@@ -1,19 +1,16 @@
 //! The connections that a session keeps from other clients until a late verdict names their suspects.
 //! The header of [`super`] explains why. A hold pins nobody: it passes the suspects to the session's check.
+//! [`records`] has the states of a connection's record.
 //!
-//! ```text
-//! in use ◄─► aside ─── verdict has suspects ──► suspected ─► the session's check
-//!    │         ├────── verdict has none ──────► pool
-//!    │         └─ wanted ─► cleaning ─────────► pool; aside again if the server shows state
-//!    └─ lost ─► gone ◄─────────┘
-//!                └──── verdict has suspects ──► the session ends
-//! ```
 //! A session that has written on a connection which is gone runs nothing until the verdict. On a full
 //! server, a connection that is aside also runs the reader's queries (`errand`).
 
+mod records;
+#[cfg(test)]
+mod tests;
+
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::{HostgroupId, Protocol};
@@ -22,9 +19,9 @@ use quorumsql_observe::statement::KnownStatement;
 use quorumsql_observe::stats::CloseReason;
 use tokio::sync::Notify;
 
+use self::records::{Aside, Connection, End, Records};
 use super::errand::Errand;
-use super::object::Risk;
-use super::record::{Finding, Outcome, Record};
+use super::record::{Finding, Record};
 use super::{Catalogs, View, reader};
 use crate::pool::{ConnectionRequest, Dialect, Holder, PooledConnection};
 
@@ -33,27 +30,11 @@ pub struct Hold<D: Dialect>(Option<Rc<RefCell<Held<D>>>>);
 
 struct Held<D: Dialect> {
     catalogs: Rc<Catalogs>,
-    /// The record of the connection that the session is using.
-    in_use: Option<Record>,
-    aside: Vec<(Record, Aside<D>)>,
-    /// The record of the connection that the task is cleaning, or uses for an errand.
-    cleaning: Option<Record>,
-    /// The records of connections that are gone, one for each catalog.
-    gone: Vec<Record>,
-    /// The connections whose verdict has found suspects, until the session takes them.
-    suspected: Vec<(Record, PooledConnection<D>, Finding)>,
-    has_lost_state: bool,
-    /// Wakes the task that [`attend`]s to `aside`, while there is one.
+    records: Records<PooledConnection<D>>,
+    /// Wakes the task that [`attend`]s to the connections that are aside, while there is one.
     task: Option<Rc<Notify>>,
-    /// Makes the session take a connection from `suspected`.
+    /// Makes the session take a connection whose verdict has found suspects.
     wake: Option<Box<dyn Fn()>>,
-}
-
-struct Aside<D: Dialect> {
-    connection: PooledConnection<D>,
-    /// False for a reader's connection: a session that is pinned there could not write.
-    may_pin: bool,
-    shows_state: bool,
 }
 
 /// What others need of a connection that is aside.
@@ -65,7 +46,43 @@ enum Need {
     Close,
 }
 
-impl<D: Dialect> Aside<D> {
+impl<D: Dialect> Connection for PooledConnection<D> {
+    fn has_waiter(&self) -> bool {
+        self.is_wanted()
+    }
+
+    fn born(&self) -> u64 {
+        D::born(self)
+    }
+
+    fn must_close(aside: &mut Aside<Self>, record: &Record) -> Option<CloseReason> {
+        let may_serve_reader = aside.can_run_errands(record) && aside.connection.is_last();
+        let connection = &mut aside.connection;
+        connection.follow_writer();
+        let is_given_up = connection.closes_on_release();
+        if !connection.is_alive() {
+            Some(CloseReason::Lost)
+        } else if connection.is_cut() {
+            Some(CloseReason::ServerOffline)
+        } else {
+            (record.must_give_way(is_given_up, !may_serve_reader))
+                .then_some(CloseReason::StoredCode)
+        }
+    }
+
+    fn end(mut self, end: End) {
+        match end {
+            End::Share => {
+                self.set_withheld(false);
+                self.release();
+            }
+            End::Clean => self.reset_or_close(),
+            End::Close(reason) => self.close(reason),
+        }
+    }
+}
+
+impl<D: Dialect> Aside<PooledConnection<D>> {
     /// Whether the connection stays with a living session although others need it.
     fn stays(&self, record: &Record) -> bool {
         record.has_call || self.shows_state
@@ -138,9 +155,11 @@ impl<D: Dialect> Hold<D> {
     /// Applies the verdicts that have come, and calls `look` unless the hold is empty.
     #[inline]
     fn with<T: Default>(&self, look: impl FnOnce(&mut Held<D>) -> T) -> T {
-        self.0
-            .as_ref()
-            .map_or_else(T::default, |held| look(held.borrow_mut().resolve()))
+        self.0.as_ref().map_or_else(T::default, |held| {
+            let held = &mut *held.borrow_mut();
+            held.records.resolve();
+            look(held)
+        })
     }
 
     /// Records that `connection` runs `statements` under an outdated verdict of `view`. A transaction
@@ -163,29 +182,20 @@ impl<D: Dialect> Hold<D> {
         let held = self.0.get_or_insert_with(|| {
             Rc::new(RefCell::new(Held {
                 catalogs: Rc::clone(catalogs),
-                in_use: None,
-                aside: Vec::new(),
-                cleaning: None,
-                gone: Vec::new(),
-                suspected: Vec::new(),
-                has_lost_state: false,
+                records: Records::new(),
                 task: None,
                 wake: None,
             }))
         });
-        let in_use = &mut held.borrow_mut().in_use;
-        in_use
-            .get_or_insert_with(|| Record::new(view))
-            .extend(catalogs, view, schema, statements, has_ddl);
+        let records = &mut held.borrow_mut().records;
+        (records.in_use(view)).extend(catalogs, view, schema, statements, has_ddl);
     }
 
     /// The ticket for the session's earlier statements on a writer, which its next must follow.
     #[inline]
     pub fn ticket(&self, view: &View) -> u64 {
         self.with(|held| {
-            let aside = held.aside.iter().filter(|(_, aside)| aside.may_pin);
-            let records = aside.map(|(record, _)| record).chain(&held.in_use);
-            records
+            (held.records.that_may_pin())
                 .filter(|record| record.is_of(view))
                 .fold(0, |newest, record| record.ticket.max(newest))
         })
@@ -194,7 +204,7 @@ impl<D: Dialect> Hold<D> {
     /// Whether the session's next statement must first [`Self::await_verdict`].
     #[inline]
     pub fn must_wait(&self) -> bool {
-        self.with(|held| held.awaited().is_some())
+        self.with(|held| held.records.awaited().is_some())
     }
 
     /// Waits until the session may go on, for at most `limit`.
@@ -202,7 +212,7 @@ impl<D: Dialect> Hold<D> {
         let began = Instant::now();
         while began.elapsed() < limit
             && let Some(attempt) =
-                self.with(|held| Some(next_attempt(&held.catalogs, held.awaited()?)))
+                self.with(|held| Some(next_attempt(&held.catalogs, held.records.awaited()?)))
         {
             attempt.await;
         }
@@ -211,13 +221,17 @@ impl<D: Dialect> Hold<D> {
     /// Whether the session must end, because a connection that is gone had state.
     #[inline]
     pub fn has_lost_state(&self) -> bool {
-        self.with(|held| held.has_lost_state)
+        self.with(|held| held.records.has_lost_state)
     }
 
     /// Notes that the session has no connection in use. One that it has not released is gone.
     #[inline]
     pub fn note_no_connection(&mut self) {
-        self.with(|held| held.in_use.take().map(|record| held.note_gone(record)));
+        self.with(|held| {
+            if let Some(record) = held.records.take_in_use() {
+                held.records.note_gone(record);
+            }
+        });
     }
 
     /// Has the function from `wake` called, now or later, when a connection needs a check. An
@@ -234,8 +248,8 @@ impl<D: Dialect> Hold<D> {
     #[inline]
     pub fn has_suspects_in(&self, is_meant: impl Fn(HostgroupId) -> bool) -> bool {
         self.with(|held| {
-            let mut suspected = held.suspected.iter();
-            suspected.any(|(_, connection, _)| is_meant(connection.hostgroup()))
+            let mut suspected = held.records.suspected();
+            suspected.any(|connection| is_meant(connection.hostgroup()))
         })
     }
 
@@ -247,30 +261,20 @@ impl<D: Dialect> Hold<D> {
         holder: &Rc<Holder>,
     ) -> Option<(PooledConnection<D>, Finding)> {
         let (suspected, is_over) = self.with(|held| {
-            held.in_use = None;
-            (held.suspected.pop(), held.is_over())
+            held.records.take_in_use();
+            (held.records.take_suspected(), held.records.is_over())
         });
         if is_over {
             self.discard();
         }
-        suspected.map(|(_, connection, finding)| (connection.attach(holder), finding))
+        suspected.map(|(connection, finding)| (connection.attach(holder), finding))
     }
 
     /// Takes out a connection that was set aside and can serve `request`.
     #[inline]
     pub fn take(&mut self, request: &ConnectionRequest<'_, D>) -> Option<PooledConnection<D>> {
         let held = &mut *self.0.as_ref()?.borrow_mut();
-        // A verdict may have come while the request waited. It counts again after the request.
-        let suspected = held
-            .suspected
-            .extract_if(.., |(_, connection, _)| connection.serves(request));
-        let aside = held
-            .aside
-            .extract_if(.., |(_, aside)| aside.connection.serves(request));
-        let (record, connection) = (suspected.map(|(record, connection, _)| (record, connection)))
-            .chain(aside.map(|(record, aside)| (record, aside.connection)))
-            .next()?;
-        held.in_use = Some(record);
+        let connection = (held.records).take_back(|connection| connection.serves(request))?;
         Some(connection.attach(request.holder))
     }
 
@@ -281,11 +285,11 @@ impl<D: Dialect> Hold<D> {
             return connection.release();
         };
         let held = &mut *shared.borrow_mut();
-        let Some(record) = held.in_use.take() else {
+        let Some(record) = held.records.take_in_use() else {
             return connection.release();
         };
         if D::evidence(&mut connection).judge().is_err() {
-            return held.note_gone(record);
+            return held.records.note_gone(record);
         }
         connection.detach();
         let aside = Aside {
@@ -293,10 +297,11 @@ impl<D: Dialect> Hold<D> {
             may_pin,
             shows_state: false,
         };
-        held.aside.push((record, aside));
-        if let Some(task) = &held.resolve().task {
+        held.records.set_aside(record, aside);
+        held.records.resolve();
+        if let Some(task) = &held.task {
             task.notify_one();
-        } else if !held.aside.is_empty() {
+        } else if held.records.first_aside().is_some() {
             let woken = Rc::clone(held.task.insert(Rc::default()));
             driver::spawn(attend(Rc::clone(shared), woken));
         }
@@ -314,9 +319,12 @@ async fn attend<D: Dialect>(shared: Rc<RefCell<Held<D>>>, woken: Rc<Notify>) {
     let hold = Hold(Some(shared));
     let has_session = || hold.0.iter().any(|shared| Rc::strong_count(shared) > 1);
     while let Some(attempt) =
-        hold.with(|held| Some(next_attempt(&held.catalogs, &held.aside.first()?.0)))
+        hold.with(|held| Some(next_attempt(&held.catalogs, held.records.first_aside()?)))
     {
-        let Some((aside, need)) = hold.with(|held| held.take_needed(has_session())) else {
+        let need = |record: &Record, aside: &Aside<PooledConnection<D>>| {
+            aside.take_need(record, has_session())
+        };
+        let Some((aside, need)) = hold.with(|held| held.records.begin_cleaning(need)) else {
             tokio::select! {
                 () = attempt => {}
                 () = woken.notified() => {}
@@ -325,11 +333,7 @@ async fn attend<D: Dialect>(shared: Rc<RefCell<Held<D>>>, woken: Rc<Notify>) {
         };
         let may_pin = aside.may_pin;
         let kept = aside.meet(need, worker.ticker(), has_session()).await;
-        hold.with(|held| match (held.cleaning.take(), kept) {
-            (Some(record), Some(aside)) => held.aside.push((record, aside)),
-            (Some(record), None) if may_pin => held.note_gone(record),
-            _ => {}
-        });
+        hold.with(|held| held.records.end_cleaning(kept, may_pin));
     }
     hold.with(|held| {
         held.task = None;
@@ -353,84 +357,8 @@ fn next_attempt(catalogs: &Rc<Catalogs>, record: &Record) -> impl Future<Output 
 }
 
 impl<D: Dialect> Held<D> {
-    /// A record without whose verdict the session runs nothing.
-    fn awaited(&self) -> Option<&Record> {
-        // Under endless DDL, a busy caller would otherwise never let its connection go.
-        let overdue = (self.aside.iter()).filter(|(record, aside)| {
-            aside.connection.is_wanted() && record.has_outlasted_verdict()
-        });
-        let taken = self.gone.iter().chain(&self.cleaning);
-        let mut records = taken.chain(overdue.map(|(record, _)| record));
-        records.find(|record| record.has_write)
-    }
-
-    /// Whether the session has nothing more to learn from the hold.
-    fn is_over(&self) -> bool {
-        let has_connections = !self.aside.is_empty() || !self.suspected.is_empty();
-        !has_connections && self.cleaning.is_none() && self.gone.is_empty() && !self.has_lost_state
-    }
-
-    /// Takes out a connection of which another client or the reader needs something.
-    fn take_needed(&mut self, has_session: bool) -> Option<(Aside<D>, Need)> {
-        let (at, need) = (self.aside.iter().enumerate())
-            .find_map(|(at, (record, aside))| Some((at, aside.take_need(record, has_session)?)))?;
-        let (record, aside) = self.aside.remove(at);
-        self.cleaning = Some(record);
-        Some((aside, need))
-    }
-
-    #[cold]
-    fn resolve(&mut self) -> &mut Self {
-        for (record, mut aside) in std::mem::take(&mut self.aside) {
-            let is_in_the_way = !(aside.can_run_errands(&record) && aside.connection.is_last());
-            let connection = &mut aside.connection;
-            connection.follow_writer();
-            let is_given_up = connection.closes_on_release();
-            let reason = if !connection.is_alive() {
-                Some(CloseReason::Lost)
-            } else if connection.is_cut() {
-                Some(CloseReason::ServerOffline)
-            } else {
-                (record.must_give_way(is_given_up, is_in_the_way))
-                    .then_some(CloseReason::StoredCode)
-            };
-            if let Some(reason) = reason {
-                aside.connection.close(reason);
-                self.note_gone(record);
-                continue;
-            }
-            match record.verdict(D::born(connection)) {
-                None => self.aside.push((record, aside)),
-                Some(Outcome::Found(finding)) if aside.may_pin => {
-                    self.suspected.push((record, aside.connection, finding));
-                }
-                Some(Outcome::Clean) if !aside.shows_state => {
-                    connection.set_withheld(false);
-                    aside.connection.release();
-                }
-                Some(_) => aside.connection.reset_or_close(),
-            }
-        }
-        self.gone.retain(|record| {
-            let verdict = record.verdict(u64::MAX);
-            // Dynamic SQL proves no loss: most of it leaves nothing.
-            self.has_lost_state |=
-                matches!(&verdict, Some(Outcome::Found(it)) if it.code.risk() > Risk::Dynamic);
-            verdict.is_none()
-        });
-        self
-    }
-
-    fn note_gone(&mut self, record: Record) {
-        let is_same = |known: &&mut Record| Arc::ptr_eq(&known.database, &record.database);
-        match self.gone.iter_mut().find(is_same) {
-            Some(known) => known.merge(&record),
-            None => self.gone.push(record),
-        }
-    }
-
     fn wake_if_suspected(&self) {
-        if !self.suspected.is_empty() {
+        if self.records.suspected().next().is_some() {
             self.wake.iter().for_each(|wake| wake());
         }
     }
