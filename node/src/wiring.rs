@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use futures::FutureExt as _;
 use quorumsql_admin::AdminServer;
 use quorumsql_ai as ai;
 use quorumsql_dataplane::DataPlane;
@@ -244,7 +243,12 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     if let Some(applier) = applier {
         let (apply, in_force) = applier.start(admin, life.clone());
         tasks.spawn(boxed(apply));
-        tasks.spawn(boxed(in_force.then(|()| open)));
+        // `ctl setup` names a missing grant, but nobody runs that for a file.
+        let dataplane = operator.dataplane.clone();
+        tasks.spawn(boxed(async move {
+            in_force.await;
+            tokio::join!(open, dataplane.log_missing_grants());
+        }));
     } else {
         tasks.spawn(boxed(open));
     }

@@ -3,6 +3,7 @@
 mod cutovers;
 mod databases;
 mod drains;
+mod grants;
 mod logins;
 mod logs;
 mod statistics;

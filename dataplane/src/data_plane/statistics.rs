@@ -333,6 +333,12 @@ impl DataPlane {
         self.plane.shared.databases.unread()
     }
 
+    /// The catalogs in use with code that no account may read.
+    #[must_use]
+    pub fn ungranted_catalogs(&self) -> Vec<quorumsql_servers::sharing::UnreadCatalog> {
+        self.plane.shared.databases.ungranted()
+    }
+
     /// The warnings that servers have sent with recent logins.
     pub fn login_warnings(&self) -> Vec<(quorumsql_servers::login_warnings::WarnedLogin, String)> {
         self.plane.shared.dialer.login_warnings.current()

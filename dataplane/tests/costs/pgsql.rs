@@ -18,7 +18,9 @@ const SCHEMA: &str = "ALTER ROLE demo NOSUPERUSER; SET ROLE demo;
     CREATE TABLE orders (id serial PRIMARY KEY, note text);
     CREATE TABLE notes AS SELECT 'a' AS tenant;
     ALTER TABLE notes ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
-    CREATE POLICY own ON notes USING (tenant = current_setting('app.tenant', true))";
+    CREATE POLICY own ON notes USING (tenant = current_setting('app.tenant', true));
+    CREATE FUNCTION enter(tenant text) RETURNS text LANGUAGE sql
+      AS $$ SELECT set_config('app.tenant', tenant, false) $$";
 
 /// A cached sequence changes the costs of all writes in the database, so only the pattern about
 /// sequences has one.
@@ -29,7 +31,7 @@ const READ: &str = "SELECT count(*) FROM orders";
 const READ_NOTES: &str = "SELECT count(*) FROM notes";
 const SET_TENANT: &str = "SET LOCAL app.tenant = 'a'";
 
-const PATTERNS: [Pattern; 13] = [
+const PATTERNS: [Pattern; 14] = [
     Pattern {
         name: "Reads with a parameter",
         clients: Clients::Four,
@@ -93,6 +95,11 @@ const PATTERNS: [Pattern; 13] = [
             READ_NOTES,
             "COMMIT",
         ],
+    },
+    Pattern {
+        name: "New clients: a function sets `app.tenant` for the session",
+        clients: Clients::PerRequest,
+        request: &["SELECT enter($1)", READ_NOTES],
     },
     Pattern {
         name: "New clients: `BEGIN`, a read, then `SET LOCAL app.tenant`",

@@ -119,6 +119,39 @@ const CASES: &[(&[&str], &str, &[&str], u64)] = &[
         ],
         0,
     ),
+    // A column of a cursor is named like a setting. A transaction's mode is left by an early return.
+    (
+        &[
+            "CREATE TABLE users AS SELECT 1 AS id, '+09:00' AS time_zone",
+            "CREATE PROCEDURE zones() BEGIN DECLARE c CURSOR FOR SELECT id, time_zone FROM users; SET time_zone = '+09:00'; END",
+            "CREATE PROCEDURE report() body: BEGIN SET TRANSACTION READ ONLY; LEAVE body; START TRANSACTION; END",
+        ],
+        "shared",
+        &[
+            "A CALL zones()",
+            "A SELECT @@time_zone FROM t",
+            "B SELECT @@time_zone FROM t",
+            "A CALL report()",
+            "A SELECT 1 + 1",
+            "B DELETE FROM t",
+        ],
+        0,
+    ),
+    // MySQL's routines keep the type that a variable had at their first call.
+    (
+        &["CREATE PROCEDURE signs() INSERT INTO t (v) VALUES (IFNULL(@who, 0))"],
+        "shared",
+        &[
+            "A CALL signs()",
+            "A SELECT v FROM t",
+            "B BEGIN",
+            "B SET @who = 'ann'",
+            "B CALL signs()",
+            "B COMMIT",
+            "A SELECT v FROM t",
+        ],
+        0,
+    ),
     // `information_schema` shows this assignment as part of a string.
     (
         &[
@@ -277,6 +310,8 @@ async fn any_product(server: u16, waiting_ddl: &'static str) {
             crate::firewall::the_whitelist_holds_under_a_default_that_changes(server).await
     );
     step!(only_a_grant_makes_an_empty_answer_a_proof(&start(), server).await);
+    step!(plain_triggers_cost_no_reset(server).await);
+    step!(code_that_no_account_sees_reaches_no_other_client(server).await);
     step!(users_share_four_catalog_connections(server).await);
     stage!(ddl_that_waits_is_noticed_at_its_end(&start(), server, waiting_ddl).await);
     step!(temporary_tables_cause_no_read(&start(), server, waiting_ddl).await);
@@ -579,6 +614,89 @@ async fn temporary_tables_cause_no_read(proxy: &Proxy, server: u16, ddl: &'stati
     )
     .await;
     close(client).await;
+    close(admin).await;
+}
+
+fn resets(proxy: &Proxy) -> u64 {
+    proxy.plane.stats().sessions(Protocol::Mysql).resets
+}
+
+async fn plain_triggers_cost_no_reset(server: u16) {
+    let mut admin = direct(server).await;
+    run(&mut admin, &ANEW).await;
+    let trigger = "CREATE TRIGGER pads BEFORE INSERT ON t FOR EACH ROW \
+        BEGIN DECLARE padded TEXT; SET padded = LPAD(NEW.v, 3, '0'); SET NEW.v = padded; END";
+    run(&mut admin, &[trigger]).await;
+    let proxy = Setup::sharing(server).start();
+    let mut clients = [proxy.client().await, proxy.client().await];
+    let mut resets_after_round = async || {
+        for client in &mut clients {
+            run(client, &["INSERT INTO t (v) VALUES ('7')"]).await;
+        }
+        resets(&proxy)
+    };
+    // A statement that comes before the first verdict is followed by a reset.
+    let is_free = async || resets_after_round().await == resets_after_round().await;
+    eventually(
+        "a round without a reset",
+        Polling::every_ms(20, PATIENCE),
+        is_free,
+    )
+    .await;
+    for client in clients.into_iter().chain([admin]) {
+        close(client).await;
+    }
+}
+
+/// MySQL lists no trigger to this account, and MariaDB only their names.
+async fn code_that_no_account_sees_reaches_no_other_client(server: u16) {
+    let mut admin = direct(server).await;
+    run(&mut admin, &ANEW).await;
+    let objects = [
+        "CREATE USER plain@'%' IDENTIFIED BY 'plain'",
+        "GRANT SELECT, INSERT ON demo.* TO plain@'%'",
+        "CREATE FUNCTION takes() RETURNS INT NO SQL RETURN GET_LOCK('job', 0)",
+        "CREATE VIEW job AS SELECT takes()",
+        "CREATE TRIGGER claims BEFORE INSERT ON t FOR EACH ROW DO takes()",
+    ];
+    run(&mut admin, &objects).await;
+    let setup = Setup {
+        users: vec![("plain".into(), "plain".into())],
+        ..Setup::sharing(server)
+    };
+    let proxy = setup.start();
+    let log_in = async || Conn::new(proxy.quiet_options("plain")).await.unwrap();
+    let polling = Polling::every_ms(20, PATIENCE);
+    let is_free = "SELECT IS_FREE_LOCK('job')";
+    let mut a = log_in().await;
+    let mut b = log_in().await;
+    eventually("the verdict", polling, async || {
+        run(&mut a, &["SELECT v FROM t"]).await;
+        !proxy.plane.ungranted_catalogs().is_empty()
+    })
+    .await;
+    let cause = proxy.plane.ungranted_catalogs().remove(0).cause;
+    assert!(cause.contains("GRANT TRIGGER, SHOW VIEW"), "{cause}");
+    for takes in ["INSERT INTO t (v) VALUES ('a')", "SELECT * FROM job"] {
+        run(&mut a, &[takes]).await;
+        assert_eq!(text(&mut a, is_free).await, "0", "{takes}");
+        assert_eq!(text(&mut b, is_free).await, "1", "{takes}");
+    }
+    let before = resets(&proxy);
+    for client in [&mut a, &mut b] {
+        run(client, &["SELECT v FROM t"]).await;
+    }
+    assert_eq!(resets(&proxy), before, "a read of a table runs no code");
+    run(&mut a, &["SELECT * FROM job"]).await;
+    a.reset().await.unwrap();
+    assert_eq!(text(&mut admin, is_free).await, "1");
+    run(&mut a, &["SELECT * FROM job"]).await;
+    close(a).await;
+    eventually("the end of the lock", polling, async || {
+        equal(text(&mut admin, is_free).await, "1")
+    })
+    .await;
+    close(b).await;
     close(admin).await;
 }
 

@@ -24,6 +24,8 @@ const REMEMBERS: &str = "CREATE FUNCTION remember() RETURNS trigger LANGUAGE plp
 const PINS: &str = "CREATE FUNCTION remember() RETURNS trigger LANGUAGE plpgsql AS $$
     BEGIN PERFORM set_config('app.' || 'last', new.tenant, false); RETURN new; END $$;
     CREATE TRIGGER remembers BEFORE INSERT ON docs FOR EACH ROW EXECUTE FUNCTION remember()";
+const CLEARS: &str = "CREATE FUNCTION clears(condition text) RETURNS void LANGUAGE plpgsql AS $$
+    BEGIN EXECUTE 'UPDATE docs SET at = NULL WHERE ' || condition; END $$";
 const LAST: &str = "SELECT current_setting('app.last', true)";
 
 /// The objects, the expected `verdict`, the steps of the clients A and B, and how many sessions are
@@ -91,6 +93,35 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
             "B SELECT current_setting('app.last', true)",
             "A SHOW app.last",
         ],
+        0,
+    ),
+    // No text says that these tables are temporary.
+    (
+        "CREATE FUNCTION stage() RETURNS void LANGUAGE plpgsql SET search_path = pg_temp, public AS 'BEGIN CREATE TABLE work AS TABLE docs; END';
+         CREATE FUNCTION copies(place text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('CREATE TABLE %I.work ()', place); END $$",
+        "shared",
+        &["A SELECT stage()", "B TABLE work", "B SELECT copies('pg_temp')", "A SELECT tenant FROM work", "B TABLE work"],
+        2,
+    ),
+    // Only an argument names the setting, or the function that makes it.
+    (
+        "CREATE FUNCTION runs(command text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE command; END';
+         CREATE FUNCTION enter() RETURNS text LANGUAGE sql AS $$ SELECT set_config('app.last', 'mine', false) $$;
+         CREATE FUNCTION calls(name text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('SELECT %I()', name); END $$",
+        "shared",
+        &[
+            "A SELECT runs('SET app.t = 7')",
+            "B SELECT calls('enter')",
+            "A SELECT current_setting('app.t', true), current_setting('app.last', true)",
+            "B SELECT current_setting('app.t', true), current_setting('app.last', true)",
+        ],
+        0,
+    ),
+    // No question follows a composed write, and DISCARD ALL ends its lock all the same.
+    (
+        CLEARS,
+        "shared",
+        &["A SELECT clears('pg_try_advisory_lock(9)')", "A DISCARD ALL", "A SELECT count(*) FROM pg_locks WHERE objid = 9"],
         0,
     ),
     ("CREATE VIEW last AS SELECT lastval()", "kept", &["A INSERT INTO docs DEFAULT VALUES", "B TABLE last", "A TABLE last"], 2),
@@ -249,6 +280,24 @@ async fn clients_see_what_they_see_directly() {
         )
         .await;
     }
+}
+
+#[test]
+async fn what_no_question_shows_ends_with_its_client() {
+    let server = start();
+    let _made = server.root("demo", &format!("{ANEW}{CLEARS}"));
+    let locks = "SELECT count(*) FROM pg_locks WHERE objid = 9";
+    let plane = Setup::writer(&server, 1).start();
+    let a = plane.client().await;
+    let b = plane.client().await;
+    run(&a, "SELECT clears('pg_try_advisory_lock(9)')").await;
+    assert_eq!(one(&a, locks).await, "1");
+    assert_eq!(one(&b, locks).await, "0");
+    run(&a, "SELECT clears('pg_try_advisory_lock(9)')").await;
+    drop(a);
+    let is_free = async || server.root("demo", locks).trim() == "0";
+    eventually("the end of the lock", POLLING, is_free).await;
+    assert_eq!(plane.opened(), 1);
 }
 
 #[test]

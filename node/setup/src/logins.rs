@@ -389,8 +389,8 @@ impl Subject<'_> {
                 let of_scope =
                     |scope: &String| to_monitor(&format!("{CATALOG_PRIVILEGES} ON {scope}.*"));
                 let message = format!(
-                    "no account sees the triggers and views of {}, so session state that they \
-                     leave could reach another client of {who}",
+                    "no account sees the triggers and views of {}, so connections are reset between \
+                     the clients of {who}, who can lose the session state that such code leaves",
                     schemas.join(", ")
                 );
                 grant(

@@ -23,6 +23,7 @@ const KINDS = {
     "server_shunned",
     "pool_full",
     "catalog_unread",
+    "grant_missing",
     "server_logins_refused",
     "server_warning",
     "replica_lagging",

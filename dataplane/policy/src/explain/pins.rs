@@ -51,7 +51,7 @@ pub(super) fn explain(
     let (code, cause) = (sharing == UserSharing::Verified)
         .then(|| of_stored_code(databases, session, side.writer_of(hostgroup), facts))
         .flatten()
-        .unwrap_or_else(|| (CodeEffects::of_suspects(&facts.suspects), None));
+        .unwrap_or_else(|| (CodeEffects::of_blocks(facts), None));
     let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
     let of_user = (sharing == UserSharing::Never).then_some(Pin::User);
     reasons.extend(PinSet::of(of_user.or(code.pin()).as_slice()).names());

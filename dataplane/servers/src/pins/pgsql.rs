@@ -50,7 +50,7 @@ impl PinSet {
     /// The pin that the server's answer about `suspect` can cause.
     pub fn of_suspect(suspect: &Suspect) -> Self {
         Self::of(match suspect {
-            Suspect::Temporary => &[Pin::Temporary],
+            Suspect::Temporary | Suspect::Created => &[Pin::Temporary],
             Suspect::AdvisoryLock => &[Pin::AdvisoryLock],
             Suspect::Listen => &[Pin::Listen],
             Suspect::Prepare => &[Pin::Prepare],

@@ -84,6 +84,7 @@ pub use connection::holder::{CutServers, Holder};
 pub(crate) use connection::linger::await_close;
 pub use connection::linger::close_and_wait;
 pub use connection::moving::PoolShare;
+pub use connection::residue::{Owner, Residue};
 pub use error::AcquireError;
 pub(crate) use idle::claims::CLAIMED_DATABASES;
 pub(crate) use idle::loans::Lender;
@@ -181,6 +182,11 @@ pub trait Dialect: Sized + 'static {
     /// Clears all session state, so that the backend can serve another client. `false` or a timeout
     /// closes the connection.
     fn reset(backend: &mut Self::Backend) -> impl Future<Output = bool>;
+
+    /// The mark of stored code that has run on the backend. [`Self::reset`] removes it.
+    fn residue(_backend: &Self::Backend) -> Option<&Residue> {
+        None
+    }
 
     /// Whether [`Self::reset`] removes all that unknown stored code can leave, so that the backend is as
     /// good as new. PostgreSQL keeps the names of custom settings, and the variables of libraries and

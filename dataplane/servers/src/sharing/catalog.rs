@@ -7,7 +7,7 @@ use quorumsql_config::Protocol;
 use quorumsql_wire::sql::StatementClass::{Call, Ddl, LockingRead, Other, Read, Write};
 use quorumsql_wire::sql::{
     Code, DefinedRoutine, Definition, Effects, Lifelong, NameKey, Names, StatementFacts, Suspect,
-    note_pgsql_call,
+    Suspects, note_pgsql_call,
 };
 
 use super::dependents::Dependents;
@@ -27,6 +27,11 @@ pub(super) struct Schema {
     pub(super) lifelong: BTreeSet<LifelongPin>,
     /// Why the list of objects may be incomplete, and how to fix that.
     pub(super) problem: Option<String>,
+    /// The state that a function may leave, and that no question shows without its name. Dynamic SQL
+    /// may call any function.
+    callable: Suspects,
+    /// PostgreSQL: a function computes the name of a setting.
+    has_unnamed_setting: bool,
 }
 
 /// Where a catalog comes from.
@@ -36,7 +41,7 @@ pub enum CatalogSource {
     /// stays in its session's [`Hold`](super::Hold), where the first verdict judges its statements.
     #[default]
     NeverRead,
-    /// The accounts lack a grant. Sessions share connections on trust, but each call pins.
+    /// The accounts lack a grant. Each statement needs a reset, and each call pins.
     NotGranted,
     /// A server has listed its code, so the catalog has every routine that a client can call.
     Read,
@@ -157,6 +162,15 @@ impl Catalog {
             schema.objects.extend(listed.clone());
         }
         if let Some(key) = &object.key {
+            let is_unlisted = |suspect: &&Suspect| match suspect {
+                Suspect::Setting(name) => name.contains('.'),
+                Suspect::Variable(_) | Suspect::Table { .. } | Suspect::Lock(_) => {
+                    !object.is_procedure
+                }
+                _ => false,
+            };
+            (schema.callable).extend(effects.suspects.iter().filter(is_unlisted).cloned());
+            schema.has_unnamed_setting |= effects.keeps == Some(Lifelong::Setting);
             let cause = Some(index);
             (self.routines.entry(key.clone()).or_default()).add(&Reached { effects, cause });
             (self.routines_by_name).add(object, &object.behind, Runs::Always, &implicit);
@@ -213,6 +227,11 @@ impl Catalog {
     /// Whether the schema with this key has been read, and may have code that no account sees.
     fn has_problem(&self, schema: &str) -> bool {
         (self.schemas.get(schema)).is_some_and(|schema| schema.problem.is_some())
+    }
+
+    /// The problem of the first MySQL schema that may have code which no account sees.
+    pub(super) fn missing_grant(&self) -> Option<&str> {
+        (self.schemas.values()).find_map(|schema| schema.problem.as_deref())
     }
 
     /// Whether dynamic SQL may call a routine whose state the server can neither show nor reset.
@@ -401,11 +420,12 @@ impl Catalog {
         facts: &StatementFacts,
         mut calls: CodeEffects,
     ) -> CodeEffects {
-        // The reset after dynamic SQL would take the state of triggers that only the first verdict shows.
+        calls.needs_reset |= facts.needs_reset || !facts.suspects.is_empty();
+        // The full check would take the state of triggers that only the first verdict shows.
         if !self.is_never_read() {
             calls.suspects.join(&facts.suspects);
         }
-        self.with_implicit(calls, || self.reached(schema, facts))
+        self.with_implicit(schema, calls, || self.reached(schema, facts))
     }
 
     /// Judges a statement with its calls, where the same is known of all `missing` routines.
@@ -425,22 +445,43 @@ impl Catalog {
     /// with these names: views, policies, and code that no name reveals.
     #[inline]
     pub fn judge_plan(&self, names: &Names, calls: CodeEffects) -> CodeEffects {
-        self.with_implicit(calls, || self.reach.of(("", &[]), names, Runs::Always))
+        self.with_implicit("", calls, || self.reach.of(("", &[]), names, Runs::Always))
     }
 
     #[inline]
     fn with_implicit(
         &self,
+        schema: &str,
         mut all: CodeEffects,
         reached: impl FnOnce() -> Reached,
     ) -> CodeEffects {
         if !self.has_no_hidden_code() {
             all = all.with(&reached().effects);
         }
-        if all.suspects.has(&Suspect::Anything) && self.may_hide_state() {
-            all.keeps_implicitly.get_or_insert(Lifelong::Library);
+        all.needs_reset |= self.source == CatalogSource::NotGranted;
+        if all.suspects.has_dynamic_sql() {
+            self.add_composed_calls(schema, &mut all);
         }
         all
+    }
+
+    /// Adds what the functions of `schema` may leave to the effects of dynamic SQL.
+    #[cold]
+    fn add_composed_calls(&self, schema: &str, all: &mut CodeEffects) {
+        let runs_anything = all.suspects.has(&Suspect::Anything);
+        if runs_anything && self.may_hide_state() {
+            all.keeps_implicitly.get_or_insert(Lifelong::Library);
+        }
+        let Some(known) = self.schemas.get(&*schema_key(schema)) else {
+            return;
+        };
+        // PostgreSQL, whose schema has no name here, shows a call in a composed write as `Anything`.
+        if runs_anything || !schema.is_empty() {
+            all.suspects.join(&known.callable);
+        }
+        if known.has_unnamed_setting && all.suspects.has(&Suspect::ComposedCall) {
+            all.keeps_implicitly.get_or_insert(Lifelong::Setting);
+        }
     }
 
     fn reached(&self, schema: &str, facts: &StatementFacts) -> Reached {

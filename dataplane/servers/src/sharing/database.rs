@@ -1,7 +1,7 @@
 //! The per-database state that all workers of a node share: the catalog, and the requests for a
 //! newer one.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
@@ -53,6 +53,8 @@ pub struct Databases {
     quotas: Mutex<HashMap<(Protocol, ServerAddress), Arc<Quota>>>,
     /// Entries have been dropped, so a new entry's database may have been in use before.
     has_forgotten: AtomicBool,
+    /// The writer hostgroups whose missing grant has been logged.
+    logged_grants: Mutex<HashSet<(Protocol, HostgroupId)>>,
     /// The thread that judges catalogs, one at a time, so that workers are not held up.
     pub(super) judging: Hashing,
 }
@@ -109,6 +111,15 @@ impl Database {
         Some(UnreadCatalog {
             key: self.key.clone(),
             cause: state.explanation(now)?,
+        })
+    }
+
+    fn ungranted(&self) -> Option<UnreadCatalog> {
+        let state = self.state.lock();
+        let cause = state.missing_grant().filter(|_| state.reader.has_task())?;
+        Some(UnreadCatalog {
+            key: self.key.clone(),
+            cause: cause.into(),
         })
     }
 
@@ -272,6 +283,26 @@ impl Databases {
         let mut unread: Vec<_> = unread.collect();
         unread.sort_by(|a, b| a.key.cmp(&b.key));
         unread
+    }
+
+    /// The catalogs in use with code that no account may read, sorted by key. Each cause has the GRANT.
+    pub fn ungranted(&self) -> Vec<UnreadCatalog> {
+        let keys: Vec<_> = self.all.lock().keys().cloned().collect();
+        let serving = keys.iter().filter_map(|key| self.known(key));
+        let mut ungranted: Vec<_> = serving.filter_map(|entry| entry.ungranted()).collect();
+        ungranted.sort_by(|a, b| a.key.cmp(&b.key));
+        ungranted
+    }
+
+    /// Logs which GRANT would let the node read the stored code behind `hostgroup`, once for each.
+    pub fn log_missing_grant(&self, protocol: Protocol, hostgroup: HostgroupId, cause: &str) {
+        if self.logged_grants.lock().insert((protocol, hostgroup)) {
+            tracing::warn!(
+                hostgroup = hostgroup.0,
+                cause,
+                "a grant is missing, so connections are reset between clients, and a client can lose the state that a trigger or view has left"
+            );
+        }
     }
 
     /// The rows of `stats_*_sharing`: one for each database, or for each MySQL schema that

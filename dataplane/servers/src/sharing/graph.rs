@@ -56,12 +56,12 @@ pub(super) struct Node<'o> {
 }
 
 impl<'o> Node<'o> {
-    fn new(object: &'o Object) -> Self {
+    fn new(protocol: Protocol, object: &'o Object) -> Self {
         let suspected = object.code.suspects.iter().next().map(Suspect::reason);
         let reason = object.code.keeps.map(Lifelong::reason).or(suspected);
         Self {
             object,
-            effects: CodeEffects::of(&object.code),
+            effects: CodeEffects::of(protocol, &object.code),
             reason: reason.map(str::to_owned),
         }
     }
@@ -115,7 +115,10 @@ pub(super) fn spread(protocol: Protocol, objects: &[Object]) -> (Vec<Node<'_>>, 
             callers.entry(callee).or_default().push(index);
         }
     }
-    let mut nodes: Vec<_> = objects.iter().map(Node::new).collect();
+    let mut nodes: Vec<_> = objects
+        .iter()
+        .map(|object| Node::new(protocol, object))
+        .collect();
     pin_users_of_connection_ids(&mut nodes);
     spread_to_callers(&mut nodes, &callers, (0..objects.len()).collect());
     for node in &mut nodes {

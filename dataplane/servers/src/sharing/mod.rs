@@ -1,8 +1,13 @@
 //! Finds the session state that stored code leaves, so that sessions can share connections.
 //!
 //! Triggers, policies, views, defaults and routines can leave state that a statement's text does not
-//! show. Reading their code tells what they *may* leave, never what they have left. So **a suspicion
-//! costs a question, and only the server's answer pins**:
+//! show. **Only a reset clears a connection for another client.** Code is *plain* if it has none of a
+//! short list of words (`plain` in the wire crate), and reaches only plain code. Any other code, and
+//! code that no account may read, leaves a [`Residue`](crate::pool::Residue) on its connection.
+//!
+//! The rest serves the client that has run the code, which must keep its state. Reading code tells what
+//! it *may* leave, never what it has left. So **a suspicion costs a question, and only the server's
+//! answer pins**:
 //!
 //! 1. **Suspect.** The catalog gives each statement its [`CodeEffects`]: the kinds of state that its
 //!    code may leave, with their names where the code has them. Such a statement runs on the writer,
@@ -12,8 +17,7 @@
 //! 3. **Follow.** What is there is treated like the client's own: a setting follows the session, and a
 //!    lock or temporary table pins it until that is gone. If nothing is there, the connection is shared.
 //!
-//! Dynamic SQL is judged by its literal parts. Its other parts are not trusted, so the connection is reset
-//! before another client gets it. State that no question can show pins without one, and is listed as a [`LifelongPin`].
+//! Dynamic SQL is judged by its literal parts, and may call any function. State that no question can show pins without one, and is listed as a [`LifelongPin`].
 //!
 //! Step 1 can be late. A statement has no verdict if the catalog is unread or too old
 //! (`state::Verdict`), lacks a routine that it calls, or is in doubt after DDL (`pgsql::ddl`,
@@ -24,8 +28,7 @@
 //!
 //! Until the verdict, the session's [`Hold`] therefore keeps the connection from other clients. If one
 //! of them needs it, the server is asked for all that needs no name, and the connection is reset. The
-//! session then ends if the verdict shows that it may have lost state. Only a missing grant lets
-//! sessions share connections without a catalog.
+//! session then ends if the verdict shows that it may have lost state.
 //!
 //! ```text
 //! session ─► Lookup ─► View (per worker) ─► Database (per node) ◄─ reader ─► mysql, pgsql
@@ -116,7 +119,7 @@ pub struct LifelongPin {
     pub remedy: &'static str,
 }
 
-/// A catalog in use whose reader fails or hangs, so that connections are cleaned between clients.
+/// A catalog in use whose reader fails, hangs or lacks a grant, so that connections are cleaned between clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UnreadCatalog {
     /// The catalog.

@@ -1,7 +1,7 @@
 //! The objects of a database that contain code, and what their code does to a session.
 
 use quorumsql_config::Protocol;
-use quorumsql_wire::sql::{Code, Lifelong, NameKey, Suspects};
+use quorumsql_wire::sql::{Code, Lifelong, NameKey, StatementFacts, Suspects};
 
 use crate::pins::Pin;
 
@@ -37,6 +37,8 @@ pub(super) struct Object {
     pub(super) types: Vec<u32>,
     /// The object's dynamic SQL is known to do no more than read and write tables.
     pub(super) is_vouched: bool,
+    /// MySQL: only a CALL runs the object.
+    pub(super) is_procedure: bool,
     /// PostgreSQL runs the object when a connection is opened.
     pub(super) is_login_trigger: bool,
     /// PostgreSQL evaluates a call of the function once and keeps the value in the plan.
@@ -55,6 +57,7 @@ impl Object {
             behind: self.behind.clone(),
             code: Code {
                 writes: true,
+                needs_reset: self.code.needs_reset,
                 names: self.code.names.clone(),
                 qualifiers: self.code.qualifiers.clone(),
                 ..Code::default()
@@ -67,6 +70,14 @@ impl Object {
 /// The effects of stored code, including all that it runs. See [`Code`] for the fields.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CodeEffects {
+    /// The code is not plain, so its connection must be reset before another client gets it.
+    pub needs_reset: bool,
+    /// MySQL: the same holds unless the server reports that no system variable has changed.
+    pub sets_names: bool,
+    /// MySQL: the user variables whose types a routine keeps from its first call on a connection.
+    pub typed_variables: Suspects,
+    /// PostgreSQL: the settings that called code reads before it sets them.
+    pub read_settings: Suspects,
     /// The state that the server must be asked about.
     pub suspects: Suspects,
     /// The code itself, or a routine that it calls, pins its session.
@@ -99,8 +110,19 @@ pub(super) enum Risk {
 }
 
 impl CodeEffects {
-    pub(super) fn of(code: &Code) -> Self {
+    pub(super) fn of(protocol: Protocol, code: &Code) -> Self {
+        let reads_of = |wanted| {
+            if protocol == wanted {
+                code.reads.clone()
+            } else {
+                Suspects::default()
+            }
+        };
         Self {
+            needs_reset: code.needs_reset || !code.suspects.is_empty(),
+            sets_names: code.sets_names,
+            typed_variables: reads_of(Protocol::Mysql),
+            read_settings: reads_of(Protocol::Pgsql),
             suspects: code.suspects.clone(),
             keeps: code.keeps,
             writes: code.writes,
@@ -113,11 +135,12 @@ impl CodeEffects {
         }
     }
 
-    /// The effects of code that may leave the `suspects`, and does nothing else.
+    /// The effects of a statement's own `DO` blocks, without the code that they run.
     #[must_use]
-    pub fn of_suspects(suspects: &Suspects) -> Self {
+    pub fn of_blocks(facts: &StatementFacts) -> Self {
         Self {
-            suspects: suspects.clone(),
+            needs_reset: facts.needs_reset || !facts.suspects.is_empty(),
+            suspects: facts.suspects.clone(),
             ..Self::default()
         }
     }
@@ -135,6 +158,10 @@ impl CodeEffects {
     /// The effects of both.
     #[must_use]
     pub fn with(mut self, other: &Self) -> Self {
+        self.needs_reset |= other.needs_reset;
+        self.sets_names |= other.sets_names;
+        self.typed_variables.join(&other.typed_variables);
+        self.read_settings.join(&other.read_settings);
         self.suspects.join(&other.suspects);
         self.keeps = self.keeps.or(other.keeps);
         self.keeps_implicitly = self.keeps_implicitly.or(other.keeps_implicitly);
@@ -188,6 +215,9 @@ impl CodeEffects {
     /// The effects on a session that runs this code implicitly.
     pub(super) fn implicit(&self) -> Self {
         Self {
+            needs_reset: self.needs_reset,
+            sets_names: self.sets_names,
+            typed_variables: self.typed_variables.clone(),
             suspects: self.suspects.clone(),
             keeps_implicitly: self.lifelong(),
             reads_numbers_implicitly: self.may_read_numbers(),
@@ -202,6 +232,9 @@ impl CodeEffects {
     pub(super) fn exceed(&self, older: &Self) -> bool {
         older.lifelong().is_none()
             && (self.lifelong().is_some()
+                || self.needs_reset && !older.needs_reset
+                || self.sets_names && !older.sets_names
+                || !self.typed_variables.are_within(&older.typed_variables)
                 || self.names_settings && !older.names_settings
                 || !self.suspects.are_within(&older.suspects))
     }

@@ -161,10 +161,7 @@ impl Record {
             let followed =
                 (self.catalog).judge_whole(protocol, schema, statement, MissingName::Asked);
             let is_new = now.pin().is_some() || !now.suspects.are_within(&followed.suspects);
-            // A server's report of a change was ignored in the hope that the schema is verified.
-            let is_unverified = !self.catalog.covers(&schema.to_lowercase())
-                && !catalog.is_verified(&schema.to_lowercase());
-            is_clean &= !is_new && !is_unverified && followed.clone().with(&now) == followed;
+            is_clean &= !is_new && followed.clone().with(&now) == followed;
             // DDL must not pin its author by the code that it defines.
             if is_new && (is_first || !self.is_ddl(statement)) {
                 if now.risk() > found.risk() {

@@ -272,6 +272,14 @@ impl State {
         holds
     }
 
+    /// Why no account may read some of the code, with the GRANT that changes that.
+    pub(super) fn missing_grant(&self) -> Option<&str> {
+        match &self.problem {
+            Some(Failure::NotGranted(text)) => Some(text),
+            _ => self.catalog.missing_grant(),
+        }
+    }
+
     /// Whether another attempt is pointless until a session offers its login, as after a client has
     /// named a database that does not exist.
     pub(super) fn awaits_login(&self) -> bool {

@@ -30,6 +30,15 @@ pub struct SurveyedCode {
 }
 
 impl CatalogSurvey<'_> {
+    /// MySQL: why no account may see the triggers of one of the client's schemas, with the GRANT that
+    /// changes that. Reads no code.
+    pub async fn missing_grant(self) -> Option<String> {
+        let accounts = &mut Accounts::new(Owner::Survey(&self), self.server, Default::default());
+        let cause = mysql::missing_grant(accounts).await;
+        accounts.disconnect().await;
+        cause
+    }
+
     /// Reads the catalog; `None` if no account can. The caller limits the time.
     pub async fn run(self) -> Option<SurveyedCode> {
         let protocol = self.server.protocol;

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{
-    NameKey, Names, ScanOptions, StatementFacts, read_mysql_code, scan_mysql,
+    NameKey, Names, ScanOptions, StatementFacts, Suspect, read_mysql_code, scan_mysql,
 };
 
 use super::CodeEffects;
@@ -78,6 +78,48 @@ fn a_statement_gets_only_the_suspects_that_it_reaches() {
         assert_eq!((code.pin(), &*suspects), (None, expected), "{sql}");
     }
     assert!(!catalog.pins_for_life());
+}
+
+#[test]
+fn only_plain_code_spares_a_reset() {
+    let catalog = catalog(&[
+        behind("orders", Runs::OnWrite, "SET NEW.at = NOW()"),
+        behind("carts", Runs::OnWrite, "CALL report()"),
+        object(
+            "shop",
+            "report",
+            None,
+            "SET TRANSACTION READ ONLY; START TRANSACTION",
+        ),
+    ]);
+    for (sql, needs_reset) in [
+        ("DELETE FROM orders", false),
+        ("SELECT * FROM carts", false),
+        ("DELETE FROM carts", true),
+    ] {
+        let code = judge(&catalog, "shop", sql);
+        assert_eq!(
+            (code.needs_reset, code.may_leave_state()),
+            (needs_reset, false),
+            "{sql}"
+        );
+    }
+    assert!(judge(&Catalog::default().without_proofs(), "shop", "TABLE t").needs_reset);
+}
+
+#[test]
+fn a_composed_write_may_call_any_function() {
+    let catalog = catalog(&[
+        object("shop", "next", None, "RETURN @n := @n + 1"),
+        object(
+            "shop",
+            "run",
+            None,
+            "EXECUTE IMMEDIATE CONCAT('UPDATE t SET a = ', f, '()')",
+        ),
+    ]);
+    let suspects = judge(&catalog, "shop", "CALL run()").suspects;
+    assert!(suspects.has(&Suspect::Variable("n".into())));
 }
 
 #[test]

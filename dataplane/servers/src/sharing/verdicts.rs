@@ -133,6 +133,9 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
         }
         state.catalog = Arc::new(catalog);
     }
+    if let Some(cause) = state.missing_grant() {
+        (catalogs.databases).log_missing_grant(key.protocol, key.hostgroup, cause);
+    }
 }
 
 /// Logs that a catalog cannot be read, or can be read again.

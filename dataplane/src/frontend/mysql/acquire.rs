@@ -108,7 +108,8 @@ impl SessionState {
     }
 
     /// Whether a pooled connection can take the session's settings, perhaps after a swap for
-    /// another idle one, or a reset. Only a reset removes the sequence state of other clients.
+    /// another idle one, or a reset. Only a reset removes the sequence state of other clients, and
+    /// what their stored code has left.
     async fn can_have(
         &self,
         core: &MysqlCore,
@@ -119,7 +120,10 @@ impl SessionState {
         if let Some(schema) = request.schema() {
             schema.clone_into(&mut goal.schema);
         }
-        let can_become = |server: &Backend| server.state.settings.can_become(&goal);
+        let can_become = |server: &Backend| {
+            server.state.settings.can_become(&goal)
+                && !server.state.residue.is_foreign_to(&core.owner)
+        };
         let is_fit = !request.has_lost(Effects::NEXTVAL)
             && (can_become(server)
                 || server
@@ -129,6 +133,25 @@ impl SessionState {
 }
 
 impl MysqlSession {
+    /// Whether a connection from the pool is ready for `request`, perhaps after a swap for another
+    /// idle one. The session stays with a connection on which its stored code has run.
+    #[inline]
+    pub(super) fn finds_ready(
+        &self,
+        server: &mut PooledConnection<Mysql>,
+        request: &Request,
+    ) -> bool {
+        let owner = &self.core.owner;
+        let login = &self.core.account.login;
+        server.prefer_own(owner, login);
+        let is_ready = |server: &Backend| {
+            self.state.is_ready(server, request) && !server.state.residue.is_foreign_to(owner)
+        };
+        is_ready(server)
+            || !server.state.residue.is_of(owner)
+                && server.prefer(|other| is_ready(other) && Mysql::fits(other, login))
+    }
+
     /// Answers a SET locally if the hostgroup ignores all of its variables. The session keeps the
     /// values for other hostgroups.
     #[inline]
@@ -169,15 +192,12 @@ impl MysqlSession {
         let Some(mut server) = server else {
             return Acquired::Pending(None);
         };
-        let is_ready = |server: &Backend| self.state.is_ready(server, request);
         // Only a held connection is checked for unexpected input; the pool has just checked an idle
         // one.
         let is_fit = if request.on_held {
-            server.is_quiet() && is_ready(&server)
+            server.is_quiet() && self.state.is_ready(&server, request)
         } else {
-            is_ready(&server)
-                || server
-                    .prefer(|other| is_ready(other) && Mysql::fits(other, &self.core.account.login))
+            self.finds_ready(&mut server, request)
         };
         if is_fit && !request.may_need_index() && !self.state.needs_ping(&server, request) {
             Acquired::Ready(server)
@@ -226,7 +246,10 @@ impl MysqlSession {
             let mut server = match at_hand.take() {
                 Some(server) => server,
                 None => match self.await_connection(&mut request, unfit.take()).await {
-                    Ok(server) => server,
+                    Ok(mut server) => {
+                        server.prefer_own(&self.core.owner, &self.core.account.login);
+                        server
+                    }
                     Err(reason) => return self.on_no_connection(request, reason),
                 },
             };
@@ -245,6 +268,7 @@ impl MysqlSession {
             }
             // After a wait at a full pool, the connection has usually just served a similar client.
             let is_plain = !request.on_held
+                && !server.state.residue.is_foreign_to(&self.core.owner)
                 && !request.may_need_index()
                 && !self.state.needs_ping(&server, &request);
             if is_plain && self.state.is_ready(&server, &request) && server.is_quiet() {

@@ -90,6 +90,11 @@ impl MysqlSession {
             }
         }
         self.give_up_connection().await;
+        // From here on, the session counts as another client.
+        let owner = std::mem::take(&mut self.core.owner);
+        for connection in self.core.account.pool.take_marked_by(&owner) {
+            Box::pin(connection.recycle()).await;
+        }
     }
 
     /// Cleans the session's connection and returns it to the pool, or closes it.
@@ -102,7 +107,8 @@ impl MysqlSession {
         let affinity = std::mem::take(&mut self.state.affinity);
         // The reset rolls a transaction back before the client is answered. Closing the connection
         // as well makes sure of that.
-        let is_clean = if affinity.pins.is_hard() || held.state.traces == Leftovers::OfSession {
+        let has_state = held.state.traces == Leftovers::OfSession || held.state.residue.exists();
+        let is_clean = if affinity.pins.is_hard() || has_state {
             reset(&self.core.ctx, &mut held).await && !affinity.pins.in_transaction()
         } else {
             held.state.traces == Leftovers::Nothing

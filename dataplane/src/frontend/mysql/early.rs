@@ -7,7 +7,7 @@ use std::rc::Rc;
 use quorumsql_config::Protocol;
 use quorumsql_servers::backend::mysql::{Backend, Mysql, SessionChanges};
 use quorumsql_servers::consistency::EarlyRead;
-use quorumsql_servers::pool::{Dialect as _, PooledConnection};
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::ResponseScanner;
 
 use super::acquire::Acquired;
@@ -45,10 +45,7 @@ impl MysqlSession {
         let plan = (&request.route, &request.attempts);
         let (mut server, early) =
             (self.core).acquire_early(&self.entry, &request.config, plan, request.basis)?;
-        let is_ready = |server: &Backend| self.state.is_ready(server, request);
-        let is_fit = is_ready(&server)
-            || server
-                .prefer(|other| is_ready(other) && Mysql::fits(other, &self.core.account.login));
+        let is_fit = self.finds_ready(&mut server, request);
         match (early, is_fit) {
             (Some(early), true) => Some(Acquired::Early(server, early)),
             (None, true) => Some(Acquired::Ready(server)),

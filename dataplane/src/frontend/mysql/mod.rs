@@ -46,6 +46,7 @@ mod quoting;
 mod relay;
 mod reply;
 mod request;
+mod residue;
 mod retry;
 mod run;
 mod send;
@@ -333,6 +334,7 @@ impl Session for MysqlSession {
             ))
         };
         self.log().close(&self.link, error, "");
+        self.core.reset_marked();
         self.core
             .account
             .pool

@@ -41,6 +41,8 @@ pub(super) struct RunningRequest {
     pub(super) commit: Option<CommitWatch>,
     /// The request is being cancelled at its time limit.
     pub(super) is_overdue: bool,
+    /// The connection is marked only in case the request's code sets a system variable.
+    pub(super) has_provisional_mark: bool,
 }
 
 impl MysqlSession {

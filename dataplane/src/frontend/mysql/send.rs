@@ -91,6 +91,7 @@ impl MysqlSession {
         if let Some(mirrored) = &mut request.mirrored {
             mirrored.start_clock();
         }
+        let has_provisional_mark = self.mark(&mut server, &request);
         let sequence = request.packet.sequence;
         let wants_cursor = request.command.asks_for_cursor(&request.packet);
         let mut answer_sequence = request.packet.server_sequence;
@@ -153,6 +154,7 @@ impl MysqlSession {
             rest: None,
             commit: None,
             is_overdue: false,
+            has_provisional_mark,
         }));
         Next::Wait
     }
@@ -196,6 +198,8 @@ impl MysqlSession {
             server.close_statements(closed);
             self.state.affinity.note_cursor(id, false);
         }
+        // The search's own statements may run the same code.
+        self.mark(&mut server, &request);
         let mut search = NearestSearch {
             link: &mut self.link,
             entry: &self.entry,

@@ -16,6 +16,7 @@ use quorumsql_servers::backend::mysql::{
 };
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::{Failed, InsertId, StatementTraits, Writes};
+use quorumsql_servers::pool::Residue;
 use quorumsql_wire::mysql::Status;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ServerResponse};
@@ -26,6 +27,7 @@ use quorumsql_wire::sql::{
 use super::log::log_answer;
 use super::relay::RunningRequest;
 use super::request::{Request, ServerCommand};
+use super::residue::proves_no_change;
 use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
@@ -152,6 +154,11 @@ impl SessionState {
 
     /// Applies `changes` that have taken effect on `server` to the session and to that connection.
     pub(super) fn follow_settings(&mut self, server: &mut Backend, changes: &SettingChanges) {
+        if server.state.has_typed_variables
+            && (server.state.settings.user_variables).are_retyped_by(&changes.user_variables)
+        {
+            server.state.leave(Leftovers::OfSession);
+        }
         self.apply(changes);
         server.state.settings.apply(changes);
         // The proxy never restores a variable that the hostgroup ignores.
@@ -408,6 +415,11 @@ impl MysqlSession {
         let answer = running.scanner.answer();
         let sent = request.traits;
         let failed = answer.error.as_ref().map_or(Failed::No, |_| Failed::Yes);
+        if running.has_provisional_mark
+            && proves_no_change(server, request, answer, changed.untracked)
+        {
+            server.state.residue = Residue::default();
+        }
         self.state.row_count = answer.row_count().unwrap_or(self.state.row_count);
         self.state.note_settings(server, request, answer, values);
         let enters_schema = changed.schema || failed == Failed::No && request.schema().is_some();

@@ -8,7 +8,7 @@ use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::{ConnectionAffinity, is_declared_stateless};
-use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::pool::{PooledConnection, Residue};
 use quorumsql_servers::sharing::{CatalogWait, CodeEffects, ReadRisk, View};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass};
@@ -41,8 +41,8 @@ impl SessionState {
     /// Whether the session is pinned by a state change that the server reports but the statement's
     /// text does not show.
     ///
-    /// Servers also report changes that are not session state: the SET of a routine's local variable,
-    /// and, with a binary log, the first read of a user variable.
+    /// Servers also report changes that are not session state, such as the first read of a user
+    /// variable if there is a binary log.
     #[cold]
     pub(super) fn is_pinned_by_report(
         &self,
@@ -304,6 +304,7 @@ impl MysqlSession {
             && let Some((mut connection, finding)) =
                 self.core.hold.take_suspected(self.entry.holder())
         {
+            connection.state.residue = Residue::of(&self.core.owner);
             self.suspect(&mut connection, &finding.code.suspects, &finding.statement);
             let affinity = &mut self.state.affinity;
             if let Some(pin) = finding.code.pin() {

@@ -72,7 +72,7 @@ impl PgsqlSession {
             self.send_ping(request);
             return Break(MessageStep::Hold);
         }
-        server.reset_if_untrusted();
+        server.reset_if_foreign(&self.core);
         if !server.is_ready(&self.state, request) {
             self.entry.log.enter(logs::Phase::Connect);
             server.align(&self.state);
@@ -158,8 +158,16 @@ impl PgsqlSession {
             self.prefer_own_numbers(&mut conn);
         }
         let has_names = !login.names.is_empty() || !login.upcoming.is_empty();
-        if has_names && !effects.contains(Effects::LAST_INSERT_ID) {
-            prefer_named(&mut conn, login);
+        let owner = &self.core.owner;
+        if !effects.contains(Effects::LAST_INSERT_ID) {
+            conn.prefer_own(owner, login);
+            if has_names && !conn.state.residue.is_of(owner) {
+                prefer_named(&mut conn, login);
+            }
+        }
+        // `init_connect` must follow the reset, and may fail, so no statement can travel with it.
+        if conn.state.residue.is_foreign_to(owner) && conn.state.init_connect().is_some() {
+            return conn.reset_for_others();
         }
         if let Some(told) = self.identity.default_encoding
             && conn.state.login_encoding != Some(told)
@@ -188,7 +196,7 @@ impl PgsqlSession {
             pins: PinSet::default(),
             tickets: Default::default(),
             unread: Default::default(),
-            check: Check::of(self.entry.id()),
+            check: Check::default(),
             has_mirrored: false,
             listens: None,
             delivery: None,

@@ -11,6 +11,7 @@ use quorumsql_servers::backend::pgsql::check::Findings;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::backend::pgsql::settings::affects_literals;
 use quorumsql_servers::pins::{Pin, PinSet};
+use quorumsql_servers::pool::Residue;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::{Suspect, Suspects};
 
@@ -28,8 +29,6 @@ pub(super) struct Check {
     /// All suspects so far. A prepared statement or a temporary object can run their code again, under
     /// a name that no catalog has.
     earlier: Suspects,
-    /// The id of the session.
-    session: u32,
     /// The cause of a pin may be gone: a lock must be released as often as it was taken, a dropped
     /// table may not be the temporary one, and a rollback undoes what its transaction created.
     pub(super) may_have_ended: bool,
@@ -42,13 +41,6 @@ pub(super) struct Check {
 }
 
 impl Check {
-    pub(super) fn of(session: u32) -> Self {
-        Self {
-            session,
-            ..Self::default()
-        }
-    }
-
     /// The pins to ask about next for a session with these `pins`, outside a transaction.
     fn question(&self, mut pins: PinSet) -> Option<PinSet> {
         pins.remove(Pin::Unchecked);
@@ -79,11 +71,12 @@ impl AttachedServer {
                     self.conn.state.has_other_literals |= affects_literals(name);
                     self.doubt(name, &self.conn.state.settings.clone());
                 }
-                Suspect::Composed => self.distrust(),
                 Suspect::Anything => {
-                    self.distrust();
-                    // A reserved connection is never reset under its client.
-                    self.pins.add_if(Pin::DynamicSql, self.conn.is_reserved());
+                    // The full check resets the settings. That would undo `init_connect`, and is never
+                    // done to a reserved connection.
+                    let is_kept =
+                        self.conn.is_reserved() || self.conn.state.init_connect().is_some();
+                    self.pins.add_if(Pin::DynamicSql, is_kept);
                     self.check.may_have_ended = true;
                     // Plans may be made under settings that end with the transaction.
                     self.conn.state.has_other_literals = true;
@@ -97,25 +90,28 @@ impl AttachedServer {
         }
     }
 
-    fn distrust(&mut self) {
-        self.conn.state.untrusted_after = Some(self.check.session);
-        // A reset would undo `init_connect`.
-        let is_kept = self.conn.state.init_connect().is_some();
-        self.pins.add_if(Pin::DynamicSql, is_kept);
+    /// Suspects the custom settings that the bytes of a message name, if dynamic SQL may run them:
+    /// `SELECT run('SET app.tenant = 7')`.
+    #[inline]
+    pub(super) fn suspect_arguments(&mut self, bytes: &[u8]) {
+        if self.check.suspected.has(Pin::DynamicSql) {
+            self.suspect(&named_settings(bytes), None);
+        }
     }
 
-    /// Whether another client has run dynamic SQL on the connection since its last reset.
+    /// Marks the connection for a reset before another client, if the code that is sent `needs_reset`.
     #[inline]
-    pub(super) fn is_untrusted(&self) -> bool {
-        let last = self.conn.state.untrusted_after;
-        last.is_some_and(|session| session != self.check.session)
+    pub(super) fn mark_if(&mut self, needs_reset: bool, core: &PgsqlCore) {
+        if needs_reset {
+            self.conn.state.residue = Residue::of(&core.owner);
+        }
     }
 
-    /// Resets an untrusted connection. The reset has waited for this moment because it then travels with
-    /// the next statement, and replaces `DISCARD SEQUENCES`.
+    /// Resets a connection on which another client's stored code has run. The reset has waited for this
+    /// moment because it then travels with the next statement, and replaces `DISCARD SEQUENCES`.
     #[inline]
-    pub(super) fn reset_if_untrusted(&mut self) {
-        if self.is_untrusted() {
+    pub(super) fn reset_if_foreign(&mut self, core: &PgsqlCore) {
+        if self.conn.state.residue.is_foreign_to(&core.owner) {
             for sql in self.conn.state.begin_reset() {
                 self.send_question(OnSuccess::Nothing, &sql);
             }
@@ -169,7 +165,6 @@ impl AttachedServer {
         } else if findings.pins.is_empty() {
             // State would have prevented the reset. The full check is then repeated when it is gone.
             self.check.suspected.remove(Pin::DynamicSql);
-            self.conn.state.untrusted_after = None;
         }
         self.note_unchecked();
         self.pins.join(findings.pins);
@@ -188,6 +183,28 @@ impl AttachedServer {
             core.note_pins(pins, self.conn.hostgroup(), "", PinSource::Check(text));
         }
     }
+}
+
+/// The custom settings that follow a SET or `set_config` anywhere in `bytes`. The last byte of a
+/// parameter's length may look like a letter, so only the end of such a word counts.
+#[cold]
+fn named_settings(bytes: &[u8]) -> Suspects {
+    const BEFORE: [&[u8]; 4] = [b"set", b"session", b"local", b"set_config"];
+    let is_in_word = |byte: &u8| byte.is_ascii_alphanumeric() || b"_.".contains(byte);
+    let words = bytes
+        .split(|byte| !is_in_word(byte))
+        .filter(|word| !word.is_empty());
+    let mut settings = Suspects::default();
+    for (before, word) in words.clone().zip(words.skip(1)) {
+        let ends_with = |end: &&[u8]| {
+            before[before.len().saturating_sub(end.len())..].eq_ignore_ascii_case(end)
+        };
+        if word.contains(&b'.') && !word[0].is_ascii_digit() && BEFORE.iter().any(ends_with) {
+            let name = String::from_utf8_lossy(word).to_lowercase();
+            settings.add(Suspect::Setting(name.into()));
+        }
+    }
+    settings
 }
 
 impl PgsqlSession {

@@ -92,6 +92,7 @@ impl PgsqlSession {
             .account
             .pool
             .recycle_reserved_of(self.entry.holder());
+        self.core.reset_marked();
         let Some(mut server) = self.server.take() else {
             return;
         };

@@ -61,7 +61,7 @@ impl PgsqlSession {
             let may_pin = server.conn.state.has_login_trigger
                 && request.verdict.source != CatalogSource::Read;
             let is_ready = server.is_ready(&self.state, request)
-                && !server.is_untrusted()
+                && !server.conn.state.residue.is_foreign_to(&self.core.owner)
                 && server.conn.has_no_pending_cancel();
             early.is_some() && (may_pin || !is_ready)
         };

@@ -228,6 +228,9 @@ impl PgsqlSession {
     ) -> Handled {
         let (there, text) = self.find_on_server(config, bind.statement, header)?;
         if let Some(server) = &mut self.server {
+            text.iter()
+                .for_each(|text| server.suspect_arguments(&text.sql));
+            server.suspect_arguments(bind.rest);
             server.note_portal(&mut self.state, &self.entry, text, &bind);
             if server.request.mirror.is_some() {
                 let scope = self.core.scope();

@@ -55,7 +55,7 @@ impl AttachedServer {
             || self.pins.has_hidden_state()
             // A pinned session keeps the settings that dynamic SQL has made in earlier
             // transactions.
-            || self.conn.state.untrusted_after.is_some() && self.pins.without(UNCHECKED).has_state()
+            || self.conn.state.residue.exists() && self.pins.without(UNCHECKED).has_state()
             || !self.transaction.local.is_empty()
     }
 

@@ -1,8 +1,9 @@
 //! Chooses connections by the [names of custom settings](quorumsql_servers::backend::pgsql::names),
 //! so that clients which set `app.tenant` in each transaction share their connections.
 //!
-//! A name that a request's [prelude](quorumsql_wire::sql::Prelude) sets counts for the choice of
-//! that request's connection. The name becomes the session's own only when the statement has run.
+//! A name that a request's [prelude](quorumsql_wire::sql::Prelude) or first function sets counts
+//! for the choice of that request's connection. The name becomes the session's own only when the
+//! statement has run.
 
 use std::cell::RefCell;
 
@@ -11,8 +12,9 @@ use quorumsql_servers::backend::pgsql::names::SettingNames;
 use quorumsql_servers::backend::pgsql::pending::TextEffects;
 use quorumsql_servers::backend::pgsql::{Login, PgBackend, Pgsql};
 use quorumsql_servers::pool::{Dialect as _, PoolKey, PooledConnection};
+use quorumsql_servers::sharing::CodeEffects;
 use quorumsql_wire::pgsql::frontend::Bind;
-use quorumsql_wire::sql::{SessionChange, StatementFacts};
+use quorumsql_wire::sql::{SessionChange, StatementFacts, Suspect};
 
 /// Most pool keys whose names one worker remembers.
 const MAX_KEYS: usize = 1024;
@@ -74,6 +76,18 @@ impl LeadingNames {
                 .map(|it| it.bind(&arguments.values))
                 .collect();
             self.names.add_those_of(&bound);
+        }
+    }
+}
+
+/// Adds the names that the functions of a request's first statement set before they read them.
+pub(super) fn add_names_of_code(names: &mut SettingNames, code: &CodeEffects) {
+    for suspect in code.suspects.iter() {
+        if let Suspect::Setting(name) = suspect
+            && name.contains('.')
+            && !code.read_settings.has(suspect)
+        {
+            names.add(name);
         }
     }
 }

@@ -391,10 +391,11 @@ impl Sender<'_> {
                     return Some(LocalResult::DeallocateAll);
                 }
                 // A server reports the settings that it resets. A connection that is reserved for
-                // the session may hold anything.
+                // the session, or has run its stored code, may hold anything.
                 let needs_server = self.session.state.settings != self.session.identity.start
                     || self.session.core.parking.is_used()
                     || self.session.core.hold.is_active()
+                    || self.session.core.owner.has_marks()
                     || self
                         .session
                         .core

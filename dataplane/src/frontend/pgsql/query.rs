@@ -101,6 +101,7 @@ impl PgsqlSession {
             None,
             multiplex,
         );
+        server.suspect_arguments(sent);
         let timer = server.timer(config, &text, server.request.admission.class());
         server.conn.begin_write(text.class);
         if text.class == StatementClass::Ddl {

@@ -53,6 +53,7 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return;
         };
+        server.mark_if(request.verdict.needs_reset, &self.core);
         server.begin_stored_code(self.entry.id(), &request.verdict);
         server.close_old_statements();
         server.begin_sequences(

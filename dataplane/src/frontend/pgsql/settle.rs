@@ -17,6 +17,7 @@ use quorumsql_servers::backend::pgsql::pending::{
 use quorumsql_servers::backend::pgsql::prepared::{ParsedStatement, shape};
 use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, DATE_STYLE, changes_literals};
 use quorumsql_servers::pins::{Pin, PinSet};
+use quorumsql_servers::pool::Owner;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::{CatalogSource, CodeEffects, may_add_code};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
@@ -393,6 +394,10 @@ impl AttachedServer {
                 self.pins.discard();
                 core.parking.close_all();
                 core.hold.discard();
+                // From here on, the session counts as another client. This connection keeps its seed.
+                core.reset_marked();
+                core.owner = Owner::default();
+                self.mark_if(self.conn.state.residue.exists(), core);
                 self.conn.claim();
                 self.conn.state.forget();
                 self.conn.state.settings = identity.start.discarded();
@@ -476,6 +481,7 @@ impl AttachedServer {
         // No name tells whether code that drops a table drops the temporary one.
         let may_drop = judgement.writes || text.class == StatementClass::Other;
         self.check.may_have_ended |= may_drop && self.pins.has(Pin::Temporary);
+        self.mark_if(judgement.needs_reset, core);
         if !judgement.suspects.is_empty() {
             self.suspect(&judgement.suspects, Some(text));
         }

@@ -13,8 +13,10 @@ use quorumsql_servers::sharing::{
     Basis, CatalogSource, CodeEffects, Notice, ReadRisk, SequenceUse, View,
 };
 use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_wire::sql::StatementClass::Transaction;
 use quorumsql_wire::sql::{Effects, FIRST_USER_OID, Names, StatementFacts, Suspects};
 
+use super::names::add_names_of_code;
 use super::request::Request;
 use super::{AttachedServer, PgsqlCore, PgsqlSession, Phase, SessionState};
 use crate::session::parts::{Activity, Held, Wait};
@@ -37,6 +39,8 @@ pub(super) struct Verdict {
     pub(super) pin: Option<Pin>,
     /// The state that the request may leave already while it is planned.
     pub(super) suspects: Suspects,
+    /// The code that may run by then is not plain.
+    pub(super) needs_reset: bool,
     /// Where the catalog of the request's database comes from.
     pub(super) source: CatalogSource,
     /// Cached plans in the database may depend on the settings of the session that made them.
@@ -128,14 +132,16 @@ impl AttachedServer {
         facts: &StatementFacts,
     ) -> CodeEffects {
         // Hidden code was already judged for the whole request, by the same catalog.
-        let has_code = facts.effects.contains(Effects::CALLS_UNKNOWN) || !facts.suspects.is_empty();
+        let has_code = facts.effects.contains(Effects::CALLS_UNKNOWN)
+            || !facts.suspects.is_empty()
+            || facts.needs_reset;
         if !has_code && core.lookup.has_no_hidden_code() {
             return CodeEffects::default();
         }
         match core.view(&config.pgsql, self.conn.hostgroup()) {
             Some(view) => (view.catalog()).judge("", facts, judge_calls(Some(self), &view, facts)),
             // A block's own text counts even if the user's attributes overrule the catalog.
-            None => CodeEffects::of_suspects(&facts.suspects),
+            None => CodeEffects::of_blocks(facts),
         }
     }
 
@@ -160,6 +166,7 @@ impl AttachedServer {
         {
             let judgement = (view.catalog()).judge_plan(&facts.names, CodeEffects::default());
             self.pins.add_if(Pin::StoredCode, judgement.pin().is_some());
+            self.mark_if(judgement.needs_reset, core);
             self.suspect(&judgement.suspects, None);
             if judgement.names_settings {
                 core.account.login.names.add(UNKNOWN_NAMES);
@@ -316,6 +323,15 @@ impl PgsqlSession {
         if !calls.writes && !request.texts.is_empty() && !view.needs_writer(ticket) {
             request.effects = request.effects.without(Effects::CALLS_UNKNOWN);
         }
+        if !calls.suspects.is_empty() && self.server.is_none() {
+            let first = verdict
+                .texts()
+                .find(|text| !matches!(text.class, Transaction(_)));
+            if let Some(text) = first.filter(|text| text.statements <= 1 + u32::from(text.begins()))
+            {
+                add_names_of_code(&mut self.core.account.login.upcoming, &calls_of(text));
+            }
+        }
         let all = match verdict.first {
             Some(_) => {
                 (verdict.texts()).fold(calls, |all, text| catalog.judge_plan(&text.names, all))
@@ -323,6 +339,7 @@ impl PgsqlSession {
             None => catalog.judge_plan(&Names::default(), calls),
         };
         verdict.pin = all.pin();
+        verdict.needs_reset = all.needs_reset;
         verdict.suspects = all.suspects;
         if catalog.has_cached_sequence && !verdict.basis.is_provisional() {
             let uses = (verdict.texts())
@@ -386,6 +403,7 @@ impl PgsqlSession {
         if let Some((connection, finding)) = self.core.hold.take_suspected(self.entry.holder()) {
             self.attach(connection, Effects::NONE);
             if let Some(server) = &mut self.server {
+                server.mark_if(true, &self.core);
                 server.suspect(&finding.code.suspects, Some(&finding.statement));
                 server.pins.join(PinSet::of(finding.code.pin().as_slice()));
                 server.note_found_pins(&self.core);

@@ -10,7 +10,7 @@ use quorumsql_observe::stats::ProtocolCells;
 use quorumsql_policy::pipeline::firewall::judge_command;
 use quorumsql_policy::pipeline::reader::ReaderFacts;
 use quorumsql_policy::pipeline::route::RouteError;
-use quorumsql_servers::pool::Dialect;
+use quorumsql_servers::pool::{Dialect, Owner};
 use quorumsql_servers::sharing::{Hold, Lookup};
 
 use super::account::{DetachedAccount, ServerAccount, SessionDialect};
@@ -36,6 +36,8 @@ pub(crate) struct SessionCore<D: Dialect, P> {
     /// The connections that are kept from other clients between DDL and the next verdict on stored
     /// code.
     pub(crate) hold: Hold<D>,
+    /// Identifies the connections on which this client's stored code may have left state.
+    pub(crate) owner: Owner,
 }
 
 /// A [`SessionCore`] on its way to another worker.
@@ -45,6 +47,7 @@ pub(crate) struct DetachedCore<D: Dialect> {
     default_hostgroup: DefaultHostgroup,
     own_writes: OwnWrites,
     mode: UserSharing,
+    owner: Owner,
 }
 
 impl<D: SessionDialect, P> SessionCore<D, P> {
@@ -64,6 +67,7 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
             lookup: Lookup::new(mode),
             parking: Parking::EMPTY,
             hold: Hold::default(),
+            owner: Owner::default(),
         }
     }
 
@@ -196,6 +200,7 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
             default_hostgroup,
             own_writes,
             lookup,
+            owner,
             ctx: _,
             parking: _,
             hold: _,
@@ -206,6 +211,7 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
             default_hostgroup,
             own_writes,
             mode: lookup.mode,
+            owner,
         }
     }
 }
@@ -222,6 +228,7 @@ impl<D: SessionDialect> DetachedCore<D> {
         let account = self.account.attach(D::pool(&ctx));
         SessionCore {
             own_writes: self.own_writes,
+            owner: self.owner,
             ..SessionCore::new(ctx, origin, account, self.default_hostgroup, self.mode)
         }
     }

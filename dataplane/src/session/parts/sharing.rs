@@ -171,6 +171,14 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         self.hold.release(connection, may_pin);
     }
 
+    /// Resets the idle connections on which the client's stored code has run, because the client leaves
+    /// or has reset its session.
+    pub(crate) fn reset_marked(&self) {
+        for connection in self.account.pool.take_marked_by(&self.owner) {
+            connection.reset_for_others();
+        }
+    }
+
     /// Notes that the session has no connection in use, so that the hold learns of a lost one. A
     /// parked connection is not lost.
     #[inline]

@@ -63,6 +63,17 @@ impl Twins for Mariadb {
         &["SELECT @n", "SET @t = 'ME'"],
     ];
 
+    const NAMING: &str = "SET @t = 'ME'";
+    const MARKING: &[&str] = &[
+        "SELECT CONCAT_WS('', @n, @t) INTO @n",
+        "CREATE TEMPORARY TABLE IF NOT EXISTS scratch AS SELECT @t AS s",
+        // The name looks local, and the server reports nothing after an error.
+        "BEGIN DECLARE default_master_connection TEXT; END; SET default_master_connection = @t",
+        "BEGIN DECLARE default_master_connection TEXT; END; SET default_master_connection = @t; SIGNAL SQLSTATE '45000'",
+    ];
+    const PROBES: &[&str] =
+        &["(SELECT s, @n, @@default_master_connection FROM scratch FOR UPDATE)"];
+
     const COUNTER: &[&str] = &["CREATE TABLE counter AS SELECT 0 AS n"];
     const READS: [&str; 2] = [
         "SELECT CONCAT('#', n, '#', FROM_UNIXTIME(1), CURRENT_USER(), 1 / 3) FROM counter",

@@ -5,6 +5,7 @@
 pub(crate) mod cache;
 mod mariadb;
 mod postgres;
+mod strangers;
 
 use std::time::{Duration, Instant};
 
@@ -34,6 +35,12 @@ trait Twins {
     /// Settings that a client makes directly after the login, or never.
     const SETTINGS: &[&str];
     const STATEMENTS: &[&[&str]];
+    /// Gives a session its marker.
+    const NAMING: &str;
+    /// Bodies that leave the session's marker on its connection.
+    const MARKING: &[&str];
+    /// Statements that show what those bodies leave.
+    const PROBES: &[&str];
     /// Makes the table `counter`, which both users may change.
     const COUNTER: &[&str];
     /// A text and a statement with a parameter. They give `#`, the counter, `#`, and what depends on
@@ -176,6 +183,9 @@ async fn hunt<T: Twins>(twins: T) {
     let number =
         |name: &str, otherwise: u64| variable(name).map_or(otherwise, |text| text.parse().unwrap());
     let first = number("SEED", 1);
+    for seed in (first..).take(T::MARKING.len()) {
+        strangers::play(&twins, seed).await;
+    }
     let end = Instant::now() + Duration::from_secs(number("SECONDS", depth(0, 30)));
     // Six seeds cover every kind of code, however slow the machine is.
     for seed in (first..).take_while(|seed| *seed < first + 6 || Instant::now() < end) {

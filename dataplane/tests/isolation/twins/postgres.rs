@@ -95,6 +95,19 @@ impl Twins for Postgresql {
         ],
     ];
 
+    const NAMING: &str = "SET app.t = 'ME'";
+    const MARKING: &[&str] = &[
+        "RETURN set_config('app.n', concat(current_setting('app.n', true), current_setting('app.t')), false)",
+        "PERFORM set_config('search_path', 'pg_' || 'temp, public', true); \
+         CREATE TABLE IF NOT EXISTS scratch AS SELECT current_setting('app.t'); RETURN 'x'",
+        // The text looks like a plain write.
+        "EXECUTE 'UPDATE notes SET who = who WHERE false; ' || chr(76) || 'ISTEN ' || current_setting('app.t'); RETURN 'x'",
+    ];
+    const PROBES: &[&str] = &[
+        "/* hostgroup=10 */ SELECT current_setting('app.n', true), ARRAY(SELECT pg_listening_channels())",
+        "/* hostgroup=10 */ SELECT * FROM scratch",
+    ];
+
     const COUNTER: &[&str] =
         &["CREATE TABLE counter AS SELECT 0 AS n, timestamptz '2024-01-01 12:00+00' AS at"];
     const READS: [&str; 2] = [

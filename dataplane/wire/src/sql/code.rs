@@ -20,6 +20,11 @@ const COMPOSED_VERBS: [&str; 17] = [
 /// The effects of a body itself, without the routines that it calls.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Code {
+    /// The code has a word that can begin state, or cannot be read. Other clients are protected by
+    /// this field and `sets_names` alone; the others serve the client that runs the code.
+    pub needs_reset: bool,
+    /// MySQL: the code has a SET of a name, which may be that of a system variable.
+    pub sets_names: bool,
     /// The state that the code may leave, and that a server can be asked about.
     pub suspects: Suspects,
     /// Why the code pins its session without a question.
@@ -28,6 +33,9 @@ pub struct Code {
     pub writes: bool,
     /// The code's result may depend on a setting or on the role.
     pub reads_settings: bool,
+    /// PostgreSQL: the settings that the code reads before it sets them. MySQL: the user variables
+    /// that it reads.
+    pub reads: Suspects,
     /// The code reads the session's last generated id: `lastval()`, `LAST_INSERT_ID()`.
     pub reads_numbers: bool,
     /// PostgreSQL: the code sets a custom setting temporarily. The connection never forgets the
@@ -62,14 +70,14 @@ impl Code {
     /// Whether the code runs a text that its literals show only in part.
     #[must_use]
     pub fn is_dynamic(&self) -> bool {
-        self.suspects.has(&Suspect::Composed) || self.suspects.has(&Suspect::Anything)
+        self.suspects.has_dynamic_sql()
     }
 
     /// Whether a session that runs this code may be pinned, or must follow what the code does.
     #[must_use]
     pub fn has_effects(&self) -> bool {
         self.keeps.is_some()
-            || !self.suspects.is_empty()
+            || self.suspects.iter().any(|it| *it != Suspect::Created)
             || self.reads_numbers
             || self.names_settings
             || self.sets_locally

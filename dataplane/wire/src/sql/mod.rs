@@ -63,7 +63,7 @@ pub use names::{FIRST_USER_OID, NameKey, Names};
 pub use pgsql::{
     ConfigCall, DefinedRoutine, Definition, Prelude, RESERVED_PREFIX, SessionChange, SettingValue,
     exclusive_database, is_pgsql_builtin, note_pgsql_call, read_pgsql_code, scan_pgsql,
-    stateful_pgsql_builtins,
+    selects_into_table, stateful_pgsql_builtins,
 };
 pub use readings::other_readings;
 pub use skeleton::{Dialect, NoSkeleton, Skeleton};
@@ -206,6 +206,8 @@ pub struct StatementFacts {
     pub prelude: Prelude,
     /// PostgreSQL: the state that the text's DO blocks may leave by themselves.
     pub suspects: Suspects,
+    /// PostgreSQL: a `DO` block has a word that can begin state.
+    pub needs_reset: bool,
     /// PostgreSQL: the text's changes to stored code.
     pub definition: Option<Box<Definition>>,
     /// The hints in the first comment.
@@ -251,6 +253,7 @@ impl StatementFacts {
         self.command = None;
         self.sets = None;
         self.suspects = Suspects::default();
+        self.needs_reset = false;
         self.definition = None;
         self.changes.clear();
         self.prelude = Prelude::default();

@@ -33,9 +33,12 @@ pub enum Suspect {
     },
     /// MySQL: a lock of `GET_LOCK()`, as an SQL string.
     Lock(Box<str>),
-    /// A write or DDL that is composed at run time. It needs no question, but its computed parts are
-    /// not trusted, so the connection is reset.
+    /// A write or DDL that is composed at run time. It needs no question.
     Composed,
+    /// PostgreSQL: a new object, which is temporary if `search_path` or a composed name says so.
+    Created,
+    /// PostgreSQL: a call of a function whose name is composed.
+    ComposedCall,
     /// PostgreSQL: any other SQL that is composed at run time.
     Anything,
 }
@@ -44,7 +47,10 @@ impl Suspect {
     /// Whether the code itself has a command that leaves this state.
     #[must_use]
     pub fn is_explicit(&self) -> bool {
-        !matches!(self, Self::Composed | Self::Anything)
+        !matches!(
+            self,
+            Self::Composed | Self::Created | Self::ComposedCall | Self::Anything
+        )
     }
 
     /// What the code does, for operators.
@@ -58,7 +64,8 @@ impl Suspect {
             Self::HoldCursor => "opens a cursor WITH HOLD",
             Self::Setting(_) => "changes a setting",
             Self::Variable(_) => "sets a user variable",
-            Self::Composed | Self::Anything => "runs dynamic SQL",
+            Self::Created => "creates an object that may be temporary",
+            Self::Composed | Self::ComposedCall | Self::Anything => "runs dynamic SQL",
         }
     }
 }
@@ -91,6 +98,12 @@ impl Suspects {
     #[must_use]
     pub fn has(&self, suspect: &Suspect) -> bool {
         self.0.as_ref().is_some_and(|all| all.contains(suspect))
+    }
+
+    /// Whether the code runs a text that its literals show only in part.
+    #[must_use]
+    pub fn has_dynamic_sql(&self) -> bool {
+        self.has(&Suspect::Composed) || self.has(&Suspect::Anything)
     }
 
     /// Whether `others` has all of these suspects.

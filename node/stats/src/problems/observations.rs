@@ -46,6 +46,8 @@ pub(super) struct Observations {
     pub(super) unproven_replicas: Vec<UnprovenReplica>,
     /// Sorted by protocol and hostgroup.
     pub(super) unread_catalogs: Vec<UnreadCatalog>,
+    /// Sorted by protocol and hostgroup.
+    pub(super) ungranted_catalogs: Vec<UnreadCatalog>,
     pub(super) login_warnings: Vec<(WarnedLogin, String)>,
     pub(super) pools: Vec<PoolState>,
     pub(super) limits: Vec<LimitState>,

@@ -219,6 +219,8 @@ pub(super) async fn connect(
             in_doubt: false,
             kills: Vec::new(),
             traces: Leftovers::Nothing,
+            residue: Default::default(),
+            has_typed_variables: false,
             has_insert_id: false,
             row_count: 0,
             login: LoginState::default(),

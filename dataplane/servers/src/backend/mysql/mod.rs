@@ -36,7 +36,9 @@ use tokio::sync::oneshot;
 
 use crate::machine::Machine;
 use crate::named_server::NamedServer;
-use crate::pool::{ConnectError, Dialect, Evidence, PoolKey, ReportedTransaction, WorkerResources};
+use crate::pool::{
+    ConnectError, Dialect, Evidence, PoolKey, ReportedTransaction, Residue, WorkerResources,
+};
 use crate::versions::is_mariadb;
 use prepared::PreparedStatements;
 use reset::LoginState;
@@ -154,6 +156,10 @@ pub struct BackendState {
     pub kills: Vec<oneshot::Receiver<()>>,
     /// Leftover state that the next session would see.
     pub traces: Leftovers,
+    /// The client whose stored code may have left state since the last reset.
+    pub residue: Residue,
+    /// A routine has read user variables since the last reset, and keeps their types.
+    pub has_typed_variables: bool,
     /// The connection's `LAST_INSERT_ID()` is known to be the session's.
     pub has_insert_id: bool,
     /// The connection's `ROW_COUNT()`, which internal commands change too.
@@ -321,6 +327,11 @@ impl Dialect for Mysql {
 
     async fn reset(backend: &mut Backend) -> bool {
         matches!(backend.reset().await, Ok(true))
+    }
+
+    #[inline]
+    fn residue(backend: &Backend) -> Option<&Residue> {
+        Some(&backend.state.residue)
     }
 
     fn is_reset_as_new(backend: &Backend) -> bool {

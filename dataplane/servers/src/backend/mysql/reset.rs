@@ -136,6 +136,7 @@ impl Backend {
     /// `false` means that the connection must be closed instead.
     pub async fn reset(&mut self) -> Result<bool, BrokenBackend> {
         if self.state.is_new {
+            self.state.residue = Default::default();
             return Ok(true);
         }
         if !self.may_be_reset_for_others() {
@@ -150,6 +151,8 @@ impl Backend {
             return Ok(false);
         }
         state.prepared.clear();
+        state.residue = Default::default();
+        state.has_typed_variables = false;
         state.settings.user_variables = UserVariables::default();
         // The session may have turned off schema tracking.
         if let Some(schema) = read.schema {

@@ -62,6 +62,19 @@ impl UserVariables {
         self.iter().map(|(name, _)| name)
     }
 
+    /// Whether the variable `name` has had a value, and so has a type.
+    pub fn has_type(&self, name: &str) -> bool {
+        self.get(name).and_then(UserVariable::type_name).is_some()
+    }
+
+    /// Whether `assignments` give a variable another type.
+    pub fn are_retyped_by(&self, assignments: &[UserAssignment]) -> bool {
+        assignments.iter().any(|UserAssignment { name, value }| {
+            let known = self.get(name).and_then(UserVariable::type_name);
+            (known.zip(value.as_ref())).is_some_and(|(known, new)| *known != *new.type_name)
+        })
+    }
+
     /// Whether the variables stay within their limits after `assignments`.
     pub fn has_room_for(&self, assignments: &[UserAssignment]) -> bool {
         let size = |literal: &UserLiteral| literal.sql.len();

@@ -5,7 +5,8 @@
 //! The reset must not run if there is state, so the server decides, in a DO block (`check.sql`).
 //! The block first looks for objects, locks and the like. Then it resets all settings and restores
 //! the tracked ones. If that changes a setting whose name is known, the dynamic SQL has set it, and
-//! the block undoes the reset. Only custom settings with unknown names change unnoticed.
+//! the block undoes the reset. Only custom settings with unknown names change unnoticed. They end
+//! here, so that the session never finds an older value on another connection.
 //!
 //! A DO block has neither parameters nor a result, so both pass through a transaction-local
 //! setting. The texts are then constant, and take three entries of `pg_stat_statements`.
@@ -62,13 +63,8 @@ impl ConnectionState {
             let sql = format!("SELECT {}, NULL", pins.question());
             return frontend::query(out, sql.as_bytes());
         }
-        let seed = new_seed();
-        // RESET ALL leaves these three as they are.
-        let mut steps = vec![
-            ("session_authorization", None),
-            ("role", None),
-            ("seed", Some(seed.as_str())),
-        ];
+        // RESET ALL leaves these two as they are.
+        let mut steps = vec![("session_authorization", None), ("role", None)];
         steps.extend(self.steps_between(&self.opened, &self.settings));
         let name = self.name_for_version(&steps);
         if let (Some(name), Some(last)) = (&name, steps.last_mut()) {

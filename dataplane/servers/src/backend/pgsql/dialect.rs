@@ -20,7 +20,7 @@ use crate::named_server::NamedServer;
 use crate::pins::{Pin, PinSet};
 use crate::pool::{
     CLAIMED_DATABASES, ConnectError, DEDICATED, Dialect, Evidence, Fault, PoolKey,
-    ReportedTransaction, ServerError, WorkerResources,
+    ReportedTransaction, Residue, ServerError, WorkerResources,
 };
 
 /// The pool's [`Dialect`] for PostgreSQL.
@@ -183,6 +183,11 @@ impl Dialect for Pgsql {
 
     async fn reset(backend: &mut Self::Backend) -> bool {
         backend.reset().await.is_ok()
+    }
+
+    #[inline]
+    fn residue(backend: &Self::Backend) -> Option<&Residue> {
+        Some(&backend.state.residue)
     }
 
     fn born(backend: &Self::Backend) -> u64 {

@@ -97,7 +97,7 @@ impl PgBackend {
     /// [`BackendError::Server`] if the server rejects a value. After any other error the connection
     /// must be closed.
     pub async fn align(&mut self, want: &Settings) -> Result<(), BackendError> {
-        if self.state.untrusted_after.is_some() {
+        if self.state.residue.exists() {
             self.reset().await?;
         }
         let steps = self.state.steps_to(want);

@@ -30,6 +30,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 use crate::known_servers::UnknownServer;
 use crate::machine::Machine;
 use crate::notifiers::Notifier;
+use crate::pool::Residue;
 use names::SettingNames;
 use pending::PendingResponses;
 use prepared::HeldStatements;
@@ -97,9 +98,8 @@ pub struct ConnectionState {
     pub planned_by: u32,
     /// Settings that affect literals have changed since the connection's plans were last discarded.
     pub has_other_literals: bool,
-    /// The session whose dynamic SQL has run since the last reset. No other client may use the
-    /// connection before the next one.
-    pub untrusted_after: Option<u32>,
+    /// The client whose stored code may have left state since the last reset.
+    pub residue: Residue,
     /// A login event trigger may have run on the connection.
     pub has_login_trigger: bool,
     /// The fingerprint of the state after the login, which a reset must restore.
@@ -279,8 +279,8 @@ impl ConnectionState {
     /// `RESET ROLE` is needed because DISCARD ALL drops the login's role on older servers
     /// ([`Settings::discarded`]). DISCARD ALL leaves the seed of `random()`.
     pub fn begin_reset(&mut self) -> [String; 2] {
-        let seed =
-            (self.untrusted_after.take()).map(|_| format!("; SET seed = {}", check::new_seed()));
+        let seed = (std::mem::take(&mut self.residue).exists())
+            .then(|| format!("; SET seed = {}", check::new_seed()));
         self.forget();
         self.prepared.unnamed = 0;
         self.settings = self.opened.clone();

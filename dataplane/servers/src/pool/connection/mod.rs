@@ -6,6 +6,7 @@ mod hostgroups;
 pub(super) mod linger;
 pub(super) mod moving;
 pub(super) mod reserved;
+pub(super) mod residue;
 pub(super) mod withheld;
 
 use std::cell::Cell;

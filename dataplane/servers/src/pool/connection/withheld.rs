@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorumsql_io::driver;
 use quorumsql_observe::stats::CloseReason;
 
 use crate::pool::{ConnectionRequest, Dialect, Holder, PooledConnection};
@@ -55,7 +54,7 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     /// Resets the connection and gives it to other sessions. Closes it if the reset fails.
-    pub(crate) async fn recycle(mut self) {
+    pub async fn recycle(mut self) {
         let worker = Rc::clone(&self.pool.worker);
         let defaults = worker.dialer.new_defaults.load(Ordering::Relaxed);
         worker.stats(D::PROTOCOL).resets.add(1);
@@ -73,7 +72,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// Makes a connection that no session needs fit for others, if a reset can do that.
     pub(crate) fn reset_or_close(self) {
         if D::is_reset_as_new(&self) {
-            driver::spawn(self.recycle());
+            self.reset_for_others();
         } else {
             self.close(CloseReason::StoredCode);
         }

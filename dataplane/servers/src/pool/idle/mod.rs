@@ -191,6 +191,7 @@ impl<D: Dialect> Sweep for Pool<D> {
         // A connection that fits a waiter must not be closed to make room for that waiter.
         self.offer_idle();
         self.reset_for_refused();
+        self.reset_abandoned();
         // Each close changes the counts, so a connection is closed before the next one is judged.
         self.idle.borrow_mut().retain(|mut idle| {
             let row = Arc::clone(&idle.slot);

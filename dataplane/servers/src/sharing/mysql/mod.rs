@@ -26,7 +26,7 @@ use quorumsql_wire::sql::NameKey;
 pub(super) use self::changes::ChangeDetector;
 use self::changes::Due;
 use self::objects::SchemaCode;
-use self::queries::{Account, DEFAULTS, Hashes, TRIGGERS, hash_rows};
+use self::queries::{Account, DEFAULTS, Hashes, SchemaRows, TRIGGERS, hash_rows};
 use super::accounts::{AccountKind, Accounts, Failure};
 use super::budget::Priority;
 use super::catalog::Catalog;
@@ -122,6 +122,16 @@ pub(super) async fn read_all(accounts: &mut Accounts<'_>) -> Result<Catalog, Fai
         schemas.refresh(accounts, &id).await?;
     }
     schemas.judge(accounts).await
+}
+
+/// See [`CatalogSurvey::missing_grant`](super::CatalogSurvey::missing_grant).
+pub(super) async fn missing_grant(accounts: &mut Accounts<'_>) -> Option<String> {
+    let all = Account::read_all(accounts).await.ok()?;
+    let client = all
+        .iter()
+        .find(|account| account.who == AccountKind::Client)?;
+    let no_rows = Vec::from_iter(all.iter().map(|_| SchemaRows::default()));
+    (client.schemas.iter()).find_map(|name| SchemaCode::new(name.clone(), &all, &no_rows).problem)
 }
 
 /// Does the work that is due after the poll that was `asked` at this time.

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use quorumsql_config::Protocol;
-use quorumsql_wire::sql::{Code, Lifelong, NameKey, Suspect, is_mysql_builtin, read_mysql_code};
+use quorumsql_wire::sql::{
+    Code, Lifelong, NameKey, Suspect, Suspects, is_mysql_builtin, read_mysql_code,
+};
 
 use super::queries::{Account, GARBLED, SchemaRows};
 use super::visibility::{Visibility, spread_problems};
@@ -15,7 +17,7 @@ use crate::sharing::object::{Object, Runs, routine_key};
 /// The code of one schema.
 pub(super) struct SchemaCode {
     name: String,
-    problem: Option<String>,
+    pub(super) problem: Option<String>,
     /// Some account certainly sees all routines.
     shows_routines: bool,
     objects: Vec<Object>,
@@ -34,11 +36,18 @@ impl SchemaCode {
         let allow = |privilege, schema| visible.iter().any(|sight| sight.allow(privilege, schema));
         let mut is_verified = allow("TRIGGER", Some(&name));
         let mut objects = Vec::new();
+        let mut hidden = Vec::new();
+        if !is_verified && !accounts.iter().any(|account| account.lists_triggers) {
+            hidden.push(hidden_object(
+                ("trigger", name.as_str(), ""),
+                &Definition::default(),
+            ));
+        }
         for (id @ (kind, ..), definition) in definitions(rows.iter().flat_map(|rows| &rows.objects))
         {
             if matches!(kind, "trigger" | "view") && definition.text.is_empty() {
                 is_verified = false;
-                objects.extend((kind == "view").then(|| hidden_view(id, &definition)));
+                hidden.push(hidden_object(id, &definition));
                 continue;
             }
             let mut object = object(id, &definition);
@@ -53,10 +62,14 @@ impl SchemaCode {
             let of_tables = (objects.iter_mut()).filter(|object| object.runs != Some(Runs::Always));
             of_tables.for_each(|object| object.behind.clear());
         }
+        objects.append(&mut hidden);
         let uses: BTreeSet<_> = objects.iter().flat_map(other_schemas).collect();
         let shows_routines = allow("EXECUTE", Some(&name)) || allow("SELECT", None);
         let is_plain = |Object { code, .. }: &Object| {
-            !code.has_effects() && (shows_routines || code.calls.is_empty())
+            !code.has_effects()
+                && !code.needs_reset
+                && !code.sets_names
+                && (shows_routines || code.calls.is_empty())
         };
         let is_inert =
             uses.is_empty() && objects.iter().all(is_plain) && !may_write_in_reads(&objects);
@@ -118,7 +131,9 @@ pub(super) fn catalog(accounts: &[Account], read: &[Arc<SchemaCode>]) -> Catalog
         let schema = key.split('.').next().unwrap_or_default();
         known.contains(key) || showing.contains(schema)
     };
-    for Object { code, .. } in &mut objects {
+    for Object { schema, code, .. } in &mut objects {
+        // Code runs with its definer's privileges, so it reaches objects that no account lists.
+        code.needs_reset |= schemas[&*schema].problem.is_some();
         if !code.calls.iter().all(|key| is_shown(key)) {
             code.keep(Lifelong::Unreadable);
         }
@@ -175,10 +190,12 @@ fn definitions<'r>(rows: impl Iterator<Item = &'r Vec<String>>) -> Definitions<'
     all
 }
 
-/// A view whose text no account may see. A read of it may write.
-fn hidden_view(id: (&str, &str, &str), definition: &Definition<'_>) -> Object {
+/// A trigger or view whose text no account may see. A read of such a view may write. A trigger
+/// without a table stands for all that are not even listed.
+fn hidden_object(id: (&str, &str, &str), definition: &Definition<'_>) -> Object {
     Object {
         code: Code {
+            needs_reset: true,
             writes: true,
             ..Code::default()
         },
@@ -210,14 +227,20 @@ fn object((kind, schema, name): (&str, &str, &str), definition: &Definition<'_>)
         *call = routine_key(Protocol::Mysql, schema, call);
     }
     let is_routine = matches!(kind, "function" | "procedure");
+    // A trigger belongs to an open table, which all connections share with or without a proxy.
+    if !is_routine {
+        code.reads = Suspects::default();
+    }
     let through = if is_routine { name } else { definition.table };
     // The lexer takes the start of such a name for a number.
-    let is_found = !through.starts_with(|first: char| first.is_ascii_digit());
+    let is_found =
+        !through.is_empty() && !through.starts_with(|first: char| first.is_ascii_digit());
     Object {
         schema: schema.to_lowercase().into(),
         behind: Vec::from_iter(is_found.then(|| NameKey::of(through.as_bytes()))),
         label: format!("{kind} {schema}.{name}"),
         key: is_routine.then(|| format!("{schema}.{name}").to_lowercase().into()),
+        is_procedure: kind == "procedure",
         runs: match kind {
             "trigger" | "default of" => Some(Runs::OnWrite),
             "view" => Some(Runs::Always),

@@ -17,6 +17,9 @@ const SCHEMAS: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA \
 /// From MySQL 9.7, this variable lets a cascading foreign key fire triggers. No other server does.
 const CASCADES: &str =
     "SHOW GLOBAL VARIABLES WHERE Variable_name = 'enable_cascade_triggers' AND Value = 'ON'";
+/// Has a row if the server lists, without their texts, the triggers of all tables that the account may
+/// write to. MySQL lists none without TRIGGER, and neither do older releases of MariaDB.
+const LISTS_TRIGGERS: &str = "SELECT 1 FROM DUAL WHERE 0 /*M!101100 OR 1 */";
 const APPLIED: &str = "SELECT DISTINCT CAST(TABLE_SCHEMA AS BINARY), PRIVILEGES FROM information_schema.COLUMNS \
     WHERE ORDINAL_POSITION = 1 AND TABLE_SCHEMA";
 
@@ -47,6 +50,8 @@ pub(super) struct Account {
     has_partial_revokes: bool,
     /// Cascading keys can fire triggers.
     pub(super) has_cascades: bool,
+    /// This client's account is told of each trigger that its own statements can fire.
+    pub(super) lists_triggers: bool,
     pub(super) schemas: BTreeSet<String>,
 }
 
@@ -101,6 +106,8 @@ impl Account {
             grants,
             has_partial_revokes: !partial_revokes.is_empty(),
             has_cascades: !accounts.query(who, CASCADES).await?.is_empty(),
+            lists_triggers: who == AccountKind::Client
+                && !accounts.query(who, LISTS_TRIGGERS).await?.is_empty(),
             schemas: BTreeSet::from_iter(accounts.query(who, SCHEMAS).await?.concat()),
         })
     }

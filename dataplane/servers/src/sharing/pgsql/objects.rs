@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{
-    Code, FIRST_USER_OID, Lifelong, NameKey, is_pgsql_builtin, note_pgsql_call, read_pgsql_code,
+    Code, FIRST_USER_OID, Lifelong, NameKey, Suspect, is_pgsql_builtin, note_pgsql_call,
+    read_pgsql_code, selects_into_table,
 };
 
 use crate::sharing::accounts::Rows;
@@ -194,6 +195,7 @@ impl<'r> Row<'r> {
             behind,
             types,
             is_vouched,
+            is_procedure: false,
             is_login_trigger: self.kind == "login",
             is_immutable: self.volatility == "i",
             code,
@@ -251,6 +253,10 @@ impl<'r> Row<'r> {
             "internal" => note_pgsql_call(self.source, &mut code),
             "c" => self.note_library(&mut code),
             _ => code.keep(Lifelong::Library),
+        }
+        if self.language == "sql" && selects_into_table(self.source.as_bytes()) {
+            code.needs_reset = true;
+            code.suspects.add(Suspect::Created);
         }
         code.names_settings |= self.names_settings;
         // A query of a parent table applies no policy of its children, so only writes follow a link.

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use super::lexer::Lexer;
 use super::schemas::named_schemas;
-use super::{functions, optional_setting};
+use super::{functions, optional_setting, plain};
 use crate::sql::code::{Code, Cursor, Word, lower};
 use crate::sql::token::Token;
 use crate::sql::{Lifelong, Suspect};
@@ -15,6 +15,7 @@ pub fn read_mysql_code(body: &[u8], sql_mode: &str, parameters: &[&str]) -> Code
     let mut reader = Reader::default();
     (reader.locals).extend(parameters.iter().map(|name| name.to_lowercase()));
     let words = reader.read(body, sql_mode);
+    plain::note_words(&words, &mut reader.code);
     if reader.code.is_dynamic() {
         reader.code.writes = true;
         reader.code.names.open();
@@ -142,7 +143,7 @@ impl Reader {
             (Token::SystemVariable(scope, _), ..) if scope.eq_ignore_ascii_case(b"global") => {}
             (Token::SystemVariable(_, name), ..) => self.setting(&lower(name)),
             (_, Some("new" | "old"), _) if here.is(1, b'.') => {}
-            (_, Some(name), _) if self.locals.contains(name) => self.code.causes_report = true,
+            (_, Some(name), _) if self.is_local(name) => self.code.causes_report = true,
             // The second item of SET TRANSACTION.
             (_, Some("read" | "isolation" | "global"), _) => {}
             (_, Some("transaction"), _) => self.sets_next_transaction = true,
@@ -153,6 +154,12 @@ impl Reader {
             (_, Some("session" | "local"), Some(name)) | (_, Some(name), _) => self.setting(name),
             (_, None, _) => self.code.keep(Lifelong::Setting),
         }
+    }
+
+    /// Whether a SET of `name` needs no question. The scan knows no scopes, so a local variable that
+    /// is named like a setting is asked for too.
+    fn is_local(&self, name: &str) -> bool {
+        self.locals.contains(name) && (name == "timestamp" || optional_setting(name).is_none())
     }
 
     fn setting(&mut self, name: &str) {
@@ -176,10 +183,12 @@ impl Reader {
                 "if" | "elseif" | "when" | "where" | "and" | "or" | "not" | "while" | "until"
             );
         let is_target = self.clause == Clause::Targets || here.is(1, b':');
+        let name = lower(&here.text()[1..]);
+        let name = name.trim_matches(['`', '\'', '"']);
         if is_target || here.is(1, b'=') && !is_condition {
-            let name = lower(&here.text()[1..]);
-            let name = plain(name.trim_matches(['`', '\'', '"']).as_bytes());
-            self.suspect(name.map(Suspect::Variable));
+            self.suspect(plain(name.as_bytes()).map(Suspect::Variable));
+        } else {
+            self.code.reads.add(Suspect::Variable(name.into()));
         }
     }
 
@@ -275,6 +284,8 @@ impl Reader {
                 self.clause = Clause::Set;
             }
             "declare" => self.clause = Clause::Declare,
+            // The columns of a cursor's query are no variables.
+            "for" if self.clause == Clause::Declare => self.clause = Clause::Other,
             "into" if self.clause != Clause::Columns => self.clause = Clause::Targets,
             "call" => (self.clause, self.counts) = (Clause::Targets, true),
             "from" if self.clause == Clause::Targets && self.depth == 0 => {
@@ -370,6 +381,7 @@ mod tests {
         for body in [
             "SET ROLE admin",
             "SET sql_log_bin = 0",
+            "BEGIN DECLARE c CURSOR FOR SELECT id, timestamp FROM t; SET timestamp = 1; END",
             "SET TRANSACTION READ ONLY",
             "DO GET_LOCK(CONCAT('job', id), 0)",
             "EXECUTE IMMEDIATE q",
@@ -417,6 +429,10 @@ mod tests {
             ),
             (
                 "SET @@session.time_zone = '+01:00'",
+                r#"Setting("time_zone")"#,
+            ),
+            (
+                "BEGIN BEGIN DECLARE time_zone INT; END; SET time_zone = 'UTC'; END",
                 r#"Setting("time_zone")"#,
             ),
             ("DO GET_LOCK('Job', 0)", r#"Lock("'Job'")"#),

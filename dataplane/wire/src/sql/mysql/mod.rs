@@ -12,6 +12,7 @@ mod insert_id;
 pub(super) mod lexer;
 mod named;
 mod nearest;
+mod plain;
 mod questions;
 mod quoting;
 mod schemas;

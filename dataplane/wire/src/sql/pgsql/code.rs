@@ -1,8 +1,9 @@
 //! Bodies in SQL and PL/pgSQL.
 
 use super::lexer::Lexer;
-use super::{SessionChange, composed, functions};
+use super::{SessionChange, composed, functions, plain};
 use crate::sql::code::{Code, Cursor, Word, lower};
+use crate::sql::token::Token;
 use crate::sql::{Effects, Lifelong, Suspect};
 
 /// Statements that change data.
@@ -53,6 +54,7 @@ pub fn read_pgsql_code(body: &[u8]) -> Code {
 
 /// Notes the effects of the built-in function `name`, if there is one. The arguments are not known.
 pub fn note_pgsql_call(name: &str, code: &mut Code) {
+    code.needs_reset |= plain::is_stateful(name);
     code.reads_settings |= matches!(
         name,
         "current_setting" | "current_schema" | "current_schemas" | "current_user" | "pg_has_role"
@@ -91,6 +93,11 @@ fn read(body: &[u8], source: Source, code: &mut Code) {
         code.keep(Lifelong::Unreadable);
     }
     for here in Cursor::all(&words) {
+        code.needs_reset |= plain::begins_state(here);
+        if source != Source::Body && is_composed_call(here) {
+            code.suspects
+                .extend([Suspect::ComposedCall, Suspect::Anything]);
+        }
         let Some(name) = here.name(0) else {
             continue;
         };
@@ -127,10 +134,12 @@ fn call(here: Cursor<'_>, name: &str, source: Source, code: &mut Code) {
         return;
     }
     if source != Source::Body && here.is(-1, b'%') {
-        if !is_before_columns(here) {
-            code.suspects.add(Suspect::Anything);
-        }
-    } else if name == "pg_backend_pid" {
+        return;
+    }
+    if name == "current_setting" {
+        note_read_setting(here, code);
+    }
+    if name == "pg_backend_pid" {
         code.note_connection_id(here);
     } else if name == "set_config" {
         set_config(here, code);
@@ -140,11 +149,16 @@ fn call(here: Cursor<'_>, name: &str, source: Source, code: &mut Code) {
     }
 }
 
+/// Notes the setting of the `current_setting()` at `here`, unless the code has set it before.
+fn note_read_setting(here: Cursor<'_>, code: &mut Code) {
+    let setting = here.string(2).map(lower).map(Suspect::Setting);
+    (code.reads).extend(setting.filter(|setting| !code.suspects.has(setting)));
+}
+
 fn set_config(here: Cursor<'_>, code: &mut Code) {
     let is_whole = here.is(3, b',') || here.is(3, b':') && here.is(6, b',');
     let name = here.string(2).filter(|_| is_whole).map(lower);
-    let end = closing(here.after(1));
-    let is_local = end.is_some_and(|end| end.word(-1) == "true" && end.is(-2, b','));
+    let is_local = plain::is_local_set_config(here);
     // The last argument may be an expression that is true.
     code.sets_locally = true;
     match name {
@@ -194,15 +208,44 @@ fn set(verb: Cursor<'_>, code: &mut Code) {
     note_setting(name.into(), code);
 }
 
-/// Whether the parenthesis after a `%I` holds columns: `INTO %I (…)`, `ON %I.%I (…)`.
-fn is_before_columns(here: Cursor<'_>) -> bool {
-    const BEFORE_TABLE: [&str; 5] = ["into", "table", "exists", "on", "references"];
-    let precedes_table = |offset| BEFORE_TABLE.contains(&here.word(offset));
-    precedes_table(-2) || here.is(-2, b'.') && (precedes_table(-4) || precedes_table(-5))
+/// Whether the parenthesis at `open` follows a computed name, and holds arguments. That of
+/// `INTO %I (…)` or `ON %I.log_%s (…)` holds columns.
+fn is_composed_call(open: Cursor<'_>) -> bool {
+    const BEFORE_COLUMNS: [&str; 8] = [
+        "exists",
+        "into",
+        "on",
+        "references",
+        "table",
+        "using",
+        "view",
+        "with",
+    ];
+    /// The most tokens of a composed name.
+    const LONGEST: isize = 10;
+    // `%I`, `%1$I`, or the operand that `composed` has put between two literals.
+    let is_numbered = open.is(-2, b'$') && open.is(-4, b'%');
+    let is_computed = open.is(-2, b'%') || is_numbered || open.is(-1, b'$');
+    if !open.is(0, b'(') || !is_computed {
+        return false;
+    }
+    let is_in_name = |at: &isize| match open.token(*at) {
+        Token::Symbol(symbol) => b".%$".contains(&symbol),
+        _ => !matches!(open.word(*at), "select" | "from" | "where" | "values"),
+    };
+    let mut name = (1..=LONGEST).map(|back| -back).take_while(is_in_name);
+    !name.any(|at| BEFORE_COLUMNS.contains(&open.word(at)))
+}
+
+/// Whether the CREATE at `here` makes an object whose schema decides if it is temporary.
+fn creates_in_schema(here: Cursor<'_>) -> bool {
+    let is_kind = |word| matches!(word, "function" | "sequence" | "table" | "type" | "view");
+    let words = [1, 2, 3].map(|offset| here.word(offset));
+    words.into_iter().any(is_kind) && !words.contains(&"temp") && !words.contains(&"temporary")
 }
 
 /// The parenthesis that closes the one at `open`.
-fn closing(open: Cursor<'_>) -> Option<Cursor<'_>> {
+pub(super) fn closing(open: Cursor<'_>) -> Option<Cursor<'_>> {
     let mut depth = 0;
     open.nearby().find(|here| {
         depth += i32::from(here.is(0, b'(')) - i32::from(here.is(0, b')'));
@@ -243,6 +286,7 @@ fn keyword(here: Cursor<'_>, source: Source, code: &mut Code) {
         "do" if begins && !matches!(next, "nothing" | "update") => {
             code.suspects.add(Suspect::Anything)
         }
+        "create" if begins && creates_in_schema(here) => code.suspects.add(Suspect::Created),
         "hold" if before == "with" => code.suspects.add(Suspect::HoldCursor),
         "temp" | "temporary"
             if matches!(before, "create" | "replace" | "local" | "global" | "into")
@@ -337,7 +381,18 @@ mod tests {
             ("SET SESSION TIME ZONE 'UTC'", r#"Setting("timezone")"#),
             ("RESET ALL", r#"Setting("")"#),
             ("CREATE TEMP TABLE t (i int)", "Temporary"),
-            ("CREATE TABLE pg_temp.t (i int)", "Temporary"),
+            ("CREATE TABLE pg_temp.t (i int)", "Temporary Created"),
+            ("CREATE TABLE work AS TABLE t", "Created"),
+            ("EXECUTE format('CREATE TABLE %I.%I ()', s, t)", "Created"),
+            ("EXECUTE 'CREATE TABLE ' || t || ' ()'", "Composed Created"),
+            (
+                "EXECUTE 'INSERT INTO log_' || t || ' (a) VALUES (1)'",
+                "Composed",
+            ),
+            (
+                "EXECUTE 'INSERT INTO t SELECT ' || f || '()'",
+                "Composed ComposedCall Anything",
+            ),
             ("SELECT 1 INTO TEMP t", "Temporary"),
             ("PERFORM pg_advisory_lock(1)", "AdvisoryLock"),
             (
@@ -358,7 +413,7 @@ mod tests {
             ),
             ("EXECUTE q; LISTEN news", "Listen Anything"),
             ("PERFORM * FROM crosstab(q)", "Anything"),
-            ("EXECUTE format('SELECT %I(1)', q)", "Anything"),
+            ("EXECUTE format('SELECT %I(1)', q)", "ComposedCall Anything"),
             ("EXECUTE format('SELECT %L', q) || r", "Anything"),
             ("EXECUTE 'SET LOCAL work_mem = ' || v", "Anything"),
             (
@@ -441,6 +496,7 @@ mod tests {
         let code = read_pgsql_code(b"SELECT App.\"Tenant\"(), current_setting('a.b'), lastval()");
         assert!(code.calls.contains(&"tenant".into()));
         assert!(code.reads_settings && code.reads_numbers && !code.names_settings);
+        assert!(code.reads.has(&Suspect::Setting("a.b".into())));
         assert!(!read_pgsql_code(b"SELECT a FROM t").writes);
         assert!(read_pgsql_code(b"SELECT a FROM t FOR SHARE").writes);
         assert!(read_pgsql_code(b"SET LOCAL app.t = 1").names_settings);

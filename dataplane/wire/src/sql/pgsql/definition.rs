@@ -284,6 +284,7 @@ impl Definition {
         };
         let code = read_pgsql_code(body);
         self.note_code(&code);
+        self.may_have_effects |= code.needs_reset;
         self.routines.insert(DefinedRoutine {
             name: name.into(),
             writes: code.writes || head.writes,

@@ -6,13 +6,25 @@ use quorumsql_servers::sharing::UnreadCatalog;
 use crate::problems::finding::{Finding, Kind, Severity, Subject, prefix};
 use crate::problems::observations::Observations;
 
-/// One finding for each hostgroup, because one fault can affect thousands of databases.
+/// One finding of a kind for each hostgroup, because one fault can affect thousands of databases.
 pub(super) fn findings(seen: &Observations) -> impl Iterator<Item = Finding> {
     let is_same_hostgroup = |first: &UnreadCatalog, second: &UnreadCatalog| {
         first.key.protocol == second.key.protocol && first.key.hostgroup == second.key.hostgroup
     };
-    let by_hostgroup = seen.unread_catalogs.chunk_by(is_same_hostgroup);
-    by_hostgroup.map(|catalogs| finding(&catalogs[0], catalogs.len() - 1))
+    let unread = seen.unread_catalogs.chunk_by(is_same_hostgroup);
+    let ungranted = seen.ungranted_catalogs.chunk_by(is_same_hostgroup);
+    (unread.map(|catalogs| finding(&catalogs[0], catalogs.len() - 1)))
+        .chain(ungranted.map(|catalogs| missing_grant(&catalogs[0])))
+}
+
+fn missing_grant(UnreadCatalog { key, cause }: &UnreadCatalog) -> Finding {
+    let subject = Subject::Hostgroup(key.protocol, key.hostgroup);
+    Finding {
+        summary: format!("Clients of {subject} can lose the session state that a trigger or view leaves."),
+        cause: "The node may not read all stored code, so it resets the connections that may have run some.".into(),
+        action: format!("Grant what is missing; {cause}."),
+        ..Finding::new(Kind::GrantMissing, Severity::Warning, subject)
+    }
 }
 
 fn finding(UnreadCatalog { key, cause }: &UnreadCatalog, others: usize) -> Finding {

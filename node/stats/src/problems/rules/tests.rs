@@ -310,6 +310,7 @@ fn each_condition_has_the_severity_of_its_harm() {
         (|it| { lose_password(it); refuse(it, Some("shop"), RefusalCause::Denied); }, "critical password_unreadable: logins_refused"),
         (|it| { lose_password(it); fail_logins(it, 9, LoginFailureKind::UnreadablePassword, ""); it.clients[1].outages = 9; }, "critical password_unreadable: statements_failing"),
         (|it| { fail_catalog(it, "blog"); fail_catalog(it, "shop"); }, "warning catalog_unread"),
+        (|it| { fail_catalog(it, "shop"); it.ungranted_catalogs = std::mem::take(&mut it.unread_catalogs); }, "warning grant_missing"),
         (warn_at_login, "warning server_warning"),
         (|seen| seen.is_monitor_behind = true, "warning checks_behind"),
         // Agents.

@@ -107,6 +107,7 @@ impl<'a> Statement<'a> {
             self.effects |= Effects::HIDDEN;
         }
         self.suspects.join(&code.suspects);
+        self.needs_reset |= code.needs_reset;
         self.names_settings |= code.names_settings;
         if code.reads_numbers {
             self.effects |= Effects::LAST_INSERT_ID;

@@ -11,7 +11,7 @@ use super::session::SessionChange;
 use super::similarity::{self, Similarity};
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
-use crate::sql::{Effects, Hints, StatementClass, StatementFacts, Suspect, Suspects};
+use crate::sql::{Effects, Hints, StatementClass, StatementFacts, Suspects};
 
 /// Deeper parentheses are not followed: such a statement is never a plain read.
 const MAX_DEPTH: u32 = 1000;
@@ -142,6 +142,7 @@ struct Statement<'a> {
     calls: Vec<Box<str>>,
     /// The state that a DO block may leave.
     suspects: Suspects,
+    needs_reset: bool,
     /// A DO block sets a custom setting for its transaction.
     names_settings: bool,
     /// The qualifier before the dot of `name`, or of the next name.
@@ -347,7 +348,8 @@ impl<'a> Statement<'a> {
         scan.writes = writes;
         scan.leaves_locks &= had_locks || !only_sets;
         scan.suspects.join(&self.suspects);
-        if !self.suspects.iter().all(Suspect::is_explicit) {
+        scan.needs_reset |= self.needs_reset;
+        if self.suspects.has_dynamic_sql() {
             scan.names.open();
         }
         if self.names_settings {
