@@ -187,6 +187,7 @@ fn a_majority_works_and_no_read_is_stale_while_hosts_are_cut_apart() {
     ];
     let long = [
         "postgresql --replicas 1 --minutes 5",
+        "postgresql --other-tool --minutes 5",
         "postgresql --minutes 10",
         "mariadb --replicas 1 --minutes 5",
         "mariadb --minutes 10",

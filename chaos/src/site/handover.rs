@@ -43,6 +43,12 @@ impl Site {
         self.heal().await
     }
 
+    /// Sets the servers up as a domain in which another tool promotes, so no host has a service.
+    pub(crate) async fn only_follow(&mut self, setup: &[&str]) -> anyhow::Result<()> {
+        self.has_services = false;
+        self.set_up(setup).await.map(drop)
+    }
+
     /// Lists a host that is empty, and returns the command that setup prints for that host.
     pub(crate) async fn list_empty_host(&self) -> anyhow::Result<String> {
         let findings = self.set_up(&[]).await?;

@@ -67,6 +67,8 @@ pub(crate) struct Site {
     authority: Authority,
     /// The servers of the domain.
     servers: Vec<Host>,
+    /// Whether the servers are to have rejoin services.
+    has_services: bool,
     /// The rejoin services that run.
     services: BTreeMap<Host, Process>,
     killed: BTreeSet<Host>,
@@ -107,6 +109,7 @@ impl Site {
             cluster,
             authority,
             servers: servers.into(),
+            has_services: true,
             services: BTreeMap::new(),
             killed: BTreeSet::new(),
             frozen: BTreeSet::new(),
@@ -243,7 +246,7 @@ impl Site {
             // A server that is being rewound refuses to start; its service starts it afterwards.
             println!("{error:#}");
         }
-        for &server in &self.servers {
+        for &server in self.servers.iter().filter(|_| self.has_services) {
             let start = || server.spawn("run_service", "-service");
             let service = self.services.entry(server).or_insert_with(start);
             ensure!(

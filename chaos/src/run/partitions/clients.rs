@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use parking_lot::Mutex;
-use quorumsql_harness::client::Client;
+use quorumsql_harness::client::{Client, Rows};
 use quorumsql_harness::ledger::{Ledger, Pace, Write};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -20,8 +20,8 @@ const PACE: Pace = Pace {
     after_success: Duration::from_millis(100),
     after_error: Duration::from_millis(500),
 };
-/// The time after which a reader gives up, and asks for a newer row.
-const GIVE_UP: Duration = Duration::from_secs(3);
+/// The time after which a client gives up, and goes on with a newer row.
+pub(super) const GIVE_UP: Duration = Duration::from_secs(3);
 
 /// A read that was answered.
 #[derive(Clone, Copy, Debug)]
@@ -80,13 +80,16 @@ impl Clients {
         Ok(())
     }
 
-    /// Describes each node's stale reads since the last call.
-    pub(super) fn take_stale_reads(&mut self) -> Vec<String> {
+    /// Describes each node's stale reads since the last call, unless the time of their write
+    /// `is_excused`.
+    pub(super) fn take_stale_reads(&mut self, is_excused: impl Fn(Instant) -> bool) -> Vec<String> {
         let reads = self.reads.lock();
         let new = &reads[self.judged..];
         self.judged = reads.len();
         let describe = |node| {
-            let is_stale = |read: &&Read| read.node == node && read.is_stale;
+            let is_stale = |read: &&Read| {
+                read.node == node && read.is_stale && !is_excused(read.write.answered)
+            };
             let stale: Vec<_> = new.iter().filter(is_stale).collect();
             let Read { sent, write, .. } = stale.first()?;
             Some(format!(
@@ -103,12 +106,8 @@ impl Clients {
     pub(super) fn summary(&self) -> String {
         let writes = self.ledger.writes();
         let acknowledged = writes.iter().filter(|write| write.is_acknowledged).count();
-        let reads = self.reads.lock();
-        let stale = reads.iter().filter(|read| read.is_stale).count();
-        format!(
-            "{stale} of {} reads were stale; none of {acknowledged} acknowledged writes is lost",
-            reads.len()
-        )
+        let reads = self.reads.lock().len();
+        format!("{reads} reads and {acknowledged} acknowledged inserts")
     }
 }
 
@@ -125,33 +124,32 @@ async fn keep_reading(
             continue;
         };
         let sent = Instant::now();
-        match timeout(GIVE_UP, has_row(product, node, &mut kept, write.id)).await {
-            Ok(Ok(is_found)) => reads.lock().push(Read {
+        let sql = format!("SELECT id FROM ledger WHERE id = {}", write.id);
+        match timeout(GIVE_UP, query(product, node, &mut kept, &sql)).await {
+            Ok(Ok(rows)) => reads.lock().push(Read {
                 node,
                 sent,
                 write,
-                is_stale: !is_found,
+                is_stale: rows.is_empty(),
             }),
             Ok(Err(_)) | Err(_) => sleep(PACE.after_error).await,
         }
     }
 }
 
-/// Reads one row. The connection is `kept` only after an answer.
-async fn has_row(
+/// Runs one statement. The connection is `kept` only after a success.
+pub(super) async fn query(
     product: Product,
     node: Host,
     kept: &mut Option<Client>,
-    id: u64,
-) -> anyhow::Result<bool> {
+    sql: &str,
+) -> anyhow::Result<Rows> {
     let address = (node.0, product.node_port());
     let mut client = match kept.take() {
         Some(client) => client,
         None => Client::connect(product.protocol(), address, ("demo", "demo"), "demo").await?,
     };
-    let rows = client
-        .query(&format!("SELECT id FROM ledger WHERE id = {id}"))
-        .await?;
+    let rows = client.query(sql).await?;
     *kept = Some(client);
-    Ok(!rows.is_empty())
+    Ok(rows)
 }

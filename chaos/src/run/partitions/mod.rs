@@ -3,14 +3,19 @@
 //!
 //! - No `strong` read on any host lacks the last write that was acknowledged on any host.
 //! - A host that reaches a majority and the primary, or its successor, serves again within 45 s.
-//! - After the fault, the primary has every acknowledged write.
+//! - After the fault, the primary has every acknowledged write, also those of `marks`.
 //! - Within two minutes, all clients are served, a failover would work, and no alert is left.
+//!
+//! With the `other_tool`, a write may be lost if it was acknowledged between a fault and its
+//! promotion, or just before, but not afterwards.
 //!
 //! A round has one fault. The disks are in memory, so `power-off` loses no file's end, and all
 //! hosts still reach PostgreSQL's archive.
 
 mod clients;
 mod faults;
+mod marks;
+mod other_tool;
 mod round;
 
 use std::path::PathBuf;
@@ -22,6 +27,8 @@ use quorumsql_basics::random::SeededRandom;
 
 use self::clients::Clients;
 use self::faults::Fault;
+use self::marks::Marks;
+use self::other_tool::OtherTool;
 use crate::site::{Product, Release, SERVERS, Sandbox, Site};
 
 #[derive(Args)]
@@ -31,6 +38,9 @@ pub(crate) struct PartitionsArgs {
     /// With one replica, the third host has only a node.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=2))]
     replicas: u8,
+    /// Lets another tool promote asynchronous replicas, which the nodes only follow. For postgresql.
+    #[arg(long)]
+    other_tool: bool,
     /// The rounds. Default: each kind of fault once, aimed at the primary.
     #[arg(long, value_delimiter = ',', long_help = faults::help())]
     faults: Vec<Fault>,
@@ -52,6 +62,9 @@ pub(crate) struct PartitionsArgs {
 struct Scenario {
     site: Site,
     clients: Clients,
+    marks: Marks,
+    /// `None` with automatic failover.
+    other_tool: Option<OtherTool>,
 }
 
 /// An error means that there is no verdict.
@@ -59,6 +72,10 @@ pub(crate) fn run(args: &PartitionsArgs) -> anyhow::Result<ExitCode> {
     anyhow::ensure!(
         args.servers != Product::Mysql,
         "a former primary of MySQL needs a rebuild; choose postgresql or mariadb"
+    );
+    anyhow::ensure!(
+        !args.other_tool || args.servers == Product::Postgresql,
+        "the other tool promotes only postgresql"
     );
     let release = Release::find(args.servers, None)?;
     Sandbox::enter(|sandbox| {
@@ -73,7 +90,7 @@ pub(crate) fn run(args: &PartitionsArgs) -> anyhow::Result<ExitCode> {
             let began = Instant::now();
             let servers = &SERVERS[..=args.replicas.into()];
             let site = Site::start_with(sandbox, release, &logs, servers).await?;
-            let mut scenario = Scenario::start(site).await?;
+            let mut scenario = Scenario::start(site, args.other_tool).await?;
             let length = Duration::from_secs(args.seconds.into());
             let mut violations = 0;
             for fault in rounds(args, seed) {
@@ -86,7 +103,12 @@ pub(crate) fn run(args: &PartitionsArgs) -> anyhow::Result<ExitCode> {
                     }
                 }
             }
-            println!("{violations} violations; {}", scenario.clients.summary());
+            let marks = scenario.marks.count();
+            anyhow::ensure!(marks > 0, "no mark was cleared");
+            println!(
+                "{violations} violations in {}, and {marks} deletes and repeated values",
+                scenario.clients.summary()
+            );
             Ok(ExitCode::from(u8::from(violations > 0)))
         })
     })
@@ -107,14 +129,20 @@ fn rounds(args: &PartitionsArgs, seed: u64) -> Box<dyn Iterator<Item = Fault>> {
 }
 
 impl Scenario {
-    async fn start(mut site: Site) -> anyhow::Result<Self> {
-        site.hand_over_at_defaults(&["--split"]).await?;
+    async fn start(mut site: Site, has_other_tool: bool) -> anyhow::Result<Self> {
+        if has_other_tool {
+            site.only_follow(&["--split"]).await?;
+        } else {
+            site.hand_over_at_defaults(&["--split"]).await?;
+        }
         // The only change of a default: so many failovers would count as flapping.
         site.cluster
             .execute("SET failover-openings_max = 1000; LOAD FAILOVER VARIABLES TO RUNTIME")
             .await?;
         let scenario = Self {
+            marks: Marks::start(site.product()).await?,
             clients: Clients::start(site.product()),
+            other_tool: has_other_tool.then(OtherTool::default),
             site,
         };
         scenario.await_health().await?;

@@ -7,8 +7,8 @@ use quorumsql_harness::ledger;
 use quorumsql_harness::wait::{Polling, try_eventually};
 use tokio::time::sleep;
 
-use super::Scenario;
 use super::faults::{Fault, Kind, Place};
+use super::{Scenario, other_tool};
 use crate::site::{Host, NODES, POLLING, SERVERS};
 
 /// The longest outage of the majority's clients: several times a failover with an election.
@@ -57,6 +57,12 @@ impl Scenario {
         println!("the primary is {primary}, and {leader} leads");
 
         self.strike(fault, &places).await?;
+        if let Some(tool) = &mut self.other_tool
+            && (fault.victim, fault.peer) == (Place::Primary, None)
+        {
+            let replica = places.zone(Place::Replica).server;
+            tool.promote(replica.context("no replica")?).await?;
+        }
         let spared: Vec<_> = fault
             .spared()
             .map(|place| places.zone(place).node)
@@ -69,13 +75,19 @@ impl Scenario {
 
         self.site.heal().await?;
         let ended = Instant::now();
+        if let Some(tool) = &mut self.other_tool {
+            tool.repair(&self.site).await?;
+        }
         let healed = self.await_health().await;
-        let stale_reads = self.clients.take_stale_reads().into_iter();
+        let is_excused = |at| self.other_tool.as_ref().is_some_and(|it| it.may_lose(at));
+        let stale_reads = self.clients.take_stale_reads(is_excused).into_iter();
         violations.extend(stale_reads.map(|text| format!("no stale read: {text}")));
         for violation in &violations {
             println!("BROKEN: {violation}");
         }
-        self.check_ledger().await.context("no lost write")?;
+        self.check_writes(is_excused)
+            .await
+            .context("no lost write")?;
         healed.context("it heals")?;
         println!("whole after {} s", ended.elapsed().as_secs());
         Ok(violations.len())
@@ -141,19 +153,29 @@ impl Scenario {
     pub(super) async fn await_health(&self) -> anyhow::Result<()> {
         let since = Instant::now();
         try_eventually("a whole domain", POLLING, async || {
-            self.site.require_whole(&self.site.status().await?).await?;
+            match self.other_tool {
+                Some(_) => other_tool::require_whole(&self.site).await?,
+                None => self.site.require_whole(&self.site.status().await?).await?,
+            }
             self.clients.require_service(&NODES, since)
         })
         .await
     }
 
-    async fn check_ledger(&self) -> anyhow::Result<()> {
-        let writes = self.clients.ledger.writes();
+    async fn check_writes(&self, is_excused: impl Fn(Instant) -> bool) -> anyhow::Result<()> {
+        let mut writes = self.clients.ledger.writes();
+        writes.retain(|write| !is_excused(write.answered));
         let writer = self.site.wait_writer().await?;
         let rows = writer.query(ledger::SELECT).await?;
         if let lost @ [first, ..] = &ledger::missing(&writes, &rows)[..] {
             bail!(
                 "{writer} lacks {} acknowledged writes, first {first:?}",
+                lost.len()
+            );
+        }
+        if let lost @ [first, ..] = &self.marks.lost(writer, is_excused).await?[..] {
+            bail!(
+                "{writer} lacks {} acknowledged writes, first {first}",
                 lost.len()
             );
         }
