@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 pub mod limits;
+pub mod risks;
 pub mod rows;
 pub mod unavailable;
 

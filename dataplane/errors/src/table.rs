@@ -117,8 +117,9 @@ node_errors! {
         PinnedConnectionLost: Lost, (2013, "HY000"), "57P01",
             "Lost connection to MySQL server during query"
             | "connection to server lost together with connection state …";
-        /// The node has [no contact with the leader](../operate/follow-another-tool.md#split-brain-and-fencing). Use another node, or
-        /// restore the quorum.
+        /// The statement has not run: the node has no contact with the leader, and
+        /// [cannot prove who is the primary](../operate/follow-another-tool.md#split-brain-and-fencing).
+        /// Use another node, or restore the quorum.
         Fenced: Outage, (1290, "HY000"), "25006", "… fenced on this node";
         /// The node is draining for a [restart](../operate/nodes.md), or the session was killed.
         /// Reconnect. After 1053, the statement has not run.

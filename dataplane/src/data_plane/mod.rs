@@ -234,9 +234,13 @@ impl DataPlane {
         self.plane.shared.rows.fences.load_full()
     }
 
-    /// Replaces the proofs that `strong` reads need. A domain that is not named needs none.
+    /// Replaces the proofs that writes and `strong` reads need. A domain that is not named needs none.
     pub fn set_writer_proofs(&self, proofs: WriterProofs) {
-        self.plane.shared.rows.writer_proofs.store(Arc::new(proofs));
+        let rows = &self.plane.shared.rows;
+        if **rows.writer_proofs.load() != proofs {
+            rows.writer_proofs.store(Arc::new(proofs));
+            rows.proofs_changed.notify_waiters();
+        }
     }
 
     /// The proofs in force.

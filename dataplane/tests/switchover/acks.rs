@@ -145,7 +145,7 @@ pub(crate) async fn a_commit_that_waits_for_its_replica_is_not_cancelled(server:
         let commits = "DO 'BEGIN INSERT INTO t VALUES (226); COMMIT; END'";
         answered(client.will_get(commits, unknown(server))).await;
 
-        // A session that hides warnings gets none about that wait. The timeout is the role's.
+        // The same holds for a session that hides warnings. The timeout is the role's.
         let alter_role = |change: &str| {
             server.root(&format!(
                 "SET synchronous_commit = local; ALTER ROLE demo {change}"
@@ -158,6 +158,51 @@ pub(crate) async fn a_commit_that_waits_for_its_replica_is_not_cancelled(server:
         alter_role("RESET statement_timeout");
         let commits = "DO 'BEGIN INSERT INTO t VALUES (219); COMMIT; END'";
         answered(client.will_get(commits, unknown(server))).await;
+    }
+    server.require_acks(false);
+}
+
+/// Only a warning tells that somebody has cancelled the wait for a standby on the server.
+pub(crate) async fn a_cancelled_wait_is_noticed_although_warnings_are_off(server: &Database) {
+    const OFF: &str = "SET client_min_messages = error";
+    const INSERT: &str = "INSERT INTO t SELECT max(id) + 1 FROM t WHERE id BETWEEN 740 AND 749";
+    server.root("INSERT INTO t VALUES (740)");
+    let proxy = Proxy::start(server);
+    let mut client = proxy.client(&[OFF, INSERT]).await;
+    assert_eq!(client.execute(INSERT).await, "ok");
+    client.gets("SHOW client_min_messages", "ok error").await;
+
+    server.require_acks(true);
+    let alter_role = |change: &str| {
+        server.root(&format!(
+            "SET synchronous_commit = local; ALTER ROLE demo {change}"
+        ))
+    };
+    let local = "SET LOCAL client_min_messages = error";
+    let cases: [(&str, &[&str], &str); 4] = [
+        (OFF, &[], INSERT),
+        ("RESET client_min_messages", &[OFF], INSERT),
+        (
+            "RESET client_min_messages",
+            &[OFF, "BEGIN", INSERT],
+            "COMMIT",
+        ),
+        (
+            "RESET client_min_messages",
+            &["BEGIN", local, INSERT],
+            "COMMIT",
+        ),
+    ];
+    for (of_role, before, sql) in cases {
+        alter_role(of_role);
+        let proxy = Proxy::start(server);
+        let client = proxy.client(before).await.will_get(sql, unknown(server));
+        server.until_a_commit_waits().await;
+        server.root(&format!(
+            "SELECT pg_cancel_backend({})",
+            server.ack_waiters()
+        ));
+        answered(client).await;
     }
     server.require_acks(false);
 }

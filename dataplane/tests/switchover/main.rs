@@ -15,6 +15,7 @@ mod fences;
 mod fixtures;
 mod kills;
 mod moves;
+mod proofs;
 mod proxy;
 mod relay;
 mod silence;
@@ -43,6 +44,10 @@ async fn cases(flavour: Flavour) {
     step!(fences::a_lease_that_ends_during_the_wait_for_a_connection_counts(&old).await);
     step!(fences::a_write_that_ends_after_the_lease_is_not_acknowledged(&old).await);
     step!(fences::fence_all_refuses_reads_too(&old).await);
+    step!(proofs::writes_and_commits_wait_unsent_for_the_proof(&old, &new).await);
+    step!(proofs::a_write_without_proof_fails_unsent(&old).await);
+    step!(proofs::a_success_counts_only_with_a_proof_for_its_server(&old, &new).await);
+    step!(proofs::a_strong_read_waits_for_the_proof(&old, &new).await);
     step!(acks::a_rules_timeout_ends_reads_and_writes(&old).await);
     if flavour == Flavour::Postgres {
         step!(fences::a_copy_that_outlasts_the_lease_is_not_committed(&old).await);
@@ -60,6 +65,7 @@ async fn cases(flavour: Flavour) {
     step!(acks::stalls_are_told_with_their_cause(&old).await);
     step!(acks::a_commit_that_waits_for_its_replica_is_not_cancelled(&old).await);
     if flavour == Flavour::Postgres {
+        step!(acks::a_cancelled_wait_is_noticed_although_warnings_are_off(&old).await);
         step!(acks::a_commit_is_not_cancelled_unless_it_is_known_not_to_wait(&old).await);
         step!(acks::a_server_that_does_not_say_counts_as_synchronous(&old).await);
     }

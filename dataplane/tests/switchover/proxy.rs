@@ -11,6 +11,7 @@ use quorumsql_config::{
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::wait::eventually;
 use quorumsql_observe::stats::{PoolRow, SessionStats};
+use quorumsql_servers::consistency::WriterProof;
 use quorumsql_servers::fence::{BootTime, Fence, FenceScope};
 
 use crate::client::{Client, LIMIT, POLLING};
@@ -164,6 +165,17 @@ impl Proxy {
             renewed,
             lease,
         }]);
+    }
+
+    /// Gives a proof of the writer that lasts for `time` from now on.
+    pub(crate) fn prove(&self, time: Duration) {
+        let proof = WriterProof {
+            protocol: self.protocol,
+            writer: WRITER,
+            until: Some(BootTime(BootTime::now().0 + time)),
+        };
+        let proofs = [(WRITER, proof), (READER, proof)];
+        self.plane.set_writer_proofs(proofs.into_iter().collect());
     }
 
     /// A client that has run `statements`.

@@ -9,6 +9,7 @@ use quorumsql_proto::admin::{
     ListDecisionsRequest, PlanList, PrepareCutoverRequest, ServerProblem, WatchDecisionsRequest,
 };
 use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
+use quorumsql_proto::risks::NO_CONFIRMATION;
 use quorumsql_proto::rows::DisplayRow;
 use quorumsql_proto::unavailable::not_available;
 use serde_json::{Map, Value};
@@ -19,6 +20,22 @@ use crate::args::GrpcArgs;
 use crate::args::failover::{ChangeArgs, ChangeVerb, FailoverArgs, FailoverVerb, ServerArgs};
 use crate::output::{Format, write};
 use crate::upgrade_scripts::write_scripts;
+
+/// Names each domain whose servers cannot confirm their primary.
+pub(super) async fn warn_of_missing_confirmations(connection: &GrpcArgs) {
+    let asked = async {
+        let mut client = FailoverClient::new(connect(connection).await?);
+        answer(client.get_status(DomainFilter::default()).await)
+    };
+    // The caller's command has succeeded, so a cluster without a status is no error.
+    for domain in asked.await.map(|list| list.domains).unwrap_or_default() {
+        let (protocol, hostgroup) = (&domain.protocol, domain.writer_hostgroup);
+        let mut risks = domain.risks.iter();
+        if let Some(risk) = risks.find(|risk| risk.starts_with(NO_CONFIRMATION)) {
+            warn(&[format!("{protocol} hostgroup {hostgroup}: {risk}")]);
+        }
+    }
+}
 
 pub(super) async fn run(
     connection: &GrpcArgs,

@@ -75,6 +75,7 @@ pub fn ctl<'a>(
                     .await
                     .map_err(refused)?
                     .into_inner();
+                failover::warn_of_missing_confirmations(connection).await;
                 format.print(&done, |done| {
                     format!(
                         "the cluster has feature level {} since index {}

@@ -60,7 +60,7 @@ pub(super) fn fences(effective: &Effective, renewal: Option<Renewal>) -> Vec<Fen
 /// The fence of one domain; `None` if the domain's policy is to serve without a lease.
 fn fence(domain: &Domain, renewal: Option<Renewal>) -> Option<Fence> {
     let scope = match domain.policy.minority {
-        MinorityPolicy::ServeLastKnown => return None,
+        MinorityPolicy::ServeLastKnown | MinorityPolicy::ServeUnproven => return None,
         MinorityPolicy::FenceWrites => FenceScope::Writes,
         MinorityPolicy::FenceAll => FenceScope::All,
     };

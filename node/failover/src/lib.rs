@@ -13,7 +13,7 @@
 //! 1. **Observe.** `node/monitor` probes each server from each node.
 //! 2. **Report.** Every node sends its observations to the leader (`reporter`), at once after a
 //!    change. The answer renews the node's route lease (`lease`), which the data plane enforces.
-//!    In a managed domain, the lease also allows `strong` reads (`writer_proof`).
+//!    The lease also proves the writer for writes and `strong` reads (`writer_proof`).
 //! 3. **Confirm.** The leader holds the locks of all domains for its term (`term`). After a change,
 //!    the leader has all nodes probe the domain (`bursts`), and wakes the domain's task
 //!    (`automatic`).
@@ -224,8 +224,14 @@ impl Failover {
         node.dataplane.set_fences(lease::fences(effective, renewal));
     }
 
-    /// The managed domains in which this node refuses `strong` reads, for lack of proof that the
-    /// writer is still the writer.
+    /// Why writes to `domain` would stop on a node that loses the leader, and the remedy. `None` if
+    /// the servers can confirm the writer, or need not.
+    pub fn missing_confirmation(&self, domain: &quorumsql_topology::Domain) -> Option<String> {
+        self.exchange.node.missing_confirmation(domain)
+    }
+
+    /// The domains in which this node holds back writes and `strong` reads, for lack of proof that
+    /// the writer is still the writer.
     pub fn unproven_domains(&self) -> BTreeSet<DomainId> {
         self.exchange.node.unproven_domains()
     }

@@ -14,8 +14,8 @@ use quorumsql_config::ServerAddress;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_runtime::Effective;
 use quorumsql_servers::fence::BootTime;
-use quorumsql_topology::promotion::Step;
-use quorumsql_topology::{Domain, DomainId, Executor, MinorityPolicy, Observation, ServerId};
+use quorumsql_topology::promotion::{Step, may_be_replaced};
+use quorumsql_topology::{Domain, DomainId, Observation, ServerId};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
 use super::exchange::Exchange;
@@ -357,15 +357,12 @@ impl Reporter {
             return effective;
         }
         let renewal = *self.exchange.node.renewal.lock();
-        let policies = effective.committed.domains.iter().map(|it| &it.policy);
-        let leased = policies.filter(|policy| {
-            policy.minority != MinorityPolicy::ServeLastKnown
-                || policy.executor == Executor::Managed
-        });
+        let leased = (effective.committed.domains.iter())
+            .filter(|domain| domain.policy.minority.fences() || may_be_replaced(domain, None));
         self.fences = Some(FencesInForce {
             effective: Arc::clone(&effective),
             renewal,
-            shortest_lease: leased.map(|policy| policy.route_lease).min(),
+            shortest_lease: leased.map(|domain| domain.policy.route_lease).min(),
         });
         let fences = lease::fences(&effective, renewal);
         let expired = fences.iter().filter(|fence| fence.remaining().is_zero());

@@ -1,4 +1,4 @@
-//! Keeps the data plane's proofs for `strong` reads current, on every node.
+//! Keeps the data plane's proofs for writes and `strong` reads current, on every node.
 //! `quorumsql_topology::promotion` has the argument, in `testimony`.
 //!
 //! The route lease is the usual proof. Only while its renewal is overdue does the node ask the
@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::ServerAddress;
+use quorumsql_proto::risks::NO_CONFIRMATION;
 use quorumsql_runtime::Effective;
 use quorumsql_servers::consistency::WriterProof;
 use quorumsql_servers::fence::BootTime;
-use quorumsql_topology::promotion::{TESTIMONY_TIME, writer_proven_at};
-use quorumsql_topology::{Domain, DomainId};
+use quorumsql_topology::promotion::{TESTIMONY_TIME, Testimony, Witnesses, may_be_replaced};
+use quorumsql_topology::{Domain, DomainId, DomainKind, Vote};
 
 use super::executor::standby_name;
 use super::lease;
@@ -34,14 +35,20 @@ pub(super) struct Refreshes {
 
 pub(super) async fn run(node: Arc<LocalNode>) {
     let mut effective = node.runtime.watch();
+    let mut leadership = node.consensus.leadership();
     loop {
         let before = effective.borrow_and_update().clone();
+        leadership.mark_unchanged();
         let pause = node.refresh_writer_proofs(&before);
         let changed = effective.wait_for(|now| {
-            now.committed.index != before.committed.index || now.overrides != before.overrides
+            now.committed.index != before.committed.index
+                || now.overrides != before.overrides
+                || now.states.has_failover != before.states.has_failover
         });
-        if let Ok(Err(_)) = tokio::time::timeout(pause, changed).await {
-            return;
+        tokio::select! {
+            has_ended = async { changed.await.is_err() } => if has_ended { return },
+            Ok(()) = leadership.changed() => {}
+            () = tokio::time::sleep(pause) => {}
         }
     }
 }
@@ -53,7 +60,8 @@ impl LocalNode {
         let mut proofs = Vec::new();
         let mut overdue = Vec::new();
         let mut pause = Duration::MAX;
-        for domain in lease::leased_domains(effective).filter(|domain| domain.is_managed()) {
+        for domain in lease::leased_domains(effective).filter(|it| self.needs_proof(effective, it))
+        {
             let lease = domain.policy.route_lease;
             let mut until = renewal.map(|renewal| renewal.end(lease));
             // A third of the lease is the time of two renewals.
@@ -86,13 +94,62 @@ impl LocalNode {
         pause.max(RETRY)
     }
 
+    fn needs_proof(&self, effective: &Effective, domain: &Domain) -> bool {
+        // No role changes without the only voter.
+        let is_only_voter = self.consensus.leadership().borrow().voters == [self.id];
+        let writer = effective.states.of(domain).writers().next();
+        let testimony = writer.and_then(|writer| self.testimony(domain, writer));
+        !is_only_voter
+            && effective.states.has_failover
+            && may_be_replaced(domain, testimony.as_ref().map(|(it, _)| &it.facts))
+    }
+
+    fn testimony(&self, domain: &Domain, server: &ServerAddress) -> Option<(Testimony, BootTime)> {
+        (self.monitor).testimony(&(domain.id.protocol, server.clone()))
+    }
+
     fn testimony_end(&self, effective: &Effective, domain: &Domain) -> Option<BootTime> {
-        let testimony = |server: &ServerAddress| {
-            (self.monitor).testimony(&(domain.id.protocol, server.clone()))
+        let witnesses = Witnesses {
+            domain,
+            state: effective.states.of(domain),
+            testimony: &|server| self.testimony(domain, server),
+            standby_name,
         };
-        let state = effective.states.of(domain);
-        let proven_at = writer_proven_at(domain, state, testimony, standby_name)?;
-        Some(BootTime(proven_at.0 + TESTIMONY_TIME))
+        Some(BootTime(witnesses.writer_proven_at()?.0 + TESTIMONY_TIME))
+    }
+
+    pub(super) fn missing_confirmation(&self, domain: &Domain) -> Option<String> {
+        let effective = self.runtime.effective();
+        let if_up = |server: &ServerAddress| {
+            let seen = (self.monitor).observation(&(domain.id.protocol, server.clone()))?;
+            (self.testimony(domain, server)).filter(|_| seen.vote == Vote::Up)
+        };
+        let witnesses = Witnesses {
+            domain,
+            state: effective.states.of(domain),
+            testimony: &if_up,
+            standby_name,
+        };
+        // The routine checks see only after some seconds that a replica has begun to confirm.
+        let can_confirm =
+            witnesses.writer_proven_at().is_some() || witnesses.followed_at().is_some();
+        let is_missing = !can_confirm
+            && !domain.policy.minority.fences()
+            && witnesses.state.writers().next().is_some()
+            && self.needs_proof(&effective, domain);
+        let cause = match domain.kind {
+            DomainKind::Pair(_) => {
+                "the monitor sees no replica that receives from the primary; repair replication or the monitor's grants"
+            }
+            DomainKind::Galera(_) | DomainKind::GroupReplication(_) => {
+                "the monitor does not see the primary in its group's majority; repair the group or the monitor's grants"
+            }
+        };
+        is_missing.then(|| {
+            format!(
+                "{NO_CONFIRMATION}, because {cause}, or accept lost writes with minority_policy = 'serve_unproven'"
+            )
+        })
     }
 
     fn ask_for_testimony(&self, domains: &[&Domain]) {
@@ -110,10 +167,10 @@ impl LocalNode {
         let now = self.unproven_domains();
         let before = std::mem::replace(&mut self.refreshes.lock().unproven, now.clone());
         for domain in now.difference(&before) {
-            tracing::warn!(%domain, "strong reads are refused: neither a leader nor the servers confirm the primary");
+            tracing::warn!(%domain, "writes and strong reads wait: neither a leader nor the servers confirm the primary");
         }
         for domain in before.difference(&now) {
-            tracing::info!(%domain, "strong reads are served again");
+            tracing::info!(%domain, "writes and strong reads are served again");
         }
     }
 

@@ -7,6 +7,7 @@ use quorumsql_runtime::{AccountSource, RoleCheck, Target};
 use quorumsql_servers::fence::BootTime;
 use quorumsql_servers::pool::{ConnectError, Fault};
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
+use quorumsql_topology::promotion::{Synchrony, Testimony};
 use tokio::time::Instant;
 
 use super::check::{Cause, Check, CheckAnswer, Failure, Sign};
@@ -213,7 +214,7 @@ impl MonitorConnection {
             connection: &mut connection,
             abandoned: &mut self.abandoned,
             machine: None,
-            testimony: None,
+            synchrony: Some(Synchrony::Unknown),
         };
         let asked = BootTime::now();
         let settings = &self.target.settings;
@@ -238,7 +239,10 @@ impl MonitorConnection {
         };
         if let CheckAnswer::Role(facts, _) = &answer {
             self.is_writable = facts.read_only() == Some(false);
-            let testimony = server.testimony.take().map(|testimony| (testimony, asked));
+            let testimony = server.synchrony.take().map(|synchrony| {
+                let facts = facts.clone();
+                (Testimony { facts, synchrony }, asked)
+            });
             self.sighting = Sighting {
                 testimony: testimony.or(self.sighting.testimony.take()),
                 ..Sighting::new(server.machine.as_deref(), server.connection.address())

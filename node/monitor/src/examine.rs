@@ -35,7 +35,7 @@ pub async fn examine(
         connection,
         abandoned: &mut Abandoned::new(),
         machine: None,
-        testimony: None,
+        synchrony: None,
     };
     let role = match (protocol, check) {
         (Protocol::Pgsql, _) => pgsql::Recovery::default().role(server).await,

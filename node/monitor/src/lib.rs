@@ -140,7 +140,7 @@ impl Monitor {
         self.board.observation(server)
     }
 
-    /// The last testimony of a server of a managed domain, with a time before the server was asked.
+    /// The last testimony of a server of a domain, with a time before the server was asked.
     /// [`Self::probe_now`] renews it.
     pub fn testimony(&self, server: &ServerId) -> Option<(Testimony, BootTime)> {
         self.board.testimony(server)

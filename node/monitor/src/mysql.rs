@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_runtime::MonitorSettings;
 use quorumsql_servers::probe::QueryRows;
+use quorumsql_topology::promotion::Synchrony;
 use quorumsql_topology::proof::{FILTERS, Filter};
 use quorumsql_topology::{CheckType, MysqlFacts, Position, ReplicationSource, ServerFacts};
 use tokio::time::{Instant, timeout};
@@ -75,7 +76,7 @@ pub(super) struct Replication {
     /// Why lag comes from the replica status although there should be a heartbeat table.
     heartbeat_error: Option<String>,
     semi_sync: SemiSync,
-    /// The server's testimony is read together with `sources`.
+    /// The server's part in synchronous replication is read together with `sources`.
     testifies: bool,
 }
 
@@ -126,7 +127,9 @@ impl Replication {
         let is_steady = |(read_only, since): (bool, Instant)| {
             Some(read_only) == facts.read_only && since.elapsed() < SOURCES_AGE
         };
-        if !self.steady_with.is_some_and(is_steady) {
+        if self.steady_with.is_some_and(is_steady) {
+            server.synchrony = None;
+        } else {
             self.read_replication(server, facts.read_only, channels, deadline)
                 .await;
         }
@@ -158,7 +161,7 @@ impl Replication {
         }
     }
 
-    /// Reads the replica status, and in a managed domain the server's testimony.
+    /// Reads the replica status, and in a managed domain the state of semi-synchronous replication.
     async fn read_replication(
         &mut self,
         server: &mut Querier<'_>,
@@ -176,14 +179,13 @@ impl Replication {
         let is_read = self
             .read_sources(server, read_only, channels, deadline)
             .await;
-        let Some(Ok(semi_sync)) = semi_sync.as_ref().map(ProbeRow::first) else {
-            return;
+        let is_writable = read_only == Some(false);
+        let synchrony = match semi_sync.as_ref().map(ProbeRow::first) {
+            Some(Ok(variables)) if is_writable => testimony::of_mysql_primary(variables),
+            Some(Ok(status)) => testimony::of_mysql_replica(status),
+            _ => Synchrony::Unknown,
         };
-        server.testimony = match &self.sources {
-            _ if read_only == Some(false) => Some(testimony::of_mysql_primary(semi_sync)),
-            Some(sources) if is_read => testimony::of_mysql_replica(semi_sync, sources),
-            _ => None,
-        };
+        server.synchrony = (is_read || is_writable).then_some(synchrony);
     }
 
     /// Reads the replica status within half of the remaining time, and returns whether that worked.

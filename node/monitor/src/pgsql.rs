@@ -146,7 +146,7 @@ impl Recovery {
         server.machine = (row.text("started")).map(|time| format!("the server started {time} UTC"));
         let (facts, _) = self.read(row, Instant::now())?;
         if self.parts.has(STANDBY_NAMES) && !self.is_aurora {
-            server.testimony = testimony::of_pgsql(&facts, row.text("standby_names"));
+            server.synchrony = Some(testimony::of_pgsql(&facts, row.text("standby_names")));
         }
         let error = self.parts.error(&without(&PARTS, left_out));
         Ok(CheckAnswer::Role(ServerFacts::Pgsql(facts), error))

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorumsql_config::Protocol;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, QueryRows};
-use quorumsql_topology::promotion::Testimony;
+use quorumsql_topology::promotion::Synchrony;
 
 /// The pause between two polls of a statement that still runs.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -23,8 +23,9 @@ pub(super) struct Querier<'a> {
     pub(super) abandoned: &'a mut Abandoned,
     /// The machine's identity, which a role check sets.
     pub(super) machine: Option<String>,
-    /// The server's statement about synchronous replication, which a role check may set.
-    pub(super) testimony: Option<Testimony>,
+    /// The server's part in synchronous replication, which a role check may set. A check sets `None`
+    /// if some of its facts are from an earlier check, so that they count as no testimony.
+    pub(super) synchrony: Option<Synchrony>,
 }
 
 impl Querier<'_> {

@@ -169,6 +169,11 @@ impl Checker {
             let (survey, rehearsals) = tokio::join!(self.surveyor.ask_all(groups), rehearsals);
             for (domain, problems) in domains.iter().zip(rehearsals) {
                 promotion::add_rehearsal(domain.id, problems, &mut findings);
+                if let Some(risk) = self.operator.failover.missing_confirmation(domain) {
+                    let message = format!("{}: {risk}", domain.id);
+                    findings
+                        .add(Finding::warning(Check::Replication, message).of(domain.id.protocol));
+                }
             }
             let judged = judge(&survey, Severity::Error, &mut findings);
             let config = self.surveyor.dataplane.config();

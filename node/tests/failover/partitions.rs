@@ -154,6 +154,48 @@ async fn without_a_quorum_the_minority_policy_holds() {
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_leader_writes_need_a_replica_that_follows() {
+    const RISK: &str = "writes stop on a node that loses the leader";
+    let (mut pair, network) = start(3).await;
+    (pair.cluster.set(&["connect_timeout_server_max = 2000"])).await;
+    let ledger = Ledger::start(&pair.cluster);
+    pair.cluster.nodes = vec![1, 2];
+    let cluster = &pair.cluster;
+    let status = async |node| cluster.ask_node(node, "SHOW FAILOVER STATUS").await;
+    assert!(!status(1).await.contains(RISK));
+    network.isolate(&[3]);
+    let _stopped = pair.replica.root("STOP SLAVE IO_THREAD");
+    ledger.wait_error(&[3], FENCED).await;
+    ledger.wait_acknowledged(&[1, 2]).await;
+    eventually("the risk", LIMIT, async || status(1).await.contains(RISK)).await;
+    for command in [&["doctor"][..], &["upgrade", "finalize"]] {
+        let output = cluster
+            .demo
+            .ctl(1)
+            .args(command)
+            .output()
+            .expect("ctl runs");
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+        assert!(printed.contains(RISK), "{printed}");
+    }
+    let _started = pair.replica.root("START SLAVE IO_THREAD");
+    ledger.wait_acknowledged(&[3]).await;
+
+    network.heal();
+    pair.cluster.nodes = vec![1, 2, 3];
+    let policy = "minority_policy = 'serve_unproven', route_lease_ms = 500";
+    pair.cluster.set_policy(policy).await;
+    let _stopped = pair.replica.root("STOP SLAVE IO_THREAD");
+    network.isolate(&[3]);
+    eventually("the loss of the leader", LIMIT, async || {
+        let status = pair.cluster.ask_node(3, "SHOW FAILOVER STATUS").await;
+        status.contains("no_holder")
+    })
+    .await;
+    ledger.wait_acknowledged(&[3]).await;
+}
+
+#[test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_cut_off_with_the_old_writer_stops_before_the_new_one_opens() {
     let (mut pair, network) = start(3).await;
     pair.cluster.set_policy(FENCE_WRITES).await;

@@ -373,9 +373,19 @@ words! {
 words! {
     /// The statements that a node without a route lease refuses.
     MinorityPolicy {
+        /// Writes and `strong` reads go on while the servers confirm the writer.
         ServeLastKnown = "serve_last_known",
+        /// Everything goes on, although the writer may have been replaced.
+        ServeUnproven = "serve_unproven",
         FenceWrites = "fence_writes",
         FenceAll = "fence_all",
+    }
+}
+
+impl MinorityPolicy {
+    /// Whether the end of the lease stops writes, whatever the servers say.
+    pub const fn fences(self) -> bool {
+        matches!(self, Self::FenceWrites | Self::FenceAll)
     }
 }
 

@@ -59,7 +59,6 @@ pub(super) fn refused(refusal: &RouteError) -> ExplainStep {
         RouteError::NoServer { .. } | RouteError::LocalIndex { .. } => {
             ("answer", "the fallback of a workload route")
         }
-        RouteError::UnprovenWriter(_) => ("consistency", "read_consistency is strong"),
         RouteError::Guard { reason, .. } => ("guard", *reason),
         RouteError::ReadOnlyTransaction | RouteError::Locked { .. } => ("guard", ""),
     };

@@ -238,7 +238,7 @@ pub trait Context {
     /// The statements and accounts that readers have rejected.
     fn refusals(&self, protocol: Protocol) -> &Refusals;
 
-    /// The proof that a `strong` read in `hostgroup` needs; `None` outside managed domains.
+    /// The proof that a `strong` read in `hostgroup` needs, if any.
     fn writer_proof(&self, _protocol: Protocol, _hostgroup: HostgroupId) -> Option<WriterProof> {
         None
     }
@@ -398,11 +398,8 @@ fn decide<S: SessionFacts>(
     }
     let input = session.route_input(config, facts, &rules);
     let mut route = route::route(&input);
-    if let Route::Server(to) = &route
-        && let Err(refusal) = reader::check_writer(context, side, session, &input, to.hostgroup)
-    {
-        route = Route::Refuse(refusal);
-    }
+    let lacks_proof = matches!(&route, Route::Server(to)
+        if reader::lacks_proof(context, side, session, &input, to.hostgroup));
     let class = workload::class(session.workload_class(), facts, &rules);
     let (read, ticket) = match (&mut route, &side.workload) {
         (Route::Server(to), None) => {
@@ -425,7 +422,10 @@ fn decide<S: SessionFacts>(
         Route::Refuse(refusal) => Action::Refuse(refusal),
         Route::Server(destination) => Action::Run(Run {
             destination,
-            read,
+            read: ReadRoute {
+                lacks_proof,
+                ..read
+            },
             class,
             ticket,
             cache: rules.actions.as_deref().and_then(|actions| {

@@ -14,7 +14,7 @@ use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::consistency::{IfBehind, ReadRoute, ReaderChoice};
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
-use super::route::{Destination, RouteError, RouteInput};
+use super::route::{Destination, RouteInput};
 use super::{Context, SessionFacts};
 
 /// The reason given when a read is kept off replicas that may lag.
@@ -46,38 +46,37 @@ impl ReaderFacts {
     }
 }
 
-/// Refuses a `strong` read while this node cannot rule out that the writer has been replaced.
+/// Whether the statement is a `strong` read, and this node cannot rule out that the writer has been
+/// replaced.
 ///
 /// A check at the time of the plan is enough, because the read need not see later writes.
 #[inline]
-pub(super) fn check_writer(
+pub(super) fn lacks_proof(
     context: &impl Context,
     side: &ProtocolConfig,
     session: &impl SessionFacts,
     input: &RouteInput<'_>,
     hostgroup: HostgroupId,
-) -> Result<(), RouteError> {
+) -> bool {
+    if !may_return_rows(input.class) {
+        return false;
+    }
     let Some(proof) = context.writer_proof(session.protocol(), hostgroup) else {
-        return Ok(());
+        return false;
     };
-    if !may_return_rows(input.class)
-        || session.reader_facts().level(side, input.rules) != ReadConsistency::Strong
-    {
-        return Ok(());
+    if session.reader_facts().level(side, input.rules) != ReadConsistency::Strong {
+        return false;
     }
     let max_lag = input
         .rules
         .actions
         .as_ref()
         .and_then(|actions| actions.max_lag);
-    if proof.holds(Duration::from_millis(max_lag.unwrap_or(0))) {
-        return Ok(());
-    }
-    Err(RouteError::UnprovenWriter(proof.writer))
+    !proof.holds(Duration::from_millis(max_lag.unwrap_or(0)))
 }
 
-/// Whether a statement may show data without a commit. An old writer completes no commit, so a
-/// write needs no proof. `Other` includes a text such as `BEGIN; SELECT …`.
+/// Whether a statement may show data without a commit, which needs the proof anyway. `Other`
+/// includes a text such as `BEGIN; SELECT …`.
 fn may_return_rows(class: StatementClass) -> bool {
     use StatementClass::{Call, LockingRead, Other, Read};
     matches!(class, Read | LockingRead | Call | Other)
@@ -162,6 +161,7 @@ pub(super) fn apply(
         if_behind: IfBehind::UseWriter,
         may_rerun,
         may_write: false,
+        lacks_proof: false,
     }
 }
 

@@ -119,8 +119,6 @@ pub enum RouteError {
         /// The destination of the workload route.
         hostgroup: HostgroupId,
     },
-    /// A `strong` read, while the server of this writer hostgroup may have been replaced.
-    UnprovenWriter(HostgroupId),
 }
 
 impl RouteError {
@@ -131,9 +129,7 @@ impl RouteError {
             Self::Guard { .. } => NodeError::RoutingGuard,
             Self::ReadOnlyTransaction => NodeError::ReadOnlyTransaction,
             Self::Locked { .. } => NodeError::HostgroupLocked,
-            Self::NoServer { .. } | Self::LocalIndex { .. } | Self::UnprovenWriter(_) => {
-                NodeError::NoRoute
-            }
+            Self::NoServer { .. } | Self::LocalIndex { .. } => NodeError::NoRoute,
         };
         error.with(self.to_string())
     }
@@ -162,11 +158,6 @@ impl fmt::Display for RouteError {
                 f,
                 "Hostgroup {} has MyVector's index, but cannot prove the consistency of {reason}",
                 hostgroup.0
-            ),
-            Self::UnprovenWriter(writer) => write!(
-                f,
-                "strong read refused: this node has no contact with the cluster, and cannot prove that the writer of hostgroup {} is still the primary; use another node",
-                writer.0
             ),
             Self::NoServer { class, hostgroup } => write!(
                 f,

@@ -40,6 +40,8 @@ pub struct ReadRoute {
     pub may_rerun: bool,
     /// A reader has rejected the statement, so it may write even though its text looks like a read.
     pub may_write: bool,
+    /// The read is `strong`, and must wait for a proof of its domain's writer.
+    pub lacks_proof: bool,
 }
 
 impl ReadRoute {
@@ -47,6 +49,7 @@ impl ReadRoute {
     pub fn on_writer(self) -> Self {
         Self {
             since_if_diverted: self.since_if_diverted,
+            lacks_proof: self.lacks_proof,
             ..Self::default()
         }
     }

@@ -1,5 +1,5 @@
-//! The time until which this node is sure of a managed domain's writer. After that time the cluster
-//! may have promoted another server, so `strong` reads are refused.
+//! The time until which this node is sure of a domain's writer. After that time another server may
+//! have been promoted, so writes and `strong` reads wait for a new proof.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use quorumsql_types::{HostgroupId, Protocol};
 
 use crate::fence::BootTime;
 
-/// The proof of one managed domain.
+/// The proof of one domain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WriterProof {
     /// The domain's protocol.
@@ -27,12 +27,12 @@ impl WriterProof {
     }
 }
 
-/// The proofs of all managed domains, sorted by each of the domains' hostgroups.
-#[derive(Debug, Default)]
+/// The proofs of all domains that need one, sorted by each of the domains' hostgroups.
+#[derive(PartialEq, Eq, Debug, Default)]
 pub struct WriterProofs(Vec<((usize, u32), WriterProof)>);
 
 impl WriterProofs {
-    /// The proof that reads in `hostgroup` need; `None` outside managed domains.
+    /// The proof for `hostgroup`; `None` if its domain needs none.
     #[inline]
     #[must_use]
     pub fn of(&self, protocol: Protocol, hostgroup: HostgroupId) -> Option<WriterProof> {

@@ -146,7 +146,7 @@ impl WorkerResources {
             .find_map(|fence| fence.refusal(protocol, hostgroup, may_write))
     }
 
-    /// The proof that a `strong` read in `hostgroup` needs; `None` outside managed domains.
+    /// The proof that writes and `strong` reads in `hostgroup` need, if any.
     #[inline]
     pub fn writer_proof(&self, protocol: Protocol, hostgroup: HostgroupId) -> Option<WriterProof> {
         let mut proofs = self.writer_proofs.borrow_mut();

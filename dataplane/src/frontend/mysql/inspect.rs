@@ -174,7 +174,8 @@ impl MysqlSession {
             Phase::Dialogue(task) => match &**task {
                 Task::QuerySessionState(running, _)
                 | Task::Announce(running, _)
-                | Task::Upload(running, _) => Some(&running.server),
+                | Task::Upload(running, _)
+                | Task::Prove(running) => Some(&running.server),
                 Task::Check(server) | Task::GiveBack(server) => Some(server),
                 Task::Acquire(request, server) => server.as_ref().filter(|_| request.on_held),
                 Task::ChangeUser(_) | Task::Replicate(_) => None,

@@ -57,6 +57,7 @@ mod sharing;
 mod show;
 mod upload;
 mod users;
+mod writer_proof;
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -175,6 +176,8 @@ enum Task {
     RunUnlessKilled(Request, Server),
     /// Waits for what a request needs before it may ask for a connection.
     Wait(Request, Wait),
+    /// Holds an answer back until its server is proven to be the writer.
+    Prove(Box<RunningRequest>),
     /// Queries the server for session state that its response did not report.
     QuerySessionState(Box<RunningRequest>, SessionChanges),
     /// Waits until the other nodes know of the request's DDL, and then relays its answer.
@@ -298,6 +301,7 @@ impl Session for MysqlSession {
                 Box::pin(self.run_unless_killed(request, &server)).await
             }
             Task::Wait(request, wait) => self.await_request(request, wait).await,
+            Task::Prove(running) => Box::pin(self.prove(running)).await,
             Task::QuerySessionState(running, changed) => {
                 Box::pin(self.query_session_state(running, changed)).await
             }

@@ -21,7 +21,7 @@ use super::retry::full_table;
 use super::upload::NOT_NAMED;
 use super::{MysqlSession, Phase, Task};
 use crate::frontend::drive::{Input, Needs, Next, Session as _, SessionEvent, poll_event};
-use crate::session::parts::{CommitWatch, Log};
+use crate::session::parts::{CommitWatch, Log, is_unproven};
 
 /// The most KILL QUERY commands sent for one statement. One may fail, but each needs a connection
 /// of its own.
@@ -53,6 +53,12 @@ impl MysqlSession {
         let Phase::Running(running) = &mut self.phase else {
             return Break(Next::Wait);
         };
+        if self.state.affinity.writes != Writes::No
+            && running.request.may_confirm_write(&self.state)
+            && is_unproven(&self.core.ctx, &running.server)
+        {
+            return Break(self.hold_answer());
+        }
         let Some(mut chunk) = running.rest.take() else {
             return Break(Next::Wait);
         };

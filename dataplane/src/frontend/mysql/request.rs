@@ -58,6 +58,7 @@ pub(super) struct Request {
     pub(super) stand_in: Option<StandIn>,
     pub(super) route: Route,
     pub(super) attempts: Attempts,
+    pub(super) proof: parts::ProofWait,
     /// Dropped before `cache`, so that a statement which waits for this result finds the slot free.
     pub(super) admission: Admission,
     pub(super) cache: Cache,

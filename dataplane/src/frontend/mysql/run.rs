@@ -64,6 +64,9 @@ impl MysqlSession {
                 if self.lacks_earlier_verdict(&request) {
                     return Break(self.await_earlier_verdict(request));
                 }
+                if request.route.read().lacks_proof {
+                    request = self.pass_unproven_read(request)?;
+                }
                 if request.cache.is_used() {
                     request = self.cache(request)?;
                 }

@@ -37,6 +37,11 @@ impl MysqlSession {
         if let Some(text) = self.state.fenced(&self.core, &request) {
             return self.refuse_fenced(request, Some(server), text);
         }
+        if self.state.affinity.writes != Writes::No
+            && let Some(unproven) = self.check_write(&server, &mut request)
+        {
+            return self.hold_write(server, request, unproven);
+        }
         if server.is_cut() {
             return self.lose(server, request, LossCause::out_of_service(), None);
         }

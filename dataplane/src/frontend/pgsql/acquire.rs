@@ -193,6 +193,8 @@ impl PgsqlSession {
             early: None,
             cancellation: None,
             awaits_write: false,
+            lacks_proof: false,
+            has_lowered_level: false,
             pins: PinSet::default(),
             tickets: Default::default(),
             unread: Default::default(),

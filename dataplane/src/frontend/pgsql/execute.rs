@@ -12,6 +12,7 @@ use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResp
 use quorumsql_servers::backend::pgsql::prepared::{
     ParsedStatement, PreparedStatement, ServerName, StatementText, is_ours, next_id,
 };
+use quorumsql_servers::fence;
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
@@ -331,6 +332,10 @@ impl PgsqlSession {
             ..PendingResponse::new(Expects::Execute)
         });
         server.conn.begin_write(text.scanned.class);
+        // A batch may begin by only preparing, and execute after a Flush.
+        if !server.awaits_write {
+            server.awaits_write = fence::may_write(text.scanned.class, text.scanned.effects, false);
+        }
         // CALL and DO may commit or roll back the batch's settings without any sign.
         let sets = server
             .request
@@ -391,6 +396,7 @@ impl PgsqlSession {
             server.request.attempts.set_timeout(run.timeout);
             server.request.multiplex = run.multiplex;
             server.request.mirror = run.mirror;
+            server.lacks_proof |= runs && run.read.lacks_proof;
             server.pins.follow_rule(run.multiplex);
             server.continue_sequences(&mut self.state.sequences, facts);
             server.separate_statements(config);

@@ -6,15 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_io::driver;
-use quorumsql_io::ticker::micros;
-use quorumsql_policy::cache::{Timeout, TimeoutKind};
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::AckWait;
 use quorumsql_servers::backend::pgsql::{CancelKey, Credentials, ack_wait};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{StatementClass, Transaction};
 
-use super::request::Executed;
+use super::request::{Executed, Request};
 use super::{AttachedServer, PgsqlCore};
 use crate::session::parts::{Commits, Rejection, Stake, UNACKNOWLEDGED, doubt, must_leave};
 use crate::worker::WorkerContext;
@@ -24,18 +22,29 @@ const ASK_LIMIT: Duration = Duration::from_secs(1);
 /// [`ASK_LIMIT`] for a server whose statement is not cancelled without an answer.
 const SYNCHRONOUS_ASK_LIMIT: Duration = Duration::from_secs(3);
 
-impl AttachedServer {
-    /// Whether the server may commit something while the request runs.
-    pub(super) fn may_commit(&self) -> bool {
-        let commits = if self.request.class == StatementClass::Transaction(Transaction::Rollback) {
+impl Request {
+    fn commits(&self, is_copying: bool) -> Commits {
+        if self.class == StatementClass::Transaction(Transaction::Rollback) {
             Commits::Never
-        } else if self.request.ends {
+        } else if self.ends {
             Commits::Always
-        } else if self.request.may_write() && !self.is_copying() {
+        } else if self.may_write() && !is_copying {
             Commits::WithoutTransaction
         } else {
             Commits::Never
-        };
+        }
+    }
+
+    /// Whether the request may commit something if it is sent in a session with this `status`.
+    pub(super) fn may_commit_in(&self, status: TransactionStatus) -> bool {
+        (self.commits(false)).is_possible(status != TransactionStatus::Idle || self.begins)
+    }
+}
+
+impl AttachedServer {
+    /// Whether the server may commit something while the request runs.
+    pub(super) fn may_commit(&self) -> bool {
+        let commits = self.request.commits(self.is_copying());
         let in_transaction = self.conn.status != TransactionStatus::Idle;
         commits.is_possible(in_transaction || self.runs_in_new_transaction())
     }
@@ -86,30 +95,8 @@ impl AttachedServer {
         if !self.may_commit() {
             return Ok(());
         }
-        if self.has_outlasted_silent_timeout() {
-            return Err(UNACKNOWLEDGED);
-        }
         let cancelled = self.cancellation.as_ref();
         doubt(&self.conn, cancelled.map(|it| &it.commit)).map_or(Ok(()), Err)
-    }
-
-    /// Whether a procedure or DO block has succeeded although its `statement_timeout` has passed.
-    ///
-    /// The timer runs on while such code commits. If it fires during the wait for a standby, the
-    /// server ends only that wait, and says so only in the warning of [`ends_ack_wait`]. Where the
-    /// session hides warnings, the late success is all the evidence that there is.
-    fn has_outlasted_silent_timeout(&self) -> bool {
-        let state = &self.conn.state;
-        let has_passed = |timeout: Timeout| {
-            Duration::from_micros(micros().saturating_sub(state.request_began)) >= timeout.limit
-        };
-        matches!(
-            self.request.class,
-            StatementClass::Call | StatementClass::Other
-        ) && state
-            .silent_timeout()
-            .and_then(|value| Timeout::parse(TimeoutKind::Pgsql, value))
-            .is_some_and(has_passed)
     }
 
     /// Notes that the request has ended or failed.

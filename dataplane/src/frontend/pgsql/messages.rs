@@ -111,7 +111,7 @@ impl PgsqlSession {
             _ => 0,
         };
         self.arm_timer();
-        Ok(if self.is_unconfirmed() {
+        Ok(if self.is_unconfirmed() || self.holds_answer() {
             Next::Dialogue
         } else {
             Next::Wait

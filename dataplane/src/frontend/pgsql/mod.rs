@@ -53,9 +53,11 @@ mod sharing;
 mod tunnel;
 mod unnamed;
 mod unread;
+mod warnings;
 mod weak_commits;
 mod welcome;
 mod worker;
+mod writer_proof;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -248,6 +250,10 @@ struct AttachedServer {
     cancellation: Option<Cancellation>,
     /// The fence counts the request in flight as a write, and the request has not failed.
     awaits_write: bool,
+    /// The answer to the request in flight waits for the proof of the writer.
+    lacks_proof: bool,
+    /// The server has a lower `client_min_messages` than the session.
+    has_lowered_level: bool,
     pins: PinSet,
     /// The statements that have caused `pins`.
     tickets: PinTickets,
@@ -435,6 +441,8 @@ impl Session for PgsqlSession {
             Box::pin(self.await_scan()).await
         } else if self.is_unconfirmed() {
             self.confirm_early().await
+        } else if self.holds_answer() {
+            Box::pin(self.prove()).await
         } else if self
             .server
             .as_deref()

@@ -39,6 +39,9 @@ pub(super) struct Relay {
 impl PgsqlSession {
     /// Relays the bytes that the server has sent, including the remainder of the previous read.
     pub(super) fn on_server(&mut self) -> Result<(), End> {
+        if self.must_hold_answer() {
+            return Ok(());
+        }
         let Some(chunk) = self.server.as_mut().and_then(|server| server.rest.take()) else {
             return Ok(());
         };
@@ -197,6 +200,7 @@ impl PgsqlSession {
             tag::NOTICE if server.conn.due.is_own_next() => {
                 return on_warning(body).map(|_| Some(Vec::new()));
             }
+            tag::NOTICE if server.is_unwanted(body) => return Ok(Some(Vec::new())),
             tag::NOTICE if server.may_retry(Failure::Lost) => return on_warning(body),
             tag::NOTICE => return Ok(server.hold_kill(body, raw).map(|()| Vec::new())),
             tag::NOTIFICATION => {

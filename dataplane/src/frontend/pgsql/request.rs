@@ -20,7 +20,7 @@ use super::cache::CachedRequest;
 use super::retry::Terminated;
 use super::sharing::Verdict;
 use super::{PgsqlIdentity, SessionState};
-use crate::session::parts::{Admission, Attempts, Cache, Route, Wait};
+use crate::session::parts::{Admission, Attempts, Cache, ProofWait, Route, Wait};
 use crate::worker::WorkerContext;
 
 /// The statements of a request that the server has been told to run.
@@ -55,6 +55,7 @@ pub(super) struct Request {
     pub(super) config: Option<Rc<Snapshot>>,
     pub(super) route: Route,
     pub(super) attempts: Attempts,
+    pub(super) proof: ProofWait,
     /// Dropped before `cache`, so that a statement which waits for this result finds the slot free.
     pub(super) admission: Admission,
     pub(super) cache: Cache<CachedRequest>,

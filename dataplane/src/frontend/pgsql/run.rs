@@ -71,6 +71,9 @@ impl PgsqlSession {
                 {
                     return Break(self.phase.wait_for(request, wait));
                 }
+                if request.route.read().lacks_proof {
+                    self.pass_unproven_read(&mut request, header)?;
+                }
                 if request.cache.is_used() {
                     request = self.cache(config, request, header)?;
                 }

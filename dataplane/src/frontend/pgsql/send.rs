@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 use quorumsql_config::Protocol;
 use quorumsql_errors::NodeError;
-use quorumsql_io::ticker::micros;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use quorumsql_servers::backend::pgsql::prepared::{ServerName, next_id};
@@ -67,10 +66,8 @@ impl PgsqlSession {
         server.conn.traffic().queries.add(1);
         server.pins.follow_rule(request.multiplex);
         server.awaits_write = request.writes;
-        if request.writes && server.conn.state.is_synchronous() {
-            server.conn.state.request_began = micros();
-        }
         server.request = request;
+        server.show_warnings(config);
         server.begin_exchange();
         // Code can run before its statement is executed, while the server plans it.
         if !server.request.verdict.suspects.is_empty() {
@@ -84,8 +81,8 @@ impl PgsqlSession {
         }
     }
 
-    /// Notes whether a request writes, and refuses it if the route lease forbids it on its
-    /// hostgroup. An open transaction is rolled back by closing its connection.
+    /// Notes whether a request writes, and refuses it if a fence or a missing proof forbids it
+    /// on its hostgroup. An open transaction is rolled back by closing its connection.
     pub(super) fn pass_fence(
         &mut self,
         request: &mut Request,
@@ -105,11 +102,16 @@ impl PgsqlSession {
             .server
             .as_ref()
             .map_or(request.route.hostgroup(), |server| server.conn.hostgroup());
-        let Some(text) = self.core.ctx.fenced(Protocol::Pgsql, hostgroup, may_write) else {
+        let is_open = open.is_some();
+        let refusal = match self.core.ctx.fenced(Protocol::Pgsql, hostgroup, may_write) {
+            None if may_write => self.check_write(request, hostgroup)?,
+            refusal => refusal,
+        };
+        let Some(text) = refusal else {
             return Continue(());
         };
         let fields = ErrorFields::error(NodeError::Fenced.with(text.as_str()));
-        if open.is_none() {
+        if !is_open {
             return Break(if request.sets_context {
                 MessageStep::End(failed_context(&fields))
             } else {

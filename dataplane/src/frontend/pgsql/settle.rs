@@ -32,7 +32,7 @@ use crate::session::parts::{PinSource, note_answer};
 use crate::worker::session::SessionEntry;
 
 /// The effects of statements after which a ParameterStatus is expected.
-const SETS: Effects = Effects::SESSION_SETTING
+pub(super) const SETS: Effects = Effects::SESSION_SETTING
     .with(Effects::SET_CONFIG)
     .with(Effects::TRANSACTION_SETTING)
     .with(Effects::DISCARD_ALL);
@@ -181,6 +181,9 @@ impl PgsqlSession {
                 self.core.ctx.dialer.renew_connections();
             }
             self.state.portals.clear();
+            if server.has_lowered_level {
+                server.restore_level();
+            }
             if ended.sets_date_style {
                 server.complete_date_style(&mut self.state, &self.identity);
             }

@@ -13,6 +13,7 @@ mod status;
 
 use std::cell::RefCell;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -24,7 +25,7 @@ use quorumsql_io::{Chunk, Link, TICK};
 use quorumsql_observe::stats::inventory::ConnectionEnds;
 use quorumsql_servers::pool::{Dialect, PooledConnection};
 
-use crate::session::parts::CannotFollow;
+use crate::session::parts::{CannotFollow, UNPROVEN, confirm_writer, is_unproven};
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionEntry, Signal};
 use ending::{Activity, Ending};
@@ -176,6 +177,14 @@ impl<S: Stream> Tunnel<'_, S> {
         loop {
             let before = self.stream.activity();
             let event = poll_fn(|cx| self.poll_event(cx)).await;
+            // The node does not read the statements, so any may commit.
+            if matches!(event, Event::Client | Event::Server)
+                && before != Activity::Replicating
+                && is_unproven(self.client.ctx, &self.server)
+                && let Err(ending) = Box::pin(self.prove()).await
+            {
+                return ending;
+            }
             if let Err(ending) = self.on_event(event) {
                 return ending;
             }
@@ -183,6 +192,17 @@ impl<S: Stream> Tunnel<'_, S> {
                 self.note_activity();
             }
         }
+    }
+
+    /// Waits until the server is proven to be the writer.
+    async fn prove(&mut self) -> Result<(), Ending> {
+        let Client { entry, ctx, .. } = self.client;
+        let mut confirm = pin!(confirm_writer(ctx, &self.server));
+        let confirmed = poll_fn(|cx| match confirm.as_mut().poll(cx) {
+            Poll::Pending => entry.poll_interrupt(cx).map(|_| Err(UNPROVEN)),
+            ready => ready,
+        });
+        (confirmed.await).map_err(|cause| Ending::Fenced(cause.into()))
     }
 
     /// Polls for the next event. The server comes last, so that a continuous stream cannot starve

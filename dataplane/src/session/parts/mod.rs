@@ -19,6 +19,7 @@
 //! | [`Admission`] | the request | plan, admit, acquire; freed with the answer |
 //! | [`TransactionSlot`] | the transaction | admit |
 //! | [`ping`] | the request | acquire |
+//! | [`ProofWait`] | the request | before the cache for a `strong` read, send for a write |
 //! | [`CommitWatch`] | the request | relay |
 //! | [`Loss`] | a lost connection | acquire, send, relay |
 //! | [`Rejection`] | a read-only server's error | relay |
@@ -33,12 +34,14 @@
 //! |---|---|---|
 //! | delay, judge | its delay, and the catalog of stored code | nothing |
 //! | before judge | its turn in a drain, or the end of a cutover | nothing |
+//! | before cache, send | the proof of the writer | nothing, or on PostgreSQL a connection that it has just waited for |
 //! | cache | the result of an equal statement | nothing |
 //! | admit | the end of its database's pause | at most a cache fill, which only equal statements await |
 //! | admit | a slot under the workload limits | the same |
 //! | acquire | a connection of the pool | the same, and its slot for at most 250 ms |
 //! | acquire | the answer of a silent writer to a ping | the same, its slot and its connection |
 //! | relay | the writer's position, if it has been sent early | its connection, for at most 200 ms |
+//! | relay | the proof of the writer, if that has ended since the request was sent | its connection and its slot |
 //!
 //! No request waits while it holds something that a running session needs. A request that gets no
 //! connection at once gives its slot back. If the limits are full when its connection comes, it
@@ -79,6 +82,7 @@ mod scope;
 mod session_core;
 mod sharing;
 mod wait;
+mod writer_proof;
 
 pub(crate) use account::{ServerAccount, SessionDialect, may_take_idle};
 pub(crate) use admission::{Admission, TransactionSlot};
@@ -101,3 +105,4 @@ pub(crate) use scope::Scope;
 pub(crate) use session_core::SessionCore;
 pub(crate) use sharing::PinSource;
 pub(crate) use wait::{Idle, Wait};
+pub(crate) use writer_proof::{ProofWait, UNPROVEN, Unproven, confirm_writer, is_unproven};

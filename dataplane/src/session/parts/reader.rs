@@ -64,6 +64,19 @@ impl Route {
         self.move_to_writer(writer);
     }
 
+    /// Lets a `strong` read go on whose proof has come at the time `now`. The writer may have changed
+    /// since the plan, so what the readers had then shows nothing.
+    pub(super) fn on_proof(&mut self, now: u64) {
+        match self.read.writer {
+            Some(_) if self.read.is_confined() => {
+                (self.read.since, self.read.must_wait) = (now, true)
+            }
+            Some(writer) => self.move_to_writer(writer),
+            None => {}
+        }
+        (self.read.since_if_diverted, self.read.lacks_proof) = (now, false);
+    }
+
     /// Sends a SET or USE to readers that stand in for a missing writer.
     pub(crate) fn use_stand_in(&mut self, readers: HostgroupId) {
         self.hostgroup = readers;
@@ -81,6 +94,7 @@ impl Route {
 
     /// Raises the required freshness of the reader to that of another statement in the same batch.
     pub(crate) fn also_satisfy(&mut self, other: ReadRoute) {
+        self.read.lacks_proof |= other.lacks_proof;
         if self.read.writer.is_some() {
             self.read.since = self.read.since.max(other.since);
             self.read.must_wait |= other.must_wait;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumsql_config::Variables;
+use quorumsql_config::{HostgroupId, Variables};
 use quorumsql_io::driver;
 use quorumsql_observe::logs;
 use quorumsql_policy::workload::{Refusal, Ticket};
@@ -12,6 +12,7 @@ use super::account::SessionDialect;
 use super::admission::{Admission, TransactionSlot};
 use super::cache::Cache;
 use super::session_core::SessionCore;
+use super::writer_proof::await_proof;
 use crate::worker::session::SessionEntry;
 use crate::worker::vacate::await_vacancy;
 
@@ -19,6 +20,8 @@ use crate::worker::vacate::await_vacancy;
 pub(crate) enum Wait {
     /// The end of a rule's delay.
     Delay(Duration),
+    /// The proof of the server of this writer hostgroup, for at most this time.
+    Proof(HostgroupId, Duration),
     /// The end of the database's pause.
     Resume,
     /// MySQL: the turn of a new transaction in the first phase of a drain.
@@ -49,6 +52,10 @@ impl Wait {
         }
         match self {
             Self::Delay(delay) => driver::sleep(*delay).await,
+            // The request's next pass finds out whether the proof has come.
+            Self::Proof(writer, limit) => {
+                Box::pin(await_proof(&core.ctx, D::PROTOCOL, *writer, *limit)).await;
+            }
             Self::Resume => {
                 let database = core.account.key.client().1;
                 Box::pin(core.ctx.rows.gate(D::PROTOCOL).resumed(database)).await;

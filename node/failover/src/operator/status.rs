@@ -101,9 +101,9 @@ impl Operator {
                 },
             );
         }
-        if self.failover.unproven_domains().contains(&domain.id) {
-            let message = "this node refuses strong reads, because neither a leader nor the servers \
-                confirm the primary. To do: send the clients to another node, and repair this node's network";
+        if !fenced && self.failover.unproven_domains().contains(&domain.id) {
+            let message = "this node holds back writes and strong reads, because neither a leader nor \
+                the servers confirm the primary. To do: send the clients to another node, and repair this node's network";
             status.alerts.insert(
                 0,
                 Alert {
@@ -134,11 +134,13 @@ impl Operator {
                 },
             );
         }
+        let mut risks = risks(domain, status.protected);
+        risks.extend(self.failover.missing_confirmation(domain));
         DomainStatus {
             phase: phase_in_effect(&status.phase, domain.id, &self.dataplane.placement()).into(),
             fenced,
             minority_policy: domain.policy.minority.to_string(),
-            risks: risks(domain, status.protected),
+            risks,
             executor: domain.policy.executor.to_string(),
             ..status
         }
@@ -199,30 +201,29 @@ pub fn phase_in_effect<'a>(committed: &'a str, id: DomainId, placement: &Placeme
 
 /// The risks that the domain's configuration does not prevent.
 fn risks(domain: &Domain, protected: bool) -> Vec<String> {
-    let (loss, cut_off) = match domain.kind {
-        // A writer that is cut off gets no confirmations, so it acknowledges nothing.
-        _ if domain.is_managed() => (
-            if protected {
-                "an operator uses FORCE, or replication is changed by hand"
-            } else {
-                "the primary is lost for good while the domain is unprotected"
-            },
-            false,
-        ),
-        DomainKind::Pair(_) => (
-            "a replica is promoted that lacks them",
-            domain.policy.minority == MinorityPolicy::ServeLastKnown,
-        ),
-        // A member that is cut off refuses writes on its own.
-        DomainKind::Galera(_) | DomainKind::GroupReplication(_) => (
-            "the servers are bootstrapped from a member that lacks them",
-            false,
-        ),
+    let loss = match domain.kind {
+        _ if domain.is_managed() && protected => {
+            "an operator uses FORCE, or replication is changed by hand"
+        }
+        _ if domain.is_managed() => "the primary is lost for good while the domain is unprotected",
+        DomainKind::Pair(_) => "a replica is promoted that lacks them",
+        DomainKind::Galera(_) | DomainKind::GroupReplication(_) => {
+            "the servers are bootstrapped from a member that lacks them"
+        }
     };
-    let split_brain = "a node that is cut off together with the old primary keeps writing to it (minority_policy=fence_writes prevents that)";
+    let is_followed_pair = domain.kind.group().is_none() && !domain.is_managed();
+    let split_brain = match domain.policy.minority {
+        MinorityPolicy::ServeUnproven => Some(
+            "a node that is cut off together with the old primary keeps writing to it (minority_policy=serve_last_known prevents that)",
+        ),
+        MinorityPolicy::ServeLastKnown if is_followed_pair => Some(
+            "a node that is cut off together with the old primary and a replica keeps writing to it (minority_policy=fence_writes prevents that)",
+        ),
+        _ => None,
+    };
     [format!("acknowledged writes can be lost if {loss}")]
         .into_iter()
-        .chain(cut_off.then(|| split_brain.into()))
+        .chain(split_brain.map(String::from))
         .collect()
 }
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 use quorumsql_config::{Demotion, HostgroupId, Protocol, ServerAddress, ServerStatus};
 use quorumsql_topology::promotion::SWITCHED_OVER;
 use quorumsql_topology::{
-    Assignment, Domain, DomainKind, DomainMember, DomainState, MinorityPolicy, Observation,
-    Observations, Readers, Reason, Role, RoleAttributes, ServerFacts,
+    Assignment, Domain, DomainKind, DomainMember, DomainState, Observation, Observations, Readers,
+    Reason, Role, RoleAttributes, ServerFacts,
 };
 
 use super::attributes::AttributeRows;
@@ -226,10 +226,12 @@ fn may_drain(assignment: Assignment) -> bool {
 /// commit such work after the next writer is opened, so a domain with fencing allows no time.
 fn drain(domain: &Domain, assignment: Assignment) -> Duration {
     let stays_writable = domain.kind.group().is_some() && assignment.role != Role::Reader;
-    let fenced = stays_writable && domain.policy.minority != MinorityPolicy::ServeLastKnown;
+    let fenced = stays_writable && domain.policy.minority.fences();
+    // A former primary that is writable beside its successor would acknowledge writes that are lost.
+    let is_rival = domain.kind.group().is_none() && assignment.reason == Reason::TwoWritable;
     // After a switchover, reads may finish, but no replica would confirm a write.
     let is_revoked = assignment == SWITCHED_OVER;
-    if may_drain(assignment) && !fenced && !is_revoked {
+    if may_drain(assignment) && !fenced && !is_rival && !is_revoked {
         domain.policy.drain
     } else {
         Duration::ZERO

@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use quorumsql_config::Protocol;
 use quorumsql_config::rules::{MAX_RESTARTS, looping_rule};
-use quorumsql_topology::{
-    Assignment, Domain, DomainKind, DomainState, MinorityPolicy, Reason, Role,
-};
+use quorumsql_topology::{Assignment, Domain, DomainKind, DomainState, Reason, Role};
 
 use super::domains::row_name;
 use super::source::Committed;
@@ -143,10 +141,10 @@ fn outage_too_long(domain: &Domain, variables: &Prefixed<'_>) -> Option<String> 
     let detection = time("interval")
         + time("timeout")
             .saturating_mul(variables.number(&format!("monitor_{check}_max_timeout_count"), 3));
-    let fence = if domain.policy.minority == MinorityPolicy::ServeLastKnown {
-        Duration::ZERO
-    } else {
+    let fence = if domain.policy.minority.fences() {
         domain.policy.route_lease
+    } else {
+        Duration::ZERO
     };
     let outage = detection.max(database) + fence;
     let patience = variables.millis("connect_timeout_server_max", Duration::MAX);

@@ -131,7 +131,7 @@ pub(super) struct DomainState {
     pub(super) is_frozen: bool,
     /// This node refuses writes because its route lease has ended.
     pub(super) is_fenced: bool,
-    /// This node refuses `strong` reads, because it cannot prove who the writer is.
+    /// This node holds back writes and `strong` reads, because it cannot prove who the writer is.
     pub(super) is_unproven: bool,
     /// The writer comes from the backup that this cluster was restored from, and is not confirmed
     /// yet.

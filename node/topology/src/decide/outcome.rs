@@ -11,7 +11,7 @@ use super::server::DraftServer;
 use super::{alerts, identities, pair, replicas};
 use crate::promotion::Promotion;
 use crate::verdict::Verdict;
-use crate::{MinorityPolicy, Phase, Reason, Role, cutover};
+use crate::{Phase, Reason, Role, cutover};
 
 /// The most quarantines that a domain keeps of servers without a row.
 const MAX_DEPARTED: usize = 1024;
@@ -92,7 +92,7 @@ fn moves(draft: &Draft<'_>) -> bool {
 }
 
 fn fences(draft: &Draft<'_>) -> bool {
-    draft.domain.policy.minority != MinorityPolicy::ServeLastKnown
+    draft.domain.policy.minority.fences()
 }
 
 /// Whether all writers that lose the role refuse writes on their own. A member that has left its

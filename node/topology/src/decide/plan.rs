@@ -312,8 +312,8 @@ words! {
         NoHolder = "no_holder",
         /// This node refuses writes until a leader answers it again.
         Fenced = "fenced",
-        /// This node refuses `strong` reads, because neither a leader nor the servers confirm its
-        /// primary. Send the clients to another node, and repair the network.
+        /// This node holds back writes and `strong` reads, because neither a leader nor the servers
+        /// confirm its primary. Send the clients to another node, and repair the network.
         WriterUnproven = "writer_unproven",
         /// This node writes to a server that an operator has named. Wait for the quorum.
         LocalOverride = "local_override",

@@ -21,7 +21,8 @@
 //!    Commits that a copy has confirmed since the last round remain at risk.
 //!
 //! `succession` extends the argument to a target that is lost before it is opened, and `zones` to
-//! the loss of a zone. `testimony` has the argument for `strong` reads.
+//! the loss of a zone. `testimony` has the argument for `strong` reads, and for
+//! writes that wait for no replica.
 //!
 //! Only the Raft log survives a change of the leader, so each rule starts from the servers'
 //! observed state.
@@ -79,7 +80,9 @@ pub use self::situation::{Sighting, Sightings, Situation, sightings};
 pub use self::slots::{Slot, SlotChange, SlotKind, Slots, UsedSlot};
 pub use self::statements::{LongStatement, SLOW_DRAIN};
 pub use self::storage::{Log, PendingFlush, advice_for_stall};
-pub use self::testimony::{SEMI_SYNC_TIMEOUT, TESTIMONY_TIME, Testimony, writer_proven_at};
+pub use self::testimony::{
+    SEMI_SYNC_TIMEOUT, Synchrony, TESTIMONY_TIME, Testimony, Witnesses, may_be_replaced,
+};
 use self::upkeep::Upkeep;
 pub use self::waits::ReplayWait;
 pub use self::{inspection::*, options::*, state::*, work::*};

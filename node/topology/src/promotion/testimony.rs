@@ -1,8 +1,10 @@
 //! The servers' own proof that a writer is still the writer, for a node that hears no leader.
 //!
-//! **A member serves a `strong` read only while no other writer has been opened without `FORCE`.**
+//! **In a managed domain, a member serves a `strong` read or acknowledges a write only while no
+//! other writer has been opened without `FORCE`.** Synchronous replication does not ensure that,
+//! because a write that changes nothing waits for no replica.
 //!
-//! 1. A node serves such a read while it has a route lease, or for [`TESTIMONY_TIME`] after the
+//! 1. A node does either while it has a route lease, or for [`TESTIMONY_TIME`] after the
 //!    servers have said one of two things.
 //! 2. Either a replica that can confirm the writer's commits still follows the writer. That replica
 //!    is an acker, and step `promote` begins only when no acker follows the old writer. The node's
@@ -11,12 +13,17 @@
 //!    A MySQL or MariaDB server also stops waiting by a restart, which proves nothing.
 //! 4. So all testimony for the old writer is older than step `promote`. The new writer is opened
 //!    when every member has applied the close, or when the leases and that testimony have ended.
+//!
+//! Where another tool promotes, any replica that still receives from the writer testifies. That
+//! tool waits for no node, so the proof only limits a loss to a few seconds, and not at all if a
+//! replica is cut off together with the writer. A Galera cluster or a replication group testifies
+//! by its own quorum.
 
 use std::time::{Duration, Instant};
 
 use quorumsql_types::ServerAddress;
 
-use crate::{Domain, DomainState};
+use crate::{Domain, DomainMember, DomainState, MinorityPolicy, Role, ServerFacts};
 
 /// How long the servers' answers count, from before they were asked. A promotion waits this long for
 /// a silent node. No variable sets the time, because such a node would miss the change.
@@ -29,9 +36,20 @@ const CLOCK_MARGIN: Duration = Duration::from_millis(75);
 /// platform takes. A server without this value has restarted since.
 pub const SEMI_SYNC_TIMEOUT: &str = "4294967295";
 
-/// A server's own statement about synchronous replication.
+/// What a server has said of itself in one probe.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Testimony {
+pub struct Testimony {
+    /// The server's role, identity and sources.
+    pub facts: ServerFacts,
+    /// The server's part in synchronous replication.
+    pub synchrony: Synchrony,
+}
+
+/// A server's part in synchronous replication.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Synchrony {
+    /// The server was not asked, does not tell, or is a replica that confirms no commit.
+    Unknown,
     /// The server is a primary whose commits wait for no replica.
     WaitsForNone {
         /// MySQL and MariaDB: a restart may have ended the waiting.
@@ -41,40 +59,124 @@ pub enum Testimony {
     WaitsForAny,
     /// PostgreSQL: the server is a primary with this `synchronous_standby_names`.
     WaitsForNames(String),
-    /// The server receives from this source; MySQL and MariaDB as a semi-synchronous replica.
-    Follows(ServerAddress),
+    /// The server is a PostgreSQL standby or a semi-synchronous replica.
+    Confirms,
 }
 
-/// The latest time at which the servers have proven that the writer of `state` was still the writer.
-///
-/// `testimony` gives a server's last statement, and a time before the server was asked.
-/// `standby_name` gives the name that the executor uses for a standby.
-pub fn writer_proven_at<Time: Ord>(
-    domain: &Domain,
-    state: &DomainState,
-    testimony: impl Fn(&ServerAddress) -> Option<(Testimony, Time)>,
-    standby_name: impl Fn(&ServerAddress) -> String,
-) -> Option<Time> {
-    let writer = state.writers().next()?;
-    let (statement, writer_asked) = testimony(writer)?;
-    let mut replicas = Vec::from_iter(domain.members.iter().map(|member| &member.address));
-    match statement {
-        Testimony::Follows(_) => return None,
-        Testimony::WaitsForNone { has_restarted } => {
-            let may_be_replaced = has_restarted && state.promotion.protected;
-            return (!may_be_replaced).then_some(writer_asked);
-        }
-        Testimony::WaitsForAny => {}
-        Testimony::WaitsForNames(names) => {
-            replicas.retain(|replica| names.contains(&standby_name(replica)));
+/// Whether a writer of `domain` can be replaced and still acknowledge writes, and the operator
+/// wants to prevent that. `facts` are those of the writer. Shared storage has only one writer.
+pub fn may_be_replaced(domain: &Domain, facts: Option<&ServerFacts>) -> bool {
+    domain.policy.minority != MinorityPolicy::ServeUnproven
+        && domain.members.len() > 1
+        && !domain.has_independent_writers()
+        && domain.aurora.is_none()
+        && !domain.shares_storage(facts)
+}
+
+/// The servers of a domain, as one node has heard them.
+pub struct Witnesses<'a, Time> {
+    /// The domain.
+    pub domain: &'a Domain,
+    /// The roles that the node knows.
+    pub state: &'a DomainState,
+    /// Gives a server's last testimony, and a time before the server was asked.
+    pub testimony: &'a dyn Fn(&ServerAddress) -> Option<(Testimony, Time)>,
+    /// Gives the name that the executor uses for a standby.
+    pub standby_name: fn(&ServerAddress) -> String,
+}
+
+impl<Time: Ord> Witnesses<'_, Time> {
+    /// The latest time at which the servers have proven that the writer was still the writer.
+    pub fn writer_proven_at(&self) -> Option<Time> {
+        if self.domain.kind.group().is_some() {
+            self.quorum_at()
+        } else if self.domain.is_managed() {
+            self.confirmed_at()
+        } else {
+            self.followed_at()
         }
     }
-    let follows = |replica| match testimony(replica)? {
-        (Testimony::Follows(source), asked) if source == *writer => Some(asked),
-        _ => None,
-    };
-    let replica_asked = replicas.into_iter().filter_map(follows).max()?;
-    Some(replica_asked.min(writer_asked))
+
+    /// When a writer was last part of its group's majority. One writer is enough, because the node
+    /// stops using the others by itself when they leave that majority.
+    fn quorum_at(&self) -> Option<Time> {
+        let has_quorum = |(testimony, _): &(Testimony, Time)| match &testimony.facts {
+            ServerFacts::Galera(facts) => facts.primary,
+            ServerFacts::Group(facts) => facts.is_viable(),
+            ServerFacts::Mysql(_) | ServerFacts::Pgsql(_) => false,
+        };
+        let testimonies = self.state.writers().filter_map(self.testimony);
+        testimonies.filter(has_quorum).map(|(_, at)| at).max()
+    }
+
+    /// When the writer last waited for no replica, or was followed by one for which it waits.
+    fn confirmed_at(&self) -> Option<Time> {
+        let writer = self.state.writers().next()?;
+        let (Testimony { facts, synchrony }, writer_asked) = (self.testimony)(writer)?;
+        let names = match synchrony {
+            Synchrony::Unknown | Synchrony::Confirms => return None,
+            Synchrony::WaitsForNone { has_restarted } => {
+                let may_be_deposed = has_restarted && self.state.promotion.protected;
+                return (!may_be_deposed).then_some(writer_asked);
+            }
+            Synchrony::WaitsForAny => None,
+            Synchrony::WaitsForNames(names) => Some(names),
+        };
+        let confirms = |member: &DomainMember| {
+            let (replica, asked) = (self.testimony)(&member.address)?;
+            let is_awaited = (names.as_ref())
+                .is_none_or(|names| names.contains(&(self.standby_name)(&member.address)));
+            let confirms = is_awaited && replica.synchrony == Synchrony::Confirms;
+            (confirms && self.follows(&replica.facts, writer, &facts)).then_some(asked)
+        };
+        let replica_asked = self.domain.members.iter().filter_map(confirms).max()?;
+        Some(replica_asked.min(writer_asked))
+    }
+
+    /// When any replica last received from the writer. `None` once a reader has been promoted,
+    /// because the other replicas may follow the old writer for a while.
+    pub fn followed_at(&self) -> Option<Time> {
+        let writer = self.state.writers().next()?;
+        let is_writable = |facts: &ServerFacts| facts.read_only() == Some(false);
+        let (own, _) = (self.testimony)(writer).filter(|(own, _)| is_writable(&own.facts))?;
+        let mut latest: Option<Time> = None;
+        for member in &self.domain.members {
+            let testimony = (self.testimony)(&member.address);
+            let Some((other, asked)) = testimony.filter(|_| member.address != *writer) else {
+                continue;
+            };
+            if self.follows(&other.facts, writer, &own.facts) {
+                latest = latest.max(Some(asked));
+            } else if is_writable(&other.facts)
+                && self.state.assignment(self.domain, member).role == Role::Reader
+            {
+                return None;
+            }
+        }
+        latest
+    }
+
+    /// Whether a server with `facts` receives from `writer`, whose facts are `theirs`. Servers often
+    /// know each other by other names than the nodes use, so identities count where there are any.
+    fn follows(&self, facts: &ServerFacts, writer: &ServerAddress, theirs: &ServerFacts) -> bool {
+        let mut sources = facts.sources().unwrap_or_default().iter();
+        sources.any(|source| {
+            let is_writer = match (facts, theirs) {
+                // Each promotion begins a new timeline.
+                (ServerFacts::Pgsql(own), ServerFacts::Pgsql(theirs))
+                    if own.timeline.is_some() && theirs.timeline.is_some() =>
+                {
+                    own.timeline == theirs.timeline
+                        && own.system_identifier == theirs.system_identifier
+                }
+                _ => source.is(writer, Some(theirs)),
+            };
+            // A replica, or the writer's successor, can pass the writer's timeline on.
+            let is_other =
+                |other: &DomainMember| other.address != *writer && source.is(&other.address, None);
+            source.receiving && is_writer && !self.domain.members.iter().any(is_other)
+        })
+    }
 }
 
 /// The time by which the leader knows that all testimony from before `promoting_since` has ended.

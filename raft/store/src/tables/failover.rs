@@ -93,6 +93,12 @@ pub(super) static FAILOVER_DOMAINS: TableDescription = TableDescription {
             "CHECK (confirm_from IN ('any','other_segment')) NOT NULL DEFAULT 'any'",
         )
         .since(8),
+        column(
+            "minority_policy",
+            "VARCHAR",
+            "CHECK (minority_policy IN ('serve_last_known','serve_unproven','fence_writes','fence_all'))",
+        )
+        .since(11),
     ],
     primary_key: &["protocol", "writer_hostgroup"],
     ..PLAIN

@@ -90,7 +90,7 @@ impl Dialect for Pgsql {
         backend.note_read_only_account().await?;
         match backend.run_init_connect().await {
             Ok(()) if backend.status == TransactionStatus::Idle => {
-                backend.note_interruption_defaults().await?;
+                backend.note_message_level().await?;
                 backend.state.at_login = backend.read_state().await?;
                 Ok(backend)
             }

@@ -170,20 +170,20 @@ impl PgBackend {
         Ok(())
     }
 
-    /// Asks for the defaults of [`ConnectionState::silent_timeout`](super::ConnectionState::silent_timeout),
-    /// which a role, a database or `init_connect` may have changed.
-    pub(super) async fn note_interruption_defaults(&mut self) -> Result<(), BackendError> {
+    /// Asks for the default of `client_min_messages`, which a role, a database or `init_connect` may
+    /// have changed.
+    pub(super) async fn note_message_level(&mut self) -> Result<(), BackendError> {
         if !self.state.is_synchronous() {
             return Ok(());
         }
-        let values = super::INTERRUPTION_SETTINGS
-            .map(|name| format!("pg_catalog.current_setting('{name}')"));
-        let row = self
-            .select_row(&format!("SELECT {}", values.join(", ")))
-            .await?;
-        let values = backend::decode_data_row(&row).unwrap_or_default();
-        let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
-        self.state.interruption_defaults = values.into_iter().flatten().map(text).collect();
+        let sql = format!(
+            "SELECT pg_catalog.current_setting('{}')",
+            super::MESSAGE_LEVEL
+        );
+        let row = self.select_row(&sql).await?;
+        let mut values = backend::decode_data_row(&row).unwrap_or_default();
+        let level = values.pop().flatten().unwrap_or_default();
+        self.state.default_message_level = String::from_utf8_lossy(level).into_owned();
         Ok(())
     }
 

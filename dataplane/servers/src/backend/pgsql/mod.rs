@@ -82,10 +82,8 @@ pub struct ConnectionState {
     pub(crate) setup: Option<Arc<ConnectionSetup>>,
     /// The connection's current settings.
     pub settings: Settings,
-    /// The values of [`INTERRUPTION_SETTINGS`] after the login. Empty unless [`Self::is_synchronous`].
-    interruption_defaults: Vec<String>,
-    /// When the last request was sent, by `micros`. Only kept if [`Self::is_synchronous`].
-    pub request_began: u64,
+    /// [`MESSAGE_LEVEL`] after the login. Empty unless [`Self::is_synchronous`].
+    default_message_level: String,
     /// The value of `Dialer::new_defaults` when the connection was opened.
     pub born: u64,
     /// The stamp of the last session that used sequences on the connection; 0 if none has.
@@ -118,8 +116,8 @@ pub struct ConnectionState {
     pub notifier: Option<Notifier>,
 }
 
-/// The settings that decide whether the server ends a wait for a standby, and whether it says so.
-const INTERRUPTION_SETTINGS: [&str; 2] = ["statement_timeout", "client_min_messages"];
+/// The setting that decides whether the server says that it has ended a wait for a standby.
+pub const MESSAGE_LEVEL: &str = "client_min_messages";
 
 impl ConnectionState {
     /// Whether the server's commits may wait for a standby, now or after its promotion.
@@ -128,16 +126,10 @@ impl ConnectionState {
         self.key.as_ref().is_some_and(|key| key.is_synchronous)
     }
 
-    /// The value of `statement_timeout`, if the server would not warn when that timeout ends a wait
-    /// for a standby.
-    pub fn silent_timeout(&self) -> Option<&str> {
-        let [timeout_name, level_name] = INTERRUPTION_SETTINGS;
-        let [timeout, level] = &self.interruption_defaults[..] else {
-            return None;
-        };
-        let timeout = self.settings.get(timeout_name).unwrap_or(timeout);
-        let level = self.settings.get(level_name).unwrap_or(level);
-        level.eq_ignore_ascii_case("error").then_some(timeout)
+    /// The value of [`MESSAGE_LEVEL`]; empty if it is unknown.
+    #[inline]
+    pub fn message_level(&self) -> &str {
+        (self.settings.get(MESSAGE_LEVEL)).unwrap_or(&self.default_message_level)
     }
 }
 

@@ -87,8 +87,10 @@ pub struct ServerRows {
     pub zone: OnceLock<String>,
     /// The route leases of the failover domains that fence traffic.
     pub fences: Arc<ArcSwap<Vec<Fence>>>,
-    /// The proofs that `strong` reads need in managed domains.
+    /// The proofs that writes and `strong` reads need.
     pub writer_proofs: Arc<ArcSwap<WriterProofs>>,
+    /// Notified when `writer_proofs` have changed.
+    pub proofs_changed: Notify,
     /// For each writer hostgroup that a failover alert leaves without a server, the alert's name.
     pub holds: Mutex<HashMap<(Protocol, HostgroupId), String>>,
     /// Carries requests to the monitor to probe a server at once.
@@ -112,6 +114,7 @@ impl ServerRows {
             zone: OnceLock::new(),
             fences: Arc::default(),
             writer_proofs: Arc::default(),
+            proofs_changed: Notify::new(),
             holds: Mutex::default(),
             suspects: broadcast::Sender::new(MAX_PENDING_SUSPECTS),
         }

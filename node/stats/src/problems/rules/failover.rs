@@ -80,10 +80,11 @@ fn fence(seen: &Observations, domain: &DomainState) -> Option<Finding> {
 }
 
 fn unproven(seen: &Observations, domain: &DomainState) -> Option<Finding> {
-    domain.is_unproven.then(|| Finding {
+    // The finding for a fence says more.
+    (domain.is_unproven && !domain.is_fenced).then(|| Finding {
         name: StatusAlert::WriterUnproven.to_string(),
         summary: format!(
-            "{} has an unproven primary on some nodes: they refuse its strong reads.",
+            "{} has an unproven primary on some nodes: they hold back its writes and strong reads.",
             subject(domain.id)
         ),
         cause: format!(

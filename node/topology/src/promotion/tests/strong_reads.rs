@@ -12,8 +12,13 @@ use super::cluster::{Cluster, TICK};
 use super::model::{event, seeds};
 use super::protected;
 use super::servers::{address, index};
-use crate::promotion::{Entry, TESTIMONY_TIME, Testimony, Waiting, writer_proven_at};
-use crate::{DomainState, PromotionRule};
+use crate::promotion::{
+    Entry, Synchrony, TESTIMONY_TIME, Testimony, Waiting, Witnesses, may_be_replaced,
+};
+use crate::{
+    DomainKind, DomainState, Executor, GaleraFacts, Group, MinorityPolicy, MysqlFacts, PgsqlFacts,
+    PromotionRule, Readers, ReplicationSource, ServerFacts,
+};
 
 /// The shortest route lease, which leaves most of the work to the testimony.
 const LEASE: Duration = Duration::from_millis(500);
@@ -32,7 +37,52 @@ fn standby_name(standby: &ServerAddress) -> String {
     format!("<{standby}>")
 }
 
+fn source(address: &ServerAddress, server_id: u64) -> ReplicationSource {
+    ReplicationSource {
+        host: address.host.to_string(),
+        port: address.port,
+        server_id,
+        receiving: true,
+        ..ReplicationSource::default()
+    }
+}
+
+/// The facts of a server that is read-only if it has a source.
+fn mysql(server_id: u64, source: Option<ReplicationSource>) -> ServerFacts {
+    ServerFacts::Mysql(MysqlFacts {
+        read_only: Some(source.is_some()),
+        server_id,
+        sources: Some(Vec::from_iter(source)),
+        ..MysqlFacts::default()
+    })
+}
+
+fn pgsql(timeline: u32, source: Option<ReplicationSource>) -> ServerFacts {
+    ServerFacts::Pgsql(PgsqlFacts {
+        in_recovery: source.is_some(),
+        timeline: Some(timeline),
+        sources: Some(Vec::from_iter(source)),
+        ..PgsqlFacts::default()
+    })
+}
+
 impl Cluster {
+    /// Whether the first servers prove the writer, if they have these `facts` and this `synchrony`.
+    fn is_proven_by(&self, facts: &[ServerFacts], synchrony: &Synchrony) -> bool {
+        let testimony = |server: &ServerAddress| {
+            let facts = facts.get(index(server))?.clone();
+            let synchrony = synchrony.clone();
+            Some((Testimony { facts, synchrony }, TICK))
+        };
+        let witnesses = Witnesses {
+            domain: &self.domain,
+            state: &self.state,
+            testimony: &testimony,
+            standby_name,
+        };
+        witnesses.writer_proven_at().is_some()
+    }
+
     fn add_node(&mut self) -> &mut Node {
         self.node.insert(Node {
             state: self.state.clone(),
@@ -55,19 +105,23 @@ impl Cluster {
     fn testimony(&self, at: usize) -> Option<Testimony> {
         let own = self.servers.inspect(at);
         if !own.is_writable {
-            let source = own.source.filter(|source| source.is_receiving)?;
-            return (own.confirms || self.servers.is_pgsql)
-                .then_some(Testimony::Follows(source.address));
+            let from = own.source.filter(|source| source.is_receiving)?;
+            return (own.confirms || self.servers.is_pgsql).then(|| Testimony {
+                facts: mysql(0, Some(source(&from.address, 0))),
+                synchrony: Synchrony::Confirms,
+            });
         }
-        Some(match &own.waiting {
-            Waiting::Off => Testimony::WaitsForNone {
+        let synchrony = match &own.waiting {
+            Waiting::Off => Synchrony::WaitsForNone {
                 has_restarted: false,
             },
             Waiting::For(named) => {
-                Testimony::WaitsForNames(named.iter().map(standby_name).collect())
+                Synchrony::WaitsForNames(named.iter().map(standby_name).collect())
             }
-            Waiting::ForAny | Waiting::Otherwise(_) => Testimony::WaitsForAny,
-        })
+            Waiting::ForAny | Waiting::Otherwise(_) => Synchrony::WaitsForAny,
+        };
+        let facts = mysql(0, None);
+        Some(Testimony { facts, synchrony })
     }
 
     /// The node reports to the leader if it can, and asks the server `at`.
@@ -87,7 +141,13 @@ impl Cluster {
     fn proven_writer(&self) -> Option<usize> {
         let node = self.node.as_ref()?;
         let testimony = |server: &ServerAddress| node.testimonies.get(server).cloned();
-        let proven_at = writer_proven_at(&self.domain, &node.state, testimony, standby_name);
+        let witnesses = Witnesses {
+            domain: &self.domain,
+            state: &node.state,
+            testimony: &testimony,
+            standby_name,
+        };
+        let proven_at = witnesses.writer_proven_at();
         let has_testimony = proven_at.is_some_and(|at| self.now < at + TESTIMONY_TIME);
         let writer = node.state.writers().next().map(index);
         writer.filter(|_| has_testimony || self.now < node.lease_ends)
@@ -184,11 +244,80 @@ fn a_former_acker_that_still_follows_proves_nothing() {
 #[test]
 fn a_restart_that_ends_the_waiting_proves_nothing() {
     let cluster = protected(Mysql, 3, 2);
-    let proven_at = |has_restarted| {
-        let testimony = |_: &ServerAddress| Some((Testimony::WaitsForNone { has_restarted }, TICK));
-        writer_proven_at(&cluster.domain, &cluster.state, testimony, standby_name)
+    let is_proven = |has_restarted| {
+        let synchrony = Synchrony::WaitsForNone { has_restarted };
+        cluster.is_proven_by(&[mysql(1, None)], &synchrony)
     };
-    assert_eq!((proven_at(false), proven_at(true)), (Some(TICK), None));
+    assert_eq!((is_proven(false), is_proven(true)), (true, false));
+}
+
+#[test]
+fn where_another_tool_promotes_a_replica_that_receives_from_the_writer_proves_it() {
+    let mut cluster = protected(Mysql, 3, 2);
+    cluster.domain.policy.executor = Executor::None;
+    let alias = ServerAddress {
+        host: "10.0.0.1".into(),
+        port: 1,
+    };
+    let from = |address: &ServerAddress, id| Some(source(address, id));
+    let stopped = ReplicationSource {
+        receiving: false,
+        ..source(&address(0), 1)
+    };
+    let follower = pgsql(4, from(&address(0), 0));
+    for (facts, expected) in [
+        (vec![mysql(1, None)], false),
+        (vec![mysql(1, None), mysql(2, from(&alias, 1))], true),
+        (vec![mysql(1, None), mysql(2, from(&address(0), 7))], false),
+        (vec![mysql(1, None), mysql(2, Some(stopped))], false),
+        (vec![pgsql(4, None), pgsql(4, from(&alias, 0))], true),
+        (vec![pgsql(4, None), pgsql(5, from(&address(0), 0))], false),
+        // A cascade, a demoted writer, and a promotion that one replica has missed.
+        (vec![pgsql(4, None), pgsql(4, from(&address(2), 0))], false),
+        (vec![pgsql(4, from(&alias, 0)), follower.clone()], false),
+        (vec![pgsql(4, None), follower, pgsql(5, None)], false),
+    ] {
+        let is_proven = cluster.is_proven_by(&facts, &Synchrony::Unknown);
+        assert_eq!(is_proven, expected, "{facts:?}");
+    }
+}
+
+#[test]
+fn a_galera_writer_is_proven_by_its_quorum() {
+    let mut cluster = protected(Mysql, 3, 2);
+    cluster.domain.kind = DomainKind::Galera(Group {
+        backup: quorumsql_types::HostgroupId(30),
+        offline: quorumsql_types::HostgroupId(40),
+        max_writers: 1,
+        readers: Readers::All,
+        max_transactions_behind: 0,
+    });
+    let is_proven = |primary: [bool; 2]| {
+        let facts = primary.map(|primary| {
+            ServerFacts::Galera(GaleraFacts {
+                primary,
+                ..GaleraFacts::default()
+            })
+        });
+        cluster.is_proven_by(&facts, &Synchrony::Unknown)
+    };
+    assert!(is_proven([true, false]) && !is_proven([false, true]));
+}
+
+#[test]
+fn a_single_server_shared_storage_and_the_operators_choice_need_no_proof() {
+    let mut domain = protected(Pgsql, 2, 1).domain;
+    domain.policy.executor = Executor::None;
+    assert!(may_be_replaced(&domain, None));
+    let aurora = ServerFacts::Pgsql(PgsqlFacts {
+        shared_storage: true,
+        ..PgsqlFacts::default()
+    });
+    assert!(!may_be_replaced(&domain, Some(&aurora)));
+    let mut single = domain.clone();
+    single.members.truncate(1);
+    domain.policy.minority = MinorityPolicy::ServeUnproven;
+    assert!(!may_be_replaced(&single, None) && !may_be_replaced(&domain, None));
 }
 
 #[test]
