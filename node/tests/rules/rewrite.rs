@@ -145,7 +145,7 @@ async fn the_cache_knows_the_text_that_is_sent(lab: &Lab) {
 
 async fn bad_input_is_bounded(lab: &Lab) {
     let doubles = r"match_pattern = 'x+', replace_pattern = '\0\0\0\0\0\0\0\0'";
-    let explodes = r"match_pattern = '(?=a)(a+)+\1$b', error_msg = 'matched'";
+    let explodes = r"match_pattern = '(a+)+\1(?<!a)', error_msg = 'matched'";
     let odd = r"match_pattern = 'odd', replace_pattern = '\2'";
     let warnings = lab.rules(&[doubles, doubles, explodes, odd]).await;
     assert!(warnings.contains("rule_id 4, column replace_pattern: match_pattern has no group 2"));
@@ -158,7 +158,12 @@ async fn bad_input_is_bounded(lab: &Lab) {
         assert_eq!(refused.code, lab.pick("1148", "42501"));
         let reason = "query rule 2 cannot rewrite: the statement would grow by more than 1 MiB";
         assert_eq!(refused.message, reason);
-        assert_eq!(client.values(form, &format!("SELECT '{many}'")).await, many);
+        let undecided = client.run(form, &format!("SELECT '{many}'")).await;
+        let reason =
+            "query rule 3 cannot be checked: its pattern needs too many steps for this statement";
+        assert_eq!(undecided.unwrap_err().message, reason);
+        let long = format!("SELECT length('{}')", "ab".repeat(40_000));
+        assert_eq!(client.values(form, &long).await, "80000");
     }
     let steps = lab.explain(&format!("SELECT '{many}'")).await;
     assert!(steps.contains("given up at the step limit"), "{steps}");

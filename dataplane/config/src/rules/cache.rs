@@ -41,10 +41,19 @@ pub struct CandidateRules {
 pub(super) struct Candidates {
     /// The positions of the rules that passed, in ascending order, without the indexed rules.
     pub(super) positions: Box<[u32]>,
+    /// Those of `positions` whose pattern has given up.
+    pub(super) undecided: Box<[u32]>,
     /// The destination of the fast route for flag 0.
     pub(super) fast_route: Option<HostgroupId>,
     /// The rules have also passed their `match_pattern` on one text, and include the indexed ones.
     pub(super) match_text: bool,
+}
+
+impl Candidates {
+    #[inline]
+    pub(super) fn is_undecided(&self, position: u32) -> bool {
+        !self.undecided.is_empty() && self.undecided.binary_search(&position).is_ok()
+    }
 }
 
 impl CandidateRules {

@@ -6,6 +6,15 @@ use super::evaluate::RuleInput;
 use super::pattern::Pattern;
 use crate::origin::schema_names;
 
+/// Whether a statement meets a criterion, or all criteria of a rule.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Match {
+    Yes,
+    No,
+    /// A pattern has given up.
+    Undecided,
+}
+
 /// One match column of a rule that is not NULL.
 #[derive(Debug)]
 pub(super) enum Criterion {
@@ -35,17 +44,19 @@ impl Criterion {
         matches!(self, Self::Digest(_) | Self::MatchDigest(_))
     }
 
-    /// Whether the statement meets the criterion. `negate` inverts pattern matches. A pattern that
-    /// hits the backtracking limit fails, negated or not.
+    /// Whether the statement meets the criterion. `negate` inverts pattern matches.
     ///
     /// A rule for a statement also matches after MariaDB's `SET STATEMENT … FOR`. A negated pattern
     /// lists what is exempt from its rule, and so sees only the whole text.
-    pub(super) fn holds(&self, input: &RuleInput<'_>, negate: bool) -> bool {
+    pub(super) fn test(&self, input: &RuleInput<'_>, negate: bool) -> Match {
         let origin = input.origin;
-        let is_found =
-            |pattern: &Pattern, text| pattern.is_match(text).is_some_and(|found| found != negate);
+        let search = |pattern: &Pattern, text| match pattern.is_match(text) {
+            Some(found) if found == negate => Match::No,
+            Some(_) => Match::Yes,
+            None => Match::Undecided,
+        };
         let inner = || inner_statement(input.digest_text);
-        match self {
+        let holds = match self {
             Self::User(user) => *user == origin.user,
             Self::Schema(schema) => schema_names(&origin.schema).any(|name| name == &**schema),
             Self::ProxyAddr(address) => *address == origin.proxy_addr,
@@ -54,27 +65,30 @@ impl Criterion {
                 *digest == input.digest || inner().map(spooky_hash64) == Some(*digest)
             }
             Self::MatchDigest(pattern) => {
-                is_found(pattern, input.digest_text)
-                    || !negate && inner().is_some_and(|text| is_found(pattern, text))
+                return match search(pattern, input.digest_text) {
+                    Match::No if !negate => inner().map_or(Match::No, |text| search(pattern, text)),
+                    whole => whole,
+                };
             }
             Self::ClientAddr(address) => match address.strip_suffix('%') {
                 Some(prefix) => origin.client_addr.starts_with(prefix),
                 None => *address == origin.client_addr,
             },
-            Self::MatchPattern(pattern) => is_found(pattern, input.sql),
-        }
+            Self::MatchPattern(pattern) => return search(pattern, input.sql),
+        };
+        if holds { Match::Yes } else { Match::No }
     }
 
     /// Describes why the criterion fails, with the actual and the expected value.
-    pub(super) fn failure(&self, input: &RuleInput<'_>) -> String {
+    pub(super) fn failure(&self, input: &RuleInput<'_>, negate: bool) -> String {
         let origin = input.origin;
         let text = |column: &str, wanted: &str, value: &str| {
             format!("{column}: '{value}' is not '{wanted}'")
         };
-        let pattern = |column: &str, pattern: &Pattern, text| match pattern.is_match(text) {
-            None => format!("{column}: given up at the step limit"),
-            Some(true) => format!("{column}: matches, and is negated"),
-            Some(false) => format!("{column}: no match"),
+        let of_pattern = if negate {
+            "matches, and is negated"
+        } else {
+            "no match"
         };
         match self {
             Self::User(user) => text("username", user, &origin.user),
@@ -84,9 +98,9 @@ impl Criterion {
             Self::Digest(digest) => {
                 format!("digest: 0x{:016X} is not 0x{digest:016X}", input.digest)
             }
-            Self::MatchDigest(wanted) => pattern("match_digest", wanted, input.digest_text),
+            Self::MatchDigest(_) => format!("match_digest: {of_pattern}"),
             Self::ClientAddr(address) => text("client_addr", address, &origin.client_addr),
-            Self::MatchPattern(wanted) => pattern("match_pattern", wanted, input.sql),
+            Self::MatchPattern(_) => format!("match_pattern: {of_pattern}"),
         }
     }
 }

@@ -8,7 +8,7 @@ use quorumsql_types::HostgroupId;
 
 use super::cache::{CandidateRules, Candidates, RuleCache};
 use super::compile::{Rule, RuleSet};
-use super::criterion::Criterion;
+use super::criterion::{Criterion, Match};
 use super::fast_routing::FastRoute;
 use super::rewrite::{MAX_GROWTH, RewriteError};
 use super::{Multiplex, RuleActions, flags};
@@ -44,6 +44,8 @@ pub struct RuleOutcome {
     pub error_msg: Option<Arc<str>>,
     /// `OK_msg`: answer OK instead of running the statement. Takes precedence over `error_msg`.
     pub ok_msg: Option<Arc<str>>,
+    /// The error is that of a pattern which has given up.
+    pub is_undecided: bool,
     /// `timeout`, in milliseconds.
     pub timeout: Option<u32>,
     /// `multiplex`.
@@ -92,6 +94,13 @@ impl RuleOutcome {
     /// Whether a rule answers the statement with `OK_msg` or `error_msg`.
     pub fn is_answer(&self) -> bool {
         self.ok_msg.is_some() || self.error_msg.is_some()
+    }
+
+    /// Answers with `message`, whatever earlier rules have decided.
+    fn refuse(&mut self, message: String) {
+        self.error_msg = Some(message.into());
+        self.ok_msg = None;
+        self.rewritten = None;
     }
 
     pub(super) fn set_fast_route(&mut self, destination: HostgroupId) {
@@ -166,13 +175,13 @@ impl RuleSet {
         self.rules.iter().any(Rule::blocks_digest)
     }
 
-    /// Whether a rule of [`Self::blocks_digests`] blocks this statement. Counts no hits and uses no
-    /// cache.
+    /// Whether a rule of [`Self::blocks_digests`] blocks this statement, or the rules cannot tell.
+    /// Counts no hits and uses no cache.
     pub fn blocks_digest(&self, input: &RuleInput<'_>) -> bool {
         let mut is_named = false;
         let hit = |position: usize| is_named |= self.rules[position].blocks_digest();
         let outcome = self.run(input, &self.candidates(input), hit);
-        is_named && outcome.ok_msg.is_none()
+        outcome.is_undecided || is_named && outcome.ok_msg.is_none()
     }
 
     /// Tries every `match_pattern` on the text now, so that [`Self::evaluate`] need not read it.
@@ -183,13 +192,15 @@ impl RuleSet {
         let index = self.index.as_ref();
         let merged = index.and_then(|index| index.merge(input.sql, &of_digest.positions));
         let open = merged.unwrap_or_else(|| of_digest.positions.into());
-        let positions = self.select(input, open, |criterion| !criterion.is_of_client());
+        let (positions, undecided) =
+            self.select(input, open, |criterion| !criterion.is_of_client());
         let rewrites = |position: &u32| self.rules[*position as usize].replacement.is_some();
         if positions.iter().any(rewrites) {
             return None;
         }
         let candidates = Candidates {
             positions: positions.into(),
+            undecided: undecided.into(),
             fast_route: of_digest.fast_route,
             match_text: true,
         };
@@ -214,12 +225,22 @@ impl RuleSet {
         while let Some(&position) = merged.as_deref().unwrap_or(&candidates.positions).get(at) {
             let rule = &self.rules[position as usize];
             at += 1;
-            if rule.flag_in != state.outcome.flag
-                || !rule.is_static && !rule.matches(&state.current(input), is_open)
-            {
+            if rule.flag_in != state.outcome.flag {
+                continue;
+            }
+            let of_open = if rule.is_static {
+                Match::Yes
+            } else {
+                rule.test(&state.current(input), is_open)
+            };
+            if of_open == Match::No {
                 continue;
             }
             hit(position as usize);
+            if of_open == Match::Undecided || candidates.is_undecided(position) {
+                rule.refuse_undecided(&mut state.outcome);
+                return state.outcome;
+            }
             let first_open = match self.apply_rule(rule, position as usize, input, &mut state) {
                 Next::Rule if rule.replacement.is_none() => continue,
                 Next::Rule => position + 1,
@@ -277,30 +298,39 @@ impl RuleSet {
     /// Finds the rules whose static criteria match.
     #[cold]
     fn candidates(&self, input: &RuleInput<'_>) -> Candidates {
-        let mut positions = self.select(input, 0..self.rules.len() as u32, Criterion::is_static);
+        let (mut positions, undecided) =
+            self.select(input, 0..self.rules.len() as u32, Criterion::is_static);
         positions.retain(|position| !self.rules[*position as usize].is_indexed);
         let fast_route = self.fast_route(input.origin, 0);
         Candidates {
             positions: positions.into(),
+            undecided: undecided.into(),
             fast_route: fast_route.map(|route| route.destination),
             match_text: false,
         }
     }
 
-    /// The `open` rules that pass the criteria which `are_tried`. In a linear rule set, the list
-    /// ends at the first rule that is certain to match and has `apply`.
+    /// The `open` rules that pass the criteria which `are_tried` or are undecided, and the undecided
+    /// ones alone. In a linear rule set, the lists end at the first rule that is certain to end the
+    /// evaluation.
     fn select(
         &self,
         input: &RuleInput<'_>,
         open: impl IntoIterator<Item = u32>,
         are_tried: impl Fn(&Criterion) -> bool + Copy,
-    ) -> Vec<u32> {
+    ) -> (Vec<u32>, Vec<u32>) {
         let mut positions = Vec::new();
+        let mut undecided = Vec::new();
         let mut flag_is_zero = self.is_linear && input.flag == 0;
         for position in open {
             let rule = &self.rules[position as usize];
-            if (flag_is_zero && rule.flag_in != 0) || !rule.matches(input, are_tried) {
+            if flag_is_zero && rule.flag_in != 0 {
                 continue;
+            }
+            match rule.test(input, are_tried) {
+                Match::No => continue,
+                Match::Undecided => undecided.push(position),
+                Match::Yes => {}
             }
             positions.push(position);
             if flag_is_zero && rule.apply && rule.criteria.iter().all(are_tried) {
@@ -310,7 +340,7 @@ impl RuleSet {
                 .flag_out
                 .map_or(rule.flag_outs.is_empty(), |out| out == 0);
         }
-        positions
+        (positions, undecided)
     }
 }
 
@@ -321,10 +351,30 @@ impl Rule {
             && self.criteria.iter().any(Criterion::is_of_digest)
     }
 
-    fn matches(&self, input: &RuleInput<'_>, are_tried: impl Fn(&Criterion) -> bool) -> bool {
-        self.criteria
+    /// A criterion that fails decides, even if an earlier pattern has given up.
+    fn test(&self, input: &RuleInput<'_>, are_tried: impl Fn(&Criterion) -> bool) -> Match {
+        let mut all = Match::Yes;
+        for criterion in self
+            .criteria
             .iter()
-            .all(|criterion| !are_tried(criterion) || criterion.holds(input, self.negate))
+            .filter(|criterion| are_tried(criterion))
+        {
+            match criterion.test(input, self.negate) {
+                Match::No => return Match::No,
+                Match::Undecided => all = Match::Undecided,
+                Match::Yes => {}
+            }
+        }
+        all
+    }
+
+    #[cold]
+    pub(super) fn refuse_undecided(&self, outcome: &mut RuleOutcome) {
+        outcome.is_undecided = true;
+        outcome.refuse(format!(
+            "query rule {} cannot be checked: its pattern needs too many steps for this statement",
+            self.id.0
+        ));
     }
 
     #[inline]
@@ -360,9 +410,7 @@ impl Rule {
         }
         self.rewrite(position, input.sql, &mut outcome.rewritten)
             .inspect_err(|error| {
-                let text = format!("query rule {} cannot rewrite: {error}", self.id.0);
-                (outcome.error_msg, outcome.ok_msg) = (Some(text.into()), None);
-                outcome.rewritten = None;
+                outcome.refuse(format!("query rule {} cannot rewrite: {error}", self.id.0));
             })
     }
 

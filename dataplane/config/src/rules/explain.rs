@@ -3,6 +3,7 @@
 use quorumsql_types::RuleId;
 
 use super::compile::{Rule, RuleSet};
+use super::criterion::Match;
 use super::evaluate::{Evaluation, Next, RuleInput, RuleOutcome};
 
 /// One step of an explained evaluation: a rule and its result.
@@ -72,10 +73,22 @@ impl RuleSet {
             let detail = format!("flagIN {}, current {flag}", rule.flag_in);
             return (tried("skipped", detail, String::new()), Next::Rule);
         }
-        let mut criteria = rule.criteria.iter();
-        if let Some(failed) = criteria.find(|criterion| !criterion.holds(&current, rule.negate)) {
-            let detail = failed.failure(&current);
-            return (tried("not matched", detail, String::new()), Next::Rule);
+        let mut is_undecided = false;
+        for criterion in &rule.criteria {
+            match criterion.test(&current, rule.negate) {
+                Match::Yes => {}
+                Match::Undecided => is_undecided = true,
+                Match::No => {
+                    let detail = criterion.failure(&current, rule.negate);
+                    return (tried("not matched", detail, String::new()), Next::Rule);
+                }
+            }
+        }
+        if is_undecided {
+            rule.refuse_undecided(&mut state.outcome);
+            let detail = "the pattern has given up at the step limit".into();
+            let effect = "the statement is refused".into();
+            return (tried("applied", detail, effect), Next::End);
         }
         let next = self.apply_rule(rule, position, input, state);
         let changes_flag = state.outcome.flag != flag;

@@ -9,8 +9,12 @@
 //! each statement; an index picks the `match_pattern`s that may match. Each cached statement text
 //! also keeps its last [`CandidateRules`], so the usual path hashes nothing. Caching does not
 //! change the hit counters.
+//!
+//! If only a pattern that has given up could tell whether a rule matches, the statement is refused:
+//! the rule may block it, or send it to the only server that has its rows.
 
 mod actions;
+mod backtracking;
 mod cache;
 mod compile;
 mod criterion;

@@ -1,28 +1,20 @@
 //! The regular expressions of `match_digest` and `match_pattern`. A pattern uses the linear-time
-//! engine if possible. Look-around and back-references need the backtracking engine, which has a
-//! step limit.
+//! engine if possible. Look-around and back-references need the engine of `backtracking`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use regex::bytes::{Regex, RegexBuilder};
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Hir, HirKind};
-use tracing::warn;
 
-/// The step limit of a backtracking match. A rule that reaches it does not match.
-const BACKTRACK_LIMIT: usize = 100_000;
-/// The maximum number of backtracking matches in one text. Each match has its own step limit.
-const MATCH_LIMIT: usize = 1000;
+use super::backtracking::Backtracking;
+
 /// The size limit of one compiled pattern, in bytes.
-const SIZE_LIMIT: usize = 4 << 20;
-/// The size limit of a backtracking pattern, in instructions. Its calls of groups are inlined, so a
-/// short pattern could grow without bound.
-const PROGRAM_LIMIT: usize = 100_000;
+pub(super) const SIZE_LIMIT: usize = 4 << 20;
 /// The length limit of a pattern, in bytes.
 const MAX_PATTERN: usize = 16 << 10;
 
@@ -40,14 +32,6 @@ pub(super) enum Pattern {
     Linear(Arc<Regex>),
     /// Has look-around or back-references. Boxed because it is rare and large.
     Backtracking(Box<Backtracking>),
-}
-
-/// A pattern of the backtracking engine.
-#[derive(Debug)]
-pub(super) struct Backtracking {
-    regex: fancy_regex::Regex,
-    /// The warning about the step limit has been logged.
-    warned: AtomicBool,
 }
 
 impl Pattern {
@@ -72,19 +56,8 @@ impl Pattern {
             }
             Err(error) => last_line(&error.to_string()),
         };
-        let fancy = fancy_regex::RegexBuilder::new(&translate(&latin1(text.as_bytes())))
-            .case_insensitive(caseless)
-            .backtrack_limit(BACKTRACK_LIMIT)
-            .delegate_size_limit(SIZE_LIMIT)
-            .max_prog_size(PROGRAM_LIMIT)
-            .build();
-        match fancy {
-            Ok(regex) => Ok(Self::Backtracking(Box::new(Backtracking {
-                regex,
-                warned: AtomicBool::new(false),
-            }))),
-            Err(_) => Err(refused),
-        }
+        let pattern = Backtracking::compile(text, caseless).ok_or(refused)?;
+        Ok(Self::Backtracking(Box::new(pattern)))
     }
 
     /// Removes the patterns that no rule uses any more from [`IN_USE`].
@@ -96,17 +69,7 @@ impl Pattern {
     pub(super) fn is_match(&self, text: &[u8]) -> Option<bool> {
         match self {
             Self::Linear(regex) => Some(regex.is_match(text)),
-            Self::Backtracking(pattern) => {
-                let found = pattern.regex.is_match(&*latin1(text)).ok();
-                if found.is_none() && !pattern.warned.swap(true, Ordering::Relaxed) {
-                    warn!(
-                        pattern = pattern.regex.as_str(),
-                        limit = BACKTRACK_LIMIT,
-                        "pattern gave up at its step limit: its rule does not match"
-                    );
-                }
-                found
-            }
+            Self::Backtracking(pattern) => pattern.is_match(text),
         }
     }
 
@@ -126,7 +89,7 @@ impl Pattern {
     pub(super) fn groups(&self) -> usize {
         match self {
             Self::Linear(regex) => regex.captures_len() - 1,
-            Self::Backtracking(pattern) => pattern.regex.captures_len() - 1,
+            Self::Backtracking(pattern) => pattern.groups(),
         }
     }
 
@@ -151,34 +114,6 @@ impl Pattern {
     }
 }
 
-impl Backtracking {
-    fn for_each_match(
-        &self,
-        text: &[u8],
-        mut each: impl FnMut(&Groups) -> ControlFlow<()>,
-    ) -> bool {
-        let wide = latin1(text);
-        // A non-ASCII byte of `text` takes two bytes in `wide`, so offsets must be mapped back.
-        let doubled = wide.char_indices().filter(|(_, sign)| !sign.is_ascii());
-        let doubled: Vec<usize> = doubled.map(|(at, _)| at).collect();
-        let narrow = |at: usize| at - doubled.partition_point(|other| *other < at);
-        for (count, found) in self.regex.captures_iter(&*wide).enumerate() {
-            let Some(found) = found.ok().filter(|_| count < MATCH_LIMIT) else {
-                return false;
-            };
-            let range = |group| {
-                found
-                    .get(group)
-                    .map(|at| narrow(at.start())..narrow(at.end()))
-            };
-            if each(&std::array::from_fn(range)).is_break() {
-                break;
-            }
-        }
-        true
-    }
-}
-
 /// The recursion is safe because the parser limits the depth of `tree`.
 fn collect_literals(tree: &Hir, literals: &mut Vec<Box<[u8]>>) {
     match tree.kind() {
@@ -194,15 +129,6 @@ fn collect_literals(tree: &Hir, literals: &mut Vec<Box<[u8]>>) {
     }
 }
 
-/// Decodes bytes as Latin-1, because the backtracking engine accepts only `str`. Pattern and text
-/// are converted alike.
-fn latin1(bytes: &[u8]) -> Cow<'_, str> {
-    match std::str::from_utf8(bytes) {
-        Ok(text) if text.is_ascii() => Cow::Borrowed(text),
-        _ => Cow::Owned(bytes.iter().map(|byte| char::from(*byte)).collect()),
-    }
-}
-
 /// The last line of a regex error: the message without the excerpt of the pattern.
 fn last_line(message: &str) -> String {
     let line = message.lines().next_back().unwrap_or(message);
@@ -215,7 +141,7 @@ fn last_line(message: &str) -> String {
 /// Translates the PCRE escapes that the Rust engines read differently. `\<` and `\>` are plain
 /// characters, `\h` is a space or tab, and `\Z` is the end of the text. `\w`, `\d` and `\s` are
 /// spelled out in ASCII, because the backtracking engine has no switch for that.
-fn translate(text: &str) -> Cow<'_, str> {
+pub(super) fn translate(text: &str) -> Cow<'_, str> {
     if !text.contains('\\') {
         return Cow::Borrowed(text);
     }
@@ -363,7 +289,7 @@ mod tests {
 
     #[test]
     fn a_pattern_that_explodes_gives_up() {
-        let pattern = Pattern::compile("(?=a)(a+)+\\1$b", true).unwrap();
+        let pattern = Pattern::compile(r"^(a+)+\1(?<!a)$", true).unwrap();
         assert_eq!(pattern.is_match(&[b'a'; 60]), None);
     }
 }

@@ -576,3 +576,50 @@ fn a_flag_leads_back_only_as_often_as_allowed() {
         assert_eq!((found.1.len(), found.0.flag), (hits, flag), "{iterations}");
     }
 }
+
+#[test]
+fn a_pattern_that_gives_up_refuses_the_statement() {
+    let explodes = Some(r"^(a+)+\1(?<!a)$".to_owned());
+    let text = "a".repeat(60);
+    let by_digest = RuleRow {
+        match_digest: explodes.clone(),
+        ..rule(2)
+    };
+    let by_text = RuleRow {
+        match_pattern: explodes,
+        ..rule(2)
+    };
+    for row in [by_digest, by_text] {
+        let with = |change: fn(&mut RuleRow)| {
+            let mut row = row.clone();
+            change(&mut row);
+            row
+        };
+        let answers = RuleRow {
+            ok_msg: Some("done".into()),
+            ..rule(1)
+        };
+        for (rows, is_refused) in [
+            (vec![answers, row.clone()], true),
+            (vec![with(|row| row.negate_match_pattern = true)], true),
+            (
+                vec![with(|row| row.replace_pattern = Some("b".into()))],
+                true,
+            ),
+            (vec![to(1, "a", 10), row.clone()], false),
+            (vec![with(|row| row.flag_in = 1)], false),
+            (
+                vec![with(|row| row.client_addr = Some("::1".into()))],
+                false,
+            ),
+            (vec![with(|row| row.username = Some("other".into()))], false),
+        ] {
+            let rules = compile(rows.clone());
+            let (outcome, _) = evaluate(&rules, &mut RuleCache::default(), &input(&text));
+            let error = outcome.error_msg.filter(|_| outcome.ok_msg.is_none());
+            let names_rule = error.is_some_and(|text| text.starts_with("query rule 2 cannot be"));
+            assert_eq!(names_rule, is_refused, "{rows:?}");
+            assert_eq!(rules.blocks_digest(&input(&text)), is_refused, "{rows:?}");
+        }
+    }
+}
