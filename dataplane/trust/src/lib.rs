@@ -1,17 +1,22 @@
-//! The verifier of outgoing TLS: to databases, embedding services, OAuth issuers, collectors, and a
-//! node's ports. Members recognise each other by their keys instead (`quorumsql-raft`).
+//! Verifies certificates: those of clients, and in outgoing TLS those of databases, embedding
+//! services, OAuth issuers, collectors, and a node's ports. Members recognise each other by their keys
+//! instead (`quorumsql-raft`).
 //!
 //! rustls follows the rules of the public web. Operators make their own certificates with OpenSSL,
-//! by the servers' manuals, and try them with libpq. So [`Verifier`] also accepts:
+//! by the servers' manuals, and try them with libpq. So [`Authorities`] refuses the chains that libpq
+//! refuses, and beyond rustls this crate accepts:
 //!
-//! - a certificate that is itself a configured root (`pinned`);
+//! - a certificate that is itself a configured root;
 //! - a host name that only libpq's rules find (`names`);
 //! - X.509 version 1 ([`version1`]).
 #![forbid(unsafe_code)]
 
+pub mod algorithms;
+mod chain;
 mod names;
-mod pinned;
 mod provider;
+mod refusal;
+mod rules;
 #[cfg(test)]
 mod tests;
 pub mod version1;
@@ -19,18 +24,19 @@ pub mod version1;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WantsClientCert, WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::client::{WantsClientCert, verify_server_name};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
-use rustls::server::{ParsedCertificate, VerifierBuilderError};
+use rustls::server::ParsedCertificate;
 use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore,
-    SignatureScheme, SupportedProtocolVersion,
+    ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, SignatureScheme,
+    SupportedProtocolVersion,
 };
 
 use version1::as_version_3;
 
+pub use self::chain::{Authorities, Purpose, TrustError, Verified};
 pub use self::provider::{client_builder, ring_provider, server_builder};
+pub use self::refusal::{Fault, Refusal, describe};
 
 /// The trusted certificate authorities (CAs) and their revocation lists.
 #[derive(Clone, Debug, Default)]
@@ -39,21 +45,6 @@ pub struct Trust {
     pub roots: Vec<CertificateDer<'static>>,
     /// The certificate revocation lists.
     pub revoked: Vec<CertificateRevocationListDer<'static>>,
-}
-
-impl Trust {
-    /// The roots that rustls can use. The others are logged.
-    pub fn root_store(&self) -> Arc<RootCertStore> {
-        let mut roots = RootCertStore::empty();
-        let (_, unusable) = roots.add_parsable_certificates(self.roots.iter().cloned());
-        if unusable > 0 {
-            tracing::warn!(
-                unusable,
-                "certificates of authorities that cannot be used are passed over"
-            );
-        }
-        Arc::new(roots)
-    }
 }
 
 /// Whether a certificate must name the host that was connected to.
@@ -70,13 +61,11 @@ pub enum HostName {
 pub struct Verifier {
     /// `None` accepts any certificate.
     checks: Option<Checks>,
-    provider: Arc<CryptoProvider>,
 }
 
 #[derive(Debug)]
 struct Checks {
-    trust: Trust,
-    chain: Arc<WebPkiServerVerifier>,
+    authorities: Authorities,
     host_name: HostName,
 }
 
@@ -85,33 +74,20 @@ impl Verifier {
     ///
     /// # Errors
     /// There is no usable root, or a revocation list is unusable.
-    pub fn new(trust: Trust, host_name: HostName) -> Result<Self, VerifierBuilderError> {
-        let provider = Arc::new(version1::provider());
-        let chain =
-            WebPkiServerVerifier::builder_with_provider(trust.root_store(), Arc::clone(&provider))
-                // As in libpq and libmysqlclient: once there is any revocation list, an unexpired
-                // list must cover every certificate of the chain.
-                .with_crls(trust.revoked.iter().cloned())
-                .enforce_revocation_expiration()
-                .build()?;
+    pub fn new(trust: &Trust, host_name: HostName) -> Result<Self, TrustError> {
         let checks = Checks {
-            trust,
-            chain,
+            authorities: Authorities::new(trust)?,
             host_name,
         };
         Ok(Self {
             checks: Some(checks),
-            provider,
         })
     }
 
     /// Accepts any certificate, which protects against eavesdropping but not impersonation.
     #[must_use]
     pub fn accepting_any() -> Self {
-        Self {
-            checks: None,
-            provider: Arc::new(version1::provider()),
-        }
+        Self { checks: None }
     }
 
     /// Begins the settings of a client that uses this verifier.
@@ -123,7 +99,7 @@ impl Verifier {
         versions: &[&'static SupportedProtocolVersion],
     ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
         Ok(
-            ClientConfig::builder_with_provider(Arc::clone(&self.provider))
+            ClientConfig::builder_with_provider(Arc::new(ring_provider()))
                 .with_protocol_versions(versions)?
                 .dangerous()
                 .with_custom_certificate_verifier(Arc::new(self)),
@@ -139,26 +115,13 @@ impl Checks {
         name: &ServerName<'_>,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let readable = as_version_3(leaf);
-        let verdict = if self.trust.roots.iter().any(|root| root[..] == leaf[..]) {
-            pinned::verify(leaf, &self.trust.revoked, now)?;
-            verify_server_name(&ParsedCertificate::try_from(&readable)?, name)
-        } else {
-            self.chain
-                .verify_server_cert(&readable, intermediates, name, &[], now)
-                .map(drop)
-        };
-        match verdict {
-            // The name is checked last, so the chain, the dates and revocation have passed.
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if self.host_name == HostName::Ignored
-                || names::libpq_accepts(leaf, intermediates, &self.trust.roots, name) =>
-            {
-                Ok(())
-            }
-            verdict => verdict,
+        let chain = (self.authorities).verify(leaf, intermediates, Purpose::Server, now)?;
+        // A CA's constraints have been applied only to the names that rustls reads.
+        let has_other_name = || !chain.has_name_constraints && names::libpq_accepts(leaf, name);
+        if self.host_name == HostName::Ignored || has_other_name() {
+            return Ok(());
         }
+        verify_server_name(&ParsedCertificate::try_from(&as_version_3(leaf))?, name)
     }
 }
 
@@ -183,12 +146,7 @@ impl ServerCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(
-            message,
-            &as_version_3(leaf),
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
+        algorithms::verify_tls12_signature(message, leaf, signature)
     }
 
     fn verify_tls13_signature(
@@ -197,17 +155,10 @@ impl ServerCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(
-            message,
-            &as_version_3(leaf),
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
+        algorithms::verify_tls13_signature(message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider
-            .signature_verification_algorithms
-            .supported_schemes()
+        algorithms::handshake_schemes()
     }
 }

@@ -6,21 +6,11 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
-/// Whether libpq finds `host` in a certificate in which rustls does not.
-pub(crate) fn libpq_accepts(
-    leaf: &CertificateDer<'_>,
-    intermediates: &[CertificateDer<'_>],
-    roots: &[CertificateDer<'_>],
-    host: &ServerName<'_>,
-) -> bool {
-    let Some(leaf) = parse(leaf) else {
-        return false;
-    };
-    has_name(&leaf, host) && !is_constrained(&leaf, intermediates, roots)
-}
+use crate::chain::parse;
 
-fn parse(certificate: &[u8]) -> Option<X509Certificate<'_>> {
-    Some(x509_parser::parse_x509_certificate(certificate).ok()?.1)
+/// Whether libpq finds `host` in a certificate in which rustls may not.
+pub(crate) fn libpq_accepts(leaf: &CertificateDer<'_>, host: &ServerName<'_>) -> bool {
+    parse(leaf).is_ok_and(|leaf| has_name(&leaf, host))
 }
 
 fn has_name(leaf: &X509Certificate<'_>, host: &ServerName<'_>) -> bool {
@@ -54,25 +44,4 @@ fn wildcard_covers(pattern: &str, host: &str) -> bool {
         (Some(domain), Some((_, parent))) => domain.eq_ignore_ascii_case(parent),
         _ => false,
     }
-}
-
-/// Whether a CA above `leaf` may sign only for certain names. rustls has applied such a limit only
-/// to the names that rustls reads, so the other names must not count.
-fn is_constrained(
-    leaf: &X509Certificate<'_>,
-    intermediates: &[CertificateDer<'_>],
-    roots: &[CertificateDer<'_>],
-) -> bool {
-    let intermediates: Option<Vec<_>> = intermediates.iter().map(|der| parse(der)).collect();
-    let Some(intermediates) = intermediates else {
-        return true;
-    };
-    let has_constraints = |ca: &X509Certificate<'_>| !matches!(ca.name_constraints(), Ok(None));
-    let has_signed = |root: &X509Certificate<'_>| {
-        let mut chain = intermediates.iter().chain([leaf]);
-        chain.any(|signed| signed.issuer().as_raw() == root.subject().as_raw())
-    };
-    let mut roots = roots.iter().filter_map(|der| parse(der));
-    intermediates.iter().any(has_constraints)
-        || roots.any(|root| has_signed(&root) && has_constraints(&root))
 }

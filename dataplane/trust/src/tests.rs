@@ -33,10 +33,10 @@ fn trusting(root: &CertificateDer<'static>) -> Trust {
 fn verdict(trust: Trust, leaf: &CertificateDer<'_>, host: Option<&str>) -> String {
     let host_name = host.map_or(HostName::Ignored, |_| HostName::Checked);
     let host = ServerName::try_from(host.unwrap_or("other")).unwrap();
-    let verifier = Verifier::new(trust, host_name).unwrap();
+    let verifier = Verifier::new(&trust, host_name).unwrap();
     match verifier.verify_server_cert(leaf, &[], &host, &[], UnixTime::now()) {
         Ok(_) => "ok".into(),
-        Err(error) => format!("{error:?}"),
+        Err(error) => describe(&error),
     }
 }
 
@@ -57,7 +57,11 @@ fn a_configured_root_is_accepted_for_the_names_that_libpq_finds() {
     ] {
         let leaf = self_signed(&marked(common_name, alternative_names));
         let found = verdict(trusting(&leaf), &leaf, Some(host));
-        let expected = if is_accepted { "ok" } else { "NotValidForName" };
+        let expected = if is_accepted {
+            "ok"
+        } else {
+            "not valid for name"
+        };
         assert!(
             found.contains(expected),
             "{host} in {common_name} and {alternative_names:?}: {found}"
@@ -76,9 +80,9 @@ fn a_configured_root_needs_its_dates_and_purpose_and_vouches_for_no_namesake() {
     let mut for_clients = usual.clone();
     for_clients.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     for (params, expected) in [
-        (expired, "Expired"),
-        (early, "NotValidYet"),
-        (for_clients, "InvalidPurpose"),
+        (expired, "expired on"),
+        (early, "not valid before"),
+        (for_clients, "excludes TLS servers"),
     ] {
         let leaf = self_signed(&params);
         for host in [Some("db"), None] {
@@ -88,7 +92,7 @@ fn a_configured_root_needs_its_dates_and_purpose_and_vouches_for_no_namesake() {
     }
     let namesake = self_signed(&usual);
     let found = verdict(trusting(&self_signed(&usual)), &namesake, None);
-    assert!(found.contains("InvalidCertificate"), "{found}");
+    assert!(found.contains("is not itself a root"), "{found}");
 }
 
 #[test]
@@ -98,10 +102,10 @@ fn a_configured_root_can_be_revoked() {
     params.serial_number = Some(SerialNumber::from(7_u64));
     let leaf = params.self_signed(&key).unwrap().der().clone();
     let issuer = Issuer::new(params, key);
-    for (serial, expected) in [(7_u64, "Revoked"), (8, "ok")] {
+    let list = |&(serial, from, until): &(u64, i32, i32)| {
         let list = CertificateRevocationListParams {
-            this_update: date_time_ymd(2001, 1, 1),
-            next_update: date_time_ymd(2100, 1, 1),
+            this_update: date_time_ymd(from, 1, 1),
+            next_update: date_time_ymd(until, 1, 1),
             crl_number: SerialNumber::from(1_u64),
             issuing_distribution_point: None,
             revoked_certs: vec![RevokedCertParams {
@@ -112,8 +116,17 @@ fn a_configured_root_can_be_revoked() {
             }],
             key_identifier_method: KeyIdMethod::Sha256,
         };
+        list.signed_by(&issuer).unwrap().der().clone()
+    };
+    for (lists, expected) in [
+        (&[(7, 2001, 2100)][..], "is revoked"),
+        (&[(8, 2001, 2100)], "ok"),
+        (&[(8, 2001, 2100), (7, 2002, 2100)], "is revoked"),
+        (&[(8, 2001, 2002)], "has expired"),
+        (&[(8, 2099, 2100)], "no current revocation list"),
+    ] {
         let mut trust = trusting(&leaf);
-        trust.revoked = vec![list.signed_by(&issuer).unwrap().der().clone()];
+        trust.revoked = lists.iter().map(list).collect();
         let found = verdict(trust, &leaf, Some("db"));
         assert!(found.contains(expected), "{found}");
     }
@@ -125,7 +138,7 @@ fn a_common_name_does_not_escape_the_constraints_of_its_authority() {
         permitted_subtrees: vec![GeneralSubtree::DnsName("test.example".into())],
         excluded_subtrees: Vec::new(),
     };
-    for (constraints, expected) in [(None, "ok"), (Some(constraints), "NotValidForName")] {
+    for (constraints, expected) in [(None, "ok"), (Some(constraints), "may not sign for")] {
         let key = KeyPair::generate().unwrap();
         let mut authority = marked("authority", &[]);
         authority.name_constraints = constraints;
@@ -138,4 +151,22 @@ fn a_common_name_does_not_escape_the_constraints_of_its_authority() {
         let found = verdict(trusting(&root), leaf.der(), Some("db.example"));
         assert!(found.contains(expected), "{found}");
     }
+}
+
+#[test]
+fn a_renewed_root_counts_beside_the_expired_one() {
+    let key = KeyPair::generate().unwrap();
+    let renewed = marked("authority", &[]);
+    let mut expired = renewed.clone();
+    expired.not_after = date_time_ymd(2001, 1, 1);
+    let roots = [&expired, &renewed].map(|root| root.self_signed(&key).unwrap().der().clone());
+    let server = CertificateParams::new(["db".to_owned()]).unwrap();
+    let leaf = server
+        .signed_by(&KeyPair::generate().unwrap(), &Issuer::new(renewed, key))
+        .unwrap();
+    let mut trust = trusting(&roots[0]);
+    let found = verdict(trust.clone(), leaf.der(), Some("db"));
+    assert!(found.contains("\"CN=authority\" expired on"), "{found}");
+    trust.roots = roots.into();
+    assert_eq!(verdict(trust, leaf.der(), Some("db")), "ok");
 }

@@ -25,8 +25,7 @@ pub fn as_version_3<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> 
 
 /// A crypto provider that accepts the CA's signature on a certificate that [`as_version_3`] has
 /// converted.
-#[must_use]
-pub fn provider() -> CryptoProvider {
+pub(crate) fn provider() -> CryptoProvider {
     static WRAPPED: LazyLock<Vec<EitherVersion>> = LazyLock::new(|| {
         let plain = crate::ring_provider().signature_verification_algorithms;
         plain.all.iter().copied().map(EitherVersion).collect()

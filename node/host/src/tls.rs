@@ -27,7 +27,7 @@ pub fn verifier(ca: Option<&Path>) -> anyhow::Result<Verifier> {
         roots,
         revoked: Vec::new(),
     };
-    Ok(Verifier::new(trust, HostName::Checked)?)
+    Ok(Verifier::new(&trust, HostName::Checked)?)
 }
 
 /// The settings of an HTTP/1.1 client with the [`verifier`] for `ca`.

@@ -9,6 +9,7 @@
 extern crate quorumsql_harness;
 
 mod addresses;
+mod chains;
 mod identity;
 mod keepalive;
 mod lab;
@@ -34,6 +35,7 @@ fn connections(lab: &Lab, pki: &Pki) {
     step!(server_tls::ssl_params(lab, pki));
     if lab.pick(false, true) {
         step!(server_tls::self_signed(lab, pki));
+        step!(chains::as_in_libpq(lab, pki));
     }
 }
 

@@ -22,14 +22,14 @@ pub(crate) fn version_1(lab: &Lab, pki: &Pki) {
     lab.set(&[("ssl_p2s_ca", &pki.path("ca.pem"))]);
     lab.awaits(&demo, version(lab), "TLSv1.3");
     lab.set(&[("ssl_p2s_crl", &pki.revoke("server"))]);
-    lab.awaits_ping("Revoked");
+    lab.awaits_ping("is revoked");
     lab.set(&[("ssl_p2s_crl", ""), ("ssl_p2s_mode", "verify_full")]);
     lab.awaits_ping("not valid for name");
     lab.set(&[
         ("ssl_p2s_ca", &pki.path("forged.pem")),
         ("ssl_p2s_mode", ""),
     ]);
-    lab.awaits_ping("BadSignature");
+    lab.awaits_ping("the CA file lacks the issuer");
 
     // A renewed file counts without a command. Half a file changes nothing, even in a reload.
     pki.shell("cp forged.pem renewed.pem");
@@ -42,7 +42,7 @@ pub(crate) fn version_1(lab: &Lab, pki: &Pki) {
     lab.awaits_log("TLS files for servers are not reloaded");
     lab.awaits(&demo, version(lab), "TLSv1.3");
     lab.set(&[("ssl_p2s_ca", &pki.path("forged.pem"))]);
-    lab.awaits_ping("BadSignature");
+    lab.awaits_ping("the CA file lacks the issuer");
 }
 
 /// Gives PostgreSQL the certificate of its manual, "Creating Certificates".
@@ -58,7 +58,7 @@ pub(crate) fn self_signed(lab: &Lab, pki: &Pki) {
     );
     lab.set(&[("monitor_enabled", "true"), ("ssl_p2s_mode", "verify_full")]);
     lab.set(&[("ssl_p2s_ca", &pki.path("ca.pem"))]);
-    lab.awaits_ping("CaUsedAsEndEntity");
+    lab.awaits_ping("is not itself a root");
     lab.set(&[("ssl_p2s_ca", &pki.path("server.pem"))]);
     lab.awaits_ping("good");
     lab.awaits(&lab.login("demo", "demo"), version(lab), "TLSv1.3");
@@ -122,7 +122,7 @@ pub(crate) fn ssl_params(lab: &Lab, pki: &Pki) {
         "SERVERS",
         "DELETE FROM {p}_servers_ssl_params WHERE username = ''",
     );
-    lab.awaits_ping("BadSignature");
+    lab.awaits_ping("the CA file lacks the issuer");
     lab.set(&[
         ("monitor_enabled", "false"),
         ("default_query_timeout", "1000"),
@@ -147,6 +147,11 @@ pub(crate) fn prepend_hba(lab: &Lab, line: &str) {
     let file = lab.root("SHOW hba_file");
     let text = own_file::read_to_string(&file).unwrap();
     std::fs::write(file, format!("{line}\n{text}")).unwrap();
+    reload(lab);
+}
+
+/// Reloads PostgreSQL's configuration, and waits until it is in force.
+pub(crate) fn reload(lab: &Lab) {
     let before = lab.root("SELECT pg_conf_load_time()");
     lab.root("SELECT pg_reload_conf()");
     wait_for("the reload", PATIENCE, || {

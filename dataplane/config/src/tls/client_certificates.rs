@@ -5,14 +5,11 @@
 //! any certificate or none, and a resumed TLS session is checked against the current CAs and
 //! revocation lists.
 
-use std::sync::Arc;
-
-use quorumsql_trust::version1::{self, as_version_3};
+use quorumsql_trust::{Authorities, Purpose, Refusal, algorithms};
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use x509_parser::extensions::GeneralName;
 
 use super::{TlsError, Trust};
@@ -22,7 +19,7 @@ const MAX_INTERMEDIATES: usize = 4;
 
 /// The certificate authorities (CAs) that client certificates are verified against.
 #[derive(Debug)]
-pub struct ClientAuthorities(Arc<dyn ClientCertVerifier>);
+pub struct ClientAuthorities(Authorities);
 
 /// The reason why no identity can be taken from a client's certificate.
 #[derive(Debug, thiserror::Error)]
@@ -37,8 +34,8 @@ pub enum NoIdentity {
     #[error("the client showed more than {MAX_INTERMEDIATES} intermediate certificates")]
     LongChain,
     /// The chain failed verification.
-    #[error("{0}")]
-    Invalid(#[from] Error),
+    #[error("invalid peer certificate: {0}")]
+    Invalid(#[from] Refusal),
     /// The certificate has no URI among its subject alternative names, or several.
     #[error("the certificate does not have exactly one URI among its alternative names")]
     NoUri,
@@ -50,11 +47,7 @@ impl ClientAuthorities {
     /// # Errors
     /// `trust` has no CA, or an unusable revocation list.
     pub fn new(trust: &Trust) -> Result<Self, TlsError> {
-        let provider = Arc::new(version1::provider());
-        WebPkiClientVerifier::builder_with_provider(trust.root_store(), provider)
-            .with_crls(trust.revoked.iter().cloned())
-            .enforce_revocation_expiration()
-            .build()
+        Authorities::new(trust)
             .map(Self)
             .map_err(|error| TlsError::Setup(error.to_string()))
     }
@@ -67,7 +60,7 @@ impl ClientAuthorities {
             return Err(NoIdentity::LongChain);
         }
         self.0
-            .verify_client_cert(&as_version_3(leaf), intermediates, UnixTime::now())?;
+            .verify(leaf, intermediates, Purpose::Client, UnixTime::now())?;
         Ok(only_uri(leaf))
     }
 }
@@ -78,11 +71,7 @@ impl NoIdentity {
     pub fn is_node_failure(&self) -> bool {
         matches!(
             self,
-            Self::NoAuthority
-                | Self::Invalid(Error::InvalidCertificate(
-                    CertificateError::ExpiredRevocationList
-                        | CertificateError::ExpiredRevocationListContext { .. }
-                ))
+            Self::NoAuthority | Self::Invalid(Refusal::ExpiredList)
         )
     }
 }
@@ -104,7 +93,7 @@ impl ClientCertVerifier for ClientAuthorities {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.0.root_hint_subjects()
+        self.0.subjects()
     }
 
     fn verify_client_cert(
@@ -122,8 +111,7 @@ impl ClientCertVerifier for ClientAuthorities {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0
-            .verify_tls12_signature(message, &as_version_3(leaf), signature)
+        algorithms::verify_tls12_signature(message, leaf, signature)
     }
 
     fn verify_tls13_signature(
@@ -132,11 +120,10 @@ impl ClientCertVerifier for ClientAuthorities {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0
-            .verify_tls13_signature(message, &as_version_3(leaf), signature)
+        algorithms::verify_tls13_signature(message, leaf, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        algorithms::handshake_schemes()
     }
 }

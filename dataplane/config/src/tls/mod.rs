@@ -74,7 +74,7 @@ pub enum TlsError {
     Io(io::Error),
     /// The peer violated the protocol, or its certificate is invalid. The matching TLS alert, if
     /// any, has been sent.
-    #[error("{0}")]
+    #[error("{}", quorumsql_trust::describe(.0))]
     Protocol(#[from] rustls::Error),
     /// The local certificates, keys or settings are unusable.
     #[error("{0}")]

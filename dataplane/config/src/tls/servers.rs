@@ -205,5 +205,5 @@ fn verifier(mode: TlsMode, trust: &Trust) -> Result<Verifier, TlsError> {
         TlsMode::VerifyCa => HostName::Ignored,
         TlsMode::VerifyFull => HostName::Checked,
     };
-    Verifier::new(trust.clone(), host_name).map_err(|error| TlsError::Setup(error.to_string()))
+    Verifier::new(trust, host_name).map_err(|error| TlsError::Setup(error.to_string()))
 }
