@@ -41,6 +41,9 @@ pub struct Dialer {
     /// defaults have changed (`ALTER ROLE … SET`), or a catalog has shown stored code that leaves
     /// session state.
     pub new_defaults: AtomicU64,
+    /// Incremented when the accounts or global defaults of a MySQL server have changed. Unlike
+    /// `new_defaults`, no reset catches up with that.
+    pub mysql_accounts: AtomicU64,
     /// Counts the pooled connections for which there was no descriptor. Each worker closes as many
     /// of its idle connections.
     pub(crate) shortages: AtomicU64,

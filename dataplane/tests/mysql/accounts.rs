@@ -5,6 +5,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{ChangeUserOpts, Conn, Error};
 use quorumsql_config::{Protocol, ServerStatus, UserSharing, Variables};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_harness::wait::{PATIENCE, contains, equal, eventually};
 use quorumsql_harness::wire::mysql::{Client, Login, PLAIN};
 use quorumsql_wire::mysql::Capabilities;
 use quorumsql_wire::mysql::command::byte;
@@ -55,6 +56,7 @@ fn any_product(server: u16) {
         step!(a_killed_read_does_not_run_again(server).await);
         step!(retired_connections_serve_no_further_client(server).await);
         step!(changed_privileges_hold_at_once(server).await);
+        step!(changes_on_the_server_reach_new_clients(server).await);
     });
 }
 
@@ -335,6 +337,67 @@ async fn changed_privileges_hold_at_once(server: u16) {
     let refused = auditor.query_drop("GRANT SELECT ON *.* TO auditor@'%'");
     assert!(refused.await.is_err());
     assert_eq!(own_id(&mut auditor).await, before);
+}
+
+/// Unless the monitor sees all accounts, the node has only the client's own account to look with.
+async fn changes_on_the_server_reach_new_clients(server: u16) {
+    let mut admin = direct(server).await;
+    run(&mut admin, &["CREATE TABLE wages AS SELECT 1 AS n"]).await;
+    let of_user = async |user: &str, has_monitor: bool| {
+        let mut admin = direct(server).await;
+        create_user(&mut admin, user, "").await;
+        let insert = format!("GRANT INSERT ON demo.* TO {user}@'%'");
+        run(&mut admin, &[&insert]).await;
+        let proxy = Setup {
+            users: vec![(user.into(), user.into())],
+            has_monitor,
+            ..Setup::pool(server, 2)
+        }
+        .start();
+        let new_client_gets = async |sql: &str, expected: &str| {
+            eventually(sql, PATIENCE, async || {
+                let mut client = Conn::new(proxy.quiet_options(user)).await.unwrap();
+                let answer = client.query_first::<String, _>(sql).await;
+                let answer = answer.map_or_else(|error| error.to_string(), Option::unwrap);
+                contains(answer, expected)
+            })
+            .await;
+        };
+        new_client_gets("SELECT CONCAT('wage ', n) FROM wages", "wage 1").await;
+        let revoke = format!("REVOKE SELECT ON demo.* FROM {user}@'%'");
+        run(&mut admin, &[&revoke]).await;
+        new_client_gets("SELECT n FROM wages", "SELECT command denied").await;
+
+        // The reset after this statement must not make its connection count as new.
+        let leaves_state = "SELECT @a := 'state'";
+        new_client_gets(leaves_state, "state").await;
+        let lock = format!("ALTER USER {user}@'%' ACCOUNT LOCK");
+        run(&mut admin, &[&lock]).await;
+        new_client_gets(leaves_state, "is locked").await;
+    };
+    of_user("alone", false).await;
+    of_user("unseen", true).await;
+    const SIGHT: &str = "SELECT, SHOW VIEW, TRIGGER ON *.*";
+    run(&mut admin, &[&format!("GRANT {SIGHT} TO monitor@'%'")]).await;
+    of_user("seen", true).await;
+    run(&mut admin, &[&format!("REVOKE {SIGHT} FROM monitor@'%'")]).await;
+
+    let proxy = Setup::pool(server, 2).start();
+    let mut early = proxy.client().await;
+    own_id(&mut early).await;
+    run(&mut admin, &["SET GLOBAL div_precision_increment = 6"]).await;
+    eventually("the new default", PATIENCE, async || {
+        equal(
+            text(&mut proxy.client().await, "SELECT 1 / 2").await,
+            "0.500000",
+        )
+    })
+    .await;
+    run(
+        &mut admin,
+        &["SET GLOBAL div_precision_increment = DEFAULT"],
+    )
+    .await;
 }
 
 async fn a_command_may_be_as_large_as_the_server_says(server: u16) {

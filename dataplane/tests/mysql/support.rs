@@ -41,6 +41,8 @@ pub(crate) struct Setup {
     pub(crate) variables: Variables,
     /// Of all users.
     pub(crate) sharing: UserSharing,
+    /// Whether the proxy knows the monitor's account.
+    pub(crate) has_monitor: bool,
 }
 
 impl Setup {
@@ -67,6 +69,7 @@ impl Setup {
             users: Vec::new(),
             variables,
             sharing: UserSharing::Verified,
+            has_monitor: true,
         }
     }
 
@@ -107,11 +110,13 @@ impl Setup {
             }
             .into(),
             variables: Arc::new(self.variables),
-            monitor: Some(Arc::new(ProbeAccount {
-                user: "monitor".into(),
-                password: "monitor".into(),
-                database: String::new(),
-            })),
+            monitor: self.has_monitor.then(|| {
+                Arc::new(ProbeAccount {
+                    user: "monitor".into(),
+                    password: "monitor".into(),
+                    database: String::new(),
+                })
+            }),
 
             ..ProtocolConfig::default()
         };

@@ -138,8 +138,7 @@ pub(super) struct Connections {
     /// The names that were `asked` before the last verdict. If that lacks them too, their calls count
     /// as harmless, like those of built-in functions, until a poll finds a routine of that name.
     pub(super) missed: Names,
-    /// PostgreSQL: a hash of the roles and defaults that decide who may log in, and with which
-    /// settings.
+    /// A hash of the accounts and defaults that decide who may log in, and with which settings.
     pub(super) accounts: Option<String>,
 }
 

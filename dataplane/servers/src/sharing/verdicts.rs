@@ -1,6 +1,7 @@
 //! Publishes the outcome of a catalog reader's attempt to all workers.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::Protocol;
@@ -87,6 +88,13 @@ pub(super) fn publish(reader: &Reader, attempt: Attempt, outcome: Result<ReadRes
             true
         }
         Err(failure) => {
+            // MySQL's reader may have no other account than the one that has been locked.
+            if database.key.protocol == Protocol::Mysql
+                && matches!(failure, Failure::Denied(_))
+                && state.connections.accounts.is_some()
+            {
+                note_accounts(catalogs, &database.key, state, "denied".into());
+            }
             state.requests.must_read |= attempt.must_read;
             state.note_failure(failure, attempt.began, Instant::now())
         }
@@ -118,10 +126,7 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
     }
     state.note_answer(result.refusal, Instant::now());
     if let Some(accounts) = result.accounts {
-        let before = state.connections.accounts.replace(accounts);
-        if before.is_some() && before != state.connections.accounts {
-            catalogs.worker.dialer.renew_connections();
-        }
+        note_accounts(catalogs, key, state, accounts);
     }
     if let Some(catalog) = result.catalog {
         if catalog.is_stricter_than(&state.catalog, &state.connections.missed) {
@@ -135,6 +140,18 @@ fn adopt(catalogs: &Catalogs, key: &Key, state: &mut State, result: ReadResult) 
     }
     if let Some(cause) = state.missing_grant() {
         (catalogs.databases).log_missing_grant(key.protocol, key.hostgroup, cause);
+    }
+}
+
+/// Keeps new sessions off the present connections if `accounts` differs from the last such hash.
+fn note_accounts(catalogs: &Catalogs, key: &Key, state: &mut State, accounts: String) {
+    let before = state.connections.accounts.replace(accounts);
+    if before.is_some() && before != state.connections.accounts {
+        let dialer = &catalogs.worker.dialer;
+        match key.protocol {
+            Protocol::Mysql => dialer.mysql_accounts.fetch_add(1, Ordering::Relaxed),
+            Protocol::Pgsql => dialer.renew_connections(),
+        };
     }
 }
 

@@ -184,6 +184,9 @@ impl MysqlSession {
             request.cache.leave();
         }
         self.core.follow_defaults(view);
+        if self.core.account.login.awaits_poll {
+            self.core.follow_accounts();
+        }
         let schema = self.state.schema_of(request);
         let calls = if request.traits.is_opaque() {
             view.judge_calls(schema, &request.facts)

@@ -1,6 +1,7 @@
 //! A session's user: its options, COM_CHANGE_USER and COM_RESET_CONNECTION.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorumsql_config::mapping::Mapping;
@@ -191,6 +192,14 @@ impl MysqlCore {
         server.release();
         outcome.err()
     }
+
+    /// Rules out the connections from before the last known change of an account or a global default.
+    #[cold]
+    pub(super) fn follow_accounts(&mut self) {
+        let login = &mut self.account.login;
+        login.accounts = self.ctx.dialer.mysql_accounts.load(Ordering::Relaxed);
+        login.awaits_poll = false;
+    }
 }
 
 impl MysqlIdentity {
@@ -211,6 +220,8 @@ impl SessionState {
         entry: &SessionEntry,
         user: &User,
     ) {
+        core.follow_accounts();
+        core.account.login.awaits_poll = true;
         if let Some(level) = user.options.isolation {
             self.apply(&SettingChanges {
                 variables: vec![(ISOLATION, level.as_str().into())],

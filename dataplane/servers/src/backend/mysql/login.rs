@@ -181,6 +181,7 @@ pub(super) async fn connect(
     login: &ServerLogin,
 ) -> Result<Backend, ConnectError> {
     let client = Capabilities(key.parts().capabilities);
+    let accounts = worker.dialer.mysql_accounts.load(Ordering::Relaxed);
     let LoggedIn {
         mut link,
         thread_id,
@@ -226,6 +227,7 @@ pub(super) async fn connect(
             login: LoginState::default(),
             is_new: true,
             is_dedicated: login.born == crate::pool::DEDICATED,
+            accounts,
             born: worker.dialer.new_defaults.load(Ordering::Relaxed),
             prepared: PreparedStatements::new(product),
         },

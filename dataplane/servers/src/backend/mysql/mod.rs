@@ -78,6 +78,10 @@ pub struct ServerLogin {
     pub charset: u8,
     /// The session takes no connection that was opened before this value of `Dialer::new_defaults`.
     pub born: u64,
+    /// The session takes no connection that logged in before this value of `Dialer::mysql_accounts`.
+    pub accounts: u64,
+    /// `accounts` is from the client's login, at which the node may not have polled for a while.
+    pub awaits_poll: bool,
     /// The server that a private session has asked for.
     pub server: Option<Arc<NamedServer>>,
 }
@@ -91,6 +95,8 @@ impl ServerLogin {
             password_ref: None,
             charset,
             born: 0,
+            accounts: 0,
+            awaits_poll: false,
             server: None,
         }
     }
@@ -171,6 +177,8 @@ pub struct BackendState {
     /// The connection must never serve another session, even after a reset: for example, a client
     /// has learned its id, or it keeps statement texts.
     pub is_dedicated: bool,
+    /// The value of `Dialer::mysql_accounts` before the login.
+    accounts: u64,
     /// The value of `Dialer::new_defaults` when the connection was opened, or reset between clients.
     pub born: u64,
     /// The statements prepared on the connection.
@@ -314,6 +322,7 @@ impl Dialect for Mysql {
 
     fn fits(backend: &Backend, login: &ServerLogin) -> bool {
         backend.state.born >= login.born
+            && backend.state.accounts >= login.accounts
             && Self::named_server(login).is_none_or(|named| named.accepts(backend.state.machine))
     }
 

@@ -11,15 +11,18 @@
 use std::time::{Duration, Instant};
 
 use super::grants::Grants;
+use super::logins::LoginWatch;
 use crate::sharing::accounts::{AccountKind, Accounts, Failure, Rows, unless_refused};
 
-/// The server's counters of statements that change code, which include replicated statements. Only
-/// MariaDB allows code in column defaults; MySQL skips the comment. On MariaDB, a temporary
-/// sequence takes one off `Com_create_table`, and could hide a new table.
+/// The server's counters of statements that change code or accounts, which include replicated
+/// statements. Only MariaDB allows code in column defaults; MySQL skips the comment. On MariaDB, a
+/// temporary sequence takes one off `Com_create_table`, and could hide a new table.
 const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_create_trigger', 'Com_drop_trigger', \
     'Com_create_view', 'Com_drop_view', 'Com_create_function', 'Com_drop_function', 'Com_create_procedure', \
     'Com_drop_procedure', 'Com_create_package_body', 'Com_create_db', 'Com_drop_db', 'Com_rename_table', \
-    'Com_drop_table', 'Com_grant', 'Com_revoke', 'Com_revoke_all', 'Com_alter_table' \
+    'Com_drop_table', 'Com_grant', 'Com_revoke', 'Com_revoke_all', 'Com_alter_table', \
+    'Com_alter_user', 'Com_alter_user_default_role', 'Com_drop_user', 'Com_rename_user', 'Com_drop_role', \
+    'Com_grant_role', 'Com_grant_roles', 'Com_revoke_role', 'Com_revoke_roles', 'Com_flush' \
     /*M! , 'Com_create_table', 'Com_create_sequence' */)";
 
 /// Lists all running statements. Their texts cannot rule out DDL, because of comments and
@@ -43,6 +46,7 @@ pub(in crate::sharing) struct ChangeDetector {
     read: Option<Instant>,
     /// The server has refused the monitor's last poll.
     lacks_monitor: bool,
+    pub(super) logins: LoginWatch,
 }
 
 /// The work that the DDL since the last read or check requires. Each variant includes those before.
@@ -78,7 +82,9 @@ impl ChangeDetector {
     /// Polls the server's counters and, if needed, its running statements. Returns the work that has
     /// become due for all schemas.
     pub(super) async fn poll(&mut self, accounts: &mut Accounts<'_>) -> Result<Due, Failure> {
-        let (who, counters) = accounts.query_as_either(COUNTERS).await?;
+        let (who, mut counters) = accounts.query_as_either(COUNTERS).await?;
+        self.logins.take_counters(&mut counters, Instant::now());
+        self.logins.read_defaults(accounts, who).await?;
         // A monitor that can log in again may see more than the client's account has seen.
         if self.lacks_monitor && who == AccountKind::Monitor {
             self.read = None;
@@ -118,14 +124,15 @@ impl ChangeDetector {
 
     /// The counters of the last poll, as one text.
     pub(super) fn counters(&self) -> String {
-        format!("{:?}", self.watches.each_ref().map(|watch| &watch.counters))
+        let of_code = self.watches.each_ref().map(|watch| &watch.counters);
+        format!("{of_code:?} {}", self.logins.polled())
     }
 
     /// The time up to which equal counters prove the catalog current. `None` if a read is due, or if
     /// DDL that was counted may still be running.
     pub(super) fn settled_until(&self) -> Option<Instant> {
         let is_finished = |watch: &Watch| watch.listed.is_empty() && watch.unseen.is_none();
-        let is_settled = self.watches.iter().all(is_finished);
+        let is_settled = self.watches.iter().all(is_finished) && self.logins.is_settled();
         Some(self.read.filter(|_| is_settled)? + MAX_READ_INTERVAL)
     }
 }

@@ -12,6 +12,7 @@ mod changes;
 pub(super) mod ddl;
 pub(super) mod demand;
 pub(super) mod grants;
+mod logins;
 mod objects;
 mod queries;
 mod visibility;
@@ -107,6 +108,11 @@ pub(super) async fn read(
         result = serve(visit, &wanted, asked, attempt).await;
     }
     let schemas = &visit.memory.schemas;
+    if let Ok(result) = &mut result {
+        let is_for_everybody = schemas.accounts.iter().any(Account::serves_everybody);
+        let logins = &mut visit.memory.changes.logins;
+        result.accounts = logins.check(&mut visit.accounts, is_for_everybody).await;
+    }
     // The monitor's connection is enough to detect changes.
     if (schemas.accounts.iter()).any(|account| account.who == AccountKind::Monitor) {
         visit.accounts.close(AccountKind::Client);
