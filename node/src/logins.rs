@@ -4,13 +4,9 @@ use anyhow::{Context as _, ensure};
 use quorumsql_dataplane::DataPlane;
 use quorumsql_host::config::NodeConfig;
 use quorumsql_host::user_file;
-use quorumsql_raft::Consensus;
+use quorumsql_raft::{Consensus, MYSQL_RSA_KEY};
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_wire::mysql::server_auth::ServerKey;
-
-/// The path, under the data directory, of an optional RSA key from the operator, for clients that
-/// already have the public key.
-const RSA_KEY: &str = "tls/mysql-rsa-key.pem";
 
 pub(crate) fn set_secrets(
     config: &NodeConfig,
@@ -35,11 +31,11 @@ pub(crate) fn set_secrets(
 
 /// The operator's RSA key as PEM, if there is one.
 pub(crate) fn read_rsa_key(config: &NodeConfig) -> anyhow::Result<Option<String>> {
-    let path = config.node.data_dir.join(RSA_KEY);
+    let path = config.node.data_dir.join(MYSQL_RSA_KEY);
     if !path.exists() {
         return Ok(None);
     }
-    let pem = user_file::read(&path, 1 << 20).with_context(|| path.display().to_string())?;
+    let pem = user_file::read_pem(&path).with_context(|| path.display().to_string())?;
     ensure!(
         ServerKey::from_pem(&pem).is_some(),
         "{}: expected an RSA private key of 2048 to 4096 bits, as PEM without a passphrase",

@@ -5,9 +5,9 @@ use std::path::Path;
 use anyhow::Context as _;
 use quorumsql_ctl::output::Format;
 use quorumsql_host::config::NodeConfig;
-use quorumsql_raft::RaftOptions;
 use quorumsql_raft::error::StartError;
 use quorumsql_raft::recovery::{self, NewCluster, Purpose, SurvivorReport};
+use quorumsql_raft::{MYSQL_RSA_KEY, RaftOptions};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
@@ -135,6 +135,7 @@ fn print_new_cluster(
         identity,
         source,
         missing_names,
+        has_mysql_rsa_key,
     }: &NewCluster,
     output: Format,
 ) -> anyhow::Result<()> {
@@ -165,6 +166,11 @@ fn print_new_cluster(
     if !source.has_client_authority {
         eprintln!(
             "warning: the key of the CA that clients trust was not saved, so clients that verify certificates need the new tls/client-ca.pem"
+        );
+    }
+    if *has_mysql_rsa_key {
+        eprintln!(
+            "note: the RSA key for MySQL clients is kept. Copy {MYSQL_RSA_KEY} to each node that joins, before you start that node"
         );
     }
     if let Some(reason) = missing_names {

@@ -416,6 +416,9 @@ pub struct ClientTrust {
     /// As in JoinResponse.
     #[prost(string, tag = "5")]
     pub login_secret: ::prost::alloc::string::String,
+    /// The file tls/mysql-rsa-key.pem. Empty = the node had none.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub mysql_rsa_key: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NextKey {

@@ -71,6 +71,7 @@ pub use divergence::Leave;
 pub use handle::Consensus;
 pub use identity::Identity;
 pub use network::MAX_STATEMENT_BYTES;
+pub use network::certificates::MYSQL_RSA_KEY;
 pub use network::limited_stream::{LimitLifter, LimitedStream, StreamLimiter, StreamLimits};
 pub use network::pending_logins::{PendingLogin, PendingLogins};
 pub use network::seeds::Seeds;

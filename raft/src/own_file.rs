@@ -20,15 +20,21 @@ pub(crate) fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
     fs::read_to_string(path)
 }
 
-/// Reads a file of `tls/`, which an operator may have edited, and drops byte order marks. The size
-/// limit repeats the limit of `node/host`, which this crate cannot use.
-pub(crate) fn read_pem(path: &Path) -> io::Result<String> {
-    let mut pem = String::new();
+/// Reads a file of `tls/`, which an operator may have edited. The size limit repeats the limit of
+/// `node/host`, which this crate cannot use.
+pub(crate) fn read_pem_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
     open(path)?
         .take(MAX_PEM_BYTES + 1)
-        .read_to_string(&mut pem)?;
-    if pem.len() as u64 > MAX_PEM_BYTES {
+        .read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_PEM_BYTES {
         return Err(io::Error::other("the file is larger than 16 MiB"));
     }
+    Ok(bytes)
+}
+
+/// Like [`read_pem_bytes`], as text without byte order marks.
+pub(crate) fn read_pem(path: &Path) -> io::Result<String> {
+    let pem = String::from_utf8(read_pem_bytes(path)?).map_err(io::Error::other)?;
     Ok(pem.replace('\u{feff}', ""))
 }

@@ -58,9 +58,9 @@ pub fn read_pem(path: &Path) -> Result<String, FileError> {
 
 /// Removes byte order marks and indentation, either of which would hide a certificate from the
 /// parser. A bundle made with `cat` can have a mark before each part, and pasted text may be
-/// indented.
+/// indented. MySQL ends the keys that it generates with a NUL byte.
 fn plain_pem(bytes: Vec<u8>) -> String {
-    let text = unify_line_ends(decode(bytes)).replace('\u{feff}', "\n");
+    let text = unify_line_ends(decode(bytes)).replace(['\u{feff}', '\0'], "\n");
     text.lines().flat_map(|line| [line.trim(), "\n"]).collect()
 }
 
@@ -166,8 +166,8 @@ mod tests {
 
     #[test]
     fn each_part_of_a_pem_bundle_begins_its_line() {
-        let bundle = "\u{feff}--a--\r\n  b \r\n--c--\u{feff}--d--";
-        assert_eq!(plain_pem(bundle.into()), "--a--\nb\n--c--\n--d--\n");
+        let bundle = "\u{feff}--a--\r\n  b \r\n--c--\u{feff}--d--\0--e--";
+        assert_eq!(plain_pem(bundle.into()), "--a--\nb\n--c--\n--d--\n--e--\n");
     }
 
     #[test]

@@ -139,6 +139,9 @@ pub(crate) async fn the_key_can_be_the_servers(lab: &mut Lab) {
         .display()
         .to_string();
     let _key = run(&["openssl", "genrsa", "-out", &path, "2048"]);
+    // MySQL ends its `private_key.pem` so.
+    let key = quorumsql_harness::own_file::read_to_string(&path).expect("a key");
+    std::fs::write(&path, key + "\0").expect("a file");
     lab.demo.kill(3);
     lab.demo.restart(3);
     let account = ("hashed", "a password of more than twenty bytes");

@@ -27,6 +27,9 @@ const NEXT_KEY: &str = "peer-key.next";
 const SERVER_CERT: &str = "server-cert.pem";
 const SERVER_KEY: &str = "server-key.pem";
 const NEXT_SERVER_CERT: &str = "server-cert.next";
+/// The path, under the data directory, of an optional RSA key from the operator, for MySQL clients that already have
+/// the public key.
+pub const MYSQL_RSA_KEY: &str = "tls/mysql-rsa-key.pem";
 
 /// All files that `init` or `join` writes under `tls/`.
 pub(crate) struct Bundle {
@@ -98,7 +101,19 @@ pub(crate) fn client_trust(layout: &Layout) -> pb::ClientTrust {
         trust.server_cert_pem = server.cert_pem;
         trust.server_key_pem = server.key_pem;
     }
+    if let Ok(key) = own_file::read_pem_bytes(&layout.root().join(MYSQL_RSA_KEY)) {
+        trust.mysql_rsa_key = key.into();
+    }
     trust
+}
+
+/// Writes the RSA key of a former cluster, if it had one.
+pub(crate) fn keep_mysql_rsa_key(layout: &Layout, former: &pb::ClientTrust) -> io::Result<()> {
+    if former.mysql_rsa_key.is_empty() {
+        return Ok(());
+    }
+    let path = layout.root().join(MYSQL_RSA_KEY);
+    write_file(&path, &former.mysql_rsa_key, 0o600)
 }
 
 impl AuthorityFiles {

@@ -32,7 +32,7 @@ use crate::own_file;
 const MAGIC: &[u8; 16] = b"quorumsql-backup";
 const HASH_BYTES: u64 = 32;
 const TRAILER_BYTES: u64 = 16 + 8 + HASH_BYTES;
-/// Far more than four PEM files take.
+/// Far more than five PEM files take.
 const MAX_TRUST_BYTES: u64 = 64 << 20;
 
 /// The description of a backup.

@@ -25,7 +25,7 @@ use crate::{
         clients::add_names,
         init::{certify, refuse_formed},
     },
-    network::{credentials::PeerTls, login_secret},
+    network::{certificates::keep_mysql_rsa_key, credentials::PeerTls, login_secret},
     options::RaftOptions,
     snapshots::Snapshots,
     type_config::{Member, Membership, StoredMembership, Vote, log_id},
@@ -40,6 +40,8 @@ pub struct NewCluster {
     pub source: BackupManifest,
     /// Why the certificate for clients lacks this host's names, if it does.
     pub missing_names: Option<String>,
+    /// Whether the backup had the operator's RSA key, which joining nodes do not receive.
+    pub has_mysql_rsa_key: bool,
 }
 
 /// Creates a new cluster from a backup, in an empty data directory. Blocks.
@@ -83,6 +85,7 @@ pub(super) async fn found(
     layout
         .create()
         .and_then(|()| login_secret::store(&layout, &contents.trust.login_secret))
+        .and_then(|()| keep_mysql_rsa_key(&layout, &contents.trust))
         .and_then(|()| bundle.write(&layout))
         .map_err(StartError::storage)?;
     // This host may not be the one that made the backup. A certificate that cannot be extended still serves the
@@ -101,6 +104,7 @@ pub(super) async fn found(
         identity,
         source,
         missing_names: missing_names.map(|error| error.to_string()),
+        has_mysql_rsa_key: !contents.trust.mysql_rsa_key.is_empty(),
     })
 }
 

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::try_output_trimmed;
+use quorumsql_harness::process::{run, try_output_trimmed};
 use quorumsql_harness::wait::{PATIENCE, wait_for};
 use sha2::{Digest as _, Sha256};
 
@@ -13,6 +13,7 @@ use super::{command, config, ctl, grpc, printed};
 use crate::support::PGSQL;
 
 const NAMES: &str = "QUORUMSQL_TLS__EXTRA_NAMES";
+const RSA_KEY: &str = "data/tls/mysql-rsa-key.pem";
 
 /// Waits until libpq, with `clients.pem`, accepts a node under its address and under both shared names.
 fn await_verified(demo: &Demo, node: usize) {
@@ -85,6 +86,8 @@ fn clients_verify_a_learner_and_every_node_after_a_restore() {
     await_verified(&demo, 2);
     assert!(!demo.node_dir(2).join("data/tls/client-ca-key.pem").exists());
 
+    let rsa_key = run(&["openssl", "genrsa", "2048"]) + "\n\0";
+    fs::write(file(&demo, 1, RSA_KEY), &rsa_key).expect("a key");
     let [whole, keyless] = [1, 2].map(|node| file(&demo, node, "backup"));
     let create = |node, path| warnings(&ctl(&grpc(&demo, node), &["backup", "create", path]));
     assert_eq!(create(1, &whole), "");
@@ -92,6 +95,9 @@ fn clients_verify_a_learner_and_every_node_after_a_restore() {
 
     let warned = restore(&mut demo, &[1, 2], &whole, 3);
     assert!(!warned.contains("certificate"), "{warned}");
+    assert!(warned.contains("Copy tls/mysql-rsa-key.pem"), "{warned}");
+    let restored = own_file::read_to_string(file(&demo, 3, RSA_KEY));
+    assert_eq!(restored.expect("the key"), rsa_key);
     await_verified(&demo, 3);
     wait_for("a leader", PATIENCE, || demo.leader(3));
     demo.add_member(1, "learner", 3, &[]);

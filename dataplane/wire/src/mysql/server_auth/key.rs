@@ -40,12 +40,14 @@ impl ServerKey {
         }
     }
 
-    /// Reads an unencrypted key of 2048 to 4096 bits, as PKCS #8 or PKCS #1.
+    /// Reads an unencrypted key of 2048 to 4096 bits, as PKCS #8 or PKCS #1. Ignores the text around it.
     #[must_use]
     pub fn from_pem(text: &str) -> Option<Self> {
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-        let lines = lines.skip_while(|line| !line.starts_with("-----BEGIN"));
-        let pem = Zeroizing::new(lines.collect::<Vec<_>>().join("\n"));
+        let is_boundary = |line: &&str| line.ends_with("PRIVATE KEY-----");
+        let lines: Vec<_> = lines.skip_while(|line| !is_boundary(line)).collect();
+        let end = 1 + lines.iter().skip(1).position(is_boundary)?;
+        let pem = Zeroizing::new(lines[..=end].join("\n"));
         let key = PrivateKey::from_pkcs8_pem(&pem)
             .ok()
             .or_else(|| PrivateKey::from_pkcs1_pem(&pem).ok())
@@ -139,7 +141,8 @@ mod tests {
         for pem in [
             private.to_pkcs8_pem(LineEnding::LF).unwrap().to_string(),
             format!(
-                "a note\n{}\n",
+                "a note\n{}{}\nanother\n",
+                public.as_ref().unwrap(),
                 *private.to_pkcs1_pem(LineEnding::CRLF).unwrap()
             ),
         ] {
