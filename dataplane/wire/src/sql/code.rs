@@ -29,7 +29,7 @@ pub struct Code {
     pub suspects: Suspects,
     /// Why the code pins its session without a question.
     pub keeps: Option<Lifelong>,
-    /// The code may change data, and so fire triggers.
+    /// The code needs the primary: it may change data, and so fire triggers, or asks for the server's role.
     pub writes: bool,
     /// The code's result may depend on a setting or on the role.
     pub reads_settings: bool,

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use super::lexer::Lexer;
+use super::questions::asks_role;
 use super::schemas::named_schemas;
 use super::{functions, optional_setting, plain};
 use crate::sql::code::{Code, Cursor, Word, lower};
@@ -29,6 +30,7 @@ pub fn read_mysql_code(body: &[u8], sql_mode: &str, parameters: &[&str]) -> Code
             reader.read(text, sql_mode);
         }
     }
+    reader.code.writes |= Cursor::all(&words).any(|here| asks_role(here.token(0)));
     reader.code.schemas = named_schemas(&words);
     reader.code.finished()
 }
@@ -490,5 +492,6 @@ mod tests {
         assert_eq!(code.qualifiers, ["audit".into(), "lib".into()]);
         assert!(code.writes && !code.reads_numbers);
         assert!(read("SELECT LAST_INSERT_ID()").reads_numbers);
+        assert!(read("RETURN @@global.read_only").writes && !read("RETURN @@port").writes);
     }
 }

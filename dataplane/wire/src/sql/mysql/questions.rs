@@ -113,6 +113,13 @@ impl Questions {
     }
 }
 
+/// Whether a token of stored code tells a replica from its source.
+pub(super) fn asks_role(token: Token<'_>) -> bool {
+    let mut questions = Questions::default();
+    questions.on_token(token, false);
+    questions.effects.contains(Effects::ASKS_ROLE)
+}
+
 fn is_role_variable(name: &[u8]) -> bool {
     ROLE_VARIABLES.iter().any(|known| {
         let start = name.get(..known.len());

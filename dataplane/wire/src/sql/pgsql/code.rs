@@ -1,6 +1,7 @@
 //! Bodies in SQL and PL/pgSQL.
 
 use super::lexer::Lexer;
+use super::questions::{asks_role, is_role_parameter};
 use super::{SessionChange, composed, functions, plain};
 use crate::sql::code::{Code, Cursor, Word, lower};
 use crate::sql::token::Token;
@@ -65,6 +66,7 @@ pub fn note_pgsql_call(name: &str, code: &mut Code) {
     });
     code.reads_numbers |= effects.contains(Effects::LAST_INSERT_ID);
     code.stores_id |= name == "pg_backend_pid";
+    code.writes |= asks_role(name);
     if name.starts_with("set_config") {
         code.keep(Lifelong::Setting);
     } else if name == "set_limit" {
@@ -104,6 +106,8 @@ fn read(body: &[u8], source: Source, code: &mut Code) {
         if name == "pg_temp" {
             code.suspects.add(Suspect::Temporary);
         }
+        let setting = here.string(2).filter(|_| name == "current_setting");
+        code.writes |= asks_role(name) || setting.is_some_and(is_role_parameter);
         if here.is(1, b'(') {
             call(here, name, source, code);
         } else if name == "set_config" && source != Source::Body {
@@ -499,6 +503,8 @@ mod tests {
         assert!(code.reads.has(&Suspect::Setting("a.b".into())));
         assert!(!read_pgsql_code(b"SELECT a FROM t").writes);
         assert!(read_pgsql_code(b"SELECT a FROM t FOR SHARE").writes);
+        assert!(read_pgsql_code(b"SELECT NOT pg_is_in_recovery()").writes);
+        assert!(read_pgsql_code(b"SELECT current_setting('in_hot_standby')").writes);
         assert!(read_pgsql_code(b"SET LOCAL app.t = 1").names_settings);
     }
 }

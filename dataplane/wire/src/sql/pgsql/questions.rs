@@ -110,7 +110,13 @@ impl Questions {
     }
 }
 
-fn is_role_parameter(name: &[u8]) -> bool {
+/// Whether the function or view `name`, in lower case, tells a standby from a primary.
+pub(super) fn asks_role(name: &str) -> bool {
+    let found = PREFIXES.iter().find(|(known, _)| name.starts_with(known));
+    found.is_some_and(|(_, effects)| effects.contains(Effects::ASKS_ROLE))
+}
+
+pub(super) fn is_role_parameter(name: &[u8]) -> bool {
     let is = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
     ROLE_PARAMETERS.iter().any(is)
 }
