@@ -141,6 +141,17 @@ async fn a_server_answers_the_repeated_end_of_a_lost_transaction() {
     assert_eq!(read(&mut raw, 1).await.0, "12C12NCZI");
 }
 
+/// The statements behind COMMIT AND CHAIN count on a transaction, and must not commit one by one.
+async fn end_the_chained(client: &Client, commit: &str) {
+    if commit.ends_with("CHAIN") {
+        assert_eq!(
+            sqlstate(client, "INSERT INTO lost VALUES (2)").await,
+            "25P02"
+        );
+        run(client, "ROLLBACK").await;
+    }
+}
+
 #[test]
 async fn a_commit_behind_the_loss_of_its_server_never_succeeds() {
     let (server, plane, client) = start_with_table().await;
@@ -153,6 +164,7 @@ async fn a_commit_behind_the_loss_of_its_server_never_succeeds() {
     ] {
         lose_a_transaction(&server, &plane, &client).await;
         assert_eq!(sqlstate(&client, commit).await, ROLLED_BACK, "{commit}");
+        end_the_chained(&client, commit).await;
         assert_eq!(
             one(&client, "SELECT count(*) FROM lost").await,
             "0",
@@ -164,6 +176,7 @@ async fn a_commit_behind_the_loss_of_its_server_never_succeeds() {
             ROLLED_BACK,
             "{commit} by protocol"
         );
+        end_the_chained(&client, commit).await;
         assert_eq!(
             one(&client, "SELECT count(*) FROM lost").await,
             "0",

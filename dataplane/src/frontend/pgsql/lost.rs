@@ -324,10 +324,17 @@ impl PgsqlSession {
                 self.on_local_message(config, header, input)
             }
             Some(StatementClass::Transaction(Transaction::Commit | Transaction::TwoPhase)) => {
-                let Some(lost) = self.lost_transaction.take() else {
+                let Some(lost) = &mut self.lost_transaction else {
                     return Break(MessageStep::Hold);
                 };
-                Break(self.refuse(&lost.error, header))
+                let error = lost.error.clone();
+                // The statements behind COMMIT AND CHAIN count on a transaction too.
+                if begins_another {
+                    lost.stage = LostStage::Told;
+                } else {
+                    self.lost_transaction = None;
+                }
+                Break(self.refuse(&error, header))
             }
             _ => {
                 let Some(lost) = &mut self.lost_transaction else {
