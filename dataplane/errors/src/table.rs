@@ -99,7 +99,7 @@ node_errors! {
     }
     "Lost connections and failover" {
         /// The server was lost, or the primary changed or is read-only. Nothing was committed, so
-        /// retry the transaction.
+        /// send `ROLLBACK` and retry the transaction.
         RolledBack: Lost, (1213, "40001"), "40001", "transaction rolled back: …";
         /// **The write or `COMMIT` may have been committed**, so the node does not replay it.
         /// Reconnect, and retry only with a [unique request key](../operate/failover.md#repeat-a-write-safely): a
@@ -137,6 +137,16 @@ node_errors! {
         InsertIdLost: Rejected, (1105, "HY000"), -,
             "the statement has not run: it may read LAST_INSERT_ID(), whose value was lost with a \
              server connection and is now 0";
+        /// The session had to give its connection back. It keeps up to 64 warnings, for a plain
+        /// `SHOW WARNINGS` only. Read them in a transaction.
+        WarningsLost: Rejected, (1105, "HY000"), -,
+            "the statement has not run: it reads the warnings of an earlier statement, whose server \
+             connection this session no longer has";
+        /// The server's global `autocommit` has changed, the node could not read it before the
+        /// login, or the servers of the users' default hostgroups differ in it.
+        AutocommitChanged: Rejected, (1105, "HY000"), -,
+            "the statement has not run: the server's autocommit is not the one that this session was \
+             told at its login; set autocommit, or connect again";
         /// The server's `sql_mode` or `standard_conforming_strings` is not what the client was told at its
         /// login, so the server would misread the statement's quotes or backslashes.
         QuotingChanged: Rejected, (1105, "HY000"), "57P03", "… connect again";

@@ -29,6 +29,8 @@ pub struct ServerVersion {
     pub has_bulk: bool,
     /// The server's global `sql_mode` includes `NO_BACKSLASH_ESCAPES`.
     pub no_backslash_escapes: bool,
+    /// The server's global `autocommit`. MySQL's greeting does not tell it.
+    pub autocommit: bool,
 }
 
 impl ServerVersion {
@@ -40,6 +42,7 @@ impl ServerVersion {
             has_extended_metadata,
             has_bulk: false,
             no_backslash_escapes: false,
+            autocommit: true,
         }
     }
 
@@ -96,7 +99,13 @@ impl ServerVersions {
         let has_extended_metadata = greeting
             .capabilities
             .contains(Capabilities::EXTENDED_METADATA);
+        let autocommit = if is_mariadb(&greeting.server_version) {
+            greeting.status.contains(Status::AUTOCOMMIT)
+        } else {
+            self.of(address).is_none_or(|known| known.autocommit)
+        };
         let version = Some(ServerVersion {
+            autocommit,
             has_bulk: greeting.capabilities.contains(Capabilities::BULK),
             no_backslash_escapes: greeting.status.contains(Status::NO_BACKSLASH_ESCAPES),
             ..ServerVersion::new(
@@ -110,6 +119,16 @@ impl ServerVersions {
         }
         if is_mariadb(&greeting.server_version) {
             self.note_global_quotes(address, greeting.status.contains(Status::ANSI_QUOTES));
+        }
+    }
+
+    /// Records the global `autocommit` that a query has read from a server.
+    pub fn note_autocommit(&self, address: &ServerAddress, is_on: bool) {
+        let former = self.entry(address, |known| {
+            Some(std::mem::replace(&mut known.as_mut()?.autocommit, is_on))
+        });
+        if former == Some(!is_on) {
+            self.changes.fetch_add(1, Ordering::Relaxed);
         }
     }
 

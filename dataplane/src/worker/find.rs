@@ -3,10 +3,12 @@
 //! The id is a session's own, or that of a server connection that a session holds. Servers count
 //! independently of each other and of the nodes, so all nodes are asked before anything is ended.
 
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorumsql_config::Protocol;
 
 use super::WorkerContext;
@@ -20,6 +22,42 @@ const SEARCH_LIMIT: Duration = Duration::from_secs(2);
 /// The limit for an id that may be a session's own. Drivers cancel statements by such ids, and a
 /// silent node must not delay them for long.
 const SHORT_SEARCH_LIMIT: Duration = Duration::from_millis(250);
+
+/// The most ids that [`ToldIds`] remembers.
+const MAX_TOLD: usize = 16_384;
+
+/// The latest ids of server connections that clients have been told as their own.
+///
+/// Another server, or the same after a restart, gives the same ids again. A told id goes on naming
+/// its session, so that a late KILL finds nobody or is ambiguous.
+#[derive(Default)]
+pub(crate) struct ToldIds(Mutex<VecDeque<ToldId>>);
+
+struct ToldId {
+    id: u32,
+    session: u32,
+    user: Box<str>,
+}
+
+impl ToldIds {
+    pub(crate) fn add(&self, id: u32, session: u32, user: &str) {
+        let user = user.into();
+        let mut all = self.0.lock();
+        if all.len() == MAX_TOLD {
+            all.pop_front();
+        }
+        all.push_back(ToldId { id, session, user });
+    }
+
+    /// The sessions of `user` that have been told `id`.
+    fn sessions(&self, id: u32, user: &str) -> Vec<u32> {
+        let all = self.0.lock();
+        let told = all
+            .iter()
+            .filter(|told| told.id == id && *told.user == *user);
+        told.map(|told| told.session).collect()
+    }
+}
 
 /// The sessions that an id names.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -104,6 +142,7 @@ impl SharedState {
 
     /// The sessions of this node that `id` names.
     pub(crate) async fn find_here(&self, id: u32, user: String) -> Found {
+        let told = self.told_ids.sessions(id, &user);
         let search = move |ctx: &Rc<WorkerContext>| {
             let mut found = Found::default();
             let mut add = |entry: &SessionEntry| {
@@ -125,10 +164,15 @@ impl SharedState {
             found
         };
         let mut answers = self.ask(search).await;
-        let mut found = Found::default();
+        let mut found = Found {
+            sessions: told,
+            has_other_user: false,
+        };
         while let Some(answer) = answers.recv().await {
             found.add(answer);
         }
+        found.sessions.sort_unstable();
+        found.sessions.dedup();
         found
     }
 }

@@ -67,7 +67,7 @@ pub(crate) enum OpenTransaction {
 #[derive(Clone, Default)]
 pub(crate) struct ServerIds {
     /// The connection that the session keeps between statements. Its id is the session's in
-    /// `CONNECTION_ID()` and `SHOW PROCESSLIST`.
+    /// `CONNECTION_ID()`.
     pub(crate) kept: Option<u32>,
     /// The connection in use, perhaps for one statement only.
     pub(crate) in_hand: Option<u32>,
@@ -91,6 +91,8 @@ pub(crate) struct SessionView {
     /// The summary from before the last dialogue. A session cannot be inspected during a dialogue.
     pub(crate) before_dialogue: Cell<SessionSummary>,
     pub(crate) ids_before_dialogue: RefCell<ServerIds>,
+    /// MySQL: the last id of a server connection that the client has been told as its own.
+    pub(crate) told_id: Cell<Option<u32>>,
     /// The session's dialogue only waits for the answer to a ping.
     pub(crate) awaits_ping: Cell<bool>,
 }

@@ -32,6 +32,7 @@ use tokio::sync::{Notify, RwLock, mpsc};
 use super::WorkerContext;
 use super::accept::{self, NewClient, Ports};
 use super::announce::RemoteNotify;
+use super::find::ToldIds;
 use super::kill::OtherNodes;
 use super::moves::{MovingSession, Resume};
 use super::options::DataPlaneOptions;
@@ -87,6 +88,7 @@ pub(crate) struct SharedState {
     pub(crate) targets: Targets,
     pub(crate) logs: Arc<Logs>,
     pub(crate) other_nodes: OtherNodes,
+    pub(crate) told_ids: ToldIds,
     pub(crate) other_pools: OtherPools,
     pub(crate) other_catalogs: OnceLock<RemoteNotify>,
     pub(crate) vector_index: OnceLock<Arc<dyn VectorIndex>>,
@@ -226,6 +228,7 @@ impl SharedState {
             targets: Targets::default(),
             logs: Arc::default(),
             other_nodes: OtherNodes::default(),
+            told_ids: ToldIds::default(),
             other_pools: OtherPools::default(),
             other_catalogs: OnceLock::new(),
             vector_index: OnceLock::new(),

@@ -227,6 +227,9 @@ pub(crate) async fn a_transaction_on_a_read_only_writer_is_rolled_back(server: &
         server.set_read_only(true);
         client.gets(next, "1213 transaction rolled back").await;
         server.set_read_only(false);
+        if next != "COMMIT" {
+            client.gets("COMMIT", "1213 transaction rolled back").await;
+        }
         client.run(&["COMMIT"]).await;
     }
     assert_eq!(server.ids(50), "");

@@ -105,11 +105,6 @@ impl InsertId {
             Self::Unreported(last) => last,
         }
     }
-
-    /// Whether only the connection knows the id.
-    pub fn is_unreported(self) -> bool {
-        matches!(self, Self::Unreported(_))
-    }
 }
 
 /// The pins that a statement's effects cause.

@@ -5,7 +5,7 @@ use quorumsql_io::Link;
 use quorumsql_wire::mysql::column::Column;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::server_auth::Proof;
-use quorumsql_wire::mysql::{Capabilities, Reader, WireError, charset};
+use quorumsql_wire::mysql::{Capabilities, Reader, Status, WireError, charset};
 use zeroize::Zeroizing;
 
 use super::{MAX_ANSWER, QueryRows};
@@ -16,6 +16,9 @@ use crate::backend::mysql::settings::has_mode;
 use crate::backend::mysql::{Product, ServerLogin};
 use crate::passwords::Caller;
 use crate::pool::ConnectError;
+
+/// The defaults that clients are greeted with, or that decide how their texts are read.
+const GLOBAL_MODES: &str = "SELECT @@global.sql_mode, @@global.autocommit";
 
 /// Logs in without any capability that changes the format of responses, because [`rows`] reads only
 /// the basic format.
@@ -38,18 +41,25 @@ pub(super) async fn log_in(
         ..ServerLogin::new(proof, charset::UTF8MB4_GENERAL_CI)
     };
     let mut done = login::log_in(target, &account.user, &login, Capabilities::NONE, caller).await?;
-    // MariaDB's greeting has a flag for this mode.
+    let mut autocommit = done.product == Product::Mysql || done.status.contains(Status::AUTOCOMMIT);
+    // MariaDB's greeting has flags for both.
     if done.product == Product::Mysql && matches!(caller, Caller::Monitor) {
-        match query(&mut done.link, "SELECT @@global.sql_mode", MAX_ANSWER).await {
+        match query(&mut done.link, GLOBAL_MODES, MAX_ANSWER).await {
             Ok(answer) => {
-                let is_ansi = (answer.rows.iter().flatten().flatten())
-                    .any(|modes| has_mode(modes, "ANSI_QUOTES"));
+                let value = |column: usize| answer.rows.first()?.get(column)?.as_deref();
+                let is_ansi = value(0).is_some_and(|modes| has_mode(modes, "ANSI_QUOTES"));
+                autocommit = value(1) != Some("0");
                 (target.dialer.versions).note_global_quotes(target.address, is_ansi);
+                (target.dialer.versions).note_autocommit(target.address, autocommit);
             }
             // The server may only imitate MySQL. But a refusal of the account ends the connection.
             Err(ConnectError::Server { error, .. }) if !error.is_refusal() => {}
             Err(error) => return Err(error),
         }
+    }
+    // An open transaction would show each check the rows of the first, and keep its tables locked.
+    if !autocommit {
+        query(&mut done.link, "SET autocommit = 1", MAX_ANSWER).await?;
     }
     Ok(done)
 }

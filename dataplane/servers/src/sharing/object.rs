@@ -90,6 +90,8 @@ pub struct CodeEffects {
     pub(super) reads_numbers: bool,
     /// Implicitly run code reads the session's last generated id.
     pub(super) reads_numbers_implicitly: bool,
+    /// MySQL: the values of the client's earlier statements that the code reads.
+    pub earlier: quorumsql_wire::sql::EarlierValues,
     /// The code may define custom settings whose names are not known.
     pub names_settings: bool,
     /// The code may set a parameter for the rest of the transaction.
@@ -128,6 +130,7 @@ impl CodeEffects {
             writes: code.writes,
             reads_settings: code.reads_settings,
             reads_numbers: code.reads_numbers,
+            earlier: code.earlier,
             names_settings: code.names_settings,
             sets_locally: code.sets_locally,
             causes_report: code.causes_report,
@@ -168,6 +171,7 @@ impl CodeEffects {
         self.writes |= other.writes;
         self.reads_settings |= other.reads_settings;
         self.reads_numbers |= other.reads_numbers;
+        self.earlier.join(other.earlier);
         self.reads_numbers_implicitly |= other.reads_numbers_implicitly;
         self.names_settings |= other.names_settings;
         self.sets_locally |= other.sets_locally;
@@ -221,6 +225,7 @@ impl CodeEffects {
             suspects: self.suspects.clone(),
             keeps_implicitly: self.lifelong(),
             reads_numbers_implicitly: self.may_read_numbers(),
+            earlier: self.earlier,
             names_settings: self.names_settings,
             sets_locally: self.sets_locally,
             causes_report: self.causes_report,

@@ -18,6 +18,8 @@ use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql};
 use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::pins::mysql::InsertId;
 use quorumsql_servers::pool::{self, Dialect as _, PooledConnection};
+use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, ScanOptions, reads_earlier_insert_id};
 
 use super::connection::{number, reset};
@@ -51,8 +53,9 @@ impl SessionState {
             && self.insert_id_to_restore(server, request).is_none()
             && !self.may_lack_insert_id(server, request)
             && !request.has_lost(Effects::NEXTVAL)
-            && !request.may_read_counts_of_others()
-            && !(request.facts.needs_row_count && server.state.row_count != self.row_count)
+            && !request.may_read_counts_of_others(self.has_own_count(server))
+            && !(request.needs_row_count() && server.state.row_count != self.row_count)
+            && !self.expects_other_autocommit(server)
     }
 
     /// The session's `LAST_INSERT_ID()`, if the request may need it and `server` may not have it.
@@ -69,9 +72,13 @@ impl SessionState {
         // goes without the id, unless it names the id and the connection has none of its own.
         let must_keep_counts = || {
             let has_own_id = self.affinity.insert_id != InsertId::Unchanged;
-            request.on_held
-                && (request.facts.needs_row_count || sent.effects.contains(Effects::SHOW_WARNINGS))
-                && (has_own_id || !names_id)
+            let earlier = request.code.earlier;
+            let code_reads_only_count = earlier.row_count && !earlier.insert_id && !names_id;
+            code_reads_only_count
+                || request.on_held
+                    && (request.facts.needs_row_count
+                        || sent.effects.contains(Effects::SHOW_WARNINGS))
+                    && (has_own_id || !names_id)
         };
         (is_lost && !must_keep_counts()).then_some(id)
     }
@@ -81,7 +88,7 @@ impl SessionState {
     #[inline]
     pub(super) fn may_lack_insert_id(&self, server: &Backend, request: &Request) -> bool {
         self.has_lost_insert_id
-            && self.known_insert_id() == 0
+            && self.last_insert_id == 0
             && !server.state.has_insert_id
             && self.reads_lost_insert_id(request)
     }
@@ -90,10 +97,10 @@ impl SessionState {
     fn reads_lost_insert_id(&self, request: &Request) -> bool {
         let effects = request.traits.effects;
         // Asking the server would replace the counts that the request reads. Such a request asks
-        // about the call just before it, and gets the id of that call.
-        let asks_about_call = self.affinity.insert_id.is_unreported()
+        // about the statement just before it, and gets the id of that statement.
+        let asks_about_last = self.affinity.insert_id != InsertId::Unchanged
             && effects.intersects(Effects::FOUND_ROWS | Effects::SHOW_WARNINGS);
-        if !request.command.runs() || asks_about_call {
+        if !request.command.runs() || asks_about_last {
             return false;
         }
         let text_reads_id = || {
@@ -283,6 +290,12 @@ impl MysqlSession {
             }
             unfit = Some(server);
         };
+        if self.state.expects_other_autocommit(&server) {
+            (server, request) = match self.follow_autocommit(server, request) {
+                Continue(followed) => followed,
+                Break(next) => return next,
+            };
+        }
         if self.state.needs_ping(&server, &request) {
             (server, request) = match Box::pin(self.ping_before(server, request)).await {
                 Continue(answered) => answered,
@@ -301,7 +314,7 @@ impl MysqlSession {
                 Box::pin(self.send_nearest(server, request)).await
             }
             Ok(Ok(())) => self.send(server, request),
-            // A new schema or table may not have been replicated to the reader yet.
+            // The reader may lack a setting, or a schema or table that is not replicated yet.
             Ok(Err(AlignError::Refused(_))) if request.route.read().may_rerun => {
                 self.prepare_on_writer(server, request)
             }
@@ -359,7 +372,8 @@ impl MysqlSession {
                     request.changes().is_some() || request.schema().is_some(),
                 )
                 .await?;
-            if request.may_read_counts_of_others() {
+            let clears_counts = request.may_read_counts_of_others(self.state.has_own_count(server));
+            if clears_counts {
                 server.select_row("SELECT 1 LIMIT 1").await?;
             }
             if let Some(id) = insert_id {
@@ -385,6 +399,12 @@ impl MysqlSession {
             }
             if let Some(statement) = statement.filter(|it| !server.state.prepared.has(it)) {
                 prepare_again(server, settings, &statement.text).await?;
+            }
+            // A ping sets `ROW_COUNT()` to 0, as the session's last statement has done.
+            let code_may_count =
+                clears_counts && request.traits.is_opaque() || request.code.earlier.row_count;
+            if code_may_count && self.state.row_count == 0 && server.state.row_count != 0 {
+                let _pong = server.call(ResponseKind::Simple, &[byte::PING]).await?;
             }
             // The BEGIN goes last, so that no refusal leaves a transaction open.
             if let Some(begin) = &self.state.begin {

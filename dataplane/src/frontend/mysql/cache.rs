@@ -102,7 +102,7 @@ impl SessionState {
                 }
                 let mut values = Vec::with_capacity(payload.len() + statement.types.len());
                 put_execute(payload, 0, statement, types_follow, &mut values);
-                let key = (session, values, &*text.schema, &*text.sql);
+                let key = (session, values, &*text.schema, &*text.sql, &*text.variables);
                 let timeout = server_timeout(self, &text.sql);
                 Some(Cache::new(scope, policy, account, key, timeout, ()))
             }

@@ -118,7 +118,8 @@ impl MysqlSession {
     /// Asks the server, and then keeps or releases the connection.
     pub(super) async fn check(&mut self, mut server: PooledConnection<Mysql>) -> Next {
         let state = &mut self.state;
-        if state.has_due_suspects() && !state.check_keeps_warnings(&server) {
+        let replaces_warnings = !state.check_keeps_warnings(&server);
+        if state.has_due_suspects() && replaces_warnings {
             state.affinity.pins.remove(Pin::Warnings);
         }
         let before = state.affinity.pins;
@@ -126,6 +127,9 @@ impl MysqlSession {
             state.affinity.count == SelectCount::Unreported && state.has_due_suspects();
         let questions = state.take_questions();
         let asked = Box::pin(async {
+            if replaces_warnings {
+                state.save_warnings(&mut server).await?;
+            }
             // A procedure's SELECT may have a count that only the connection knows.
             if asks_count {
                 let row = server.select_row("SELECT FOUND_ROWS() LIMIT 1").await?;

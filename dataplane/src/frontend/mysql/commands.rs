@@ -202,10 +202,9 @@ impl MysqlSession {
                 .error(sequence, NodeError::Forbidden.with(refusal.to_string()));
         }
         // An OK would tell the client that the lost transaction is committed.
-        if let Some(text) = self.state.lost_transaction.take() {
-            return self
-                .reply()
-                .error(sequence, NodeError::RolledBack.with(text));
+        if self.state.lost_transaction.is_some() {
+            let error = self.state.report_lost_transaction(&StatementFacts::new());
+            return self.reply().error(sequence, error);
         }
         self.run_without_rules(packet, ServerCommand::Query, StatementFacts::new())
     }
@@ -216,10 +215,9 @@ impl MysqlSession {
         self.core.stats().init_dbs.add(1);
         // Report a lost transaction here. A server's response would say that no transaction is
         // open, and MariaDB's drivers would then skip their COMMIT.
-        if let Some(text) = self.state.lost_transaction.take() {
-            let _told = self
-                .reply()
-                .error(packet.sequence, NodeError::RolledBack.with(text));
+        if self.state.lost_transaction.is_some() {
+            let error = self.state.report_lost_transaction(&StatementFacts::new());
+            let _told = self.reply().error(packet.sequence, error);
             return Next::End;
         }
         if self.identity.is_locked_out(&self.core.origin, &schema) {

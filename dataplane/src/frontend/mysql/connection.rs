@@ -105,6 +105,7 @@ impl MysqlSession {
             return;
         };
         let affinity = std::mem::take(&mut self.state.affinity);
+        self.state.warnings = None;
         // The reset rolls a transaction back before the client is answered. Closing the connection
         // as well makes sure of that.
         let has_state = held.state.traces == Leftovers::OfSession || held.state.residue.exists();
@@ -184,6 +185,7 @@ impl SessionState {
         };
         let queries: &[_] = if asks_count { &[COUNT, last] } else { &[last] };
         let taken = Box::pin(async {
+            self.save_warnings(server).await?;
             let mut rows = server.select_rows(queries).await?;
             let mut row = rows.pop().unwrap_or_default();
             // MariaDB before 10.5.2 cannot say whether there are locks.

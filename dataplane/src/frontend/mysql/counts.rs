@@ -4,7 +4,7 @@
 //! is asked before it leaves the session, provided that its value cannot be another client's.
 
 use quorumsql_errors::SqlstateClass;
-use quorumsql_servers::backend::mysql::Product;
+use quorumsql_servers::backend::mysql::{Backend, Product};
 use quorumsql_servers::pins::mysql::SelectCount;
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Encoding, FoundRows, Offset, ScanOptions, skipped_rows};
@@ -13,6 +13,13 @@ use super::request::{Request, ServerCommand};
 use crate::session::mysql::state::SessionState;
 
 impl SessionState {
+    /// Whether the session's last statement has changed rows, and `server` has that `ROW_COUNT()`.
+    /// No command could give such a count to another connection.
+    #[inline]
+    pub(super) fn has_own_count(&self, server: &Backend) -> bool {
+        self.row_count > 0 && server.state.row_count == self.row_count
+    }
+
     /// Updates `FOUND_ROWS()` after a server has run a statement.
     #[inline]
     pub(super) fn note_found_rows(

@@ -73,11 +73,12 @@ impl MysqlSession {
             return self.reply().unknown_statement(id, packet.sequence);
         };
         let checked = check_execute(&packet, statement, &self.state.long_data);
-        let variables = self.state.settings.of_prepared(statement.scanned.effects);
         let bound = &mut statement.bound;
+        let variables =
+            (self.state.settings).of_executed(statement.scanned.effects, &bound.text.variables);
         if bound.text.variables != *variables {
             // With different settings the text counts as a different statement. It keeps the schema
-            // in which it was prepared.
+            // in which it was prepared, and its meaning.
             bound.text = self.worker.texts.borrow_mut().intern(StatementText::new(
                 &bound.text.sql,
                 &bound.text.schema,
@@ -219,22 +220,15 @@ pub(super) fn send_execute_copy(
     answer_sequence
 }
 
-/// Prepares a statement on a connection that lacks it, in the schema in which the client prepared
-/// it. Returns the server's id of the statement.
+/// Prepares a statement on a connection that lacks it, with the schema, `sql_mode` and character
+/// sets of the client's prepare. Returns the server's id of the statement.
 pub(super) async fn prepare_again(
     server: &mut Backend,
     settings: &Settings,
     text: &Arc<StatementText>,
 ) -> Result<u32, AlignError> {
-    server
-        .align(
-            &Settings {
-                schema: text.schema.to_string(),
-                ..settings.clone()
-            },
-            false,
-        )
-        .await?;
+    let of_prepare = settings.for_prepare(text, server.state.default_sql_mode());
+    server.align(&of_prepare, false).await?;
     let prepared = prepare_here(server, text).await?;
     let closed = server.state.prepared.add(Arc::clone(text), prepared);
     server.close_statements(closed);

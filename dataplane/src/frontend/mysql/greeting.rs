@@ -46,6 +46,8 @@ pub(super) struct VersionSummary {
     /// The different versions of all servers: rules may send a client to any.
     all: Vec<ServerVersion>,
     is_mixed: bool,
+    /// All servers of the default hostgroups have a global `autocommit = 0`.
+    lacks_autocommit: bool,
 }
 
 /// The profile for a client that has connected to `local`.
@@ -118,6 +120,11 @@ impl VersionSummary {
                 .filter_map(|address| versions.of(address))
                 .min_by_key(ServerVersion::numbers);
             // A writer hostgroup is empty during a failover.
+            let known = own.iter().filter_map(|address| versions.of(address));
+            let all_lack = known
+                .map(|version| !version.autocommit)
+                .reduce(|all, next| all && next);
+            self.lacks_autocommit = all_lack.unwrap_or(self.lacks_autocommit);
             self.lowest = lowest
                 .or_else(|| self.lowest.take())
                 .or_else(|| self.all.first().cloned());
@@ -166,7 +173,11 @@ impl VersionSummary {
                 capabilities = capabilities.with(Capabilities::BULK);
             }
         }
-        let mut status = Status::AUTOCOMMIT;
+        let mut status = if self.lacks_autocommit {
+            Status::default()
+        } else {
+            Status::AUTOCOMMIT
+        };
         if !self.all.is_empty() && self.all.iter().all(|server| server.no_backslash_escapes) {
             status = status.with(Status::NO_BACKSLASH_ESCAPES);
         }
@@ -186,15 +197,14 @@ fn offered(protocol: MysqlProtocol) -> Capabilities {
         (protocol.local_infile, Capabilities::LOCAL_FILES),
         (protocol.deprecate_eof, Capabilities::DEPRECATE_EOF),
     ];
-    optional
-        .into_iter()
-        .fold(Capabilities::SERVER_DEFAULT, |all, (is_on, bits)| {
-            if is_on {
-                all.with(bits)
-            } else {
-                all.without(bits)
-            }
-        })
+    let always = Capabilities::SERVER_DEFAULT.with(Capabilities::IGNORE_SPACE);
+    optional.into_iter().fold(always, |all, (is_on, bits)| {
+        if is_on {
+            all.with(bits)
+        } else {
+            all.without(bits)
+        }
+    })
 }
 
 /// The version for the listener at `local`, which is `None` for a Unix socket. A listener with a

@@ -6,6 +6,7 @@ use quorumsql_observe::stats::inventory::{
 use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pins::Pin;
+use quorumsql_servers::pins::mysql::InsertId;
 use quorumsql_servers::pool::PooledConnection;
 
 use super::request::ServerCommand;
@@ -64,7 +65,8 @@ impl Inspect for MysqlSession {
         }
         // The session asks for its state and its insert id within a tick. Losing the connection
         // before that would end the session, or lose the id.
-        self.state.has_question() || affinity.insert_id.is_unreported() && !affinity.pins.is_hard()
+        self.state.has_question()
+            || affinity.insert_id != InsertId::Unchanged && !affinity.pins.is_hard()
     }
 
     fn transaction(&self) -> Option<OpenTransaction> {

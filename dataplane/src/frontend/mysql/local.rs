@@ -22,7 +22,6 @@ use super::show::{internal_session, tls_status};
 use super::{MysqlSession, Task};
 use crate::frontend::drive::Next;
 use crate::session::parts::{CacheLookup, Wait};
-use crate::worker::inspect::Inspect as _;
 use crate::worker::kill::KillOutcome;
 
 impl MysqlSession {
@@ -36,13 +35,19 @@ impl MysqlSession {
         command: &ServerCommand,
     ) -> Next {
         let sequence = packet.sequence;
-        let lost = self.state.lost_transaction.take_if(|_| command.runs());
+        if command.runs()
+            && matches!(
+                action,
+                Action::Local(LocalAnswer::Result) | Action::Answer(_)
+            )
+        {
+            // Only a statement that ends a lost transaction gets such an answer.
+            self.state.lost_transaction = None;
+        }
         let error = match action {
             Action::Local(LocalAnswer::TransactionLost) => {
-                let text = String::from(lost.unwrap_or_default());
-                let next = self
-                    .reply()
-                    .error(sequence, NodeError::RolledBack.with(text));
+                let error = self.state.report_lost_transaction(facts);
+                let next = self.reply().error(sequence, error);
                 // Statements sent after a BEGIN or USE must not run without it.
                 return if facts.sets_context() {
                     Next::End
@@ -83,10 +88,7 @@ impl MysqlSession {
                     // KILL accepts this id.
                     SessionValue::ConnectionId => (
                         self.core.connection_id_column(name),
-                        self.server_ids()
-                            .kept
-                            .unwrap_or(self.entry.id())
-                            .to_string(),
+                        self.tell_connection_id().to_string(),
                     ),
                     SessionValue::FoundRows => (
                         number(name),

@@ -86,7 +86,8 @@ impl PendingLogin<MysqlWorker> {
         }
         if is_private {
             let sequence = wire.sequence;
-            return self.admit_private(&config, response, scramble, sequence, profile.status);
+            let status = profile.status.with(Status::AUTOCOMMIT);
+            return self.admit_private(&config, response, scramble, sequence, status);
         }
         let name = String::from_utf8_lossy(response.user);
         let first = FirstReply {
@@ -179,7 +180,7 @@ impl PendingLogin<MysqlWorker> {
         };
         response.capabilities = response
             .capabilities
-            .without(Capabilities::MULTI_STATEMENTS);
+            .without(Capabilities::MULTI_STATEMENTS | Capabilities::IGNORE_SPACE);
         response.schema = response.schema.filter(|schema| !schema.is_empty());
         let secret = self.ctx.logins.secret.bytes();
         let mapping = Mapping::default().proved(target.password.as_bytes(), None, secret);

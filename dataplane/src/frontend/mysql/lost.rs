@@ -21,6 +21,8 @@ use crate::frontend::drive::Next;
 use crate::session::parts::{EndCause, Loss, LossOutcome, LostRequest, Stake, note_loss};
 use crate::worker::session::{Interruption, NoConnection, Signal};
 
+const NOT_BEGUN: &str = "transaction rolled back: its first statement got no server connection";
+
 /// The reason why a request cannot finish on its connection. The connection is discarded.
 #[derive(Debug)]
 pub(super) enum LossCause {
@@ -177,6 +179,7 @@ impl MysqlSession {
         // Only a retried read gets error 2013. For a write, that error would mean an unknown
         // outcome.
         let is_lost_read = !request.attempts.is_first() && request.traits.only_reads();
+        let is_first = self.state.is_first_of_transaction(&request);
         let next = self.fail_by(request, |client, sequence| match error {
             _ if is_lost_read => client.reply().error(sequence, NodeError::ConnectionLost),
             AcquireError::Refused(refused) => {
@@ -195,6 +198,9 @@ impl MysqlSession {
                     .error(sequence, error.node_error().with(text))
             }
         });
+        if is_first {
+            self.state.lose_told_transaction(NOT_BEGUN);
+        }
         if is_denied { Next::End } else { next }
     }
 
@@ -202,7 +208,7 @@ impl MysqlSession {
     #[cold]
     pub(super) fn forget_connection(&mut self) -> ConnectionAffinity {
         self.core.note_no_connection();
-        self.state.lose_affinity()
+        self.state.take_affinity()
     }
 
     /// Handles the loss of the held connection while nothing runs on it. The next statement gets
@@ -221,7 +227,7 @@ impl MysqlSession {
             survives_rollback: true,
         };
         match loss.outcome() {
-            LossOutcome::RolledBack => self.state.lost_transaction = Some(text.into()),
+            LossOutcome::RolledBack => self.state.lose_transaction(&text),
             LossOutcome::RunAgain | LossOutcome::Fail => {}
             LossOutcome::Unknown | LossOutcome::End(_) => return Next::End,
         }
@@ -267,13 +273,19 @@ impl MysqlSession {
         let ran = answer.is_some() && request.command.runs();
         // A request that was never sent because its server is out of service uses up no retry.
         let is_attempt = answer.is_some() || !server.is_cut();
-        let loss = request.loss(
+        let mut loss = request.loss(
             &affinity,
             self.state.settings.autocommit,
             &cause,
             answer,
             is_attempt,
         );
+        if loss.stake == Stake::Nothing
+            && matches!(cause, LossCause::Server(_))
+            && self.state.is_first_of_transaction(&request)
+        {
+            loss.stake = Stake::NewTransaction;
+        }
         let kill = || {
             drop(
                 self.core
@@ -330,16 +342,19 @@ impl MysqlSession {
         });
         match outcome {
             LossOutcome::RolledBack if interruption.is_some() => {
-                self.state.lost_transaction = Some(rolled_back.into());
+                self.state.lose_transaction(&rolled_back);
                 self.reply().error(sequence, error)
             }
             LossOutcome::RolledBack if request.only_rolls_back() => self.reply().ok(sequence, ""),
             LossOutcome::RolledBack => {
+                self.state.lose_transaction(&rolled_back);
                 // The error of a prepare or a ping may never reach the application.
-                self.state.lost_transaction =
-                    (!request.command.runs()).then(|| rolled_back.as_str().into());
-                self.reply()
-                    .error(sequence, NodeError::RolledBack.with(rolled_back))
+                let error = if request.command.runs() {
+                    self.state.report_lost_transaction(&request.facts)
+                } else {
+                    NodeError::RolledBack.with(rolled_back)
+                };
+                self.reply().error(sequence, error)
             }
             LossOutcome::RunAgain | LossOutcome::Fail => self.reply().error(sequence, error),
             LossOutcome::End(EndCause::WithinMessage) => Next::End,

@@ -14,6 +14,7 @@ mod accounts;
 mod acquire;
 mod admission;
 mod announce;
+mod autocommit;
 mod begin;
 mod binlog;
 mod cache;
@@ -27,6 +28,7 @@ mod early;
 mod execute;
 mod fast_forward;
 mod greeting;
+mod ids;
 mod inspect;
 mod kill;
 mod local;
@@ -34,6 +36,7 @@ mod log;
 mod login;
 mod long;
 mod lost;
+mod lost_transaction;
 mod mapping;
 mod mirror;
 mod nearest;
@@ -57,6 +60,7 @@ mod sharing;
 mod show;
 mod upload;
 mod users;
+mod warnings;
 mod writer_proof;
 
 use std::cell::{Cell, RefCell};
@@ -339,10 +343,12 @@ impl Session for MysqlSession {
         };
         self.log().close(&self.link, error, "");
         self.core.reset_marked();
-        self.core
-            .account
-            .pool
-            .recycle_reserved_of(self.entry.holder());
+        let pool = &self.core.account.pool;
+        if self.entry.view.told_id.get().is_some() {
+            pool.close_reserved_of(self.entry.holder());
+        } else {
+            pool.recycle_reserved_of(self.entry.holder());
+        }
     }
 
     #[inline]

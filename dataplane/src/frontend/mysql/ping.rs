@@ -38,11 +38,12 @@ impl SessionState {
         // A routine that reads the previous statement's counts pins its session.
         let routine_may_read_counts = request.traits.is_opaque()
             && (request.pin.is_some() || request.may_pin)
-            && (request.on_held || server.is_reserved());
+            && (request.on_held || server.is_reserved() || self.has_own_count(server));
         let pins = self.affinity.pins;
         pins.is_hard()
             || pins.has(Pin::RoutineCounts) && request.traits.effects.intersects(UNSEEN_CODE)
             || routine_may_read_counts
+            || request.needs_row_count()
             || request.traits.effects.intersects(READS_PREVIOUS)
     }
 }

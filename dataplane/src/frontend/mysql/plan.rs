@@ -117,6 +117,7 @@ impl MysqlSession {
         if command.runs() {
             self.state.flag = next_flag;
         }
+        self.state.replace_warnings(&facts);
         if self.log().is_on(variables) {
             self.state.log_plan(
                 &self.core,
@@ -152,7 +153,7 @@ impl MysqlSession {
             }
         };
         if command.runs() {
-            // In a lost transaction only a ROLLBACK gets this far, and it needs no error.
+            // Only a statement that ends a lost transaction gets this far.
             self.state.lost_transaction = None;
             if facts.command.is_some() || facts.class == StatementClass::LockingRead {
                 count_kind(self.core.stats(), &self.state, &facts, false);

@@ -5,11 +5,12 @@
 
 use std::rc::Rc;
 
-use quorumsql_config::Protocol;
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::scan::scan;
-use quorumsql_servers::backend::mysql::BackendState;
 use quorumsql_servers::backend::mysql::settings::SQL_MODE;
+use quorumsql_servers::backend::mysql::{BackendState, Mysql};
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::Status;
 use quorumsql_wire::sql::{StatementFacts, without_double_quoted};
 
@@ -30,7 +31,9 @@ impl SessionState {
     /// Whether the connection may read some texts otherwise than this session.
     #[inline]
     pub(super) fn expects_other_quoting(&self, server: &BackendState) -> bool {
-        self.expects_other_escapes(server) || self.has_ansi_default != server.has_ansi_default
+        self.expects_other_escapes(server)
+            || self.has_mixed_escapes
+            || self.has_ansi_default != server.has_ansi_default
     }
 
     fn expects_other_escapes(&self, server: &BackendState) -> bool {
@@ -91,18 +94,40 @@ impl MysqlSession {
     #[cold]
     pub(super) fn pass_quoting(
         &mut self,
-        server: &BackendState,
+        server: &PooledConnection<Mysql>,
         request: &mut Request,
     ) -> Result<(), &'static str> {
-        if self.state.expects_other_escapes(server) && has_backslash_in_text(request) {
+        let is_other = self.state.expects_other_escapes(&server.state);
+        if is_other {
+            self.state.has_mixed_escapes = self.differ_in_escapes(server.hostgroup());
+        }
+        // Some drivers follow the flag in every answer, and others only in OK packets. So among
+        // mixed servers nobody knows how the client escapes.
+        let is_unknown =
+            self.state.has_mixed_escapes && !self.state.settings.variables.contains_key(SQL_MODE);
+        if (is_other || is_unknown) && has_backslash_in_text(request) {
             return Err(OTHER_ESCAPES);
         }
-        let is_ansi = server.has_ansi_default;
+        let is_ansi = server.state.has_ansi_default;
         if self.state.has_ansi_default == is_ansi {
             return Ok(());
         }
         self.state.expect_quotes(is_ansi);
         self.scan_again(request, is_ansi)
+    }
+
+    /// Whether the servers of `hostgroup` and of the default hostgroup differ in their global
+    /// `NO_BACKSLASH_ESCAPES`.
+    fn differ_in_escapes(&self, hostgroup: HostgroupId) -> bool {
+        let candidates = self.core.ctx.candidates();
+        let versions = &self.core.ctx.dialer.versions;
+        let mut modes = [hostgroup, self.core.default_hostgroup.get()]
+            .into_iter()
+            .flat_map(|hostgroup| candidates.of(Protocol::Mysql, hostgroup))
+            .filter_map(|candidate| versions.of(&candidate.server.address))
+            .map(|version| version.no_backslash_escapes);
+        let first = modes.next();
+        modes.any(|mode| Some(mode) != first)
     }
 
     /// Gives the request the scan for its connection's `ANSI_QUOTES`. Fails if a decision rests on

@@ -52,7 +52,7 @@ impl SessionState {
     fn status(&self) -> Status {
         let state = self;
         let mut status = Status(state.modes.0 & Status::QUOTING_MODES.0);
-        // A driver that sees no open transaction may skip the COMMIT that would report the loss.
+        // A driver that sees no open transaction may skip the COMMIT or ROLLBACK that ends a lost one.
         let is_open = state.is_in_transaction() || state.lost_transaction.is_some();
         for (_, bit) in [
             (state.settings.autocommit, Status::AUTOCOMMIT),
@@ -188,6 +188,21 @@ impl Reply<'_> {
                 warnings: 0,
             }
             .write(capabilities, packets);
+        })
+    }
+
+    /// Sends a server's result set from its `payloads`, which lack the packet that ends it.
+    #[cold]
+    pub(super) fn saved_rows(&mut self, sequence: u8, payloads: &[Vec<u8>]) -> Next {
+        self.state.row_count = -1;
+        let capabilities = self.capabilities;
+        let end = End {
+            status: self.state.status(),
+            warnings: 0,
+        };
+        self.send(sequence, |packets| {
+            payloads.iter().for_each(|payload| packets.payload(payload));
+            end.write(capabilities, packets);
         })
     }
 

@@ -140,12 +140,29 @@ impl Request {
     }
 
     /// Whether code that is not visible in the text could read the `ROW_COUNT()` or `FOUND_ROWS()`
-    /// that another client left on the connection.
-    pub(super) fn may_read_counts_of_others(&self) -> bool {
-        !self.on_held && (self.pin.is_some() || self.may_pin && !self.facts.needs_row_count)
+    /// that another client left on the connection. See [`SessionState::has_own_count`].
+    pub(super) fn may_read_counts_of_others(&self, has_own_count: bool) -> bool {
+        let may_read = self.pin.is_some()
+            || self.code.earlier.row_count
+            || self.may_pin && !self.facts.needs_row_count;
+        // The routine may be after the count of the session's last write.
+        let keeps_count = has_own_count && (self.traits.is_opaque() || self.needs_row_count());
+        !self.on_held && may_read && !keeps_count
             || self.has_lost(Effects::PREPARE_TEXT)
             || self.has_lost(Effects::EXECUTE_TEXT)
             || self.has_lost(Effects::AMBIGUOUS)
+    }
+
+    /// Whether the text, or stored code that it runs, reads the `ROW_COUNT()` of an earlier text.
+    #[inline]
+    pub(super) fn needs_row_count(&self) -> bool {
+        self.facts.needs_row_count || self.code.earlier.row_count && self.facts.statements == 1
+    }
+
+    /// Like [`Self::needs_row_count`], for `FOUND_ROWS()`.
+    #[inline]
+    pub(super) fn needs_found_rows(&self) -> bool {
+        self.facts.needs_select || self.code.earlier.found_rows && self.facts.statements == 1
     }
 
     /// Whether the request has `effect`, which reads state of an earlier statement, but does not

@@ -51,6 +51,7 @@ impl MysqlSession {
                 if request.packet.is_killed {
                     return Break(self.fail(request, NodeError::Canceled));
                 }
+                self.show_saved_warnings(&request)?;
                 if request.attempts.is_delayed() && request.command.runs() {
                     let delay = Wait::Delay(request.attempts.take_delay());
                     return Break(self.start_dialogue(Task::Wait(request, delay)));

@@ -8,10 +8,11 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::{SelectCount, Writes};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::scanner::ResponseScanner;
-use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, Transaction};
+use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet};
 
 use super::execute::send_execute;
 use super::lost::LossCause;
+use super::lost_transaction::only_ends;
 use super::nearest::{NearestSearch, SearchFailure, StandIn};
 use super::relay::RunningRequest;
 use super::request::{Request, ServerCommand};
@@ -60,7 +61,7 @@ impl MysqlSession {
             return self.await_earlier_verdict(request);
         }
         if self.state.expects_other_quoting(&server.state)
-            && let Err(text) = self.pass_quoting(&server.state, &mut request)
+            && let Err(text) = self.pass_quoting(&server, &mut request)
         {
             return self.fail_on(server, request, |client, sequence| {
                 (client.reply()).error(sequence, NodeError::QuotingChanged.with(text))
@@ -72,12 +73,17 @@ impl MysqlSession {
                 (client.reply()).error(sequence, NodeError::InsertIdLost)
             });
         }
+        if self.state.lacks_warnings(&request) {
+            return self.fail_on(server, request, |client, sequence| {
+                (client.reply()).error(sequence, NodeError::WarningsLost)
+            });
+        }
         if !request.on_held {
             self.state.affinity.count = SelectCount::Foreign;
         }
-        let lacks_count = request.facts.needs_select
+        let lacks_count = request.needs_found_rows()
             && self.state.affinity.count == SelectCount::Foreign
-            || request.facts.needs_row_count && server.state.row_count != self.state.row_count;
+            || request.needs_row_count() && server.state.row_count != self.state.row_count;
         // Any connection with the session's row count gives the right answer.
         let needs_own_connection = !request.facts.needs_row_count || request.facts.needs_last_gtid;
         if request.has_lost(Effects::FOUND_ROWS) && needs_own_connection
@@ -89,6 +95,7 @@ impl MysqlSession {
                     .error(sequence, NodeError::NotSupported.with(COUNTS_LOST))
             });
         }
+        self.state.confirm_autocommit(&server, &request);
         (request.cache).on_sent(self.core.scope(), &request.config.mysql, &server);
         self.entry
             .log
@@ -172,11 +179,13 @@ impl MysqlSession {
         server: Option<PooledConnection<Mysql>>,
         text: String,
     ) -> Next {
-        let ends = matches!(
-            request.traits.class,
-            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
-        );
+        let ends = request.command.runs() && only_ends(&request.facts);
+        let is_first = self.state.is_first_of_transaction(&request);
         let next = self.fail(request, NodeError::Fenced.with(&text));
+        let text = format!("transaction rolled back: {text}");
+        if is_first {
+            self.state.lose_told_transaction(&text);
+        }
         if !self.state.affinity.pins.in_transaction() {
             return server
                 .filter(|_| next != Next::End)
@@ -185,8 +194,11 @@ impl MysqlSession {
         let next = self.lose_held();
         // A server's error 1290 leaves the transaction open, so a client that continues must be
         // told that its transaction is gone.
-        self.state.lost_transaction =
-            (!ends).then(|| format!("transaction rolled back: {text}").into());
+        if ends {
+            self.state.lost_transaction = None;
+        } else {
+            self.state.lose_transaction(&text);
+        }
         next
     }
 

@@ -257,11 +257,8 @@ impl SessionFacts for Sender<'_> {
 
     #[inline]
     fn answer_before_rules(&self, facts: &KnownStatement) -> Option<LocalAnswer> {
-        // A ROLLBACK needs no error. A prepare does not get the error either: Connector/J would
-        // swallow it, and then commit the second half of the transaction.
-        let must_tell = self.session.state.lost_transaction.is_some()
-            && self.command.runs()
-            && facts.class != StatementClass::Transaction(Transaction::Rollback);
+        // A prepare does not get the error, because Connector/J would swallow it.
+        let must_tell = self.session.state.refuses_as_lost(facts) && self.command.runs();
         must_tell.then_some(LocalAnswer::TransactionLost)
     }
 

@@ -69,6 +69,15 @@ fn needs_status_query(
                 .intersects(Effects::CALLS_UNKNOWN | Effects::SETS_FOR_ITSELF)
 }
 
+/// Whether the flag `NO_BACKSLASH_ESCAPES` may be wrong. If stored code sets `sql_mode`, both servers
+/// restore the mode at the end of the code, but not the flag. Drivers escape values by that flag.
+fn may_have_wrong_escapes(state: &BackendState, modes: Status, request: &Request) -> bool {
+    (state.status.0 ^ modes.0) & Status::NO_BACKSLASH_ESCAPES.0 != 0
+        && request.command.runs()
+        && request.traits.class != StatementClass::Set
+        && !request.traits.effects.contains(Effects::SETS_FOR_ITSELF)
+}
+
 /// Whether the request has made changes, beyond its scanned effects, that cannot be replayed on
 /// another connection.
 fn has_unknown_state(request: &Request, answer: &ServerResponse, changed: SessionChanges) -> bool {
@@ -355,7 +364,9 @@ impl MysqlSession {
         let mut changed = server.state.on_answer(answer);
         changed.untracked = changed.untracked && !request.sets_explain_reports(answer);
         log_answer(&self.entry.log, answer);
+        (self.state).note_warnings(server.state.product, request, answer);
         let must_ask = needs_status_query(&server.state, self.state.modes, request.traits, answer)
+            || may_have_wrong_escapes(&server.state, self.state.modes, request)
             || request.has_open_settings(answer);
         if must_ask && !matches!(request.command, ServerCommand::Prepare { .. }) {
             // If the connection is lost here, a transaction that may have begun is lost with it.
@@ -378,11 +389,20 @@ impl MysqlSession {
         let has_failed = answer.error.is_some();
         let is_set = request.has_open_settings(answer);
         let pings = needs_status_query(&server.state, self.state.modes, request.traits, answer);
+        let state = &mut self.state;
         let asked = Box::pin(async {
             let mut told = SessionChanges::default();
             if pings {
                 let pong = server.call(ResponseKind::Simple, &[byte::PING]).await;
                 told = server.state.on_answer(&pong.ok()?.ok()?);
+            }
+            let corrects_flags = may_have_wrong_escapes(&server.state, state.modes, request);
+            // MariaDB keeps its warnings as long as no statement names a table.
+            if (corrects_flags || is_set) && server.state.product == Product::Mysql {
+                state.save_warnings(server).await.ok()?;
+            }
+            if corrects_flags {
+                let _reported = server.run("SET sql_mode = @@sql_mode").await.ok()?;
             }
             Some((request.read_settings(server, answer).await.ok()?, told))
         });
@@ -443,6 +463,7 @@ impl MysqlSession {
                 self.entry.begin_transaction(self.core.ctx.ticker());
             }
             self.state.note_insert_id(server, request, answer, failed);
+            self.note_connection_id(server, request);
             // A server applies global privileges only at login. A failed statement does not count,
             // because any user could then empty the pools.
             if sent.effects.contains(Effects::CHANGES_ACCOUNTS) && failed == Failed::No {

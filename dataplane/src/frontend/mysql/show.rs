@@ -72,15 +72,11 @@ fn process(
         )
         .into_owned()
     });
+    // Any other connection may serve another client by the time that somebody kills its id.
+    let told_id = entry.view.told_id.get();
+    let server_id = (entry.view.server_ids().kept).filter(|id| Some(*id) == told_id);
     Some([
-        Some(
-            entry
-                .view
-                .server_ids()
-                .kept
-                .unwrap_or(entry.id())
-                .to_string(),
-        ),
+        Some(server_id.unwrap_or(entry.id()).to_string()),
         Some(user.to_owned()),
         Some(origin.client_addr.to_string()),
         Some(origin.schema.to_string()).filter(|schema| !schema.is_empty()),

@@ -16,11 +16,11 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{AcquireError, DEDICATED};
 use quorumsql_servers::sharing::Lookup;
-use quorumsql_wire::mysql::Command;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::ChangeUser;
 use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::mysql::server_auth::FirstReply;
+use quorumsql_wire::mysql::{Capabilities, Command};
 use quorumsql_wire::sql::{ISOLATION, SettingChanges};
 
 use super::commands::use_facts;
@@ -29,7 +29,7 @@ use super::packet::CommandPacket;
 use super::proof::{Attempt, LoginWire};
 use super::{MysqlCore, MysqlIdentity, MysqlSession};
 use crate::frontend::drive::Next;
-use crate::session::mysql::state::SessionState;
+use crate::session::mysql::state::{AutocommitSource, SessionState};
 use crate::worker::session::SessionEntry;
 
 /// The longest wait for a server to confirm a new schema. After that, the first statement reports
@@ -41,6 +41,9 @@ impl MysqlSession {
     /// or given back.
     pub(super) async fn reset_session(&mut self, sequence: u8) -> Next {
         self.end_server_session().await;
+        if self.capabilities.contains(Capabilities::IGNORE_SPACE) {
+            self.choose_pool(&Arc::clone(&self.identity.user), self.state.login_charset);
+        }
         self.state.reset(&self.core.origin.schema);
         self.state
             .apply_user_options(&mut self.core, &self.entry, &self.identity.user);
@@ -125,6 +128,14 @@ impl MysqlSession {
         Some(self.reply().ok(sequence, ""))
     }
 
+    /// Chooses the connections for the time after a reset or a change of user. As on a server, both
+    /// end the `IGNORE_SPACE` of the login.
+    fn choose_pool(&mut self, user: &User, charset: u8) {
+        self.capabilities = self.capabilities.without(Capabilities::IGNORE_SPACE);
+        let account = &mut self.core.account;
+        account.key = pool_key(&account.pool, &user.name, self.capabilities, charset);
+    }
+
     fn become_user(
         &mut self,
         user: Arc<User>,
@@ -139,12 +150,7 @@ impl MysqlSession {
             .origin(&self.link, &user.name, schema, mapping.is_looked_up);
         self.entry.set_origin(&origin);
         self.core.origin = origin;
-        self.core.account.key = pool_key(
-            &self.core.account.pool,
-            &user.name,
-            self.capabilities,
-            charset,
-        );
+        self.choose_pool(&user, charset);
         self.core.account.login = ServerLogin { charset, ..login };
         self.core.lookup = Lookup::new(user.sharing);
         let of_login = SessionState::new(
@@ -156,6 +162,7 @@ impl MysqlSession {
         self.state = SessionState {
             statements: self.state.statements.forgotten(),
             has_ansi_default: self.state.has_ansi_default,
+            autocommit_source: AutocommitSource::Reset,
             ..of_login
         };
         self.identity.user = user;
@@ -222,6 +229,10 @@ impl SessionState {
     ) {
         core.follow_accounts();
         core.account.login.awaits_poll = true;
+        // The node's own clients count on autocommit, whatever the server's default is.
+        if entry.is_private.get() {
+            self.autocommit_source = AutocommitSource::Settled;
+        }
         if let Some(level) = user.options.isolation {
             self.apply(&SettingChanges {
                 variables: vec![(ISOLATION, level.as_str().into())],

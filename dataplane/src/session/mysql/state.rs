@@ -3,15 +3,51 @@
 use std::time::Duration;
 
 use quorumsql_config::intern::Interner;
+use quorumsql_servers::backend::mysql::Product;
 use quorumsql_servers::backend::mysql::prepared::StatementText;
 use quorumsql_servers::backend::mysql::settings::Settings;
-use quorumsql_servers::pins::mysql::{ConnectionAffinity, SelectCount};
+use quorumsql_servers::pins::mysql::{ConnectionAffinity, InsertId, SelectCount};
 use quorumsql_wire::mysql::Status;
 use quorumsql_wire::sql::SettingChanges;
 
 use super::statements::{LongData, Statements};
 use crate::session::parts::DeferredBegin;
 use crate::worker::WorkerContext;
+
+/// The origin of a session's `autocommit`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum AutocommitSource {
+    /// The greeting has told the value, and no primary has confirmed it yet.
+    Login,
+    /// Like `Login`, after a reset, for which a server does not run its `init_connect`.
+    Reset,
+    /// The client has set the value, or a primary has confirmed it.
+    Settled,
+}
+
+/// A transaction that no server has any more, and that its client has not ended.
+pub(crate) struct LostTransaction {
+    /// The text of error 1213.
+    pub(crate) text: Box<str>,
+    /// A statement has got that error.
+    pub(crate) is_told: bool,
+}
+
+/// The warnings or the error that the session's last statements have left.
+pub(crate) struct Warnings {
+    pub(crate) place: WarningsPlace,
+    /// The product of the server that has given them.
+    pub(crate) product: Product,
+}
+
+/// Where a session's warnings are.
+pub(crate) enum WarningsPlace {
+    /// On the connection that the session holds.
+    Connection,
+    /// In these payloads of SHOW WARNINGS, which were read before the connection went.
+    Session(Vec<Vec<u8>>),
+    Lost,
+}
 
 /// One client's logical state.
 pub(crate) struct SessionState {
@@ -26,8 +62,11 @@ pub(crate) struct SessionState {
     /// The quoting modes in the status flags of the last response: `NO_BACKSLASH_ESCAPES` and
     /// `ANSI_QUOTES`.
     pub(crate) modes: Status,
-    /// The value of `modes` after the login and after a reset.
+    /// The status flags after the login and after a reset: the quoting modes and `AUTOCOMMIT`.
     pub(crate) login_modes: Status,
+    pub(crate) autocommit_source: AutocommitSource,
+    /// The session has used servers that differ in their global `NO_BACKSLASH_ESCAPES`.
+    pub(crate) has_mixed_escapes: bool,
     /// The servers' default `sql_mode` is taken to have `ANSI_QUOTES`.
     pub(crate) has_ansi_default: bool,
     /// `LAST_INSERT_ID()`, unless the held connection has a newer value.
@@ -51,9 +90,8 @@ pub(crate) struct SessionState {
     pub(crate) affinity: ConnectionAffinity,
     /// The BEGIN of a transaction that has had no statement yet.
     pub(crate) begin: Option<Box<DeferredBegin>>,
-    /// The error text for a transaction that was lost with its connection, until the client has
-    /// been told.
-    pub(crate) lost_transaction: Option<Box<str>>,
+    pub(crate) lost_transaction: Option<Box<LostTransaction>>,
+    pub(crate) warnings: Option<Box<Warnings>>,
 }
 
 impl SessionState {
@@ -66,6 +104,7 @@ impl SessionState {
     ) -> Self {
         let settings = Settings {
             schema: schema.to_owned(),
+            autocommit: modes.contains(Status::AUTOCOMMIT),
             ..Settings::of_login(login_charset, multi_statements)
         };
         Self {
@@ -74,6 +113,8 @@ impl SessionState {
             login_charset,
             modes,
             login_modes: modes,
+            autocommit_source: AutocommitSource::Login,
+            has_mixed_escapes: false,
             has_ansi_default: false,
             last_insert_id: 0,
             has_lost_insert_id: false,
@@ -86,6 +127,7 @@ impl SessionState {
             affinity: ConnectionAffinity::default(),
             begin: None,
             lost_transaction: None,
+            warnings: None,
         }
     }
 
@@ -97,6 +139,7 @@ impl SessionState {
         let of_reset = Settings::of_reset(self.login_charset, self.settings.multi_statements);
         let settings = Settings {
             schema: schema.to_owned(),
+            autocommit: self.login_modes.contains(Status::AUTOCOMMIT),
             ..of_reset
         };
         let of_login = Self::new(
@@ -110,6 +153,7 @@ impl SessionState {
             statements,
             found_rows,
             has_ansi_default: self.has_ansi_default,
+            autocommit_source: AutocommitSource::Reset,
             ..of_login
         };
     }
@@ -119,7 +163,7 @@ impl SessionState {
         self.affinity.pins.in_transaction() || self.begin.is_some()
     }
 
-    /// `LAST_INSERT_ID()`, as far as it is known without querying the held connection.
+    /// The last insert id that the session has heard of, for `PROXYSQL INTERNAL SESSION`.
     pub(crate) fn known_insert_id(&self) -> u64 {
         self.affinity
             .insert_id
@@ -152,6 +196,9 @@ impl SessionState {
     #[cold]
     pub(crate) fn apply(&mut self, changes: &SettingChanges) {
         self.settings.apply(changes);
+        if changes.autocommit.is_some() {
+            self.autocommit_source = AutocommitSource::Settled;
+        }
         let seconds = self
             .settings
             .variables
@@ -163,17 +210,17 @@ impl SessionState {
 
     /// Forgets the held connection, and returns what the session knew about it.
     pub(crate) fn take_affinity(&mut self) -> ConnectionAffinity {
-        self.last_insert_id = self.known_insert_id();
-        std::mem::take(&mut self.affinity)
-    }
-
-    /// Like [`Self::take_affinity`], for a connection that is gone.
-    pub(crate) fn lose_affinity(&mut self) -> ConnectionAffinity {
-        let affinity = self.take_affinity();
-        if affinity.insert_id.is_unreported() {
-            // An older id would belong to another row.
+        let affinity = std::mem::take(&mut self.affinity);
+        // Only the connection knows the id. The id in an INSERT's answer may be one that the
+        // statement gave explicitly, which leaves `LAST_INSERT_ID()` as it was.
+        if affinity.insert_id != InsertId::Unchanged {
             self.last_insert_id = 0;
             self.has_lost_insert_id = true;
+        }
+        if let Some(warnings) = &mut self.warnings
+            && matches!(warnings.place, WarningsPlace::Connection)
+        {
+            warnings.place = WarningsPlace::Lost;
         }
         affinity
     }
@@ -188,6 +235,8 @@ impl SessionState {
             login_charset,
             modes,
             login_modes,
+            autocommit_source,
+            has_mixed_escapes,
             has_ansi_default,
             last_insert_id,
             has_lost_insert_id,
@@ -199,6 +248,7 @@ impl SessionState {
             long_data,
             affinity,
             lost_transaction,
+            warnings,
             begin: _,
         } = self;
         let statements = statements.detach();
@@ -208,6 +258,8 @@ impl SessionState {
             login_charset,
             modes,
             login_modes,
+            autocommit_source,
+            has_mixed_escapes,
             has_ansi_default,
             last_insert_id,
             has_lost_insert_id,
@@ -219,6 +271,7 @@ impl SessionState {
             long_data,
             affinity,
             lost_transaction,
+            warnings,
             begin: None,
         }
     }

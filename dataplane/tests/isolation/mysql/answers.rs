@@ -19,6 +19,8 @@ const KILLED: &[u16] = &[1317, 1028, 3024];
 const ROLLED_BACK: u16 = 1213;
 /// The refusal of a whole request that may read an id which only an ended server connection knew.
 const ID_LOST: &str = "1105 the statement has not run: it may read LAST_INSERT_ID()";
+/// The refusal of a statement in a transaction that is rolled back, until the client ends it.
+const STILL_LOST: &str = "1105 current transaction is aborted";
 /// Where tables are locked, others cannot be used.
 const LOCKED: &[u16] = &[1099, 1100, 1192, 1223];
 
@@ -317,7 +319,8 @@ impl MysqlDialogue {
         let Some(due) = self.due.pop_front() else {
             return Err(format!("an error for nothing: {note}"));
         };
-        if error.code == ROLLED_BACK && self.is_excused(Trouble::Lost) {
+        let is_rolled_back = error.code == ROLLED_BACK || note.starts_with(STILL_LOST);
+        if is_rolled_back && self.is_excused(Trouble::Lost) {
             ledger.rollback();
             self.has_begun = false;
             return Ok(note);

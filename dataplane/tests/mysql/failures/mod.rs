@@ -124,6 +124,24 @@ fn counts_are_lost_with_their_connection() {
 }
 
 #[test]
+fn no_statement_runs_without_a_setting_that_its_server_lacks() {
+    let fake = Fake::start();
+    let proxy = in_front_of(&fake, 1);
+    block_on(async {
+        let mut client = client_of(&proxy).await;
+        run(&mut client, &["SET max_statement_time = 1"]).await;
+        drop_the_connection(&fake, &mut client).await;
+        let unknown = Act::Error(1193, "HY000", "Unknown system variable");
+        fake.script(At::Command("Q:SET SESSION max_statement_time"), unknown, 2);
+        for _ in 0..2 {
+            assert_eq!(error(&mut client, "SELECT 1").await, 1193);
+        }
+        assert_eq!(fake.count("Q:SELECT 1"), 0);
+        assert_eq!(text(&mut client, "SELECT 1").await, "1");
+    });
+}
+
+#[test]
 fn a_connection_that_dies_idle_costs_nothing() {
     let fake = Fake::start();
     let proxy = in_front_of(&fake, 1);
@@ -212,7 +230,7 @@ fn a_user_whom_its_server_refuses_stays_outside() {
 }
 
 #[test]
-fn the_last_insert_id_outlives_its_connection_if_it_was_told() {
+fn an_insert_id_that_is_lost_with_its_connection_gives_an_error() {
     let server = MariaDb::start(1, &[]);
     let _created = server.root(
         "USE demo; CREATE TABLE ids (id INT AUTO_INCREMENT PRIMARY KEY) AUTO_INCREMENT = 7;
@@ -230,9 +248,12 @@ fn the_last_insert_id_outlives_its_connection_if_it_was_told() {
             proxy.plane.sharing(Protocol::Mysql)[0].verdict == "shared"
         })
         .await;
-        run(&mut client, &["INSERT INTO ids VALUES (NULL)"]).await;
-        end_connections(&server);
-        assert_eq!(text(&mut client, "SELECT LAST_INSERT_ID()").await, "7");
+        // The answer does not tell whether its id was generated, and so is `LAST_INSERT_ID()`.
+        for id in ["NULL", "50"] {
+            run(&mut client, &[&format!("INSERT INTO ids VALUES ({id})")]).await;
+            end_connections(&server);
+            assert_eq!(error(&mut client, "SELECT LAST_INSERT_ID()").await, 1105);
+        }
         // No server reports the id that a procedure inserts, and an older id would belong to
         // another row.
         const ID: &str = "SELECT LAST_INSERT_ID()";
@@ -246,6 +267,7 @@ fn the_last_insert_id_outlives_its_connection_if_it_was_told() {
             ("DO 1", "INSERT INTO ids VALUES (@@identity + 100)"),
             ("DO 1", "CALL asks()"),
             ("CALL rests()", ID),
+            ("INSERT INTO ids VALUES (1)", ID),
         ] {
             lose_id(&mut client).await;
             run(&mut client, &[before]).await;

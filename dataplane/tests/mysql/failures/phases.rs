@@ -280,6 +280,10 @@ async fn phase(
         Ok(()) => Rows,
         Err(Error::Server(error)) => {
             fake.script(At::Accept, Act::Close, 0);
+            // A lost transaction refuses statements until it is ended.
+            if doing == InTransaction && error.code == 1213 {
+                run(&mut client, &["ROLLBACK"]).await;
+            }
             if goes_on(fake, &mut client).await {
                 Gets::Error(error.code)
             } else {

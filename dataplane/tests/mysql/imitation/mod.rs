@@ -1,7 +1,9 @@
 //! Compares the node with a real server wherever the node imitates a server.
 
+mod autocommit;
 mod flags;
 mod grants;
+mod owner;
 mod values;
 
 use quorumsql_harness::servers::{MariaDb, Mysql9};
@@ -25,5 +27,7 @@ fn the_node_imitates_mysql_9_or_asks_it() {
 fn any_product(server: u16, product: Product) {
     block_on(async { step!(values::check(server).await) });
     step!(flags::check(server, product));
+    block_on(async { steps!(owner::check(server).await) });
+    block_on(async { steps!(autocommit::check(server).await) });
     block_on(async { step!(grants::check(server, product).await) });
 }

@@ -230,7 +230,7 @@ async fn until_free(watcher: &mut Conn, lock: &str) {
 }
 
 /// Kills a server connection, and waits until the connection is gone.
-async fn kill(admin: &mut Conn, id: &str) {
+pub(crate) async fn kill(admin: &mut Conn, id: &str) {
     run(admin, &[&format!("KILL {id}")]).await;
     let count = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {id}");
     while text(admin, &count).await != "0" {}

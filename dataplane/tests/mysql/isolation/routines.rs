@@ -232,6 +232,10 @@ async fn lost_transactions_are_told(proxy: &Proxy, admin: &mut Conn) {
             ),
             Err(error) => panic!("{end}: {error}"),
         }
+        if matches!(end, ADD | "BEGIN") {
+            assert_eq!(error(&mut client, PLAIN).await, 1105, "{end}");
+            run(&mut client, &["ROLLBACK"]).await;
+        }
         assert_eq!(
             count(&mut client, "lost").await,
             "0",

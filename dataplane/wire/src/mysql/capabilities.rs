@@ -24,6 +24,8 @@ impl Capabilities {
     pub const ODBC: Self = Self(1 << 6);
     /// `LOAD DATA LOCAL INFILE`.
     pub const LOCAL_FILES: Self = Self(1 << 7);
+    /// The session begins with `IGNORE_SPACE` in its `sql_mode`.
+    pub const IGNORE_SPACE: Self = Self(1 << 8);
     /// Protocol 4.1.
     pub const PROTOCOL_41: Self = Self(1 << 9);
     /// `interactive_timeout` instead of `wait_timeout`.
@@ -71,9 +73,8 @@ impl Capabilities {
     pub const NONE: Self = Self(0);
 
     /// The capabilities that a node offers, apart from TLS and compression. Some drivers skip
-    /// features without PLUGIN_AUTH_LENENC and CONNECT_ATTRS. IGNORE_SPACE, QUERY_ATTRIBUTES and
-    /// OPTIONAL_RESULTSET_METADATA are left out, because they change how texts and packets are
-    /// parsed.
+    /// features without PLUGIN_AUTH_LENENC and CONNECT_ATTRS. QUERY_ATTRIBUTES and
+    /// OPTIONAL_RESULTSET_METADATA are left out, because they change how packets are parsed.
     pub const SERVER_DEFAULT: Self = Self(
         Self::LONG_PASSWORD.0
             | Self::FOUND_ROWS.0

@@ -38,6 +38,8 @@ pub struct Code {
     pub reads: Suspects,
     /// The code reads the session's last generated id: `lastval()`, `LAST_INSERT_ID()`.
     pub reads_numbers: bool,
+    /// MySQL: the values of the client's earlier statements that the code reads.
+    pub earlier: super::EarlierValues,
     /// PostgreSQL: the code sets a custom setting temporarily. The connection never forgets the
     /// name.
     pub names_settings: bool,

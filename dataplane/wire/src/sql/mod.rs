@@ -17,6 +17,7 @@ mod bytes;
 mod class;
 mod code;
 mod collapse;
+mod earlier;
 mod effects;
 mod encoding;
 mod fold;
@@ -46,6 +47,7 @@ mod vectors;
 
 pub use class::{StatementClass, Transaction};
 pub use code::Code;
+pub use earlier::EarlierValues;
 pub use effects::Effects;
 pub use encoding::Encoding;
 pub use fold::{Folded, fold};

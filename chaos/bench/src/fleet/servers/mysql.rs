@@ -57,8 +57,11 @@ fn answer(server: &Server, sql: &[u8], packets: &mut PacketWriter<'_>) {
         write_result(&role(server), true, packets);
     } else if sql == b"SHOW REPLICA STATUS" {
         write_result(&replica_status(server), !server.role().is_writer, packets);
-    } else if sql == b"SELECT @@global.sql_mode" {
-        let mode = vec![("sql_mode", Some("STRICT_TRANS_TABLES".to_owned()))];
+    } else if sql == b"SELECT @@global.sql_mode, @@global.autocommit" {
+        let mode = vec![
+            ("sql_mode", Some("STRICT_TRANS_TABLES".to_owned())),
+            ("autocommit", Some("1".to_owned())),
+        ];
         write_result(&mode, true, packets);
     } else if sql.starts_with(b"SELECT 1 FROM information_schema.processlist ") {
         write_result(&vec![("1", None)], false, packets);

@@ -5,8 +5,6 @@
 
 use std::sync::Arc;
 
-use quorumsql_errors::ServerErrorKind;
-use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::mysql::command::byte;
 
 use super::call::{BrokenBackend, query};
@@ -108,12 +106,6 @@ impl Backend {
             let Err(payload) = outcome else { continue };
             match step {
                 Step::Schema => settings.schema.clone_from(&have.schema),
-                // Ignore the error: variables that only MySQL or only MariaDB has are harmless.
-                Step::Variable(_) | Step::CharsetOfUserVariables
-                    if is_unknown_variable(&payload) =>
-                {
-                    continue;
-                }
                 // The connection may still have another client's value, so no statement may run.
                 Step::UserVariables | Step::CharsetOfUserVariables => {
                     self.state.leave(Leftovers::OfSession);
@@ -123,25 +115,21 @@ impl Backend {
                 }
                 Step::Variable(name) => {
                     let variables = Arc::make_mut(&mut settings.variables);
-                    variables.remove(name);
-                    variables.extend(
-                        have.variables
-                            .get(name)
-                            .map(|literal| (name, literal.clone())),
-                    );
+                    // An earlier step may have changed the former value, as SET NAMES changes the
+                    // collation. The empty literal differs from that of every session.
+                    if have.variables.contains_key(name) {
+                        variables.insert(name, String::new());
+                    } else {
+                        variables.remove(name);
+                    }
                 }
-                Step::Option => {}
+                Step::Option => {
+                    settings.autocommit = self.state.settings.autocommit;
+                }
             }
             refused = refused.or((!changes_settings).then_some(payload));
         }
         self.state.settings = settings;
         refused.map_or(Ok(()), |payload| Err(AlignError::Refused(payload)))
     }
-}
-
-/// Whether the error means that the server lacks a variable or value.
-fn is_unknown_variable(payload: &[u8]) -> bool {
-    use ServerErrorKind::{InvalidSetting, SyntaxError, UnknownVariable};
-    ErrPacket::decode(payload)
-        .is_ok_and(|error| matches!(error.kind(), SyntaxError | UnknownVariable | InvalidSetting))
 }

@@ -23,6 +23,20 @@ pub(crate) const CATALOG_SETTINGS: &str = "SET NAMES utf8mb4, sql_mode = '', \
     sql_select_limit = 18446744073709551615, autocommit = 1, sql_big_selects = 1 \
     /*M! , max_statement_time = 0 */ /*!50708 , max_execution_time = 0 */";
 
+/// The most warnings that are read for a session. A message has at most 512 characters.
+const MAX_WARNINGS: u64 = 64;
+
+/// The result of SHOW WARNINGS.
+#[derive(Debug)]
+pub enum ShownWarnings {
+    /// The connection has no warnings.
+    Empty,
+    /// The payloads of the result set, without the packet that ends it.
+    Packets(Vec<Vec<u8>>),
+    /// The warnings are too many, or the server has refused to show them.
+    Unread,
+}
+
 /// The values of a text row.
 type Row = Vec<Option<String>>;
 
@@ -358,6 +372,23 @@ impl Backend {
                 ErrPacket::decode(&payload)?.kind(),
                 ServerErrorKind::DiskFull | ServerErrorKind::TableFull
             ),
+        })
+    }
+
+    /// Reads the warnings and the error of the connection's last statement, in the session's
+    /// character set and language.
+    pub async fn show_warnings(&mut self) -> Result<ShownWarnings, BrokenBackend> {
+        let sql = format!("SHOW WARNINGS LIMIT {}", MAX_WARNINGS + 1);
+        self.send_commands(&[&query(&sql)]).await?;
+        let mut unread = Vec::new();
+        let response = self.read_response(ResponseKind::Results, MAX_CONTROL, &mut unread);
+        let (outcome, mut payloads) = response.await?;
+        expect_end(&unread)?;
+        payloads.pop();
+        Ok(match outcome.map(|answer| answer.rows) {
+            Ok(0) => ShownWarnings::Empty,
+            Ok(1..=MAX_WARNINGS) => ShownWarnings::Packets(payloads),
+            Ok(_) | Err(_) => ShownWarnings::Unread,
         })
     }
 

@@ -248,6 +248,8 @@ pub(super) async fn connect(
         .max_packet
         .fetch_max(max_packet, Ordering::Relaxed);
     (worker.dialer.versions).note_session_quotes(&server.address, backend.state.has_ansi_default);
+    (worker.dialer.versions)
+        .note_autocommit(&server.address, backend.state.default_autocommit().global);
     Ok(backend)
 }
 

@@ -44,6 +44,7 @@ use prepared::PreparedStatements;
 use reset::LoginState;
 use settings::Settings;
 
+pub use reset::DefaultAutocommit;
 pub use same_machine::SameMachine;
 
 /// Client capabilities that change a server's responses, and are therefore part of the pool key.
@@ -53,6 +54,7 @@ pub const KEY_CAPABILITIES: Capabilities = Capabilities(
         | Capabilities::NO_SCHEMA.0
         | Capabilities::ODBC.0
         | Capabilities::LOCAL_FILES.0
+        | Capabilities::IGNORE_SPACE.0
         | Capabilities::INTERACTIVE.0
         | Capabilities::TRANSACTIONS.0
         | Capabilities::MULTI_STATEMENTS.0
@@ -210,6 +212,17 @@ impl BackendState {
     /// Whether a transaction is open.
     pub fn in_transaction(&self) -> bool {
         self.status.contains(Status::IN_TRANS)
+    }
+
+    /// The `autocommit` that the server gives a session of this account.
+    #[inline]
+    pub fn default_autocommit(&self) -> DefaultAutocommit {
+        self.login.autocommit
+    }
+
+    /// The connection's `sql_mode` before any session has set one, as an SQL literal.
+    pub fn default_sql_mode(&self) -> &str {
+        self.login.sql_mode.as_deref().unwrap_or("DEFAULT")
     }
 
     /// Whether the server reports a state change only in the next OK packet. MySQL does not report

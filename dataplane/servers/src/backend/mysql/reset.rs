@@ -7,22 +7,44 @@
 use std::sync::Arc;
 
 use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::mysql::{Capabilities, charset};
+use quorumsql_wire::mysql::{Capabilities, WireError, charset};
 
 use super::call::{BrokenBackend, query};
-use super::settings::{REPORT_CHANGES, Settings, handshake_id, has_mode};
+use super::settings::{REPORT_CHANGES, Settings, handshake_id, has_mode, sql_mode};
 use super::user_variables::UserVariables;
 use super::{Backend, Leftovers, Product};
 
 /// The columns of [`ObservedState`]. Names are cast to binary to be independent of
 /// `character_set_results`.
 const STATE: &str = "@@init_connect, CAST(DATABASE() AS BINARY), @@max_allowed_packet, \
+     CAST(@@autocommit + 0 AS BINARY), CAST(@@global.autocommit + 0 AS BINARY), \
      @@character_set_client, @@collation_connection, @@character_set_results, \
      CAST(CURRENT_USER() AS BINARY), @@wait_timeout, @@sql_mode, @@time_zone";
 
 /// Reads a MySQL connection's resource group, which survives a reset.
 const RESOURCE_GROUP: &str = "SELECT RESOURCE_GROUP FROM performance_schema.threads \
      WHERE PROCESSLIST_ID = CONNECTION_ID() LIMIT 1";
+
+/// A reset drops the mode that a login with [`Capabilities::IGNORE_SPACE`] has added.
+const IGNORE_SPACE: &str = "SET sql_mode = CONCAT(@@sql_mode, ',IGNORE_SPACE')";
+
+/// The `autocommit` with which a server begins a session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DefaultAutocommit {
+    /// The global value, which a session has after a reset.
+    pub global: bool,
+    /// The value after a login, which the server's `init_connect` may have changed.
+    pub at_login: bool,
+}
+
+impl Default for DefaultAutocommit {
+    fn default() -> Self {
+        Self {
+            global: true,
+            at_login: true,
+        }
+    }
+}
 
 /// A connection's state right after its login.
 #[derive(Debug, Default)]
@@ -31,6 +53,9 @@ pub(super) struct LoginState {
     charset: u8,
     /// The statement that restores the login's character sets.
     pub(super) names: String,
+    pub(super) autocommit: DefaultAutocommit,
+    /// The literal of `sql_mode`, if the server has told it.
+    pub(super) sql_mode: Option<String>,
     /// See [`ObservedState::fixed`].
     fixed: Vec<Option<String>>,
     /// A reset cannot restore this state. The server's `init_connect` can set anything. MariaDB
@@ -46,6 +71,9 @@ pub(super) struct LoginState {
 struct ObservedState {
     has_init_connect: bool,
     has_ansi_quotes: bool,
+    /// The literal of `sql_mode`.
+    sql_mode: Option<String>,
+    autocommit: Option<DefaultAutocommit>,
     schema: Option<String>,
     max_packet: u32,
     /// The statement that sets the same character sets.
@@ -57,9 +85,22 @@ struct ObservedState {
 
 impl ObservedState {
     fn of(row: &[Option<String>]) -> Self {
-        let [init, schema, packet, client, collation, results, fixed @ ..] = row else {
+        let [
+            init,
+            schema,
+            packet,
+            autocommit,
+            global_autocommit,
+            rest @ ..,
+        ] = row
+        else {
             return Self::default();
         };
+        let [client, collation, results, fixed @ ..] = rest else {
+            return Self::default();
+        };
+        let is_on = |value: &Option<String>| value.as_deref() != Some("0");
+        let modes = fixed.get(2).and_then(Option::as_deref);
         let name = |name: &Option<String>| {
             let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_';
             name.clone().filter(|name| name.chars().all(is_plain))
@@ -76,7 +117,12 @@ impl ObservedState {
         });
         Self {
             has_init_connect: init.as_ref().is_some_and(|text| !text.is_empty()),
-            has_ansi_quotes: matches!(fixed, [_, _, Some(modes), ..] if has_mode(modes, "ANSI_QUOTES")),
+            has_ansi_quotes: modes.is_some_and(|modes| has_mode(modes, "ANSI_QUOTES")),
+            sql_mode: modes.and_then(|modes| sql_mode(modes.as_bytes())),
+            autocommit: Some(DefaultAutocommit {
+                global: is_on(global_autocommit),
+                at_login: is_on(autocommit),
+            }),
             schema: Some(schema.clone().unwrap_or_default()),
             max_packet: packet
                 .as_ref()
@@ -98,10 +144,13 @@ impl Backend {
         &mut self,
         charset: u8,
     ) -> Result<Result<u32, String>, BrokenBackend> {
-        // Clients get the character sets of their login, whatever `init_connect` sets.
-        let names = match &self.state.setup {
-            Some(setup) if !setup.statements.is_empty() => self.read_state().await?.names,
-            _ => None,
+        // Clients get the character sets and the `autocommit` of their login, whatever the
+        // hostgroup's `init_connect` sets.
+        let ObservedState {
+            names, autocommit, ..
+        } = match &self.state.setup {
+            Some(setup) if !setup.statements.is_empty() => self.read_state().await?,
+            _ => ObservedState::default(),
         };
         if let Err(reason) = self.run_init_connect().await? {
             return Ok(Err(reason));
@@ -119,6 +168,8 @@ impl Backend {
             names: names
                 .or(read.names)
                 .unwrap_or_else(|| names_of_id(handshake_id(charset, product == Product::Mysql))),
+            autocommit: autocommit.or(read.autocommit).unwrap_or_default(),
+            sql_mode: read.sql_mode,
             fixed: read.fixed,
             is_lost_by_reset: is_galera || read.has_init_connect,
             hides_resource_group: product == Product::Mariadb,
@@ -150,6 +201,12 @@ impl Backend {
         if read.fixed != state.login.fixed {
             return Ok(false);
         }
+        if let Some(DefaultAutocommit { global, .. }) = read.autocommit {
+            state.login.autocommit = DefaultAutocommit {
+                global,
+                at_login: global,
+            };
+        }
         state.prepared.clear();
         state.residue = Default::default();
         state.has_typed_variables = false;
@@ -171,6 +228,9 @@ impl Backend {
     /// the server rejects any step.
     async fn send_reset(&mut self) -> Result<bool, BrokenBackend> {
         let mut commands = vec![vec![byte::RESET_CONNECTION]];
+        if self.state.capabilities.contains(Capabilities::IGNORE_SPACE) {
+            commands.push(query(IGNORE_SPACE));
+        }
         // As after a login, `init_connect` runs before tracking is turned on, so it can neither
         // turn tracking off nor be reported as a change.
         if self.state.setup.is_some()
@@ -207,7 +267,18 @@ impl Backend {
         if row.is_empty() {
             row = self.select_row(&format!("SELECT {STATE} LIMIT 1")).await?;
         }
-        Ok(ObservedState::of(&row))
+        let read = ObservedState::of(&row);
+        // With a global `autocommit = 0`, MySQL's status flags claim autocommit until a SET changes
+        // the value (MySQL bug 66884). After such a change they stay right.
+        if let Some(DefaultAutocommit { at_login, .. }) = read.autocommit
+            && at_login != self.state.settings.autocommit
+        {
+            let change = format!("SET autocommit={}", u8::from(!at_login));
+            if self.run(&change).await?.is_err() {
+                return Err(WireError::Malformed("the status flags contradict autocommit").into());
+            }
+        }
+        Ok(read)
     }
 
     async fn all_succeed(&mut self, commands: &[Vec<u8>]) -> Result<bool, BrokenBackend> {

@@ -12,6 +12,7 @@ use quorumsql_wire::sql::{
 };
 
 use super::Product;
+use super::prepared::StatementText;
 use super::user_variables::UserVariables;
 
 /// The variables that a session has set, each with its value as an SQL literal.
@@ -33,6 +34,9 @@ const RESET_NAMES: &str = "NAMES OF RESET";
 
 /// The key for the types of the user variables, in [`Settings::of_prepared`].
 const USER_TYPES: &str = "TYPES OF USER VARIABLES";
+
+/// The key for the session's later `sql_mode` and character sets, in [`Settings::of_executed`].
+const LATER_PARSING: &str = "PARSING AT EXECUTION";
 
 /// The keys that SET NAMES overwrites, beginning with its own.
 const OF_NAMES: [&str; 8] = [
@@ -166,6 +170,41 @@ impl Settings {
         Cow::Owned(shared(variables))
     }
 
+    /// Like [`Self::of_prepared`], for a statement that was last used with the variables `former`.
+    /// As on a server, the text keeps the `sql_mode` and the character sets of its prepare.
+    ///
+    /// A server parses the text again when one of its tables changes, and then takes the settings
+    /// of that moment. So sessions share the statement only if those agree too.
+    #[inline]
+    pub fn of_executed(
+        &self,
+        effects: Effects,
+        former: &Arc<Variables>,
+    ) -> Cow<'_, Arc<Variables>> {
+        let present = self.of_prepared(effects);
+        if *present == *former || parsing(&present).eq(parsing(former)) {
+            return present;
+        }
+        let mut variables = with_parsing(&present, former);
+        let later: Vec<_> = parsing(&present).collect();
+        variables.insert(LATER_PARSING, format!("{later:?}"));
+        Cow::Owned(shared(variables))
+    }
+
+    /// The settings under which a connection with this `default_sql_mode` prepares `text`.
+    #[must_use]
+    pub fn for_prepare(&self, text: &StatementText, default_sql_mode: &str) -> Self {
+        let mut variables = with_parsing(&self.variables, &text.variables);
+        if self.variables.contains_key(SQL_MODE) {
+            (variables.entry(SQL_MODE)).or_insert_with(|| default_sql_mode.to_owned());
+        }
+        Self {
+            schema: text.schema.to_string(),
+            variables: shared(variables),
+            ..self.clone()
+        }
+    }
+
     /// The variables that SET NAMES overwrites.
     fn charsets(&self) -> Arc<Variables> {
         let mut charsets = Variables::clone(&self.variables);
@@ -261,6 +300,25 @@ impl Settings {
 /// Whether a value of `sql_mode`, or its literal, lists `mode`.
 pub fn has_mode(modes: &str, mode: &str) -> bool {
     modes.split([',', '\'']).any(|listed| listed == mode)
+}
+
+/// Whether a variable decides how a server parses a text.
+fn is_for_parsing(name: &str) -> bool {
+    name == SQL_MODE || OF_NAMES.contains(&name)
+}
+
+/// The `variables` that decide how a server parses a text.
+fn parsing(variables: &Variables) -> impl Iterator<Item = (&'static str, &String)> {
+    let all = variables.iter().map(|(name, literal)| (*name, literal));
+    all.filter(|(name, _)| is_for_parsing(name))
+}
+
+/// `variables`, with the `sql_mode` and the character sets of `other`.
+fn with_parsing(variables: &Variables, other: &Variables) -> Variables {
+    let mut variables = variables.clone();
+    variables.retain(|name, _| !is_for_parsing(name));
+    variables.extend(parsing(other).map(|(name, literal)| (name, literal.clone())));
+    variables
 }
 
 fn shared(variables: Variables) -> Arc<Variables> {

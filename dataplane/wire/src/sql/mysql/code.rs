@@ -257,8 +257,13 @@ impl Reader {
             // A server restores the id after a function or trigger, and the session reads it after a
             // CALL.
             "last_insert_id" if !here.is(2, b')') => self.inserts = true,
-            "last_insert_id" => self.code.reads_numbers |= !self.has_inserted,
+            "last_insert_id" if !self.has_inserted => {
+                self.code.earlier.insert_id = true;
+                self.code.reads_numbers = true;
+            }
             "row_count" | "found_rows" if !self.has_counted => {
+                self.code.earlier.row_count |= name == "row_count";
+                self.code.earlier.found_rows |= name == "found_rows";
                 self.code.reads_numbers = true;
                 self.code.keep(Lifelong::EarlierResult);
             }
@@ -269,6 +274,7 @@ impl Reader {
     fn keyword(&mut self, here: Cursor<'_>) {
         let before = here.word(-1);
         let word = here.word(0);
+        self.counts |= word == "execute";
         match word {
             "insert" | "replace" if here.is(1, b'(') => {}
             "update" if before == "for" => {}

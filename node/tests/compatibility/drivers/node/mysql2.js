@@ -63,6 +63,6 @@ function result(rows, fields) {
 corpus.run((options) => new Promise((resolve, reject) => {
   // JSON stays text: the node does not offer MariaDB's extended metadata, by which mysql2 would tell it from other text.
   const values = { supportBigNumbers: true, bigNumberStrings: true, dateStrings: true, jsonStrings: true };
-  const conn = mysql.createConnection({ ...options, ...values, multipleStatements: true, flags: ['-IGNORE_SPACE'] });
+  const conn = mysql.createConnection({ ...options, ...values, multipleStatements: true });
   conn.connect((error) => (error ? reject(error) : resolve(new Client(conn, options))));
 }));

@@ -1,0 +1,64 @@
+//! The id that a client learns from `CONNECTION_ID()`.
+//!
+//! In a transaction or with a lock, that is the server's id, because tools such as gh-ost compare it
+//! with `IS_USED_LOCK()`. A client may KILL that id at any later time, so no other client ever gets
+//! that connection.
+
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::pool::PooledConnection;
+use quorumsql_wire::sql::{Effects, MysqlCommand, SessionValue};
+
+use super::MysqlSession;
+use super::request::Request;
+use crate::worker::inspect::Inspect as _;
+
+impl MysqlSession {
+    /// The session's own answer to `SELECT CONNECTION_ID()`.
+    pub(super) fn tell_connection_id(&mut self) -> u32 {
+        let Some(id) = self.server_ids().kept else {
+            return self.entry.id();
+        };
+        if let Some(held) = self.held.as_mut().filter(|held| held.state.thread_id == id) {
+            dedicate(held);
+        }
+        self.note_told_id(id);
+        id
+    }
+
+    /// Notes that `server` has told its id, if it has in its answer to `request`.
+    #[inline]
+    pub(super) fn note_connection_id(
+        &self,
+        server: &mut PooledConnection<Mysql>,
+        request: &Request,
+    ) {
+        if !request.facts.effects.contains(Effects::CONNECTION_ID) || !request.command.runs() {
+            return;
+        }
+        let is_alone = matches!(
+            request.facts.command.as_deref(),
+            Some(MysqlCommand::Select(SessionValue::ConnectionId, _))
+        );
+        // Any other statement that has called the function has pinned the session.
+        if is_alone || server.state.is_dedicated {
+            dedicate(server);
+            self.note_told_id(server.state.thread_id);
+        }
+    }
+
+    #[cold]
+    fn note_told_id(&self, id: u32) {
+        if self.entry.view.told_id.replace(Some(id)) != Some(id) {
+            let told = &self.core.ctx.shared().told_ids;
+            told.add(id, self.entry.id(), &self.identity.user.name);
+        }
+    }
+}
+
+/// Has a connection closed when its session gives it back. In session mode the session keeps the
+/// connection in the pool, and closes it at its end.
+fn dedicate(server: &mut PooledConnection<Mysql>) {
+    if !server.is_reserved() {
+        server.state.is_dedicated = true;
+    }
+}
