@@ -218,6 +218,9 @@ fn profiles(servers: &Servers<'_>, target: &str) {
         target,
         "CREATE VIEW shop.pairs AS SELECT a.id, 1 AS one FROM shop.sales a, shop.sales b",
     );
+    if target == "pg" {
+        servers.root(target, "GRANT SELECT ON shop.pairs TO agent");
+    }
     let of_pairs = |tool, arguments| {
         let found = servers.call(target, tool, arguments);
         assert_eq!(found["scanned_rows"], 100_000, "{found}");

@@ -106,6 +106,8 @@ fn a_view_may_lose_all_rows(lab: &Lab) {
 }
 
 fn a_lost_login_hides_all(lab: &Lab) {
+    on_both(lab, "UPDATE memos SET is_public = 1");
+    sync(lab, 87);
     for (password, expected) in [("env:NO_SUCH_PASSWORD", &[][..]), ("clerk", &[87][..])] {
         lab.admin(
             1,
