@@ -15,7 +15,9 @@ use quorumsql_runtime::tls::Certificates;
 use quorumsql_stats::Statistics;
 use quorumsql_store::command::Value;
 use rusqlite::types::Value as SqlValue;
+use tokio::sync::oneshot;
 
+use crate::served_file::Reloader;
 use crate::{logs, scheduler};
 
 /// The parts of this node that admin statements use.
@@ -28,6 +30,8 @@ pub(crate) struct NodeFacts {
     /// The variables that the bootstrap file sets, such as `mysql-threads` and `mysql-interfaces`.
     pub(crate) variables: Vec<(String, String)>,
     pub(crate) logs_dir: PathBuf,
+    /// `None` unless the node serves a file.
+    pub(crate) reloader: Option<Reloader>,
 }
 
 impl LocalTables for NodeFacts {
@@ -115,6 +119,10 @@ impl LocalTables for NodeFacts {
         self.certificates
             .reload()
             .map_err(|error| format!("{error:#}"))
+    }
+
+    fn reload_file(&self) -> Option<oneshot::Receiver<Result<(), String>>> {
+        self.reloader.as_ref().map(Reloader::reload)
     }
 
     fn reopen_logs(&self) {

@@ -24,7 +24,7 @@ use quorumsql_raft::error::StartError;
 use quorumsql_raft::membership;
 use quorumsql_store::command::Rejection;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::cli::RunArgs;
 use crate::formation;
@@ -37,19 +37,21 @@ const AUTHOR: &str = "file";
 const RETRY: Duration = Duration::from_millis(200);
 /// How long clients wait for a changed file at a start. A node without a quorum must still serve.
 const START_PATIENCE: Duration = Duration::from_secs(10);
+/// The most `RELOAD` commands that wait for their turn.
+const MAX_RELOADS: usize = 16;
 
 /// The bootstrap file for `run`, unless it is the default one or the environment stands in for it.
 pub(crate) fn bootstrap_file(args: &RunArgs) -> anyhow::Result<Option<PathBuf>> {
     let has_directory = std::env::var_os("QUORUMSQL_NODE__DATA_DIR").is_some();
     match &args.file {
-        Some(file) if args.config.config.is_none() && !has_directory => served::bootstrap_of(file)
-            .map(Some)
-            .with_context(|| format!("cannot read {}", file.display())),
+        Some(file) if args.config.config.is_none() && !has_directory => {
+            served::claim_bootstrap(file).map(Some)
+        }
         _ => Ok(args.config.config.clone()),
     }
 }
 
-/// The node's settings: the listeners of the file at `path`, and loopback for all others. Writes a
+/// The node's settings: the listeners of the file at `path`, and its program's defaults for the others. Writes a
 /// `bootstrap` file that is missing.
 pub(crate) fn node_config(
     path: &Path,
@@ -61,11 +63,13 @@ pub(crate) fn node_config(
         served::create_bootstrap(missing)?;
     }
     // A protocol that the file does not use leaves its port to other programs.
-    let listener = |prefix, address| if file.uses(prefix) { address } else { "" };
-    let defaults = [
-        ("listen.mysql", listener("mysql", "127.0.0.1:6033")),
-        ("listen.pgsql", listener("pgsql", "127.0.0.1:6133")),
-    ];
+    let listener = |prefix, port| match file.uses(prefix) {
+        true => format!("{}:{port}", file.default_host),
+        false => String::new(),
+    };
+    let mysql = listener("mysql", 6033);
+    let pgsql = listener("pgsql", 6133);
+    let defaults = [("listen.mysql", &*mysql), ("listen.pgsql", &*pgsql)];
     NodeConfig::load_served(bootstrap, &defaults, &file.node.0)
         .with_context(|| format!("cannot serve {}", path.display()))
 }
@@ -106,12 +110,30 @@ pub(crate) async fn init(
     Ok(())
 }
 
-/// Applies the file at the start, and at each SIGHUP.
+/// Where the outcome of a `RELOAD` goes.
+type Reply = oneshot::Sender<Result<(), String>>;
+
+/// Has the [`Applier`] read its file again.
+#[derive(Clone)]
+pub(crate) struct Reloader(mpsc::Sender<Reply>);
+
+impl Reloader {
+    /// The receiver gets the refusal of the file, if any. It is closed if too many others wait.
+    pub(crate) fn reload(&self) -> oneshot::Receiver<Result<(), String>> {
+        let (reply, outcome) = oneshot::channel();
+        let _full = self.0.try_send(reply);
+        outcome
+    }
+}
+
+/// Applies the file at the start, and at each SIGHUP and `RELOAD`.
 pub(crate) struct Applier {
     path: PathBuf,
     accepts_findings: bool,
     data_dir: PathBuf,
     hangup: Signal,
+    pub(crate) reloader: Reloader,
+    reloads: mpsc::Receiver<Reply>,
     /// The listeners that the file named at the start.
     listeners: Option<NodeKeys>,
 }
@@ -130,7 +152,10 @@ impl Applier {
         let Some(path) = &args.file else {
             return Ok(None);
         };
+        let (reloader, reloads) = mpsc::channel(MAX_RELOADS);
         Ok(Some(Self {
+            reloader: Reloader(reloader),
+            reloads,
             path: path.clone(),
             accepts_findings: args.accept_findings,
             data_dir: config.node.data_dir.clone(),
@@ -162,9 +187,16 @@ impl Applier {
                 outcome => applier.report(&admin, outcome),
             }
             let _unheard = applied.send(());
-            while applier.hangup.recv().await.is_some() {
+            loop {
+                let reply = tokio::select! {
+                    Some(()) = applier.hangup.recv() => None,
+                    reply = applier.reloads.recv() => reply,
+                };
                 let outcome = applier.apply(&admin).await;
-                applier.report(&admin, outcome);
+                applier.report(&admin, outcome.clone());
+                if let Some(reply) = reply {
+                    let _unheard = reply.send(outcome);
+                }
             }
         };
         (task, wait)

@@ -5,6 +5,7 @@ use quorumsql_host::lifecycle::Lifecycle;
 use quorumsql_proto::ai::{RuleQuestion, RuleStep};
 use quorumsql_sql::Value;
 use quorumsql_stats::Statistics;
+use tokio::sync::oneshot;
 
 /// The admin interface's view of the running node. Methods are called on blocking threads and must not wait.
 pub trait LocalTables: Send + Sync + 'static {
@@ -61,6 +62,12 @@ pub trait LocalTables: Send + Sync + 'static {
     /// # Errors
     /// The files cannot be used. The previous certificates stay in use.
     fn reload_tls(&self) -> Result<(), String>;
+
+    /// Begins to apply the file of `run FILE` again; `None` if the node serves no file. The receiver
+    /// gets the file's refusal, if any.
+    fn reload_file(&self) -> Option<oneshot::Receiver<Result<(), String>>> {
+        None
+    }
 
     /// Reopens the log files, as after a rotation.
     fn reopen_logs(&self);

@@ -119,3 +119,8 @@ impl Drop for PidFile {
         }
     }
 }
+
+/// Whether this process has root's privileges.
+pub fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}

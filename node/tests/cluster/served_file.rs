@@ -6,7 +6,7 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::os::unix::fs::chown;
+use std::os::unix::fs::{chown, symlink};
 use std::process::Command;
 
 use mysql_async::prelude::Queryable as _;
@@ -188,6 +188,7 @@ fn a_document_takes_passwords_from_the_environment_and_a_mistake_names_its_line(
         assert_eq!(refused.wait_exit(PATIENCE), Some(1));
         let output = refused.output();
         assert!(output.contains("pool.yaml: line 4: "), "{output}");
+        assert!(output.contains("ports are 1000 higher"), "{output}");
 
         let refusal = "match_digest: '^SELECT', error_msg: refused";
         home.write("pool.yaml", &document(&rule(refusal)));
@@ -206,6 +207,60 @@ fn a_document_takes_passwords_from_the_environment_and_a_mistake_names_its_line(
             "{output}"
         );
         assert!(!home.done("ctl doctor").contains("monitor's account"));
+    });
+}
+
+#[test]
+fn a_file_behind_a_link_keeps_its_node_and_reload_applies_it() {
+    sandboxed(|| {
+        let server = Postgres::start(&[]);
+        let _made = server.root("postgres", "CREATE ROLE gone LOGIN PASSWORD 'demo'");
+        let sockets = server.root("postgres", "SHOW unix_socket_directories");
+        let home = Home::new();
+        let ini = |more: &str| {
+            format!(
+                "[databases]\ndemo = host={} port={}\n[pgbouncer]\nlisten_addr = *\n\
+                 unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = users.txt\n{more}\n",
+                sockets.trim(),
+                server.port
+            )
+        };
+        let release = |name: &str| {
+            let path = |name: &str| home.0.path().join(name);
+            fs::create_dir(path(name)).unwrap();
+            symlink(name, path("next")).unwrap();
+            fs::rename(path("next"), path("current")).unwrap();
+            home.write("current/pgbouncer.ini", &ini(""));
+            home.write(
+                "current/users.txt",
+                "\"demo\" \"demo\"\n\"gone\" \"demo\"\n",
+            );
+            let mut node = home.start("./quorumsql run current/pgbouncer.ini");
+            wait_for_port(&mut node, 6432);
+            node
+        };
+        let mut first = release("1");
+        assert!(first.output().contains("cluster created"));
+        first.stop();
+        let second = release("2");
+        assert!(!second.output().contains("cluster created"));
+        assert!(can_log_in(6432, "gone") && connects("[::1]:6432"));
+
+        home.sql("SET admin-admin_credentials = 'admin:secret'; LOAD ADMIN VARIABLES TO RUNTIME");
+        let reload = || {
+            let console = "host=127.0.0.1 port=6132 user=admin password=secret dbname=pgbouncer";
+            let mut psql = Command::new(Postgres::client_program("psql"));
+            psql.args([console, "-c", "RELOAD"]).output().unwrap()
+        };
+        home.write("current/users.txt", r#""demo" "demo""#);
+        assert!(reload().status.success());
+        assert!(can_log_in(6432, "demo") && !can_log_in(6432, "gone"));
+        home.write("current/pgbouncer.ini", &ini("max_client_conn = many"));
+        let refused = String::from_utf8(reload().stderr).unwrap();
+        assert!(
+            refused.contains("ERROR") && refused.contains("line 8"),
+            "{refused}"
+        );
     });
 }
 

@@ -41,6 +41,8 @@ pub(crate) enum Request {
     /// Answered, like `ReloadTls`, without rows.
     Reconnect(Option<String>),
     ReloadTls,
+    /// Answered by the refusal of the file that the member serves, or without rows.
+    ReloadFile,
 }
 
 /// Why a member's answer is missing.
@@ -101,6 +103,13 @@ fn answer(context: &Context, request: &Request, max_bytes: usize) -> Result<Stri
                 done()
             }
             Request::ReloadTls => context.facts.reload_tls().and_then(|()| done()),
+            Request::ReloadFile => {
+                let Some(outcome) = context.facts.reload_file() else {
+                    return done();
+                };
+                let outcome = outcome.await.map_err(|_| "too many reloads are waiting")?;
+                json(Vec::from_iter(outcome.err()), max_bytes)
+            }
         }
     };
     let limited = async { tokio::time::timeout(COMMAND_TIMEOUT, answer).await };
@@ -127,7 +136,7 @@ async fn ask(
         | Request::DnsHosts
         | Request::Closing(_)
         | Request::Drain(_) => LIST_TIMEOUT,
-        Request::Reconnect(_) | Request::ReloadTls => COMMAND_TIMEOUT,
+        Request::Reconnect(_) | Request::ReloadTls | Request::ReloadFile => COMMAND_TIMEOUT,
     };
     let text = format!("{PGBOUNCER_PREFIX}{}", serde_json::json!(request));
     let answer = context.consensus.stats_of(member, text, limit).await;

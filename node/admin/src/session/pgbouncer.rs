@@ -219,6 +219,19 @@ impl AdminSession {
         self.copy(load).await?;
         self.tell_all(&Request::ReloadTls, "it may keep its TLS files")
             .await;
+        for (member, answer) in ask_all::<String>(&self.context, &Request::ReloadFile).await {
+            match answer.map(|answer| answer.rows.into_iter().next()) {
+                Ok(None) => {}
+                Ok(Some(refusal)) => {
+                    return Err(console_error(format!(
+                        "{member} has refused its file: {refusal}"
+                    )));
+                }
+                Err(why) => self.warn(format!(
+                    "not confirmed by {member} ({why}): a file that it serves may not be in force yet"
+                )),
+            }
+        }
         Ok(())
     }
 

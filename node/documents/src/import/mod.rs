@@ -37,6 +37,8 @@ pub struct Import {
     places: Places,
     /// PgBouncer's settings of its own listeners, which only `run FILE` uses.
     listeners: BTreeMap<String, String>,
+    /// Whether the configuration is for the machine of the source.
+    is_in_place: bool,
 }
 
 /// A difference between the source and the imported configuration.

@@ -10,6 +10,7 @@ mod cluster;
 mod environment;
 mod ipv6;
 mod listeners;
+pub mod resolve;
 mod sections;
 pub mod served;
 mod span;

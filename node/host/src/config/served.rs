@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::net::TcpListener;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -42,24 +42,84 @@ fn state_root() -> Option<PathBuf> {
     Some(state.join("quorumsql"))
 }
 
+/// The two names that the directory of a served file can have.
+struct Directories {
+    /// Named after the path as it was given, which stays the same when a link such as `current`
+    /// moves to the next release.
+    as_given: PathBuf,
+    /// Named after the path without links to directories, which all spellings of a path share.
+    resolved: PathBuf,
+}
+
+impl Directories {
+    fn of(file: &Path) -> std::io::Result<Self> {
+        let given = std::path::absolute(shell_directory().join(file))?;
+        // Only the directory is resolved: the file may be a link that each deployment points elsewhere.
+        let name = given.file_name().unwrap_or_default();
+        let resolved = given.with_file_name("").canonicalize()?.join(name);
+        let has_link = given.ancestors().skip(1).any(Path::is_symlink);
+        Ok(Self {
+            as_given: directory_of(if has_link { &given } else { &resolved }),
+            resolved: directory_of(&resolved),
+        })
+    }
+
+    fn in_use(&self) -> &Path {
+        if self.as_given.join(BOOTSTRAP_NAME).exists() {
+            &self.as_given
+        } else {
+            &self.resolved
+        }
+    }
+}
+
+/// The working directory with its links, as the shell knows it; empty if `PWD` is not that directory.
+fn shell_directory() -> PathBuf {
+    let is_current = |path: &PathBuf| path.canonicalize().ok() == std::env::current_dir().ok();
+    let named = std::env::var_os("PWD").map(PathBuf::from);
+    named.filter(is_current).unwrap_or_default()
+}
+
+fn directory_of(file: &Path) -> PathBuf {
+    let name = file.file_name().unwrap_or_default().display();
+    let Some(root) = state_root() else {
+        return file.with_file_name(format!("{name}.state"));
+    };
+    // FNV-1a, because the name must be the same in every later build.
+    let hash = (file.as_os_str().as_bytes().iter())
+        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+        });
+    root.join(format!("{name}-{hash:016x}"))
+}
+
 /// The path of the bootstrap file for the served `file`, whether it exists or not.
 pub fn bootstrap_of(file: &Path) -> std::io::Result<PathBuf> {
-    // Only the directory is resolved: the file may be a link that each deployment points elsewhere.
-    let file = std::path::absolute(file)?;
-    let name = file.file_name().unwrap_or_default();
-    let file = file.with_file_name("").canonicalize()?.join(name);
-    let directory = match state_root() {
-        Some(root) => {
-            // FNV-1a, because the name must be the same in every later build.
-            let hash = (file.as_os_str().as_bytes().iter())
-                .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-                    (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-                });
-            root.join(format!("{}-{hash:016x}", name.display()))
-        }
-        None => file.with_file_name(format!("{}.state", name.display())),
-    };
-    Ok(directory.join(BOOTSTRAP_NAME))
+    Ok(Directories::of(file)?.in_use().join(BOOTSTRAP_NAME))
+}
+
+/// Like [`bootstrap_of`], and makes sure that the same path finds the same node after a link in it has
+/// moved.
+pub fn claim_bootstrap(file: &Path) -> anyhow::Result<PathBuf> {
+    let directories =
+        Directories::of(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let Directories { as_given, resolved } = &directories;
+    let bootstrap = directories.in_use().join(BOOTSTRAP_NAME);
+    if as_given == resolved || as_given.join(BOOTSTRAP_NAME).exists() {
+        return Ok(bootstrap);
+    }
+    anyhow::ensure!(
+        state_root().is_some(),
+        "{} is reached by a link, and this user has no home in which the node's data could outlast \
+         a change of that link; name a place with --config DIRECTORY/quorumsql.toml",
+        file.display()
+    );
+    // The link of a directory that has been deleted.
+    let _absent = fs::remove_file(as_given);
+    create_private_directory(resolved)
+        .and_then(|()| symlink(resolved.file_name().unwrap_or_default(), as_given))
+        .with_context(|| cannot_write(as_given))?;
+    Ok(bootstrap)
 }
 
 /// The bootstrap file that `--config file` means: that of a served file, or else `file` itself.
@@ -73,6 +133,8 @@ pub fn all_bootstraps() -> Vec<PathBuf> {
     let directories = state_root().and_then(|root| fs::read_dir(root).ok());
     let directories = directories.into_iter().flatten().flatten();
     directories
+        // A link is the second name of another entry.
+        .filter(|entry| !entry.path().is_symlink())
         .map(|it| it.path().join(BOOTSTRAP_NAME))
         .collect()
 }
@@ -95,18 +157,25 @@ pub fn create_bootstrap(path: &Path) -> anyhow::Result<()> {
         for (key, port) in CONTROL_PORTS {
             text += &format!("{key} = \"127.0.0.1:{}\"\n", port + offset);
         }
-    }
-    let directory = path.with_file_name("");
-    let made = DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(directory);
-    made.and_then(|()| fs::write(&path, text)).with_context(|| {
-        format!(
-            "cannot write {}; name another place with --config",
+        // The node's log has not been opened yet.
+        eprintln!(
+            "warning: another program has one of the ports 6032, 6034, 6035, 6070 and 6132, so this \
+             node's admin, gRPC, peer and health ports are {offset} higher; {} has them",
             path.display()
-        )
-    })
+        );
+    }
+    create_private_directory(&path.with_file_name(""))
+        .and_then(|()| fs::write(&path, text))
+        .with_context(|| cannot_write(&path))
+}
+
+fn create_private_directory(path: &Path) -> std::io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+fn cannot_write(path: &Path) -> String {
+    let path = path.display();
+    format!("cannot write {path}; name another place with --config")
 }
 
 impl NodeConfig {

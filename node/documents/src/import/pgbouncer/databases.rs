@@ -9,7 +9,7 @@ use super::ini::{Ini, Settings, take_number};
 use super::lookups::{self, Entries, Entry, Lookup};
 use super::pools::{PoolDefaults, PoolUsers};
 use super::users::ServerAccounts;
-use super::{ANY, PLACEHOLDER_COMMENT, add_row};
+use super::{ANY, DEFAULT_SOCKET_DIR, PLACEHOLDER_COMMENT, add_row};
 use crate::import::FindingClass::{Changed, NeedsDecision};
 use crate::import::Import;
 
@@ -131,14 +131,18 @@ fn destination(
     defaults: &PoolDefaults,
 ) -> Result<Destination, &'static str> {
     let hosts = settings.remove("host").unwrap_or_default();
-    let hosts: BTreeSet<_> = hosts
-        .split(',')
-        .map(|host| host.trim().to_owned())
+    // Without a host, PgBouncer looks for the server's socket beside its own.
+    let socket_dir = import.listeners.get("unix_socket_dir");
+    let socket_dir = socket_dir.map_or(DEFAULT_SOCKET_DIR, String::as_str);
+    let hosts: BTreeSet<_> = (hosts.split(',').map(str::trim))
+        .map(|host| if host.is_empty() { socket_dir } else { host }.to_owned())
         .collect();
-    if hosts
-        .iter()
-        .any(|host| host.is_empty() || host.starts_with(['/', '@']))
-    {
+    let is_reachable = |host: &String| match host.chars().next() {
+        None | Some('@') => false,
+        Some('/') => import.is_in_place,
+        Some(_) => true,
+    };
+    if !hosts.iter().all(is_reachable) {
         return Err("it is reached by a Unix socket; give a host that all nodes reach");
     }
     settings.retain(|key, value| {
@@ -207,6 +211,12 @@ fn add_hostgroup(
     } = destination;
     let limit = most.min(defaults.client_limit).to_string();
     for host in hosts {
+        let socket = format!("{}/.s.PGSQL.{port}", host.trim_end_matches('/'));
+        let (host, port) = if host.starts_with('/') {
+            (socket.as_str(), "0")
+        } else {
+            (host.as_str(), port.as_str())
+        };
         let columns = [
             ("hostgroup_id", id),
             ("hostname", host),

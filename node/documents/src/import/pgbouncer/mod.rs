@@ -27,8 +27,13 @@ const ANY: &str = "*";
 /// Marks the query rule that does nothing but replace the rules from before the import.
 pub const PLACEHOLDER_COMMENT: &str = "pgsql_databases names the hostgroup of each database";
 
-/// The settings that say where PgBouncer listens, and with which certificate.
-pub(super) const LISTENERS: [&str; 5] = [
+/// The default of `unix_socket_dir`.
+pub(super) const DEFAULT_SOCKET_DIR: &str = "/tmp";
+
+/// The settings that say where PgBouncer listens, as which user, and with which certificate.
+pub(super) const LISTENERS: [&str; 7] = [
+    "user",
+    "unix_socket_mode",
     "listen_addr",
     "listen_port",
     "unix_socket_dir",
@@ -38,6 +43,24 @@ pub(super) const LISTENERS: [&str; 5] = [
 
 /// Reads the file, the `auth_hba_file`, and `user_list` or else the `auth_file`.
 pub fn read(
+    path: &Path,
+    user_list: Option<&Path>,
+    scope: FileScope<'_>,
+) -> Result<Import, ImportError> {
+    read_into(Import::default(), path, user_list, scope)
+}
+
+/// Reads the file for a node that takes PgBouncer's place, and so can use its Unix sockets.
+pub(super) fn read_in_place(path: &Path) -> Result<Import, ImportError> {
+    let import = Import {
+        is_in_place: true,
+        ..Import::default()
+    };
+    read_into(import, path, None, FileScope::Anywhere)
+}
+
+fn read_into(
+    mut import: Import,
     path: &Path,
     user_list: Option<&Path>,
     scope: FileScope<'_>,
@@ -57,7 +80,6 @@ pub fn read(
             .map_err(|error| ImportError::Content(file.to_owned(), error))?,
         None => Settings::new(),
     };
-    let mut import = Import::default();
     for (subject, line) in ini::subjects(&source.text) {
         import.places.add_name(&subject, source.place(line));
     }

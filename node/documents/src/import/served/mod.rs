@@ -41,6 +41,8 @@ const HARMLESS_IN_PLACE: [&str; 6] = [
 pub struct ServedFile {
     /// The settings of the node itself, such as its listeners.
     pub node: NodeKeys,
+    /// The address for clients if the file names none.
+    pub default_host: &'static str,
     import: Import,
     /// The file's path, for messages.
     name: String,
@@ -53,6 +55,7 @@ impl ServedFile {
     /// The file cannot be read, or has a mistake.
     pub fn read(path: &Path, lookup: impl Fn(&str) -> Option<String>) -> Result<Self, ImportError> {
         let ending = path.extension().unwrap_or_default().to_ascii_lowercase();
+        let mut default_host = "127.0.0.1";
         let (mut import, node) = match ending.to_str() {
             Some("yaml" | "yml" | "json") => {
                 let mut import = read_document(path)?;
@@ -60,15 +63,17 @@ impl ServedFile {
                 (import, node)
             }
             Some("ini") => {
-                let mut import = pgbouncer::read(path, None, FileScope::Anywhere)?;
+                let mut import = pgbouncer::read_in_place(path)?;
                 let is_used = |name: &str| pgbouncer::LISTENERS.contains(&name);
                 import.findings.retain(|finding| !is_used(&finding.subject));
-                let node = NodeKeys::of_pgbouncer(&import.listeners, path);
+                let node = NodeKeys::of_pgbouncer(&mut import, path);
                 (import, node)
             }
             Some("cnf" | "cfg" | "conf") => {
                 let mut import = proxysql::file::read(path, FileScope::Anywhere)?;
                 import.check()?;
+                // ProxySQL's default for `mysql-interfaces` and `pgsql-interfaces`.
+                default_host = "0.0.0.0";
                 let node = NodeKeys::take_variables(&mut import.document);
                 (proxysql::migrate_file(import), node)
             }
@@ -77,6 +82,7 @@ impl ServedFile {
         let filled = import.document.fill_in(lookup);
         let mut file = Self {
             node,
+            default_host,
             import,
             name: path.display().to_string(),
         };

@@ -1,3 +1,6 @@
+use quorumsql_host::config::resolve::Ipv6;
+
+use super::listeners::{listen_addresses, report_user};
 use super::*;
 
 fn read(name: &str, text: &str) -> Result<ServedFile, ImportError> {
@@ -19,15 +22,65 @@ fn the_node_listens_where_pgbouncer_would() {
         ("", "/tmp/.s.PGSQL.6432"),
         ("unix_socket_dir =", "127.0.0.1:6432"),
         (
-            "listen_addr = *\nlisten_port = 7\nunix_socket_dir = /run",
+            "listen_addr = 0.0.0.0\nlisten_port = 7\nunix_socket_dir = /run",
             "0.0.0.0:7;/run/.s.PGSQL.7",
         ),
         (
-            "listen_addr = localhost, ::1\nunix_socket_dir =",
-            "localhost:6432;[::1]:6432",
+            "listen_addr = 127.0.0.1, ::1\nunix_socket_dir =",
+            "127.0.0.1:6432;[::1]:6432",
         ),
     ] {
         assert_eq!(pgbouncer(settings).node.0["listen.pgsql"], expected);
+    }
+}
+
+#[test]
+fn a_wildcard_covers_the_families_that_it_does_in_pgbouncer() {
+    for (list, ipv6, expected, findings) in [
+        ("*", Ipv6::DualStack, "[::]", 0),
+        ("*", Ipv6::Only, "[0.0.0.0, ::]", 0),
+        ("*", Ipv6::Absent, "[0.0.0.0]", 0),
+        ("0.0.0.0, ::", Ipv6::DualStack, "[::]", 0),
+        ("0.0.0.0, 127.0.0.1, ::1", Ipv6::Only, "[0.0.0.0, ::1]", 0),
+        ("::", Ipv6::Only, "[::]", 0),
+        ("::", Ipv6::DualStack, "[::]", 1),
+    ] {
+        let mut import = Import::default();
+        let found = listen_addresses(&mut import, list, ipv6);
+        assert_eq!(format!("{found:?}"), expected, "{list} {ipv6:?}");
+        assert_eq!(import.findings.len(), findings, "{list} {ipv6:?}");
+    }
+}
+
+#[test]
+fn a_restriction_that_the_node_would_not_obey_stops_a_file() {
+    let refusal = pgbouncer("unix_socket_mode = 0770").check_findings();
+    let refusal = refusal.unwrap_err().to_string();
+    assert!(refusal.contains("line 5: not supported: unix_socket_mode"));
+    for harmless in [
+        "unix_socket_mode = 0777\nunix_socket_group = staff",
+        "unix_socket_mode = 0770\nunix_socket_dir =",
+    ] {
+        pgbouncer(harmless).check_findings().unwrap();
+    }
+    for (user, is_root, findings) in [("app", true, 1), ("app", false, 0), ("root", true, 0)] {
+        let mut import = Import::default();
+        report_user(&mut import, user, is_root);
+        assert_eq!(import.findings.len(), findings, "{user} {is_root}");
+    }
+}
+
+#[test]
+fn a_server_on_a_unix_socket_is_served() {
+    for (entry, socket) in [
+        ("host=/run/db/ port=7", "/run/db/.s.PGSQL.7"),
+        ("dbname=shop", "/run/own/.s.PGSQL.5432"),
+    ] {
+        let text = format!("[databases]\nshop = {entry}\n[pgbouncer]\nunix_socket_dir = /run/own");
+        let document = read("pgbouncer.ini", &text).unwrap().document(None);
+        let server = &document.tables["pgsql_servers"][0];
+        assert_eq!(server["hostname"].as_deref(), Some(socket));
+        assert_eq!(server["port"].as_deref(), Some("0"));
     }
 }
 
