@@ -77,9 +77,10 @@ impl<'o> Node<'o> {
     }
 
     /// The effects on a statement that runs the object implicitly. A write counts only for code that
-    /// a read runs, and code that pins for life may be such that nobody can read it.
+    /// a read runs. Code that is not plain may lead to code that nobody can read, and so may write.
     pub(super) fn implicit(&self) -> CodeEffects {
-        let may_write = self.effects.writes || self.effects.lifelong().is_some();
+        let is_plain = !self.effects.needs_reset && self.effects.lifelong().is_none();
+        let may_write = self.effects.writes || !is_plain;
         let mut effects = self.effects.implicit();
         effects.writes = may_write && self.object.runs == Some(Runs::Always);
         effects
