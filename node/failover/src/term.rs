@@ -23,7 +23,7 @@ use super::holder::{HeldDomain, Holder};
 use super::lease::Grants;
 use super::local::{PATIENCE, RETRY};
 use super::message::{PeerCall, ReportedServer};
-use super::timers::{self, Timers};
+use super::timers;
 
 /// How long a new leader waits for the first report of every voter. Without the wait, a writer that
 /// one node still reaches would count as down until that node's report arrives.
@@ -91,7 +91,7 @@ async fn keep_locks(holder: &Arc<Holder>) {
     let mut tasks = JoinSet::new();
     let mut before = Arc::<Effective>::default();
     let mut executors = Executors::default();
-    let mut window_ages = Some(timers::window_ages(&holder.node).await);
+    let mut inherited = Some(timers::inherited(&holder.node).await);
     let indexes = |effective: &Effective| (effective.committed.index, effective.states.index);
     loop {
         let now = effective.borrow_and_update().clone();
@@ -106,7 +106,7 @@ async fn keep_locks(holder: &Arc<Holder>) {
             acquire(holder, locks.map(|lock| lock.token).max().unwrap_or(0)).await;
             continue;
         };
-        let ages = window_ages.take().unwrap_or_default();
+        let mut running = inherited.take().unwrap_or_default();
         holder.domains.send_if_modified(|domains| {
             // The task of a dropped lock ends when it wakes.
             let mut dropped = Vec::new();
@@ -121,7 +121,7 @@ async fn keep_locks(holder: &Arc<Holder>) {
                         token,
                         ..HeldDomain::default()
                     });
-                    let timers = Timers::resume(ages.get(&id).copied());
+                    let timers = running.remove(&id).unwrap_or_default();
                     tasks.spawn(boxed(automatic::run(
                         holder.clone(),
                         id,

@@ -1,9 +1,10 @@
 //! Ends the states that expire: a freeze, a downtime, and the period in which failovers are
 //! counted.
 //!
-//! The Raft log measures no time, so the leader ends each state with an entry. A new leader starts
-//! a freeze or a downtime again. It counts the period from the last change of the writer, because a
-//! blocked domain may have no writer until the period ends.
+//! The Raft log measures no time, so the leader ends each state with an entry. A new leader takes
+//! the time that has passed from the history of decisions, by the leaders' clocks. It counts the
+//! period from the last change of the writer, because a blocked domain may have no writer until the
+//! period ends.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use quorumsql_config::ServerAddress;
 use quorumsql_store::command::now_ms;
 use quorumsql_store::failover::{DomainRecord, Pause};
 use quorumsql_topology::DomainId;
-use rusqlite::Connection;
+use rusqlite::{Connection, OptionalExtension as _};
 
 use super::entry::DomainChange;
 use super::local::LocalNode;
@@ -22,8 +23,8 @@ use super::local::LocalNode;
 pub(super) struct Timers {
     /// When this leader first saw each timer.
     started: HashMap<Timer, Instant>,
-    /// The part of the window that has passed under earlier leaders.
-    inherited: Duration,
+    /// The part of each timer that has passed under earlier leaders.
+    inherited: HashMap<Timer, Duration>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -63,34 +64,68 @@ fn since_writer_changes(
     Ok(ages)
 }
 
-/// The part of each running window that has passed under earlier leaders. Without a readable
-/// history, the windows start again.
-pub(super) async fn window_ages(node: &LocalNode) -> HashMap<DomainId, Duration> {
-    let states = node.runtime.effective().states.clone();
-    let consensus = node.consensus.clone();
-    if !states.records().any(has_window) {
+/// The time since the entry at `index`. If the history no longer has that decision, the next one that
+/// it has gives a time that is too short, never too long.
+fn since_entry(
+    connection: &Connection,
+    index: u64,
+    now_ms: u64,
+) -> rusqlite::Result<Option<Duration>> {
+    let sql = r#"SELECT proposed_at_unix_ms FROM main.failover_decisions WHERE "index" >= ?1 ORDER BY seq LIMIT 1"#;
+    let mut statement = connection.prepare_cached(sql)?;
+    let began_ms: Option<i64> = statement
+        .query_row([index.cast_signed()], |row| row.get(0))
+        .optional()?;
+    let age = began_ms.and_then(|began_ms| now_ms.checked_sub(began_ms.cast_unsigned()));
+    Ok(age.map(Duration::from_millis))
+}
+
+fn timed_pauses(record: &DomainRecord) -> impl Iterator<Item = &Pause> {
+    let pauses = record.freeze.iter().chain(record.downtimes.values());
+    pauses.filter(|pause| pause.duration_s.is_some())
+}
+
+/// The timers that earlier leaders have left running. Without a readable history, they start again.
+pub(super) async fn inherited(node: &LocalNode) -> HashMap<DomainId, Timers> {
+    let effective = node.runtime.effective();
+    let running: Vec<_> = (effective.committed.domains.iter())
+        .filter_map(|domain| Some((domain.id, effective.states.record(domain.id)?)))
+        .filter(|(_, record)| has_window(record) || timed_pauses(record).next().is_some())
+        .map(|(id, record)| (id, record.clone()))
+        .collect();
+    if running.is_empty() {
         return HashMap::new();
     }
-    let read = move || since_writer_changes(&consensus.reader().ok()?, now_ms()).ok();
-    let ages = quorumsql_tasks::spawn_blocking(read).await.ok().flatten();
-    let mut ages = ages.unwrap_or_default();
-    ages.retain(|id, _| states.record(*id).is_some_and(has_window));
-    ages
+    let consensus = node.consensus.clone();
+    let read = move || resume(&consensus.reader().ok()?, &running, now_ms()).ok();
+    let timers = quorumsql_tasks::spawn_blocking(read).await.ok().flatten();
+    timers.unwrap_or_default()
+}
+
+fn resume(
+    connection: &Connection,
+    domains: &[(DomainId, DomainRecord)],
+    now_ms: u64,
+) -> rusqlite::Result<HashMap<DomainId, Timers>> {
+    let windows = since_writer_changes(connection, now_ms)?;
+    let mut all = HashMap::<_, Timers>::new();
+    for (id, record) in domains {
+        let inherited = &mut all.entry(*id).or_default().inherited;
+        let window = windows.get(id).filter(|_| has_window(record));
+        inherited.extend(window.map(|age| (Timer::Window, *age)));
+        for &Pause { started_index, .. } in timed_pauses(record) {
+            let age = since_entry(connection, started_index, now_ms)?;
+            inherited.extend(age.map(|age| (Timer::Pause(started_index), age)));
+        }
+    }
+    Ok(all)
 }
 
 impl Timers {
-    /// The timers of a new leader, with the domain's entry of [`window_ages`].
-    pub(super) fn resume(window_age: Option<Duration>) -> Self {
-        Self {
-            inherited: window_age.unwrap_or_default(),
-            ..Self::default()
-        }
-    }
-
     /// Gives the next window its full duration.
     pub(super) fn forget_window(&mut self) {
         self.started.remove(&Timer::Window);
-        self.inherited = Duration::ZERO;
+        self.inherited.remove(&Timer::Window);
     }
 
     /// Updates the timers from `record`, and returns the change that ends one expired state.
@@ -122,8 +157,7 @@ impl Timers {
             ));
         }
         if has_window(record) {
-            let left = window.saturating_sub(self.inherited);
-            running.push((Timer::Window, left, DomainChange::EndWindow));
+            running.push((Timer::Window, window, DomainChange::EndWindow));
         } else {
             self.forget_window();
         }
@@ -131,9 +165,13 @@ impl Timers {
             .iter()
             .map(|(timer, ..)| (*timer, self.started.get(timer).copied().unwrap_or(now)))
             .collect();
+        let age = |timer: &Timer| {
+            let inherited = self.inherited.get(timer).copied().unwrap_or_default();
+            now.duration_since(self.started[timer]) + inherited
+        };
         running
             .into_iter()
-            .find(|(timer, duration, _)| now.duration_since(self.started[timer]) >= *duration)
+            .find(|(timer, duration, _)| age(timer) >= *duration)
             .map(|(.., end)| end)
     }
 }
@@ -181,11 +219,12 @@ mod tests {
                 .remove(&id)
         };
         assert_eq!(age_at(49_000), None);
-        let mut timers = Timers::resume(age_at(250_000));
         let record = DomainRecord {
             openings_in_window: 1,
             ..DomainRecord::default()
         };
+        let mut resumed = resume(&connection, &[(id, record.clone())], 250_000).unwrap();
+        let timers = resumed.get_mut(&id).unwrap();
         let start = Instant::now();
         for seconds in [[0, 99, 100], [101, 400, 401]] {
             let ends = seconds.map(|second| {
@@ -194,6 +233,41 @@ mod tests {
             });
             assert_eq!(ends, [false, false, true]);
             timers.forget_window();
+        }
+    }
+
+    #[test]
+    fn a_new_leader_ends_a_freeze_or_a_downtime_on_time() {
+        let connection = Connection::open_in_memory().unwrap();
+        let history = r#"CREATE TABLE failover_decisions
+            (seq, "index", protocol, writer_hostgroup, writers_before, writers_after, proposed_at_unix_ms);
+            INSERT INTO failover_decisions VALUES
+            (1, 7, 'mysql', 10, 'a', 'a', 5000), (2, 9, 'mysql', 10, 'a', 'a', 15000)"#;
+        connection.execute_batch(history).unwrap();
+        let id = DomainId::of_columns("mysql", 10).unwrap();
+        // The history has lost the entry 3, and the last leader's clock is behind.
+        for (started_index, now_ms, left_s) in
+            [(7, 20_000, 5), (9, 20_000, 15), (3, 20_000, 5), (9, 0, 20)]
+        {
+            let pause = Pause {
+                author: String::new(),
+                reason: String::new(),
+                duration_s: Some(20),
+                started_index,
+            };
+            let mut records = [DomainRecord::default(), DomainRecord::default()];
+            records[0].freeze = Some(pause.clone());
+            records[1].downtimes.insert(("db".into(), 1), pause);
+            for record in records {
+                let mut resumed = resume(&connection, &[(id, record.clone())], now_ms).unwrap();
+                let timers = resumed.get_mut(&id).unwrap();
+                let start = Instant::now();
+                let ends = [0, left_s - 1, left_s].map(|second| {
+                    let now = start + Duration::from_secs(second);
+                    timers.expired(&record, WINDOW, now).is_some()
+                });
+                assert_eq!(ends, [false, false, true]);
+            }
         }
     }
 
