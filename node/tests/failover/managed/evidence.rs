@@ -108,6 +108,17 @@ pub(super) async fn a_higher_limit_on_a_standby_is_named(lab: &mut Lab) {
     wait_verified(lab).await;
 }
 
+/// The value is in no setting until the next start, which may be the one after a crash.
+pub(super) async fn a_lowered_limit_on_the_primary_is_named(lab: &Lab) {
+    let writer = &lab[lab.writer];
+    writer.query("ALTER SYSTEM SET max_locks_per_transaction = 32");
+    wait_prepare(lab, "max_locks_per_transaction is lowered to 32").await;
+    wait_rehearsal(lab, &format!("degraded {}", writer.address())).await;
+    writer.query("ALTER SYSTEM RESET max_locks_per_transaction");
+    writer.query("SELECT pg_reload_conf()");
+    wait_verified(lab).await;
+}
+
 /// The replica locks the account after three wrong passwords.
 pub(super) async fn a_refused_user_is_named_and_not_locked(lab: &Lab) {
     let target = lab.replicas()[0];

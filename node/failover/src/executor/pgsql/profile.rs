@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use quorumsql_config::ServerAddress;
+use quorumsql_topology::promotion::{Harm, Obstacle};
 use quorumsql_wire::sql::quote::pgsql_string;
 
 use super::Pgsql;
@@ -25,8 +26,21 @@ const STATE: &str = "SELECT session_user AS role, pg_is_in_recovery() AS in_reco
 
 /// The settings that a standby needs at least as high as its primary. Otherwise its replay stops
 /// (`CheckRequiredParameterValues` in `xlog.c`).
-const LIMITS: &str = "SELECT name, setting, source FROM pg_settings WHERE name IN ('max_connections', \
-    'max_locks_per_transaction', 'max_prepared_transactions', 'max_wal_senders', 'max_worker_processes')";
+const LIMITS: &str = "SELECT name, setting, source, pending_restart FROM pg_settings \
+    WHERE name IN ('max_connections', 'max_locks_per_transaction', 'max_prepared_transactions', \
+    'max_wal_senders', 'max_worker_processes')";
+
+/// Continues [`LIMITS`] as `limits`, with the value that a file has for the next start. Only a
+/// superuser may read `pg_file_settings`, and the executor reads no file outside the data directory.
+/// `postgresql.conf` counts only if no included file is known to override it.
+const STORED_LIMITS: &str = r"SELECT name, (SELECT found[1]
+    FROM (VALUES (1, 'postgresql.conf'), (2, 'postgresql.auto.conf')) AS files (rank, file),
+    regexp_matches(encode(pg_read_binary_file(file, 0, 1048576, true), 'escape'),
+    '^[ \t]*' || name || '[ \t=]+''?(\d+)', 'gin') WITH ORDINALITY AS line (found, number)
+    WHERE rank = 2 OR (own.pending_restart OR sourcefile = current_setting('config_file'))
+    AND current_setting('config_file') = current_setting('data_directory') || '/' || file
+    ORDER BY rank DESC, number DESC LIMIT 1) AS stored
+    FROM limits JOIN pg_settings AS own USING (name)";
 
 const STANDBYS: &str =
     "SELECT application_name, host(client_addr) AS address FROM pg_stat_replication";
@@ -63,6 +77,8 @@ struct Limit {
     value: u64,
     /// The command line overrides `ALTER SYSTEM`.
     is_on_command_line: bool,
+    /// The value from the next start on; `None` if it was changed in a file that cannot be read.
+    next: Option<u64>,
 }
 
 /// The contents of `pg_hba.conf`. The server shows the file, not the rules in force (manual,
@@ -205,11 +221,23 @@ impl Pgsql {
     }
 
     async fn limits(&mut self) -> Result<Vec<Limit>, ExecutorError> {
+        let sql = format!("WITH limits AS ({LIMITS}) {STORED_LIMITS}");
+        let stored = self.connection.rows_if_allowed(&sql).await?;
         let limit = |row: &Row| {
+            let name = row.text("name");
+            let value = row.number("setting")?;
+            let is_on_command_line = row.text("source") == "command line";
+            let stored = stored.iter().find(|other| other.text("name") == name);
+            let next = match stored.and_then(|stored| stored.number("stored").ok()) {
+                _ if is_on_command_line => Some(value),
+                Some(stored) if stored != value => Some(stored),
+                _ => (!row.is_on("pending_restart")).then_some(value),
+            };
             Ok(Limit {
-                name: row.text("name").into(),
-                value: row.number("setting")?,
-                is_on_command_line: row.text("source") == "command line",
+                name: name.into(),
+                value,
+                is_on_command_line,
+                next,
             })
         };
         let rows = self.connection.rows(LIMITS).await?;
@@ -257,6 +285,7 @@ fn judge_limits(pair: &mut Pair<'_, Facts>) {
             continue;
         };
         if limit.value >= needed {
+            judge_next_start(pair, limit, needed);
             continue;
         }
         // Raising the value on the primary first would stop the standbys with a lower one.
@@ -274,6 +303,27 @@ fn judge_limits(pair: &mut Pair<'_, Facts>) {
         let fault = format!("its {name} is {}, less than {needed}", limit.value);
         pair.cannot_follow(follower.address, &fault, remedy);
     }
+}
+
+/// Judges the value that the follower gets at its next start, which a former primary needs to rejoin.
+fn judge_next_start(pair: &mut Pair<'_, Facts>, limit: &Limit, needed: u64) {
+    let name = &limit.name;
+    let candidate = pair.candidate.address;
+    let follower = pair.follower.address;
+    let change = match limit.next {
+        Some(next) if next >= needed => return,
+        Some(next) => format!("its {name} is lowered to {next} at its next start, so"),
+        None => format!("its {name} changes at its next start; if it is lowered,"),
+    };
+    pair.fitness.obstacles.push(Obstacle {
+        harm: Harm::Endangers(follower.clone()),
+        server: follower.clone(),
+        problem: format!("{change} it could not start as a standby of {candidate}, which has {needed}"),
+        remedy: format!(
+            "set it back to {}, or finish the change: to lower it, restart the primary first and then the standbys, and to raise it, the standbys first",
+            limit.value
+        ),
+    });
 }
 
 /// The transports that a standby can try. With `allow` and `prefer`, libpq tries the other
