@@ -43,6 +43,8 @@ pub struct Memory {
     pub(super) failures: BTreeMap<ServerAddress, String>,
     /// The inspections of the last round.
     pub(super) earlier: Inspections,
+    /// The last round of upkeep in which a synchronous replica answered, or none was listed.
+    pub(super) acker_answered_at: Option<Instant>,
     pub(super) last_primary: Option<super::errant::LastPrimary>,
     pub(super) confirmations: super::doubt::Confirmations,
     /// The domain must not become protected in this round.

@@ -159,6 +159,21 @@ fn with_one_copy_commits_go_on_only_after_the_log_says_unprotected() {
 }
 
 #[test]
+fn the_wait_for_a_lost_host_counts_towards_the_stall() {
+    for protocol in [Mysql, Pgsql] {
+        for (waited_s, is_unprotected) in [(0, false), (3, true)] {
+            let mut cluster = protected(protocol, 2, 1);
+            cluster.servers.crash(1);
+            cluster.unreached.insert(1);
+            cluster.interrupt();
+            cluster.now += std::time::Duration::from_secs(waited_s);
+            cluster.pass(1);
+            assert_eq!(cluster.state.promotion.protected, !is_unprotected);
+        }
+    }
+}
+
+#[test]
 fn a_freeze_stops_all_but_an_operators_promotion() {
     let mut cluster = protected(Pgsql, 3, 2);
     cluster.state.frozen = true;

@@ -84,6 +84,20 @@ pub(super) fn is_stalled(own: &Inspection, writer: &ServerAddress, memory: &Memo
     own.waiting != Waiting::Off && (own.confirmers == 0 || own.commits_wait && is_still)
 }
 
+/// How long all synchronous replicas have been lost, if commits may go on without them. A round that
+/// waits for a lost host sees the writer's stall seconds late, and that time must count too.
+fn silence_of_ackers(situation: &Situation<'_>, memory: &mut Memory) -> Duration {
+    let ackers = &situation.promotion().ackers;
+    if ackers.is_empty() || ackers.iter().any(|acker| situation.answer(acker).is_some()) {
+        memory.acker_answered_at = Some(situation.now);
+    }
+    let are_down = (ackers.iter()).all(|acker| situation.is(acker, |seen| seen.is_down));
+    match memory.acker_answered_at {
+        Some(at) if are_down && situation.domain.policy.min_copies < 2 => situation.now - at,
+        _ => Duration::ZERO,
+    }
+}
+
 /// Whether a standby has followed `writer` ever since it was seen to stream the writer's WAL. If
 /// it streams no more, it has lost its access, and has not diverged. A diverged standby also
 /// connects for a moment, so the connection alone proves nothing.
@@ -116,8 +130,9 @@ impl<'a> Upkeep<'a> {
         let promotion = situation.promotion();
         let now = situation.now;
         let timeout = situation.timeout;
+        let silence = silence_of_ackers(situation, memory);
         let stall = if is_stalled(own, writer, memory) {
-            memory.note(writer, Topic::Stalled, now)
+            memory.note(writer, Topic::Stalled, now).max(silence)
         } else {
             Duration::ZERO
         };
