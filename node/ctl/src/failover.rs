@@ -155,7 +155,7 @@ pub(super) async fn run(
         }
         FailoverVerb::Change(verb) => {
             let client = match verb {
-                ChangeVerb::Switchover(_)
+                ChangeVerb::Switchover { .. }
                 | ChangeVerb::Promote { .. }
                 | ChangeVerb::Cutover { .. }
                 | ChangeVerb::Abort(_) => patient_client().await?,
@@ -193,11 +193,23 @@ async fn change(
     };
     let seconds = |span: Span| u32::try_from(span.as_secs()).unwrap_or(u32::MAX);
     let result = match verb {
-        ChangeVerb::Switchover(target) => client.switchover(of_server(target)).await,
-        ChangeVerb::Promote { target, force } => {
+        ChangeVerb::Switchover { target, accept } => {
+            client
+                .switchover(ChangeRequest {
+                    accept: accept.clone(),
+                    ..of_server(target)
+                })
+                .await
+        }
+        ChangeVerb::Promote {
+            target,
+            force,
+            accept,
+        } => {
             client
                 .promote(ChangeRequest {
                     force: *force,
+                    accept: accept.clone(),
                     ..of_server(target)
                 })
                 .await

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_proto::admin::{Alert, CutoverFinding, Plan, ServerVerdict, UpgradeFacts};
 use quorumsql_topology::cutover::{Cause, Failure};
+use quorumsql_topology::promotion::Leftover;
 use serde::{Deserialize, Serialize};
 
 /// A request to the leader. Domains are identified by their display names.
@@ -35,10 +36,15 @@ pub(crate) enum HolderRequest {
 pub(crate) enum Action {
     Switchover {
         server: String,
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        accept: BTreeSet<Leftover>,
     },
     Promote {
         server: String,
         force: bool,
+        /// Counts if the primary works, so that the promotion is a switchover.
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        accept: BTreeSet<Leftover>,
     },
     Freeze {
         duration_s: Option<u32>,
@@ -84,7 +90,7 @@ impl Action {
     /// The server that the action concerns.
     pub(crate) fn server(&self) -> Option<&str> {
         match self {
-            Self::Switchover { server }
+            Self::Switchover { server, .. }
             | Self::Cutover { server, .. }
             | Self::Promote { server, .. }
             | Self::Quarantine { server }

@@ -177,7 +177,7 @@ words! {
         Offline = "offline",
         /// Out of use because the server's data may differ from the writer's.
         Quarantined = "quarantined",
-        /// Out of use until the server's health has been checked.
+        /// Out of use until the server has passed its checks.
         Excluded = "excluded",
     }
 }
@@ -228,6 +228,8 @@ words! {
         /// The executor keeps the domain protected.
         Upkeep = "upkeep",
         Cutover = "cutover",
+        /// From feature level 11.
+        Collation = "collation",
     }
 }
 
@@ -273,6 +275,9 @@ impl Reason {
             Self::WentBack => "it was the primary, and its replacement was given up",
             Self::Upkeep => "the replicas that confirm commits have changed",
             Self::Cutover => "an operator asked for a cutover",
+            Self::Collation => {
+                "it sorts text in another order than its indexes, so its reads could miss rows"
+            }
         }
     }
 }

@@ -41,7 +41,7 @@ const MEANINGS = {
     backup: "could take over the writes",
     offline: "out of use until its fault is over",
     quarantined: "out of use, because its data may differ or an operator said so",
-    excluded: "not in use until it has been checked",
+    excluded: "not in use until it has passed its checks",
     latched: "never becomes the primary by itself, even if no other server is writable",
   },
   status: {

@@ -32,8 +32,14 @@ pub(crate) enum Subject {
 
 /// Each verb with its usual clauses, for error messages.
 const SYNTAX: [(Verb, &str); 15] = [
-    (Verb::Switchover, "HOSTGROUP n TO 'host:port'"),
-    (Verb::Promote, "'host:port' IN HOSTGROUP n [FORCE]"),
+    (
+        Verb::Switchover,
+        "HOSTGROUP n TO 'host:port' [ACCEPT 'cause']",
+    ),
+    (
+        Verb::Promote,
+        "'host:port' IN HOSTGROUP n [ACCEPT 'cause'] [FORCE]",
+    ),
     (
         Verb::Cutover,
         "HOSTGROUP n TO 'host:port' [ACCEPT 'cause,cause']",
@@ -363,6 +369,10 @@ mod tests {
             ),
             (
                 "FAILOVER SWITCHOVER HOSTGROUP 1 TO 'a:1' ACCEPT 'types'",
+                "`types` is not one of unlogged, events",
+            ),
+            (
+                "FAILOVER ABORT HOSTGROUP 1 ACCEPT 'events'",
                 "takes no ACCEPT",
             ),
             (

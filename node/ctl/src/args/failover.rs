@@ -81,7 +81,7 @@ impl FailoverVerb {
             return matches!(self, Self::Prepare { .. } | Self::Scripts(_));
         };
         match verb {
-            ChangeVerb::Switchover(_)
+            ChangeVerb::Switchover { .. }
             | ChangeVerb::Promote { .. }
             | ChangeVerb::Cutover { .. }
             | ChangeVerb::Abort(_)
@@ -134,7 +134,13 @@ pub enum ChangeVerb {
     /// Makes a server the primary, as planned work.
     ///
     /// With automatic failover, the cluster promotes the server. Otherwise the server must be writable.
-    Switchover(ServerArgs),
+    Switchover {
+        #[command(flatten)]
+        target: ServerArgs,
+        /// Accepts that a switchover empties unlogged tables (`unlogged`), or leaves scheduled events behind (`events`).
+        #[arg(long, value_name = "CAUSES", value_delimiter = ',')]
+        accept: Vec<String>,
+    },
     /// Names the primary, as after a failure.
     ///
     /// Only automatic failover promotes the server in the database.
@@ -144,6 +150,9 @@ pub enum ChangeVerb {
         /// Also when the server lacks transactions, is quarantined, or is not the only writable one. May lose acknowledged writes.
         #[arg(long)]
         force: bool,
+        /// Accepts that a switchover empties unlogged tables (`unlogged`), or leaves scheduled events behind (`events`).
+        #[arg(long, value_name = "CAUSES", value_delimiter = ',')]
+        accept: Vec<String>,
     },
     /// Moves a domain to servers that replicate it logically.
     Cutover {

@@ -34,19 +34,19 @@ use futures::FutureExt as _;
 use futures::future::join_all;
 use quorumsql_config::ServerAddress;
 use quorumsql_servers::probe::ProbeConnector;
-use quorumsql_store::failover::FROZEN_POSITION_LEVEL;
-use quorumsql_topology::DomainId;
+use quorumsql_store::failover::{COLLATION_LEVEL, FROZEN_POSITION_LEVEL};
 use quorumsql_topology::cutover as rules;
 use quorumsql_topology::decide::{Action, Decision, Plan};
 use quorumsql_topology::promotion::{self, Inspections, Memory, Operation, Sighting, Step, Work};
+use quorumsql_topology::{DomainId, Reason};
 
 use self::cutover::{Drain, Sides};
 pub use self::grants::{grants, pg_hba_grants, pg_hba_line, slot_grant};
 pub use self::marks::claim_query;
 pub(crate) use self::pgsql::standby_name;
 pub use self::pgsql::weak_default;
-pub(crate) use self::prepare::problems;
 pub use self::prepare::{lacks, setting_lacks};
+pub(crate) use self::prepare::{problems, scheduled_events};
 use self::server::Server;
 use self::sessions::Sessions;
 pub(crate) use self::tasks::Executors;
@@ -220,7 +220,7 @@ impl<S: Server> Executor<'_, S> {
         }
         let Some(work) = promotion
             .work
-            .filter(|work| !self.is_frozen_out(view, work))
+            .filter(|work| !self.is_frozen_out(view, work) && !self.needs_upgrade(work))
         else {
             tokio::select! {
                 () = self.pause(view) => {}
@@ -264,6 +264,12 @@ impl<S: Server> Executor<'_, S> {
         is_note
             && view.state.frozen
             && self.holder.node.consensus.schema().version < FROZEN_POSITION_LEVEL
+    }
+
+    /// Whether the entry has a reason that a member of an earlier build could not read.
+    fn needs_upgrade(&self, work: &Work) -> bool {
+        (work.entry.as_ref()).is_some_and(|entry| entry.reason == Reason::Collation)
+            && self.holder.node.consensus.schema().version < COLLATION_LEVEL
     }
 
     fn show(&self, findings: Findings) {

@@ -1,6 +1,8 @@
 //! `FAILOVER PREPARE`: the grants and settings that each server is missing, as this node sees them.
 //! The command needs no leader, and changes nothing.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use quorumsql_config::{ProbeAccount, Protocol, ServerAddress};
 use quorumsql_dataplane::DataPlane;
@@ -14,10 +16,14 @@ use tokio::sync::oneshot;
 
 use super::connection::Connection;
 use super::error::ExecutorError;
-use super::mysql::Mysql;
+use super::marks::MYSQL_NAMED;
+use super::mysql::{Events, Mysql};
 use super::pgsql::{Pgsql, requirements};
 use super::server::{Login, Monitor, Server as _, TIMEOUTS_IF_FAR};
 use super::sessions::within;
+
+/// The longest wait for one account's answer about scheduled events.
+const EVENTS_TIME: Duration = Duration::from_secs(2);
 
 /// The executor's current login for `server`.
 pub(super) fn login(
@@ -174,6 +180,38 @@ pub(crate) async fn problems(
     answered
         .await
         .map_err(|_| "the check has failed; see this node's log".into())
+}
+
+/// The problem with the scheduled events that a switchover would leave on `writer`. The server is
+/// asked anew, because an operator may just have stopped its scheduler. A writer that does not answer
+/// gives no evidence, and its switchover fails for that reason.
+pub(crate) async fn scheduled_events(
+    dataplane: &DataPlane,
+    effective: &Effective,
+    id: DomainId,
+    writer: &ServerAddress,
+) -> Option<String> {
+    let login = login(effective, id, writer).ok()?;
+    let monitor = dataplane.config().side(id.protocol).monitor.clone();
+    let thread = dataplane.start_executor().ok()?;
+    let (answer, answered) = oneshot::channel();
+    thread.spawn(async move |connector| {
+        let mut events = None;
+        for account in monitor.as_deref().into_iter().chain([&login.account]) {
+            let read = async {
+                let probe = connector.connect(&login.server, account).await?;
+                let mut connection = Connection::new(probe, "DO 0").with_mark(MYSQL_NAMED);
+                Events::read(&mut connection).await
+            };
+            events = within(EVENTS_TIME, read).await.ok().or(events);
+            if events.is_some_and(|events| events != Events::Hidden) {
+                break;
+            }
+        }
+        let _ = answer.send(events);
+    });
+    let problem = answered.await.ok()??.problem()?;
+    Some(format!("{writer}: {problem}"))
 }
 
 /// The problems of one server, with their remedies. The check gets a second try, because the

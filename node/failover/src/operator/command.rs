@@ -5,6 +5,7 @@ use std::mem::take;
 
 use quorumsql_proto::admin::ChangeRequest;
 use quorumsql_topology::cutover::{Cause, Level};
+use quorumsql_topology::promotion::Leftover;
 use quorumsql_topology::words;
 
 use super::selector::Selector;
@@ -119,10 +120,14 @@ fn take_effect(verb: Verb, arguments: &mut ChangeRequest) -> Result<Effect, Stri
     let mut server =
         || address(&take(&mut arguments.server)).ok_or("needs a server as 'host:port'");
     Ok(Effect::Decision(match verb {
-        Verb::Switchover => Action::Switchover { server: server()? },
+        Verb::Switchover => Action::Switchover {
+            server: server()?,
+            accept: leftovers(&take(&mut arguments.accept))?,
+        },
         Verb::Promote => Action::Promote {
             server: server()?,
             force: take(&mut arguments.force),
+            accept: leftovers(&take(&mut arguments.accept))?,
         },
         Verb::Freeze => Action::Freeze {
             duration_s: arguments.duration_s.take(),
@@ -151,7 +156,15 @@ fn take_effect(verb: Verb, arguments: &mut ChangeRequest) -> Result<Effect, Stri
     }))
 }
 
-/// Parses the causes after `ACCEPT`.
+/// Parses the words after a switchover's `ACCEPT`.
+fn leftovers(words: &[String]) -> Result<BTreeSet<Leftover>, String> {
+    let words = words.iter().map(|word| word.trim());
+    let parsed = words.filter(|word| !word.is_empty()).map(str::parse);
+    let parsed: Result<_, String> = parsed.collect();
+    parsed.map_err(|why| format!("cannot accept that: {why}"))
+}
+
+/// Parses the causes after a cutover's `ACCEPT`.
 fn accepted(words: &[String]) -> Result<BTreeSet<Cause>, String> {
     let known = Cause::ACCEPTABLE.map(Cause::as_str).join(", ");
     let parse = |word: &str| match word.parse::<Cause>() {

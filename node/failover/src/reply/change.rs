@@ -4,6 +4,7 @@ use quorumsql_config::ServerAddress;
 use quorumsql_proto::admin::{Decision, Plan, ServerPlan};
 use quorumsql_topology::decide::{self, Refusal, RoleRequest};
 use quorumsql_topology::management::Management;
+use quorumsql_topology::promotion;
 use serde_json::{Value, json};
 
 use super::report::{dry_run, left_behind, plan_header};
@@ -29,6 +30,8 @@ pub(super) async fn carry_out(turn: DecisionTurn<'_>, order: &ChangeOrder) -> Re
     }
     options.check_version(turn.view().state.role_version)?;
     let (step, mut plan) = prepare(turn.view(), action, options.reason.clone())?;
+    let shortage = lost_failover(turn.view(), action).map(|text| format!(". Warning: {text}"));
+    plan.summary.extend(shortage);
     let mut evidence = evidence(order, &plan);
     if plan.action == decide::Action::Drain.as_str() {
         let warnings = left_behind(turn.view());
@@ -55,6 +58,17 @@ pub(super) async fn carry_out(turn: DecisionTurn<'_>, order: &ChangeOrder) -> Re
         }
         CommandStep::Other(change) => Outcome::Committed(turn.commit(change, &author).await?.id),
     })
+}
+
+/// The warning for a command that takes out a replica which a failover needs.
+fn lost_failover(view: &DomainView, action: &Action) -> Option<String> {
+    let (Action::Downtime { server, .. } | Action::Quarantine { server }) = action else {
+        return None;
+    };
+    // Both commands bar the replica from a promotion.
+    let mut after = view.state.clone();
+    after.downtimes.insert(member(view, server).ok()?);
+    promotion::lost_failover((&view.domain, &view.state), (&view.domain, &after))
 }
 
 pub(super) fn author(order: &ChangeOrder, evidence: Value) -> Author {
@@ -152,10 +166,10 @@ fn prepare(
         Action::Release { server } if rebuild::is_withdrawable(view, &member(server)?) => {
             rebuilds(server, (None, "has no order to rebuild any more"))
         }
-        Action::Switchover { server } => roles(RoleRequest::Switchover {
+        Action::Switchover { server, .. } => roles(RoleRequest::Switchover {
             server: member(server)?,
         }),
-        Action::Promote { server, force } => roles(RoleRequest::Promote {
+        Action::Promote { server, force, .. } => roles(RoleRequest::Promote {
             server: member(server)?,
             force: *force,
         }),

@@ -1,10 +1,11 @@
 //! The leader's answers to operators' commands. `report` shows the leader's view, and `change`
-//! commits. `cutover` and `comparison` run the checks that take too long for a turn.
+//! commits. `switchover`, `cutover` and `comparison` run the checks that take too long for a turn.
 
 mod change;
 mod comparison;
 mod cutover;
 mod report;
+mod switchover;
 mod upgrade;
 
 use std::sync::Arc;
@@ -114,11 +115,15 @@ pub(super) async fn carry_out(holder: &Arc<Holder>, request: HolderRequest) -> R
             if let Action::Cutover { server, accept } = &order.action {
                 return cutover::begin(holder, id, &order, server, accept).await;
             }
-            if matches!(
-                order.action,
-                Action::Switchover { .. } | Action::Promote { force: false, .. }
-            ) {
+            if let Action::Switchover { server, accept }
+            | Action::Promote {
+                server,
+                force: false,
+                accept,
+            } = &order.action
+            {
                 verify(holder, id).await;
+                switchover::check_leftovers(holder, id, &order.action, server, accept).await?;
             }
             change::carry_out(holder.turn(id).await?, &order).await?
         }

@@ -5,7 +5,7 @@ use quorumsql_harness::installed::{conda_prefix, postgres_programs};
 use quorumsql_harness::servers::{ManagedServer, Product};
 
 use super::lab::{Lab, PATIENT_MS};
-use super::rehearsal::{wait_prepare, wait_rehearsal};
+use super::rehearsal::{ctl, wait_prepare, wait_rehearsal};
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn lossy_settings_end_the_protection_but_no_writes() {
@@ -81,7 +81,10 @@ async fn a_standby_with_other_collations_is_not_promoted() {
     lab[0].query("CREATE DATABASE icu TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'en'");
     wait_prepare(&lab, "its default collation").await;
     lab.wait_protected(&[2]).await;
+    let port = lab[1].port();
+    lab.cluster.wait_role(port, "excluded collation").await;
     lab[0].query("DROP DATABASE icu");
+    lab.cluster.wait_role(port, "reader follow_database").await;
     lab.wait_protected(&[1, 2]).await;
 
     lab.set_policy("min_copies = 2").await;
@@ -89,6 +92,10 @@ async fn a_standby_with_other_collations_is_not_promoted() {
     wait_prepare(&lab, "en-x-icu").await;
     wait_rehearsal(&lab, &format!("refused {}", lab[1].address())).await;
     lab.assert_refused(lab.switchover_to(1), "en-x-icu").await;
+    let reads = format!(
+        "SELECT COUNT(*) FROM runtime_pgsql_servers WHERE port = {port} AND status = 'ONLINE'"
+    );
+    lab.cluster.wait(&reads, "0").await;
 
     // An orderly shutdown leaves both standbys at one position. The standby without ICU
     // confirms the new writer's commits, but protects nothing.
@@ -134,6 +141,17 @@ async fn a_standby_that_cannot_run_the_database_ranks_last() {
     lab[0].query("CREATE UNLOGGED TABLE scratch (k int)");
     wait_prepare(&lab, "public.scratch in the database demo").await;
     wait_rehearsal(&lab, "ready").await;
+    lab.assert_refused(lab.switchover_to(1), "say ACCEPT 'unlogged'")
+        .await;
+    let accepted = format!(
+        "failover switchover {} --accept unlogged --dry-run",
+        lab[1].address()
+    );
+    let answer = ctl(&lab, &accepted);
+    assert!(
+        answer.contains("Warning") && !answer.contains("refused"),
+        "{answer}"
+    );
 
     // The name of the library leads to a file in the data directory, which does not replicate.
     for server in [0, 2] {

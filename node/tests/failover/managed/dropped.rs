@@ -72,7 +72,11 @@ pub(super) async fn connection_settings_are_named_until_they_are_kept(lab: &mut 
     lab.set_policy("min_copies = 2").await;
     lab.wait_whole().await;
     wait_prepare(lab, &format!("put {setting} into")).await;
-    let dry_run = format!("{} DRY RUN", lab.switchover_to(target));
+    for command in [lab.switchover_to(target), lab.promote(target)] {
+        lab.assert_refused(command, "say ACCEPT 'events'").await;
+    }
+    let switchover = format!("{} ACCEPT 'events'", lab.switchover_to(target));
+    let dry_run = format!("{switchover} DRY RUN");
     let is_named = |answer: &str| answer.contains(setting);
     (lab.cluster.wait_node(1, &dry_run, setting, is_named)).await;
 
@@ -104,8 +108,13 @@ pub(super) async fn connection_settings_are_named_until_they_are_kept(lab: &mut 
 /// Leaves a former MariaDB primary with extra commits from a scheduled event.
 pub(super) async fn a_running_event_scheduler_is_named(lab: &mut Lab) {
     let [old, target, _] = lab.roles();
+    // A scheduler without events, as MySQL has by default, refuses nothing.
+    lab[old].query("SET GLOBAL event_scheduler = ON");
+    let plain = format!("{} DRY RUN", lab.switchover_to(target));
+    let is_planned = |answer: &str| answer.contains("dry_run");
+    (lab.cluster.wait_node(1, &plain, "a plan", is_planned)).await;
     lab[old].query(
-        "CREATE TABLE ticks (server INT); SET GLOBAL event_scheduler = ON; \
+        "CREATE TABLE ticks (server INT); \
          CREATE EVENT tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO ticks VALUES (@@server_id)",
     );
     let named = "the event scheduler runs, and its events do not move";
@@ -115,7 +124,7 @@ pub(super) async fn a_running_event_scheduler_is_named(lab: &mut Lab) {
     (lab.cluster.wait_node(1, &dry_run, named, is_named)).await;
     wait_rehearsal(lab, "ready").await;
 
-    let answer = lab.cluster.ask(&lab.switchover_to(target)).await;
+    let answer = lab.cluster.ask(&switchover).await;
     assert!(answer.contains(" open ") && is_named(&answer), "{answer}");
     lab.wait_writer(&[target]).await;
     if lab.product == Product::MariaDb {

@@ -30,6 +30,8 @@ async fn postgresql_is_rehearsed_and_drops_nothing_silently() {
     stage!(dropped::a_standby_keeps_its_settings_at_the_handover(&lab).await);
     stage!(evidence::access_rules_are_checked(&lab).await);
     step!(evidence::a_higher_limit_on_a_standby_is_named(&mut lab).await);
+    step!(evidence::a_lowered_limit_on_the_primary_is_named(&lab).await);
+    step!(a_drain_that_ends_failovers_is_named_beforehand(&lab).await);
     step!(a_busy_domain_is_ready(&mut lab).await);
     step!(dropped::connection_settings_are_named_until_they_are_kept(&mut lab).await);
     step!(a_lost_replica_is_named(&mut lab).await);
@@ -91,6 +93,34 @@ async fn a_busy_domain_is_ready(lab: &mut Lab) {
 }
 
 /// `protected` stays 1, but no replica would be left to confirm the commits of the next writer.
+async fn a_drain_that_ends_failovers_is_named_beforehand(lab: &Lab) {
+    let replica = &lab[lab.replicas()[0]];
+    let warning = format!("without {}, no failover is possible", replica.address());
+    // The console sends the same statements.
+    let trial = format!(
+        "BEGIN; UPDATE pgsql_servers SET status = 'OFFLINE_SOFT' WHERE port = {}; \
+         LOAD PGSQL SERVERS TO RUNTIME DRY RUN; ROLLBACK",
+        replica.port()
+    );
+    let drain = || {
+        let mut ctl = lab.cluster.demo.ctl(1);
+        let output = ctl.args(["sql", "-e", &trial]).output().expect("ctl runs");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8")
+    };
+    let downtime = format!(
+        "failover downtime {} --for 1h --reason x --dry-run",
+        replica.address()
+    );
+    for (policy, is_needed) in [("min_copies = 1", false), ("min_copies = 2", true)] {
+        lab.set_policy(policy).await;
+        lab.wait_protected(&lab.replicas()).await;
+        for answer in [drain(), ctl(lab, &downtime)] {
+            assert_eq!(answer.contains(&warning), is_needed, "{answer}");
+        }
+    }
+}
+
 async fn a_lost_replica_is_named(lab: &mut Lab) {
     let [_, left, lost] = lab.roles();
     lab.servers[lost].kill();

@@ -7,7 +7,7 @@ use super::memory::Topic;
 use super::plan::Witness;
 use super::server::{DraftServer, writable};
 use super::{machines, overrides};
-use crate::promotion::SWITCHED_OVER;
+use crate::promotion::{MISORDERED, SWITCHED_OVER};
 use crate::proof::{self, Doubt};
 use crate::verdict::Verdict;
 use crate::{Position, Reason, Role, ServerFacts};
@@ -109,6 +109,10 @@ fn assign_read_only(draft: &mut Draft<'_>, at: usize) {
     let server = draft.servers[at];
     if draft.shares_storage(at) {
         return let_read(draft, at);
+    }
+    // Only the executor can tell when the collations are equal again.
+    if server.after == MISORDERED && draft.domain.is_managed() {
+        return;
     }
     if server.member.is_discovered
         && server.after.role == Role::Excluded

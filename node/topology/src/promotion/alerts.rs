@@ -306,7 +306,11 @@ pub(super) fn of_hindrance(
                 (!awaited.is_empty()).then(|| format!("bring back {}", awaited.join(" or ")));
             let repair = (server.as_ref())
                 .and_then(|server| relay_logs::repair(server, situation.answer(server)?));
-            let remedies: Vec<_> = comeback.into_iter().chain(repair).collect();
+            // The refusal may name only one of the drained replicas, or none.
+            let drained = (situation.domain.members.iter())
+                .filter(|member| member.disabled && Some(&member.address) != old)
+                .map(|member| format!("set the drained replica {} ONLINE", member.address));
+            let remedies: Vec<_> = drained.chain(comeback).chain(repair).collect();
             let advice = if remedies.is_empty() {
                 String::new()
             } else {

@@ -311,7 +311,14 @@ fn lack_of_ackers(situation: &Situation<'_>, target: &ServerAddress) -> Hindranc
             return Hindrance::Refused(Some(server.clone()), format!("{text}; {server} {errant}"));
         }
     }
-    Hindrance::Refused(others.first().map(|server| (*server).clone()), text)
+    let withdrawn = (others.iter()).find_map(|server| Some((server, situation.objection(server)?)));
+    match withdrawn {
+        Some((&server, objection)) => Hindrance::Refused(
+            Some(server.clone()),
+            format!("{text}; {server} {objection}"),
+        ),
+        None => Hindrance::Refused(others.first().map(|server| (*server).clone()), text),
+    }
 }
 
 /// The writes that a forced promotion of `target` would lose, as a clause.

@@ -2,10 +2,17 @@
 //! setting lets the replica drop changes, or the replica sorts text in another order than its indexes.
 //!
 //! Such a replica still follows the writer, and confirms commits while `min_copies` needs it, so a
-//! defect stops no write. `FORCE` promotes the replica anyway.
+//! defect stops no write. `FORCE` promotes the replica anyway. A replica with another order also
+//! serves no reads, because a search in an index can miss rows there.
 
 use super::rehearsal::{Cause, Effect, Problem};
-use super::{Inspection, Lack, LackKind, Situation};
+use super::situation::entry;
+use super::{Entry, Inspection, Lack, LackKind, Situation};
+use crate::decide::Action;
+use crate::{Assignment, Reason, Role};
+
+/// The role of a replica that sorts text in another order than its indexes.
+pub const MISORDERED: Assignment = Assignment::new(Role::Excluded, Reason::Collation);
 
 /// The comparison of a PostgreSQL server's collations with those that its indexes were built with.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -54,6 +61,36 @@ impl Inspection {
     pub(super) fn has_passed_checks(&self) -> bool {
         self.defect().is_none() && self.fitness.collations.order != SortOrder::Pending
     }
+}
+
+/// The entry that takes a replica with another order out of the readers, or brings back one that has
+/// been repaired. A comparison without a result changes nothing.
+pub(super) fn place_readers(situation: &Situation<'_>) -> Option<Entry> {
+    let state = situation.state;
+    let is_settled = state.is_managed(situation.domain) && state.promotion.step.is_none();
+    if !is_settled || !situation.is_automatic() {
+        return None;
+    }
+    situation.answers().find_map(|(server, own)| {
+        let before = *state.roles.get(server)?;
+        let (role, change) = match own.fitness.collations.order {
+            SortOrder::Differs if before.role == Role::Reader => (
+                MISORDERED,
+                format!("serves no reads: {}", Reason::Collation.explanation()),
+            ),
+            SortOrder::Same if before == MISORDERED && !own.is_writable => (
+                Assignment::new(Role::Reader, Reason::FollowDatabase),
+                "sorts text as the primary does, and serves reads again".into(),
+            ),
+            _ => return None,
+        };
+        let summary = format!("{server} {change}");
+        let promotion = state.promotion.clone();
+        Some(Entry {
+            roles: vec![(server.clone(), role)],
+            ..entry(Action::Place, Reason::Collation, summary, promotion)
+        })
+    })
 }
 
 /// The rehearsal's problems for collations. The rehearsed choice reports a refusal separately.

@@ -49,6 +49,7 @@ mod repeats;
 mod request;
 mod situation;
 mod slots;
+mod spares;
 mod state;
 mod statements;
 mod steps;
@@ -65,7 +66,7 @@ mod zones;
 
 pub use self::blockers::{Blocker, Hold};
 pub use self::bystanders::is_skipped;
-pub use self::defects::{Collations, SortOrder};
+pub use self::defects::{Collations, MISORDERED, SortOrder};
 pub use self::diagnosis::{
     DIVERGED, Diagnoses, Diagnosis, ReplicaFault, Upstream, diagnose, explain_alerts,
 };
@@ -74,10 +75,11 @@ pub use self::exposure::{Exposure, FileTrial};
 pub use self::fitness::{Fitness, Harm, Obstacle};
 pub use self::loss::needs_write_probe;
 pub use self::memory::Memory;
-pub use self::rehearsal::{Cause, Effect, Problem, Rehearsal, ZoneLoss};
+pub use self::rehearsal::{Cause, Effect, Leftover, Problem, Rehearsal, ZoneLoss};
 pub use self::request::{request, takes};
 pub use self::situation::{Sighting, Sightings, Situation, sightings};
 pub use self::slots::{Slot, SlotChange, SlotKind, Slots, UsedSlot};
+pub use self::spares::lost_failover;
 pub use self::statements::{LongStatement, SLOW_DRAIN};
 pub use self::storage::{Log, PendingFlush, advice_for_stall};
 pub use self::testimony::{
@@ -147,8 +149,13 @@ pub fn next(situation: &Situation<'_>, memory: &mut Memory) -> Next {
     // Not even a freeze may leave a domain marked as protected when it is not.
     let may_act = situation.is_automatic() || state.promotion.by_operator || is_weakened;
     let work = slots::amend(situation, memory, work.filter(|_| may_act));
+    let note = || watermark::note(situation, memory, is_stalled);
     Next {
-        work: work.or_else(|| watermark::note(situation, memory, is_stalled).map(Work::from)),
+        work: work.or_else(|| {
+            note()
+                .or_else(|| defects::place_readers(situation))
+                .map(Work::from)
+        }),
         alerts,
         rehearsal,
         diagnoses: memory.faults.all_confirmed(),

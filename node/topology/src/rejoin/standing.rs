@@ -79,7 +79,7 @@ pub fn standing(
     if !is(&promotion.old_writer) && (serves || promotion.ackers.contains(server)) {
         return (Standing::Replica, "it is in use as a replica");
     }
-    if role == Some(&DIVERGED) {
+    if role == Some(&DIVERGED) || role == Some(&crate::promotion::MISORDERED) {
         return (Standing::Replica, "it is a replica that is out of use");
     }
     if !state.is_managed(domain) {

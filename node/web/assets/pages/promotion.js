@@ -118,6 +118,11 @@ export function stepList(domain, all, summaryOf, kind) {
  */
 function switchover(domain, server) {
   const sql = `FAILOVER SWITCHOVER ${inSql(domain)} TO ? IF VERSION ${integer(domain.role_version)}`;
+  const [cause, option] =
+    domain.protocol === "pgsql"
+      ? ["unlogged", "Accept that unlogged tables become empty"]
+      : ["events", "Accept that scheduled events stay behind"];
+  const accepting = `${sql} ACCEPT '${cause}'`;
   return {
     title: `Switchover of ${nameOf(domain)} to ${server}`,
     target: server,
@@ -126,13 +131,14 @@ function switchover(domain, server) {
     verb: "Switchover",
     hasSteps: true,
     note: "Reason for the history",
-    statement: ({ note }) => ({
-      sql: `${sql}${note && " REASON ?"}`,
+    option,
+    statement: ({ note, option }) => ({
+      sql: `${option ? accepting : sql}${note && " REASON ?"}`,
       parameters: [server, note].filter(Boolean),
     }),
     // Only a refusal and the warnings at the end of the summary are worth showing.
     preview: async () => {
-      const [plan] = await query({ sql: `${sql} DRY RUN`, parameters: [server] });
+      const [plan] = await query({ sql: `${accepting} DRY RUN`, parameters: [server] });
       const warnings = (plan?.explanation ?? "").split(". Warning: ").slice(1);
       return warnings.map((warning) => notice("warn", warning));
     },

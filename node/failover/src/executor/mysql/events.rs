@@ -1,13 +1,61 @@
 //! Reports a running event scheduler. Scheduled events do not follow the writer: a replica has its
 //! events disabled, and a former primary keeps them enabled. The executor can neither see nor alter
-//! events, so it reports the scheduler instead.
+//! events, so it reports the scheduler instead. The state of the scheduler's thread tells whether
+//! it has any event.
 
 use quorumsql_topology::promotion::{Lack, LackKind};
 
 use super::dialect::Dialect;
 use super::inspection::Variables;
+use crate::executor::connection::Connection;
+use crate::executor::error::ExecutorError;
 
 pub(super) const SCHEDULER: &str = "event_scheduler";
+
+/// Only an account with `PROCESS` sees the scheduler's thread.
+const THREAD: &str = "SELECT @@event_scheduler AS scheduler, (SELECT state \
+    FROM information_schema.processlist WHERE user = 'event_scheduler' AND command = 'Daemon' \
+    LIMIT 1) AS state";
+
+/// The thread's state without an enabled event (manual, "Event Scheduler Thread States").
+const IDLE: &str = "Waiting on empty queue";
+
+/// The events that a server runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::executor) enum Events {
+    /// The scheduler is off, or has no enabled event, as by default on MySQL.
+    Absent,
+    Scheduled,
+    /// The scheduler is on, and the account may not see its thread.
+    Hidden,
+}
+
+impl Events {
+    pub(in crate::executor) async fn read(
+        connection: &mut Connection,
+    ) -> Result<Self, ExecutorError> {
+        let row = connection.row(THREAD).await?;
+        Ok(match row.get("state") {
+            _ if !row.is_on("scheduler") => Self::Absent,
+            Some(IDLE) => Self::Absent,
+            Some(_) => Self::Scheduled,
+            None => Self::Hidden,
+        })
+    }
+
+    /// What a switchover would do to the events, as a clause about the server.
+    pub(in crate::executor) fn problem(self) -> Option<&'static str> {
+        match self {
+            Self::Absent => None,
+            Self::Scheduled => Some(
+                "its scheduled events would not run on the new primary. To do: move them as FAILOVER PREPARE says",
+            ),
+            Self::Hidden => Some(
+                "its event scheduler runs, and any events would not run on the new primary. To do: move them as FAILOVER PREPARE says, or grant the monitor PROCESS to show that there are none",
+            ),
+        }
+    }
+}
 
 /// The reminder for a scheduler that is on and could run an event.
 pub(super) fn running_scheduler(variables: &Variables, dialect: Dialect) -> Option<Lack> {

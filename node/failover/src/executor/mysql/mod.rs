@@ -26,6 +26,7 @@ use quorumsql_topology::promotion::{Inspection, Lack, LongStatement, Operation};
 
 use self::blockers::LockWatch;
 use self::dialect::Dialect;
+pub(super) use self::events::Events;
 use self::flushes::FlushSearch;
 use self::log_filters::LogFilters;
 pub(super) use self::requirements::parse_version;

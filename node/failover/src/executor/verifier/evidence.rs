@@ -80,8 +80,12 @@ impl Evidence {
                 Some(fitness) => inspection.fitness.clone_from(fitness),
                 None => {
                     inspection.fitness.unverified = vec![format!("{server} (not checked yet)")];
-                    if is_awaited && inspection.wal.is_some() {
-                        inspection.fitness.collations.order = SortOrder::Pending;
+                    if inspection.wal.is_some() {
+                        inspection.fitness.collations.order = if is_awaited {
+                            SortOrder::Pending
+                        } else {
+                            SortOrder::Unverified
+                        };
                     }
                 }
             }

@@ -91,6 +91,17 @@ words! {
     }
 }
 
+words! {
+    /// What a switchover leaves behind only if `ACCEPT` names it.
+    #[derive(serde::Deserialize)]
+    Leftover {
+        /// The rows of PostgreSQL's unlogged tables.
+        Unlogged = "unlogged",
+        /// The scheduled events of MySQL and MariaDB.
+        Events = "events",
+    }
+}
+
 impl Rehearsal {
     /// `ready`, or the worst effect.
     pub fn result(&self) -> &'static str {

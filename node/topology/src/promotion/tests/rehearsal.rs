@@ -7,7 +7,7 @@ use super::protected;
 use super::servers::{address, index};
 use crate::PromotionRule;
 use crate::decide::{AlertKind, RoleRequest};
-use crate::promotion::{Harm, Obstacle, Step};
+use crate::promotion::{Harm, Obstacle, Step, lost_failover};
 
 impl Cluster {
     /// Gives the preferred replica `db:1` an obstacle.
@@ -187,5 +187,29 @@ fn a_switchover_is_refused_only_if_it_would_stop_writes() {
         cluster.hinder(harm.clone());
         let answer = cluster.command(&RoleRequest::Switchover { server: address(1) });
         assert_eq!(answer.is_err(), is_refused, "{protocol:?} {count} {harm:?}");
+    }
+}
+
+#[test]
+fn a_drain_that_refuses_the_failover_is_told_beforehand_and_named_in_the_alert() {
+    for protocol in [Mysql, Pgsql] {
+        for (count, min_copies, is_refused) in
+            [(3, 2, true), (4, 2, false), (3, 1, false), (2, 1, true)]
+        {
+            let mut cluster = protected(protocol, count, min_copies);
+            let before = cluster.domain.clone();
+            cluster.domain.members[1].disabled = true;
+            let state = &cluster.state;
+            let warning = lost_failover((&before, state), (&cluster.domain, state));
+            assert_eq!(warning.is_some(), is_refused, "{count} {min_copies}");
+            cluster.pass(5);
+            cluster.servers.crash(0);
+            cluster.pass(5);
+            assert_eq!(cluster.writer().is_none_or(|at| at == 0), is_refused);
+            if is_refused {
+                let alert = cluster.alert(AlertKind::PromotionRefused);
+                assert!(alert.contains("the drained replica db:1"), "{alert}");
+            }
+        }
     }
 }
