@@ -45,6 +45,7 @@ pub mod management;
 pub mod promotion;
 mod published;
 pub mod rejoin;
+pub mod restored;
 mod roles;
 pub mod verdict;
 mod vote;

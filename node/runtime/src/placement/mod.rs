@@ -10,7 +10,7 @@ use quorumsql_config::{Demotion, HostgroupId, Protocol, ServerAddress, ServerSta
 use quorumsql_topology::promotion::SWITCHED_OVER;
 use quorumsql_topology::{
     Assignment, Domain, DomainKind, DomainMember, DomainState, Observation, Observations, Readers,
-    Reason, Role, RoleAttributes, ServerFacts,
+    Reason, Role, RoleAttributes, ServerFacts, restored,
 };
 
 use super::attributes::AttributeRows;
@@ -136,7 +136,18 @@ impl Conditions<'_> {
         member: &DomainMember,
     ) -> Option<Assignment> {
         if let Some(state) = state.filter(|state| state.is_decided(domain)) {
-            return Some(state.assignment(domain, member));
+            let assignment = state.assignment(domain, member);
+            let is_unconfirmed = assignment.role == Role::Writer
+                && self.observations.is_some()
+                && restored::objection(domain, state, &member.address, |server| {
+                    self.observed(server)?.fresh_facts()
+                })
+                .is_some();
+            return Some(if is_unconfirmed {
+                Assignment::new(Role::Excluded, Reason::New)
+            } else {
+                assignment
+            });
         }
         if state.is_some_and(|state| state.roles.is_empty())
             && member.hostgroup == domain.id.writer

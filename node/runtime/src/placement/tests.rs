@@ -4,7 +4,8 @@
 use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_store::command::{TableRows, Validator as _};
 use quorumsql_topology::{
-    Assignment, DomainState, GaleraFacts, MysqlFacts, Observation, Observations, ServerFacts, Vote,
+    Assignment, DomainState, GaleraFacts, MysqlFacts, Observation, Observations, Phase,
+    ServerFacts, Vote,
 };
 
 use crate::attributes::AttributeRows;
@@ -111,6 +112,10 @@ fn placed(kind: &str, servers: &str, roles: &str, seen: &str, option: &str) -> S
         });
     let state = DomainState {
         roles: roles.collect(),
+        phase: match option {
+            "restored" => Phase::Closed,
+            _ => Phase::Open,
+        },
         ..DomainState::default()
     };
     let observed = addresses().zip(seen.split_whitespace());
@@ -160,6 +165,14 @@ fn the_servers_of_a_pair_are_where_their_roles_say() {
             "10b 20a 20b",
         ),
         ("10a 20b", "reader writer", "", "monitor off", "10b 20a"),
+        ("10a 20b", "writer reader", "rw ro", "restored", "10a 20b"),
+        (
+            "10a 20b",
+            "writer reader",
+            "rw rw",
+            "restored",
+            "20a:Shunned 20b",
+        ),
         (
             "10a 20b",
             "quarantined/diverged writer",

@@ -2,7 +2,9 @@
 
 use quorumsql_config::ServerAddress;
 use quorumsql_store::failover::DomainRecord;
-use quorumsql_topology::{Assignment, DomainState, Observation, Reason, Role, ServerId, Vote};
+use quorumsql_topology::{
+    Assignment, DomainState, Observation, Phase, Reason, Role, ServerId, Vote,
+};
 
 use super::*;
 use crate::modules::Module;
@@ -94,6 +96,7 @@ impl Fleet {
         };
         let state = DomainState {
             roles: roles.into(),
+            phase: Phase::Open,
             ..DomainState::default()
         };
         let states = Arc::make_mut(&mut self.effective.states);

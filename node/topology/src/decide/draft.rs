@@ -9,6 +9,7 @@ use quorumsql_types::ServerAddress;
 use super::memory::{RoundMemory, Streak, Topic};
 use super::plan::{Alert, AlertKind};
 use super::server::DraftServer;
+use crate::restored::{self, Objection};
 use crate::verdict::{Survey, Verdict};
 use crate::{
     Assignment, Domain, DomainState, PromotionRule, Reason, Role, SegmentPolicy, ServerFacts,
@@ -30,6 +31,8 @@ pub(super) struct Draft<'a> {
     pub(super) servers: Vec<DraftServer<'a>>,
     /// Nothing has been decided about these servers yet.
     pub(super) first: bool,
+    /// An operator has named the writer with FORCE.
+    pub(super) is_forced: bool,
     pub(super) identity: Option<&'a str>,
     pub(super) highest_timeline: u32,
     /// The reason of the decision, if it differs from the reason of the most important change.
@@ -68,6 +71,7 @@ impl<'a> Draft<'a> {
             memory,
             servers,
             first,
+            is_forced: false,
             identity,
             highest_timeline,
             reason: None,
@@ -81,6 +85,17 @@ impl<'a> Draft<'a> {
     /// Whether only the executor may move the writer role.
     pub(super) fn is_managed(&self) -> bool {
         self.state.is_managed(self.domain)
+    }
+
+    /// Why the writer of a backup is not opened.
+    pub(super) fn objection_to_restored(&self, at: usize) -> Option<Objection<'a>> {
+        let writer = &self.servers[at];
+        let facts = |address: &ServerAddress| {
+            let server = self.servers.iter().find(|it| it.address() == address)?;
+            server.facts
+        };
+        restored::objection(self.domain, self.state, writer.address(), facts)
+            .filter(|_| writer.was_writer() && !self.is_forced)
     }
 
     /// Whether the executor is moving the writer role now.

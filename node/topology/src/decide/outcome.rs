@@ -179,13 +179,16 @@ fn entry(draft: &Draft<'_>) -> Option<Decision> {
         })
         .chain(left)
         .collect();
-    // A restored cluster begins closed, with the writer from its backup. That writer must answer
-    // before the domain opens.
-    let is_confirmed = |server: &DraftServer<'_>| {
+    // A restored cluster begins closed, with the writer from its backup. That writer must answer,
+    // and must not have been replaced, before the domain opens.
+    let is_confirmed = |at: usize| {
+        let server = &draft.servers[at];
         let answers = server.verdict == Verdict::Healthy && server.is_writable();
-        state.phase != Phase::Closed || !server.was_writer() || answers
+        state.phase != Phase::Closed
+            || !server.was_writer()
+            || answers && draft.objection_to_restored(at).is_none()
     };
-    let mut writers = draft.servers.iter().filter(|server| server.is_writer());
+    let mut writers = draft.select(DraftServer::is_writer).into_iter();
     let phase = if draft.is_promoting() {
         Phase::Moving
     } else if writers.any(is_confirmed) {

@@ -24,6 +24,9 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
     } else {
         follow_writer(draft);
     }
+    if holds_restored_writer(draft) {
+        return;
+    }
     // In a managed domain, only the opening of a writer changes a known timeline.
     let follows_timeline = !draft.is_managed() || draft.highest_timeline == 0;
     if let Some(at) = draft
@@ -36,6 +39,30 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
             .max(draft.servers[at].timeline().unwrap_or(0));
     }
     replicas::assign(draft);
+}
+
+/// Whether the writer of a backup is writable, but may be a former primary. The other servers then
+/// keep their roles, because a quarantine could hit the real primary.
+fn holds_restored_writer(draft: &mut Draft<'_>) -> bool {
+    let Some(at) = draft.writer().filter(|at| draft.servers[*at].is_writable()) else {
+        return false;
+    };
+    let Some(objection) = draft.objection_to_restored(at) else {
+        return false;
+    };
+    let name = draft.servers[at].address();
+    let text = format!(
+        "{name} was the primary when the backup was made, but {objection}. Writes wait. To do: stop a \
+         former primary or make it read-only, or run FAILOVER PROMOTE 'HOST:PORT' IN {} FORCE for the \
+         present one",
+        draft.domain.id.in_sql()
+    );
+    if draft.servers.iter().all(DraftServer::is_judged) {
+        draft.hold_and_alert(AlertKind::AmbiguousWriter, None, text);
+    } else {
+        draft.hold = Some(text);
+    }
+    true
 }
 
 /// Keeps, closes or replaces the one writer.

@@ -149,7 +149,14 @@ fn on<'a>(
 fn promote(draft: &mut Draft<'_>, at: usize, reason: Reason, force: bool) -> Result<(), Obstacle> {
     let server = draft.servers[at];
     if server.was_writer() {
-        return Ok(());
+        draft.is_forced = force;
+        return match draft.objection_to_restored(at) {
+            Some(_) => Err((
+                Reason::TwoWritable,
+                "another server may have replaced it since the backup; PROMOTE … FORCE accepts that",
+            )),
+            None => Ok(()),
+        };
     }
     // FORCE lifts the quarantine of an old primary, whose timeline is the domain's from then on.
     if force && draft.fault(at) == Some(Reason::StaleTimeline) {

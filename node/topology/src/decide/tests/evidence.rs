@@ -172,6 +172,36 @@ fn stale_data_gives_both_positions() {
 }
 
 #[test]
+fn a_restored_cluster_opens_no_writer_that_may_have_been_replaced() {
+    let restored = |flavour, servers: &str| {
+        let script = format!("set restored new_holder, {servers} => !ambiguous_writer");
+        let mut stage = Stage::open(flavour).play(&script);
+        (0..5).for_each(|_| assert!(stage.step("").starts_with('!')));
+        assert_eq!(stage.state.phase, Phase::Closed);
+        stage
+    };
+    let opens = |mut stage: Stage, change: &str, writer: &str| {
+        stage.step(change);
+        assert_eq!(stage.state.phase, Phase::Open, "{change}");
+        assert!(stage.state.writers().eq([&address(writer)]), "{change}");
+    };
+    let both = restored(Flavour::Mysql, "b rw, c from=b");
+    opens(both.clone(), "a ro", "b");
+    opens(both.clone(), "FORCE b", "b");
+    opens(both.clone(), "FORCE a", "a");
+    both.play("PROMOTE a => refused two_writable");
+    opens(restored(Flavour::Pgsql, "b rw timeline=2"), "a down", "b");
+    let silent = restored(Flavour::Mysql, "b down, c from=b");
+    opens(silent.clone(), "c from=a", "a");
+    let mut given_up = silent;
+    given_up.step("QUARANTINE b");
+    opens(given_up, "", "a");
+    restored(Flavour::Mysql, "b from=- at=9, c from=b");
+    // One replica's word is enough.
+    opens(Stage::open(Flavour::Pgsql), "set restored, b down", "a");
+}
+
+#[test]
 fn a_restored_cluster_is_closed_until_its_writer_answers() {
     let stage = Stage::open(Flavour::Mysql).play("set restored new_holder, a votes=??? =>");
     assert_eq!(stage.state.phase, Phase::Closed);

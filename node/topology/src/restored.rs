@@ -1,0 +1,88 @@
+//! Decides whether the writer of a backup may still be the primary. The former cluster may have
+//! failed over after the backup, and a former primary is often writable again.
+//!
+//! Each node applies this rule to its own observations before it sends a write, and the leader
+//! applies it before it opens the domain.
+
+use quorumsql_types::ServerAddress;
+
+use super::{Assignment, Domain, DomainState, Phase, Reason, ServerFacts};
+
+/// Evidence that another server may have replaced the writer of a backup.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Objection<'a> {
+    /// The server takes writes.
+    #[error("{0} is writable too")]
+    Writable(&'a ServerAddress),
+    /// The server has a history that the writer lacks, and no replica follows the writer.
+    #[error("{0} has transactions that it lacks")]
+    Ahead(&'a ServerAddress),
+    /// The server's state is unknown, and no replica follows the writer.
+    #[error("no replica follows it, and {0} does not answer")]
+    Silent(&'a ServerAddress),
+}
+
+/// Why `writer` must get no writes yet; `None` in every domain that is not freshly restored. `facts`
+/// gives a member's current answer.
+pub fn objection<'a, 'f>(
+    domain: &'a Domain,
+    state: &DomainState,
+    writer: &ServerAddress,
+    facts: impl Fn(&ServerAddress) -> Option<&'f ServerFacts>,
+) -> Option<Objection<'a>> {
+    // A group's own quorum keeps a former primary from writing.
+    let has_one_primary = domain.kind.group().is_none() && !domain.has_independent_writers();
+    if state.phase != Phase::Closed || !has_one_primary {
+        return None;
+    }
+    let own = facts(writer);
+    let mut objections = Vec::new();
+    let mut has_replica = false;
+    for member in domain.members.iter().filter(|it| it.address != *writer) {
+        let server = &member.address;
+        let is_given_up = state.roles.get(server) == Some(&Assignment::latched(Reason::Operator));
+        let Some(theirs) = facts(server).filter(|facts| facts.read_only().is_some()) else {
+            let is_awaited = !member.disabled && !is_given_up;
+            objections.extend(is_awaited.then_some(Objection::Silent(server)));
+            continue;
+        };
+        let (identity, timeline) = state.lineage(domain);
+        if crate::fault(theirs, identity, timeline).is_some() {
+            continue;
+        }
+        if theirs.read_only() == Some(false) {
+            return Some(Objection::Writable(server));
+        }
+        if own.is_some_and(|own| follows(theirs, writer, own)) {
+            has_replica = true;
+        } else if !is_given_up && own.is_some_and(|own| is_ahead(theirs, own)) {
+            objections.insert(0, Objection::Ahead(server));
+        }
+    }
+    let is_vouched_for = has_replica || domain.shares_storage(own);
+    objections.first().copied().filter(|_| !is_vouched_for)
+}
+
+/// A standby may know its primary by another address, but streams only that primary's timeline.
+fn follows(replica: &ServerFacts, writer: &ServerAddress, own: &ServerFacts) -> bool {
+    match (replica, own) {
+        (ServerFacts::Pgsql(standby), ServerFacts::Pgsql(primary)) => {
+            let mut sources = standby.sources.iter().flatten();
+            sources.any(|source| source.receiving) && standby.timeline == primary.timeline
+        }
+        _ => replica.replicates_from(writer, own) == Some(true),
+    }
+}
+
+fn is_ahead(other: &ServerFacts, writer: &ServerFacts) -> bool {
+    match (other, writer) {
+        (ServerFacts::Pgsql(other), ServerFacts::Pgsql(writer)) => {
+            let timelines = other.timeline.zip(writer.timeline);
+            timelines.is_some_and(|(theirs, own)| theirs > own)
+        }
+        (ServerFacts::Mysql(other), ServerFacts::Mysql(writer)) => {
+            (other.position.as_ref()).is_some_and(|position| !writer.has_executed(position))
+        }
+        _ => false,
+    }
+}
