@@ -2,7 +2,7 @@
 //!
 //! The data directory records the configuration that was applied last. A file that still says the
 //! same is not applied again, so a restart undoes no later change. The record also shows what has
-//! left the file.
+//! left the file, and what the file never wrote and so must not undo.
 
 use std::io::{ErrorKind, Write as _};
 use std::net::Ipv4Addr;
@@ -244,7 +244,7 @@ impl Applier {
         let password = admin_password::kept(&self.data_dir).map_err(own_failure)?;
         let mut document = file.document(password.as_deref());
         let text = yaml::write(&document);
-        match self.read_record().map_err(own_failure)? {
+        let previous = match self.read_record().map_err(own_failure)? {
             Some(previous) if yaml::write(&previous) == text => {
                 tracing::info!(
                     "the tables and variables of {} have not changed",
@@ -252,9 +252,9 @@ impl Applier {
                 );
                 return Ok(());
             }
-            Some(previous) => undo_removed(&mut document, &previous, password.as_deref()),
-            None => {}
-        }
+            previous => previous.unwrap_or_default(),
+        };
+        undo_removed(&mut document, &previous, password.as_deref());
         let failure = |error| Failure::of(error, file);
         let mut session = admin
             .grpc_session(AUTHOR.into(), Audience::Admin, Ipv4Addr::LOCALHOST.into())
@@ -264,6 +264,7 @@ impl Applier {
             comment: self.path.display().to_string(),
             // A file that has lost all its servers or users is more likely damaged than meant.
             allow_empty: vec!["others".into()],
+            previous: Some(previous),
             ..ChangeSet::default()
         };
         let commit = session.commit_document(document, Goal::Apply, StagedEdits::Refuse, options);

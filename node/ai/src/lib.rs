@@ -46,7 +46,7 @@ use quorumsql_proto::ai;
 use quorumsql_runtime::RowValidator;
 use quorumsql_runtime::mcp::{self, Mcp};
 use quorumsql_stats::mcp::McpStats;
-use quorumsql_store::command::{ReadTable, TableRows, Validator};
+use quorumsql_store::command::{ModuleChange, ReadTable, TableRows, Validator};
 use quorumsql_store::tables::MCP_PROFILES;
 
 pub use self::feeds::Feeds;
@@ -67,13 +67,8 @@ impl Validator for NodeValidator {
         Ok(warnings)
     }
 
-    fn check_user_changes(
-        &self,
-        before: &TableRows,
-        after: &TableRows,
-        is_forced: bool,
-    ) -> Result<Vec<String>, String> {
-        RowValidator.check_user_changes(before, after, is_forced)
+    fn check_change(&self, change: &ModuleChange<'_>) -> Result<Vec<String>, String> {
+        RowValidator.check_change(change)
     }
 
     fn check_level(&self, level: u32, tables: &[TableRows]) -> Result<(), String> {

@@ -49,6 +49,7 @@ mod rows;
 mod rule_attributes;
 mod rules;
 mod scope;
+mod server_changes;
 mod servers;
 mod sides;
 mod source;

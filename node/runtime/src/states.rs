@@ -142,7 +142,7 @@ pub(crate) fn is_draining(state: &DomainState) -> bool {
         || state.cutover.as_ref().is_some_and(Cutover::is_draining)
 }
 
-fn parse(record: &DomainRecord) -> Result<DomainState, String> {
+pub(crate) fn parse(record: &DomainRecord) -> Result<DomainState, String> {
     let address = |(host, port): &(String, u16)| ServerAddress {
         host: host.as_str().into(),
         port: *port,

@@ -3,14 +3,14 @@
 
 use std::collections::HashMap;
 
-use quorumsql_store::command::{ReadTable, TableRows, Validator};
+use quorumsql_store::command::{ModuleChange, ReadTable, TableRows, Validator};
 use quorumsql_topology::{Domain, DomainKind};
 
 use super::domains::row_name;
 use super::rows;
-use crate::modules::{Module, Users};
-use crate::row::each;
-use crate::variable_map::VariableMap;
+use crate::modules::{Module, Users, split_name};
+use crate::row::{each, find_table};
+use crate::variable_map::{VariableMap, prefix};
 
 /// Builds a module as the nodes will. Also refuses mistakes that a build must tolerate because
 /// older builds stored them. Pure.
@@ -62,13 +62,20 @@ impl Validator for RowValidator {
         Ok(warnings)
     }
 
-    fn check_user_changes(
-        &self,
-        before: &TableRows,
-        after: &TableRows,
-        is_forced: bool,
-    ) -> Result<Vec<String>, String> {
-        super::user_changes::check(before, after, is_forced)
+    fn check_change(&self, change: &ModuleChange<'_>) -> Result<Vec<String>, String> {
+        match split_name(change.module) {
+            (Some(protocol), "SERVERS") => super::server_changes::check(protocol, change),
+            (Some(protocol), "USERS") => {
+                let name = format!("{}_users", prefix(protocol));
+                match find_table(change.before, &name).zip(find_table(change.after, &name)) {
+                    Some((before, after)) => {
+                        super::user_changes::check(before, after, change.is_forced)
+                    }
+                    None => Ok(Vec::new()),
+                }
+            }
+            _ => Ok(Vec::new()),
+        }
     }
 
     fn check_level(&self, level: u32, tables: &[TableRows]) -> Result<(), String> {

@@ -201,6 +201,12 @@ fn a_document_takes_passwords_from_the_environment_and_a_mistake_names_its_line(
             reload(&node, "is in force");
             assert_eq!(pg_one(&session, "SELECT 'served'").await, "served");
         });
+        home.sql("INSERT INTO pgsql_users (username, password) VALUES ('other', 'x'); LOAD PGSQL USERS TO RUNTIME");
+        home.write("pool.yaml", &document(&rule(refusal)));
+        reload(
+            &node,
+            "would undo what it never wrote: pgsql_users ('other', 1)",
+        );
         let (code, output) = home.run("ctl apply -f pool.yaml");
         assert!(
             code == Some(1) && output.contains("PW is not set"),

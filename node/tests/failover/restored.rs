@@ -2,6 +2,7 @@
 
 use quorumsql_harness::cluster::Demo;
 
+use crate::mariadb::{LOAD, Pair};
 use crate::support::Cluster;
 
 #[test(flavor = "multi_thread", worker_threads = 2)]
@@ -28,4 +29,53 @@ async fn a_restored_cluster_says_that_it_has_not_decided_yet() {
     cluster.execute(&["FAILOVER UNFREEZE HOSTGROUP 10"]).await;
     cluster.wait(PHASE, "open").await;
     cluster.wait_no_alert("undecided").await;
+}
+
+#[test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_change_brings_a_former_primary_back() {
+    let mut pair = Pair::start(1).await;
+    pair.cluster.demo.create_backup(1);
+    pair.switch_over();
+    pair.wait_settled().await;
+    let _writable = pair.replica.root("STOP SLAVE; SET GLOBAL read_only = 0");
+    step!(only_force_changes_the_rows_of_the_writes(&pair));
+    step!(a_backup_from_before_the_failover_opens_no_former_primary(&mut pair).await);
+}
+
+fn only_force_changes_the_rows_of_the_writes(pair: &Pair) {
+    let demo = &pair.cluster.demo;
+    // A confirmation of empty tables is no FORCE.
+    demo.admin(
+        1,
+        "SET admin-force_empty_load = 'all'; LOAD ADMIN VARIABLES TO RUNTIME",
+    );
+    let new = pair.writer.port;
+    for (change, harm) in [
+        (
+            "DELETE FROM mysql_replication_hostgroups".to_owned(),
+            format!("could go to {}", pair.replica.address()),
+        ),
+        (
+            format!("DELETE FROM mysql_servers WHERE port = {new}"),
+            format!("would lose its primary {}", pair.writer.address()),
+        ),
+    ] {
+        demo.admin(1, &change);
+        let refusal = demo.try_admin(1, LOAD).expect_err(&change).to_string();
+        assert!(refusal.contains(&harm), "{refusal}");
+        demo.admin(1, &format!("{LOAD} FORCE DRY RUN"));
+        demo.admin(1, "LOAD MYSQL SERVERS FROM DISK");
+    }
+}
+
+async fn a_backup_from_before_the_failover_opens_no_former_primary(pair: &mut Pair) {
+    let cluster = &mut pair.cluster;
+    cluster.demo.kill(1);
+    std::fs::remove_dir_all(cluster.demo.node_dir(1).join("data")).expect("a data directory");
+    cluster.demo.restore_backup(1);
+    let rival = format!("{} is writable too", pair.writer.address());
+    cluster.wait_alert(&rival).await;
+    cluster.wait_online(10, &[]).await;
+    let _demoted = pair.replica.root("SET GLOBAL read_only = 1");
+    cluster.wait_writer(pair.writer.port).await;
 }

@@ -75,7 +75,7 @@ pub(crate) async fn check(lab: &Lab) {
     }
     lab.console(
         1,
-        "IMPORT PGBOUNCER CONFIG FROM 'pgbouncer.ini' IGNORE WARNINGS; RELOAD",
+        "IMPORT PGBOUNCER CONFIG FROM 'pgbouncer.ini' IGNORE WARNINGS FORCE; RELOAD",
     );
     let ours = Pooler {
         host: lab.demo.host(1),

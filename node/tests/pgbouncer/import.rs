@@ -39,7 +39,7 @@ pub(crate) async fn aliases_forced_users_and_lookups_work(lab: &Lab) {
     }
     lab.console(
         1,
-        "IMPORT PGBOUNCER CONFIG FROM 'pgbouncer.ini' IGNORE WARNINGS; RELOAD",
+        "IMPORT PGBOUNCER CONFIG FROM 'pgbouncer.ini' IGNORE WARNINGS FORCE; RELOAD",
     );
 
     let who = "SELECT session_user || ' in ' || current_database()";

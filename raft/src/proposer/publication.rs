@@ -5,7 +5,8 @@ use std::cell::LazyCell;
 use std::path::Path;
 
 use quorumsql_proto::log as pb;
-use quorumsql_store::command::{Layer, Rejection, TableRows, Validator, Value};
+use quorumsql_store::command::{Layer, ModuleChange, Rejection, TableRows, Validator, Value};
+use quorumsql_store::failover::{self, Records};
 use quorumsql_store::invalid_rows::emptied;
 use quorumsql_store::state_machine::row;
 use quorumsql_store::tables::{ModuleDescription, Schema, TableDescription};
@@ -18,13 +19,21 @@ use super::stored_faults::accept_if_not_worse;
 pub(super) struct Publication {
     cause: Cause,
     modules: Vec<ModuleRows>,
-    users: Vec<FormerUsers>,
+    former: FormerState,
 }
 
-/// A table of users as RUNTIME had it before a LOAD.
+/// The state with which [`Validator::check_change`] compares the new rows.
+#[derive(Debug, Default)]
+struct FormerState {
+    modules: Vec<FormerModule>,
+    failover: Records,
+}
+
+/// A module as RUNTIME had it before a LOAD.
 #[derive(Debug)]
-struct FormerUsers {
-    rows: TableRows,
+struct FormerModule {
+    name: &'static str,
+    rows: Vec<TableRows>,
     is_forced: bool,
 }
 
@@ -51,7 +60,7 @@ pub(super) struct Loads {
     schema: &'static Schema,
     /// Each module with the value of its referring variable before the LOADs.
     modules: Vec<(&'static ModuleDescription, Option<Value>)>,
-    users: Vec<FormerUsers>,
+    former: FormerState,
 }
 
 impl Loads {
@@ -66,24 +75,29 @@ impl Loads {
             loaded.any(|loaded| loaded.name == module.name)
         };
         let modules = schema.modules.iter().filter(is_loaded);
-        let mut users = Vec::new();
+        let mut former = FormerState::default();
         for module in modules
             .clone()
-            .filter(|it| matches!(it.name, "MYSQL USERS" | "PGSQL USERS"))
+            .filter(|module| ModuleChange::MODULES.contains(&module.name))
         {
             // The LOAD of a single row may always empty its table, which confirms nothing else.
             let mut forced = loads
                 .iter()
                 .filter(|load| load.allow_empty && load.only.is_none());
             let is_forced = forced.any(|load| load.modules.iter().any(|it| it.name == module.name));
-            let mut tables = module_rows(connection, schema, module)?.into_iter();
-            let rows = tables.find(|rows| rows.table.ends_with("_users"));
-            users.extend(rows.map(|rows| FormerUsers { rows, is_forced }));
+            former.modules.push(FormerModule {
+                name: module.name,
+                rows: module_rows(connection, schema, module)?,
+                is_forced,
+            });
+        }
+        if (former.modules.iter()).any(|module| module.name.ends_with("SERVERS")) {
+            former.failover = failover::read(connection)?.unwrap_or_default();
         }
         let modules = modules.map(|module| Ok((module, referring_value(connection, module)?)));
         Ok(Self {
             schema,
-            users,
+            former,
             modules: modules.collect::<rusqlite::Result<_>>()?,
         })
     }
@@ -98,7 +112,7 @@ impl Loads {
         }
         Ok((!modules.is_empty()).then_some(Publication {
             cause: Cause::Load,
-            users: self.users,
+            former: self.former,
             modules,
         }))
     }
@@ -114,7 +128,7 @@ impl Publication {
         let modules = modules.map(|module| ModuleRows::read(connection, schema, module, true));
         Ok(Self {
             cause: Cause::Upgrade,
-            users: Vec::new(),
+            former: FormerState::default(),
             modules: modules.collect::<rusqlite::Result<_>>()?,
         })
     }
@@ -138,7 +152,7 @@ impl Publication {
         }];
         Ok(Some(Self {
             cause: Cause::Override,
-            users: Vec::new(),
+            former: FormerState::default(),
             modules: vec![ModuleRows {
                 schema,
                 module,
@@ -169,13 +183,17 @@ impl Publication {
                     Rejection::admin(format!("the upgrade cannot be finalized: {reason}"))
                 })?,
             }
-            for FormerUsers { rows, is_forced } in &self.users {
-                if let Some(after) = next.rows.iter().find(|it| it.table == rows.table) {
-                    let checked = validator.check_user_changes(rows, after, *is_forced);
-                    warnings.extend(
-                        checked.map_err(|why| Rejection::invalid_row(next.module.name, &why))?,
-                    );
-                }
+            let module = next.module.name;
+            if let Some(former) = self.former.modules.iter().find(|it| it.name == module) {
+                let checked = validator.check_change(&ModuleChange {
+                    module,
+                    before: &former.rows,
+                    after: &next.rows,
+                    referred: &next.referred,
+                    failover: &self.former.failover,
+                    is_forced: former.is_forced,
+                });
+                warnings.extend(checked.map_err(|why| Rejection::invalid_row(module, &why))?);
             }
         }
         if matches!(self.cause, Cause::Load) {

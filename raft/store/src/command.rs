@@ -319,7 +319,7 @@ pub struct LayerCopy {
     pub if_revision: Option<u64>,
     /// Validates and reports the result without proposing an entry.
     pub dry_run: bool,
-    /// Allows a non-empty runtime table to become empty, and a user to lose its last proof.
+    /// Allows a non-empty runtime table to become empty, and what [`Validator::check_change`] refuses.
     pub force: bool,
     /// `COMMENT '…'`, for history.
     pub comment: String,
@@ -488,16 +488,11 @@ pub trait Validator: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Compares a table of users in RUNTIME before and after a LOAD. Returns warnings.
+    /// Compares a module in RUNTIME before and after a LOAD. Returns warnings.
     ///
     /// # Errors
     /// The first change that needs FORCE.
-    fn check_user_changes(
-        &self,
-        _before: &TableRows,
-        _after: &TableRows,
-        _is_forced: bool,
-    ) -> Result<Vec<String>, String> {
+    fn check_change(&self, _change: &ModuleChange<'_>) -> Result<Vec<String>, String> {
         Ok(Vec::new())
     }
 
@@ -514,6 +509,33 @@ pub trait Validator: Send + Sync + 'static {
     fn stored_secret(&self, _table: &str, _column: &str, _clear: &str) -> Option<String> {
         None
     }
+}
+
+/// A LOAD of a module in which some changes need FORCE.
+#[derive(Clone, Copy, Debug)]
+pub struct ModuleChange<'a> {
+    /// One of [`Self::MODULES`].
+    pub module: &'a str,
+    /// The module's tables in RUNTIME before the LOAD.
+    pub before: &'a [TableRows],
+    /// The module's tables after the LOAD.
+    pub after: &'a [TableRows],
+    /// The tables of the modules that this module refers to. Only warnings depend on them.
+    pub referred: &'a [TableRows],
+    /// The failover state before the LOAD.
+    pub failover: &'a crate::failover::Records,
+    /// Whether the operator has said FORCE.
+    pub is_forced: bool,
+}
+
+impl ModuleChange<'_> {
+    /// The modules whose changes are compared.
+    pub const MODULES: [&'static str; 4] = [
+        "MYSQL SERVERS",
+        "MYSQL USERS",
+        "PGSQL SERVERS",
+        "PGSQL USERS",
+    ];
 }
 
 /// A [`Validator`] that accepts all rows.

@@ -60,7 +60,7 @@ impl CountedProxy {
         demo.try_admin(1, &SETTINGS.replace("{p}", protocol.name()))?;
         let (server_side, port) = listen(direct)?;
         let redirect = format!(
-            "UPDATE {p}_servers SET port = {port}; LOAD {p} SERVERS TO RUNTIME",
+            "UPDATE {p}_servers SET port = {port}; LOAD {p} SERVERS TO RUNTIME FORCE",
             p = protocol.name()
         );
         demo.try_admin(1, &redirect)?;

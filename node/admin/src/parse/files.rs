@@ -16,7 +16,7 @@ pub(crate) enum FileCommand {
     SelectInto(String),
     /// `SAVE CONFIG TO FILE f`
     Save(String),
-    /// `IMPORT PGBOUNCER CONFIG FROM 'f' [DRY RUN] [IGNORE WARNINGS]`
+    /// `IMPORT PGBOUNCER CONFIG FROM 'f' [DRY RUN] [IGNORE WARNINGS] [FORCE]`
     ImportPgbouncer(ImportCommand),
 }
 
@@ -25,6 +25,7 @@ pub(crate) struct ImportCommand {
     pub(crate) file: String,
     pub(crate) dry_run: bool,
     pub(crate) ignore_warnings: bool,
+    pub(crate) force: bool,
 }
 
 impl FileCommand {
@@ -47,8 +48,11 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
     } else if cursor.accept_all(&["SAVE", "CONFIG", "TO", "FILE"]) {
         FileCommand::Save(file_name(cursor))
     } else if cursor.accept("IMPORT") {
-        let usage =
-            || refused("expected IMPORT PGBOUNCER CONFIG FROM 'file' [DRY RUN] [IGNORE WARNINGS]");
+        let usage = || {
+            refused(
+                "expected IMPORT PGBOUNCER CONFIG FROM 'file' [DRY RUN] [IGNORE WARNINGS] [FORCE]",
+            )
+        };
         return Some(import(cursor).map_or_else(usage, |import| {
             Command::File(FileCommand::ImportPgbouncer(import))
         }));
@@ -73,10 +77,12 @@ fn import(cursor: &mut Cursor<'_>) -> Option<ImportCommand> {
         .unquoted();
     let dry_run = cursor.accept_all(&["DRY", "RUN"]);
     let ignore_warnings = cursor.accept_all(&["IGNORE", "WARNINGS"]);
+    let force = cursor.accept("FORCE");
     cursor.at_end().then_some(ImportCommand {
         file,
         dry_run,
         ignore_warnings,
+        force,
     })
 }
 

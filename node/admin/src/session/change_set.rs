@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorumsql_documents::Document;
 use quorumsql_sql::{Done, Rows, SqlError, StatementResult};
 use quorumsql_stats::audit::AuditEvent;
 use quorumsql_store::command::{Committed, Op, Value};
@@ -28,10 +29,13 @@ pub struct ChangeSet {
     pub load: bool,
     /// Whether the change is only checked, not committed.
     pub dry_run: bool,
-    /// Whether a runtime table may become empty.
+    /// Whether the LOAD has FORCE.
     pub force: bool,
     /// The tables that a document may empty without `force`, as in `ctl apply --allow-empty`.
     pub allow_empty: Vec<String>,
+    /// The previous version of a served file. The document may then undo only what that version
+    /// wrote.
+    pub previous: Option<Document>,
     /// The comment that history stores.
     pub comment: String,
     /// The statement that history and audit show for the change.
@@ -68,13 +72,15 @@ impl AdminSession {
             load,
             dry_run,
             force,
-            allow_empty: _,
+            allow_empty,
+            previous: _,
             comment,
             text,
         } = changes;
+        let may_empty = !force && !allow_empty.is_empty();
         let command = CopyCommand {
             dry_run,
-            force,
+            force: force || may_empty,
             comment,
             ..CopyCommand::load(self.module_names(&modules))
         };
@@ -94,6 +100,9 @@ impl AdminSession {
         });
         staging.await?;
         let checked = if load {
+            if may_empty {
+                self.check_unforced(command.modules.clone()).await?;
+            }
             self.copy_modules(command, &BTreeMap::new()).await?
         } else {
             Committed::default()

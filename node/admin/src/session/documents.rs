@@ -3,10 +3,8 @@
 use quorumsql_documents::plan::{DocumentPlan, Goal};
 use quorumsql_documents::{Document, DocumentError, stored};
 use quorumsql_errors::NodeError;
-use quorumsql_runtime::RowValidator;
 use quorumsql_sql::SqlError;
-use quorumsql_store::command::{ReadLevel, Validator as _};
-use quorumsql_store::failover;
+use quorumsql_store::command::ReadLevel;
 use quorumsql_store::revisions::{self, RevisionError, RowDiff};
 use quorumsql_store::tables::Schema;
 use quorumsql_tasks::BoxFuture;
@@ -119,7 +117,7 @@ impl AdminSession {
         mut document: Document,
         goal: Goal,
         staged: StagedEdits,
-        options: ChangeSet,
+        mut options: ChangeSet,
     ) -> BoxFuture<'_, Result<CommitReport, ConfigError>> {
         Box::pin(async move {
             check_table_names(&options.allow_empty)?;
@@ -129,6 +127,7 @@ impl AdminSession {
             } else {
                 options.allow_empty.clone()
             };
+            let previous = options.previous.take();
             let planning = self.read_config(ReadLevel::Linearizable, move |connection| {
                 let plan =
                     DocumentPlan::new(Schema::of(connection)?, &document, goal, |table, layer| {
@@ -140,13 +139,9 @@ impl AdminSession {
                     })?;
                 if !allowed.is_empty() && !plan.emptied.is_empty() {
                     check_emptied(&plan.emptied, &allowed)?;
-                    // The LOAD of an emptied table needs FORCE, which lifts these two guards too.
-                    check_no_cutover_is_removed(connection, &plan.changes)?;
-                    for (before, after) in &plan.users {
-                        RowValidator
-                            .check_user_changes(before, after, false)
-                            .map_err(handler_error)?;
-                    }
+                }
+                if let Some(previous) = &previous {
+                    plan.check_ownership(previous, &document)?;
                 }
                 Ok((plan, revisions::current(connection)?, index.unsigned_abs()))
             });
@@ -158,7 +153,6 @@ impl AdminSession {
                     statements,
                     without_password,
                     emptied,
-                    users: _,
                 },
                 revision,
                 index,
@@ -201,13 +195,14 @@ impl AdminSession {
                 self.check_writable().await?;
             }
             // `unchanged_since` ensures that the tables which were checked are the only ones emptied.
-            let empties_allowed_tables = !options.allow_empty.is_empty() && !emptied.is_empty();
+            if emptied.is_empty() {
+                options.allow_empty.clear();
+            }
             let done = self
                 .commit_changes(ChangeSet {
                     statements,
                     modules,
                     load,
-                    force: options.force || empties_allowed_tables,
                     unchanged_since: load.then_some(index),
                     ..options
                 })
@@ -286,25 +281,6 @@ fn check_emptied(emptied: &[&str], allowed: &[String]) -> Result<(), ConfigError
         .into()),
         None => Ok(()),
     }
-}
-
-fn check_no_cutover_is_removed(
-    connection: &Connection,
-    changes: &[RowDiff],
-) -> Result<(), ConfigError> {
-    let removes_domain = changes
-        .iter()
-        .any(|row| row.table == "pgsql_replication_hostgroups" && row.op == '-');
-    if !removes_domain {
-        return Ok(());
-    }
-    let domains = failover::read(connection)?.unwrap_or_default().domains;
-    if domains.values().any(|domain| domain.cutover.is_some()) {
-        let message = "the file removes a row of pgsql_replication_hostgroups during a cutover; \
-                       wait for the end of the cutover";
-        return Err(handler_error(message).into());
-    }
-    Ok(())
 }
 
 fn check_revision(expected: Option<u64>, revision: u64) -> Result<(), ConfigError> {

@@ -131,6 +131,8 @@ impl AdminSession {
         }
         let options = ChangeSet {
             dry_run: command.dry_run,
+            // A preview shows the rows, and warns if they would cost a domain its primary.
+            force: command.force || command.dry_run,
             text: sql.to_owned(),
             ..ChangeSet::default()
         };

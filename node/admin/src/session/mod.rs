@@ -19,6 +19,7 @@ mod stats;
 mod stats_account;
 mod tools;
 mod transaction;
+mod unforced;
 mod writes;
 
 use std::collections::BTreeMap;

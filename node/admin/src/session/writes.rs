@@ -163,7 +163,8 @@ impl AdminSession {
             .iter()
             .map(|module| seen.get(&module_key(module)).copied())
             .collect();
-        let modules: Vec<String> = modules.into_iter().map(String::from).collect();
+        let names = modules;
+        let modules: Vec<String> = names.iter().copied().map(String::from).collect();
         let after = AfterCommit {
             modules: if to == Layer::Runtime {
                 modules.clone()
@@ -191,21 +192,7 @@ impl AdminSession {
         let mut committed = match self.submit(Op::LayerCopy(copy.clone())).await {
             // FORCE is added only where it is needed, so that the audit shows when the variable made a difference.
             Err(refusal) if may_empty && refusal.kind == RejectionKind::EmptiesTable => {
-                // The variable confirms empty tables only, not a user without a password.
-                for module in copy.modules.iter().filter(|it| it.ends_with("SQL USERS")) {
-                    let trial = LayerCopy {
-                        modules: vec![module.clone()],
-                        seen: vec![None],
-                        if_revision: None,
-                        dry_run: true,
-                        ..copy.clone()
-                    };
-                    if let Err(refusal) = self.submit(Op::LayerCopy(trial)).await
-                        && refusal.kind == RejectionKind::InvalidRow
-                    {
-                        return Err(refusal);
-                    }
-                }
+                self.check_unforced(names).await?;
                 let comment = format!("[admin-force_empty_load] {}", copy.comment)
                     .trim_end()
                     .to_owned();

@@ -114,7 +114,7 @@ pub struct CommitArgs {
     /// Refuses unless this is the cluster's revision.
     #[arg(long, alias = "expected-revision", value_name = "N")]
     pub(crate) expect_revision: Option<u64>,
-    /// Allows a table to lose all its rows.
+    /// Allows a table to lose all its rows, and a domain to lose its primary.
     #[arg(long)]
     pub(crate) force: bool,
     /// For the history.

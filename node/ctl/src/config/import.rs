@@ -142,8 +142,11 @@ async fn submit(
         .comment
         .clone()
         .unwrap_or_else(|| format!("import of {source}"));
+    let is_preview = !args.apply || stopped;
     let options = Some(CommitOptions {
-        dry_run: !args.apply || stopped,
+        dry_run: is_preview,
+        // A preview shows the rows, and warns if they would cost a domain its primary.
+        force: args.commit.force || is_preview,
         comment,
         ..options(&args.commit)
     });

@@ -1,6 +1,7 @@
 //! Plans the statements that give the cluster a document's rows.
 
 mod discovered;
+mod ownership;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,8 +51,6 @@ pub struct DocumentPlan {
     pub without_password: Vec<String>,
     /// The tables that lose all their rows in RUNTIME.
     pub emptied: Vec<&'static str>,
-    /// Each table of users in RUNTIME, before and after the changes.
-    pub users: Vec<(TableRows, TableRows)>,
 }
 
 impl DocumentPlan {
@@ -109,10 +108,6 @@ impl DocumentPlan {
                         wanted.extend(kept);
                         if wanted.is_empty() && !base.is_empty() {
                             plan.emptied.push(table.name);
-                        }
-                        if matches!(table.name, "mysql_users" | "pgsql_users") {
-                            let before = table_rows(table, &base);
-                            plan.users.push((before, table_rows(table, &wanted)));
                         }
                         plan.compare(table, &base, &layer(Layer::Memory)?, &wanted);
                     }

@@ -192,3 +192,49 @@ fn a_reference_that_is_left_out_opens_no_account() {
         assert_eq!(outcome.contains(refusal), is_refused, "{cells}: {outcome}");
     }
 }
+
+#[test]
+fn a_served_file_undoes_only_what_it_wrote() {
+    let servers = |rows: &str| yaml::parse(&format!("pgsql_servers: [{rows}]")).unwrap();
+    let previous = servers("{hostname: a, weight: 2}, {hostname: b}");
+    for (present, edited, undone) in [
+        (
+            "{hostname: a, weight: 2}, {hostname: b}",
+            "{hostname: a}",
+            "",
+        ),
+        ("{hostname: a, weight: 9}", "{hostname: a, weight: 2}", ""),
+        (
+            "{hostname: c}",
+            "{hostname: a}",
+            "pgsql_servers (0, 'c', 5432).",
+        ),
+        ("{hostname: c, weight: 7}", "{hostname: c}", ""),
+        (
+            "{hostname: c, comment: discovered from dns}",
+            "{hostname: a}",
+            "",
+        ),
+        (
+            "{hostname: b, use_ssl: 1}",
+            "{hostname: b}",
+            "use_ssl of pgsql_servers (0, 'b', 5432).",
+        ),
+        ("{hostname: b, use_ssl: 1}", "{hostname: b, use_ssl: 0}", ""),
+    ] {
+        let present = servers(present);
+        let edited = servers(edited);
+        let read = |table: &'static TableDescription, _| {
+            let rows = present.tables.get(table.name);
+            Ok(stored::complete(table, rows.map_or(&[][..], Vec::as_slice)).unwrap())
+        };
+        let plan = DocumentPlan::new(Schema::newest(), &edited, Goal::Apply, read).unwrap();
+        match plan.check_ownership(&previous, &edited) {
+            Ok(()) => assert_eq!(undone, ""),
+            Err(error) => assert!(
+                !undone.is_empty() && error.to_string().contains(undone),
+                "{error}"
+            ),
+        }
+    }
+}

@@ -114,7 +114,7 @@ pub(super) async fn users_of_pgbouncer_reach_their_database(cluster: &Cluster, s
         "max_db_client_connections",
     );
     assert_has(
-        &cluster.sql(2, &format!("{statement} IGNORE WARNINGS")),
+        &cluster.sql(2, &format!("{statement} IGNORE WARNINGS FORCE")),
         "committed",
     );
     let again = cluster.ctl(

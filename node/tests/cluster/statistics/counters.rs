@@ -220,7 +220,7 @@ pub(super) async fn of_lost_servers(demo: &Demo) {
             )
             .await;
             let out = format!("UPDATE {protocol}_servers SET status = 'OFFLINE_HARD'");
-            let load = format!("LOAD {protocol} SERVERS TO RUNTIME");
+            let load = format!("LOAD {protocol} SERVERS TO RUNTIME FORCE");
             configure(
                 demo,
                 &[

@@ -193,7 +193,7 @@ async fn force_does_not_promote_a_server_of_another_cluster(cluster: Cluster) {
     cluster
         .execute(&[
             &format!("DELETE FROM pgsql_servers WHERE port <> {port}"),
-            load,
+            &format!("{load} FORCE"),
         ])
         .await;
     // No trial of doctor knows the domain's identity: the remedy comes from the list of problems.

@@ -58,7 +58,7 @@ function rollBack(context, to, seen) {
     verb: "Roll back",
     isDangerous: true,
     note: "Comment for the history",
-    option: "Allow a table to become empty",
+    option: "Allow a table to become empty, and a domain to lose its primary",
     statement: ({ note, option }) => ({
       sql: `ROLLBACK CONFIG TO ${integer(to)} IF REVISION ${integer(seen)}${option ? " FORCE" : ""}${note && " COMMENT ?"}`,
       parameters: note ? [note] : [],

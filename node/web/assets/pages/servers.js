@@ -3,9 +3,9 @@
 /** @import { Action, Context, Page, Pool, Problem, SqlRow, Views } from "../types.d.ts" */
 /** @import { Group } from "../rows.js" */
 import { integer } from "../action.js";
-import { currentServers, get, query } from "../api.js";
+import { currentServers, execute, get, query } from "../api.js";
 import { changedRows, showChanges } from "../changes.js";
-import { harmless, ofChangedRows, ofLosingServers, takenBy } from "../consequences.js";
+import { harmful, harmless, ofChangedRows, ofLosingServers, takenBy } from "../consequences.js";
 import { badge, code, lines, notice, quiet } from "../dom.js";
 import { count, dateAndTime, duration, hostgroup, latency, PROTOCOL_NAMES } from "../format.js";
 import { worstTone } from "../problems.js";
@@ -91,14 +91,43 @@ function queue(server, problems) {
 }
 
 /**
+ * @param {Pool} pool
+ * @param {"ONLINE" | "OFFLINE_SOFT"} status
+ * @returns {string} a statement whose parameter is the host name
+ */
+function update({ protocol, port }, status) {
+  return `UPDATE ${protocol}_servers SET status = '${status}' WHERE hostname = ? AND port = ${integer(port)}`;
+}
+
+/**
+ * The node's warning if no automatic failover is possible after a drain. It changes nothing.
+ * @param {Context} context
+ * @param {Pool} pool
+ */
+async function ofFailover(context, pool) {
+  const { protocol, hostname } = pool;
+  const { domains } = context.overview().failover;
+  if (!domains.some((one) => one.protocol === protocol && one.executor === "managed")) return [];
+  const load = `LOAD ${protocol.toUpperCase()} SERVERS TO RUNTIME DRY RUN`;
+  const sql = `BEGIN; ${update(pool, "OFFLINE_SOFT")}; ${load}; ROLLBACK`;
+  const results = await execute({ sql, parameters: [hostname] });
+  return results
+    .flatMap((result) => result.warnings)
+    .filter((warning) => warning.includes("no failover is possible"))
+    .map((warning) => harmful(`${warning}.`));
+}
+
+/**
  * @param {Context} context
  * @param {Pool} pool
  * @param {boolean} drains
  */
-async function consequences(context, { protocol, server }, drains) {
-  const [pools, staged] = await Promise.all([
+async function consequences(context, pool, drains) {
+  const { protocol, server } = pool;
+  const [pools, staged, failover] = await Promise.all([
     currentServers(),
     get("config/diff", { modules: `${protocol.toUpperCase()} SERVERS` }),
+    drains ? ofFailover(context, pool) : [],
   ]);
   const isStagedOut = takenBy(changedRows(staged));
   const isTaken = (/** @type {Pool} */ row) =>
@@ -111,6 +140,7 @@ async function consequences(context, { protocol, server }, drains) {
   ];
   return [
     ...losses,
+    ...failover,
     ...ofChangedRows(changedRows(staged)),
     ...texts.flatMap((text) => (text ? [harmless(text)] : [])),
   ];
@@ -123,7 +153,7 @@ async function consequences(context, { protocol, server }, drains) {
  * @returns {Action}
  */
 function setStatus(context, pool, status) {
-  const { protocol, hostname, port, server } = pool;
+  const { protocol, hostname, server } = pool;
   const module = `${protocol.toUpperCase()} SERVERS`;
   const revision =
     context.overview().cluster.modules.find((one) => one.module === `${protocol}_servers`)
@@ -141,7 +171,7 @@ function setStatus(context, pool, status) {
     note: "Comment for the history",
     statement: ({ note }) => ({
       sql: `BEGIN;
-UPDATE ${protocol}_servers SET status = '${status}' WHERE hostname = ? AND port = ${integer(port)};
+${update(pool, status)};
 LOAD ${module} TO RUNTIME IF REVISION ${integer(revision)}${note && " COMMENT ?"};
 COMMIT`,
       parameters: note ? [hostname, note] : [hostname],
