@@ -32,6 +32,7 @@ pub(crate) fn provide(
     password: &str,
     known_at: Option<SystemTime>,
 ) -> anyhow::Result<bool> {
+    ensure!(!password.is_empty(), "the password of {user} is empty");
     ensure!(
         !password.contains(['\n', '\r', '\0']),
         "{NAME} cannot hold a password with a line break or a zero byte"
@@ -122,6 +123,9 @@ mod tests {
 
         assert!(provide(&directory, "e", "newest", later).unwrap());
         assert_eq!(text(), "*:*:*:e:newest\ndb:*:*:backup:x\n");
-        assert!(provide(&directory, "e", "a\nb", later).is_err());
+        for wrong in ["", "a\nb"] {
+            assert!(provide(&directory, "e", wrong, later).is_err());
+        }
+        assert!(text().contains("newest"));
     }
 }

@@ -80,7 +80,9 @@ impl<'a> Source<'a> {
     pub(super) fn make_standby(&self, data: &DataDirectory) -> anyhow::Result<()> {
         let options = parse_conninfo(self.options).unwrap_or_default();
         let names_file = options.iter().any(|option| option.name == "passfile");
-        let password = std::env::var("PGPASSWORD").ok().filter(|_| !names_file);
+        let password = std::env::var("PGPASSWORD")
+            .ok()
+            .filter(|password| !password.is_empty() && !names_file);
         if let Some(password) = &password {
             data.provide_password(self.user, password)?;
         }
