@@ -42,12 +42,20 @@ const ALL_ACCOUNTS: [&str; 2] = [
      /*!80016 , (SELECT SUM(CRC32(CONCAT(User, Host, JSON_EXTRACT(User_attributes, '$.Restrictions')))) \
         FROM mysql.user) */ \
      /*M!100402 , (SELECT SUM(CRC32(CONCAT_WS(',', User, Host, JSON_VALUE(Priv, '$.password_last_changed') = 0, \
-        JSON_REMOVE(Priv, '$.authentication_string', '$.password_last_changed', '$.auth_or')))) \
+        JSON_REMOVE(Priv, '$.plugin', '$.authentication_string', '$.password_last_changed', '$.auth_or')))) \
         FROM mysql.global_priv) */",
     "CHECKSUM TABLE mysql.db, mysql.roles_mapping, mysql.role_edges, mysql.default_roles",
 ];
 /// What any account can read about itself.
 const OWN_ACCOUNT: [&str; 2] = ["SHOW CREATE USER CURRENT_USER()", "SHOW GRANTS"];
+/// The clauses that can follow the passwords there.
+const AFTER_PASSWORD: [&str; 5] = [
+    " DEFAULT ROLE ",
+    " REQUIRE ",
+    " WITH ",
+    " ACCOUNT ",
+    " PASSWORD EXPIRE",
+];
 
 /// The longest time between two reads of the accounts. MariaDB has no counter for `SET DEFAULT ROLE`.
 const MAX_INTERVAL: Duration = Duration::from_secs(600);
@@ -160,9 +168,15 @@ async fn read_accounts(
     for sql in queries {
         values.extend(accounts.query(who, sql).await?.concat());
     }
-    // MariaDB shows the password's hash, in quotes.
-    let unquoted = values.iter().flat_map(|value| value.split('\'').step_by(2));
-    Ok(hash(&unquoted.collect::<Vec<_>>()))
+    let values = values.iter().map(|value| without_password(value));
+    Ok(hash(&values.collect::<Vec<_>>()))
+}
+
+/// The parts of a `CREATE USER` or `GRANT` before and after its `IDENTIFIED` clause.
+fn without_password(statement: &str) -> (&str, &str) {
+    let (before, clause) = (statement.split_once(" IDENTIFIED ")).unwrap_or((statement, ""));
+    let ends = AFTER_PASSWORD.iter().filter_map(|next| clause.find(next));
+    (before, ends.min().map_or("", |end| &clause[end..]))
 }
 
 /// The query for those of the server's `variables` that a session inherits.
@@ -184,6 +198,25 @@ fn hash(value: &impl Hash) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn passwords_are_left_out_and_nothing_else() {
+        for (clause, rest) in [
+            ("BY PASSWORD '*B6'", ""),
+            (
+                "VIA ed25519 USING 'a' OR ed25519 USING 'b'",
+                " ACCOUNT LOCK",
+            ),
+            ("BY PASSWORD '*B6'", " WITH GRANT OPTION"),
+            (
+                "WITH 'sha256_password' AS <secret>",
+                " REQUIRE SSL PASSWORD EXPIRE",
+            ),
+        ] {
+            let statement = format!("CREATE USER u IDENTIFIED {clause}{rest}");
+            assert_eq!(without_password(&statement), ("CREATE USER u", rest));
+        }
+    }
 
     #[test]
     fn accounts_are_read_after_a_counter_has_moved_and_then_ever_more_rarely() {
