@@ -72,11 +72,7 @@ pub(super) async fn connection_settings_are_named_until_they_are_kept(lab: &mut 
     lab.set_policy("min_copies = 2").await;
     lab.wait_whole().await;
     wait_prepare(lab, &format!("put {setting} into")).await;
-    for command in [lab.switchover_to(target), lab.promote(target)] {
-        lab.assert_refused(command, "say ACCEPT 'events'").await;
-    }
-    let switchover = format!("{} ACCEPT 'events'", lab.switchover_to(target));
-    let dry_run = format!("{switchover} DRY RUN");
+    let dry_run = format!("{} DRY RUN", lab.switchover_to(target));
     let is_named = |answer: &str| answer.contains(setting);
     (lab.cluster.wait_node(1, &dry_run, setting, is_named)).await;
 
@@ -119,7 +115,11 @@ pub(super) async fn a_running_event_scheduler_is_named(lab: &mut Lab) {
     );
     let named = "the event scheduler runs, and its events do not move";
     wait_prepare(lab, named).await;
-    let dry_run = format!("{} DRY RUN", lab.switchover_to(target));
+    for command in [lab.switchover_to(target), lab.promote(target)] {
+        lab.assert_refused(command, "say ACCEPT 'events'").await;
+    }
+    let switchover = format!("{} ACCEPT 'events'", lab.switchover_to(target));
+    let dry_run = format!("{switchover} DRY RUN");
     let is_named = |answer: &str| answer.contains(named) && answer.contains("ALTER DEFINER");
     (lab.cluster.wait_node(1, &dry_run, named, is_named)).await;
     wait_rehearsal(lab, "ready").await;
