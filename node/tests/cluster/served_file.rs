@@ -220,7 +220,7 @@ fn a_document_takes_passwords_from_the_environment_and_a_mistake_names_its_line(
 fn a_file_behind_a_link_keeps_its_node_and_reload_applies_it() {
     sandboxed(|| {
         let server = Postgres::start(&[]);
-        let _made = server.root("postgres", "CREATE ROLE gone LOGIN PASSWORD 'demo'");
+        let _made = server.root("postgres", "CREATE ROLE gone LOGIN PASSWORD 'gone'");
         let sockets = server.root("postgres", "SHOW unix_socket_directories");
         let home = Home::new();
         let ini = |more: &str| {
@@ -239,7 +239,7 @@ fn a_file_behind_a_link_keeps_its_node_and_reload_applies_it() {
             home.write("current/pgbouncer.ini", &ini(""));
             home.write(
                 "current/users.txt",
-                "\"demo\" \"demo\"\n\"gone\" \"demo\"\n",
+                "\"demo\" \"demo\"\n\"gone\" \"gone\"\n",
             );
             let mut node = home.start("./quorumsql run current/pgbouncer.ini");
             wait_for_port(&mut node, 6432);
