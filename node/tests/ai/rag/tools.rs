@@ -290,6 +290,11 @@ fn rows_are_fetched_as_they_are_now(lab: &Lab) {
         let refusal = fetch(arguments).unwrap_err();
         assert!(refusal.starts_with(expected), "{refusal}");
     }
+    // The later steps expect the hits that were indexed.
+    lab.on_mariadb(
+        "UPDATE guides SET team = 'dba' WHERE pin = 2; \
+         UPDATE guides SET body = 'The certificate has expired: renew it' WHERE id = 3",
+    );
 }
 
 fn add_questions(lab: &Lab) {
