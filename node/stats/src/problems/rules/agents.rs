@@ -29,8 +29,8 @@ fn server(failure: &str, node: &str) -> Finding {
     Finding {
         summary: format!("MCP is down on {node}: it refuses all calls of agents."),
         cause: format!("The reason is: {}.", sentence(failure)),
-        action: "Remove that cause, and the node serves MCP again by itself. Until then, send \
-                 agents to a node that has a quorum and serves MCP."
+        action: "Send agents to a node that serves MCP. This node serves it again by itself once \
+                 the cause is gone."
             .into(),
         ..Finding::new(Kind::McpDown, Severity::Warning, Subject::Node(node.into()))
     }

@@ -22,8 +22,8 @@ pub(super) const MAX_SCANNED_ROWS: u64 = 100_000;
 /// The number of rows from which the random sample of a larger table is drawn.
 const LARGE_TABLE_DRAW: u64 = 10_000;
 
-const ONLY_FIRST_ROWS: &str = "only the first 100000 rows were read, and the others may differ; \
-    for all rows, use run_sql_readonly";
+const ONLY_FIRST_ROWS: &str = "only the first 100000 rows were read, and every figure \
+    describes only those; for all rows, use run_sql_readonly";
 
 const DEFAULT_ROWS: usize = 20;
 const DEFAULT_VALUES: usize = 50;
