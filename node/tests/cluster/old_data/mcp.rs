@@ -25,7 +25,7 @@ pub(super) fn assert_mcp_answers(host: &str, kept: &str) {
 pub(super) fn assert_unchecked_mcp_answers(host: &str, kept: &str) {
     let statements = [
         "UPDATE rag_sources SET watermark_json = \
-         json_set(watermark_json, '$.serve_unchecked', json('true'))",
+         json_set(coalesce(nullif(watermark_json, ''), '{}'), '$.serve_unchecked', json('true'))",
         "LOAD RAG TO RUNTIME",
     ];
     run(async { done(&mut admin(host).await, &statements).await });
