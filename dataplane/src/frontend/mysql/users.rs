@@ -16,11 +16,11 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{AcquireError, DEDICATED};
 use quorumsql_servers::sharing::Lookup;
+use quorumsql_wire::mysql::Command;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::ChangeUser;
 use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::mysql::server_auth::FirstReply;
-use quorumsql_wire::mysql::{Capabilities, Command};
 use quorumsql_wire::sql::{ISOLATION, SettingChanges};
 
 use super::commands::use_facts;
@@ -41,9 +41,6 @@ impl MysqlSession {
     /// or given back.
     pub(super) async fn reset_session(&mut self, sequence: u8) -> Next {
         self.end_server_session().await;
-        if self.capabilities.contains(Capabilities::IGNORE_SPACE) {
-            self.choose_pool(&Arc::clone(&self.identity.user), self.state.login_charset);
-        }
         self.state.reset(&self.core.origin.schema);
         self.state
             .apply_user_options(&mut self.core, &self.entry, &self.identity.user);
@@ -128,14 +125,6 @@ impl MysqlSession {
         Some(self.reply().ok(sequence, ""))
     }
 
-    /// Chooses the connections for the time after a reset or a change of user. As on a server, both
-    /// end the `IGNORE_SPACE` of the login.
-    fn choose_pool(&mut self, user: &User, charset: u8) {
-        self.capabilities = self.capabilities.without(Capabilities::IGNORE_SPACE);
-        let account = &mut self.core.account;
-        account.key = pool_key(&account.pool, &user.name, self.capabilities, charset);
-    }
-
     fn become_user(
         &mut self,
         user: Arc<User>,
@@ -150,7 +139,12 @@ impl MysqlSession {
             .origin(&self.link, &user.name, schema, mapping.is_looked_up);
         self.entry.set_origin(&origin);
         self.core.origin = origin;
-        self.choose_pool(&user, charset);
+        self.core.account.key = pool_key(
+            &self.core.account.pool,
+            &user.name,
+            self.capabilities,
+            charset,
+        );
         self.core.account.login = ServerLogin { charset, ..login };
         self.core.lookup = Lookup::new(user.sharing);
         let of_login = SessionState::new(

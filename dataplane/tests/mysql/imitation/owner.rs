@@ -16,7 +16,7 @@ use crate::support::{Proxy, Setup, error, own_id, run, text};
 const OBJECTS: [&str; 6] = [
     "CREATE TABLE owned (id INT AUTO_INCREMENT PRIMARY KEY, v VARCHAR(3), n INT DEFAULT 0)",
     "INSERT INTO owned (v) VALUES ('a'), ('b'), ('c')",
-    "CREATE FUNCTION changed() RETURNS INT NO SQL RETURN ROW_COUNT()",
+    "CREATE FUNCTION affected() RETURNS INT NO SQL RETURN ROW_COUNT()",
     "CREATE PROCEDURE total() SELECT FOUND_ROWS()",
     "CREATE PROCEDURE unescapes() SET sql_mode = 'NO_BACKSLASH_ESCAPES'",
     "CREATE TABLE transfers (a INT)",
@@ -36,7 +36,7 @@ pub(super) async fn check(server: u16) {
     step!(a_lost_transaction_stays_lost(&proxy, &mut admin).await);
     step!(a_transaction_is_lost_with_its_first_statement(&mut admin, server).await);
     step!(a_told_id_kills_no_other_client(&proxy).await);
-    step!(ignore_space_lasts_until_a_reset(&proxy, server));
+    step!(ignore_space_is_the_clients_own(&proxy));
     close(admin).await;
 }
 
@@ -83,11 +83,11 @@ async fn a_routine_reads_the_counts_of_its_caller(proxy: &Proxy) {
         let mut own = proxy.client().await;
         let update = format!("UPDATE owned SET n = n + 1 LIMIT {rows}");
         run(&mut own, &["INSERT INTO owned VALUES ()", &update]).await;
-        assert_eq!(text(&mut own, "SELECT changed()").await, rows);
+        assert_eq!(text(&mut own, "SELECT affected()").await, rows);
         close(own).await;
     }
     for (first, reads) in [
-        ("UPDATE owned SET n = n + 1 LIMIT 2", "SELECT changed()"),
+        ("UPDATE owned SET n = n + 1 LIMIT 2", "SELECT affected()"),
         ("SELECT id FROM owned LIMIT 2", "CALL total()"),
     ] {
         let mut own = proxy.client().await;
@@ -199,22 +199,17 @@ async fn a_told_id_kills_no_other_client(proxy: &Proxy) {
 }
 
 /// Node's mysql2 asks for the mode at every login.
-fn ignore_space_lasts_until_a_reset(proxy: &Proxy, server: u16) {
+fn ignore_space_is_the_clients_own(proxy: &Proxy) {
     const SPACED: &str = "SELECT count (*) FROM transfers";
     let logins = || proxy.plane.stats().pool[0].ok;
-    for port in [server, proxy.port] {
-        assert_eq!(Client::log_in(port, PLAIN).refusal(SPACED), 1064);
-        let mut own = Client::log_in(port, PLAIN | Capabilities::IGNORE_SPACE);
-        own.row(SPACED);
-        let before = logins();
-        // The next client gets this connection after a reset.
-        own.run("SET @a = 1 + 0");
-        drop(own);
-        let mut next = Client::log_in(port, PLAIN | Capabilities::IGNORE_SPACE);
-        next.row(SPACED);
-        assert_eq!(logins(), before);
-        next.command(byte::RESET_CONNECTION, b"");
-        next.ok();
-        assert_eq!(next.refusal(SPACED), 1064);
-    }
+    assert_eq!(Client::log_in(proxy.port, PLAIN).refusal(SPACED), 1064);
+    let mut own = Client::log_in(proxy.port, PLAIN | Capabilities::IGNORE_SPACE);
+    own.row(SPACED);
+    let before = logins();
+    // The variable makes the node reset the connection, which must not cost the mode or a login.
+    own.run("SET @a = 1 + 0");
+    own.command(byte::RESET_CONNECTION, b"");
+    own.ok();
+    own.row(SPACED);
+    assert_eq!(logins(), before);
 }

@@ -25,7 +25,8 @@ const STATE: &str = "@@init_connect, CAST(DATABASE() AS BINARY), @@max_allowed_p
 const RESOURCE_GROUP: &str = "SELECT RESOURCE_GROUP FROM performance_schema.threads \
      WHERE PROCESSLIST_ID = CONNECTION_ID() LIMIT 1";
 
-/// A reset drops the mode that a login with [`Capabilities::IGNORE_SPACE`] has added.
+/// Restores the mode of a login with [`Capabilities::IGNORE_SPACE`]. MySQL 9 keeps the mode through a
+/// reset, but MySQL 8.0 and MariaDB drop it.
 const IGNORE_SPACE: &str = "SET sql_mode = CONCAT(@@sql_mode, ',IGNORE_SPACE')";
 
 /// The `autocommit` with which a server begins a session.
