@@ -147,7 +147,17 @@ impl Kind {
             return Some(Self::Code);
         }
         let text = lower_text(facts);
-        let tokens = tokens(&text);
+        let mut tokens = tokens_of(&text);
+        // With `query_digests_keep_comment`, an executable comment looks like any other.
+        let uncommented = text
+            .replace("/*m!", " ")
+            .replace("/*", " ")
+            .replace("*/", " ");
+        if uncommented != text {
+            let is_version = |token: &&str| token.bytes().all(|byte| byte.is_ascii_digit());
+            tokens.push(";");
+            tokens.extend((tokens_of(&uncommented).into_iter()).filter(|token| !is_version(token)));
+        }
         let statements = tokens.split(|token| *token == ";");
         let kinds: Vec<_> = statements.filter_map(Self::of_statement).collect();
         let may_be_plain = is_single && !facts.effects.intersects(Effects::PINS);
@@ -192,7 +202,7 @@ fn has_default_with_state(tokens: &[&str]) -> bool {
 }
 
 /// The tokens of a digest text, with `@` for each user variable. Quoted names keep their quotes.
-fn tokens(text: &str) -> Vec<&str> {
+fn tokens_of(text: &str) -> Vec<&str> {
     let tokens = lexemes(Dialect::Mysql, text).map(|lexeme| {
         let token = text.get(lexeme.span).unwrap_or_default();
         let is_user_variable = lexeme.kind == LexemeKind::Variable && !token.starts_with("@@");
