@@ -21,6 +21,8 @@ const SCHEMA: &str = "CREATE TABLE t (a int); CREATE INDEX t_brin ON t USING bri
     CREATE SEQUENCE numbers; SELECT nextval('numbers'), nextval('numbers');
     CREATE SEQUENCE tickets; CREATE VIEW next_ticket AS SELECT nextval('tickets');
     CREATE VIEW position AS SELECT pg_current_wal_lsn() IS NOT NULL;
+    CREATE VIEW health AS SELECT pg_is_in_recovery();
+    CREATE FUNCTION is_standby() RETURNS bool STABLE LANGUAGE sql AS 'SELECT pg_is_in_recovery()';
     CREATE TABLE notes (a int);
     CREATE ROLE careful LOGIN PASSWORD 'x'; CREATE ROLE viewer LOGIN PASSWORD 'x';
     CREATE ROLE strong LOGIN SUPERUSER PASSWORD 'x'; CREATE ROLE loose LOGIN SUPERUSER PASSWORD 'x';
@@ -161,6 +163,8 @@ async fn questions_go_to_the_primary(pair: &Pair, plane: &Plane) {
     let client = plane.client().await;
     for (sql, expected) in [
         ("SELECT pg_is_in_recovery()", "f"),
+        ("SELECT * FROM health", "f"),
+        ("SELECT is_standby()", "f"),
         ("SELECT current_setting('server_encoding')", "UTF8"),
         ("SELECT current_setting('transaction_read_only')", "off"),
         (
