@@ -309,9 +309,9 @@ async fn any_product(server: u16, waiting_ddl: &'static str) {
         the_whitelist_holds =
             crate::firewall::the_whitelist_holds_under_a_default_that_changes(server).await
     );
+    step!(code_that_no_account_sees_reaches_no_other_client(server).await);
     step!(only_a_grant_makes_an_empty_answer_a_proof(&start(), server).await);
     step!(plain_triggers_cost_no_reset(server).await);
-    step!(code_that_no_account_sees_reaches_no_other_client(server).await);
     step!(users_share_four_catalog_connections(server).await);
     stage!(ddl_that_waits_is_noticed_at_its_end(&start(), server, waiting_ddl).await);
     step!(temporary_tables_cause_no_read(&start(), server, waiting_ddl).await);

@@ -30,7 +30,8 @@ pub(super) async fn play<T: Twins>(twins: &T, seed: u64) {
             .replace("BODY", body)
             .replace("VOLATILITY", "STABLE")
     });
-    let mut author = twins.connect(Some(&plane), "app").await;
+    // MariaDB shows a routine's body only to its definer, and a call of hidden code pins.
+    let mut author = twins.connect(Some(&plane), "guest").await;
     for sql in routines.chain(T::SCHEMA.iter().map(|sql| (*sql).to_owned())) {
         assert_eq!(T::ask(&mut author, &sql).await, "[]", "{sql}");
     }

@@ -183,7 +183,7 @@ fn definitions<'r>(rows: impl Iterator<Item = &'r Vec<String>>) -> Definitions<'
         known.is_garbled |= garbled.is_some();
         if routine.is_some() {
             known.parameters.push(text);
-        } else if !text.is_empty() {
+        } else if !text.is_empty() || known.text.is_empty() {
             (known.text, known.sql_mode, known.table) = (text, sql_mode, table);
         }
     }
