@@ -22,8 +22,21 @@ fn missing_grant(UnreadCatalog { key, cause }: &UnreadCatalog) -> Finding {
     Finding {
         summary: format!("Clients of {subject} can lose the session state that a trigger or view leaves."),
         cause: "The node may not read all stored code, so it resets the connections that may have run some.".into(),
-        action: format!("Grant what is missing; {cause}."),
+        action: format!("Grant what is missing; {}; stats_{}_sharing has the exact statement for each database.", with_bare_schema(cause), prefix(key.protocol)),
         ..Finding::new(Kind::GrantMissing, Severity::Warning, subject)
+    }
+}
+
+/// Takes the backticks off the schema in a GRANT, unless its name needs them. A problem's text turns
+/// them into single quotes, which SQL allows only around the account.
+fn with_bare_schema(cause: &str) -> String {
+    let is_bare = |name: &str| name.chars().all(|it| it.is_alphanumeric() || it == '_');
+    let schema = (cause.split_once(" ON `")).and_then(|(_, rest)| rest.split_once("`.*"));
+    match schema {
+        Some((name, _)) if is_bare(name) => {
+            cause.replace(&format!("`{name}`.*"), &format!("{name}.*"))
+        }
+        _ => cause.into(),
     }
 }
 
@@ -44,5 +57,20 @@ fn finding(UnreadCatalog { key, cause }: &UnreadCatalog, others: usize) -> Findi
             prefix(key.protocol)
         ),
         ..Finding::new(Kind::CatalogUnread, Severity::Warning, subject)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_schema_keeps_its_backticks_only_if_it_needs_them() {
+        assert_eq!(
+            with_bare_schema("GRANT TRIGGER ON `shop`.* TO `shop`@`%`"),
+            "GRANT TRIGGER ON shop.* TO `shop`@`%`"
+        );
+        let quoted = "GRANT TRIGGER ON `my-shop`.* TO `app`@`%`";
+        assert_eq!(with_bare_schema(quoted), quoted);
     }
 }
