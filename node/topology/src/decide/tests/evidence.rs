@@ -1,6 +1,6 @@
 //! The evidence that stops writes or lets them continue, and the alerts about that evidence.
 
-use super::{AlertKind, Flavour, Phase, Stage, command, request};
+use super::{AlertKind, Flavour, Phase, Stage, address, command, request};
 
 const FAILED_OVER: &str = "move writer_down: a offline writer_down*, b writer follow_database";
 
