@@ -203,10 +203,17 @@ fn a_document_takes_passwords_from_the_environment_and_a_mistake_names_its_line(
         });
         home.sql("INSERT INTO pgsql_users (username, password) VALUES ('other', 'x'); LOAD PGSQL USERS TO RUNTIME");
         home.write("pool.yaml", &document(&rule(refusal)));
-        reload(
-            &node,
-            "would undo what it never wrote: pgsql_users ('other', 1)",
+        let undone = "would undo what it never wrote: pgsql_users (other, 1)";
+        reload(&node, undone);
+        wait_for("the problem", PATIENCE, || {
+            contains(home.done("ctl status"), "(other, 1)")
+        });
+        home.sql("DELETE FROM pgsql_users WHERE username = 'other'; LOAD PGSQL USERS TO RUNTIME");
+        home.write(
+            "pool.yaml",
+            &document("pgsql_variables: {max_connections: 900}"),
         );
+        reload(&node, "is in force");
         let (code, output) = home.run("ctl apply -f pool.yaml");
         assert!(
             code == Some(1) && output.contains("PW is not set"),

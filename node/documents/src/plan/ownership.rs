@@ -34,7 +34,8 @@ impl DocumentPlan {
         let written = named(previous, &tables)?;
         let wanted = named(document, &tables)?;
         let describe = |change: &&RowDiff| {
-            let row = format!("{} {}", change.table, change.key);
+            // Alerts mask whatever stands in quotes.
+            let row = format!("{} {}", change.table, change.key.replace('\'', ""));
             let key = (change.table, change.key.clone());
             match (written.get(&key), wanted.get(&key)) {
                 (None, None) => (!is_discovered(change)).then_some(row),
@@ -58,8 +59,8 @@ impl DocumentPlan {
             undone.push(format!("and {more} more"));
         }
         let problem = format!(
-            "the file would undo what it never wrote: {}. Add that to the file, as `quorumsql ctl \
-             config get` shows it, or undo it with SQL first",
+            "the file would undo what it never wrote: {}. Add that to the file, as quorumsql ctl \
+             config get shows it, or undo it with SQL first",
             undone.join("; ")
         );
         Err(DocumentError::refused("", problem))

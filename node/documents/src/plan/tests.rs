@@ -207,7 +207,7 @@ fn a_served_file_undoes_only_what_it_wrote() {
         (
             "{hostname: c}",
             "{hostname: a}",
-            "pgsql_servers (0, 'c', 5432).",
+            "pgsql_servers (0, c, 5432).",
         ),
         ("{hostname: c, weight: 7}", "{hostname: c}", ""),
         (
@@ -218,7 +218,7 @@ fn a_served_file_undoes_only_what_it_wrote() {
         (
             "{hostname: b, use_ssl: 1}",
             "{hostname: b}",
-            "use_ssl of pgsql_servers (0, 'b', 5432).",
+            "use_ssl of pgsql_servers (0, b, 5432).",
         ),
         ("{hostname: b, use_ssl: 1}", "{hostname: b, use_ssl: 0}", ""),
     ] {
