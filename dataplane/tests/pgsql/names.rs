@@ -188,6 +188,23 @@ async fn what_is_parsed_behind_a_discard_stays() {
 }
 
 #[test]
+async fn the_view_of_prepared_statements_has_none_of_other_sessions() {
+    const LIST: &str = "SELECT statement FROM pg_prepared_statements";
+    let (_server, plane) = in_front_of_server(1);
+    let mut owner = plane.raw_client().await;
+    let mut other = plane.raw_client().await;
+    owner
+        .send(&[encode(&Step::Parse("mine", "SELECT 'secret'::text"))])
+        .await;
+    assert_eq!(answer(&mut owner).await, ["1", "Z I"]);
+    for (client, is_shown) in [(&mut owner, true), (&mut other, false)] {
+        client.query(LIST).await;
+        let listed = answer(client).await.concat();
+        assert_eq!(listed.contains("secret"), is_shown, "{listed}");
+    }
+}
+
+#[test]
 async fn nobody_reaches_the_statement_of_another_session() {
     let (_server, plane) = in_front_of_server(1);
     let mut owner = plane.raw_client().await;
@@ -196,7 +213,9 @@ async fn nobody_reaches_the_statement_of_another_session() {
         .send(&[encode(&Step::Parse("mine", "SELECT 'secret'::text"))])
         .await;
     assert_eq!(answer(&mut owner).await, ["1", "Z I"]);
-    other.query("SELECT name FROM pg_prepared_statements").await;
+    other
+        .query("SELECT name FROM pg_prepared_statement()")
+        .await;
     let listed = answer(&mut other).await;
     let name = listed[1]
         .split_once("__qsql_")

@@ -1,14 +1,25 @@
 //! Finds a client's prepared statements on its current connection, or parses them again under their
 //! original settings.
 
+use std::sync::LazyLock;
+
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use quorumsql_servers::backend::pgsql::prepared::{PreparedStatement, ServerName, next_id};
 use quorumsql_servers::backend::pgsql::settings::{SET, affects_literals, encode_step};
 use quorumsql_servers::pins::Pin;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frontend::{self, Target};
+use quorumsql_wire::sql::{NameKey, StatementFacts};
 
-use super::AttachedServer;
+use super::request::Request;
+use super::{AttachedServer, SessionState};
+
+/// Whether a text reads `pg_prepared_statements`.
+#[inline]
+fn lists_statements(facts: &StatementFacts) -> bool {
+    static VIEW: LazyLock<NameKey> = LazyLock::new(|| NameKey::of(b"pg_prepared_statements"));
+    facts.names_table && facts.names.keys().is_some_and(|keys| keys.contains(&VIEW))
+}
 
 impl AttachedServer {
     /// The key under which the connection holds a statement for this session. Whenever a table
@@ -38,12 +49,20 @@ impl AttachedServer {
         parsed.id
     }
 
-    /// Closes statements that nobody uses, so that their number is bounded.
-    pub(super) fn close_old_statements(&mut self) {
+    /// Closes statements that nobody uses, so that their number is bounded. If `request` lists the
+    /// connection's statements, closes all that are not its session's.
+    pub(super) fn close_old_statements(&mut self, session: &SessionState, request: &Request) {
         if self.conn.status == TransactionStatus::Failed {
             return;
         }
-        let old = self.conn.state.prepared.take_old();
+        let prepared = &mut self.conn.state.prepared;
+        let old = if request.verdict.texts().any(|text| lists_statements(text)) {
+            let own = session.statements.iter();
+            let keys = own.flat_map(|(_, statement)| [statement.key(), statement.private_key()]);
+            prepared.take_others(&keys.collect())
+        } else {
+            prepared.take_old()
+        };
         if !old.is_empty() {
             self.send_internal_command(OnSuccess::Nothing, |out| {
                 old.iter().for_each(|number| {

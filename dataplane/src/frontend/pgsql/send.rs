@@ -54,7 +54,7 @@ impl PgsqlSession {
         };
         server.mark_if(request.verdict.needs_reset, &self.core);
         server.begin_stored_code(self.entry.id(), &request.verdict);
-        server.close_old_statements();
+        server.close_old_statements(&self.state, &request);
         server.begin_sequences(
             &mut self.state.sequences,
             config,

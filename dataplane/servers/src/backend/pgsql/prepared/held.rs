@@ -1,5 +1,7 @@
 //! The statements prepared on one server connection.
 
+use std::collections::HashSet;
+
 use quorumsql_config::intern::HashedMap;
 
 /// The most statements that a connection holds when a client's unit begins. Beyond that, all are
@@ -79,6 +81,13 @@ impl HeldStatements {
     pub fn clear(&mut self) {
         self.held.clear();
         self.retired.clear();
+    }
+
+    /// Removes and returns the numbers of all statements except those with the `kept` keys.
+    pub fn take_others(&mut self, kept: &HashSet<u64>) -> Vec<u64> {
+        let others = self.held.extract_if(|key, _| !kept.contains(key));
+        self.retired.extend(others.map(|(_, number)| number));
+        std::mem::take(&mut self.retired)
     }
 
     /// Removes and returns the numbers of the statements to close now.
