@@ -107,11 +107,13 @@ pub(super) async fn read(
         visit.memory.schemas.is_list_urgent = true;
         result = serve(visit, &wanted, asked, attempt).await;
     }
-    let schemas = &visit.memory.schemas;
+    let schemas = &mut visit.memory.schemas;
     if let Ok(result) = &mut result {
         let is_for_everybody = schemas.accounts.iter().any(Account::serves_everybody);
         let logins = &mut visit.memory.changes.logins;
         result.accounts = logins.check(&mut visit.accounts, is_for_everybody).await;
+        // Only now: an attempt may be given up at any wait, and the next must then bring the catalog.
+        schemas.news = News::None;
     }
     // The monitor's connection is enough to detect changes.
     if (schemas.accounts.iter()).any(|account| account.who == AccountKind::Monitor) {
@@ -189,7 +191,7 @@ async fn serve(
             return Err(full);
         }
         result.catalog = Some(catalog);
-        result.has_only_unused_code = take(&mut schemas.news) == News::UnusedCode;
+        result.has_only_unused_code = schemas.news == News::UnusedCode;
     }
     let changes = &visit.memory.changes;
     let mut counters = Snapshot::new(visit.quota, asked, changes.counters());
