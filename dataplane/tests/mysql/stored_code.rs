@@ -430,15 +430,14 @@ fn only_the_verdict_ends_a_session_whose_connection_is_gone() {
             visitors.push(visitor);
         }
 
-        // The connection is lost during a read, which would run again on another.
+        // The connection is lost during a read, which would run again on another. The read has no
+        // FROM, because before the first verdict any table may be a view that writes.
         run(&mut reader, &["INSERT INTO t (v) VALUES ('mine')"]).await;
         let id = own_id(&mut reader).await;
-        let mut locker = direct(server.port).await;
-        run(&mut locker, &["LOCK TABLES t WRITE"]).await;
         let take_server_away = async {
             let waits = format!(
                 "SELECT COUNT(*) FROM information_schema.processlist \
-                 WHERE id = {id} AND state LIKE 'Waiting%'"
+                 WHERE id = {id} AND state = 'User sleep'"
             );
             eventually("the read", Polling::every_ms(1, PATIENCE), async || {
                 equal(text(&mut admin, &waits).await, "1")
@@ -456,10 +455,9 @@ fn only_the_verdict_ends_a_session_whose_connection_is_gone() {
             })
             .await;
             set_status(ServerStatus::Online);
-            run(&mut locker, &["UNLOCK TABLES"]).await;
             run(&mut blocker, &["UNLOCK TABLES"]).await;
         };
-        let read = error(&mut reader, "SELECT COUNT(*) FROM t");
+        let read = error(&mut reader, "SELECT SLEEP(60)");
         let mut code = tokio::join!(read, take_server_away).0;
         // The verdict may take longer than a statement waits for it.
         while code == 9001 {

@@ -298,7 +298,8 @@ async fn dynamic_sql_is_checked_after_the_first_verdict(server: &Postgres) {
     assert_eq!(one(&clean, LAST).await, "NULL");
 }
 
-/// The read would run again, on a connection without the trigger's setting.
+/// The read would run again, on a connection without the trigger's setting. It has no FROM, because
+/// before the first verdict any table may be a view that writes.
 async fn a_connection_is_lost_in_a_read(server: &Postgres) {
     let blocker = block_reads(server, "demo").await;
     let locker = client_of(server.port, "demo").await;
@@ -319,7 +320,7 @@ async fn a_connection_is_lost_in_a_read(server: &Postgres) {
         run(&locker, "COMMIT").await;
         drop(blocker);
     };
-    let read = sqlstate(&client, "SELECT count(*) FROM visits");
+    let read = sqlstate(&client, "SELECT pg_relation_size('visits')");
     assert_eq!(tokio::join!(read, take_server_away).0, "57P01");
 }
 
