@@ -103,7 +103,8 @@ impl Operator {
         }
         if !fenced && self.failover.unproven_domains().contains(&domain.id) {
             let message = "this node holds back writes and strong reads, because neither a leader nor \
-                the servers confirm the primary. To do: send the clients to another node, and repair this node's network";
+                the servers confirm the primary. To do: send the clients to another node, and repair this node's network; \
+                if no node has a quorum, restore it or a replica";
             status.alerts.insert(
                 0,
                 Alert {
