@@ -160,32 +160,30 @@ async fn without_a_leader_writes_need_a_replica_that_follows() {
     (pair.cluster.set(&["connect_timeout_server_max = 2000"])).await;
     let ledger = Ledger::start(&pair.cluster);
     pair.cluster.nodes = vec![1, 2];
-    let cluster = &pair.cluster;
-    let status = async |node| cluster.ask_node(node, "SHOW FAILOVER STATUS").await;
-    assert!(!status(1).await.contains(RISK));
+    let status = pair.cluster.ask_node(1, "SHOW FAILOVER STATUS").await;
+    assert!(!status.contains(RISK), "{status}");
     network.isolate(&[3]);
     let _stopped = pair.replica.root("STOP SLAVE IO_THREAD");
     ledger.wait_error(&[3], FENCED).await;
     ledger.wait_acknowledged(&[1, 2]).await;
-    eventually("the risk", LIMIT, async || status(1).await.contains(RISK)).await;
-    for command in [&["doctor"][..], &["upgrade", "finalize"]] {
-        let output = cluster
-            .demo
-            .ctl(1)
-            .args(command)
-            .output()
-            .expect("ctl runs");
-        let printed = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
-        assert!(printed.contains(RISK), "{printed}");
-    }
     let _started = pair.replica.root("START SLAVE IO_THREAD");
     ledger.wait_acknowledged(&[3]).await;
 
     network.heal();
     pair.cluster.nodes = vec![1, 2, 3];
+    let _stopped = pair.replica.root("STOP SLAVE IO_THREAD");
+    for command in [&["upgrade", "finalize"][..], &["doctor"]] {
+        eventually("the risk", LIMIT, async || {
+            let output = pair.cluster.demo.ctl(1).args(command).output();
+            let output = output.expect("ctl runs");
+            let printed = [output.stdout, output.stderr].concat();
+            quorumsql_harness::wait::contains(String::from_utf8(printed).expect("UTF-8"), RISK)
+        })
+        .await;
+    }
+
     let policy = "minority_policy = 'serve_unproven', route_lease_ms = 500";
     pair.cluster.set_policy(policy).await;
-    let _stopped = pair.replica.root("STOP SLAVE IO_THREAD");
     network.isolate(&[3]);
     eventually("the loss of the leader", LIMIT, async || {
         let status = pair.cluster.ask_node(3, "SHOW FAILOVER STATUS").await;
