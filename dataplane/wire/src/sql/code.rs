@@ -115,14 +115,6 @@ impl Code {
 
     /// Removes duplicate names.
     pub(super) fn finished(mut self) -> Self {
-        #[cfg(debug_assertions)]
-        if let Ok(blind) = std::env::var("QUORUMSQL_BLIND_SCAN") {
-            self.suspects = Suspects::default();
-            self.keeps = None;
-            self.causes_report = true;
-            self.needs_reset &= blind != "words";
-            self.sets_names &= blind != "words";
-        }
         for names in [&mut self.calls, &mut self.qualifiers, &mut self.schemas] {
             names.sort_unstable();
             names.dedup();
