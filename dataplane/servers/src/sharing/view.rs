@@ -31,11 +31,20 @@ const LIMIT: usize = 4096;
 const REPORT_TICKS: u64 = 100;
 
 /// A session's handle to the catalog of its database.
-#[derive(Clone)]
 pub struct Lookup {
     /// The user's `sharing` attribute.
     pub mode: UserSharing,
-    last: RefCell<Option<Rc<View>>>,
+    /// A `RefCell` would cost each idle session another word.
+    last: Cell<Option<Rc<View>>>,
+}
+
+impl Clone for Lookup {
+    fn clone(&self) -> Self {
+        Self {
+            mode: self.mode,
+            last: Cell::new(self.with_last(|last| last.clone())),
+        }
+    }
 }
 
 /// One worker's access to the catalogs. Catalog readers run as tasks of the worker that needs them
@@ -140,8 +149,16 @@ impl Lookup {
     pub fn new(mode: UserSharing) -> Self {
         Self {
             mode,
-            last: RefCell::default(),
+            last: Cell::default(),
         }
+    }
+
+    #[inline]
+    fn with_last<T>(&self, look: impl FnOnce(&mut Option<Rc<View>>) -> T) -> T {
+        let mut last = self.last.take();
+        let seen = look(&mut last);
+        self.last.set(last);
+        seen
     }
 
     /// The view of the database behind `hostgroup`. `scope` is as in [`Key`], and must not change
@@ -158,34 +175,36 @@ impl Lookup {
             return None;
         }
         let hostgroup = side.writer_of(hostgroup);
-        let mut last = self.last.borrow_mut();
-        if (last.as_ref()).is_none_or(|view| view.key.hostgroup != hostgroup) {
-            let key = Key {
-                protocol,
-                hostgroup,
-                scope: scope.into(),
-            };
-            *last = Some(View::of(catalogs, key));
-        }
-        last.clone()
+        self.with_last(|last| {
+            if (last.as_ref()).is_none_or(|view| view.key.hostgroup != hostgroup) {
+                let key = Key {
+                    protocol,
+                    hostgroup,
+                    scope: scope.into(),
+                };
+                *last = Some(View::of(catalogs, key));
+            }
+            last.clone()
+        })
     }
 
     /// The view that was used last, if a statement that it has judged on `basis` must be judged
     /// again.
     #[inline]
     pub fn outdated_view(&self, basis: Basis) -> Option<Rc<View>> {
-        let last = self.last.borrow();
-        let view = last.as_ref().filter(|_| basis != Basis::default())?;
-        (Basis(view.epoch()) != basis).then(|| Rc::clone(view))
+        self.with_last(|last| {
+            let view = last.as_ref().filter(|_| basis != Basis::default())?;
+            (Basis(view.epoch()) != basis).then(|| Rc::clone(view))
+        })
     }
 
     /// Whether only explicitly called routines can leave state in the database that was viewed
     /// last.
     #[inline]
     pub fn has_no_hidden_code(&self) -> bool {
-        let last = self.last.borrow();
-        last.as_ref()
-            .is_some_and(|view| view.catalog().has_no_hidden_code())
+        self.with_last(|last| {
+            (last.as_ref()).is_some_and(|view| view.catalog().has_no_hidden_code())
+        })
     }
 }
 
