@@ -176,12 +176,14 @@ async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
     )
     .await;
     const HIDDEN: &str = "SELECT concat(current_setting('app.hidden', true))";
+    // The node would follow a setting whose name it can read in the argument.
+    const HIDES: &str = "SELECT set_config($n$app$n$ || $n$.hidden$n$, $n$mine$n$, false)";
     let mut opened = None;
     for way in 0..5 {
         execute(
             &client,
             way,
-            "SET app.hidden = mine; SELECT setseed(0.5); DEALLOCATE ALL",
+            &format!("{HIDES}; SELECT setseed(0.5); DEALLOCATE ALL"),
         )
         .await;
         assert_eq!(one(&client, STATE).await, own, "way {way}");
@@ -210,7 +212,7 @@ async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
     // Pipelined transactions are checked one by one.
     let statement = client.prepare("SELECT run($1)").await.unwrap();
     let (first, second) = tokio::join!(
-        client.query(&statement, &[&"SET app.hidden = mine"]),
+        client.query(&statement, &[&HIDES]),
         client.query(&statement, &[&"SELECT 1"]),
     );
     assert!(first.is_ok() && second.is_ok());
@@ -218,12 +220,7 @@ async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
 
     // The check fails, so the connection is closed with its lock, and both clients go on.
     let _revoked = server.root("demo", "REVOKE EXECUTE ON FUNCTION pg_cursor() FROM PUBLIC");
-    execute(
-        &client,
-        0,
-        "SET app.hidden = mine; SELECT pg_advisory_lock(1)",
-    )
-    .await;
+    execute(&client, 0, &format!("{HIDES}; SELECT pg_advisory_lock(1)")).await;
     assert_eq!(one(&other, HIDDEN).await, "");
     assert_eq!(one(&client, "SHOW work_mem").await, "8MB");
     assert!(Some(plane.opened()) > opened);
