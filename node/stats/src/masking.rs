@@ -1,4 +1,6 @@
 //! Hides clients' values, in events and in the servers' error texts, from stats accounts.
+//!
+//! A statement's error shows only its code, because `RAISE` and `SIGNAL` put any data into the text.
 
 use rusqlite::types::Value;
 
@@ -28,16 +30,31 @@ impl StatsTable {
                 }
             }
         }
-        if !self.name.trim_end_matches("_reset").ends_with("sql_errors") {
+        let name = self.name.trim_end_matches("_reset");
+        let (column, mask): (&str, fn(&str) -> String) = if name.ends_with("sql_errors") {
+            ("last_error ", |_| "***".into())
+        } else if name.ends_with("sql_mirror") {
+            ("last_problem ", mask_mirrored)
+        } else if name == "stats_rag_sources" {
+            ("last_error ", mask_quoted)
+        } else {
             return;
-        }
-        let mut columns = self.columns.split(" , ");
-        let at = columns.position(|column| column.starts_with("last_error "));
+        };
+        let at = (self.columns.split(" , ")).position(|one| one.starts_with(column));
         for row in rows {
             if let Some(Value::Text(text)) = at.and_then(|at| row.get_mut(at)) {
-                *text = mask_quoted(text);
+                *text = mask(text);
             }
         }
+    }
+}
+
+/// Masks everything after the first `error CODE:` in a comparison of two answers.
+fn mask_mirrored(text: &str) -> String {
+    let start = text.find("error ");
+    match start.and_then(|start| Some(start + text[start..].find(':')?)) {
+        Some(end) => format!("{}: ***", &text[..end]),
+        None => mask_quoted(text),
     }
 }
 
@@ -61,6 +78,13 @@ pub(crate) fn mask_quoted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_mirrored_error_keeps_only_its_code() {
+        let text = "original: 1 rows, 0 affected; copy: error 1644: balance 77 is too low";
+        let masked = "original: 1 rows, 0 affected; copy: error 1644: ***";
+        assert_eq!(mask_mirrored(text), masked);
+    }
 
     #[test]
     fn no_part_of_a_quoted_value_is_left() {

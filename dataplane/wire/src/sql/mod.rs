@@ -27,6 +27,7 @@ mod lexeme;
 mod mysql;
 mod names;
 mod output;
+mod passwords;
 mod pgsql;
 pub mod quote;
 mod readings;
@@ -133,8 +134,8 @@ impl ScanOptions {
 pub struct StatementFacts {
     /// Normalised text: literals are `?`, blanks and comments folded.
     pub digest_text: Vec<u8>,
-    /// `digest_text` may lack the end of the text: it has reached `max_query_length`, or the text
-    /// `is_uncertain`.
+    /// `digest_text` may lack the end of the text: it has reached `max_query_length` or a misquoted
+    /// password, or the text `is_uncertain`.
     pub is_cut: bool,
     /// From some byte on, the scan cannot tell values from code: a quote is stray or never closed,
     /// or a server may end a quote elsewhere. `digest_text` ends before that byte, with `...`.
@@ -275,7 +276,14 @@ impl StatementFacts {
 
     /// Completes the facts once the digest text and the class are known.
     fn finish(&mut self, options: &ScanOptions) {
-        if self.is_uncertain {
+        let is_about_data = self.statements == 1
+            && matches!(self.class, StatementClass::Read | StatementClass::Write);
+        let password = passwords::find(&self.digest_text, is_about_data);
+        if let Some(start) = password {
+            let end = self.digest_text[..start].trim_ascii_end().len();
+            self.digest_text.truncate(end);
+        }
+        if self.is_uncertain || password.is_some() {
             // Without the mark, the text could have the digest of a harmless statement.
             self.digest_text.extend_from_slice(b" ...");
             self.digest_text.truncate(options.max_query_length);

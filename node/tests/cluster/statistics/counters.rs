@@ -63,7 +63,7 @@ pub(super) async fn of_mysql(demo: &Demo) {
     .await;
     let account = try_mysql(&demo.host(2), ADMIN_MYSQL, "stats", "stats", None).await;
     let account = &mut account.expect("the stats account");
-    shows(account, errors, "10 demo demo 1062 2 Duplicate entry '***'").await;
+    shows(account, errors, "10 demo demo 1062 2 ***").await;
     let prepared = "SELECT ref_count_client, ref_count_server, num_columns, num_params, query FROM stats_mysql_prepared_statements_info";
     shows(stats, prepared, "1 1 0 1 INSERT INTO counted VALUES (?)").await;
     shows(
@@ -204,6 +204,20 @@ pub(super) async fn of_pgsql(demo: &Demo) {
     )
     .await;
     shows(stats, "SELECT DISTINCT user, database, pgsql_info ->> 'backend_pid' > 0 FROM stats_pgsql_free_connections", "demo demo 1").await;
+
+    let _refused = client
+        .batch_execute(r#"ALTER ROLE demo PASSWORD "hush""#)
+        .await;
+    let account = try_mysql(&demo.host(2), ADMIN_MYSQL, "stats", "stats", None).await;
+    let account = &mut account.expect("the stats account");
+    let texts = "SELECT DISTINCT digest_text FROM stats_pgsql_query_digest WHERE digest_text LIKE 'ALTER ROLE%'";
+    shows(account, texts, "ALTER ROLE demo PASSWORD ...").await;
+    shows(
+        account,
+        "SELECT DISTINCT last_error FROM stats_pgsql_errors",
+        "***",
+    )
+    .await;
 }
 
 /// Through node 2, in both protocols: a server is taken out under a statement.
