@@ -101,6 +101,8 @@ pub struct SessionEntry {
     /// For process lists: the tick at which the session began its statement or became idle, and
     /// that statement (MySQL only).
     pub(crate) activity: RefCell<(u64, Option<Rc<KnownStatement>>)>,
+    /// The last statement of a session that has kept its server connection (MySQL only).
+    pub(crate) last_statement: RefCell<Option<Rc<KnownStatement>>>,
     /// The tick at which the client connected.
     pub(crate) opened: u64,
     /// The tick at which the session's last transaction began.
@@ -147,6 +149,7 @@ impl SessionEntry {
             timer: ticker.timer(),
             origin: RefCell::default(),
             activity: RefCell::new((ticker.now(), None)),
+            last_statement: RefCell::default(),
             opened: ticker.now(),
             transaction_began: Cell::new(ticker.now()),
             is_overdue: Cell::new(false),

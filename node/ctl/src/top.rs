@@ -1,17 +1,20 @@
-//! `ctl top`: the differences between two readings of all nodes' digests.
+//! `ctl top`: the sessions that are busy now, and the differences between two readings of all
+//! nodes' digests.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{IsTerminal as _, stdout};
 use std::time::{Duration, Instant};
 
-use quorumsql_proto::admin::{DigestTotals, GetDigestsRequest, NodeDigests};
+use quorumsql_proto::admin::sql_client::SqlClient;
+use quorumsql_proto::admin::{DigestTotals, ExecuteRequest, GetDigestsRequest, NodeDigests};
 use serde::Serialize;
 
 use crate::args::GrpcArgs;
 use crate::args::traffic::{Order, TopArgs};
-use crate::exit::ExitError;
+use crate::connection::Connection;
+use crate::exit::{ExitError, explain};
 use crate::output::Format;
-use crate::{line, traffic, warn};
+use crate::{connect, line, traffic, warn};
 
 /// Escape codes. The first clears the screen and turns line wrapping off; the second turns wrapping
 /// on.
@@ -19,6 +22,25 @@ const SCREEN: [&str; 2] = ["\x1b[H\x1b[2J\x1b[?7l", "\x1b[?7h"];
 /// Extends the requested period, to allow for the call's duration and for the nodes' rounding to
 /// seconds.
 const SLACK_SECONDS: u32 = 20;
+/// The most busy sessions in a table.
+const MAX_SESSIONS: usize = 10;
+/// A session is listed once its transaction, lock or statement is this old.
+const BUSY_MS: u64 = 1000;
+
+/// A session with an old transaction, lock or statement. Digests count a statement only at its end.
+#[derive(Debug, Serialize)]
+struct Session {
+    busy_ms: u64,
+    id: u64,
+    node: String,
+    protocol: String,
+    user: String,
+    client: String,
+    application: String,
+    reason: String,
+    /// The digest text of the running statement, or of an idle session's last one.
+    text: String,
+}
 
 /// A row of the table: one statement of one user in one hostgroup.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize)]
@@ -54,6 +76,8 @@ struct Table {
     nodes: BTreeMap<String, u64>,
     statements: Vec<Row>,
     warnings: Vec<String>,
+    /// The oldest first.
+    sessions: Vec<Session>,
 }
 
 /// The totals of the previous reading, by node id and then by row and client.
@@ -125,6 +149,7 @@ pub(super) async fn run(
     format: Format,
 ) -> anyhow::Result<()> {
     let mut client = traffic(connection).await?;
+    let mut sql = SqlClient::new(connect(connection).await?);
     let mut readings = Readings::default();
     let mut last = Instant::now();
     let is_screen = format == Format::Text && stdout().is_terminal() && args.count.is_none();
@@ -160,11 +185,93 @@ pub(super) async fn run(
             .statements
             .sort_by_key(|row| std::cmp::Reverse(row.counts.rank(args.sort)));
         table.statements.truncate(args.limit);
+        match busy_sessions(&mut sql, args.limit.min(MAX_SESSIONS)).await {
+            Ok(sessions) => table.sessions = sessions,
+            Err(status) => {
+                let why = explain(&status);
+                table
+                    .warnings
+                    .push(format!("cannot list the busy sessions: {why}"));
+            }
+        }
         let [before, after] = if is_screen { SCREEN } else { ["", "\n"] };
         format.print(&table, |table| [before, &describe(table), after].concat())?;
         warn(&table.warnings);
     }
     Ok(())
+}
+
+async fn busy_sessions(
+    client: &mut SqlClient<Connection>,
+    limit: usize,
+) -> Result<Vec<Session>, tonic::Status> {
+    // `busy_ms` is NULL while a node of the cluster runs an older build.
+    let [mysql, pgsql] = ["mysql", "pgsql"].map(|protocol| {
+        format!(
+            "SELECT coalesce(busy_ms, transaction_ms, CASE WHEN idle_ms IS NULL THEN held_ms END) \
+             AS busy, SessionID, node, '{protocol}' AS protocol, user, \
+             cli_host || coalesce(':' || cli_port, '') AS client, application_name, reason, \
+             coalesce(info, last_info) AS statement, held_ms \
+             FROM stats_{protocol}_connection_holders"
+        )
+    });
+    let request = ExecuteRequest {
+        sql: format!(
+            "SELECT * FROM ({mysql} UNION ALL {pgsql}) WHERE busy >= {BUSY_MS} \
+             ORDER BY busy DESC, held_ms DESC LIMIT {limit}"
+        ),
+        ..ExecuteRequest::default()
+    };
+    let results = client.execute(request).await?.into_inner().results;
+    let mut sessions = Vec::new();
+    for row in results.into_iter().flat_map(|result| result.rows) {
+        let mut cells = row.values.into_iter();
+        let mut next = || cells.next().and_then(|cell| cell.text).unwrap_or_default();
+        sessions.push(Session {
+            busy_ms: next().parse().unwrap_or_default(),
+            id: next().parse().unwrap_or_default(),
+            node: next(),
+            protocol: next(),
+            user: next(),
+            client: next(),
+            application: next(),
+            reason: next(),
+            text: next(),
+        });
+    }
+    Ok(sessions)
+}
+
+/// The table of the busy sessions and an empty line. Empty if there are none.
+fn describe_sessions(sessions: &[Session]) -> String {
+    if sessions.is_empty() {
+        return String::new();
+    }
+    let header = [
+        "busy s",
+        "session",
+        "node",
+        "protocol",
+        "user",
+        "client",
+        "application",
+        "reason",
+        "running or last statement",
+    ];
+    let rows = sessions.iter().map(|session| {
+        vec![
+            (session.busy_ms / 1000).to_string(),
+            session.id.to_string(),
+            session.node.clone(),
+            session.protocol.clone(),
+            session.user.clone(),
+            session.client.clone(),
+            session.application.clone(),
+            session.reason.clone(),
+            session.text.clone(),
+        ]
+    });
+    crate::table::Table::new(&header, rows).aligned() + "\n"
 }
 
 impl Counts {
@@ -214,7 +321,9 @@ fn describe(table: &Table) -> String {
         "statement",
     ];
     // A row stays one line, which the screen cuts off at its edge.
-    line(&head) + &crate::table::Table::new(&header, rows).aligned()
+    describe_sessions(&table.sessions)
+        + &line(&head)
+        + &crate::table::Table::new(&header, rows).aligned()
 }
 
 #[cfg(test)]

@@ -56,6 +56,9 @@ pub(super) enum StatsRequest {
     /// Answered by an [`Excerpt`] of [`processes::holders`].
     MysqlHolders,
     PgsqlHolders,
+    /// The same with the columns of feature level 11.
+    MysqlHolderDetails,
+    PgsqlHolderDetails,
     /// Answered by the problems that the node itself has found.
     Problems,
     /// Answered by the node's own problems, and by its view of the quorum, the time and the given
@@ -165,8 +168,13 @@ impl Statistics {
             let settings = self.dataplane.config().side(protocol).variables.stats;
             serde_json::to_string(&processes::list(protocol, settings, sessions).cut(max_bytes))
         };
-        let holders =
-            |sessions| serde_json::to_string(&processes::holders(sessions).cut(max_bytes));
+        let has_details = matches!(
+            request,
+            StatsRequest::MysqlHolderDetails | StatsRequest::PgsqlHolderDetails
+        );
+        let holders = |sessions| {
+            serde_json::to_string(&processes::holders(sessions, has_details).cut(max_bytes))
+        };
         let answer = async {
             match request {
                 StatsRequest::Digests(wanted) => {
@@ -183,10 +191,10 @@ impl Statistics {
                     Protocol::Pgsql,
                     self.dataplane.sessions(Protocol::Pgsql).await,
                 ),
-                StatsRequest::MysqlHolders => {
+                StatsRequest::MysqlHolders | StatsRequest::MysqlHolderDetails => {
                     holders(self.dataplane.active_sessions(Protocol::Mysql, 0).await)
                 }
-                StatsRequest::PgsqlHolders => {
+                StatsRequest::PgsqlHolders | StatsRequest::PgsqlHolderDetails => {
                     holders(self.dataplane.active_sessions(Protocol::Pgsql, 0).await)
                 }
                 StatsRequest::Checksums => {

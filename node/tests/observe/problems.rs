@@ -281,6 +281,32 @@ async fn full_pools(lab: &Lab) {
     let look = async {
         expect(lab, &["critical pool_full {p}"]).await;
         assert_eq!(column(lab, "pool_full", "nodes").await, ["node2", "node2"]);
+        eventually("the blockers' names", POLLING, async || {
+            let causes = column(lab, "pool_full", "cause").await;
+            let is_named = |cause: &&String| {
+                cause.contains(" of user demo from ") && cause.contains("is idle in a transaction")
+            };
+            equal(causes.iter().filter(is_named).count(), 2)
+        })
+        .await;
+        eventually("the blockers in ctl top", POLLING, async || {
+            let mut top = lab.demo.ctl(1);
+            top.args(["-o", "json", "top", "-n", "1", "-i", "1"]);
+            let top: Value = serde_json::from_slice(&top.output().unwrap().stdout).unwrap();
+            let is_blocker = |row: &&Value| {
+                let text = row["text"].as_str().unwrap();
+                row["reason"] == "idle in transaction"
+                    && text.starts_with("INSERT INTO t VALUES")
+                    && !text.contains('2')
+            };
+            equal(list(&top["sessions"]).iter().filter(is_blocker).count(), 2)
+        })
+        .await;
+        let sessions = rest(lab, "stats/sessions");
+        let first = list(&sessions["rows"])
+            .iter()
+            .find(|row| row["node"] == "node2");
+        assert!(first.unwrap()["last_statement"].is_string(), "{sessions}");
         eventually("the queues", POLLING, async || {
             let rows = rest(lab, "stats/servers");
             let is_full = |row: &&Value| row["waiting"] == 1 && row["max_connections"] == 1;

@@ -287,6 +287,11 @@ export interface Views {
     Record<"user" | "schema" | "server" | "statement", string | null> &
     Record<"hostgroup" | "transaction_ms", number | null> & {
       pins: { reason: string; digest: string }[];
+      /** Nodes of older builds send none of the following. */
+      client_port?: number | null;
+      application?: string;
+      last_statement?: string | null;
+      busy_ms?: number | null;
     };
   pins: Row<"reason" | "digest" | "digest_text", "hostgroup" | "sessions" | "count_star">;
   rules: Row<never, "rule_id" | "hits" | "guarded">;

@@ -71,10 +71,27 @@ pub struct SessionRow {
     pub transaction_time: Option<Duration>,
     /// Digest text of the running statement.
     pub statement: Option<String>,
+    /// Digest text of the last statement, if the session is idle and holds a server connection.
+    pub last_statement: Option<String>,
     /// The reasons why the session keeps its connection, as ProxySQL's status bits.
     pub status_flags: Option<u32>,
     /// The reasons for pinning by name, each with the digest of the statement that caused it.
     pub pins: Vec<(&'static str, u64)>,
+}
+
+impl SessionRow {
+    /// For how long the session may have blocked others on its server: the age of its transaction,
+    /// of its explicit lock or of its running statement, whichever is oldest.
+    #[must_use]
+    pub fn busy_time(&self) -> Option<Duration> {
+        /// The status bits of table locks, and of named or advisory locks.
+        const LOCKS: u32 = 0x10 | 0x40;
+        self.server.as_ref()?;
+        let has_lock = self.status_flags.is_some_and(|flags| flags & LOCKS != 0);
+        let lock = has_lock.then_some(self.held);
+        let statement = (self.command != "Sleep").then_some(self.time);
+        self.transaction_time.max(lock).max(statement)
+    }
 }
 
 /// The addresses and id that identify a server connection on its server.

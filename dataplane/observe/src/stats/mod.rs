@@ -52,6 +52,10 @@ pub struct LimitRow {
     pub column: &'static str,
     /// The column with the user and the database, for people.
     pub name: String,
+    /// The user whose connections it counts; `None` = all.
+    pub user: Option<String>,
+    /// The database whose connections it counts; `None` = all.
+    pub database: Option<String>,
     /// The limit, without its reserve.
     pub max: u32,
     /// The connections under it, idle or in use.

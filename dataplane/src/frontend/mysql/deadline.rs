@@ -20,9 +20,13 @@ impl MysqlSession {
     /// incomplete one.
     pub(super) fn arm_timer(&self) {
         if !self.stays_idle.take() {
-            self.entry
-                .activity
-                .replace((self.core.ctx.ticker().now(), None));
+            let now = self.core.ctx.ticker().now();
+            let (_, ended) = self.entry.activity.replace((now, None));
+            if self.held.is_none() {
+                self.entry.last_statement.replace(None);
+            } else if ended.is_some() {
+                self.entry.last_statement.replace(ended);
+            }
         }
         self.arm_idle_deadline();
     }

@@ -117,6 +117,11 @@ impl Inspect for MysqlSession {
             return;
         };
 
+        if row.command == "Sleep" {
+            let last = self.entry.last_statement.borrow();
+            row.last_statement = last.as_ref().map(|facts| excerpt(&facts.digest_text));
+        }
+
         let flags = [
             (affinity.pins.has(Pin::TableLock), 0x10),
             (affinity.pins.has(Pin::NamedLock), 0x40),

@@ -71,7 +71,10 @@ impl Inspect for PgsqlSession {
             return;
         };
         row.server_statements = conn.state.prepared.keys().count();
-        if !conn.due.is_empty() {
+        if conn.due.is_empty() {
+            let last = request.verdict.texts().last();
+            row.last_statement = last.map(|facts| excerpt(&facts.digest_text));
+        } else {
             row.command = if request.text.is_some() {
                 "Query"
             } else {

@@ -22,12 +22,14 @@ mod rules;
 mod tracker;
 mod writers;
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorumsql_config::{Protocol, ServerAddress, ServerStatus};
+use quorumsql_observe::stats::inventory::SessionRow;
 use quorumsql_proto::admin::{Alert, Problem, ProblemList};
 use quorumsql_runtime::Runtime;
 use quorumsql_runtime::tls::Certificates;
@@ -65,6 +67,9 @@ pub(crate) struct Board {
     own: Mutex<(Vec<Reported>, u64)>,
     /// The servers that did not answer this node at the last check.
     silent_servers: Mutex<Vec<(Protocol, ServerAddress)>>,
+    /// Clients waited for a server connection at the last check.
+    needs_holders: Mutex<bool>,
+    holders: Mutex<[Vec<SessionRow>; 2]>,
     peers: Mutex<peers::Answers>,
     resources: Mutex<Resources>,
     expiries: Mutex<Vec<Expiry>>,
@@ -126,6 +131,7 @@ pub fn run(
         tokio::join!(
             judge(&statistics, observer),
             gather(&statistics),
+            find_holders(&statistics),
             measure(&statistics, &certificates),
             dns::watch(hosts, &statistics.problems.dns_failures),
         );
@@ -164,6 +170,25 @@ async fn gather(statistics: &Statistics) {
         let silent = statistics.problems.silent_servers.lock().clone();
         let answers = statistics.ask_peers(&silent).await;
         *statistics.problems.peers.lock() = answers;
+    }
+}
+
+/// Asks the workers who holds the server connections, but only while clients wait for one.
+async fn find_holders(statistics: &Statistics) {
+    let mut timer = timer(INTERVAL);
+    loop {
+        timer.tick().await;
+        let mut holders: [Vec<SessionRow>; 2] = Default::default();
+        let is_needed = *statistics.problems.needs_holders.lock();
+        if is_needed {
+            for protocol in PROTOCOLS {
+                let mut sessions = statistics.dataplane.active_sessions(protocol, 0).await;
+                sessions.retain(|session| session.server.is_some());
+                sessions.sort_by_key(|session| Reverse((session.busy_time(), session.held)));
+                holders[protocol.index()] = sessions;
+            }
+        }
+        *statistics.problems.holders.lock() = holders;
     }
 }
 

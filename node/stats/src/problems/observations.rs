@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
 use quorumsql_host::lifecycle::Stage;
 use quorumsql_observe::stats::client_errors::RefusalCause;
+use quorumsql_observe::stats::inventory::SessionRow;
 use quorumsql_observe::stats::{LimitRow, LoginFailure};
 use quorumsql_proto::admin::Alert;
 use quorumsql_raft::{Abstention, MemberStatus};
@@ -51,6 +52,9 @@ pub(super) struct Observations {
     pub(super) login_warnings: Vec<(WarnedLogin, String)>,
     pub(super) pools: Vec<PoolState>,
     pub(super) limits: Vec<LimitState>,
+    /// The sessions of each protocol that hold a server connection, the likeliest blocker first.
+    /// Empty unless clients wait.
+    pub(super) holders: [Vec<SessionRow>; 2],
     /// The clients' activity for each protocol.
     pub(super) clients: [ClientActivity; 2],
     pub(super) breakers: Vec<BreakerState>,

@@ -132,6 +132,7 @@ impl Observer {
         let expiries = board.expiries.lock().clone();
         let tls_faults = board.tls_faults.lock().clone();
         let dns_failures = board.dns_failures.lock().clone();
+        let holders = board.holders.lock().clone();
         let mcp_failure = self.statistics.mcp.state().failure.clone();
         let targets = self.statistics.mcp.state().targets.clone();
         let failing_endpoints = self.statistics.mcp.state().failing_endpoints.clone();
@@ -150,6 +151,7 @@ impl Observer {
             login_warnings: self.statistics.dataplane.login_warnings(),
             pools: self.pools(window),
             limits: window.limits(),
+            holders,
             clients: PROTOCOLS.map(|protocol| self.clients(protocol, window)),
             breakers: self.breakers(),
             silences: BTreeMap::new(),
@@ -165,6 +167,11 @@ impl Observer {
             failing_endpoints,
             issuer_error,
         };
+        let has_queue = seen.pools.iter().any(|pool| pool.queued > 0)
+            || seen.limits.iter().any(|limit| limit.row.queued > 0);
+        let has_timeouts = seen.pools.iter().any(|pool| pool.failed_waits > 0)
+            || seen.limits.iter().any(|limit| limit.recent_timeouts > 0);
+        *board.needs_holders.lock() = has_queue || has_timeouts;
         judge_unmonitored(&mut seen, window);
         let empty = |protocol| self.empty_hostgroups(protocol, &effective, &seen, window);
         seen.empty_hostgroups = PROTOCOLS.into_iter().flat_map(empty).collect();

@@ -26,7 +26,8 @@ pub(super) static TABLES: &[TableTemplate] = &[
         holders,
         "SessionID INTEGER , user VARCHAR , {db|database} VARCHAR , cli_host VARCHAR , cli_port INT , hostgroup INT , \
         srv_host VARCHAR , srv_port INT , backend_id INT , held_ms INT NOT NULL , transaction_ms INT , idle_ms INT , \
-        reason VARCHAR NOT NULL , info VARCHAR , node VARCHAR NOT NULL",
+        reason VARCHAR NOT NULL , info VARCHAR , node VARCHAR NOT NULL , application_name VARCHAR , last_info VARCHAR , \
+        busy_ms INT",
     ),
     TableTemplate::new(
         "stats_{mysql|pgsql}_users",
@@ -60,9 +61,30 @@ fn processes(read: &mut TableReading<'_>) -> RowsResult {
 /// The sessions that hold server connections, the longest first.
 fn holders(read: &mut TableReading<'_>) -> RowsResult {
     const HELD_MS: usize = 9;
-    let request =
-        [StatsRequest::MysqlHolders, StatsRequest::PgsqlHolders][read.protocol.index()].clone();
+    const NODE: usize = 14;
+    const COLUMNS: usize = 18;
+    /// The first feature level whose builds send the columns after `node`.
+    const DETAILS_LEVEL: u32 = 11;
+    let cluster = read.of.consensus.status();
+    let has_older_build =
+        (cluster.members.iter()).any(|member| (1..DETAILS_LEVEL).contains(&member.feature_level));
+    let requests = if has_older_build {
+        [StatsRequest::MysqlHolders, StatsRequest::PgsqlHolders]
+    } else {
+        [
+            StatsRequest::MysqlHolderDetails,
+            StatsRequest::PgsqlHolderDetails,
+        ]
+    };
+    let request = requests[read.protocol.index()].clone();
     let mut rows = of_all_members(read, request);
+    for row in &mut rows {
+        // The member's name comes last, but its column stands before the details.
+        if let Some(rest) = row.get_mut(NODE..).filter(|rest| !rest.is_empty()) {
+            rest.rotate_right(1);
+        }
+        row.resize(COLUMNS, Value::Null);
+    }
     rows.sort_by_key(|row| match row.get(HELD_MS) {
         Some(Value::Integer(millis)) => -millis,
         _ => 0,

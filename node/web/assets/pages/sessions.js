@@ -68,6 +68,13 @@ function kill({ id, user, client, command, server, time_ms, transaction_ms, pins
   };
 }
 
+/** @param {Session} session */
+function source({ client, client_port, application }) {
+  const host = client.includes(":") ? `[${client}]` : client;
+  const address = client_port ? `${host}:${client_port}` : client;
+  return application ? `${address} · ${application}` : address;
+}
+
 /** @param {Views["pins"]} row */
 function pinKey(row) {
   return [row.protocol, row.hostgroup, row.reason, row.digest];
@@ -81,17 +88,17 @@ export function sessionsPage(context) {
   /** @type {Table<Session & { why: string[] }>} */
   const sessions = new Table({
     title: "Sessions",
-    hint: "Each node's 100 busiest, per protocol",
+    hint: "Each node's 100 busiest, per protocol. The oldest transaction, lock or statement is first",
     empty: "No client is connected.",
     key: (row) => [row.id],
     search: (row) =>
-      [row.id, row.node, row.user, row.client, row.server, row.statement, row.why].join(" "),
+      [row.id, row.node, row.user, source(row), row.server, row.statement, row.why].join(" "),
     columns: [
       {
         title: "Session",
         cell: (row) => lines([row.id, quiet(`${PROTOCOL_NAMES[row.protocol]} · ${row.node}`)]),
       },
-      { title: "User", cell: (row) => lines([row.user, quiet(row.client)]) },
+      { title: "User", cell: (row) => lines([row.user, quiet(source(row))]) },
       { title: "State", cell: state },
       figure("For", (row) => row.time_ms, duration),
       {
@@ -135,14 +142,16 @@ export function sessionsPage(context) {
         ...(row.transaction_ms === null
           ? []
           : [`in a transaction for ${duration(row.transaction_ms)}`]),
+        ...(row.last_statement ? [`last statement: ${row.last_statement}`] : []),
         ...row.pins.map(
           ({ reason, digest }) => `pinned (${reason}) by ${texts.get(digest) ?? digest}`,
         ),
       ];
       const rank = (/** @type {Session} */ row) =>
-        Number(row.command !== "Sleep") * 2 + Number(row.server !== null);
+        Number(row.server !== null) * 2 + Number(row.command !== "Sleep");
+      const busy = (/** @type {Session} */ row) => row.busy_ms ?? -1;
       const rows = list.rows.toSorted(
-        (a, b) => rank(b) - rank(a) || b.time_ms - a.time_ms || a.id - b.id,
+        (a, b) => busy(b) - busy(a) || rank(b) - rank(a) || b.time_ms - a.time_ms || a.id - b.id,
       );
       sessions.show(rows.map((row) => ({ ...row, why: why(row) })));
       pins.show(pinGroups.of(causes));

@@ -152,8 +152,11 @@ impl Source<'_> {
     fn sessions(&self, protocol: Protocol) -> Vec<Row> {
         let sessions = self.node.dataplane.active_sessions(protocol, TOP);
         let mut sessions = Handle::current().block_on(sessions);
-        sessions
-            .sort_by_key(|one| Reverse((one.command != "Sleep", one.server.is_some(), one.time)));
+        // A blocker is older than the statements that wait for it, and is often idle.
+        sessions.sort_by_key(|one| {
+            let is_active = one.command != "Sleep";
+            Reverse((one.busy_time(), one.server.is_some(), is_active, one.time))
+        });
         sessions.iter().take(TOP).map(session).collect()
     }
 }
@@ -212,6 +215,10 @@ fn session(session: &SessionRow) -> Row {
         "transaction_ms": session.transaction_time.map(|time| time.as_millis()),
         "pins": session.pins.iter().map(pin).collect::<Vec<_>>(),
         "statement": session.statement,
+        "client_port": session.client.port(),
+        "application": session.application_name,
+        "last_statement": session.last_statement,
+        "busy_ms": session.busy_time().map(|time| time.as_millis()),
     }))
 }
 

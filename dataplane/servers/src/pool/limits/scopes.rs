@@ -193,6 +193,14 @@ impl Limits {
                     },
                     column: scope.column(),
                     name: scope.to_string(),
+                    user: match scope {
+                        Scope::Pair(_, user, _) | Scope::User(user) => Some(user.clone()),
+                        Scope::Database(..) => None,
+                    },
+                    database: match scope {
+                        Scope::Pair(_, _, name) | Scope::Database(_, name) => Some(name.clone()),
+                        Scope::User(_) => None,
+                    },
                     max: limit.max(),
                     held: limit.held(),
                     queued,

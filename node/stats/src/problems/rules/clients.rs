@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_observe::stats::LoginFailureKind;
 use quorumsql_observe::stats::client_errors::RefusalCause;
+use quorumsql_observe::stats::inventory::SessionRow;
 
 use super::decay::{expired, lack_of_descriptors};
 use super::failover::{STALLS, alert_of};
@@ -60,7 +61,16 @@ fn pools(seen: &Observations, recently: &str) -> Vec<Finding> {
     for pool in &seen.pools {
         let server = seen.server(pool.protocol, &pool.address);
         if server.is_none_or(|server| server.answers != Some(false)) {
+            let is_in_pool = |session: &SessionRow| {
+                session.summary.hostgroup == Some(pool.hostgroup)
+                    && (session.server.as_ref()).is_some_and(|it| it.address == pool.address)
+            };
             all.extend(full_pool(pool, node).map(|finding| Finding {
+                cause: format!(
+                    "{}{}",
+                    finding.cause,
+                    oldest_holder(seen, pool.protocol, is_in_pool)
+                ),
                 causes: stalls(seen, pool.protocol, Some(pool.hostgroup)),
                 ..finding
             }));
@@ -78,13 +88,54 @@ fn pools(seen: &Observations, recently: &str) -> Vec<Finding> {
         let lacks_server = (seen.empty_hostgroups.iter())
             .any(|it| it.protocol == Protocol::Pgsql && Some(it.id) == limit.row.hostgroup);
         if !lacks_server {
+            let is_counted = |session: &SessionRow| counts_against(session, limit);
             all.extend(full_limit(limit, node).map(|finding| Finding {
+                cause: format!(
+                    "{}{}",
+                    finding.cause,
+                    oldest_holder(seen, Protocol::Pgsql, is_counted)
+                ),
                 causes: stalls(seen, Protocol::Pgsql, limit.row.hostgroup),
                 ..finding
             }));
         }
     }
     all
+}
+
+fn counts_against(session: &SessionRow, limit: &LimitState) -> bool {
+    let Some(origin) = session.origin.as_deref() else {
+        return false;
+    };
+    let row = &limit.row;
+    (row.hostgroup.is_none() || row.hostgroup == session.summary.hostgroup)
+        && (row.user.as_deref()).is_none_or(|user| user == &*origin.user)
+        && (row.database.as_deref()).is_none_or(|name| name == &*origin.schema)
+}
+
+/// A sentence that names the likeliest blocker among the holders that `matches` accepts. Empty if
+/// none is known.
+fn oldest_holder(
+    seen: &Observations,
+    protocol: Protocol,
+    matches: impl Fn(&SessionRow) -> bool,
+) -> String {
+    let holders = &seen.holders[protocol.index()];
+    let Some(session) = holders.iter().find(|session| matches(session)) else {
+        return String::new();
+    };
+    let user = session.origin.as_deref().map_or("", |origin| &origin.user);
+    let state = match (session.command == "Sleep", session.summary.in_transaction) {
+        (true, true) => "is idle in a transaction",
+        (true, false) => "is idle",
+        (false, _) => "runs a statement",
+    };
+    format!(
+        " Session {} of user {user} from {} has held one for {} s, and {state}.",
+        session.id,
+        session.client,
+        session.held.as_secs()
+    )
 }
 
 /// The problem of the unreadable password that makes the pool's logins fail, if any.
