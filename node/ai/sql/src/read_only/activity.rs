@@ -24,8 +24,19 @@ const PGSQL: &[&str] = &[
     "pg_prepared_statement*", "pg_cursor*",
 ];
 
-/// The name that the token at `at` has, if it shows other sessions and `target` does not allow it.
-pub(super) fn refused(target: &Target, tokens: &Tokens<'_>, at: usize) -> Option<String> {
+/// The first name that shows other sessions, and that `target` does not allow.
+pub(super) fn refused(target: &Target, tokens: &Tokens<'_>) -> Option<String> {
+    // MySQL's list has only tables, so a column in front of the first table may have such a name.
+    let first = match tokens.dialect {
+        Dialect::Mysql if tokens.is(0, "SELECT") => {
+            (0..tokens.count()).find(|&at| tokens.is_any(at, &["FROM", "TABLE"]))?
+        }
+        _ => 0,
+    };
+    (first..tokens.count()).find_map(|at| refused_at(target, tokens, at))
+}
+
+fn refused_at(target: &Target, tokens: &Tokens<'_>, at: usize) -> Option<String> {
     let name = tokens.name(at)?.to_ascii_lowercase();
     let list = match tokens.dialect {
         Dialect::Mysql if is_of_other_schema(tokens, at) => return None,

@@ -348,7 +348,7 @@ fn check_objects(
         let message = format!("{name} is not open to this target");
         return Err(ToolError::new(ErrorCode::Forbidden, message));
     }
-    if let Some(name) = (0..tokens.count()).find_map(|at| activity::refused(target, tokens, at)) {
+    if let Some(name) = activity::refused(target, tokens) {
         let name = first_chars(&name, MAX_QUOTED_CHARS);
         let message = format!("{name} shows other agents' statements, and is not open");
         return Err(ToolError::new(ErrorCode::Forbidden, message)

@@ -105,7 +105,9 @@ fn mysql_refuses_files_locks_and_comments_that_run() {
         ("SELECT info FROM INFORMATION_SCHEMA . `ProcessList`", "FORBIDDEN"),
         ("SELECT info FROM processlist", "FORBIDDEN"),
         ("SELECT info FROM .processlist", "FORBIDDEN"),
+        ("SELECT (SELECT info FROM processlist LIMIT 1)", "FORBIDDEN"),
         ("SELECT * FROM shop.processlist", "ok"),
+        ("SELECT id, processlist FROM t", "ok"),
     ]);
 }
 
