@@ -73,7 +73,9 @@ pub(super) fn warnings_name_what_will_not_happen(cluster: &Cluster) {
         ("pgsql_servers: [{hostname: ' 127.0.0.1'}]", Some("a blank")),
     ] {
         cluster.write("warned.yaml", document);
-        let warnings = cluster.json(1, "apply --dry-run -f warned.yaml")["warnings"].to_string();
+        // The documents with servers remove the serving primary.
+        let plan = cluster.json(1, "apply --dry-run --force -f warned.yaml");
+        let warnings = plan["warnings"].to_string();
         match expected {
             Some(part) => assert_has(&warnings, part),
             None => assert_eq!(warnings, "[]", "{document}"),
