@@ -34,9 +34,11 @@ impl SessionState {
     ) {
         // The answer to COM_INIT_DB repeats the count of the previous statement.
         let has_warnings = answer.warnings > 0 && request.schema().is_none();
-        if (has_warnings || answer.error.is_some()) && request.handles_warnings() {
+        if has_warnings || answer.error.is_some() {
+            // They replace the earlier ones, also if they are not kept.
             let place = WarningsPlace::Connection;
-            self.warnings = Some(Box::new(Warnings { place, product }));
+            let keep = || Box::new(Warnings { place, product });
+            self.warnings = request.handles_warnings().then(keep);
         }
     }
 
