@@ -81,7 +81,7 @@ fn is_divergence(problem: &Problem) -> bool {
 /// member's row by id or name never selects a problem.
 pub(crate) fn text(problems: &[Problem], time_ms: u64) -> String {
     if problems.is_empty() {
-        return "problems   none\n\n".into();
+        return "alerts     none\n\n".into();
     }
     let mut text = String::new();
     for (number, problem) in (1..).zip(problems) {
@@ -95,7 +95,7 @@ pub(crate) fn text(problems: &[Problem], time_ms: u64) -> String {
         ];
         lines.extend(problem.consequences.iter().map(effect));
         for (label, value) in lines {
-            text += &line(&format!("problem {number:<2} {label:<9} {value}"));
+            text += &line(&format!("alert {number:<4} {label:<9} {value}"));
         }
         text.push('\n');
     }

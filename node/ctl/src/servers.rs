@@ -37,7 +37,6 @@ pub(crate) fn text(servers: &[DatabaseServer]) -> String {
 fn row(server: &DatabaseServer) -> Vec<String> {
     let hostgroups = Vec::from_iter(server.hostgroups.iter().map(u32::to_string));
     let lag = server.lag_ms.map(|ms| format!("{} s", ms / 1000));
-    let used = server.used_connections;
     let cells = [
         server.protocol.clone(),
         hostgroups.join(","),
@@ -45,7 +44,10 @@ fn row(server: &DatabaseServer) -> Vec<String> {
         server.role.clone(),
         server.state.clone(),
         lag.unwrap_or_default(),
-        format!("{used} of {} busy", used + server.idle_connections),
+        format!(
+            "{} busy, {} idle",
+            server.used_connections, server.idle_connections
+        ),
     ];
     let or_dash = |cell: String| if cell.is_empty() { "-".into() } else { cell };
     cells.map(or_dash).into()
