@@ -42,7 +42,7 @@ const MEANINGS = {
     offline: "out of use until its fault is over",
     quarantined: "out of use, because its data may differ or an operator said so",
     excluded: "not in use until it has passed its checks",
-    latched: "never becomes the primary by itself, even if no other server is writable",
+    barred: "is not promoted until it follows the primary again, or an operator releases it",
   },
   status: {
     ONLINE: "gets traffic",

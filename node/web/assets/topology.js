@@ -149,7 +149,7 @@ export function topology(domain, pools, verdicts, problems) {
       ]),
       line(replication(branch, parent)),
       why.map((text) => line(text && quiet(text))),
-      first.latched && line([element("b", {}, "diverged: "), quiet(meaning("role", "latched"))]),
+      first.latched && line(quiet(meaning("role", "barred"))),
     );
   };
 

@@ -293,7 +293,7 @@ async function followsAFailover() {
   await press(row("Domains", "PostgreSQL hostgroup 10"), "Unfreeze");
   await confirm("Unfreeze", "FAILOVER UNFREEZE PGSQL");
   await writerOf("PostgreSQL hostgroup 10", { hasNotText: oldOfPgsql });
-  await sees("diverged: never becomes the primary", picture);
+  await sees("is not promoted until it follows the primary", picture);
   const decision = page.locator(".timeline > li", { hasText: `${writer} becomes writer` }).first();
   await decision.locator("summary").first().click();
   await sees(/node\d: down/, decision.locator("tr", { hasText: old }));

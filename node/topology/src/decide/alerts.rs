@@ -21,6 +21,8 @@ const SLOW_START: Duration = Duration::from_secs(60);
 
 /// How long a replica may be away or stopped without an alert, which covers a change of its source.
 const REPLICA_PATIENCE: Duration = Duration::from_secs(3);
+/// How long another tool has to make a read-only former primary follow, and the monitors to see that.
+const REJOIN_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Adds all current alerts to the draft.
 pub(super) fn raise(draft: &mut Draft<'_>) {
@@ -86,10 +88,15 @@ fn of_role(draft: &mut Draft<'_>, at: usize) {
             AlertKind::StaleTimeline,
             "stop it, and rewind or rebuild it as a standby of the primary".into(),
         ),
-        Reason::Diverged => (
-            AlertKind::Diverged,
-            format!("{rejoin}; if its data is known to be right: FAILOVER RELEASE '{name}'"),
-        ),
+        Reason::Diverged => {
+            if draft.note(at, Topic::Rejoining).duration < REJOIN_PATIENCE {
+                return;
+            }
+            (
+                AlertKind::Diverged,
+                format!("{rejoin}; if its data is known to be right: FAILOVER RELEASE '{name}'"),
+            )
+        }
         Reason::Inconsistent => (AlertKind::Inconsistent, "set super_read_only on it".into()),
         Reason::LastResort => (AlertKind::LastResort, "bring another member back".into()),
         _ => return,

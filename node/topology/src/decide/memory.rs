@@ -65,6 +65,7 @@ pub(super) enum Topic {
     OtherMachine,
     Unreached,
     Stopped,
+    Rejoining,
 }
 
 /// The state at the moment when a condition was first noted.

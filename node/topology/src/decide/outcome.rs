@@ -316,15 +316,19 @@ fn plan(mut draft: Draft<'_>, decision: Option<Decision>) -> Plan {
 fn describe_changes(draft: &Draft<'_>) -> String {
     let describe = |server: &DraftServer<'_>| {
         let latch = if server.after.latched {
-            ", diverged (latched)"
+            ", barred from promotion"
         } else {
             ""
         };
+        // Every former primary has this reason until it replicates, also after a clean switchover.
+        let reason = match server.after.reason {
+            Reason::Diverged => "not seen to follow the primary",
+            other => other.as_str(),
+        };
         format!(
-            "{} becomes {} ({}{latch})",
+            "{} becomes {} ({reason}{latch})",
             server.address(),
             server.after.role,
-            server.after.reason
         )
     };
     draft

@@ -259,6 +259,12 @@ function evidenceTable(servers, members) {
 }
 
 /**
+ * Every former primary has the reason `diverged` until it is seen to replicate.
+ * @param {string} reason
+ */
+const reasonText = (reason) => (reason === "diverged" ? "not seen to follow" : words(reason));
+
+/**
  * @param {Decision} decision
  * @param {Member[]} members
  */
@@ -273,7 +279,6 @@ function timelineEntry(decision, members) {
     element("b", {}, hostgroup(decision.protocol, decision.writer_hostgroup)),
     element("span", {}, evidence.summary ?? `${decision.action} (${words(decision.reason)})`),
     result !== "committed" && badge("bad", words(result)),
-    evidence.summary?.includes("latched") && quiet(`diverged: ${meaning("role", "latched")}`),
   );
   const facts = [
     `${ACTIONS.get(decision.action) ?? decision.action} by ${decision.actor}`,
@@ -433,7 +438,7 @@ export function failoverPage(context) {
       },
       {
         title: "Role",
-        cell: (row) => [term("role", row.role, "quiet"), " ", quiet(words(row.reason))],
+        cell: (row) => [term("role", row.role, "quiet"), " ", quiet(reasonText(row.reason))],
       },
       {
         title: "Votes",

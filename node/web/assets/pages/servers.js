@@ -47,7 +47,7 @@ function statuses({ rows }, problems) {
 
 /** @param {Group<Pool>} server */
 function role({ first }) {
-  return lines([first.role || quiet("–"), first.latched && term("role", "latched", "warn")]);
+  return lines([first.role || quiet("–"), first.latched && term("role", "barred", "warn")]);
 }
 
 /**

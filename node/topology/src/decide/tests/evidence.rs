@@ -12,7 +12,7 @@ fn a_cleared_position_is_judged_by_what_came_before() {
         format!("a down at=9, b rw at=? logged=9 => {FAILED_OVER}"),
         "a down at=9, b rw at=? logged=8 => !no_writable_server !stale_data".into(),
         // The replica kept up, and applied the rest between two checks
-        format!("a ro at=9, b rw at=? => {MOVED} !diverged"),
+        format!("a ro at=9, b rw at=? => {MOVED}"),
         // The replica was stopped, or made no progress
         "a at=9, b applying=0 =>
          a ro, b rw at=? => !no_writable_server !stale_data"
@@ -25,7 +25,7 @@ fn a_cleared_position_is_judged_by_what_came_before() {
         format!(
             "a at=9 =>
              b at=6 =>
-             a ro, b rw at=? => {MOVED} !diverged"
+             a ro, b rw at=? => {MOVED}"
         ),
         "a at=9 =>
          b at=6 =>
@@ -64,7 +64,7 @@ fn a_commit_that_waits_for_its_replica_is_not_missed() {
 fn a_former_primary_rejoins_a_quiet_database_on_its_timeline_only() {
     Stage::open(Flavour::Pgsql).play(&format!(
         "a down, b rw timeline=2, c from=b timeline=2 => {FAILED_OVER}
-         a up ro from=b => quarantine diverged: a quarantined diverged* !diverged
+         a up ro from=b => quarantine diverged: a quarantined diverged*
          a timeline=2 => place follow_database: a reader follow_database
          b down, a rw timeline=3 => move writer_down: a writer follow_database, b offline writer_down*"
     ));

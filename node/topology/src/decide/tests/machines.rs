@@ -71,7 +71,7 @@ fn names_that_swap_are_followed() {
         format!(
             "{PROMOTED}
              b ro from=a machines=AAA withheld=111 => close follow_database: b quarantined diverged \
-                !no_writable_server !diverged
+                !no_writable_server
              a up machines=BBB withheld=111, c from=a => open follow_database: \
                 a writer follow_database, b reader follow_database"
         ),

@@ -2,7 +2,8 @@
 //! observed by three nodes:
 //!
 //! ```text
-//! a ro, b rw => move follow_database: a quarantined diverged, b writer follow_database !diverged
+//! a ro, b rw => move follow_database: a quarantined diverged, b writer follow_database
+//! set later=10 => !diverged
 //! ```
 //! The left side has the changes before a round of one second (`observed` defines the words), or an
 //! operator's command. The right side has the decisions of that round, joined by `|`, and then the

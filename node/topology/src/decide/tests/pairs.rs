@@ -29,19 +29,22 @@ fn mysql_pairs() {
     for script in [
         // A switchover; the old writer reads once it replicates
         "=>
-         a ro, b rw => move follow_database: a quarantined diverged, b writer follow_database !diverged
+         a ro, b rw => move follow_database: a quarantined diverged, b writer follow_database
          a from=b => place follow_database: a reader follow_database",
+        // The old writer raises an alert only if it keeps not following
+        "a ro, b rw => move follow_database: a quarantined diverged, b writer follow_database
+         set later=10 => !diverged",
         // The writer turns read-only
         "a ro => !no_writable_server
          => close writer_read_only: a reader writer_read_only !no_writable_server
          a rw => open follow_database: a writer follow_database",
         // The writer is lost; the old primary returns and is never promoted
         "a down, b rw => move writer_down: a offline writer_down*, b writer follow_database
-         a up => quarantine two_writable: a quarantined two_writable*, c quarantined diverged !two_writable !diverged
+         a up => quarantine two_writable: a quarantined two_writable*, c quarantined diverged !two_writable
          c from=b => place follow_database: c reader follow_database !two_writable
          b down => !no_writable_server !two_writable
-         b up at=9, a ro from=b, set retry_up=3 => quarantine diverged: a quarantined diverged* !diverged
-         a at=6 => !diverged
+         b up at=9, a ro from=b, set retry_up=3 => quarantine diverged: a quarantined diverged*
+         a at=6 =>
          => place follow_database: a reader follow_database",
         // The writer is lost and nobody is writable
         "a down => !no_writable_server
@@ -50,7 +53,7 @@ fn mysql_pairs() {
         "a votes=udd, b rw =>
          => !writer_partially_visible
          set partial_visibility=majority => close writer_down: a offline writer_down \
-            | fence open follow_database: a offline writer_down*, b writer follow_database, c quarantined diverged !diverged",
+            | fence open follow_database: a offline writer_down*, b writer follow_database, c quarantined diverged",
         // A second writable server
         "b rw => quarantine two_writable: b quarantined two_writable !two_writable
          => !two_writable
@@ -62,7 +65,7 @@ fn mysql_pairs() {
          a ro from=b => move follow_database: a reader follow_database, b writer follow_database",
         // Two successors; the loser was seen writable
         "a down, bc rw => !no_writable_server !ambiguous_writer
-         c ro => move writer_down: a offline writer_down*, b writer follow_database, c quarantined diverged !diverged",
+         c ro => move writer_down: a offline writer_down*, b writer follow_database, c quarantined diverged",
         // The successor lacks transactions
         "a down at=6, b rw => !no_writable_server !stale_data
          b at=? => note 0-1-6 !no_writable_server !stale_data
@@ -119,8 +122,8 @@ fn postgresql() {
         // A new timeline and the return of the old one, with a primary that the standby knows by another name
         "a down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
          a up, c from=b => quarantine stale_timeline: a quarantined stale_timeline* !split_brain_database !stale_timeline
-         a ro from=alias timeline=2 at=4 => quarantine diverged: a quarantined diverged* !diverged
-         => !diverged
+         a ro from=alias timeline=2 at=4 => quarantine diverged: a quarantined diverged*
+         =>
          a at=6, b at=7 => place follow_database: a reader follow_database",
         // A successor on the writer's timeline that was seen in recovery after the writer was
         // opened
@@ -137,7 +140,7 @@ fn postgresql() {
          => !two_writable !split_brain_database
          => !two_writable !split_brain_database
          set later=30 => quarantine two_writable: b quarantined two_writable* !two_writable !split_brain_database
-         c from=b => quarantine diverged: c quarantined diverged !two_writable !split_brain_database !diverged",
+         c from=b => quarantine diverged: c quarantined diverged !two_writable !split_brain_database",
         // A writable server on the same timeline is not followed
         "b rw, c from=b => quarantine two_writable: b quarantined two_writable !two_writable",
         // Standbys are never made writers
