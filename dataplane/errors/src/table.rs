@@ -94,7 +94,7 @@ node_errors! {
         /// A workload route has no server, or none that is current enough for MyVector's index. With
         /// `strong read refused`, the node cannot prove who is the primary: use another node.
         NoRoute: Outage, (9001, "HY000"), "08001", "…";
-        /// Only in metrics: a connection attempt got no answer from the server.
+        /// Only in statistics: a connection attempt got no answer from the server.
         ServerUnreachable: Outage, (2002, "HY000"), "08001", "…";
     }
     "Lost connections and failover" {

@@ -1,5 +1,4 @@
-//! Statistics of the errors that servers return (`stats_*_errors`), and of connections that failed
-//! without such an error.
+//! The rows of `stats_*_errors`, and the counts of errors by server for the metrics.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -21,6 +20,25 @@ pub struct ErrorSource {
     pub server: ServerAddress,
     /// MySQL's error number or PostgreSQL's SQLSTATE.
     pub code: String,
+}
+
+impl ErrorSource {
+    /// An error that the node itself has sent to a client. The source has no server.
+    pub fn of_node(code: String) -> Self {
+        Self {
+            hostgroup: HostgroupId(0),
+            server: ServerAddress {
+                host: "".into(),
+                port: 0,
+            },
+            code,
+        }
+    }
+
+    /// Whether the source comes from [`Self::of_node`].
+    pub fn is_node(&self) -> bool {
+        self.server.host.is_empty()
+    }
 }
 
 /// The key of a row of `stats_*_errors`: the source, the user and the schema.
@@ -84,6 +102,18 @@ impl ServerErrors {
         message: &str,
     ) {
         count(&mut self.totals, source.clone());
+        self.add_row(source, user, schema, client, message);
+    }
+
+    /// Shows an error in `stats_*_errors`, and counts it for no metric.
+    pub fn add_row(
+        &mut self,
+        source: ErrorSource,
+        user: &str,
+        schema: &str,
+        client: &str,
+        message: &str,
+    ) {
         let now = SystemTime::now();
         let cut = |text: &str| text.chars().take(MAX_TEXT).collect();
         let row = ErrorRow {

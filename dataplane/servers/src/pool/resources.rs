@@ -226,12 +226,24 @@ impl WorkerResources {
     pub fn note_client_error(
         &self,
         protocol: Protocol,
+        origin: &Origin,
         sender: Sender,
         code: &dyn fmt::Display,
         message: &str,
     ) {
+        let code = format!("{code:.5}");
+        // A server's error has its row from `note_error`.
+        if matches!(sender, Sender::Node(_)) {
+            self.cells.errors[protocol.index()].lock().add_row(
+                ErrorSource::of_node(code.clone()),
+                &origin.user,
+                &origin.schema,
+                &origin.client_addr,
+                message,
+            );
+        }
         let mut errors = self.cells.client_errors[protocol.index()].lock();
-        errors.note(protocol, sender, format!("{code:.5}"), message);
+        errors.note(protocol, sender, code, message);
     }
 
     /// Counts a login that this node refuses.
@@ -250,15 +262,20 @@ impl WorkerResources {
 
     /// Counts a connection to the server of `row` that failed without an error from the server.
     #[cold]
-    pub fn note_failure(&self, row: &ServerRow, error: NodeError) {
+    pub fn note_failure(&self, row: &ServerRow, origin: &Origin, error: NodeError, message: &str) {
         let source = ErrorSource {
             hostgroup: row.hostgroup(),
             server: row.address().clone(),
             code: error.code(row.protocol),
         };
-        errors::count(
-            &mut self.cells.errors[row.protocol.index()].lock().failures,
+        let mut errors = self.cells.errors[row.protocol.index()].lock();
+        errors::count(&mut errors.failures, source.clone());
+        errors.add_row(
             source,
+            &origin.user,
+            &origin.schema,
+            &origin.client_addr,
+            message,
         );
     }
 

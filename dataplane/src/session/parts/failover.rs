@@ -108,9 +108,12 @@ pub(crate) fn note_loss<D: Dialect>(
     was_running: bool,
 ) {
     server.suspect();
-    scope
-        .ctx
-        .note_failure(server.row(), NodeError::ConnectionLost);
+    scope.ctx.note_failure(
+        server.row(),
+        scope.origin,
+        NodeError::ConnectionLost,
+        "the connection to the server was lost",
+    );
     let is_cut_off = was_running && server.is_cut();
     scope.stats().cut_off.add(is_cut_off.into());
 }

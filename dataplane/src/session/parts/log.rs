@@ -101,7 +101,12 @@ impl<'a> Log<'a> {
 
     /// Counts an error that the client receives.
     pub(crate) fn note_client_error(self, sender: Sender, code: &dyn Display, message: &str) {
-        (self.scope.ctx).note_client_error(self.scope.protocol, sender, code, message);
+        let Scope {
+            ctx,
+            protocol,
+            origin,
+        } = self.scope;
+        ctx.note_client_error(protocol, origin, sender, code, message);
     }
 
     /// Counts a failed statement of a workload class.

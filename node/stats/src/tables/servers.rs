@@ -187,11 +187,17 @@ fn free_connections(read: &mut TableReading<'_>) -> RowsResult {
 
 fn errors(read: &mut TableReading<'_>) -> RowsResult {
     let row = |((source, user, schema), error): (ErrorKey, ErrorRow)| {
+        // As in the digests, -1 stands for no hostgroup.
+        let hostgroup = if source.is_node() {
+            -1
+        } else {
+            i64::from(source.hostgroup.0)
+        };
         let server = source.server;
         let first = unix_seconds(error.first_seen);
         let last = unix_seconds(error.last_seen);
         row![
-            source.hostgroup.0,
+            hostgroup,
             &*server.host,
             server.port,
             user,

@@ -265,6 +265,13 @@ pub(super) async fn of_lost_servers(demo: &Demo) {
         .await;
         shows(stats, &format!("SELECT count(*) FROM stats_{protocol}_global WHERE ({returned}) AND Variable_Value <> '0'"), "2").await;
     }
+    for protocol in ["mysql", "pgsql"] {
+        let sources = format!(
+            "SELECT DISTINCT hostgroup = -1, hostname = '' FROM stats_{protocol}_errors WHERE username = 'demo' \
+             AND (hostgroup = -1 OR last_error = 'the connection to the server was lost') ORDER BY 1"
+        );
+        shows(stats, &sources, "0 0; 1 1").await;
+    }
     let page = one(stats, "SHOW PROMETHEUS METRICS").await;
     for (protocol, code) in [("mysql", "2013"), ("pgsql", "08006")] {
         let is_meant = |line: &str| {

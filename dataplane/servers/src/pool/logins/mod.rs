@@ -114,18 +114,20 @@ impl<D: Dialect> Pool<D> {
         let cells = self.worker.row_cells(slot);
         cells.err.add(1);
         cells.refused.add(u64::from(error.is_login_refused()));
+        let (user, schema) = key.account();
+        let origin = Origin {
+            user: user.into(),
+            schema: schema.into(),
+            client_addr: "unknown".into(),
+            ..Origin::default()
+        };
         if let ConnectError::Server { error, .. } = error {
-            let (user, schema) = key.account();
-            let origin = Origin {
-                user: user.into(),
-                schema: schema.into(),
-                client_addr: "unknown".into(),
-                ..Origin::default()
-            };
             self.worker
                 .note_error(slot, &origin, &error.code_text(), &error.message);
         } else {
-            self.worker.note_failure(slot, NodeError::ServerUnreachable);
+            let message = error.to_string();
+            self.worker
+                .note_failure(slot, &origin, NodeError::ServerUnreachable, &message);
         }
         slot.health.note(failure(error, key));
         tracing::debug!(server = %server.address, %error, "cannot open a server connection");

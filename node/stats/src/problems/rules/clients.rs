@@ -410,7 +410,7 @@ fn unserved(
             clients.statements.max(failed)
         ),
         action: format!(
-            "Fix the server that the error comes from: stats_{}_errors on that node names it.",
+            "Fix the server or the limit that the error comes from: stats_{}_errors on that node has the errors.",
             prefix(protocol)
         ),
         total_errors: Some(clients.total_unserved),
