@@ -61,7 +61,7 @@ fi
 if [ "$1" = 1 ]; then
     systemctl --quiet --no-reload enable quorumsql.service || true
 else
-    echo "quorumsql was not restarted. Restart one node at a time: /usr/share/doc/quorumsql/manual/operate/nodes.md#upgrade-quorumsql"
+    echo "quorumsql was not restarted. Restart one node at a time, and then the agents: /usr/share/doc/quorumsql/manual/operate/nodes.md#upgrade-quorumsql"
     echo "First read /usr/share/doc/quorumsql/CHANGELOG.md"
 fi
 
