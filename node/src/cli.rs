@@ -94,10 +94,10 @@ pub(crate) enum CliCommand {
     ///
     /// For clients that start a program. See docs/ai/mcp.md.
     McpStdio(StdioArgs),
-    /// Prints the settings that a node would start with.
+    /// Checks what `run` would read, without a node.
     ///
-    /// They come from the node's configuration file and the environment.
-    CheckConfig(ConfigArgs),
+    /// Prints FILE as the node reads it. Without FILE, prints the settings from the node's configuration file and the environment.
+    CheckConfig(CheckArgs),
     /// Prints query event logs that are in the binary format.
     Eventslog {
         /// Such as queries.00000001.
@@ -287,6 +287,18 @@ pub(crate) struct AcceptServerArgs {
     /// What the node's log says that it shows.
     #[arg(value_name = "SHA256:…")]
     pub(crate) fingerprint: Fingerprint,
+}
+
+/// `check-config`
+#[derive(Args, Debug)]
+pub(crate) struct CheckArgs {
+    /// A .yaml file, pgbouncer.ini or proxysql.cnf.
+    pub(crate) file: Option<PathBuf>,
+    /// Accepts FILE even if it has settings that are not supported, or that need a decision.
+    #[arg(long, requires = "file")]
+    pub(crate) accept_findings: bool,
+    #[command(flatten)]
+    pub(crate) config: ConfigArgs,
 }
 
 /// `run`

@@ -4,6 +4,7 @@
 
 mod admin_port;
 mod certificate_names;
+mod check_config;
 mod cli;
 mod command_list;
 mod control_ports;
@@ -39,16 +40,13 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use quorumsql_ctl::args::TokenVerb;
 use quorumsql_ctl::output::{ClosedPipe, Format};
-use quorumsql_host::config::{NodeConfig, TlsSection};
-use quorumsql_host::telemetry::Telemetry;
+use quorumsql_host::config::NodeConfig;
 use quorumsql_host::{process, programs};
 use quorumsql_raft::error::StartError;
 use quorumsql_raft::membership::{self, ClientAuthority};
 use serde_json::json;
 
-use crate::cli::{
-    AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, ConfigArgs, NodeCommand, RunArgs,
-};
+use crate::cli::{AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, NodeCommand, RunArgs};
 
 /// The version and commit of this binary. Other crates get this text as an argument, so that a new
 /// commit does not recompile them.
@@ -117,7 +115,7 @@ fn answer(Cli { command, output }: Cli) -> anyhow::Result<()> {
             relayed
         }
         CliCommand::CheckConfig(args) => {
-            process::control_runtime()?.block_on(check_config(&args, output))
+            process::control_runtime()?.block_on(check_config::run(&args, output))
         }
         CliCommand::Eventslog { files } => logs::print(&files, output),
         CliCommand::StatsQuery => quorumsql_admin::sandbox::serve(),
@@ -243,26 +241,4 @@ fn accept_server(
             args.server
         )
     })
-}
-
-/// Makes the checks that `run` makes, except for a data directory that `init` has yet to fill and
-/// for ports that a running node may hold.
-#[expect(clippy::disallowed_methods, reason = "the check writes nothing")]
-async fn check_config(args: &ConfigArgs, output: Format) -> anyhow::Result<()> {
-    let config = NodeConfig::load(args.config.as_deref())?;
-    let data_dir = &config.node.data_dir;
-    anyhow::ensure!(
-        data_dir.is_dir() || !data_dir.exists(),
-        "node.data_dir: {} is not a directory",
-        data_dir.display()
-    );
-    config.listen.check_machine()?;
-    unused_values::print(&config);
-    formation::seeds(&config)?;
-    Telemetry::check(&config)?;
-    if config.tls != TlsSection::default() || config.server_certificate().0.exists() {
-        wiring::load_certificates(&config)?;
-    }
-    let text = toml::to_string(&config)?;
-    output.print(&config, |_| text)
 }

@@ -14,10 +14,11 @@ use quorumsql_runtime::LocalOverride;
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_stats::Statistics;
 use quorumsql_store::command::Value;
+use quorumsql_store::revisions::RowDiff;
 use rusqlite::types::Value as SqlValue;
 use tokio::sync::oneshot;
 
-use crate::served_file::Reloader;
+use crate::served_file::ApplierHandle;
 use crate::{logs, scheduler};
 
 /// The parts of this node that admin statements use.
@@ -31,7 +32,7 @@ pub(crate) struct NodeFacts {
     pub(crate) variables: Vec<(String, String)>,
     pub(crate) logs_dir: PathBuf,
     /// `None` unless the node serves a file.
-    pub(crate) reloader: Option<Reloader>,
+    pub(crate) applier: Option<ApplierHandle>,
 }
 
 impl LocalTables for NodeFacts {
@@ -122,7 +123,11 @@ impl LocalTables for NodeFacts {
     }
 
     fn reload_file(&self) -> Option<oneshot::Receiver<Result<(), String>>> {
-        self.reloader.as_ref().map(Reloader::reload)
+        self.applier.as_ref().map(ApplierHandle::reload)
+    }
+
+    fn compare_file(&self) -> Option<oneshot::Receiver<Result<Vec<RowDiff>, String>>> {
+        self.applier.as_ref().map(ApplierHandle::compare)
     }
 
     fn reopen_logs(&self) {

@@ -4,6 +4,7 @@
 //! same is not applied again, so a restart undoes no later change. The record also shows what has
 //! left the file, and what the file never wrote and so must not undo.
 
+use std::collections::BTreeSet;
 use std::io::{ErrorKind, Write as _};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -11,18 +12,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorumsql_admin::{AdminServer, Audience, ChangeSet, ConfigError, StagedEdits};
+use quorumsql_admin::{AdminServer, AdminSession, Audience, ChangeSet, ConfigError, StagedEdits};
 use quorumsql_documents::import::served::{FIRST_VALUES, NodeKeys, ServedFile, undo_removed};
 use quorumsql_documents::import::{Finding, FindingClass};
-use quorumsql_documents::plan::Goal;
-use quorumsql_documents::{Document, yaml};
-use quorumsql_host::config::{NodeConfig, served};
+use quorumsql_documents::plan::{DocumentPlan, Goal};
+use quorumsql_documents::{Document, stored, yaml};
+use quorumsql_host::config::{self, DEFAULT_FILE, NodeConfig, served};
 use quorumsql_host::lifecycle::Lifecycle;
 use quorumsql_host::{admin_password, own_file};
 use quorumsql_raft::RaftOptions;
 use quorumsql_raft::error::StartError;
 use quorumsql_raft::membership;
-use quorumsql_store::command::Rejection;
+use quorumsql_runtime::CONFIRM_WITH_FORCE;
+use quorumsql_store::command::{ReadLevel, Rejection, Value};
+use quorumsql_store::revisions::{ColumnDiff, RowDiff};
+use quorumsql_store::tables::Schema;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 
@@ -37,8 +41,8 @@ const AUTHOR: &str = "file";
 const RETRY: Duration = Duration::from_millis(200);
 /// How long clients wait for a changed file at a start. A node without a quorum must still serve.
 const START_PATIENCE: Duration = Duration::from_secs(10);
-/// The most `RELOAD` commands that wait for their turn.
-const MAX_RELOADS: usize = 16;
+/// The most reloads and comparisons that wait for their turn.
+const MAX_REQUESTS: usize = 16;
 
 /// The bootstrap file for `run`, unless it is the default one or the environment stands in for it.
 pub(crate) fn bootstrap_file(args: &RunArgs) -> anyhow::Result<Option<PathBuf>> {
@@ -51,17 +55,23 @@ pub(crate) fn bootstrap_file(args: &RunArgs) -> anyhow::Result<Option<PathBuf>> 
     }
 }
 
-/// The node's settings: the listeners of the file at `path`, and its program's defaults for the others. Writes a
-/// `bootstrap` file that is missing.
+/// The [`settings`] for the file at `path`. Writes a `bootstrap` file that is missing.
 pub(crate) fn node_config(
     path: &Path,
     accepts_findings: bool,
     bootstrap: Option<&Path>,
 ) -> anyhow::Result<NodeConfig> {
     let file = read(path, accepts_findings)?;
+    // The package's node needs no file to have its usual directory and ports.
+    let bootstrap = bootstrap.filter(|path| path.exists() || *path != Path::new(DEFAULT_FILE));
     if let Some(missing) = bootstrap.filter(|path| !path.exists()) {
         served::create_bootstrap(missing)?;
     }
+    settings(&file, bootstrap)
+}
+
+/// The node's settings: the listeners of `file`, and its program's defaults for the others.
+pub(crate) fn settings(file: &ServedFile, bootstrap: Option<&Path>) -> anyhow::Result<NodeConfig> {
     // A protocol that the file does not use leaves its port to other programs.
     let listener = |prefix, port| match file.uses(prefix) {
         true => format!("{}:{port}", file.default_host),
@@ -71,10 +81,30 @@ pub(crate) fn node_config(
     let pgsql = listener("pgsql", 6133);
     let defaults = [("listen.mysql", &*mysql), ("listen.pgsql", &*pgsql)];
     NodeConfig::load_served(bootstrap, &defaults, &file.node.0)
-        .with_context(|| format!("cannot serve {}", path.display()))
+        .map_err(|error| locate_setting(file, error))
 }
 
-fn read(path: &Path, accepts_findings: bool) -> anyhow::Result<ServedFile> {
+/// Names the line of `file` that has given the wrong value of one of the node's keys.
+pub(crate) fn locate_setting(file: &ServedFile, error: anyhow::Error) -> anyhow::Error {
+    let located = error
+        .downcast_ref::<config::ConfigError>()
+        .and_then(|error| {
+            let mut keys = file.node.0.keys();
+            keys.find_map(|key| file.locate_key(key, served::mistake_in(error, key)?))
+        });
+    located.map_or(error, anyhow::Error::msg)
+}
+
+/// Puts the line before the cluster's refusal of `file`, and advises only what `run` can do.
+pub(crate) fn explain_refusal(file: &ServedFile, message: &str) -> String {
+    let message = message.replacen(Rejection::ADMIN_PREFIX, "", 1).replace(
+        CONFIRM_WITH_FORCE,
+        "first make that change with SQL and LOAD … FORCE",
+    );
+    file.locate(&message)
+}
+
+pub(crate) fn read(path: &Path, accepts_findings: bool) -> anyhow::Result<ServedFile> {
     let file = ServedFile::read(path, |name| std::env::var(name).ok())?;
     if !accepts_findings {
         file.check_findings()?;
@@ -88,9 +118,10 @@ pub(crate) async fn init(
     config: &NodeConfig,
     options: &RaftOptions,
 ) -> anyhow::Result<()> {
-    // Only `init --advertise` puts an address into the file that `run` has written. A member that has
-    // lost its disk must not become a second cluster.
-    let was_member = args.config.config.is_none()
+    // `init --advertise` puts an address into the package's file, or into the file that `run` has
+    // written. A member that has lost its disk must not become a second cluster.
+    let bootstrap = args.config.config.as_deref();
+    let was_member = bootstrap.is_none_or(|path| path == Path::new(DEFAULT_FILE))
         && !config.cluster.advertise.is_empty()
         && std::env::var_os("QUORUMSQL_CLUSTER__ADVERTISE").is_none();
     if was_member || !matches!(membership::identity(options), Err(StartError::Empty)) {
@@ -110,18 +141,32 @@ pub(crate) async fn init(
     Ok(())
 }
 
-/// Where the outcome of a `RELOAD` goes.
-type Reply = oneshot::Sender<Result<(), String>>;
+/// Where an answer goes. The error is the file's refusal.
+type Reply<T> = oneshot::Sender<Result<T, String>>;
 
-/// Has the [`Applier`] read its file again.
+enum Request {
+    Reload(Reply<()>),
+    Compare(Reply<Vec<RowDiff>>),
+}
+
+/// Has the [`Applier`] read its file again. An answer's channel is closed if too many others wait.
 #[derive(Clone)]
-pub(crate) struct Reloader(mpsc::Sender<Reply>);
+pub(crate) struct ApplierHandle(mpsc::Sender<Request>);
 
-impl Reloader {
-    /// The receiver gets the refusal of the file, if any. It is closed if too many others wait.
+impl ApplierHandle {
+    /// Applies the file.
     pub(crate) fn reload(&self) -> oneshot::Receiver<Result<(), String>> {
+        self.ask(Request::Reload)
+    }
+
+    /// Finds the changes that lead from what is in force to the file.
+    pub(crate) fn compare(&self) -> oneshot::Receiver<Result<Vec<RowDiff>, String>> {
+        self.ask(Request::Compare)
+    }
+
+    fn ask<T>(&self, request: fn(Reply<T>) -> Request) -> oneshot::Receiver<Result<T, String>> {
         let (reply, outcome) = oneshot::channel();
-        let _full = self.0.try_send(reply);
+        let _full = self.0.try_send(request(reply));
         outcome
     }
 }
@@ -132,8 +177,8 @@ pub(crate) struct Applier {
     accepts_findings: bool,
     data_dir: PathBuf,
     hangup: Signal,
-    pub(crate) reloader: Reloader,
-    reloads: mpsc::Receiver<Reply>,
+    pub(crate) handle: ApplierHandle,
+    requests: mpsc::Receiver<Request>,
     /// The listeners that the file named at the start.
     listeners: Option<NodeKeys>,
 }
@@ -152,10 +197,10 @@ impl Applier {
         let Some(path) = &args.file else {
             return Ok(None);
         };
-        let (reloader, reloads) = mpsc::channel(MAX_RELOADS);
+        let (sender, requests) = mpsc::channel(MAX_REQUESTS);
         Ok(Some(Self {
-            reloader: Reloader(reloader),
-            reloads,
+            handle: ApplierHandle(sender),
+            requests,
             path: path.clone(),
             accepts_findings: args.accept_findings,
             data_dir: config.node.data_dir.clone(),
@@ -188,14 +233,19 @@ impl Applier {
             }
             let _unheard = applied.send(());
             loop {
-                let reply = tokio::select! {
-                    Some(()) = applier.hangup.recv() => None,
-                    reply = applier.reloads.recv() => reply,
+                let request = tokio::select! {
+                    Some(()) = applier.hangup.recv() => Request::Reload(oneshot::channel().0),
+                    Some(request) = applier.requests.recv() => request,
                 };
-                let outcome = applier.apply(&admin).await;
-                applier.report(&admin, outcome.clone());
-                if let Some(reply) = reply {
-                    let _unheard = reply.send(outcome);
+                match request {
+                    Request::Reload(reply) => {
+                        let outcome = applier.apply(&admin).await;
+                        applier.report(&admin, outcome.clone());
+                        let _unheard = reply.send(outcome);
+                    }
+                    Request::Compare(reply) => {
+                        let _unheard = reply.send(applier.compare(&admin).await);
+                    }
                 }
             }
         };
@@ -215,14 +265,42 @@ impl Applier {
         }
     }
 
-    async fn apply(&mut self, admin: &AdminServer) -> Result<(), String> {
+    async fn read(&self) -> Result<ServedFile, String> {
         let path = self.path.clone();
         let accepts_findings = self.accepts_findings;
         let read = quorumsql_tasks::spawn_blocking(move || read(&path, accepts_findings)).await;
-        let file = read
-            .map_err(anyhow::Error::from)
+        read.map_err(anyhow::Error::from)
             .flatten()
-            .map_err(|error| format!("{error:#}"))?;
+            .map_err(|error| format!("{error:#}"))
+    }
+
+    /// The drift, whether the file was edited or the tables were. The file is read only on request,
+    /// so that an idle node stays idle.
+    async fn compare(&self, admin: &AdminServer) -> Result<Vec<RowDiff>, String> {
+        let file = self.read().await?;
+        let own_failure = |error: anyhow::Error| format!("{error:#}");
+        let password = admin_password::kept(&self.data_dir).map_err(own_failure)?;
+        let previous = self.read_record().map_err(own_failure)?.unwrap_or_default();
+        let mut document = file.document(password.as_deref());
+        undo_removed(&mut document, &previous, password.as_deref());
+        let plan = move |tables: &rusqlite::Connection| {
+            let rows = |table, layer| stored::rows(tables, table, layer);
+            Ok(DocumentPlan::new(Schema::of(tables)?, &document, Goal::Apply, rows)?.changes)
+        };
+        let planning = async {
+            open_session(admin)?
+                .read_config(ReadLevel::Auto, plan)
+                .await
+        };
+        let mut changes = planning.await.map_err(|error| explain(&file, error))?;
+        if let Some(in_force) = &self.listeners {
+            changes.extend(changed_keys(in_force, &file.node));
+        }
+        Ok(changes)
+    }
+
+    async fn apply(&mut self, admin: &AdminServer) -> Result<(), String> {
+        let file = self.read().await?;
         if *self.listeners.get_or_insert_with(|| file.node.clone()) != file.node {
             tracing::warn!("the file's new listeners take effect at the node's next start");
         }
@@ -256,9 +334,7 @@ impl Applier {
         };
         undo_removed(&mut document, &previous, password.as_deref());
         let failure = |error| Failure::of(error, file);
-        let mut session = admin
-            .grpc_session(AUTHOR.into(), Audience::Admin, Ipv4Addr::LOCALHOST.into())
-            .map_err(|error| failure(error.into()))?;
+        let mut session = open_session(admin).map_err(failure)?;
         let options = ChangeSet {
             text: "APPLY".into(),
             comment: self.path.display().to_string(),
@@ -309,16 +385,44 @@ impl Applier {
 
 impl Failure {
     fn of(error: ConfigError, file: &ServedFile) -> Self {
-        match error {
-            _ if error.is_transient() => Self::Later,
-            ConfigError::Document(error) => Self::Refused(file.explain(&error)),
-            ConfigError::Refused(error) => {
-                let message = error.message.replacen(Rejection::ADMIN_PREFIX, "", 1);
-                Self::Refused(file.locate(&message))
-            }
-            other => Self::Refused(other.to_string()),
+        if error.is_transient() {
+            Self::Later
+        } else {
+            Self::Refused(explain(file, error))
         }
     }
+}
+
+fn explain(file: &ServedFile, error: ConfigError) -> String {
+    match error {
+        ConfigError::Document(error) => file.explain(&error),
+        ConfigError::Refused(error) => explain_refusal(file, &error.message),
+        other => other.to_string(),
+    }
+}
+
+fn open_session(admin: &AdminServer) -> Result<AdminSession, ConfigError> {
+    Ok(admin.grpc_session(AUTHOR.into(), Audience::Admin, Ipv4Addr::LOCALHOST.into())?)
+}
+
+/// The settings of the node that wait for a restart, in the form of changed rows.
+fn changed_keys(in_force: &NodeKeys, wanted: &NodeKeys) -> Vec<RowDiff> {
+    let keys = BTreeSet::from_iter(in_force.0.keys().chain(wanted.0.keys()));
+    let change = |key: &&str| {
+        let [old, new] = [in_force, wanted].map(|keys| keys.0.get(*key).cloned().map(Value::Text));
+        (old != new).then(|| RowDiff {
+            module: String::new(),
+            table: "settings that need a restart",
+            op: '~',
+            key: (*key).to_owned(),
+            columns: vec![ColumnDiff {
+                name: "value",
+                old,
+                new,
+            }],
+        })
+    };
+    keys.into_iter().filter_map(change).collect()
 }
 
 fn log(finding: &Finding) {

@@ -191,7 +191,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         certificates: certificates.clone(),
         variables,
         logs_dir: logs_dir(&config),
-        reloader: applier.as_ref().map(|applier| applier.reloader.clone()),
+        applier: applier.as_ref().map(|applier| applier.handle.clone()),
     };
     let admin = AdminServer::new(
         consensus.clone(),

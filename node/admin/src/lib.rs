@@ -109,6 +109,11 @@ impl AdminServer {
         self.database.context.facts.statistics()
     }
 
+    /// The state of this node that is not replicated.
+    pub fn local(&self) -> &dyn LocalTables {
+        &*self.database.context.facts
+    }
+
     /// The audit log, in which other ports record their logins too.
     pub fn audit(&self) -> Audit {
         self.database.context.audit.clone()

@@ -5,6 +5,7 @@ use quorumsql_host::lifecycle::Lifecycle;
 use quorumsql_proto::ai::{RuleQuestion, RuleStep};
 use quorumsql_sql::Value;
 use quorumsql_stats::Statistics;
+use quorumsql_store::revisions::RowDiff;
 use tokio::sync::oneshot;
 
 /// The admin interface's view of the running node. Methods are called on blocking threads and must not wait.
@@ -66,6 +67,11 @@ pub trait LocalTables: Send + Sync + 'static {
     /// Begins to apply the file of `run FILE` again; `None` if the node serves no file. The receiver
     /// gets the file's refusal, if any.
     fn reload_file(&self) -> Option<oneshot::Receiver<Result<(), String>>> {
+        None
+    }
+
+    /// Like [`Self::reload_file`], but only finds the changes that lead from RUNTIME to the file.
+    fn compare_file(&self) -> Option<oneshot::Receiver<Result<Vec<RowDiff>, String>>> {
         None
     }
 

@@ -52,14 +52,7 @@ pub(crate) async fn connect_for(
     call_time: Duration,
 ) -> anyhow::Result<Connection> {
     let password = given_password(args)?;
-    let config = args.config.as_deref();
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "ctl only reads the data directory"
-    )]
-    let config = config
-        .map(|file| NodeConfig::load(Some(&served::resolve(file))))
-        .transpose()?;
+    let config = args.config.as_deref().map(named_config).transpose()?;
     if args.endpoint.is_none() && args.ca.is_none() {
         let data_dir = config.clone().unwrap_or_else(host_config).node.data_dir;
         let mut local = open_socket(&data_dir, call_time).await;
@@ -109,6 +102,18 @@ pub(crate) async fn connect_to(
     Ok(InterceptedService::new(channel, authorization))
 }
 
+/// Reads the bootstrap file that `--config file` means. For root, a service may serve `file`.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "ctl only reads the data directory"
+)]
+fn named_config(file: &Path) -> Result<NodeConfig, ConfigError> {
+    NodeConfig::load(Some(&served::resolve(file))).or_else(|error| {
+        let bootstrap = served::bootstrap_of_service(file).ok_or(error)?;
+        NodeConfig::load(Some(&bootstrap))
+    })
+}
+
 /// Reads the default bootstrap file. Errors are tolerated, so that `ctl` can still reach a running
 /// node.
 #[expect(
@@ -137,7 +142,7 @@ async fn open_socket(
     Some((endpoint.connect().await.ok()?, socket))
 }
 
-/// Finds the node that this user has started with `quorumsql run FILE`.
+/// Finds the node that this user has started with `quorumsql run FILE`; for root, also that of a service.
 #[expect(
     clippy::disallowed_methods,
     reason = "ctl only reads the data directory"

@@ -41,7 +41,7 @@ pub(crate) async fn print_status(
         warn(&list.warnings);
         page += &text(&list.problems, list.time_ms);
     }
-    page += &crate::config::staged_edits(connection).await;
+    page += &crate::config::pending_changes(connection).await;
     page += &table(&status);
     if wants_hashes
         || list

@@ -94,7 +94,7 @@ use crate::tls::{Certificates, TlsByServer};
 
 pub use self::discovery::{DiscoveryFault, NewServer, is_host_name};
 pub use self::targets::MonitorSettings;
-pub use self::validate::RowValidator;
+pub use self::validate::{CONFIRM_WITH_FORCE, RowValidator};
 pub use self::{
     faults::ModuleFault,
     jobs::Job,

@@ -119,7 +119,10 @@ pub(crate) fn check(
                 ),
             );
             if *proof != Proof::Password && !is_forced {
-                return Err(format!("{text}; {ONE_KEY}, or confirm with FORCE"));
+                return Err(format!(
+                    "{text}; {ONE_KEY}, or {}",
+                    crate::CONFIRM_WITH_FORCE
+                ));
             }
             warnings.push(text);
         }

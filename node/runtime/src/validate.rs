@@ -12,6 +12,9 @@ use crate::modules::{Module, Users, split_name};
 use crate::row::{each, find_table};
 use crate::variable_map::{VariableMap, prefix};
 
+/// The end of each refusal that FORCE overrides.
+pub const CONFIRM_WITH_FORCE: &str = "confirm with FORCE";
+
 /// Builds a module as the nodes will. Also refuses mistakes that a build must tolerate because
 /// older builds stored them. Pure.
 pub struct RowValidator;

@@ -115,6 +115,7 @@ fn an_ordinary_user_serves_pgbouncers_file_and_others_join_later() {
             }
         });
         assert!(can_log_in(6432, "later"));
+        home.done("ctl config diff --to file --exit-code");
         let listening = Command::new("ss").arg("-Hltn").output().unwrap().stdout;
         let listening = String::from_utf8(listening).unwrap();
         let is_local = |line: &str| line.contains("127.0.0.1:") || line.contains("[::1]:");
@@ -181,6 +182,10 @@ fn a_document_takes_passwords_from_the_environment_and_a_mistake_names_its_line(
         home.write("pool.yaml", &document(&rule("match_digest: '('")));
         let (code, output) = home.run("run pool.yaml");
         assert!(code == Some(1) && output.contains("line 2: "), "{output}");
+        let mut check = home.start("PW=any ./quorumsql check-config pool.yaml");
+        assert_eq!(check.wait_exit(PATIENCE), Some(1));
+        let output = check.output();
+        assert!(output.contains("pool.yaml: line 4: "), "{output}");
         let start = || home.start("PW=demo ./quorumsql run pool.yaml");
         // Another program has a port of the node's own.
         let _taken = TcpListener::bind("127.0.0.1:6035").unwrap();
@@ -202,6 +207,11 @@ fn a_document_takes_passwords_from_the_environment_and_a_mistake_names_its_line(
             assert_eq!(pg_one(&session, "SELECT 'served'").await, "served");
         });
         home.sql("INSERT INTO pgsql_users (username, password) VALUES ('other', 'x'); LOAD PGSQL USERS TO RUNTIME");
+        let status = home.done("ctl status");
+        assert!(
+            status.contains("differs from its file in pgsql_users;"),
+            "{status}"
+        );
         home.write("pool.yaml", &document(&rule(refusal)));
         let undone = "would undo what it never wrote: pgsql_users (other, 1)";
         reload(&node, undone);
@@ -213,14 +223,93 @@ fn a_document_takes_passwords_from_the_environment_and_a_mistake_names_its_line(
             "pool.yaml",
             &document("pgsql_variables: {max_connections: 900}"),
         );
+        let (code, output) = home.run("ctl config diff --to file --exit-code");
+        assert!(code == Some(8) && output.contains("900"), "{output}");
         reload(&node, "is in force");
+        home.done("ctl config diff --to file --exit-code");
+        step!(root_finds_the_node_of_a_system_account(&home));
         let (code, output) = home.run("ctl apply -f pool.yaml");
         assert!(
             code == Some(1) && output.contains("PW is not set"),
             "{output}"
         );
         assert!(!home.done("ctl doctor").contains("monitor's account"));
+
+        home.write("pool.yaml", "pgsql_users: []");
+        reload(&node, "first delete them with SQL");
+        home.write(
+            "pool.yaml",
+            &document("pgsql_variables: {interfaces: '127.0.0.1:7'}"),
+        );
+        assert!(
+            home.done("ctl status")
+                .contains("settings that need a restart")
+        );
     });
+}
+
+fn root_finds_the_node_of_a_system_account(home: &Home) {
+    let path = |name: &str| home.0.path().join(name).display().to_string();
+    let accounts = quorumsql_harness::own_file::read_to_string("/etc/passwd").unwrap();
+    home.write(
+        "passwd",
+        &format!(
+            "{accounts}pooler:x:{DAEMON}:{DAEMON}::{}:/bin/false\n",
+            path("")
+        ),
+    );
+    let _mounted =
+        quorumsql_harness::process::run(&["mount", "--bind", &path("passwd"), "/etc/passwd"]);
+    let program = path("quorumsql");
+    for options in [&[][..], &["--config", &path("pool.yaml")]] {
+        let argv = [&[&*program, "ctl"], options, &["status"]].concat();
+        let status = quorumsql_harness::process::run(&argv);
+        assert!(
+            status.contains(" busy, ") && !status.contains("drift"),
+            "{status}"
+        );
+    }
+}
+
+#[test]
+fn each_format_is_checked_without_a_node_and_a_mistake_names_its_line() {
+    let home = Home::new();
+    let ini = "[databases]\ndemo = host=db1 pool_size=20\n[pgbouncer]\nauth_file = users.txt\n";
+    let cnf = "mysql_users = ( { username = \"demo\" password = \"hush\" } )\n";
+    let yaml = "pgsql_users: [{username: demo, password: hush}]\n";
+    home.write("users.txt", r#""demo" "hush""#);
+    for (name, text, mistake, place) in [
+        (
+            "a.ini",
+            ini,
+            "listen_addr = 192.0.2.1",
+            "a.ini: line 5: listen_addr",
+        ),
+        (
+            "a.cnf",
+            cnf,
+            "mysql_query_rules = (\n{ rule_id = 1 match_digest = \"(\" } )",
+            "a.cnf: line 3: ",
+        ),
+        (
+            "a.yaml",
+            yaml,
+            "pgsql_variables:\n  threads: many",
+            "a.yaml: line 3: pgsql-threads",
+        ),
+    ] {
+        let check = format!("check-config {name}");
+        home.write(name, text);
+        let output = home.done(&check);
+        assert!(
+            output.contains("demo") && !output.contains("hush"),
+            "{output}"
+        );
+        home.write(name, &format!("{text}{mistake}\n"));
+        let (code, output) = home.run(&check);
+        assert!(code == Some(1) && output.contains(place), "{output}");
+    }
+    assert!(!home.0.path().join(".local").exists());
 }
 
 #[test]
@@ -298,6 +387,7 @@ fn proxysqls_file_with_a_split_is_served() {
         home.write("proxysql.cnf", &file);
         let mut node = home.start("./quorumsql run proxysql.cnf");
         wait_for_port(&mut node, 7033);
+        home.done("ctl config diff --to file --exit-code");
         run(async {
             let login = try_mysql("127.0.0.1", 7033, "demo", "demo", Some("demo")).await;
             let mut client = login.unwrap();

@@ -25,6 +25,8 @@ use super::publication::Loads;
 use super::replaced::blanked_columns;
 use super::secrets;
 use super::speculation::Speculation;
+use crate::identity::Layout;
+use crate::options::RaftOptions;
 
 /// The time limit of one statement.
 const STATEMENT_TIME: Duration = Duration::from_secs(60);
@@ -60,6 +62,17 @@ impl DraftReader {
 impl Draft {
     /// The schema version from which a cluster has transactions and the audit of changes.
     pub const LEVEL: u32 = transaction::LEVEL;
+
+    /// A draft of the tables of a node that does not run. Such a draft only checks changes.
+    ///
+    /// # Errors
+    /// The tables cannot be read.
+    pub fn of_stopped_node(
+        options: &RaftOptions,
+        validator: Arc<dyn Validator>,
+    ) -> Result<Self, Rejection> {
+        Self::open(&Layout::new(&options.data_dir).state(), validator)
+    }
 
     pub(crate) fn open(state: &Path, validator: Arc<dyn Validator>) -> Result<Self, Rejection> {
         static OPENED: AtomicU64 = AtomicU64::new(0);

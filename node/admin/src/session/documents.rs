@@ -128,6 +128,8 @@ impl AdminSession {
                 options.allow_empty.clone()
             };
             let previous = options.previous.take();
+            // `run FILE` has none of the options of `ctl apply`.
+            let is_served = previous.is_some();
             let planning = self.read_config(ReadLevel::Linearizable, move |connection| {
                 let plan =
                     DocumentPlan::new(Schema::of(connection)?, &document, goal, |table, layer| {
@@ -138,25 +140,23 @@ impl AdminSession {
                         row.get(0)
                     })?;
                 if !allowed.is_empty() && !plan.emptied.is_empty() {
-                    check_emptied(&plan.emptied, &allowed)?;
+                    check_emptied(&plan.emptied, &allowed, is_served)?;
                 }
                 if let Some(previous) = &previous {
                     plan.check_ownership(previous, &document)?;
                 }
                 Ok((plan, revisions::current(connection)?, index.unsigned_abs()))
             });
-            let (
-                DocumentPlan {
-                    modules,
-                    changes,
-                    discarded,
-                    statements,
-                    without_password,
-                    emptied,
-                },
-                revision,
-                index,
-            ) = planning.await?;
+            let (plan, revision, index) = planning.await?;
+            let password_warning = plan.password_warning();
+            let DocumentPlan {
+                modules,
+                changes,
+                discarded,
+                statements,
+                emptied,
+                ..
+            } = plan;
             check_revision(options.if_revision, revision)?;
             if let Some(RowDiff { table, key, .. }) = discarded.first() {
                 let edits = format!(
@@ -165,6 +165,9 @@ impl AdminSession {
                 );
                 match staged {
                     StagedEdits::Discard => self.warn(format!("{edits}: applying discards them")),
+                    StagedEdits::Refuse if is_served => {
+                        return Err(conflict(format!("{edits}: load or undo them first")));
+                    }
                     StagedEdits::Refuse => {
                         return Err(conflict(format!(
                             "{edits}: load them, undo them, or use `ctl apply --discard-staged`"
@@ -172,15 +175,8 @@ impl AdminSession {
                     }
                 }
             }
-            if let [first, others @ ..] = &without_password[..] {
-                let others = if others.is_empty() {
-                    String::new()
-                } else {
-                    format!(" (and {} more)", others.len())
-                };
-                self.warn(format!(
-                "new user without a password, as whom anybody can log in: {first}{others}; `password: \"\"` says that it is meant"
-            ));
+            if let Some(warning) = password_warning {
+                self.warn(warning);
             }
             if changes.is_empty() && statements.is_empty() {
                 return Ok(CommitReport {
@@ -269,11 +265,16 @@ fn check_table_names(allowed: &[String]) -> Result<(), ConfigError> {
 }
 
 /// Refuses a document that empties a table which `allowed` does not cover.
-fn check_emptied(emptied: &[&str], allowed: &[String]) -> Result<(), ConfigError> {
+fn check_emptied(emptied: &[&str], allowed: &[String], is_served: bool) -> Result<(), ConfigError> {
     let is_named = |table: &str| allowed.iter().any(|name| name == table);
     let is_allowed =
         |table: &str| is_named(table) || (is_named(OTHER_TABLES) && !VITAL_TABLES.contains(&table));
     match emptied.iter().find(|table| !is_allowed(table)) {
+        Some(table) if is_served => Err(handler_error(format!(
+            "the file would remove all rows of {table}; if that is meant, first delete them with \
+             SQL and LOAD … FORCE"
+        ))
+        .into()),
         Some(table) => Err(handler_error(format!(
             "the file would remove all rows of {table}; to confirm, name that table in \
              --allow-empty, or in allowEmpty of the Helm chart"

@@ -42,14 +42,14 @@ pub enum ConfigVerb {
         #[arg(long)]
         with_defaults: bool,
     },
-    /// What a LOAD would change, or what changed between two revisions.
+    /// What a LOAD or the served file would change, or what changed between two revisions.
     Diff {
         /// Such as mysql_servers [default: all].
         modules: Vec<String>,
         /// runtime, disk, or the number of a revision.
         #[arg(long, default_value = "runtime")]
         from: String,
-        /// memory, runtime, or the number of a revision.
+        /// memory, runtime, the number of a revision, or `file` for the file that the node serves.
         #[arg(long, default_value = "memory")]
         to: String,
         /// Ends with 8 if anything differs.

@@ -18,6 +18,7 @@ use quorumsql_proto::admin::{
     HistoryRequest, RollbackRequest, WatchRequest,
 };
 use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
+use tonic::Code;
 
 use super::exit::ExitError;
 use super::{Connection, connect_for, line, warn};
@@ -135,26 +136,52 @@ async fn config(connection: &GrpcArgs, verb: &ConfigVerb, format: Format) -> any
     }
 }
 
-/// The line of `ctl status` about edits that are in MEMORY and not in force. Empty if there are none,
-/// or if the node does not tell at once, as without a quorum or for a stats account.
-pub(crate) async fn staged_edits(connection: &GrpcArgs) -> String {
-    const PATIENCE: Duration = Duration::from_secs(2);
-    let diff = async {
-        let request = DiffRequest::default();
-        let answer = client(connection).await.ok()?.diff(request).await.ok()?;
-        answer.into_inner().changes
-    };
-    let changes = tokio::time::timeout(PATIENCE, diff).await.ok().flatten();
-    let tables = changes.into_iter().flat_map(|changes| changes.tables);
-    let names: Vec<_> = tables.map(|changed| changed.table).collect();
-    if names.is_empty() {
-        return String::new();
-    }
-    let text = format!(
-        "staged     edits of {} were never loaded; quorumsql ctl config diff shows them",
-        names.join(", ")
+/// The lines of `ctl status` about changes that are not in force: edits in MEMORY, and the drift from
+/// a served file.
+pub(crate) async fn pending_changes(connection: &GrpcArgs) -> String {
+    let (staged, drift) = tokio::join!(
+        changed_tables(connection, "memory"),
+        changed_tables(connection, "file")
     );
-    line(&text) + "\n"
+    let mut text = String::new();
+    if let Some(Ok(tables)) = staged {
+        text += &line(&format!(
+            "staged     edits of {tables} were never loaded; quorumsql ctl config diff shows them"
+        ));
+    }
+    match drift {
+        Some(Ok(tables)) => {
+            text += &line(&format!(
+                "drift      the node differs from its file in {tables}; quorumsql ctl config diff --to file shows how"
+            ));
+        }
+        Some(Err(status)) if status.code() == Code::FailedPrecondition => {
+            text += &line(&format!(
+                "drift      the file is not in force: {}",
+                status.message()
+            ));
+        }
+        // The node serves no file, or is too old to compare one.
+        Some(Err(_)) | None => {}
+    }
+    if text.is_empty() { text } else { text + "\n" }
+}
+
+/// The names of the tables in which the version `to` differs from RUNTIME. `None` if there are none, or
+/// if the node does not answer at once, as without a quorum.
+async fn changed_tables(connection: &GrpcArgs, to: &str) -> Option<tonic::Result<String>> {
+    const PATIENCE: Duration = Duration::from_secs(2);
+    let request = DiffRequest {
+        to: to.into(),
+        ..DiffRequest::default()
+    };
+    let diff = async { Some(client(connection).await.ok()?.diff(request).await) };
+    let changes = match tokio::time::timeout(PATIENCE, diff).await.ok()?? {
+        Ok(answer) => answer.into_inner().changes?,
+        Err(status) => return Some(Err(status)),
+    };
+    let names = Vec::from_iter(changes.tables.into_iter().map(|changed| changed.table));
+    (!names.is_empty()).then(|| Ok(names.join(", ")))
 }
 
 async fn apply(connection: &GrpcArgs, args: &ApplyArgs, format: Format) -> anyhow::Result<()> {

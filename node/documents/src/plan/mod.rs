@@ -118,6 +118,18 @@ impl DocumentPlan {
         Ok(plan)
     }
 
+    /// The warning about [`Self::without_password`].
+    pub fn password_warning(&self) -> Option<String> {
+        let others = match self.without_password.len() {
+            0 | 1 => String::new(),
+            all => format!(" (and {} more)", all - 1),
+        };
+        Some(format!(
+            "new user without a password, as whom anybody can log in: {}{others}; `password: \"\"` says that it is meant",
+            self.without_password.first()?
+        ))
+    }
+
     fn compare(
         &mut self,
         table: &'static TableDescription,

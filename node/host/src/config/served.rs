@@ -3,7 +3,7 @@
 //! The served file may be in git or in `/etc`, so nothing is written beside it. Each served file has a
 //! directory among the user's state, with `quorumsql.toml` and `data`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::net::TcpListener;
 use std::os::unix::ffi::OsStrExt as _;
@@ -13,9 +13,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use rustix::fs::Access;
 
-use super::{NodeConfig, environment, given};
-use crate::toml_file;
-use crate::user_file;
+use super::{ConfigError, NodeConfig, environment, given};
+use crate::{own_file, process, toml_file, user_file};
 
 const BOOTSTRAP_NAME: &str = "quorumsql.toml";
 /// The ports that a node opens whatever it serves.
@@ -29,6 +28,13 @@ const CONTROL_PORTS: [(&str, u16); 5] = [
 /// If one of [`CONTROL_PORTS`] is taken, they all move up by this much, at most [`MAX_MOVES`] times.
 const PORT_STEP: u16 = 1000;
 const MAX_MOVES: u16 = 20;
+/// `XDG_STATE_HOME` by default, below the home.
+const STATE_HOME: &str = ".local/state";
+const STATE_NAME: &str = "quorumsql";
+/// The lowest id of a person's account, as `UID_MIN` in `login.defs` has it by default.
+const FIRST_PERSON: u32 = 1000;
+/// The package's user, whose id in the image is above [`FIRST_PERSON`].
+const PACKAGE_USER: &str = "quorumsql";
 
 /// The directory of the user's served files; `None` if the user has no home to write to.
 fn state_root() -> Option<PathBuf> {
@@ -38,8 +44,27 @@ fn state_root() -> Option<PathBuf> {
             .filter(|it| it.is_absolute())
     };
     let home = of("HOME").filter(|home| rustix::fs::access(home, Access::WRITE_OK).is_ok());
-    let state = of("XDG_STATE_HOME").or(home.map(|home| home.join(".local/state")))?;
-    Some(state.join("quorumsql"))
+    let state = of("XDG_STATE_HOME").or(home.map(|home| home.join(STATE_HOME)))?;
+    Some(state.join(STATE_NAME))
+}
+
+/// For root, the [`state_root`] of each system account. People's accounts are left out, because `ctl`
+/// may send passwords to the node that it finds.
+fn service_roots() -> Vec<PathBuf> {
+    if !process::is_root() {
+        return Vec::new();
+    }
+    let root_of = |account: &str| {
+        let fields = Vec::from_iter(account.split(':'));
+        let [name, _, id, _, _, home, _] = fields[..] else {
+            return None;
+        };
+        let is_service = name == PACKAGE_USER || (1..FIRST_PERSON).contains(&id.parse().ok()?);
+        (is_service && home.starts_with('/'))
+            .then(|| Path::new(home).join(STATE_HOME).join(STATE_NAME))
+    };
+    let accounts = own_file::read_to_string("/etc/passwd").unwrap_or_default();
+    accounts.lines().filter_map(root_of).collect()
 }
 
 /// The two names that the directory of a served file can have.
@@ -52,15 +77,15 @@ struct Directories {
 }
 
 impl Directories {
-    fn of(file: &Path) -> std::io::Result<Self> {
+    fn of(file: &Path, root: Option<&Path>) -> std::io::Result<Self> {
         let given = std::path::absolute(shell_directory().join(file))?;
         // Only the directory is resolved: the file may be a link that each deployment points elsewhere.
         let name = given.file_name().unwrap_or_default();
         let resolved = given.with_file_name("").canonicalize()?.join(name);
         let has_link = given.ancestors().skip(1).any(Path::is_symlink);
         Ok(Self {
-            as_given: directory_of(if has_link { &given } else { &resolved }),
-            resolved: directory_of(&resolved),
+            as_given: directory_of(if has_link { &given } else { &resolved }, root),
+            resolved: directory_of(&resolved, root),
         })
     }
 
@@ -80,9 +105,9 @@ fn shell_directory() -> PathBuf {
     named.filter(is_current).unwrap_or_default()
 }
 
-fn directory_of(file: &Path) -> PathBuf {
+fn directory_of(file: &Path, root: Option<&Path>) -> PathBuf {
     let name = file.file_name().unwrap_or_default().display();
-    let Some(root) = state_root() else {
+    let Some(root) = root else {
         return file.with_file_name(format!("{name}.state"));
     };
     // FNV-1a, because the name must be the same in every later build.
@@ -95,14 +120,23 @@ fn directory_of(file: &Path) -> PathBuf {
 
 /// The path of the bootstrap file for the served `file`, whether it exists or not.
 pub fn bootstrap_of(file: &Path) -> std::io::Result<PathBuf> {
-    Ok(Directories::of(file)?.in_use().join(BOOTSTRAP_NAME))
+    let directories = Directories::of(file, state_root().as_deref())?;
+    Ok(directories.in_use().join(BOOTSTRAP_NAME))
+}
+
+/// For root, the bootstrap file with which a system account has served `file`.
+pub fn bootstrap_of_service(file: &Path) -> Option<PathBuf> {
+    service_roots().iter().find_map(|root| {
+        let directories = Directories::of(file, Some(root)).ok()?;
+        Some(directories.in_use().join(BOOTSTRAP_NAME)).filter(|path| path.exists())
+    })
 }
 
 /// Like [`bootstrap_of`], and makes sure that the same path finds the same node after a link in it has
 /// moved.
 pub fn claim_bootstrap(file: &Path) -> anyhow::Result<PathBuf> {
-    let directories =
-        Directories::of(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let directories = Directories::of(file, state_root().as_deref())
+        .with_context(|| format!("cannot read {}", file.display()))?;
     let Directories { as_given, resolved } = &directories;
     let bootstrap = directories.in_use().join(BOOTSTRAP_NAME);
     if as_given == resolved || as_given.join(BOOTSTRAP_NAME).exists() {
@@ -128,10 +162,10 @@ pub fn resolve(file: &Path) -> PathBuf {
     own.unwrap_or_else(|| file.to_owned())
 }
 
-/// The bootstrap files of all files that this user has served.
+/// The bootstrap files of all files that this user has served; for root, also those of system accounts.
 pub fn all_bootstraps() -> Vec<PathBuf> {
-    let directories = state_root().and_then(|root| fs::read_dir(root).ok());
-    let directories = directories.into_iter().flatten().flatten();
+    let roots = BTreeSet::from_iter(state_root().into_iter().chain(service_roots()));
+    let directories = roots.iter().flat_map(fs::read_dir).flatten().flatten();
     directories
         // A link is the second name of another entry.
         .filter(|entry| !entry.path().is_symlink())
@@ -176,6 +210,21 @@ fn create_private_directory(path: &Path) -> std::io::Result<()> {
 fn cannot_write(path: &Path) -> String {
     let path = path.display();
     format!("cannot write {path}; name another place with --config")
+}
+
+/// What `error` says of the value that a served file has given to `section.key`. `None` if the error
+/// is about another key, or if the environment has overridden the file.
+pub fn mistake_in<'a>(error: &'a ConfigError, key: &str) -> Option<&'a str> {
+    let variable = environment::name_of(key);
+    match error {
+        _ if std::env::var_os(&variable).is_some() => None,
+        ConfigError::Value {
+            key: wrong,
+            message,
+        } if *wrong == key => Some(message),
+        ConfigError::Environment { name, message } if *name == variable => Some(message),
+        _ => None,
+    }
 }
 
 impl NodeConfig {

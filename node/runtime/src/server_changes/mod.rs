@@ -48,7 +48,7 @@ pub(crate) fn check(protocol: Protocol, change: &ModuleChange<'_>) -> Result<Vec
         };
         if let Some(harm) = harm(domain, &state, &before, &after) {
             if !change.is_forced {
-                return Err(format!("{harm}, or confirm with FORCE"));
+                return Err(format!("{harm}, or {}", crate::CONFIRM_WITH_FORCE));
             }
             warnings.push(format!("only FORCE allows this: {harm}"));
         } else if let Some(next) = after.domain(domain.id) {

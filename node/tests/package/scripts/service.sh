@@ -10,6 +10,23 @@ ready() { curl -sf http://127.0.0.1:6070/readyz; }
 trap 'journalctl -n 60' EXIT
 await systemctl is-active systemd-journald
 
+: The service serves a file, which root finds without a password.
+echo "pgsql_users: [{username: app, password: '\${APP_PASSWORD}'}]" >/etc/quorumsql/pool.yaml
+install -m 600 /dev/stdin /etc/default/quorumsql <<END
+RUN_ARGS=/etc/quorumsql/pool.yaml
+APP_PASSWORD=secret
+QUORUMSQL_DRAIN__INITIAL_WAIT=0s
+END
+systemctl start quorumsql
+echo 'pgsql_variables: {max_connections: 900}' >>/etc/quorumsql/pool.yaml
+quorumsql ctl status >status
+grep '^drift' status
+systemctl reload quorumsql
+await quorumsql ctl config diff --to file --exit-code
+systemctl stop quorumsql
+rm /etc/default/quorumsql
+find /var/lib/quorumsql -mindepth 1 -delete
+
 : An empty data directory is not tried again.
 cat >/etc/quorumsql/quorumsql.toml <<END
 node = { programs_dir = "/usr/bin", threads = 2 }

@@ -30,6 +30,25 @@ pub(super) struct ConfigService {
     pub(super) sessions: Sessions,
 }
 
+impl ConfigService {
+    async fn diff_to_file(&self, session: &mut AdminSession) -> Result<DiffResponse, Status> {
+        let reading =
+            session.read_config(ReadLevel::Auto, |tables| Ok(revisions::current(tables)?));
+        let revision = reading.await.map_err(IntoStatus::into_status)?;
+        let comparing = self.sessions.admin.local().compare_file();
+        let rows = comparing
+            .ok_or_else(|| Status::not_found("this node serves no file"))?
+            .await
+            .map_err(|_| Status::unavailable("too many requests wait for the file"))?
+            .map_err(Status::failed_precondition)?;
+        Ok(DiffResponse {
+            changes: Some(messages::changes(&rows)),
+            revision,
+            warnings: session.take_warnings(),
+        })
+    }
+}
+
 impl Config for ConfigService {
     type WatchStream = BoxStream<'static, Result<Revision, Status>>;
 
@@ -76,6 +95,15 @@ impl Config for ConfigService {
     async fn diff(&self, request: Request<DiffRequest>) -> Result<Response<DiffResponse>, Status> {
         let mut session = self.sessions.open(&request)?;
         let DiffRequest { modules, from, to } = request.into_inner();
+        if to.eq_ignore_ascii_case("file") {
+            let from = messages::version(&from, Layer::Runtime)?;
+            if from != Version::Layer(Layer::Runtime) || !modules.is_empty() {
+                return Err(Status::invalid_argument(
+                    "the file can only be compared as a whole, with runtime",
+                ));
+            }
+            return self.diff_to_file(&mut session).await.map(Response::new);
+        }
         let modules: Vec<_> = messages::modules(&modules)?
             .iter()
             .map(|module| module.name)

@@ -6,12 +6,31 @@ use std::path::Path;
 
 use quorumsql_host::config::resolve::{Ipv6, own_addresses};
 
-use crate::import::FindingClass::NotSupported;
+use crate::import::FindingClass::{Changed, NotSupported};
 use crate::import::Import;
 use crate::import::pgbouncer::DEFAULT_SOCKET_DIR;
-use crate::{Document, is_node_variable};
+use crate::is_node_variable;
 
 const PGBOUNCER_PORT: &str = "6432";
+
+/// The settings of each format that become a key of the node's configuration file.
+const KEYS: [(&str, &str); 9] = [
+    ("mysql-interfaces", "listen.mysql"),
+    ("pgsql-interfaces", "listen.pgsql"),
+    ("mcp-interfaces", "listen.mcp"),
+    ("admin-mysql_ifaces", "listen.admin_mysql"),
+    ("admin-pgsql_ifaces", "listen.admin_pgsql"),
+    ("mysql-threads", "node.threads"),
+    ("pgsql-threads", "node.threads"),
+    ("listen_addr", "listen.pgsql"),
+    ("listen_port", "listen.pgsql"),
+];
+
+/// The names of the settings that can give `key` its value.
+pub(super) fn settings_of(key: &str) -> impl Iterator<Item = &'static str> {
+    let rows = KEYS.into_iter().filter(move |(_, own)| *own == key);
+    rows.map(|(name, _)| name)
+}
 
 /// Values for the node's configuration file, by `section.key`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -19,27 +38,20 @@ pub struct NodeKeys(pub BTreeMap<&'static str, String>);
 
 impl NodeKeys {
     /// Removes the variables that each node has for itself, such as `mysql-interfaces`.
-    pub(super) fn take_variables(document: &mut Document) -> Self {
+    pub(super) fn take_variables(import: &mut Import) -> Self {
+        let document = &mut import.document;
         let mut keys = BTreeMap::new();
         let variables = std::mem::take(&mut document.variables).into_iter();
         let own: BTreeMap<_, _>;
         (own, document.variables) = variables.partition(|(name, _)| is_node_variable(name));
         for (name, value) in own {
-            // An admin port has one address, and no Unix socket.
-            let first_address = || {
-                let mut all = value
-                    .split(';')
-                    .map(|one| one.trim().replace("localhost", "127.0.0.1"));
-                all.find(|one| one.parse::<SocketAddr>().is_ok())
+            let Some((_, key)) = KEYS.into_iter().find(|(setting, _)| *setting == name) else {
+                continue;
             };
-            let (key, value) = match name.as_str() {
-                "mysql-interfaces" => ("listen.mysql", Some(value)),
-                "pgsql-interfaces" => ("listen.pgsql", Some(value)),
-                "mcp-interfaces" => ("listen.mcp", Some(value)),
-                "admin-mysql_ifaces" => ("listen.admin_mysql", first_address()),
-                "admin-pgsql_ifaces" => ("listen.admin_pgsql", first_address()),
-                "mysql-threads" | "pgsql-threads" => ("node.threads", Some(value)),
-                _ => continue,
+            let value = if name.ends_with("_ifaces") {
+                admin_address(import, &name, &value)
+            } else {
+                Some(value)
             };
             keys.extend(value.map(|value| (key, value)));
         }
@@ -87,6 +99,23 @@ impl NodeKeys {
         }
         Self(keys)
     }
+}
+
+/// The first address of `list`. An admin port has only one, and no Unix socket.
+fn admin_address(import: &mut Import, name: &str, list: &str) -> Option<String> {
+    let entries = list.split(';').map(str::trim).filter(|one| !one.is_empty());
+    let mut addresses = entries
+        .clone()
+        .map(|one| one.replace("localhost", "127.0.0.1"));
+    let first = addresses.find(|one| one.parse::<SocketAddr>().is_ok());
+    if entries.count() > usize::from(first.is_some()) {
+        let address = first.as_deref().unwrap_or("its default address");
+        let why = format!(
+            "an admin port has one IP address and no Unix socket, so it listens only on {address}"
+        );
+        import.report(Changed, name, why);
+    }
+    first
 }
 
 /// The addresses of `listen_addr`. PgBouncer listens on every address of a name, and gives IPv4 and

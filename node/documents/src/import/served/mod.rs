@@ -59,7 +59,7 @@ impl ServedFile {
         let (mut import, node) = match ending.to_str() {
             Some("yaml" | "yml" | "json") => {
                 let mut import = read_document(path)?;
-                let node = NodeKeys::take_variables(&mut import.document);
+                let node = NodeKeys::take_variables(&mut import);
                 (import, node)
             }
             Some("ini") => {
@@ -74,7 +74,7 @@ impl ServedFile {
                 import.check()?;
                 // ProxySQL's default for `mysql-interfaces` and `pgsql-interfaces`.
                 default_host = "0.0.0.0";
-                let node = NodeKeys::take_variables(&mut import.document);
+                let node = NodeKeys::take_variables(&mut import);
                 (proxysql::migrate_file(import), node)
             }
             _ => return Err(ImportError::UnknownFormat(path.to_owned())),
@@ -113,18 +113,34 @@ impl ServedFile {
     /// # Errors
     /// There are such findings.
     pub fn check_findings(&self) -> Result<(), ImportError> {
-        let describe = |finding: &Finding| {
-            let place = self.import.places.of_name(&finding.subject);
-            format!("{}: {finding}\n", place.unwrap_or(&self.name))
-        };
         let stopping = self.findings().iter().filter(|it| self.stops(it));
-        let text: String = stopping.map(describe).collect();
+        let text: String = stopping.map(|it| self.describe(it) + "\n").collect();
         if text.is_empty() {
             return Ok(());
         }
         Err(ImportError::Refused(format!(
             "{text}Change the file, or add --accept-findings to serve it as described"
         )))
+    }
+
+    /// Puts the file and the line before a finding.
+    pub fn describe(&self, finding: &Finding) -> String {
+        let place = self.import.places.of_name(&finding.subject);
+        format!("{}: {finding}", place.unwrap_or(&self.name))
+    }
+
+    /// Puts the line and the setting before a `mistake` in the node's `section.key`. `None` if the
+    /// file does not name that setting.
+    pub fn locate_key(&self, key: &str, mistake: &str) -> Option<String> {
+        // PgBouncer has a setting of its own for the socket among the clients' addresses.
+        let socket = mistake.contains("/.s.PGSQL.").then_some("unix_socket_dir");
+        socket
+            .into_iter()
+            .chain(listeners::settings_of(key))
+            .find_map(|name| {
+                let place = self.import.places.of_name(name)?;
+                Some(format!("{place}: {name}: {mistake}"))
+            })
     }
 
     fn stops(&self, finding: &Finding) -> bool {
