@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use openraft::{
+    async_runtime::WatchReceiver,
     errors::{ClientWriteError, ForwardReason, ForwardToLeader},
     impls::ProgressResponder,
 };
@@ -31,6 +32,11 @@ impl Log for RaftLog {
             raft.entries = entries.len()
         );
         self.append_all(term, entries).instrument(span).await
+    }
+
+    fn is_sole_member(&self) -> bool {
+        let metrics = self.raft.server_metrics();
+        metrics.borrow_watched().membership_config.nodes().count() == 1
     }
 }
 

@@ -64,6 +64,9 @@ pub(crate) trait Log: Send + Sync + 'static {
         term: u64,
         entries: Vec<Bytes>,
     ) -> impl Future<Output = Vec<Result<ApplyResult, ProposeError>>> + Send;
+
+    /// Whether the log has no other voter or learner.
+    fn is_sole_member(&self) -> bool;
 }
 
 /// The proposer's answer to a client's request.

@@ -37,7 +37,9 @@ const MAX_RETRIES: u32 = 3;
 const COPIES: usize = 2;
 /// The most parts of a large entry that are in flight at once, and so the most that a decision waits behind.
 const PARTS_IN_FLIGHT: usize = 8;
-/// The idle time after which the leader proposes an empty entry, to show that the leader is alive.
+/// The idle time after which the leader proposes an empty entry. Heartbeats touch no disk, so only an entry moves the
+/// leadership off a hung or full disk before a failover needs that disk. The entry also has the members compare their
+/// tables after the last change. A cluster of one gains neither, and proposes none.
 const TICK: Duration = Duration::from_secs(5);
 
 /// A statement that runs on a private copy. `None` = the computation panicked; the caller then reports an unknown
@@ -99,6 +101,7 @@ pub(super) async fn run<L: Log>(mut worker: Worker<L>, mut tasks: mpsc::Receiver
         };
         match event {
             Event::Computed(computed) => worker.settle(term, computed).await,
+            Event::Idle if worker.log.is_sole_member() => {}
             Event::Idle => worker.tick(term).await,
             Event::Pending => {
                 while worker.pending.len() < BATCH_TASKS

@@ -76,11 +76,6 @@ impl Log for MemoryLog {
         entries: Vec<Bytes>,
     ) -> Vec<Result<ApplyResult, ProposeError>> {
         assert_eq!(term, TERM);
-        // Ticks are dropped, because no test controls when a tick comes. A tick would shift indexes, and would wait for
-        // a statement's turn on the only thread that can advance a paused clock.
-        if entries.iter().all(is_tick) {
-            return Vec::new();
-        }
         let (intruders, error) = {
             let mut inner = self.inner.lock();
             (std::mem::take(&mut inner.intruders), inner.errors.pop())
@@ -96,11 +91,12 @@ impl Log for MemoryLog {
             .collect();
         self.append(all).into_iter().skip(skipped).map(Ok).collect()
     }
-}
 
-fn is_tick(entry: &Bytes) -> bool {
-    pb::LogEntry::decode(entry.clone())
-        .is_ok_and(|entry| matches!(entry.op, Some(pb::log_entry::Op::Tick(_))))
+    /// No test controls when a tick comes. A tick would shift indexes, and would wait for a statement's turn on the only
+    /// thread that can advance a paused clock.
+    fn is_sole_member(&self) -> bool {
+        true
+    }
 }
 
 /// Refuses the rows that a test names.
