@@ -122,9 +122,13 @@ impl Database for AdminDatabase {
     async fn open(&self, login: Login) -> Result<AdminSession, SqlError> {
         let values = self.context.variables().await?;
         let audience = find(&values, &login.user).map_or(Audience::Stats, |(audience, _)| audience);
+        let event = match audience {
+            Audience::Stats => AuditEvent::StatsLogin,
+            Audience::Admin => AuditEvent::Login,
+        };
         self.context
             .audit
-            .record(AuditEvent::Login, &self.context.origin(&login), "", "");
+            .record(event, &self.context.origin(&login), "", "");
         log_login(&self.context, &login, None);
         Ok(AdminSession::new(
             Arc::clone(&self.context),

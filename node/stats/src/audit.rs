@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorumsql_store::command::{Origin, now_ms};
@@ -17,11 +18,16 @@ const KEPT_EVENTS: usize = 5_000;
 /// Longest text in a column.
 const MAX_TEXT_CHARS: usize = 256;
 
+/// How often the log repeats the login of one stats account from one address.
+const LOGIN_LOG_INTERVAL: Duration = Duration::from_secs(3600);
+
 /// The kind of an audited event.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum AuditEvent {
     /// An account logged in.
     Login,
+    /// A stats account logged in. Agents and exporters do so every few seconds.
+    StatsLogin,
     /// A command that changes no table: KILL, PROXYSQL ….
     Command,
     /// A change or a command ended with an error.
@@ -34,7 +40,7 @@ pub enum AuditEvent {
 impl AuditEvent {
     const fn as_str(self) -> &'static str {
         match self {
-            Self::Login => "login",
+            Self::Login | Self::StatsLogin => "login",
             Self::LoginRefused => "login refused",
             Self::Command => "command",
             Self::Error => "error",
@@ -63,7 +69,11 @@ pub struct AuditRecord {
 
 /// The events of this node. Cheap to clone; all clones share the events.
 #[derive(Clone, Default)]
-pub struct Audit(Arc<Mutex<BTreeMap<AuditEvent, VecDeque<AuditRecord>>>>);
+pub struct Audit {
+    events: Arc<Mutex<BTreeMap<AuditEvent, VecDeque<AuditRecord>>>>,
+    /// When the log last got a login, by stats account and address.
+    logged: Arc<Mutex<BTreeMap<(String, String), Instant>>>,
+}
 
 impl Audit {
     /// Adds an event. The caller has removed secrets from the texts.
@@ -72,9 +82,7 @@ impl Audit {
             .map(|text| text.chars().take(MAX_TEXT_CHARS).collect::<String>());
         let client = origin.client_addr.clone();
         let channel = origin.channel.as_str();
-        // Unauthenticated clients must not be able to fill the log. The SQL ports log refused
-        // logins separately, at a limited rate.
-        if event != AuditEvent::LoginRefused {
+        if self.is_logged(event, origin, Instant::now()) {
             tracing::info!(
                 user = actor,
                 client,
@@ -85,12 +93,12 @@ impl Audit {
                 event.as_str()
             );
         }
-        let mut events = self.0.lock();
+        let mut events = self.events.lock();
         let records = events.entry(event).or_default();
         if records.len() == KEPT_EVENTS {
             // Services log in with each call, which must not push out an operator's logins.
             let oldest = match event {
-                AuditEvent::Login => oldest_of_busiest_account(records),
+                AuditEvent::Login | AuditEvent::StatsLogin => oldest_of_busiest_account(records),
                 _ => 0,
             };
             records.remove(oldest);
@@ -106,10 +114,33 @@ impl Audit {
         });
     }
 
+    /// Whether the process's log gets the event too.
+    fn is_logged(&self, event: AuditEvent, origin: &Origin, now: Instant) -> bool {
+        match event {
+            AuditEvent::Login | AuditEvent::Command | AuditEvent::Error => true,
+            // Unauthenticated clients must not be able to fill the log. The SQL ports log refused
+            // logins separately, at a limited rate.
+            AuditEvent::LoginRefused => false,
+            AuditEvent::StatsLogin => {
+                let mut logged = self.logged.lock();
+                let key = (origin.actor.clone(), origin.client_addr.clone());
+                let is_recent = |at: &Instant| now - *at < LOGIN_LOG_INTERVAL;
+                if logged.get(&key).is_some_and(is_recent) {
+                    return false;
+                }
+                logged.retain(|_, at| is_recent(at));
+                if logged.len() < KEPT_EVENTS {
+                    logged.insert(key, now);
+                }
+                true
+            }
+        }
+    }
+
     /// All events, the newest of each kind first.
     pub(crate) fn records(&self) -> Excerpt<AuditRecord> {
         Excerpt::whole(
-            self.0
+            self.events
                 .lock()
                 .values()
                 .flat_map(|records| records.iter().rev().cloned())
@@ -154,10 +185,33 @@ mod tests {
             audit.record(AuditEvent::Login, &origin("rejoin"), "", &n.to_string());
         }
         audit.record(AuditEvent::Login, &origin("dba"), "", "");
-        let logins = &audit.0.lock()[&AuditEvent::Login];
+        let logins = &audit.events.lock()[&AuditEvent::Login];
         let of_dba = logins.iter().filter(|login| login.actor == "dba");
         assert_eq!((logins.len(), of_dba.count()), (KEPT_EVENTS, 2));
         assert_eq!(logins[1].result, "2");
+    }
+
+    #[test]
+    fn the_log_gets_a_stats_account_once_an_hour_and_an_admin_every_time() {
+        let audit = Audit::default();
+        let start = Instant::now();
+        for (event, actor, address, minutes, expected) in [
+            (AuditEvent::StatsLogin, "rejoin", "10.0.0.7", 0, true),
+            (AuditEvent::StatsLogin, "rejoin", "10.0.0.7", 59, false),
+            (AuditEvent::StatsLogin, "rejoin", "10.0.0.8", 59, true),
+            (AuditEvent::StatsLogin, "exporter", "10.0.0.7", 59, true),
+            (AuditEvent::StatsLogin, "rejoin", "10.0.0.7", 60, true),
+            (AuditEvent::Login, "dba", "10.0.0.7", 60, true),
+            (AuditEvent::Login, "dba", "10.0.0.7", 60, true),
+        ] {
+            let origin = Origin {
+                client_addr: address.into(),
+                ..origin(actor)
+            };
+            let now = start + Duration::from_secs(60 * minutes);
+            let is_logged = audit.is_logged(event, &origin, now);
+            assert_eq!(is_logged, expected, "{actor} {address} {minutes}");
+        }
     }
 
     #[test]
@@ -167,7 +221,7 @@ mod tests {
         audit.record(AuditEvent::Login, &origin, "", "");
         (0..=KEPT_EVENTS)
             .for_each(|n| audit.record(AuditEvent::LoginRefused, &origin, "", &n.to_string()));
-        let events = audit.0.lock();
+        let events = audit.events.lock();
         let refused = &events[&AuditEvent::LoginRefused];
         assert_eq!(
             (events[&AuditEvent::Login].len(), refused.len()),

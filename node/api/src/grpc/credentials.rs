@@ -82,6 +82,9 @@ impl Credentials {
             client_addr,
         };
         match self.check(request, Right::Read) {
+            Ok(_) if self.is_of_stats_account(request) => {
+                audit.record(AuditEvent::StatsLogin, &origin, "", "");
+            }
             Ok(_) => audit.record(AuditEvent::Login, &origin, "", ""),
             Err(refusal) => audit.record(AuditEvent::LoginRefused, &origin, "", refusal.message()),
         }
