@@ -8,7 +8,9 @@ use parking_lot::Mutex;
 use rusqlite::types::Value;
 use rusqlite::{Connection, params_from_iter};
 
+use crate::PROTOCOLS;
 use crate::events::LITERAL_COLUMNS;
+use crate::spelling::spell;
 
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
@@ -66,7 +68,12 @@ pub(super) fn describe(pool: &str, digests: &str, events: &str) -> Vec<HistoryTa
     let pool = format!(
         "timestamp INT NOT NULL , {pool} , PRIMARY KEY (timestamp, hostgroup, srv_host, srv_port)"
     );
-    add("history_stats_mysql_connection_pool".into(), &pool);
+    for protocol in PROTOCOLS {
+        add(
+            spell("history_stats_{mysql|pgsql}_connection_pool", protocol),
+            &spell(&pool, protocol),
+        );
+    }
     let values = "timestamp INT NOT NULL , variable_id INT NOT NULL , variable_value VARCHAR NOT NULL , PRIMARY KEY (timestamp, variable_id)";
     let names =
         "variable_id INTEGER PRIMARY KEY AUTOINCREMENT , variable_name VARCHAR NOT NULL UNIQUE";
@@ -109,6 +116,14 @@ impl HistoryFile {
     /// Creates the file with all tables if needed, and returns the path.
     pub fn created(&self) -> rusqlite::Result<&Path> {
         self.write(0, |_| Ok(self.path()))
+    }
+
+    /// Runs queries in one transaction. Blocks.
+    pub(super) fn read<T>(
+        &self,
+        work: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+    ) -> rusqlite::Result<T> {
+        self.write(0, |batch| work(batch.file))
     }
 
     /// Runs `work` in one transaction, whose rows get the Unix time `now`. Blocks.

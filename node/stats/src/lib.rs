@@ -3,7 +3,7 @@
 //! ```text
 //! data plane, monitor, process ─► figures ─┬─► tables ─► admin SQL
 //!                                          ├─► /metrics
-//! other nodes ─► members ─► tables         └─► sampler ─► history (stats.db)
+//! other nodes ─► members ─► tables         └─► sampler ─► history (stats.db) ─► day
 //! all of them ─► problems ─► console, `ctl status`, `stats_problems`, /metrics
 //! ```
 //! Nothing here is replicated. A value that is not measured is absent or NULL.
@@ -11,6 +11,7 @@
 
 pub mod audit;
 pub mod checksums;
+pub mod day;
 pub mod events;
 pub mod excerpt;
 pub mod figures;

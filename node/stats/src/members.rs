@@ -64,6 +64,8 @@ pub(super) enum StatsRequest {
     /// Answered by the node's own problems, and by its view of the quorum, the time and the given
     /// servers.
     Report(Vec<DoubtedServer>),
+    /// Answered by the [`crate::day::Steps`] of each protocol.
+    Day,
     /// Answered by [`NodeTotals`].
     Totals,
     /// Answered by a list of [`ModuleChecksum`].
@@ -216,6 +218,9 @@ impl Statistics {
                 }
                 StatsRequest::Problems => serde_json::to_string(&self.problems.own()),
                 StatsRequest::Report(doubted) => serde_json::to_string(&self.report(&doubted)),
+                StatsRequest::Day => {
+                    serde_json::to_string(&self.own_day().await.map_err(serde_json::Error::custom)?)
+                }
                 StatsRequest::Totals => serde_json::to_string(&self.totals()),
                 StatsRequest::FlushMysqlQueryCache => self.flush_own_cache(Protocol::Mysql).await,
                 StatsRequest::FlushPgsqlQueryCache => self.flush_own_cache(Protocol::Pgsql).await,

@@ -1,14 +1,15 @@
 //! Writes `stats_history` at the intervals of the `admin-stats_*` variables.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use quorumsql_config::Protocol;
+use quorumsql_config::{Protocol, ServerStatus};
 use quorumsql_host::own_file;
+use quorumsql_observe::stats::{PoolRow, SessionStats};
 use quorumsql_runtime::Runtime;
-use quorumsql_tasks::BoxFuture;
+use quorumsql_tasks::{BoxFuture, next_beat};
 use rusqlite::types::Value;
-use tokio::time::MissedTickBehavior;
 
 use super::events::DumpTarget;
 use super::figures::Figure;
@@ -20,18 +21,28 @@ use super::{PROTOCOLS, Statistics, unix_seconds};
 /// The most rows that are kept in each `history_*_query_digest`: five full digest maps.
 const MAX_DIGESTS: u32 = 50_000;
 
-type Sampling = fn(&Statistics) -> rusqlite::Result<()>;
+/// The variable that holds an interval in seconds, where 0 means never, and the work that is due.
+type Job = (&'static str, fn(&Statistics) -> rusqlite::Result<()>);
 
-/// Each sampling, with the variable that holds its interval in seconds; 0 means never.
-const SAMPLINGS: [(&str, Sampling); 8] = [
+/// The jobs that sample counters. They are left out while the node is idle.
+const SAMPLINGS: [Job; 5] = [
+    ("admin-stats_mysql_connection_pool", pools),
     ("admin-stats_mysql_connections", |of| {
         of.history.write(now(), |batch| connections(of, batch))
     }),
-    ("admin-stats_mysql_connection_pool", pools),
+    ("admin-stats_mysql_query_cache", query_cache),
+    ("admin-stats_system_cpu", cpu),
+    ("admin-stats_system_memory", memory),
+];
+
+/// The jobs that move rows from memory, and so write nothing while there are none.
+const MOVES: [Job; 4] = [
     ("admin-stats_mysql_query_digest_to_disk", |of| {
         save_digests(of, Protocol::Mysql).map(drop)
     }),
-    ("admin-stats_mysql_query_cache", query_cache),
+    ("admin-stats_pgsql_query_digest_to_disk", |of| {
+        save_digests(of, Protocol::Pgsql).map(drop)
+    }),
     ("mysql-eventslog_sync_buffer_to_disk", |of| {
         of.dump_events(Protocol::Mysql, DumpTarget::Disk, 0)
             .map(drop)
@@ -40,41 +51,64 @@ const SAMPLINGS: [(&str, Sampling); 8] = [
         of.dump_events(Protocol::Pgsql, DumpTarget::Disk, 0)
             .map(drop)
     }),
-    ("admin-stats_system_cpu", cpu),
-    ("admin-stats_system_memory", memory),
 ];
+
+/// The figures that stay the same while the node is idle.
+#[derive(Clone, PartialEq)]
+struct Activity {
+    clients: [[u64; 4]; 2],
+    pools: Vec<(ServerStatus, [u64; 4])>,
+}
+
+impl Activity {
+    fn of(statistics: &Statistics) -> Self {
+        let stats = statistics.dataplane.traffic();
+        let pool = |row: &PoolRow| (row.status, [row.used, row.free, row.ok, row.err]);
+        let clients =
+            |side: SessionStats| [side.queries, side.created, side.connected, side.aborted];
+        Self {
+            clients: stats.sessions.map(clients),
+            pools: stats.pool.iter().map(pool).collect(),
+        }
+    }
+}
 
 /// Samples until the future is dropped.
 pub fn run(statistics: Arc<Statistics>, runtime: Arc<Runtime>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut seconds = tokio::time::interval(Duration::from_secs(1));
-        seconds.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut is_failing = false;
+        // The activity at each sampling's last write, by the sampling's variable.
+        let mut sampled = BTreeMap::new();
         for second in 1_u64.. {
-            seconds.tick().await;
-            let interval = |variable| {
-                runtime
-                    .effective()
-                    .committed
-                    .variables
-                    .get(variable)
-                    .and_then(|value| value.parse().ok())
-                    .unwrap_or(0)
+            next_beat(Duration::from_secs(1)).await;
+            let effective = runtime.effective();
+            let is_due = |(variable, _): &Job| {
+                let interval = effective.committed.variables.get(*variable);
+                second.is_multiple_of(interval.and_then(|value| value.parse().ok()).unwrap_or(0))
             };
-            let due: Vec<_> = SAMPLINGS
-                .into_iter()
-                .filter(|(variable, _)| second.is_multiple_of(interval(variable)))
-                .collect();
+            let mut due: Vec<Job> = SAMPLINGS.into_iter().chain(MOVES).filter(is_due).collect();
+            if due.is_empty() {
+                continue;
+            }
+            let activity = Activity::of(&statistics);
+            due.retain(|(variable, _)| sampled.get(variable) != Some(&activity));
             if due.is_empty() {
                 continue;
             }
             let of = Arc::clone(&statistics);
-            let write = move || due.iter().try_for_each(|(_, sample)| sample(&of));
+            let write = move || due.iter().try_for_each(|(_, job)| job(&of));
             let Ok(written) = quorumsql_tasks::spawn_blocking(write).await else {
                 continue;
             };
-            if let (Err(error), false) = (&written, is_failing) {
-                tracing::warn!(%error, "stats_history gets no samples: stats.db in the data directory cannot be written; it may be deleted");
+            match &written {
+                Ok(()) => {
+                    let samplings = SAMPLINGS.into_iter().filter(is_due);
+                    sampled.extend(samplings.map(|(variable, _)| (variable, activity.clone())));
+                }
+                Err(_) if is_failing => {}
+                Err(error) => {
+                    tracing::warn!(%error, "stats_history gets no samples: stats.db in the data directory cannot be written; it may be deleted");
+                }
             }
             is_failing = written.is_err();
         }
@@ -92,7 +126,7 @@ pub fn save_digests(of: &Statistics, protocol: Protocol) -> rusqlite::Result<usi
     )
 }
 
-fn now() -> i64 {
+pub(super) fn now() -> i64 {
     unix_seconds(SystemTime::now()).cast_signed()
 }
 
@@ -133,7 +167,10 @@ fn query_cache(of: &Statistics) -> rusqlite::Result<()> {
 
 fn pools(of: &Statistics) -> rusqlite::Result<()> {
     of.history.write(now(), |batch| {
-        batch.samples("history_stats_mysql_connection_pool", &pool_rows(of))
+        PROTOCOLS.into_iter().try_for_each(|protocol| {
+            let table = spell("history_stats_{mysql|pgsql}_connection_pool", protocol);
+            batch.samples(&table, &pool_rows(of, protocol))
+        })
     })
 }
 

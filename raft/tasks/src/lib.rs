@@ -11,11 +11,13 @@
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 pub use futures::future::{BoxFuture, LocalBoxFuture};
 use tokio::task::{JoinError, JoinHandle};
+use tokio::time::{Instant, Sleep};
 
 /// The pause after a panic, so that a lasting fault does not flood the log.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
@@ -50,6 +52,17 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     boxed(restart_on_panic(move || boxed(start(state.clone()))))
+}
+
+/// Sleeps until the next multiple of `period` on a clock that the whole process shares, and so for
+/// at most `period`. Periodic tasks that wait this way wake together, and a wake-up costs an idle
+/// node more than the tasks' work does.
+pub fn next_beat(period: Duration) -> Sleep {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let origin = *ORIGIN;
+    let now = Instant::now();
+    let passed = (now - origin).as_nanos() % period.as_nanos().max(1);
+    tokio::time::sleep_until(now + period - Duration::from_nanos(passed as u64))
 }
 
 /// Like [`tokio::task::spawn_blocking`]: `work` starts at once, and goes on if the returned future
@@ -97,6 +110,18 @@ mod tests {
         })
         .await;
         assert_eq!(starts.load(count), 2);
+    }
+
+    #[tokio::test]
+    async fn beats_of_different_periods_coincide() {
+        let short = Duration::from_millis(7);
+        let long = next_beat(1000 * short).deadline();
+        let first = next_beat(short);
+        let deadline = first.deadline();
+        first.await;
+        let apart = long.max(deadline) - long.min(deadline);
+        assert_eq!(apart.as_nanos() % short.as_nanos(), 0);
+        assert!(next_beat(short).deadline() > deadline);
     }
 
     #[tokio::test]

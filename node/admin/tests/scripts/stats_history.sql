@@ -12,6 +12,7 @@ history_pgsql_query_events
 history_pgsql_status_variables
 history_pgsql_status_variables_lookup
 history_stats_mysql_connection_pool
+history_stats_pgsql_connection_pool
 myhgm_connections
 myhgm_connections_day
 myhgm_connections_hour
@@ -51,6 +52,10 @@ SELECT * FROM stats_history.mysql_query_cache UNION SELECT * FROM mysql_query_ca
 SELECT * FROM history_stats_mysql_connection_pool
 ----
 [timestamp | hostgroup | srv_host | srv_port | status | ConnUsed | ConnFree | ConnOK | ConnERR | MaxConnUsed | Queries | Queries_GTID_sync | Bytes_data_sent | Bytes_data_recv | Latency_us]
+
+SELECT * FROM history_stats_pgsql_connection_pool
+----
+[timestamp | hostgroup | srv_host | srv_port | status | ConnUsed | ConnFree | ConnOK | ConnERR | MaxConnUsed | Queries | Bytes_data_sent | Bytes_data_recv | Latency_us]
 
 SELECT * FROM history_mysql_status_variables UNION SELECT * FROM history_pgsql_status_variables
 ----

@@ -132,10 +132,9 @@ pub static MONITOR: LazyLock<Vec<StatsTable>> = LazyLock::new(|| {
 /// The schema `stats_history`.
 pub fn history_tables() -> &'static [HistoryTable] {
     static TABLES: LazyLock<Vec<HistoryTable>> = LazyLock::new(|| {
-        let [pool, digests] = [servers::POOL_COLUMNS, statements::DIGEST_COLUMNS]
-            .map(|columns| spell(columns, Protocol::Mysql));
+        let digests = spell(statements::DIGEST_COLUMNS, Protocol::Mysql);
         history::describe(
-            &pool,
+            servers::POOL_COLUMNS,
             digests
                 .split(" , workload_class")
                 .next()

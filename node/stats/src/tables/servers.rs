@@ -79,13 +79,13 @@ fn pool(read: &mut TableReading<'_>) -> RowsResult {
     Ok(rows)
 }
 
-/// The MySQL pools, counted since the start.
-pub(crate) fn pool_rows(of: &Statistics) -> Vec<Vec<Value>> {
+/// The pools, counted since the start.
+pub(crate) fn pool_rows(of: &Statistics, protocol: Protocol) -> Vec<Vec<Value>> {
     of.dataplane
         .stats()
         .pool
         .iter()
-        .filter(|row| row.protocol == Protocol::Mysql)
+        .filter(|row| row.protocol == protocol)
         .map(|row| pool_row(row, None))
         .collect()
 }
