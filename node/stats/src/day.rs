@@ -17,7 +17,8 @@ const STEP: i64 = 300;
 const POINTS: i64 = 288;
 /// The figures of `stats_*_global` that [`Sample::set`] takes.
 const FIGURES: &str = "'ProxySQL_Uptime', 'Questions', 'Slow_queries', 'Server_Connections_aborted', \
-    'Backend_query_forwarded', 'Backend_query_time_nsec', 'Client_Connections_connected', 'Server_Connections_connected'";
+    'Backend_query_forwarded', 'Backend_query_time_nsec', 'Client_Connections_connected', 'Server_Connections_connected', \
+    'Client_Connections_waiting'";
 
 /// Five minutes of the cluster's traffic.
 #[derive(Debug, Serialize)]
@@ -39,7 +40,7 @@ pub struct DayFigures {
     pub slow_queries_per_s: f64,
     /// Failed logins to servers.
     pub connect_errors_per_s: f64,
-    /// The mean time of a statement on its server, if any was measured.
+    /// The mean time of a statement on its server, if `*-stats_time_backend_query` is on.
     pub mean_us: Option<u64>,
     /// Connected clients.
     pub clients: u64,
@@ -47,6 +48,8 @@ pub struct DayFigures {
     pub connections: u64,
     /// Busy connections to servers.
     pub connections_used: u64,
+    /// Clients that wait for a connection to a server.
+    pub waiting: u64,
 }
 
 /// One member's share of a point.
@@ -54,8 +57,8 @@ pub struct DayFigures {
 pub(super) struct Totals {
     /// Statements, slow statements, failed logins, forwarded statements, and their nanoseconds.
     counters: [f64; 5],
-    /// Clients, server connections, and busy server connections.
-    gauges: [u64; 3],
+    /// Clients, server connections, busy server connections, and waiting clients.
+    gauges: [u64; 4],
 }
 
 impl Totals {
@@ -68,7 +71,7 @@ impl Totals {
         }
     }
 
-    fn raise(&mut self, gauges: [u64; 3]) {
+    fn raise(&mut self, gauges: [u64; 4]) {
         for (peak, count) in self.gauges.iter_mut().zip(gauges) {
             *peak = count.max(*peak);
         }
@@ -76,7 +79,7 @@ impl Totals {
 
     fn figures(self) -> DayFigures {
         let [queries, slow, connect_errors, forwarded, nanos] = self.counters;
-        let [clients, connections, connections_used] = self.gauges;
+        let [clients, connections, connections_used, waiting] = self.gauges;
         let rate = |count: f64| (count / STEP as f64 * 100.0).round() / 100.0;
         let is_timed = forwarded > 0.0 && nanos > 0.0;
         DayFigures {
@@ -87,6 +90,7 @@ impl Totals {
             clients,
             connections,
             connections_used,
+            waiting,
         }
     }
 }
@@ -114,6 +118,7 @@ impl Sample {
             "Client_Connections_connected" => gauges[0] = value,
             "Server_Connections_connected" => gauges[1] = value,
             "ConnUsed" => gauges[2] = value,
+            "Client_Connections_waiting" => gauges[3] = value,
             _ => {}
         }
     }

@@ -352,14 +352,19 @@ pub(super) async fn resets_leave_metrics_alone(demo: &Demo) {
 pub(super) async fn history(demo: &Demo) {
     let other = &mut admin(&demo.host(1)).await;
     let stats = &mut admin(&demo.host(2)).await;
-    let every_second = "UPDATE global_variables SET variable_value = 1 WHERE variable_name GLOB 'admin-stats_[ms]*'";
+    let every_second = "UPDATE global_variables SET variable_value = 1 WHERE variable_name GLOB 'admin-stats_[mps]*'";
     execute(other, &[every_second, "LOAD ADMIN VARIABLES TO RUNTIME"]).await;
+    let client = pgsql(&demo.host(2)).await;
+    let kept = client.simple_query("SELECT 1 AS last_night").await;
+    kept.expect("an answer");
     for samples in [
         "mysql_connections WHERE Questions > 5 AND GTID_consistent_queries IS NULL",
         "myhgm_connections_hour WHERE MyHGM_myconnpoll_get_ok > 0",
         "system_cpu_day WHERE tms_utime > 0",
         "system_memory WHERE allocated > 1000000 AND resident > allocated",
         "history_stats_mysql_connection_pool WHERE hostgroup = 10 AND Queries > 5",
+        "history_stats_pgsql_connection_pool WHERE hostgroup = 10 AND Queries > 0",
+        "history_pgsql_query_digest WHERE digest_text LIKE '%last_night'",
         "history_mysql_query_digest WHERE digest_text = 'SELECT SLEEP(?)'",
         "history_pgsql_status_variables NATURAL JOIN history_pgsql_status_variables_lookup WHERE variable_name = 'Rollback' AND variable_value",
     ] {
