@@ -94,6 +94,12 @@ impl Ticker {
         TICK * u32::try_from(self.now().saturating_sub(tick)).unwrap_or(u32::MAX)
     }
 
+    /// No armed timer is due before this many ticks have passed.
+    #[must_use]
+    pub fn ticks_to_next_timer(&self) -> u64 {
+        self.wheel.earliest.get().saturating_sub(self.now())
+    }
+
     /// A new, unarmed timer. Keep one for the life of a session, and arm it again for each wait.
     #[must_use]
     pub fn timer(&self) -> Timer {

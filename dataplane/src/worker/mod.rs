@@ -22,6 +22,7 @@ mod accept;
 pub mod announce;
 mod audit;
 pub mod find;
+mod idle;
 pub(crate) mod inspect;
 pub mod kill;
 pub(crate) mod moves;

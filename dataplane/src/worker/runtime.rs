@@ -3,7 +3,7 @@
 
 use std::io;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -33,6 +33,7 @@ use super::WorkerContext;
 use super::accept::{self, NewClient, Ports};
 use super::announce::RemoteNotify;
 use super::find::ToldIds;
+use super::idle::{self, Idleness};
 use super::kill::OtherNodes;
 use super::moves::{MovingSession, Resume};
 use super::options::DataPlaneOptions;
@@ -120,6 +121,7 @@ pub(crate) struct WorkerSeat {
     sessions: AtomicUsize,
     /// The two bytes of a [`Usage`].
     usage: AtomicU16,
+    pub(super) is_idle: AtomicBool,
     ended: Arc<Notify>,
 }
 
@@ -192,6 +194,7 @@ impl SharedState {
                     inbox,
                     sessions,
                     usage: AtomicU16::new(0),
+                    is_idle: AtomicBool::new(false),
                     ended: Arc::clone(&ended),
                 }),
                 messages,
@@ -265,6 +268,7 @@ impl SharedState {
             u64::try_from(spread.as_millis() / TICK.as_millis()).unwrap_or(u64::MAX - 1),
             Ordering::Release,
         );
+        self.end_rests();
     }
 
     /// The length of the drain in ticks, if the node is draining.
@@ -325,6 +329,7 @@ pub(crate) fn start(
 
 async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
     let mut meter = LoadMeter::new();
+    let mut idleness = Idleness::default();
     let handlers = (ctx.shared.handlers)();
     if ctx.index == 0 {
         driver::spawn(accept::serve_ports(Rc::clone(&ctx)));
@@ -333,6 +338,15 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
     }
     loop {
         tokio::select! {
+            // After a rest, the clock must be current before anything else happens.
+            biased;
+            // Count ticks by the clock that wakes the worker. By any other clock, two ticks may
+            // look like one, and deadlines would expire early.
+            passed = driver::next_tick() => {
+                ctx.shared.seats[ctx.index].set_usage(meter.measure(passed));
+                ctx.on_tick(ctx.ticker().now() + passed);
+                idleness.publish(&ctx);
+            }
             message = messages.recv() => match message {
                 Some(Message::Accept(client)) => client.start(&ctx, &handlers),
                 Some(Message::Arrive(session)) => session.arrive(&ctx, &handlers),
@@ -343,13 +357,8 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
                 }
                 None | Some(Message::Stop) => return ctx.logs.flush(u64::MAX),
             },
-            // Count ticks by the clock that wakes the worker. By any other clock, two ticks may
-            // look like one, and deadlines would expire early.
-            passed = driver::next_tick() => {
-                ctx.shared.seats[ctx.index].set_usage(meter.measure(passed));
-                ctx.on_tick(ctx.ticker().now() + passed);
-            }
             () = ctx.rows.wanted(ctx.index) => ctx.keep_up(),
+            () = driver::rest(idle::rest_ticks(&ctx)) => {}
         }
     }
 }

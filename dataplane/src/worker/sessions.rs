@@ -183,6 +183,11 @@ impl Sessions {
         });
     }
 
+    /// Whether any session is not dormant.
+    pub(super) fn has_active(&self) -> bool {
+        !self.active.borrow().is_empty()
+    }
+
     /// Makes a dormant session active.
     #[cold]
     pub(super) fn activate(&self, entry: &Rc<SessionEntry>) {

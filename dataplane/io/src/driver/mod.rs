@@ -82,6 +82,8 @@ pub struct Driver {
     has_ticked: Cell<bool>,
     /// The task that waits for the next tick.
     listener: RefCell<Option<Waker>>,
+    /// The ticks that may pass unseen if nothing else happens in the next turn.
+    rest: Cell<u32>,
     sleepers: Sleepers,
     /// The tasks that have used up their budget since the last turn.
     exhausted: RefCell<Vec<Waker>>,
@@ -181,6 +183,19 @@ pub async fn next_tick() -> u64 {
     .await
 }
 
+/// Lets [`next_tick`] return up to `ticks` at once, unless anything else happens first. An event
+/// ends the rest, and the waiter of [`next_tick`] then runs before any other task. Never completes:
+/// poll it as the last branch beside [`next_tick`].
+pub async fn rest(ticks: u64) {
+    if ticks > 1
+        && let Some(driver) = current()
+        && driver.tasks.is_idle()
+    {
+        driver.rest.set(u32::try_from(ticks).unwrap_or(u32::MAX));
+    }
+    std::future::pending().await
+}
+
 /// Lets the other tasks of this thread run.
 pub async fn yield_now() {
     let mut yielded = false;
@@ -254,6 +269,7 @@ impl Driver {
             clock,
             has_ticked: Cell::new(false),
             listener: RefCell::default(),
+            rest: Cell::new(0),
             sleepers: Sleepers::default(),
             exhausted: RefCell::default(),
         }))
@@ -301,14 +317,12 @@ impl Driver {
         } else {
             Some(Duration::ZERO)
         };
-        let signals = match &self.reactor {
-            Reactor::Epoll(epoll) => epoll.turn(patience),
-            Reactor::Uring(uring) => uring.turn(patience),
-        };
-        // Only a bad descriptor or bad memory can be the reason: nothing that could be lived with.
-        let signals = signals.unwrap_or_else(|error| {
-            panic!("the kernel does not tell about sockets any more: {error}")
-        });
+        let rest = self.rest.take();
+        let may_rest = rest > 0 && self.tasks.is_idle();
+        let mut signals = self.wait(patience);
+        if may_rest && signals.clock && !signals.bell && self.tasks.is_idle() {
+            signals.bell = self.skip_ticks(rest - 1);
+        }
         if signals.bell {
             let woken = std::mem::take(&mut *self.remote.woken.lock());
             woken.into_iter().for_each(|task| self.tasks.push(task));
@@ -317,6 +331,32 @@ impl Driver {
             self.has_ticked.set(true);
             self.listener.take().into_iter().for_each(Waker::wake);
         }
+    }
+
+    /// Waits for an event for at most `ticks`, and returns whether the bell has rung. The clock has
+    /// expired, and raises no further event until it is read.
+    #[cold]
+    fn skip_ticks(&self, ticks: u32) -> bool {
+        let next_sleeper = self.sleepers.wake_due();
+        if !self.tasks.is_idle() {
+            return false;
+        }
+        // The listener comes first in the queue, so that no task arms a deadline by an old tick.
+        self.listener.take().into_iter().for_each(Waker::wake);
+        let patience = (TICK * ticks).min(next_sleeper.unwrap_or(Duration::MAX));
+        self.wait(Some(patience)).bell
+    }
+
+    #[inline]
+    fn wait(&self, patience: Option<Duration>) -> Signals {
+        let signals = match &self.reactor {
+            Reactor::Epoll(epoll) => epoll.turn(patience),
+            Reactor::Uring(uring) => uring.turn(patience),
+        };
+        // Only a bad descriptor or bad memory can be the reason: nothing that could be lived with.
+        signals.unwrap_or_else(|error| {
+            panic!("the kernel does not tell about sockets any more: {error}")
+        })
     }
 }
 

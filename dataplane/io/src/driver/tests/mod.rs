@@ -222,6 +222,34 @@ fn time_passes_for_who_waits_and_for_who_does_not() {
 }
 
 #[test]
+fn a_rest_counts_its_ticks_and_ends_for_another_task() {
+    let rested = async |ticks| {
+        let mut tick = std::pin::pin!(next_tick());
+        let mut resting = std::pin::pin!(rest(ticks));
+        std::future::poll_fn(|cx| {
+            let passed = tick.as_mut().poll(cx);
+            if passed.is_pending() {
+                assert!(resting.as_mut().poll(cx).is_pending());
+            }
+            passed
+        })
+        .await
+    };
+    block_on(async {
+        next_tick().await;
+        assert!(rested(3).await >= 3);
+        // A sleeper ends a rest of hours.
+        spawn(async {
+            loop {
+                sleep(2 * TICK).await;
+            }
+        });
+        next_turn().await;
+        assert!(rested(100_000).await < 100_000);
+    });
+}
+
+#[test]
 fn a_thread_begins_anew_after_a_panic() {
     let dropped = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&dropped);
