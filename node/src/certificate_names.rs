@@ -44,7 +44,7 @@ pub(crate) async fn share(
             log_missing(&fault);
             logged = Some(fault);
         }
-        tokio::time::sleep(PAUSE).await;
+        quorumsql_tasks::next_beat(PAUSE).await;
     }
 }
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorumsql_raft::Leadership;
 use quorumsql_topology::leadership::{Successor, better_leader};
 
 use super::exchange::Exchange;
@@ -18,9 +19,11 @@ const BACK_OFF: Duration = Duration::from_secs(10);
 pub(super) async fn run(exchange: Arc<Exchange>) {
     let node = &exchange.node;
     let mut successor = Successor::default();
-    loop {
+    let mut leadership = node.consensus.leadership();
+    let has_other_voters = |now: &Leadership| now.voters.len() > 1;
+    while leadership.wait_for(has_other_voters).await.is_ok() {
         let variables = node.variables();
-        tokio::time::sleep(variables.observation_interval).await;
+        quorumsql_tasks::next_beat(variables.observation_interval).await;
         let better = exchange
             .holder
             .load_full()

@@ -75,8 +75,9 @@ async fn hold(exchange: &Arc<Exchange>, term: u64, grants: Grants) {
 /// Wakes every domain once in an observation interval. A single timer serves all domains, because a
 /// timer for each would cost more than the evaluations.
 async fn wake_domains(holder: &Holder) {
-    loop {
-        tokio::time::sleep(holder.node.variables().observation_interval).await;
+    let mut domains = holder.domains.subscribe();
+    while domains.wait_for(|held| !held.is_empty()).await.is_ok() {
+        quorumsql_tasks::next_beat(holder.node.variables().observation_interval).await;
         holder
             .domains
             .borrow()

@@ -52,6 +52,8 @@ pub(super) struct Board {
     reports: broadcast::Sender<ProbeNotice>,
     /// Signals that a publication has become due earlier.
     publication: Notify,
+    /// Notified at the start of each probe.
+    pub(super) probe_started: Notify,
 }
 
 #[derive(Default)]
@@ -90,6 +92,7 @@ impl Board {
             state: Mutex::default(),
             reports: broadcast::Sender::new(REPORTS),
             publication: Notify::new(),
+            probe_started: Notify::new(),
         }
     }
 

@@ -39,18 +39,20 @@ impl ThreadTime {
     }
 }
 
-/// Tells `board` of each period in which the calling thread was full.
+/// Tells `board` of each period in which the calling thread was full. A thread without probes has
+/// no load, and is left asleep.
 pub(super) async fn watch(board: Arc<Board>) {
-    let mut before = (ThreadTime::of_this_thread(), Instant::now());
     loop {
+        let before = (ThreadTime::of_this_thread(), Instant::now());
         sleep(PERIOD).await;
         let now = (ThreadTime::of_this_thread(), Instant::now());
         if (now.0.zip(before.0))
             .is_some_and(|(own, then)| own.is_full_since(then, now.1 - before.1))
         {
             board.note_overload(now.1);
+        } else {
+            board.probe_started.notified().await;
         }
-        before = now;
     }
 }
 

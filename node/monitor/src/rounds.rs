@@ -118,6 +118,7 @@ async fn run_checks(
         if check == Check::Connect || is_round && rounds == 0 {
             probe.close();
         }
+        board.probe_started.notify_one();
         let started = Instant::now();
         let time = SystemTime::now();
         let deadline = agenda.deadline(check, started);

@@ -36,7 +36,8 @@ impl Runtime {
                 tokio::time::sleep(STEPS[0]).await;
             } else {
                 let loaded = changes.wait_for(|now| now.committed.index != committed.index);
-                drop(tokio::time::timeout(STEPS[1], loaded).await);
+                let end = quorumsql_tasks::next_beat(STEPS[1]).deadline();
+                drop(tokio::time::timeout_at(end, loaded).await);
             }
         }
     }

@@ -22,6 +22,7 @@ mod drain;
 mod first_node;
 mod greeting;
 mod hostgroups;
+mod idle;
 mod kill;
 mod loads;
 mod lock_holders;

@@ -3,6 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use openraft::{Instant, ServerState, async_runtime::WatchReceiver};
+use quorumsql_tasks::next_beat;
 
 use super::Core;
 use crate::own_file;
@@ -15,9 +16,9 @@ const SNAPSHOT_BYTES: usize = 64 << 20;
 /// Entries between two syncs of the WAL of `state.db`: about a sixth of the WAL between two checkpoints.
 const FLUSH_ENTRIES: u64 = 10;
 /// How often the files of the stores are looked for.
-const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
+const PRESENCE_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the log's size is checked.
-const TICK: Duration = Duration::from_millis(500);
+const TICK: Duration = Duration::from_secs(1);
 
 /// The leader and the members, as far as this node knows.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -46,6 +47,9 @@ pub(crate) async fn publish(core: Arc<Core>) {
             voters: seen.membership_config.voter_ids().collect(),
             members: seen.membership_config.nodes().map(|(id, _)| *id).collect(),
         };
+        // A sole member has nobody to send heartbeats to, and needs none for its lease.
+        let has_peers = now.members != [core.identity.node_id];
+        core.raft.runtime_config().heartbeat(has_peers);
         core.leadership
             .send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
         let has_ended = tokio::select! {
@@ -130,7 +134,7 @@ async fn lost_file(layout: &Layout) -> io::Error {
     let tables = [layout.state(), layout.state().with_extension("db-wal")];
     let presence = Presence::of(log_store::files(&layout.raft()).into_iter().chain(tables));
     loop {
-        tokio::time::sleep(PRESENCE_INTERVAL).await;
+        next_beat(PRESENCE_INTERVAL).await;
         let presence = presence.clone();
         if let Ok(Err(error)) = blocking::run(move || presence.check()).await {
             return error;
@@ -157,10 +161,9 @@ pub(crate) async fn flush_ahead(core: Arc<Core>) {
 
 /// Bounds the log's size: triggers a snapshot at 64 MiB, and purges snapshotted entries down to the newest 32 MiB.
 pub(crate) async fn bound_log(core: Arc<Core>) {
-    let mut tick = tokio::time::interval(TICK);
     let mut asked_at_bytes = 0;
     loop {
-        tick.tick().await;
+        next_beat(TICK).await;
         if let Some(upto) = core
             .snapshots
             .current()

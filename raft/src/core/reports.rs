@@ -340,18 +340,19 @@ fn role(metrics: &Metrics) -> pb::Role {
 /// longer a member.
 pub(super) async fn run(core: Arc<Core>) {
     let busy: Arc<Mutex<BTreeSet<u64>>> = Arc::default();
-    let mut tick = tokio::time::interval(INTERVAL);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut pause = Duration::ZERO;
     let mut just_sent = None;
     let mut has_warned = false;
     loop {
-        tick.tick().await;
+        quorumsql_tasks::next_beat(pause).await;
         if core.expelled.load(Ordering::Relaxed) {
             return;
         }
         let metrics = core.metrics();
         core.readiness(&metrics);
         let membership = metrics.membership_config;
+        let is_alone = (membership.nodes().map(|(id, _)| *id)).eq([core.identity.node_id]);
+        pause = if is_alone { 2 * INTERVAL } else { INTERVAL };
         let is_unreached = membership.nodes().next().is_none() && core.contact.last().is_none();
         if is_unreached && !has_warned && core.contact.age() >= FIRST_CONTACT {
             has_warned = true;

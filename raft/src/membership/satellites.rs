@@ -122,7 +122,7 @@ fn limits(core: &Core) -> Result<Limits, String> {
 pub(crate) async fn expire(core: Arc<Core>) {
     loop {
         let began = Instant::now();
-        tokio::time::sleep(TICK).await;
+        quorumsql_tasks::next_beat(TICK).await;
         let watched = watched(&core);
         core.absences.count(&watched, began.elapsed());
         if let Err(reason) = remove_expired(&core, &watched).await {

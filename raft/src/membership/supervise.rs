@@ -42,7 +42,10 @@ pub(crate) async fn supervise(core: Arc<Core>) {
     let mut may_rest = false;
     loop {
         if std::mem::take(&mut may_rest) {
-            drop(tokio::time::timeout(REST, applied.changed()).await);
+            tokio::select! {
+                _ = applied.changed() => {}
+                () = quorumsql_tasks::next_beat(REST) => {}
+            }
         }
         tick.tick().await;
         applied.mark_unchanged();

@@ -4,7 +4,7 @@ use std::{convert::Infallible, time::Duration};
 
 use super::Participation;
 
-/// How often the disk is checked.
+/// How often a flush under way is checked.
 const TICK: Duration = Duration::from_millis(500);
 
 impl Participation {
@@ -16,10 +16,16 @@ impl Participation {
     ) -> Infallible {
         let mut waited = Duration::ZERO;
         loop {
-            tokio::time::sleep(TICK).await;
-            // Each check adds at most one tick, because time in which the whole process was frozen says nothing about
+            // A flush that begins during the longer pause cannot reach the limit before the next check.
+            let pause = if waited.is_zero() {
+                TICK.max(limit / 2)
+            } else {
+                TICK
+            };
+            tokio::time::sleep(pause).await;
+            // Each check adds at most its pause, because time in which the whole process was frozen says nothing about
             // the disk.
-            waited = busy_for().min(waited + TICK);
+            waited = busy_for().min(waited + pause);
             let exceeded = (waited > limit).then_some(limit);
             if *self.slow_disk.borrow() == exceeded {
                 continue;

@@ -21,9 +21,7 @@ pub(super) fn service(
 ) -> (HealthServer<impl Health>, impl Future<Output = ()>) {
     let (reporter, service) = tonic_health::server::health_reporter();
     let updates = async move {
-        let mut interval = tokio::time::interval(INTERVAL);
         loop {
-            interval.tick().await;
             let contact = consensus.status().leader_contact_ms;
             if contact.is_some_and(|millis| Duration::from_millis(millis) < LEADER_CONTACT) {
                 reporter
@@ -34,6 +32,7 @@ pub(super) fn service(
                     .set_not_serving::<ClusterAdminServer<ClusterAdminService>>()
                     .await;
             }
+            quorumsql_tasks::next_beat(INTERVAL).await;
         }
     };
     (service, updates)

@@ -27,7 +27,7 @@ impl Runtime {
     pub async fn renew_tls(self: Arc<Self>) {
         let mut endpoints = EndpointFiles::new();
         loop {
-            tokio::time::sleep(INTERVAL).await;
+            quorumsql_tasks::next_beat(INTERVAL).await;
             let runtime = Arc::clone(&self);
             let round = tokio::task::spawn_blocking(move || {
                 runtime.renew_files(&mut endpoints);

@@ -33,7 +33,7 @@ pub(super) async fn watch(hosts: impl Fn() -> BTreeSet<String>, failures: &Mutex
             asked.insert(name, Instant::now());
             sleep(PAUSE).await;
         }
-        sleep(super::INTERVAL).await;
+        quorumsql_tasks::next_beat(super::INTERVAL).await;
     }
 }
 

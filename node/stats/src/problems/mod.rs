@@ -34,9 +34,8 @@ use quorumsql_proto::admin::{Alert, Problem, ProblemList};
 use quorumsql_runtime::Runtime;
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_store::command::now_ms;
-use quorumsql_tasks::{BoxFuture, spawn_blocking};
+use quorumsql_tasks::{BoxFuture, next_beat, spawn_blocking};
 use quorumsql_topology::DomainId;
-use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use self::finding::Kind;
 pub use self::finding::Severity;
@@ -138,46 +137,35 @@ pub fn run(
     })
 }
 
-fn timer(period: Duration) -> Interval {
-    let mut timer = interval(period);
-    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    timer
-}
-
 async fn judge(statistics: &Statistics, observer: Observer) {
-    let mut timer = timer(INTERVAL);
     let mut tracker = Tracker::default();
     let observer = Arc::new(Mutex::new(observer));
     loop {
-        timer.tick().await;
         let observer = observer.clone();
         let look = move || rules::findings(&observer.lock().observe());
         // After a panic the list keeps its old time, which shows readers that the list is stale.
-        let Ok(findings) = spawn_blocking(look).await else {
-            continue;
-        };
-        let node = &statistics.consensus.identity().name;
-        let time_ms = now_ms();
-        let problems = tracker.update(findings, node, Instant::now(), time_ms);
-        *statistics.problems.own.lock() = (problems, time_ms);
+        if let Ok(findings) = spawn_blocking(look).await {
+            let node = &statistics.consensus.identity().name;
+            let time_ms = now_ms();
+            let problems = tracker.update(findings, node, Instant::now(), time_ms);
+            *statistics.problems.own.lock() = (problems, time_ms);
+        }
+        next_beat(INTERVAL).await;
     }
 }
 
 async fn gather(statistics: &Statistics) {
-    let mut timer = timer(INTERVAL);
     loop {
-        timer.tick().await;
         let silent = statistics.problems.silent_servers.lock().clone();
         let answers = statistics.ask_peers(&silent).await;
         *statistics.problems.peers.lock() = answers;
+        next_beat(INTERVAL).await;
     }
 }
 
 /// Asks the workers who holds the server connections, but only while clients wait for one.
 async fn find_holders(statistics: &Statistics) {
-    let mut timer = timer(INTERVAL);
     loop {
-        timer.tick().await;
         let mut holders: [Vec<SessionRow>; 2] = Default::default();
         let is_needed = *statistics.problems.needs_holders.lock();
         if is_needed {
@@ -189,14 +177,13 @@ async fn find_holders(statistics: &Statistics) {
             }
         }
         *statistics.problems.holders.lock() = holders;
+        next_beat(INTERVAL).await;
     }
 }
 
 async fn measure(statistics: &Statistics, certificates: &Certificates) {
-    let mut timer = timer(RESOURCES_INTERVAL);
     let meter = Arc::new(Mutex::new(Meter::default()));
     loop {
-        timer.tick().await;
         *statistics.problems.expiries.lock() = statistics.certificate_expiries(certificates);
         *statistics.problems.tls_faults.lock() = certificates.faults();
         let meter = meter.clone();
@@ -205,6 +192,7 @@ async fn measure(statistics: &Statistics, certificates: &Certificates) {
         if let Ok(read) = spawn_blocking(move || meter.lock().read(&data_dir, needed_fds)).await {
             *statistics.problems.resources.lock() = read;
         }
+        next_beat(RESOURCES_INTERVAL).await;
     }
 }
 
