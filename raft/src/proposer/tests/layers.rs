@@ -65,6 +65,30 @@ async fn rows_move_in_all_four_directions() {
 }
 
 #[tokio::test]
+async fn rows_that_come_and_go_unsaved_leave_no_dirty_keys() {
+    let lab = with_servers().await;
+    let save = || copy("MYSQL SERVERS", Layer::Memory, Layer::Disk);
+    lab.copy(save()).await;
+    for sql in [
+        "DELETE FROM mysql_servers WHERE hostname = 'b'",
+        "INSERT INTO mysql_servers (hostgroup_id, hostname) VALUES (20, 'c'), (20, 'd')",
+        "UPDATE mysql_servers SET hostname = 'e' WHERE hostname = 'c'",
+        "DELETE FROM mysql_servers WHERE hostname = 'd'",
+    ] {
+        lab.ok(sql).await;
+        lab.copy(load("MYSQL SERVERS")).await;
+    }
+    // Only `b` and `e` differ.
+    assert_eq!(lab.rows("SELECT count(*) FROM dirty"), ["2"]);
+    lab.copy(save()).await;
+    assert_eq!(
+        lab.rows("SELECT hostname FROM disk_mysql_servers ORDER BY 1"),
+        ["a", "e"]
+    );
+    replay::assert_equal_elsewhere(&lab);
+}
+
+#[tokio::test]
 async fn only_what_differs_makes_a_revision() {
     let lab = with_servers().await;
     lab.copy(load("MYSQL SERVERS")).await;

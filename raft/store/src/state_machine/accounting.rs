@@ -136,7 +136,27 @@ impl Context<'_> {
                 row::key_text(&key)
             )));
         }
-        self.account(table, layer, old, new)
+        let is_left = |key: &row::Row| {
+            (new.as_ref()).is_none_or(|new| !row::same(key, &row::key_of(table, new)))
+        };
+        let left_key = old_key.filter(|key| layer == Layer::Memory && is_left(key));
+        self.account(table, layer, old, new)?;
+        left_key.map_or(Ok(()), |key| self.forget_if_unsaved(table, &key))
+    }
+
+    /// Drops from `dirty` a key that has left MEMORY and is not on DISK. A cluster that rotates its
+    /// users and never saves them would otherwise keep every key that it has ever had.
+    fn forget_if_unsaved(
+        &self,
+        table: &TableDescription,
+        key: &[crate::command::Value],
+    ) -> Result<(), StorageError> {
+        if row::fetch(self.connection, table, Layer::Disk, key)?.is_none() {
+            let sql = r#"DELETE FROM dirty WHERE pair = 'md' AND "table" = ?1 AND pk = ?2"#;
+            let mut statement = self.connection.prepare_cached(sql)?;
+            statement.execute((table.name, row::encode(key)))?;
+        }
+        Ok(())
     }
 
     fn expect_row(
