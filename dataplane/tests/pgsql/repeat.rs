@@ -93,9 +93,12 @@ async fn a_plain_read_runs_again_once() {
     }
     .start();
     let direct = connect(&config_at(server.port)).await.unwrap();
-    let gate = "CREATE TABLE t (i int); CREATE VIEW gate AS SELECT 1 FROM pg_advisory_xact_lock(1)";
+    // The function waits for its lock only when the read is executed.
+    let gate = "CREATE TABLE t (i int); CREATE FUNCTION passed() RETURNS bigint STABLE \
+        LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM t); END'; \
+        CREATE VIEW gate AS SELECT passed()";
     run(&direct, gate).await;
-    let close_gate = "BEGIN; LOCK t; SELECT * FROM gate";
+    let close_gate = "BEGIN; LOCK t";
     let mut raw = plane.raw_client().await;
     for (form, tags) in FORMS.into_iter().zip(["TDC", "12DC", "12TDC", "2TDC"]) {
         run(&direct, close_gate).await;
