@@ -107,14 +107,7 @@ pub(super) async fn read(
         visit.memory.schemas.is_list_urgent = true;
         result = serve(visit, &wanted, asked, attempt).await;
     }
-    let schemas = &mut visit.memory.schemas;
-    if let Ok(result) = &mut result {
-        let is_for_everybody = schemas.accounts.iter().any(Account::serves_everybody);
-        let logins = &mut visit.memory.changes.logins;
-        result.accounts = logins.check(&mut visit.accounts, is_for_everybody).await;
-        // Only now: an attempt may be given up at any wait, and the next must then bring the catalog.
-        schemas.news = News::None;
-    }
+    let schemas = &visit.memory.schemas;
     // The monitor's connection is enough to detect changes.
     if (schemas.accounts.iter()).any(|account| account.who == AccountKind::Monitor) {
         visit.accounts.close(AccountKind::Client);
@@ -193,7 +186,11 @@ async fn serve(
         result.catalog = Some(catalog);
         result.has_only_unused_code = schemas.news == News::UnusedCode;
     }
-    let changes = &visit.memory.changes;
+    let changes = &mut visit.memory.changes;
+    let is_for_everybody = schemas.accounts.iter().any(Account::serves_everybody);
+    result.accounts = changes.logins.check(accounts, is_for_everybody).await;
+    // Only now: an attempt may be given up at any wait, and the next must then bring the catalog.
+    schemas.news = News::None;
     let mut counters = Snapshot::new(visit.quota, asked, changes.counters());
     counters.end = changes.settled_until();
     attempt.snapshot = (is_swept && counters.end.is_some()).then_some(counters);
