@@ -295,7 +295,7 @@ mod tests {
                     ca: empty,
                     ..verify.clone()
                 },
-                Some("no root trust anchors"),
+                Some("add the root ca to it"),
             ),
             (
                 ServerFiles {
