@@ -408,6 +408,7 @@ pub(super) fn session(ctx: &WorkerContext, entry: &SessionEntry) -> SessionRow {
         },
         origin,
         client: entry.view.client.get(),
+        application_name: entry.program.borrow().to_string(),
         age: ctx.ticker().since(entry.opened),
         summary,
         time: ctx.ticker().since(*since),

@@ -103,6 +103,8 @@ pub struct SessionEntry {
     pub(crate) activity: RefCell<(u64, Option<Rc<KnownStatement>>)>,
     /// The last statement of a session that has kept its server connection (MySQL only).
     pub(crate) last_statement: RefCell<Option<Rc<KnownStatement>>>,
+    /// The client's connection attribute `program_name` (MySQL only).
+    pub(crate) program: RefCell<Box<str>>,
     /// The tick at which the client connected.
     pub(crate) opened: u64,
     /// The tick at which the session's last transaction began.
@@ -137,6 +139,7 @@ pub(super) struct DetachedEntry {
     opened_micros: u64,
     cancel_key: Option<[u8; 4]>,
     is_private: bool,
+    program: Box<str>,
 }
 
 impl SessionEntry {
@@ -150,6 +153,7 @@ impl SessionEntry {
             origin: RefCell::default(),
             activity: RefCell::new((ticker.now(), None)),
             last_statement: RefCell::default(),
+            program: RefCell::default(),
             opened: ticker.now(),
             transaction_began: Cell::new(ticker.now()),
             is_overdue: Cell::new(false),
@@ -173,6 +177,7 @@ impl SessionEntry {
             log: SessionLog::opened_at(detached.opened_micros),
             cancel_key: Cell::new(detached.cancel_key),
             is_private: Cell::new(detached.is_private),
+            program: RefCell::new(detached.program.clone()),
             ..Self::new(detached.id, detached.protocol, ticker)
         }
     }
@@ -403,6 +408,7 @@ impl SessionGuard {
             opened_micros: self.log.opened(),
             cancel_key: self.cancel_key.get(),
             is_private: self.is_private.get(),
+            program: self.program.take(),
         }
     }
 

@@ -52,8 +52,8 @@ pub struct SessionRow {
     /// The client's TLS version (PostgreSQL). Empty for plain text, and while the session waits for
     /// a server connection.
     pub tls: &'static str,
-    /// The client's `application_name` (PostgreSQL). Empty while the session waits for a server
-    /// connection.
+    /// MySQL's connection attribute `program_name`, or PostgreSQL's `application_name`. The latter is
+    /// empty while the session waits for a server connection.
     pub application_name: String,
     /// The session's hostgroup and transaction state.
     pub summary: SessionSummary,

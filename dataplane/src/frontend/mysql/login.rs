@@ -29,6 +29,9 @@ use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
 use crate::session::parts::ServerAccount;
 
+/// The most bytes of a client's `program_name` that its session keeps.
+const MAX_PROGRAM_BYTES: usize = 64;
+
 /// Runs the handshake with a client. Returns the new session, or `None` if the login has failed.
 pub(super) async fn log_in(pending: PendingLogin<MysqlWorker>) -> Option<Box<MysqlSession>> {
     let address = *pending.link.peer_addr();
@@ -251,6 +254,12 @@ impl PendingLogin<MysqlWorker> {
         session.logged_in();
         let origin = ctx.origin(&link, &identity.user.name, &schema, mapping.is_looked_up);
         session.set_origin(&origin);
+        if let Some(name) = response.attribute("program_name") {
+            let name = &name[..name.len().min(MAX_PROGRAM_BYTES)];
+            session
+                .program
+                .replace(String::from_utf8_lossy(name).into());
+        }
         let state = SessionState::new(
             &schema,
             charset,

@@ -208,6 +208,19 @@ impl<'a> HandshakeResponse<'a> {
         })
     }
 
+    /// The value of a connection attribute. A malformed list ends the search, and is no error.
+    #[must_use]
+    pub fn attribute(&self, name: &str) -> Option<&'a [u8]> {
+        let mut reader = Reader::new(self.attributes);
+        loop {
+            let key = reader.lenenc_bytes("attribute").ok()?;
+            let value = reader.lenenc_bytes("attribute").ok()?;
+            if key == name.as_bytes() {
+                return Some(value);
+            }
+        }
+    }
+
     /// Appends the payload. The capabilities decide which optional parts it has.
     pub fn encode(&self, out: &mut Vec<u8>) {
         SslRequest {

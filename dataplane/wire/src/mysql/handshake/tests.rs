@@ -47,6 +47,8 @@ fn a_response_with_everything() {
         plugin: Some(NATIVE.as_bytes()),
         attributes: &attributes,
     };
+    assert_eq!(response.attribute("_client_name"), Some(&b"test"[..]));
+    assert_eq!(response.attribute("test"), None);
     let mut out = Vec::new();
     response.encode(&mut out);
     assert_eq!(HandshakeResponse::decode(&out), Ok(response));
