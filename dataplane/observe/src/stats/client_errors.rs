@@ -23,8 +23,8 @@ pub struct Tally<T> {
 pub struct StatementError {
     /// MySQL's error number or PostgreSQL's SQLSTATE.
     pub code: String,
-    /// The message, which may quote the client's values. Empty if a server has rejected the
-    /// statement, because such a message may hold values without quotation marks.
+    /// The message, which may quote the client's values. Empty if a server has answered the
+    /// statement with it, because such a message may hold values without quotation marks.
     pub message: String,
 }
 
@@ -85,19 +85,19 @@ impl<T: Clone> Tally<T> {
 impl ClientErrors {
     /// Counts an error that a client receives for a statement.
     pub fn note(&mut self, protocol: Protocol, sender: Sender, code: String, message: &str) {
-        let (tally, message) = match (classify(protocol, sender, &code), sender) {
-            (ErrorClass::Ordinary, _) => return self.ordinary += 1,
-            (ErrorClass::Outage, _) => (&mut self.outages, message),
-            (ErrorClass::Lost, _) => {
+        let tally = match classify(protocol, sender, &code) {
+            ErrorClass::Ordinary => return self.ordinary += 1,
+            ErrorClass::Outage => &mut self.outages,
+            ErrorClass::Lost => {
                 self.lost += 1;
-                (&mut self.outages, message)
+                &mut self.outages
             }
-            (ErrorClass::Rejected, Sender::Node(_) | Sender::ServerLogin) => {
-                (&mut self.rejections, message)
-            }
-            (ErrorClass::Rejected, _) => (&mut self.rejections, ""),
+            ErrorClass::Rejected => &mut self.rejections,
         };
-        let message = cut(message);
+        let message = match sender {
+            Sender::Node(_) | Sender::ServerLogin => cut(message),
+            Sender::Server | Sender::ReadOnlyWriter | Sender::Application => String::new(),
+        };
         tally.note(StatementError { code, message });
     }
 
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_of_a_servers_rejection_is_not_kept() {
+    fn the_text_of_a_servers_error_is_not_kept() {
         let (mut worker, mut sum) = <(ClientErrors, ClientErrors)>::default();
         let message = "value 4711 is out of range";
         worker.note(Protocol::Pgsql, Sender::Server, "22003".into(), message);
@@ -245,5 +245,8 @@ mod tests {
         let (_, last) = sum.rejections.last.as_ref().unwrap();
         assert_eq!((&*last.code, &*last.message), ("22003", ""));
         assert_eq!(sum.statements(), 1);
+        // SIGNAL can give any text the number of a full disk.
+        worker.note(Protocol::Mysql, Sender::Server, "1021".into(), message);
+        assert_eq!(worker.outages.last.unwrap().1.message, "");
     }
 }

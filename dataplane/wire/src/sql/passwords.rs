@@ -108,8 +108,14 @@ impl<'a> Statement<'a> {
         }
         self.is_about_login |=
             self.count == 2 && is_among(previous, VERBS) && is_among(token, NOUNS);
-        self.has_identified |=
-            is_among(previous, &["identified"]) && is_among(token, &["by", "via", "with"]);
+        if is_among(previous, &["identified"]) {
+            let names_method = is_among(token, &["by", "via", "with"]);
+            self.has_identified |= names_method;
+            // `BY` is missing. The third token is the account's name, which may be any word.
+            if self.is_about_login && self.count > 4 && !names_method {
+                return true;
+            }
+        }
         // `RETAIN CURRENT PASSWORD` and the like name no password.
         let is_option = is_among(previous, &["current", "old", "random"]);
         self.expects_password = (self.is_about_login && is_among(token, BEFORE) && !is_option)
@@ -146,6 +152,7 @@ mod tests {
             (false, r#"CREATE SUBSCRIPTION s CONNECTION "dbname=secret""#),
             (false, r#"UPDATE users SET password = "secret""#),
             (true, "CREATE USER ann IDENTIFIED BY secret"),
+            (true, "ALTER USER ann IDENTIFIED secret"),
             (true, "ALTER USER ann IDENTIFIED WITH p BY `secret`"),
             (true, "GRANT ALL ON a.* TO ann IDENTIFIED BY secret"),
             (true, "SET PASSWORD FOR ann = PASSWORD(secret)"),
