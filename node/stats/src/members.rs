@@ -68,6 +68,8 @@ pub(super) enum StatsRequest {
     Day,
     /// Answered by [`NodeTotals`].
     Totals,
+    /// Answered by a list of [`crate::problems::Blocker`].
+    Blockers,
     /// Answered by a list of [`ModuleChecksum`].
     Checksums,
     /// Answered by an [`Excerpt`] of [`AuditRecord`]s.
@@ -206,6 +208,7 @@ impl Statistics {
                         .and_then(|state| ModuleChecksum::all(&state));
                     serde_json::to_string(&modules.map_err(serde_json::Error::custom)?)
                 }
+                StatsRequest::Blockers => serde_json::to_string(&self.own_blockers().await),
                 StatsRequest::Audit => serde_json::to_string(&self.audit.records().cut(max_bytes)),
                 StatsRequest::MysqlStatements => serde_json::to_string(
                     &self.own_learned_rules(Protocol::Mysql).await.cut(max_bytes),

@@ -9,6 +9,7 @@
 //! console, `ctl status`, `stats_problems` and `/metrics` show the list and add nothing; `ctl doctor`
 //! adds its trials. Nodes ask each other directly, so the list needs neither a leader nor a quorum.
 
+mod blockers;
 mod dns;
 mod finding;
 mod groups;
@@ -19,10 +20,10 @@ mod outage;
 mod peers;
 mod refusals;
 mod rules;
+mod stops;
 mod tracker;
 mod writers;
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -37,6 +38,7 @@ use quorumsql_store::command::now_ms;
 use quorumsql_tasks::{BoxFuture, next_beat, spawn_blocking};
 use quorumsql_topology::DomainId;
 
+pub(crate) use self::blockers::Blocker;
 use self::finding::Kind;
 pub use self::finding::Severity;
 use self::merge::Reported;
@@ -46,6 +48,7 @@ use self::observer::Observer;
 pub use self::outage::stops_writes;
 pub(crate) use self::peers::DoubtedServer;
 pub use self::refusals::ConfigRefusals;
+pub use self::stops::WriteStop;
 use self::tracker::Tracker;
 use crate::resources::certificates::Expiry;
 use crate::resources::{Meter, Resources};
@@ -69,6 +72,9 @@ pub(crate) struct Board {
     /// Clients waited for a server connection at the last check.
     needs_holders: Mutex<bool>,
     holders: Mutex<[Vec<SessionRow>; 2]>,
+    /// The oldest holder of all nodes, for each primary that answers no writes.
+    blockers: Mutex<Vec<Blocker>>,
+    stops: Mutex<stops::WriteStops>,
     peers: Mutex<peers::Answers>,
     resources: Mutex<Resources>,
     expiries: Mutex<Vec<Expiry>>,
@@ -103,6 +109,11 @@ impl Statistics {
         let all = own.iter().chain(peers.problems.iter().flatten());
         let is_decay = |problem: &&Problem| problem.kind.parse().is_ok_and(Kind::is_decay);
         merge::combine(all.map(|it| &it.problem).filter(is_decay).collect())
+    }
+
+    /// The ended stops of writes that this node has reported, the oldest first.
+    pub fn write_stops(&self) -> Vec<WriteStop> {
+        self.problems.stops.lock().ended()
     }
 
     /// The newest reading of this node's resources.
@@ -148,6 +159,8 @@ async fn judge(statistics: &Statistics, observer: Observer) {
             let node = &statistics.consensus.identity().name;
             let time_ms = now_ms();
             let problems = tracker.update(findings, node, Instant::now(), time_ms);
+            let own = problems.iter().map(|reported| &reported.problem);
+            statistics.problems.stops.lock().update(own, time_ms);
             *statistics.problems.own.lock() = (problems, time_ms);
         }
         next_beat(INTERVAL).await;
@@ -163,17 +176,15 @@ async fn gather(statistics: &Statistics) {
     }
 }
 
-/// Asks the workers who holds the server connections, but only while clients wait for one.
+/// Asks the workers who holds the server connections, but only while clients wait.
 async fn find_holders(statistics: &Statistics) {
     loop {
+        statistics.find_blockers().await;
         let mut holders: [Vec<SessionRow>; 2] = Default::default();
         let is_needed = *statistics.problems.needs_holders.lock();
         if is_needed {
             for protocol in PROTOCOLS {
-                let mut sessions = statistics.dataplane.active_sessions(protocol, 0).await;
-                sessions.retain(|session| session.server.is_some());
-                sessions.sort_by_key(|session| Reverse((session.busy_time(), session.held)));
-                holders[protocol.index()] = sessions;
+                holders[protocol.index()] = statistics.holders(protocol).await;
             }
         }
         *statistics.problems.holders.lock() = holders;

@@ -55,6 +55,8 @@ pub(super) struct Observations {
     /// The sessions of each protocol that hold a server connection, the likeliest blocker first.
     /// Empty unless clients wait.
     pub(super) holders: [Vec<SessionRow>; 2],
+    /// The oldest holder of all nodes, for each primary that answered no writes at the last check.
+    pub(super) blockers: Vec<super::Blocker>,
     /// The clients' activity for each protocol.
     pub(super) clients: [ClientActivity; 2],
     pub(super) breakers: Vec<BreakerState>,

@@ -12,6 +12,7 @@ use super::decay::{expired, lack_of_descriptors};
 use super::failover::{STALLS, alert_of};
 use super::{agents, passwords};
 use crate::PROTOCOLS;
+use crate::problems::blockers;
 use crate::problems::finding::Severity::{Critical, Warning};
 use crate::problems::finding::{Cause, Finding, Kind, Severity, Subject, prefix, product};
 use crate::problems::observations::{
@@ -121,21 +122,10 @@ fn oldest_holder(
     matches: impl Fn(&SessionRow) -> bool,
 ) -> String {
     let holders = &seen.holders[protocol.index()];
-    let Some(session) = holders.iter().find(|session| matches(session)) else {
-        return String::new();
-    };
-    let user = session.origin.as_deref().map_or("", |origin| &origin.user);
-    let state = match (session.command == "Sleep", session.summary.in_transaction) {
-        (true, true) => "is idle in a transaction",
-        (true, false) => "is idle",
-        (false, _) => "runs a statement",
-    };
-    format!(
-        " Session {} of user {user} from {} has held one for {} s, and {state}.",
-        session.id,
-        session.client,
-        session.held.as_secs()
-    )
+    let oldest = holders.iter().find(|session| matches(session));
+    oldest.map_or_else(String::new, |session| {
+        format!(" {}", blockers::describe(session))
+    })
 }
 
 /// The problem of the unreadable password that makes the pool's logins fail, if any.

@@ -11,7 +11,7 @@ use super::acks;
 use super::nodes::{FROM_SERVERS, isolation};
 use super::servers::{self, NO_REPLICA};
 use crate::problems::finding::Severity::{Critical, Info, Warning};
-use crate::problems::finding::{Cause, Finding, Kind, Severity, Subject};
+use crate::problems::finding::{Cause, Finding, Kind, Severity, Subject, prefix};
 use crate::problems::observations::{DomainState, Observations};
 
 /// How long a change of the writer stays in the list.
@@ -205,6 +205,14 @@ fn alert(
     let (causes, fixes_cause) = known
         .map(|it| causes(seen, domain, it, alerts))
         .unwrap_or_default();
+    let mut sentences = Vec::from_iter(faults.into_iter().map(sentence));
+    if known == Some(AlertKind::Stalled) {
+        let blocker = seen.blockers.iter().find(|blocker| {
+            blocker.protocol == prefix(domain.id.protocol)
+                && blocker.hostgroup == domain.id.writer.0
+        });
+        sentences.extend(blocker.map(|blocker| blocker.text.clone()));
+    }
     let is_stall = known.is_some_and(|kind| STALLS.contains(&kind));
     Some(Finding {
         name: name.into(),
@@ -214,7 +222,7 @@ fn alert(
             Duration::ZERO
         },
         summary: format!("{} {harm}.", subject(domain.id)),
-        cause: Vec::from_iter(faults.into_iter().map(sentence)).join(" "),
+        cause: sentences.join(" "),
         action,
         causes,
         fixes_cause,
