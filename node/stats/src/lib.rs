@@ -17,7 +17,7 @@ pub mod excerpt;
 pub mod figures;
 pub mod firewall;
 pub mod history;
-mod masking;
+pub mod masking;
 pub mod mcp;
 pub mod members;
 pub mod problems;

@@ -6,44 +6,75 @@ use rusqlite::types::Value;
 
 use crate::events::{LITERAL_COLUMNS, has_literals};
 use crate::tables::StatsTable;
+use crate::views::View;
 
 /// The quotation marks of the servers' translations.
 const QUOTES: [char; 10] = ['\'', '"', '`', '«', '»', '„', '“', '”', '「', '」'];
 /// A text of this many bytes may have been cut inside a value, by the server or by the node.
 const MAYBE_CUT: usize = 500;
 
+/// A column of texts that can hold clients' values.
+#[derive(Clone, Copy, Debug)]
+pub struct MaskedColumn {
+    /// The column's name.
+    pub name: &'static str,
+    /// Returns the part of a text that a stats account may read.
+    pub mask: fn(&str) -> String,
+}
+
+const ERROR_TEXT: MaskedColumn = MaskedColumn {
+    name: "last_error",
+    mask: |_| "***".into(),
+};
+const MIRROR_PROBLEM: MaskedColumn = MaskedColumn {
+    name: "last_problem",
+    mask: mask_mirrored,
+};
+const SOURCE_ERROR: MaskedColumn = MaskedColumn {
+    name: "last_error",
+    mask: mask_quoted,
+};
+const CALL_ARGUMENTS: MaskedColumn = MaskedColumn {
+    name: "args",
+    mask: |_| String::new(),
+};
+
+impl View {
+    /// The column that a stats account must not read whole, as in the view's table.
+    #[must_use]
+    pub const fn masked_column(self) -> Option<MaskedColumn> {
+        match self {
+            Self::Errors => Some(ERROR_TEXT),
+            Self::Sources => Some(SOURCE_ERROR),
+            Self::McpCalls => Some(CALL_ARGUMENTS),
+            _ => None,
+        }
+    }
+}
+
 impl StatsTable {
     /// Masks the values in `rows` that a stats account must not read.
     pub fn mask(&self, rows: &mut [Vec<Value>]) {
-        if self.name == "stats_mcp_audit" {
-            let at = self
-                .columns
-                .split(" , ")
-                .position(|one| one.starts_with("args "));
-            let arguments = rows.iter_mut().filter_map(|row| row.get_mut(at?));
-            arguments.for_each(|value| *value = Value::Text(String::new()));
-        }
+        let position = |name: &str| {
+            let mut columns = self.columns.split(" , ");
+            columns.position(|column| column.split(' ').next() == Some(name))
+        };
         if has_literals(&self.name) {
-            for (at, column) in self.columns.split(" , ").enumerate() {
-                if LITERAL_COLUMNS.contains(&column.split(' ').next().unwrap_or_default()) {
-                    rows.iter_mut().for_each(|row| row[at] = Value::Null);
-                }
+            for at in LITERAL_COLUMNS.into_iter().filter_map(position) {
+                rows.iter_mut().for_each(|row| row[at] = Value::Null);
             }
         }
-        let name = self.name.trim_end_matches("_reset");
-        let (column, mask): (&str, fn(&str) -> String) = if name.ends_with("sql_errors") {
-            ("last_error ", |_| "***".into())
-        } else if name.ends_with("sql_mirror") {
-            ("last_problem ", mask_mirrored)
-        } else if name == "stats_rag_sources" {
-            ("last_error ", mask_quoted)
-        } else {
-            return;
+        let column = match self.name.trim_end_matches("_reset") {
+            "stats_mysql_errors" | "stats_pgsql_errors" => ERROR_TEXT,
+            "stats_mysql_mirror" | "stats_pgsql_mirror" => MIRROR_PROBLEM,
+            "stats_rag_sources" => SOURCE_ERROR,
+            "stats_mcp_audit" => CALL_ARGUMENTS,
+            _ => return,
         };
-        let at = (self.columns.split(" , ")).position(|one| one.starts_with(column));
+        let at = position(column.name);
         for row in rows {
             if let Some(Value::Text(text)) = at.and_then(|at| row.get_mut(at)) {
-                *text = mask(text);
+                *text = (column.mask)(text);
             }
         }
     }

@@ -49,6 +49,10 @@ pub enum View {
     McpUsers,
     /// Sources of retrieval.
     Sources,
+    /// The alerts that have stopped writes, and have ended.
+    WriteStops,
+    /// The statements that took the most time in the saved digests of the last day.
+    DayStatements,
 }
 
 impl Statistics {

@@ -1,4 +1,4 @@
-//! The web port of a demo with three nodes: REST through curl, the console through Chromium.
+//! The web port: REST through curl, and the console through Chromium.
 #![allow(
     clippy::unwrap_used,
     reason = "a step that fails is the test's failure"
@@ -10,6 +10,7 @@ extern crate quorumsql_harness;
 mod accounts;
 mod client;
 mod description;
+mod incident;
 mod limits;
 mod port;
 mod programs;

@@ -1,11 +1,16 @@
 // The client of /api/v1.
 
-/** @import { Account, Answers, Diff, Domain, ServerProblem, SqlResult, SqlRow, Statement, View, Views } from "./types.d.ts" */
+/** @import { Account, Answers, Domain, Plan, ServerProblem, SqlResult, SqlRow, Statement, View, Views } from "./types.d.ts" */
 
 /** Unlike a cookie, this storage is private to the console's port. */
 const TOKEN = "quorumsql-token";
 /** A read that takes longer counts as lost, so that the console says so and tries again. */
 const READ_TIMEOUT_MS = 20_000;
+
+/** Ends the reads of the present login. */
+let reads = new AbortController();
+/** Settles when the node has answered the last logout, or is too late. @type {Promise<unknown>} */
+let loggedOut = Promise.resolve();
 
 export class ApiError extends Error {
   /**
@@ -30,7 +35,9 @@ async function call(method, path, body, extraHeaders) {
   const token = localStorage.getItem(TOKEN) ?? "";
   const headers = new Headers({ "X-CSRF-Token": token, ...extraHeaders });
   if (body) headers.set("Content-Type", "application/json");
-  const signal = method === "GET" ? AbortSignal.timeout(READ_TIMEOUT_MS) : null;
+  const timeout = AbortSignal.timeout(READ_TIMEOUT_MS);
+  const signals = { GET: AbortSignal.any([timeout, reads.signal]), DELETE: timeout, POST: null };
+  const signal = signals[method];
   const request = { method, headers, signal, body: body ? JSON.stringify(body) : null };
   const [response, answer] = await fetch(`api/v1/${path}`, request)
     .then(async (response) => [response, await response.json()])
@@ -100,10 +107,11 @@ export async function query(statement) {
 /**
  * What a rollback would change. It changes nothing.
  * @param {number} to
- * @returns {Promise<Diff>}
+ * @param {boolean} force
+ * @returns {Promise<Plan>}
  */
-export function previewRollback(to) {
-  return call("POST", "config/rollback", { to, options: { dry_run: true, force: true } });
+export function previewRollback(to, force) {
+  return call("POST", "config/rollback", { to, options: { dry_run: true, force } });
 }
 
 /**
@@ -121,9 +129,12 @@ export function prepare({ protocol, writer_hostgroup }) {
  * @returns {Promise<Account>}
  */
 export async function logIn(user, password) {
+  // A late answer to the logout would delete the new cookie.
+  await loggedOut;
   /** @type {Account & { token: string }} */
   const { token, ...account } = await call("POST", "session", { user, password });
   localStorage.setItem(TOKEN, token);
+  reads = new AbortController();
   return account;
 }
 
@@ -132,12 +143,13 @@ export async function resume() {
   return localStorage.getItem(TOKEN) ? get("session").catch(() => null) : null;
 }
 
-/** Without its token the session is useless, even if the node cannot be told. */
-export async function logOut() {
-  await call("DELETE", "session").catch(() => {});
+/** Does not wait for the node, which may hang. Without its token the session is useless. */
+export function logOut() {
+  loggedOut = call("DELETE", "session").catch(() => {});
   forget();
 }
 
 export function forget() {
+  reads.abort();
   localStorage.removeItem(TOKEN);
 }

@@ -1,6 +1,6 @@
-// A graph of one figure over time, with a line for each protocol and a mark for each failover.
+// A graph of one figure over time, with a line for each protocol and a mark for each stop of writes.
 
-/** @import { Figures, Point, WriterChange } from "./types.d.ts" */
+/** @import { Protocol, WriteStop } from "./types.d.ts" */
 import { element, fill, shape } from "./dom.js";
 import { clock, PROTOCOL_NAMES, PROTOCOLS } from "./format.js";
 
@@ -20,10 +20,17 @@ function ceiling(largest) {
   return power * ([2, 4, 6, 8, 10].find((step) => step * power >= largest) ?? 10);
 }
 
+/**
+ * @template F the figures of one protocol
+ * @typedef {Record<Protocol, F> & { time_ms: number }} Point
+ */
+
+/** @template F */
 export class Chart {
   #figure;
   #format;
-  /** @type {Point[]} */
+  #gapMs;
+  /** @type {Point<F>[]} */
   #points = [];
   #from = 0;
   #span = 1;
@@ -42,10 +49,12 @@ export class Chart {
 
   /**
    * @param {string} title
-   * @param {keyof Figures} figure
+   * @param {(figures: F) => number | null} figure
    * @param {(value: number | null | undefined) => string} format
+   * @param {number} [gapMs]
    */
-  constructor(title, figure, format) {
+  constructor(title, figure, format, gapMs = GAP_MS) {
+    this.#gapMs = gapMs;
     this.#figure = figure;
     this.#format = format;
     const plot = element("div", { class: "plot" }, this.#marks, this.#drawing);
@@ -63,28 +72,33 @@ export class Chart {
   }
 
   /**
-   * @param {Point[]} points
-   * @param {WriterChange[]} changes the newest first
+   * @param {Point<F>[]} points
+   * @param {WriteStop[]} stops the newest first
    * @param {number} untilMs
    * @param {number} spanMs
    */
-  show(points, changes, untilMs, spanMs) {
+  show(points, stops, untilMs, spanMs) {
     this.#from = untilMs - spanMs;
     this.#span = spanMs;
     this.#points = points.filter((point) => point.time_ms >= this.#from);
     this.#draw();
-    this.#mark(changes.filter((change) => change.resumedMs >= this.#from));
+    this.#mark(stops.filter((stop) => stop.resumedMs >= this.#from));
   }
 
   /**
-   * Shades the times in which writes waited. Of marks that are close, only the newest gets a name.
-   * @param {WriterChange[]} changes the newest first
+   * Shades the times in which writes waited. Of marks that are close, only one gets a name: the
+   * newest that has replaced a primary, or else the newest.
+   * @param {WriteStop[]} stops the newest first
    */
-  #mark(changes) {
+  #mark(stops) {
     const percent = (/** @type {number} */ timeMs) =>
       Math.min(Math.max((timeMs - this.#from) / this.#span, 0), 1) * 100;
-    let freeUpTo = 100;
-    const marks = changes.map(({ kind, protocol, stoppedMs, resumedMs }) => {
+    /** @type {number[]} */
+    const named = [];
+    const ranked = stops.toSorted(
+      (a, b) => Math.sign(b.former.length) - Math.sign(a.former.length),
+    );
+    const marks = ranked.map(({ kind, protocol, stoppedMs, resumedMs }) => {
       const left = percent(stoppedMs);
       const right = percent(resumedMs);
       const mark = shape("g", { class: protocol });
@@ -92,26 +106,26 @@ export class Chart {
         shape("rect", { x: `${left}%`, width: `${right - left}%`, height: "100%" }),
         shape("line", { x1: `${right}%`, x2: `${right}%`, y2: "100%" }),
       );
-      if (right <= freeUpTo) {
+      if (named.every((other) => Math.abs(other - right) >= LABEL_PERCENT)) {
         const anchor = right < LABEL_PERCENT ? "start" : "end";
         const label = shape("text", { x: `${right}%`, y: "-3", "text-anchor": anchor });
         label.append(kind);
         mark.append(label);
-        freeUpTo = right - LABEL_PERCENT;
+        named.push(right);
       }
       return mark;
     });
     fill(this.#marks, marks);
   }
 
-  /** @param {Point} point */
+  /** @param {Point<F>} point */
   #x(point) {
     return (((point.time_ms - this.#from) / this.#span) * SIZE).toFixed(1);
   }
 
   #draw() {
     const values = this.#points.flatMap((point) =>
-      PROTOCOLS.map((protocol) => point[protocol][this.#figure] ?? 0),
+      PROTOCOLS.map((protocol) => this.#figure(point[protocol]) ?? 0),
     );
     const top = ceiling(Math.max(0, ...values));
     const grid = shape("path", {
@@ -127,7 +141,8 @@ export class Chart {
     fill(this.#values, [this.#format(top), this.#format(top / 2), "0"].map(label));
     fill(this.#times, [0, 0.5, 1].map((part) => clock(this.#from + this.#span * part)).map(label));
     const keys = PROTOCOLS.map((protocol) => {
-      const value = this.#format((read ?? this.#points.at(-1))?.[protocol][this.#figure]);
+      const point = read ?? this.#points.at(-1);
+      const value = this.#format(point && this.#figure(point[protocol]));
       return element(
         "span",
         { class: `key ${protocol}` },
@@ -154,9 +169,9 @@ export class Chart {
     const runs = [];
     let last = Number.NEGATIVE_INFINITY;
     for (const point of this.#points) {
-      const value = point[protocol][this.#figure];
+      const value = this.#figure(point[protocol]);
       if (value === null) continue;
-      if (point.time_ms - last > GAP_MS) runs.push([]);
+      if (point.time_ms - last > this.#gapMs) runs.push([]);
       runs.at(-1)?.push({ x: this.#x(point), y: (SIZE - (value / top) * SIZE).toFixed(1) });
       last = point.time_ms;
     }

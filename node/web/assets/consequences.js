@@ -13,10 +13,12 @@ const SERVER_KEY = /^\((\d+), '(.*)', (\d+)\)$/s;
 /** The first value of any key: a user's name, or a writer hostgroup. */
 const FIRST_OF_KEY = /^\(('(?:[^']|'')*'|\d+)/;
 
-/** @param {string} text */
-export const harmless = (text) => ({ text, harmsAll: false });
-/** @param {string} text */
-export const harmful = (text) => ({ text, harmsAll: true });
+/** @type {(text: string) => Consequence} */
+export const harmless = (text) => ({ text, tone: "info" });
+/** @type {(text: string) => Consequence} */
+export const risky = (text) => ({ text, tone: "warn" });
+/** @type {(text: string) => Consequence} */
+export const harmful = (text) => ({ text, tone: "bad" });
 
 /** @param {{ protocol: Pool["protocol"], hostgroup: number }} place */
 const nameOf = (place) => hostgroup(place.protocol, place.hostgroup);

@@ -79,3 +79,8 @@ export function hostgroup(protocol, id) {
 export function words(name) {
   return name.replaceAll("_", " ");
 }
+
+/** @param {string} clause such as a warning of the node */
+export function sentence(clause) {
+  return `${clause.charAt(0).toUpperCase()}${clause.slice(1).replace(/\.$/, "")}.`;
+}

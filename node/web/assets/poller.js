@@ -10,8 +10,6 @@ export class Poller {
   #succeededMs = Date.now();
   /** Why the last reading failed. @type {unknown} */
   error = null;
-  /** Settles when no reading is under way. */
-  idle = Promise.resolve();
 
   /**
    * @param {() => Promise<void>} read
@@ -40,7 +38,7 @@ export class Poller {
   /** Reads anew: a reading that is under way may have begun before a change. */
   refresh() {
     this.#isWanted = true;
-    if (this.#startedMs === null) this.idle = this.#run();
+    if (this.#startedMs === null) void this.#run();
   }
 
   async #run() {

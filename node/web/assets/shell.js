@@ -205,11 +205,9 @@ export class Shell {
     return new Poller(readWhileLoggedIn, () => this.#draw());
   }
 
-  /** The readings that are under way still need the session. */
-  async #logOut() {
+  #logOut() {
     this.#ended.abort();
-    await Promise.all([this.#status.idle, this.#lists.idle]);
-    await api.logOut();
+    api.logOut();
     this.#onEnd();
   }
 
@@ -255,9 +253,11 @@ export class Shell {
         for (const warning of view.warnings) this.#newWarnings.add(warning);
         return view;
       },
-      propose: (action) =>
+      refresh: () => this.#lists.refresh(),
+      propose: (action, row) =>
         propose(
           action,
+          row,
           (progress) => this.#report(progress),
           (outcome) => {
             this.#report(outcome);

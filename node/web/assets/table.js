@@ -2,6 +2,7 @@
 
 /** @import { Column, Content, TableOptions } from "./types.d.ts" */
 /** @import { Group } from "./rows.js" */
+import { anchor, release } from "./anchor.js";
 import { arrange, button, element, fill, panel, quiet } from "./dom.js";
 import { count } from "./format.js";
 import { legend } from "./terms.js";
@@ -9,13 +10,24 @@ import { legend } from "./terms.js";
 /** More would only slow the page down: the search field finds the others. */
 const MAX_ROWS = 250;
 
+/**
+ * The lines of a table by their keys. A held line whose row has gone has no `row`.
+ * @template R
+ * @typedef {Map<string, { line: HTMLTableRowElement, row: R | undefined }>} Shown
+ */
+
 /** @template R */
 export class Table {
   #options;
   /** @type {R[]} */
   #rows = [];
-  /** By key. @type {Map<string, { line: HTMLTableRowElement, row: R }>} */
+  /** @type {Shown<R>} */
   #shown = new Map();
+  /** The line under the pointer. @type {HTMLTableRowElement | null} */
+  #pointed = null;
+  /** The line that the user is on, and the lines of that moment. @type {{ line: Element, rows: Shown<R> } | undefined} */
+  #held;
+  #fittedWidth = 0;
   /** @type {Column<R> | undefined} */
   #sortedBy;
   #headings;
@@ -48,7 +60,22 @@ export class Table {
     };
     this.#scroller = element("div", scrolling, table);
     this.#search.ariaLabel = `Filter ${options.title}`;
-    this.#search.addEventListener("input", () => this.#draw());
+    this.#search.addEventListener("input", () => this.#rearrange());
+    // Not `pointerover`, which also comes when a closing dialog leaves the pointer above a row.
+    this.#body.addEventListener("pointermove", ({ target }) => {
+      this.#pointed = target instanceof Element ? target.closest("tr") : null;
+      this.#hold();
+    });
+    this.#body.addEventListener("pointerleave", () => {
+      this.#pointed = null;
+      this.#hold();
+    });
+    this.#body.addEventListener("focusin", () => this.#hold());
+    // During `focusout`, the next element has no focus yet.
+    this.#body.addEventListener("focusout", () => setTimeout(() => this.#hold()));
+    // A change of size within the observer's own call would be reported as an error.
+    const refit = () => requestAnimationFrame(() => this.#fit());
+    if (options.buttons) new ResizeObserver(refit).observe(this.#scroller);
     /** The table alone, for a dialog or a panel of the page's own. */
     this.bare = element("div", {}, this.#scroller, this.#footer, this.#legend);
   }
@@ -80,25 +107,66 @@ export class Table {
   #heading(column) {
     const sort = () => {
       this.#sortedBy = column;
-      this.#draw();
+      this.#rearrange();
     };
     const title = column.order ? button(column.title, sort, "sort") : column.title;
     return element("th", { scope: "col", class: column.kind }, title);
   }
 
+  /** Freezes the order while the pointer or the keyboard's focus is on a row. */
+  #hold() {
+    const line = this.#pointed ?? this.#body.querySelector(":focus-visible")?.closest("tr");
+    const earlier = this.#held?.line;
+    if (line === earlier) return;
+    this.#held = line ? { line, rows: this.#shown } : undefined;
+    if (line) return anchor(line);
+    if (earlier) release(earlier);
+    this.#draw();
+  }
+
+  /** A new filter or order takes effect at once, wherever the pointer rests. */
+  #rearrange() {
+    this.#pointed = null;
+    this.#hold();
+    this.#draw();
+  }
+
+  /** A table with buttons never scrolls sideways, which would part a button from its row. */
+  #fit() {
+    const scroller = this.#scroller;
+    const { classList, clientWidth } = scroller;
+    // Narrower values do not undo the stacking, so that the page does not flip at each refresh.
+    if (clientWidth !== this.#fittedWidth) classList.remove("stacked");
+    this.#fittedWidth = clientWidth;
+    if (scroller.scrollWidth > clientWidth) classList.add("stacked");
+  }
+
   #draw() {
-    const { columns, key, empty } = this.#options;
+    const { columns, key, empty, buttons } = this.#options;
     const rows = this.matches;
     const order = this.#sortedBy?.order;
     if (order) rows.sort((a, b) => order(b) - order(a));
     this.#headings.forEach((heading, at) => {
       heading.ariaSort = columns[at] === this.#sortedBy ? "descending" : null;
     });
-    const shown = new Map();
-    for (const row of rows.slice(0, MAX_ROWS)) {
+    /** @type {Map<string, R>} */
+    const present = new Map();
+    for (const row of rows) {
       let id = JSON.stringify(key(row));
-      while (shown.has(id)) id += "+";
-      shown.set(id, { line: this.#line(id, row), row });
+      while (present.has(id)) id += "+";
+      present.set(id, row);
+    }
+    // Held rows keep their places, even after they have gone. New rows follow them.
+    const ids = new Set([...(this.#held?.rows.keys() ?? []), ...present.keys()]);
+    /** @type {Shown<R>} */
+    const shown = new Map();
+    for (const id of [...ids].slice(0, MAX_ROWS)) {
+      const row = present.get(id);
+      const line = this.#shown.get(id)?.line ?? element("tr");
+      if (row !== undefined) fill(line, this.#cells(id, row));
+      line.classList.toggle("gone", row === undefined);
+      for (const one of line.querySelectorAll("button")) one.ariaDisabled = row ? null : "true";
+      shown.set(id, { line, row });
     }
     this.#shown = shown;
     arrange(
@@ -106,32 +174,53 @@ export class Table {
       [...shown.values()].map(({ line }) => line),
     );
     fill(this.#legend, legend(this.#body));
-    this.#scroller.hidden = rows.length === 0;
-    this.#footer.hidden = rows.length > 0 && rows.length <= MAX_ROWS;
-    if (rows.length > 0) fill(this.#footer, `The first ${MAX_ROWS} of ${count(rows.length)} rows.`);
-    else fill(this.#footer, this.#rows.length > 0 ? "Nothing matches the filter." : empty);
+    this.#scroller.hidden = shown.size === 0;
+    const isCut = ids.size > MAX_ROWS;
+    const sorted = [...present.keys()];
+    const isFrozen = [...shown.keys()].some((id, at) => id !== sorted[at]);
+    const none = this.#rows.length > 0 ? "Nothing matches the filter." : empty;
+    this.#footer.hidden = shown.size > 0 && !isCut && !isFrozen;
+    fill(
+      this.#footer,
+      shown.size === 0 && none,
+      isCut && `The first ${MAX_ROWS} of ${count(ids.size)} rows. `,
+      isFrozen && "The rows keep their order while the pointer or the focus is on them.",
+    );
+    if (buttons) this.#fit();
   }
 
   /**
    * @param {string} id
    * @param {R} row
    */
-  #line(id, row) {
+  #cells(id, row) {
     const { columns, buttons } = this.#options;
-    const cells = columns.map((column) => element("td", { class: column.kind }, column.cell(row)));
-    if (buttons) {
-      // A button outlives a refresh, and must then act on the row as it is shown.
-      const press = (/** @type {string} */ text) => {
-        const handler = buttons(this.#shown.get(id)?.row ?? row)[text];
-        if (handler) handler();
-      };
-      const offered = Object.entries(buttons(row)).filter(([, handler]) => handler);
-      const made = offered.map(([text]) => button(text, () => press(text), "small"));
-      cells.push(element("td", { class: "buttons" }, made));
-    }
-    const line = this.#shown.get(id)?.line ?? element("tr");
-    fill(line, cells);
-    return line;
+    const cells = columns.map(({ kind, title, cell }) =>
+      element("td", { class: kind, "data-title": title }, cell(row)),
+    );
+    if (!buttons) return cells;
+    // A button outlives a refresh, and must then act on the row as it is shown.
+    const press = (/** @type {string} */ text) => {
+      const current = this.#shown.get(id)?.row;
+      const handler = current && buttons(current)[text];
+      if (handler) handler(this.#copy(current));
+    };
+    const offered = Object.entries(buttons(row)).filter(([, handler]) => handler);
+    const made = offered.map(([text]) => button(text, () => press(text), "small"));
+    return [...cells, element("td", { class: "buttons" }, made)];
+  }
+
+  /**
+   * A row for a dialog, without its figures and empty cells.
+   * @param {R} row
+   */
+  #copy(row) {
+    const items = this.#options.columns
+      .filter(({ kind }) => kind !== "number")
+      .map(({ title, cell }) => [element("dt", {}, title), element("dd", {}, cell(row))])
+      .filter(([, value]) => value?.textContent)
+      .map((pair) => element("div", {}, pair));
+    return element("dl", { class: "row" }, items);
   }
 }
 

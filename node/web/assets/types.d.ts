@@ -129,14 +129,19 @@ export interface Evidence {
   servers?: ServerEvidence[];
 }
 
-/** The replacement of a domain's writer. Writes waited from `stoppedMs` to `resumedMs`. */
-export interface WriterChange {
-  /** Such as "Failover" or "Switchover". */
+/** A time in which a hostgroup took no writes, from `stoppedMs` to `resumedMs`. */
+export interface WriteStop {
+  /** Such as "Failover" or "Switchover", and "Stop" if no primary was replaced. */
   kind: string;
   protocol: Protocol;
+  /** -1 for many hostgroups. */
   writer_hostgroup: number;
+  /** The primaries that were replaced. */
   former: string[];
+  /** The primaries afterwards; unknown for a stop that only an alert has told. */
   writers: string[];
+  /** A sentence about the cause of a "Stop". */
+  cause: string;
   /** Empty if the cluster has decided. */
   operator: string;
   stoppedMs: number;
@@ -157,6 +162,20 @@ export interface Figures {
 }
 
 export interface Point extends Record<Protocol, Figures> {
+  time_ms: number;
+}
+
+/** Five minutes of the history. Numbers of clients and connections are peaks. */
+export interface DayFigures {
+  queries_per_s: number;
+  slow_queries_per_s: number;
+  connect_errors_per_s: number;
+  clients: number;
+  waiting: number;
+  connections_used: number;
+}
+
+export interface DayPoint extends Record<Protocol, DayFigures> {
   time_ms: number;
 }
 
@@ -223,6 +242,11 @@ export type Change = TableChanges["rows"][number] & { table: string };
 export interface Diff {
   changes?: { tables: TableChanges[] };
   revision: number;
+}
+
+/** The answer to a dry run. */
+export interface Plan extends Diff {
+  warnings: string[];
 }
 
 export interface SqlResult {
@@ -328,6 +352,12 @@ export interface Views {
     "name" | "target_id" | "mode" | "state" | "last_error",
     "docs" | "chunks" | "embedded"
   > & { lag_ms: number | null };
+  "write-stops": Row<"summary", "stopped_ms" | "resumed_ms"> & { hostgroup: number | null };
+  day: DayPoint;
+  "day-statements": Row<"digest" | "digest_text", "count_star" | "sum_time"> & {
+    /** Pairs of an hour's start, and the statement's time in that hour. */
+    hours: [number, number][];
+  };
 }
 
 export interface View<R> {
@@ -345,8 +375,10 @@ export interface Context {
   overview(): Overview;
   /** Reads a view, and shows its warnings. */
   view<N extends keyof Views>(name: N): Promise<View<Views[N]>>;
-  /** Shows an action, and runs it if the user confirms. */
-  propose(action: Action): void;
+  /** Reads the page's lists anew, even while the page is paused. */
+  refresh(): void;
+  /** Shows an action with the row that it is for, and runs it if the user confirms. */
+  propose(action: Action, row?: Content): void;
 }
 
 export interface Page {
@@ -365,14 +397,23 @@ export interface Statement {
 
 export interface Consequence {
   text: string;
-  /** It hits all clients of a hostgroup or of a user, so a click is not enough. */
-  harmsAll: boolean;
+  /** `bad` hits all clients of a hostgroup or of a user, or destroys work, so a click is not enough. */
+  tone: "info" | "warn" | "bad";
+}
+
+/** What the user has entered in an action's dialog. */
+export interface Choice {
+  note: string;
+  option: boolean;
 }
 
 export interface Action {
   title: string;
-  /** What it does to clients, as things stand. Asked when the dialog opens and when it is sent. */
-  consequences(): Promise<Consequence[]>;
+  /**
+   * What it does to clients, as things stand. Asked when the dialog opens, when the option changes
+   * and when it is sent. If the node refuses a request of this function, the action cannot be sent.
+   */
+  consequences(choice: Choice): Promise<Consequence[]>;
   /** The name to type where a consequence harms all clients. */
   target: string;
   explanation: string;
@@ -386,7 +427,9 @@ export interface Action {
   note?: string;
   /** The label of a check box, if there is one. */
   option?: string;
-  statement(choice: { note: string; option: boolean }): Statement;
+  /** The texts while the box is checked, if the option makes it another action. */
+  withOption?: Pick<Action, "title" | "explanation" | "verb">;
+  statement(choice: Choice): Statement;
   /** What it would change. */
   preview?(): Promise<Content>;
 }
@@ -396,8 +439,11 @@ export interface Column<R> {
   cell(row: R): Content;
   /** Makes the column sortable, the largest first. */
   order?(row: R): number;
-  /** `number` stands to the right, `text` takes the free width, the lines of a `name` wrap if they are long. */
-  kind?: "number" | "text" | "name";
+  /**
+   * `number` stands to the right, `text` takes the free width, the lines of a `name` wrap if they
+   * are long, and `words` wrap if the table lacks room.
+   */
+  kind?: "number" | "text" | "name" | "words";
 }
 
 export interface TableOptions<R> {
@@ -406,8 +452,8 @@ export interface TableOptions<R> {
   key(row: R): unknown[];
   /** Shown instead of no rows. */
   empty: string;
-  /** Buttons at the end of a row, by their text. */
-  buttons?(row: R): Record<string, (() => void) | false>;
+  /** Buttons at the end of a row, by their text. A handler gets a copy of the row for its dialog. */
+  buttons?(row: R): Record<string, ((copy: Content) => void) | false>;
   /** Adds a search field, which looks into this text. */
   search?(row: R): string;
   /** The title of the column that sorts at first. */

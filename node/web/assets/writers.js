@@ -1,6 +1,7 @@
-// Finds failovers and other changes of a writer in the history of decisions.
+// Finds failovers and other stops of writes, in the history of decisions and among ended alerts.
 
-/** @import { Decision, Evidence, WriterChange } from "./types.d.ts" */
+/** @import { Decision, Evidence, Views, WriteStop } from "./types.d.ts" */
+import { words } from "./format.js";
 import { groupBy } from "./rows.js";
 
 /** The names of planned changes, by the reason of the first decision. */
@@ -10,6 +11,8 @@ const PLANNED = new Map([
   ["fail_back", "Failback"],
   ["configured", "Reconfiguration"],
 ]);
+/** An alert begins and ends up to this long before or after the decisions of the same stop. */
+const ALERT_SLACK_MS = 5000;
 
 /**
  * @param {Decision} decision
@@ -24,35 +27,74 @@ export function evidenceOf(decision) {
 }
 
 /**
- * The finished changes of all domains.
+ * The ended stops of all hostgroups.
  * @param {Decision[]} decisions the newest first, as is the result
- * @returns {WriterChange[]}
+ * @param {Views["write-stops"][]} alerts
+ * @returns {WriteStop[]}
  */
-export function writerChanges(decisions) {
+export function writeStops(decisions, alerts) {
   const committed = decisions.filter(({ result }) => result === "committed").toReversed();
-  return groupBy(committed, (decision) => [decision.protocol, decision.writer_hostgroup])
-    .flatMap(({ rows }) => changesOfDomain(rows))
-    .toSorted((a, b) => b.resumedMs - a.resumedMs);
+  const domains = groupBy(committed, (decision) => [decision.protocol, decision.writer_hostgroup]);
+  const decided = domains.flatMap(({ rows }) => stopsOfDomain(rows));
+  const isDecided = (/** @type {WriteStop} */ told) =>
+    decided.some(
+      (stop) =>
+        stop.protocol === told.protocol &&
+        stop.writer_hostgroup === told.writer_hostgroup &&
+        told.stoppedMs > stop.stoppedMs - ALERT_SLACK_MS &&
+        told.resumedMs < stop.resumedMs + ALERT_SLACK_MS,
+    );
+  const told = groupBy(alerts, (alert) => [alert.protocol, alert.hostgroup])
+    .flatMap(({ rows }) => stopsOfAlerts(rows))
+    .filter((stop) => !isDecided(stop));
+  return [...decided, ...told].toSorted((a, b) => b.resumedMs - a.resumedMs);
 }
 
 /**
- * Joins each decision that stops writes with the decision that lets writes go on. A writer that
- * gets its role back has replaced nobody.
+ * Joins the alerts of one hostgroup that overlap, as those of several nodes do.
+ * @param {Views["write-stops"][]} alerts
+ */
+function stopsOfAlerts(alerts) {
+  /** @type {WriteStop[]} */
+  const stops = [];
+  for (const alert of alerts.toSorted((a, b) => a.stopped_ms - b.stopped_ms)) {
+    const last = stops.at(-1);
+    if (last && alert.stopped_ms <= last.resumedMs) {
+      last.resumedMs = Math.max(last.resumedMs, alert.resumed_ms);
+      continue;
+    }
+    stops.push({
+      kind: "Stop",
+      protocol: alert.protocol,
+      writer_hostgroup: alert.hostgroup ?? -1,
+      former: [],
+      writers: [],
+      cause: `${alert.node} reported: “${alert.summary}”`,
+      operator: "",
+      stoppedMs: alert.stopped_ms,
+      resumedMs: alert.resumed_ms,
+      mayBeLonger: false,
+    });
+  }
+  return stops;
+}
+
+/**
+ * Joins each decision that stops writes with the decision that lets writes go on.
  * @param {Decision[]} history the oldest first
  */
-function changesOfDomain(history) {
-  /** @type {WriterChange[]} */
-  const changes = [];
+function stopsOfDomain(history) {
+  /** @type {WriteStop[]} */
+  const stops = [];
   /** @type {Decision | undefined} */
   let first;
   for (const decision of history) {
     if (stopsWrites(decision)) first ??= decision;
     if (!first || !resumesWrites(decision, first)) continue;
-    const former = replaced(first.writers_before, decision.writers_after);
-    if (former.length > 0) changes.push(describe(first, decision, former));
+    stops.push(describe(first, decision));
     first = undefined;
   }
-  return changes;
+  return stops;
 }
 
 /** @type {(before: string[], after: string[]) => string[]} */
@@ -78,27 +120,30 @@ function resumesWrites({ action, writers_after }, first) {
 /**
  * @param {Decision} first
  * @param {Decision} last
- * @param {string[]} former
- * @returns {WriterChange}
+ * @returns {WriteStop}
  */
-function describe(first, last, former) {
+function describe(first, last) {
+  const former = replaced(first.writers_before, last.writers_after);
+  const isReplaced = former.length > 0;
+  const planned = PLANNED.get(first.reason);
   const isAutomatic = first.actor.startsWith("auto:");
   // `detect_ms` starts anew after 10 quiet seconds and with a new leader. The writer's silence also
   // covers a freeze, and the time that an operator takes to promote a replica.
-  const silentMs = silenceMs(first, former);
+  const silentMs = silenceMs(first, isReplaced ? former : first.writers_before);
   const unnoticedMs = silentMs ?? (isAutomatic ? first.detect_ms : 0);
   const resumedMs = last.proposed_at_unix_ms;
   return {
-    kind: PLANNED.get(first.reason) ?? "Failover",
+    kind: isReplaced ? (planned ?? "Failover") : "Stop",
     protocol: first.protocol,
     writer_hostgroup: first.writer_hostgroup,
     former,
     writers: last.writers_after,
+    cause: `The reason was “${words(first.reason)}”.`,
     operator: isAutomatic ? "" : first.actor.replace(/^operator:/, ""),
     // Two leaders with different clocks may have made the two decisions.
     stoppedMs: Math.min(first.proposed_at_unix_ms - unnoticedMs, resumedMs),
     resumedMs,
-    mayBeLonger: silentMs === undefined && !PLANNED.has(first.reason),
+    mayBeLonger: silentMs === undefined && !planned,
   };
 }
 

@@ -18,6 +18,7 @@ macro_rules! files {
 
 const FILES: &[(&str, &str)] = files![
     "action.js",
+    "anchor.js",
     "api.js",
     "changes.js",
     "chart.js",
@@ -32,6 +33,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/agents.js",
     "pages/config.js",
     "pages/cutover.js",
+    "pages/day.js",
     "pages/failover.js",
     "pages/nodes.js",
     "pages/overview.js",

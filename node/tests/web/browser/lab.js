@@ -88,3 +88,23 @@ export async function inspect(page, name) {
     `${name} is too wide`,
   );
 }
+
+/** Runs the steps in their order, and ends the process with the result. */
+export async function runSteps({ browser, page, problems }, steps) {
+  let status = 1;
+  try {
+    for (const step of steps) {
+      console.log(`${Math.round(performance.now() / 1000)} s: ${step.name}`);
+      await step(page);
+      assert.deepEqual(problems, []);
+      const images = await page.locator("main img").count();
+      assert.equal(images, 0, "a user's text has become an element");
+    }
+    status = 0;
+  } catch (error) {
+    console.error(error, problems, await page.locator("body").innerText());
+  } finally {
+    await browser.close();
+    process.exit(status);
+  }
+}

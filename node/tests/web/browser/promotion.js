@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { admin, directory, inspect, net, openConsole, run } from "./lab.js";
+import { admin, directory, inspect, net, openConsole, run, runSteps } from "./lab.js";
 
 const [FIRST, SECOND, THIRD] = [6141, 6142, 6143];
 const address = (port) => `${net}.1:${port}`;
@@ -31,11 +31,7 @@ async function openTransaction() {
 }
 
 async function beginSwitchover() {
-  // A dry run that ends after the switchover has begun is refused for its version.
-  await Promise.all([
-    page.waitForResponse((response) => /DRY RUN/.test(response.request().postData() ?? "")),
-    press(promotion.locator("li", { hasText: address(SECOND) }), "Switchover"),
-  ]);
+  await press(promotion.locator("li", { hasText: address(SECOND) }), "Switchover");
   await press(dialog, "Switchover");
   await dialog.waitFor({ state: "detached" });
   await sees("not finished yet");
@@ -52,6 +48,22 @@ async function logsIn() {
   await page.getByLabel("User").fill("admin");
   await page.getByLabel("Password").fill("admin");
   await page.keyboard.press("Enter");
+  await page.getByRole("navigation").waitFor();
+}
+
+async function cannotSendARefusedSwitchover() {
+  const psql = (sql) => run("psql", `postgresql://demo:demo@${net}.1:6133/demo`, "-c", sql);
+  await psql("CREATE UNLOGGED TABLE scratch AS SELECT 1");
+  await press(promotion.locator("li", { hasText: address(SECOND) }), "Switchover");
+  const send = dialog.getByRole("button", { name: "Switchover", exact: true });
+  await sees(/This would be refused.*unlogged/, dialog);
+  assert(await send.isDisabled());
+  assert.match(problems.pop(), /status of 400.*\/sql$/);
+  await dialog.getByLabel("Accept that unlogged").check();
+  await sees("wait for a moment", dialog);
+  assert(await send.isEnabled());
+  await press(dialog, "Cancel");
+  await psql("DROP TABLE scratch");
 }
 
 async function abortsASwitchoverAndRepeatsIt() {
@@ -97,9 +109,13 @@ async function readsTheStoryOnTheOverview() {
     new RegExp(
       `^${kind} of PostgreSQL hostgroup 10 at .* UTC.*from ${address(from)} to ${address(to)}\\.`,
     );
-  await sees(story("Failover", SECOND, FIRST), page.locator(".page"));
-  assert.match(await stories.last().innerText(), story("Switchover", FIRST, SECOND));
-  assert.equal(await stories.count(), 2, "the aborted switchover has replaced nobody");
+  const aborted = `The reason was “switchover”. The primary is still ${address(FIRST)}.`;
+  for (const hasText of [
+    story("Failover", SECOND, FIRST),
+    story("Switchover", FIRST, SECOND),
+    aborted,
+  ])
+    await stories.filter({ hasText }).waitFor({ state: "attached" });
   for (const chart of await page.locator(".chart").all()) await sees("Failover", chart);
   await sees(/unverified: \d, see Failover/, domain);
   await inspect(page, "story");
@@ -107,22 +123,10 @@ async function readsTheStoryOnTheOverview() {
   await sees("Unverified: ", promotion);
 }
 
-let status = 1;
-try {
-  for (const step of [
-    logsIn,
-    abortsASwitchoverAndRepeatsIt,
-    seesARefusedPromotion,
-    readsTheStoryOnTheOverview,
-  ]) {
-    console.log(`${Math.round(performance.now() / 1000)} s: ${step.name}`);
-    await step();
-    assert.deepEqual(problems, []);
-  }
-  status = 0;
-} catch (error) {
-  console.error(error, problems, await page.locator("body").innerText());
-} finally {
-  await browser.close();
-  process.exit(status);
-}
+await runSteps({ browser, page, problems }, [
+  logsIn,
+  cannotSendARefusedSwitchover,
+  abortsASwitchoverAndRepeatsIt,
+  seesARefusedPromotion,
+  readsTheStoryOnTheOverview,
+]);

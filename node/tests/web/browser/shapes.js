@@ -98,10 +98,10 @@ export async function findsTheStepsOfAPromotion(page) {
 
 export async function findsFailoversAndTheirWaits(page) {
   /** Each entry is `SECOND ACTION BEFORE>AFTER`, and `first` adds to the first. `?` marks an unsure start. */
-  const found = (history, first = {}) =>
+  const found = (history, first = {}, alerts = []) =>
     page.evaluate(
-      async ([entries, first]) => {
-        const { writerChanges } = await import("/writers.js");
+      async ([entries, first, alerts]) => {
+        const { writeStops } = await import("/writers.js");
         const decisions = entries.map((entry, at) => {
           const [second, action, before, after] = entry.split(/[ >]/);
           return {
@@ -121,9 +121,15 @@ export async function findsFailoversAndTheirWaits(page) {
         });
         const text = ({ kind, former, writers, stoppedMs, resumedMs, mayBeLonger }) =>
           `${kind} ${former}>${writers} ${stoppedMs / 1000}${mayBeLonger ? "?" : ""}-${resumedMs / 1000}`;
-        return writerChanges(decisions.reverse()).map(text).join(", ");
+        const ended = alerts.map(([from, to]) => ({
+          protocol: "pgsql",
+          hostgroup: 10,
+          stopped_ms: from * 1000,
+          resumed_ms: to * 1000,
+        }));
+        return writeStops(decisions.reverse(), ended).map(text).join(", ");
       },
-      [history.split(", "), first],
+      [history.split(", "), first, alerts],
     );
   const planned = (reason) => ({ reason, actor: "operator:admin" });
   const observers = [
@@ -138,7 +144,21 @@ export async function findsFailoversAndTheirWaits(page) {
   for (const [expected, ...input] of [
     ["", "1 open >a, 2 place a>a, 3 open a>ab"],
     ["", "10 revoke a>, 11 promote >"],
-    ["", "10 drain a>, 11 open >a"],
+    ["Stop >a 9?-11", "10 close a>, 11 open >a"],
+    ["Stop >a 10-11", "10 drain a>, 11 open >a", planned("switchover")],
+    // Three nodes report the failover, and two report a later stall.
+    [
+      "Stop > 50-61, Failover a>b 9?-10",
+      "10 move a>b",
+      {},
+      [
+        [8, 11],
+        [9, 11],
+        [9, 12],
+        [51, 61],
+        [50, 60],
+      ],
+    ],
     ["", "10 move a>b", { result: "fenced" }],
     ["Failover a>b 9?-12", "10 revoke a>, 11 promote >, 12 open >b, 13 place b>b"],
     ["Failover b>a 19?-20, Failover a>b 9?-10", "10 move a>b, 20 move b>a"],
@@ -160,7 +180,7 @@ export async function knowsWhatHarmsAllClients(page) {
         const { ofChangedRows, ofLosingServers, takenBy } = await import("/consequences.js");
         const domains = [{ protocol: "mysql", writer_hostgroup: 10, ...domain }];
         return [...ofLosingServers(pools, domains, takenBy(changes)), ...ofChangedRows(changes)]
-          .map(({ text, harmsAll }) => (harmsAll ? "!" : "") + text)
+          .map(({ text, tone }) => (tone === "bad" ? "!" : "") + text)
           .join("\n");
       },
       [changes, pools, domain],

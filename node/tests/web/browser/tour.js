@@ -14,6 +14,7 @@ import {
   PHONE,
   pidOf,
   run,
+  runSteps,
   stranger,
 } from "./lab.js";
 import {
@@ -355,39 +356,25 @@ async function saysThatItsNodeHangs() {
   await page.getByText("This node does not answer").waitFor({ state: "detached" });
 }
 
-let status = 1;
-try {
-  for (const step of [
-    logsIn,
-    prepare,
-    watchesTraffic,
-    drawsEachShapeOfReplication,
-    findsTheStepsOfAPromotion,
-    findsTheStepsOfACutover,
-    findsFailoversAndTheirWaits,
-    knowsWhatHarmsAllClients,
-    testsARule,
-    seesUsersAndVariables,
-    findsAndKillsASession,
-    drainsAServerAndRollsItBack,
-    asksAgainIfAReaderBecomesTheLast,
-    followsAFailover,
-    showsRefusedLogins,
-    seesWorkloadAndAgents,
-    worksOnAPhoneInTheDark,
-    aStatsAccountOnlyReads,
-    saysThatThereIsNoQuorum,
-    saysThatItsNodeHangs,
-  ]) {
-    console.log(`${Math.round(performance.now() / 1000)} s: ${step.name}`);
-    await step(page);
-    assert.deepEqual(problems, []);
-    assert.equal(await page.locator("main img").count(), 0, "a user's text has become an element");
-  }
-  status = 0;
-} catch (error) {
-  console.error(error, problems, await page.locator("body").innerText());
-} finally {
-  await browser.close();
-  process.exit(status);
-}
+await runSteps({ browser, page, problems }, [
+  logsIn,
+  prepare,
+  watchesTraffic,
+  drawsEachShapeOfReplication,
+  findsTheStepsOfAPromotion,
+  findsTheStepsOfACutover,
+  findsFailoversAndTheirWaits,
+  knowsWhatHarmsAllClients,
+  testsARule,
+  seesUsersAndVariables,
+  findsAndKillsASession,
+  drainsAServerAndRollsItBack,
+  asksAgainIfAReaderBecomesTheLast,
+  followsAFailover,
+  showsRefusedLogins,
+  seesWorkloadAndAgents,
+  worksOnAPhoneInTheDark,
+  aStatsAccountOnlyReads,
+  saysThatThereIsNoQuorum,
+  saysThatItsNodeHangs,
+]);

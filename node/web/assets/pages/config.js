@@ -4,7 +4,14 @@
 import { integer, openDialog } from "../action.js";
 import { currentServers, get, previewRollback } from "../api.js";
 import { changedRows, changesTable, showChanges } from "../changes.js";
-import { harmless, ofChangedRows, ofLosingServers, takenBy } from "../consequences.js";
+import {
+  harmful,
+  harmless,
+  ofChangedRows,
+  ofLosingServers,
+  risky,
+  takenBy,
+} from "../consequences.js";
 import {
   button,
   code,
@@ -18,7 +25,7 @@ import {
   panel,
   quiet,
 } from "../dom.js";
-import { dateAndTime } from "../format.js";
+import { dateAndTime, sentence } from "../format.js";
 import { whenChanged } from "../rows.js";
 import { Table } from "../table.js";
 
@@ -49,11 +56,17 @@ async function consequences(context, reading) {
  * @returns {Action}
  */
 function rollBack(context, to, seen) {
-  const diff = previewRollback(to);
   return {
     title: `Roll back to revision ${to}`,
     target: `revision ${to}`,
-    consequences: () => consequences(context, diff),
+    async consequences({ option }) {
+      const plan = previewRollback(to, option);
+      const ofClients = await consequences(context, plan);
+      // Staged rows are in no revision, so nothing brings them back.
+      const judge = (/** @type {string} */ warning) =>
+        (warning.includes("discards staged rows") ? harmful : risky)(sentence(warning));
+      return [...(await plan).warnings.map(judge), ...ofClients];
+    },
     explanation: `Makes a new revision with all rows of revision ${to}, passwords and admin accounts included.`,
     verb: "Roll back",
     isDangerous: true,
@@ -63,7 +76,7 @@ function rollBack(context, to, seen) {
       sql: `ROLLBACK CONFIG TO ${integer(to)} IF REVISION ${integer(seen)}${option ? " FORCE" : ""}${note && " COMMENT ?"}`,
       parameters: note ? [note] : [],
     }),
-    preview: async () => showChanges(await diff),
+    preview: async () => showChanges(await previewRollback(to, true)),
   };
 }
 
@@ -154,7 +167,7 @@ export function configPage(context) {
     ],
     buttons: ({ revision }) => ({
       "Roll back to":
-        revision < newest && (() => context.propose(rollBack(context, revision, newest))),
+        revision < newest && ((row) => context.propose(rollBack(context, revision, newest), row)),
       Changes: revision > 1 && (() => void showRevision(revision)),
     }),
   });

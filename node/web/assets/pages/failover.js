@@ -403,7 +403,7 @@ export function failoverPage(context) {
   const offer = (verb, domain, member) =>
     context.isAdmin &&
     domain !== undefined &&
-    (() => context.propose(command(context, verb, domain, member)));
+    ((/** @type {Content} */ row) => context.propose(command(context, verb, domain, member), row));
   /** @type {Table<Domain>} */
   const domains = new Table({
     title: "Domains",

@@ -1,26 +1,30 @@
 // The whole cluster at a glance.
 
-/** @import { Context, Figures, Overview, Page, Pool, WriterChange } from "../types.d.ts" */
+/** @import { Context, Decision, Figures, Overview, Page, Pool, WriteStop } from "../types.d.ts" */
 import { get } from "../api.js";
 import { Chart } from "../chart.js";
-import { code, element, fill, notice, quiet, select } from "../dom.js";
+import { arrange, code, element, fill, notice, quiet, select } from "../dom.js";
 import { clock, count, duration, hostgroup, latency, PROTOCOLS } from "../format.js";
 import { groupBy, whenChanged } from "../rows.js";
 import { byPlace, isOnline, serverKey } from "../servers.js";
 import { Table } from "../table.js";
-import { writerChanges } from "../writers.js";
+import { writeStops } from "../writers.js";
+import { DAY_MS, lastDay } from "./day.js";
 import { closedFirst, domainColumns } from "./failover.js";
 import { NODE_COLUMNS, nodeRows } from "./nodes.js";
 import { serverSummary } from "./servers.js";
 
-const SPANS = { 60000: "Last minute", 300000: "Last 5 minutes", 900000: "Last 15 minutes" };
+const SPANS = {
+  60000: "Last minute",
+  300000: "Last 5 minutes",
+  900000: "Last 15 minutes",
+  [DAY_MS]: "Last 24 hours",
+};
 /** The node samples every 2 s, and waits for a silent peer for some seconds more. */
 const OLD_SAMPLE_MS = 8000;
-/** A failover of the night is still told on the next day. */
-const TOLD_MS = 24 * 3_600_000;
-const MAX_TOLD = 3;
-/** A promotion and the rejoin after it take about six decisions. */
-const DECISION_LIMIT = 100;
+const MAX_UNFOLDED = 3;
+/** The most that the node sends. A promotion and the rejoin after it take about six decisions. */
+const DECISION_LIMIT = 200;
 
 /**
  * @param {Overview} overview
@@ -72,40 +76,56 @@ function oldSampleNotice({ traffic }) {
   );
 }
 
+/** @param {WriteStop} stop */
+function story({ former, writers, cause }) {
+  const servers = code(writers.join(", "));
+  if (former.length > 0) return [": from ", code(former.join(", ")), " to ", servers, ". "];
+  return [". ", cause, " ", writers.length > 0 && ["The primary is still ", servers, ". "]];
+}
+
 /**
- * @param {WriterChange} change
+ * @param {WriteStop} stop
  * @param {number} nowMs by the node's clock
  */
-function changeNotice(change, nowMs) {
-  const { kind, former, writers, operator, stoppedMs, resumedMs } = change;
+function stopNotice(stop, nowMs) {
+  const { kind, operator, stoppedMs, resumedMs } = stop;
   const ageMs = Math.floor(Math.max(0, nowMs - stoppedMs) / 1000) * 1000;
   // The start is known only to within one health check.
   const waitMs = Math.ceil((resumedMs - stoppedMs) / 100) * 100;
-  const extent = change.mayBeLonger ? "at least" : "about";
+  const extent = stop.mayBeLonger ? "at least" : "about";
   return notice(
-    kind === "Failover" ? "warn" : "info",
-    element("a", { href: "#/failover" }, kind),
-    ` of ${hostgroup(change.protocol, change.writer_hostgroup)}`,
-    ` at ${clock(stoppedMs)} UTC, ${duration(ageMs)} ago${operator && `, by ${operator}`}: from `,
-    code(former.join(", ")),
-    " to ",
-    code(writers.join(", ")),
-    ". ",
+    kind === "Failover" || kind === "Stop" ? "warn" : "info",
+    element("a", { href: "#/failover" }, kind === "Stop" ? "Stop of writes" : kind),
+    ` ${kind === "Stop" ? "to" : "of"} ${hostgroup(stop.protocol, stop.writer_hostgroup)}`,
+    ` at ${clock(stoppedMs)} UTC, ${duration(ageMs)} ago${operator && `, by ${operator}`}`,
+    story(stop),
     element("b", {}, `Writes waited ${extent} ${duration(waitMs)}.`),
   );
 }
 
-/**
- * @param {WriterChange[]} changes the newest first
- * @param {number} nowMs
- */
-function recentChanges(changes, nowMs) {
-  const recent = changes.filter((change) => nowMs - change.resumedMs < TOLD_MS);
-  const untold = recent.length - MAX_TOLD;
-  return [
-    recent.slice(0, MAX_TOLD).map((change) => changeNotice(change, nowMs)),
-    untold > 0 && quiet(`And ${untold} more in the last 24 hours: see SHOW FAILOVER HISTORY.`),
-  ];
+/** The stops of writes in the last day: the newest, and the others in a fold that stays open. */
+function stopList() {
+  const summary = element("summary");
+  const older = element("div", { class: "notices" });
+  const fold = element("details", {}, summary, older);
+  /**
+   * @param {WriteStop[]} stops the newest first
+   * @param {Decision[]} decisions the newest first
+   * @param {number} nowMs
+   */
+  return (stops, decisions, nowMs) => {
+    const recent = stops.filter((stop) => nowMs - stop.resumedMs < DAY_MS);
+    const all = recent.map((stop) => stopNotice(stop, nowMs));
+    fill(summary, `${all.length - MAX_UNFOLDED} more in the last 24 hours`);
+    fill(older, all.slice(MAX_UNFOLDED));
+    const lastReadMs = decisions[DECISION_LIMIT - 1]?.proposed_at_unix_ms ?? 0;
+    return [
+      all.slice(0, MAX_UNFOLDED),
+      all.length > MAX_UNFOLDED && fold,
+      nowMs - lastReadMs < DAY_MS &&
+        quiet(`For failovers before ${clock(lastReadMs)} UTC, see the table failover_decisions.`),
+    ];
+  };
 }
 
 /**
@@ -118,27 +138,42 @@ export function overviewPage(context) {
   const span = select(SPANS, "60000");
   let isSpanChosen = false;
   span.ariaLabel = "Time range";
+  /** @type {Chart<Figures>[]} */
   const charts = [
-    new Chart("Statements per second", "queries_per_s", count),
-    new Chart("Latency, p99", "p99_us", latency),
-    new Chart("Clients", "clients", count),
-    new Chart("Errors per second", "errors_per_s", count),
-    new Chart("Waiting for a connection", "waiting", count),
-    new Chart("Refused logins per second", "refused_logins_per_s", count),
+    new Chart("Statements per second", (figures) => figures.queries_per_s, count),
+    new Chart("Latency, p99", (figures) => figures.p99_us, latency),
+    new Chart("Clients", (figures) => figures.clients, count),
+    new Chart("Errors per second", (figures) => figures.errors_per_s, count),
+    new Chart("Waiting for a connection", (figures) => figures.waiting, count),
+    new Chart("Refused logins per second", (figures) => figures.refused_logins_per_s, count),
   ];
-  /** @type {WriterChange[]} */
-  let changes = [];
+  const recent = element(
+    "div",
+    { class: "columns" },
+    charts.map((chart) => chart.root),
+  );
+  const day = lastDay(context);
+  const showsDay = () => Number(span.value) === DAY_MS;
+  const graphs = element("div", { class: "graphs" }, recent);
+  /** @type {Decision[]} */
+  let decisions = [];
+  /** @type {WriteStop[]} */
+  let stops = [];
   const drawCharts = () => {
+    if (showsDay()) return day.draw(stops);
     const { points, time_ms } = context.overview().traffic;
     // A node that has just started has too few points to fill five minutes.
     if (!isSpanChosen && time_ms - (points[0]?.time_ms ?? time_ms) > 120_000) span.value = "300000";
     for (const chart of charts)
-      chart.show(points, changes, points.at(-1)?.time_ms ?? time_ms, Number(span.value));
+      chart.show(points, stops, points.at(-1)?.time_ms ?? time_ms, Number(span.value));
   };
   span.addEventListener("change", () => {
     isSpanChosen = true;
+    arrange(graphs, showsDay() ? day.content : [recent]);
     drawCharts();
+    context.refresh();
   });
+  const listStops = stopList();
   const nodes = new Table({
     title: "Nodes",
     columns: NODE_COLUMNS,
@@ -159,15 +194,19 @@ export function overviewPage(context) {
     drawCharts();
     nodes.show(nodeRows(overview));
     writers.show(closedFirst(overview.failover.domains));
-    fill(notices, oldSampleNotice(overview), recentChanges(changes, overview.traffic.time_ms));
+    fill(notices, oldSampleNotice(overview), listStops(stops, decisions, overview.traffic.time_ms));
     fill(tileBox, tiles(overview, pools));
   };
   const readDecisions = whenChanged(() => get("failover/decisions", { limit: DECISION_LIMIT }));
-  const readChanges = async () => {
+  const readStops = async () => {
     const { domains } = context.overview().failover;
-    if (domains.length === 0) return;
     const version = domains.reduce((sum, domain) => sum + domain.role_version, 0);
-    changes = writerChanges((await readDecisions(version)).decisions);
+    const [history, alerts] = await Promise.all([
+      domains.length > 0 ? readDecisions(version) : { decisions: [] },
+      context.view("write-stops"),
+    ]);
+    decisions = history.decisions;
+    stops = writeStops(decisions, alerts.rows);
     draw();
   };
   const readPools = async () => {
@@ -182,15 +221,11 @@ export function overviewPage(context) {
       servers.panel(),
       element("div", { class: "columns" }, writers.panel(), nodes.panel()),
       element("div", { class: "toolbar" }, quiet("Traffic of all nodes"), span),
-      element(
-        "div",
-        { class: "columns" },
-        charts.map((chart) => chart.root),
-      ),
+      graphs,
     ],
     draw,
     async refresh() {
-      await Promise.all([readChanges(), readPools()]);
+      await Promise.all([readStops(), readPools(), showsDay() && day.refresh().then(drawCharts)]);
     },
   };
 }

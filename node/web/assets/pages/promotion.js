@@ -3,9 +3,9 @@
 /** @import { Action, Content, Context, Decision, Domain, ServerProblem, Tone } from "../types.d.ts" */
 import { integer, openDialog } from "../action.js";
 import { prepare, query } from "../api.js";
-import { ofAborting, ofSwitchingOver } from "../consequences.js";
+import { ofAborting, ofSwitchingOver, risky } from "../consequences.js";
 import { badge, button, code, element, failure, fill, notice, panel, quiet } from "../dom.js";
-import { dateAndTime, duration, hostgroup } from "../format.js";
+import { dateAndTime, duration, hostgroup, sentence } from "../format.js";
 import { Table } from "../table.js";
 import { meaning } from "../terms.js";
 
@@ -126,7 +126,13 @@ function switchover(domain, server) {
   return {
     title: `Switchover of ${nameOf(domain)} to ${server}`,
     target: server,
-    consequences: async () => ofSwitchingOver(domain, server),
+    async consequences({ option }) {
+      const dryRun = `${option ? accepting : sql} DRY RUN`;
+      const [plan] = await query({ sql: dryRun, parameters: [server] });
+      // Of the summary, only the warnings at its end are worth showing.
+      const warnings = (plan?.explanation ?? "").split(". Warning: ").slice(1);
+      return [...warnings.map(sentence).map(risky), ...ofSwitchingOver(domain, server)];
+    },
     explanation: "Promotes this replica in the database. No acknowledged write is lost.",
     verb: "Switchover",
     hasSteps: true,
@@ -136,12 +142,6 @@ function switchover(domain, server) {
       sql: `${option ? accepting : sql}${note && " REASON ?"}`,
       parameters: [server, note].filter(Boolean),
     }),
-    // Only a refusal and the warnings at the end of the summary are worth showing.
-    preview: async () => {
-      const [plan] = await query({ sql: `${accepting} DRY RUN`, parameters: [server] });
-      const warnings = (plan?.explanation ?? "").split(". Warning: ").slice(1);
-      return warnings.map((warning) => notice("warn", warning));
-    },
   };
 }
 

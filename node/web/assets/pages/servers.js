@@ -1,6 +1,6 @@
 // Hostgroups and their servers: the reason for each status, limits, queues and lag.
 
-/** @import { Action, Context, Page, Pool, Problem, SqlRow, Views } from "../types.d.ts" */
+/** @import { Action, Content, Context, Page, Pool, Problem, SqlRow, Views } from "../types.d.ts" */
 /** @import { Group } from "../rows.js" */
 import { integer } from "../action.js";
 import { currentServers, execute, get, query } from "../api.js";
@@ -268,7 +268,11 @@ export function serversPage(context) {
     search: ({ first }) =>
       `${hostgroup(first.protocol, first.hostgroup)} ${first.server} ${first.role} ${first.status}`,
     columns: [
-      { title: "Hostgroup", cell: ({ first }) => hostgroup(first.protocol, first.hostgroup) },
+      {
+        title: "Hostgroup",
+        kind: "words",
+        cell: ({ first }) => hostgroup(first.protocol, first.hostgroup),
+      },
       {
         title: "Server",
         kind: "name",
@@ -276,8 +280,11 @@ export function serversPage(context) {
           lines([code(group.first.server), quiet(comments.get(place(group))?.comment)]),
       },
       { title: "Role", cell: role },
-      { title: "Status", cell: (group) => statuses(group, problems()) },
-      { title: "Why", kind: "text", cell: why },
+      {
+        title: "Status, and why",
+        kind: "text",
+        cell: (group) => [statuses(group, problems()), why(group)],
+      },
       {
         ...figure("Lag", ({ rows }) => lagMs(rows)),
         cell: ({ first, rows }) =>
@@ -301,8 +308,8 @@ export function serversPage(context) {
     ],
     buttons: ({ first }) => {
       const isOffline = first.status.startsWith("OFFLINE");
-      const change = () =>
-        context.propose(setStatus(context, first, isOffline ? "ONLINE" : "OFFLINE_SOFT"));
+      const change = (/** @type {Content} */ row) =>
+        context.propose(setStatus(context, first, isOffline ? "ONLINE" : "OFFLINE_SOFT"), row);
       return { [isOffline ? "Enable" : "Drain"]: context.isAdmin && change };
     },
   });

@@ -48,22 +48,42 @@ function whyWaiting(session, pools, classes) {
  * @param {Session} session
  * @returns {Action}
  */
-function kill({ id, user, client, command, server, time_ms, transaction_ms, pins }) {
-  const texts = [
-    `Disconnects one client: ${user ?? "unknown"} from ${client}.`,
-    command !== "Sleep" && `Its statement, ${duration(time_ms)} old, is cancelled.`,
+function kill(session) {
+  const { id, command, server, time_ms, transaction_ms, pins } = session;
+  const client = `${session.user ?? "unknown"} from ${source(session)}`;
+  const isBusy = command !== "Sleep";
+  const transaction =
     transaction_ms !== null &&
-      `Its transaction on ${server ?? "the server"}, open for ${duration(transaction_ms)}, is rolled back.`,
+    `Its transaction on ${server ?? "the server"}, open for ${duration(transaction_ms)},`;
+  const ofDisconnecting = [
+    `Disconnects one client: ${client}.`,
+    isBusy && `Its statement, ${duration(time_ms)} old, is cancelled.`,
+    transaction && `${transaction} is rolled back.`,
     pins.length > 0 && `It loses its state: ${pins.map(({ reason }) => reason).join(", ")}.`,
+  ];
+  const afterCancel =
+    session.protocol === "pgsql"
+      ? "fails, and the client must roll it back."
+      : "stays open and keeps its locks.";
+  const ofCancelling = [
+    `Cancels the statement of one client: ${client}. The client gets an error, and stays connected.`,
+    transaction && `${transaction} ${afterCancel}`,
   ];
   return {
     title: `Kill session ${id}`,
     target: String(id),
-    consequences: async () => [harmless(texts.filter(Boolean).join(" "))],
+    consequences: async ({ option }) => [
+      harmless((option ? ofCancelling : ofDisconnecting).filter(Boolean).join(" ")),
+    ],
     explanation: "Whatever the session has not committed by then is lost.",
     verb: "Kill",
     isDangerous: true,
-    ...(command !== "Sleep" && { option: "Cancel only the running statement" }),
+    ...(isBusy && { option: "Cancel only the running statement" }),
+    withOption: {
+      title: `Cancel the statement of session ${id}`,
+      explanation: "It ends whichever statement the session runs by then.",
+      verb: "Kill query",
+    },
     statement: ({ option }) => ({ sql: `KILL ${option ? "QUERY" : "CONNECTION"} ${integer(id)}` }),
   };
 }
@@ -98,7 +118,7 @@ export function sessionsPage(context) {
         title: "Session",
         cell: (row) => lines([row.id, quiet(`${PROTOCOL_NAMES[row.protocol]} · ${row.node}`)]),
       },
-      { title: "User", cell: (row) => lines([row.user, quiet(source(row))]) },
+      { title: "User", kind: "name", cell: (row) => lines([row.user, quiet(source(row))]) },
       { title: "State", cell: state },
       figure("For", (row) => row.time_ms, duration),
       {
@@ -106,9 +126,9 @@ export function sessionsPage(context) {
         kind: "text",
         cell: (row) => lines([row.statement && code(row.statement), ...row.why]),
       },
-      { title: "Server", cell: (row) => row.server && code(row.server) },
+      { title: "Server", kind: "name", cell: (row) => row.server && lines([code(row.server)]) },
     ],
-    buttons: (row) => ({ Kill: context.isAdmin && (() => context.propose(kill(row))) }),
+    buttons: (row) => ({ Kill: context.isAdmin && ((copy) => context.propose(kill(row), copy)) }),
   });
   /** @type {Table<Group<Views["pins"]>>} */
   const pins = new Table({

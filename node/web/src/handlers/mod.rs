@@ -87,11 +87,12 @@ async fn answer(
         Target::LogOut => caller().map(|_| session::log_out(port, &headers)),
         Target::Overview => overview(port, caller()?, &fields).await,
         Target::View => {
-            caller()?;
+            let is_admin = caller()?.is_admin;
             let [(_, name)] = &fields[..] else {
                 return Err(ApiError::invalid("this call takes no parameters"));
             };
-            let rows = port.views.get(&port.web.statistics, name, &headers).await?;
+            let statistics = &port.web.statistics;
+            let rows = port.views.get(statistics, name, is_admin, &headers).await?;
             Ok(rows.reply(&headers))
         }
         Target::Rpc(name) => {

@@ -1,5 +1,6 @@
 //! `/stats/{view}`: rows of all members in one list. No SQL is involved.
 
+mod digests;
 pub(crate) mod own;
 mod roles;
 
@@ -8,11 +9,13 @@ use std::time::Duration;
 
 use axum::http::HeaderMap;
 use quorumsql_stats::Statistics;
-use quorumsql_stats::views::View;
+use quorumsql_stats::masking::MaskedColumn;
+use quorumsql_stats::views::{Row, View};
 use quorumsql_store::command::now_ms;
-use serde_json::json;
+use serde_json::{Value, json};
 use tonic::Code;
 
+use self::Source::{Day, Members};
 use crate::cache::Cache;
 use crate::error::ApiError;
 use crate::reply::{JSON, SharedBody, text_of};
@@ -22,27 +25,43 @@ const SHORT: Duration = Duration::from_millis(1500);
 /// The cache time of long lists, and of lists that the workers must copy between two statements.
 const LONG: Duration = Duration::from_secs(5);
 
-/// Each view's name in the path, the view, and the cache time.
-pub(crate) const VIEWS: [(&str, View, Duration); 14] = [
-    ("servers", View::Servers, SHORT),
-    ("errors", View::Errors, LONG),
-    ("statements", View::Statements, LONG),
-    ("sessions", View::Sessions, LONG),
-    ("pins", View::Pins, LONG),
-    ("rules", View::Rules, SHORT),
-    ("classes", View::Classes, SHORT),
-    ("limits", View::Limits, SHORT),
-    ("tenants", View::Tenants, SHORT),
-    ("breakers", View::Breakers, SHORT),
-    ("breaker-events", View::BreakerEvents, LONG),
-    ("mcp-calls", View::McpCalls, LONG),
-    ("mcp-users", View::McpUsers, LONG),
-    ("sources", View::Sources, LONG),
+/// Where the rows of a view come from.
+#[derive(Clone, Copy)]
+pub(crate) enum Source {
+    /// Each member has rows of its own.
+    Members(View),
+    /// The history of all members, summed.
+    Day,
+}
+
+/// Each view's name in the path, its source, and the cache time.
+pub(crate) const VIEWS: [(&str, Source, Duration); 17] = [
+    ("servers", Members(View::Servers), SHORT),
+    ("errors", Members(View::Errors), LONG),
+    ("statements", Members(View::Statements), LONG),
+    ("sessions", Members(View::Sessions), LONG),
+    ("pins", Members(View::Pins), LONG),
+    ("rules", Members(View::Rules), SHORT),
+    ("classes", Members(View::Classes), SHORT),
+    ("limits", Members(View::Limits), SHORT),
+    ("tenants", Members(View::Tenants), SHORT),
+    ("breakers", Members(View::Breakers), SHORT),
+    ("breaker-events", Members(View::BreakerEvents), LONG),
+    ("mcp-calls", Members(View::McpCalls), LONG),
+    ("mcp-users", Members(View::McpUsers), LONG),
+    ("sources", Members(View::Sources), LONG),
+    ("write-stops", Members(View::WriteStops), LONG),
+    ("day", Day, LONG),
+    ("day-statements", Members(View::DayStatements), LONG),
 ];
 
 /// The last answer of each view.
 #[derive(Default)]
-pub(crate) struct Views([Cache<SharedBody>; VIEWS.len()]);
+pub(crate) struct Views {
+    whole: [Cache<SharedBody>; VIEWS.len()],
+    /// For stats accounts, of the views that have a masked column.
+    masked: [Cache<SharedBody>; VIEWS.len()],
+}
 
 impl Views {
     /// The rows of the view `name`. With `Cache-Control: no-cache` among `headers`, the rows are
@@ -51,16 +70,27 @@ impl Views {
         &self,
         statistics: &Arc<Statistics>,
         name: &str,
+        is_admin: bool,
         headers: &HeaderMap,
     ) -> Result<Arc<SharedBody>, ApiError> {
-        let found = VIEWS.into_iter().zip(&self.0).find(|(of, _)| of.0 == name);
-        let ((_, view, max_age), cache) = found.ok_or_else(|| {
+        let found = VIEWS.iter().position(|(known, ..)| *known == name);
+        let at = found.ok_or_else(|| {
             let names = VIEWS.map(|(name, ..)| name).join(", ");
             ApiError::new(Code::NotFound, format!("the views are {names}"))
         })?;
+        let (_, source, max_age) = VIEWS[at];
+        let masked = match source {
+            Members(view) if !is_admin => view.masked_column(),
+            Members(_) | Day => None,
+        };
+        let cache = match masked {
+            Some(_) => &self.masked[at],
+            None => &self.whole[at],
+        };
         let statistics = statistics.clone();
         let make = async move {
-            let body = quorumsql_tasks::spawn_blocking(move || collect(&statistics, view));
+            let body =
+                quorumsql_tasks::spawn_blocking(move || collect(&statistics, source, masked));
             body.await.map_err(ApiError::internal)
         };
         let max_age = if refuses_cache(headers) {
@@ -79,18 +109,36 @@ fn refuses_cache(headers: &HeaderMap) -> bool {
     directives.any(|directive| directive.trim().eq_ignore_ascii_case("no-cache"))
 }
 
-fn collect(statistics: &Statistics, view: View) -> SharedBody {
+fn collect(statistics: &Statistics, source: Source, masked: Option<MaskedColumn>) -> SharedBody {
     let time_ms = now_ms();
-    let mut rows = Vec::new();
     let mut warnings = Vec::new();
-    for (member, list) in statistics.view(view, &mut warnings) {
-        rows.extend(list.into_iter().map(|mut row| {
-            row.insert("node".into(), member.name.as_str().into());
-            row
-        }));
-    }
+    let rows = match source {
+        Members(view) => json!(of_members(statistics, view, masked, &mut warnings)),
+        Day => json!(statistics.day(&mut warnings)),
+    };
     let answer = json!({ "time_ms": time_ms, "rows": rows, "warnings": warnings });
     let body = SharedBody::new(JSON, format!("{answer}\n"));
     body.gzipped();
     body
+}
+
+fn of_members(
+    statistics: &Statistics,
+    view: View,
+    masked: Option<MaskedColumn>,
+    warnings: &mut Vec<String>,
+) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for (member, list) in statistics.view(view, warnings) {
+        for mut row in list {
+            if let Some(column) = masked
+                && let Some(Value::String(text)) = row.get_mut(column.name)
+            {
+                *text = (column.mask)(text);
+            }
+            row.insert("node".into(), member.name.as_str().into());
+            rows.push(row);
+        }
+    }
+    rows
 }

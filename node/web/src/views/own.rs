@@ -1,4 +1,5 @@
-//! This node's rows of each view. The rows hold only data that a stats account may read.
+//! This node's rows of each view. Only a view's [masked column](View::masked_column) may hold
+//! clients' values.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -20,7 +21,7 @@ use rusqlite::types::Value as SqlValue;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
-use super::roles;
+use super::{digests, roles};
 use crate::traffic::NodeSample;
 
 /// The most rows of a ranked list, for each node and protocol.
@@ -76,6 +77,14 @@ impl Source<'_> {
             View::McpCalls => self.table("stats_mcp_audit", "ts", TOP),
             View::McpUsers => self.table("stats_mcp_users", "calls", MAX_ROWS),
             View::Sources => self.table("stats_rag_sources", "docs", MAX_ROWS),
+            View::WriteStops => {
+                let stops = self.statistics.write_stops();
+                Ok(stops.iter().map(|stop| object(json!(stop))).collect())
+            }
+            View::DayStatements => of_both(|protocol| {
+                digests::of_last_day(self.statistics, protocol, TOP)
+                    .map_err(|error| error.to_string())
+            }),
         }
     }
 

@@ -1,0 +1,42 @@
+//! The statements of the last day, from the digests that this node has saved in `stats.db`.
+
+use quorumsql_config::Protocol;
+use quorumsql_stats::Statistics;
+use quorumsql_stats::spelling::spell;
+use quorumsql_stats::views::Row;
+use rusqlite::{Connection, OpenFlags};
+
+/// Digests count for the hour in which they were saved.
+const QUERY: &str = "SELECT digest, max(text), sum(calls), sum(time) AS total, \
+    json_group_array(json_array(hour * 3600000, time)) \
+    FROM (SELECT digest, dump_time / 3600 AS hour, max(digest_text) AS text, \
+        sum(count_star) AS calls, sum(sum_time) AS time \
+        FROM history_{mysql|pgsql}_query_digest WHERE dump_time > unixepoch() - 86400 \
+        GROUP BY digest, hour) \
+    GROUP BY digest ORDER BY total DESC";
+
+/// The `limit` statements with the most time. `hours` has pairs of an hour's start, in Unix
+/// milliseconds, and the statement's time in that hour.
+pub(super) fn of_last_day(
+    statistics: &Statistics,
+    protocol: Protocol,
+    limit: usize,
+) -> rusqlite::Result<Vec<Row>> {
+    let path = statistics.history.created()?;
+    let file = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+    let mut statement = file.prepare(&spell(QUERY, protocol))?;
+    let rows = statement.query_map([], |row| {
+        let hours: String = row.get(4)?;
+        Ok(Row::from_iter([
+            ("digest".into(), row.get::<_, String>(0)?.into()),
+            ("digest_text".into(), row.get::<_, String>(1)?.into()),
+            ("count_star".into(), row.get::<_, i64>(2)?.into()),
+            ("sum_time".into(), row.get::<_, i64>(3)?.into()),
+            (
+                "hours".into(),
+                serde_json::from_str(&hours).unwrap_or_default(),
+            ),
+        ]))
+    })?;
+    rows.take(limit).collect()
+}
