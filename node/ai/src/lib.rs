@@ -40,7 +40,7 @@ mod supervisor;
 mod targets;
 pub mod worker;
 
-use quorumsql_ai_mcp::{curated, oauth, rules};
+use quorumsql_ai_mcp::{load, oauth, rules};
 use quorumsql_dataplane::DataPlane;
 use quorumsql_proto::ai;
 use quorumsql_runtime::RowValidator;
@@ -104,7 +104,7 @@ pub fn check_rules(tables: &[TableRows]) -> Result<(), String> {
 fn check_access(tables: &[TableRows]) -> Result<(), String> {
     oauth::check_claims(&mcp::users(tables)?)?;
     let targets = mcp::targets(tables)?.into_iter().map(|one| one.public);
-    curated::check(&mcp::tools(tables)?, &targets.collect::<Vec<_>>())
+    load::check_tools(&mcp::tools(tables)?, &targets.collect::<Vec<_>>())
 }
 
 /// Converts the committed rows into the worker's configuration.
@@ -144,7 +144,7 @@ pub fn load_warnings(
         warnings.extend(mcp.targets.iter().filter_map(of_target));
     }
     if is_loaded(MCP_PROFILES) || is_loaded("MCP USERS") {
-        warnings.extend(curated::warnings(&mcp.users, &mcp.tools));
+        warnings.extend(load::warnings(&mcp.users, &mcp.tools));
     }
     if is_loaded("RAG") {
         warnings.extend(rag::warnings(mcp));

@@ -15,9 +15,9 @@ use serde_json::{Map, Value};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::admission::{Bucket, Capacity};
+use crate::admission::Bucket;
 use crate::scope::Scope;
-use crate::server::Server;
+use crate::services::Services;
 use crate::tool::Tool;
 
 /// The most records that wait for the node. While the queue is full, no call runs.
@@ -77,6 +77,13 @@ impl Reservation<'_> {
     }
 }
 
+/// The server's state at the time of a report.
+pub(crate) struct Gauges {
+    pub(crate) connections: u32,
+    /// Why the last fetch of the OAuth issuer's keys has failed; empty if it has not.
+    pub(crate) issuer_error: String,
+}
+
 impl Audit {
     pub(crate) fn new() -> (Self, mpsc::Receiver<ai::Record>) {
         let (records, receiver) = mpsc::channel(QUEUE);
@@ -131,9 +138,14 @@ impl Audit {
         self.counted.clone()
     }
 
-    /// Sends reports, one at a time, for as long as the worker runs.
-    pub(crate) async fn report(&self, server: &Server, mut queue: mpsc::Receiver<ai::Record>) {
-        let services = &server.services;
+    /// Sends reports, one at a time, for as long as the worker runs. `gauges` is read for each
+    /// report.
+    pub(crate) async fn report(
+        &self,
+        services: &Services,
+        gauges: impl Fn() -> Gauges,
+        mut queue: mpsc::Receiver<ai::Record>,
+    ) {
         let mut node = services.node.clone();
         let mut reported = Vec::new();
         let mut first = None;
@@ -151,7 +163,7 @@ impl Audit {
                 .cloned()
                 .collect();
             reported = checks;
-            let report = self.assemble(server, records, targets);
+            let report = self.assemble(gauges(), records, targets);
             while let Err(error) = node.report(report.clone()).await {
                 tracing::warn!("the node takes no report of MCP calls: {}", error.message());
                 sleep(NODE_WAIT).await;
@@ -183,7 +195,7 @@ impl Audit {
 
     fn assemble(
         &self,
-        server: &Server,
+        gauges: Gauges,
         records: Vec<ai::Record>,
         targets: Vec<ai::TargetCheck>,
     ) -> ai::ReportRequest {
@@ -198,9 +210,9 @@ impl Audit {
             records,
             requests: counts.requests.into_iter().map(count).collect(),
             targets,
-            connections: server.admission.used(&Capacity::Connections) as u32,
+            connections: gauges.connections,
             dropped_records: counts.dropped,
-            issuer_error: server.oauth().map(|it| it.error()).unwrap_or_default(),
+            issuer_error: gauges.issuer_error,
         }
     }
 }

@@ -6,11 +6,11 @@
 //! # The life of a call
 //!
 //! 1. **Configure.** The node reads the tables `mcp_*` and the tokens (`node/runtime/src/mcp`),
-//!    opens port 6071, starts the worker with that socket, and streams it a [`Config`]
-//!    (`node/ai/src/supervisor.rs`).
+//!    opens port 6071, starts the worker with that socket, and streams it the rows
+//!    (`node/ai/src/supervisor.rs`). [`load`] makes a [`Config`] of the rows.
 //! 2. **Admit.** `http` checks TLS, the token (the node's own, or one of [`oauth`]) and the caps on
 //!    requests. The library `rmcp` decodes the protocol and calls `handler`, which shows only the
-//!    built-in and [`curated`] tools of the caller's scopes. `pipeline` checks the arguments, the
+//!    built-in and `curated` tools of the caller's scopes. `pipeline` checks the arguments, the
 //!    target, the [`rules`] and the limits.
 //! 3. **Read.** One of the `tools` runs. Tools on databases connect through the data plane with
 //!    `quorumsql_ai_sql`. Tools on statistics and configuration ask the node instead
@@ -24,13 +24,15 @@
 
 mod admission;
 mod audit;
+mod auth_error;
 mod call;
 mod catalog;
 mod config;
-pub mod curated;
+mod curated;
 mod handler;
 mod http;
 mod instructions;
+pub mod load;
 pub mod oauth;
 mod output;
 mod pipeline;

@@ -9,8 +9,8 @@ use quorumsql_proto::ai::node_client::NodeClient;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-use crate::admission::Admission;
-use crate::audit::Audit;
+use crate::admission::{Admission, Capacity};
+use crate::audit::{Audit, Gauges};
 use crate::catalog::Catalog;
 use crate::config::Config;
 use crate::oauth::{Oauth, Urls};
@@ -53,7 +53,13 @@ impl Server {
         });
         server.follow_issuer(&config);
         let reporting = server.clone();
-        quorumsql_tasks::spawn(async move { reporting.audit.report(&reporting, records).await });
+        quorumsql_tasks::spawn(async move {
+            let gauges = || reporting.gauges();
+            reporting
+                .audit
+                .report(&reporting.services, gauges, records)
+                .await;
+        });
         server
     }
 
@@ -67,6 +73,13 @@ impl Server {
     /// The OAuth issuer, if one is configured.
     pub(crate) fn oauth(&self) -> Option<Arc<Oauth>> {
         self.oauth.lock().clone()
+    }
+
+    fn gauges(&self) -> Gauges {
+        Gauges {
+            connections: self.admission.used(&Capacity::Connections) as u32,
+            issuer_error: self.oauth().map(|oauth| oauth.error()).unwrap_or_default(),
+        }
     }
 
     fn follow_issuer(&self, config: &Config) {

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use quorumsql_ai_mcp::{Config, Server, accept};
+use quorumsql_ai_mcp::{Config, Server, accept, load};
 use quorumsql_ai_retrieval::Retrieval;
 use quorumsql_ai_retrieval::config::RagConfig;
 use quorumsql_ai_sql::account::Accounts;
@@ -40,7 +40,7 @@ async fn serve(
         .message()
         .await?
         .context("the node sent no configuration")?;
-    let mut config = Arc::new(Config::new(first));
+    let mut config = Arc::new(load::config(first));
     let accounts = Arc::new(Accounts::default());
     accounts.update(&config.targets);
     let retrieval = Arc::new(Retrieval::start(
@@ -68,7 +68,7 @@ async fn serve(
         let Ok(Some(update)) = updates.message().await else {
             return Ok(());
         };
-        config = Arc::new(Config::new(update));
+        config = Arc::new(load::config(update));
         accounts.update(&config.targets);
         mcp.update(config.clone());
         retrieval.update(rag_config(&config));

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use quorumsql_ai_sql::dialect::dialect;
 use quorumsql_ai_sql::read_only::check_read_only;
-use quorumsql_ai_tool::{Arguments, Parameter, ToolError, plain_name};
+use quorumsql_ai_tool::{Arguments, Parameter, ToolError};
 use quorumsql_proto::ai;
 use quorumsql_wire::sql::{Dialect, LexemeKind, lexemes};
 use serde_json::{Map, Value};
@@ -22,7 +22,6 @@ use self::parameter::Declared;
 pub(crate) use self::parameter::MAX_ITEMS;
 pub(crate) use self::types::ParameterTypes;
 use crate::oauth::claims::Claims;
-use crate::registry;
 use crate::scope::Scope;
 use crate::user::User;
 
@@ -32,38 +31,6 @@ const MAX_NAME_BYTES: usize = 64;
 const MAX_DESCRIPTION_BYTES: usize = 1 << 10;
 const MAX_STATEMENT_BYTES: usize = 16 << 10;
 const MAX_PARAMETERS_BYTES: usize = 8 << 10;
-
-/// Checks the active rows of `mcp_tools` for a LOAD. The error names the first row that is wrong.
-pub fn check(tools: &[ai::CuratedTool], targets: &[ai::Target]) -> Result<(), String> {
-    tools.iter().try_for_each(|row| {
-        CuratedTool::parse(row.clone())
-            .and_then(|tool| tool.check_statement(targets))
-            .map_err(|why| format!("mcp_tools ({}): {why}", row.name))
-    })
-}
-
-/// Warns of each user who has a tool that binds a claim, and can read its target without that tool.
-pub fn warnings(users: &[ai::User], tools: &[ai::CuratedTool]) -> Vec<String> {
-    let parsed = tools.iter().cloned().flat_map(CuratedTool::parse);
-    let personal: Vec<_> = parsed.filter(CuratedTool::binds_claim).collect();
-    let warning = |user: User| {
-        let curated = personal.iter().find(|tool| tool.is_offered_to(&user))?;
-        let free = registry::tools().find(|tool| {
-            matches!(tool.scope, Scope::QuerySql | Scope::Rag)
-                && user.has_tool(tool.name, tool.scope)
-        })?;
-        Some(format!(
-            "mcp_users ({}): the tool {} limits rows by a claim, but the scope {} reads the target \
-             {} without that limit",
-            user.name(),
-            curated.row.name,
-            free.scope.name(),
-            curated.row.target_id
-        ))
-    };
-    let users = users.iter().cloned().map(User::new);
-    users.filter_map(warning).collect()
-}
 
 /// A row of `mcp_tools` with its parsed parameters.
 #[derive(Debug)]
@@ -75,12 +42,9 @@ pub(crate) struct CuratedTool {
 }
 
 impl CuratedTool {
-    /// Checks all that does not depend on the target.
+    /// Checks all that depends neither on the target nor on the built-in tools.
     pub(crate) fn parse(row: ai::CuratedTool) -> Result<Self, String> {
         check_name(&row.name).map_err(|why| format!("name {why}"))?;
-        if registry::tools().any(|tool| plain_name(tool.name) == row.name) {
-            return Err("name is that of a built-in tool".into());
-        }
         for (column, text, max_bytes) in [
             ("description", &row.description, MAX_DESCRIPTION_BYTES),
             ("statement", &row.statement, MAX_STATEMENT_BYTES),
@@ -133,13 +97,13 @@ impl CuratedTool {
         ]))
     }
 
-    fn binds_claim(&self) -> bool {
+    pub(crate) fn binds_claim(&self) -> bool {
         self.visible_parameters().len() < self.parameters.len()
     }
 
     /// Checks that the statement only reads, and that it uses every parameter. An unused claim
     /// would limit no rows.
-    fn check_statement(&self, targets: &[ai::Target]) -> Result<(), String> {
+    pub(crate) fn check_statement(&self, targets: &[ai::Target]) -> Result<(), String> {
         let id = &self.row.target_id;
         let target = targets.iter().find(|target| target.id == *id);
         let target =

@@ -27,11 +27,12 @@ use self::listener::Client;
 use self::message::Message;
 use self::refusal::Refusal;
 use crate::admission::{Capacity, Demand, Permit};
+use crate::auth_error::AuthError;
 use crate::config::Config;
 use crate::handler::Handler;
 use crate::request::Request;
 use crate::server::Server;
-use crate::token::{self, AuthError, Caller};
+use crate::token::{self, Caller};
 
 /// How long a client may take to send a body.
 const BODY_TIME: Duration = Duration::from_secs(10);

@@ -6,8 +6,8 @@ use rmcp::model::ProtocolVersion;
 use serde_json::{Value, json};
 
 use super::{Response, empty};
+use crate::auth_error::AuthError;
 use crate::oauth::Urls;
-use crate::token::AuthError;
 
 const PARSE_ERROR: i32 = -32700;
 const INVALID_REQUEST: i32 = -32600;

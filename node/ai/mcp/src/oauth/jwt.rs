@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use super::claims::Claims;
 use super::signature;
-use crate::token::AuthError;
+use crate::auth_error::AuthError;
 
 /// How far the issuer's clock may be ahead of the node's, in seconds.
 const CLOCK_SKEW: u64 = 60;

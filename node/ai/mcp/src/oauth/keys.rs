@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::discovery::{fetch_keys, find_key_set};
 use super::jwt::Key;
 use super::urls::Urls;
-use crate::token::AuthError;
+use crate::auth_error::AuthError;
 
 /// The time between two scheduled fetches.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);

@@ -20,7 +20,7 @@ use self::claims::Claims;
 use self::jwt::Token;
 use self::keys::Keys;
 pub(crate) use self::urls::{METADATA_PATH, Urls};
-use crate::token::AuthError;
+use crate::auth_error::AuthError;
 
 /// Checks the column `claims` of `mcp_users`. The error names the first user whose value is wrong.
 pub fn check_claims(users: &[ai::User]) -> Result<(), String> {
