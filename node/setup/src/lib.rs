@@ -11,44 +11,9 @@
 //! node's router, and `traffic` reads each member's counters. Only `monitor_account` changes a server.
 #![forbid(unsafe_code)]
 
-mod adoption;
-mod answer;
-mod bypass;
-mod capacity;
-mod databases;
-mod empty;
-mod endpoints;
-mod findings;
-mod following;
-mod group;
-mod handover;
-mod logins;
-mod long_reads;
-mod managers;
-#[cfg(test)]
-mod manual;
-mod monitor_account;
+mod checks;
+mod facts;
 mod plan;
-mod promotion;
-mod replication;
-mod request;
-mod route;
-mod routing;
-mod scripts;
-mod service;
-mod split;
-mod state;
-mod statements;
-mod storage;
-mod stored_code;
-mod survey;
-mod tables;
-mod tls;
-mod traffic;
-mod trial;
-mod versions;
-mod visit;
-mod weak_commits;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -65,17 +30,23 @@ use quorumsql_tasks::BoxFuture;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 
-use self::findings::{Check, Finding, Findings, Severity};
-use self::group::{Account, Group, Kind, Origin};
-pub use self::handover::Handover;
-use self::monitor_account::{Creation, Failure};
-use self::replication::Layout;
-pub use self::request::SetupError;
-use self::request::Wish;
-use self::stored_code::Target;
-use self::survey::{Survey, Surveyor};
-use self::tables::Tables;
-pub use self::trial::Trial;
+use self::checks::findings::{Check, Finding, Findings, Severity};
+use self::checks::replication::Layout;
+use self::checks::{
+    capacity, logins, long_reads, promotion, replication, routing, split, storage, tls, versions,
+    weak_commits,
+};
+use self::facts::group::{Account, Group, Kind, Origin};
+use self::facts::stored_code::Target;
+use self::facts::survey::{Survey, Surveyor};
+use self::facts::tables::Tables;
+use self::facts::{group, managers, stored_code, tables, traffic};
+pub use self::plan::handover::Handover;
+use self::plan::monitor_account::{Creation, Failure};
+pub use self::plan::request::SetupError;
+use self::plan::request::Wish;
+pub use self::plan::trial::Trial;
+use self::plan::{adoption, empty, endpoints, planner, scripts, service};
 
 /// The most calls that a node works on at once.
 const MAX_CALLS: usize = 4;
@@ -257,7 +228,7 @@ impl Checker {
                 monitor_account,
                 ..SetupResponse::default()
             };
-            let mut planned = plan::plan(tables, &wish, &survey, &layout, &mut findings);
+            let mut planned = planner::plan(tables, &wish, &survey, &layout, &mut findings);
             let hosts = planned
                 .as_mut()
                 .filter(|_| wish.managed)
@@ -304,7 +275,7 @@ impl Checker {
                     handover: handover.filter(|_| is_awaited),
                     reported_conflicts: tables.conflicts_as_warnings(),
                     trial: trial.filter(|_| split::moves_reads(tables, &wish.user, &layout)),
-                    document: plan::difference(&in_force, planned),
+                    document: planner::difference(&in_force, planned),
                 }
             });
             response.blocked = plan.is_none() || findings.has_errors() && !request.force;

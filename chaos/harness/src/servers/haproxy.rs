@@ -36,7 +36,7 @@ impl HaProxy {
     pub fn before_nodes(hosts: &[String], port: u16) -> Self {
         let server = |host| format!("{host}:{port} check port 6070");
         Self::start_with(
-            include_str!("../../../../node/setup/src/haproxy.cfg"),
+            include_str!("../../../../node/setup/src/plan/haproxy.cfg"),
             &Vec::from_iter(hosts.iter().map(server)),
         )
     }

@@ -1,0 +1,89 @@
+//! Finds a server that the nodes reach without TLS, among servers that they reach with TLS.
+
+use quorumsql_wire::sql::quote;
+
+use crate::checks::findings::{Check, Finding, Findings, list};
+use crate::facts::group::{Group, Server};
+use crate::facts::tables::prefix;
+
+/// `has_tls` tells, for a server's index, whether the checks' connections were encrypted. For a
+/// server that does not answer, its row decides.
+pub(crate) fn check(
+    group: &Group,
+    has_tls: impl Fn(usize) -> Option<bool>,
+    findings: &mut Findings,
+) {
+    let mut encrypted = Vec::new();
+    let mut plain = Vec::new();
+    for (index, server) in group.servers.iter().enumerate() {
+        if has_tls(index).unwrap_or(server.use_ssl) {
+            encrypted.push(server.to_string());
+        } else if server.port != 0 {
+            // Port 0 stands for a Unix socket, which needs no TLS.
+            plain.push(server);
+        }
+    }
+    if encrypted.is_empty() {
+        return;
+    }
+    for server in plain {
+        let message = format!(
+            "the nodes reach it without TLS, unlike {}, so its traffic is not encrypted",
+            list(&encrypted)
+        );
+        let finding = advise(
+            Finding::warning(Check::Configuration, message),
+            group,
+            server,
+        );
+        findings.add(finding.of(group.protocol).at(server));
+    }
+}
+
+fn advise(finding: Finding, group: &Group, server: &Server) -> Finding {
+    let name = prefix(group.protocol);
+    if server.use_ssl {
+        return finding.action(format!(
+            "Turn TLS on in the server, and see {name}-ssl_p2s_mode (docs/configure/tls.md)."
+        ));
+    }
+    let statement = format!(
+        "UPDATE {name}_servers SET use_ssl = 1 WHERE hostname = {} AND port = {}",
+        quote::string(&server.host),
+        server.port
+    );
+    let change = crate::checks::findings::admin_action(name, "servers", &statement);
+    finding.action(format!("See that the server offers TLS. {change}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumsql_config::Protocol;
+
+    use super::*;
+    use crate::facts::group::Kind;
+
+    #[test]
+    fn only_a_plain_server_among_encrypted_ones_is_named() {
+        let named = |servers: &[(u16, bool, Option<bool>)]| {
+            let mut group = Group::for_test(Protocol::Mysql, Kind::Replication);
+            for &(port, use_ssl, _) in servers {
+                group.servers.push(Server {
+                    host: "db".into(),
+                    port,
+                    use_ssl,
+                    is_new: false,
+                });
+            }
+            let mut findings = Findings::default();
+            check(&group, |index| servers[index].2, &mut findings);
+            Vec::from_iter(findings.0.into_iter().map(|finding| finding.server))
+        };
+        let encrypted = (1, true, Some(true));
+        assert_eq!(named(&[encrypted, (2, false, Some(false))]), ["db:2"]);
+        assert_eq!(named(&[encrypted, (2, true, Some(false))]), ["db:2"]);
+        assert_eq!(named(&[encrypted, (2, false, None)]), ["db:2"]);
+        assert!(named(&[encrypted, (2, true, None), (0, false, Some(false))]).is_empty());
+        assert!(named(&[(1, false, Some(false)), (2, false, None)]).is_empty());
+    }
+}

@@ -1,0 +1,141 @@
+//! Reads a server's role, its kind of storage and its limit on connections.
+
+use quorumsql_config::Protocol;
+use quorumsql_runtime::RoleCheck;
+use quorumsql_servers::consistency::read_report;
+use quorumsql_servers::probe::ProbeConnection;
+use quorumsql_topology::{CheckType, ServerFacts};
+
+use crate::checks::long_reads;
+use crate::facts::answer::{Capacity, State, Traits};
+use crate::facts::group::Kind;
+use crate::facts::managers;
+use crate::facts::visit::Visitor;
+use crate::plan::trial;
+
+/// Each statement returns names and values. If the server refuses a statement, only that
+/// statement's values are missing.
+const MYSQL_VALUES: &[&str] = &[
+    "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('port', 'wsrep_on', 'wsrep_provider', \
+     'group_replication_group_name', 'max_connections', 'innodb_read_only', 'aurora_version', \
+     'partial_revokes', 'max_execution_time', 'max_statement_time', 'version')",
+    "SHOW GLOBAL STATUS WHERE Variable_name = 'Slaves_connected'",
+];
+/// Managed services reserve connections in settings of their own, such as
+/// `rds.rds_reserved_connections`.
+const PGSQL_VALUES: &[&str] = &[
+    "SELECT name, setting FROM pg_catalog.pg_settings WHERE name IN ('port', 'max_connections', \
+     'sync_replication_slots', 'server_version') \
+     UNION ALL SELECT 'reserved', sum(setting::int)::text FROM pg_catalog.pg_settings \
+     WHERE name LIKE '%reserved_connections' AND vartype = 'integer' \
+     UNION ALL SELECT 'databases', count(*)::text FROM pg_catalog.pg_database \
+     WHERE datallowconn AND NOT datistemplate",
+    "SELECT 'address', pg_catalog.host(pg_catalog.inet_server_addr()) \
+     UNION ALL SELECT 'standbys', string_agg(pg_catalog.host(client_addr), ' ') \
+     FROM (SELECT client_addr FROM pg_catalog.pg_stat_replication LIMIT 64) AS standby",
+    "SELECT name, reset_val FROM pg_catalog.pg_settings WHERE name IN ('hot_standby_feedback', \
+     'max_standby_streaming_delay', 'statement_timeout', 'transaction_timeout')",
+    "SELECT 'Slaves_connected', count(*) FROM pg_catalog.pg_stat_replication",
+    "SELECT 'aurora_version', proname FROM pg_catalog.pg_proc \
+     WHERE proname IN ('aurora_version', 'aurora_replica_status', 'aurora_db_instance_identifier') \
+     AND proowner IN (SELECT oid FROM pg_catalog.pg_roles WHERE rolsuper) \
+     UNION ALL SELECT 'aurora_version', 'rds.extensions' \
+     WHERE pg_catalog.current_setting('rds.extensions', true) LIKE '%aurora_stat_utils%'",
+];
+
+impl Visitor<'_> {
+    pub(crate) async fn state(
+        &self,
+        connection: &mut ProbeConnection,
+        is_from_monitor: bool,
+    ) -> State {
+        let protocol = self.group.protocol;
+        let statements = match protocol {
+            Protocol::Mysql => MYSQL_VALUES,
+            Protocol::Pgsql => PGSQL_VALUES,
+        };
+        let has_tls = Some(connection.has_tls());
+        let mut pairs = Vec::new();
+        for sql in statements {
+            pairs.extend(connection.query(sql).await.unwrap_or_default().rows);
+        }
+        let value = |name: &str| {
+            let pair = pairs.iter().find_map(|pair| match &pair[..] {
+                [Some(known), Some(value)] if known == name => Some(value.as_str()),
+                _ => None,
+            });
+            pair.unwrap_or("")
+        };
+        let number = |name: &str| value(name).parse::<u32>().ok();
+        let has_galera =
+            !["", "none"].contains(&value("wsrep_provider")) && value("wsrep_on") != "OFF";
+        let kind = match self.group.kind {
+            Kind::Unknown if has_galera => Kind::Galera,
+            Kind::Unknown if !value("group_replication_group_name").is_empty() => {
+                Kind::GroupReplication
+            }
+            Kind::Unknown => Kind::Replication,
+            configured => configured,
+        };
+        let is_storage_read_only = value("innodb_read_only") == "ON";
+        let check = match kind {
+            Kind::Galera => RoleCheck::Galera,
+            Kind::GroupReplication => RoleCheck::Group,
+            // Aurora's readers may have `read_only = 0`.
+            _ if is_storage_read_only => RoleCheck::ReadOnly(CheckType::Either),
+            _ => RoleCheck::ReadOnly(self.group.check_type.parse().unwrap_or(CheckType::ReadOnly)),
+        };
+        let found =
+            quorumsql_monitor::examine(connection, protocol, check, self.channels, self.deadline)
+                .await;
+        let facts = found.as_ref().ok().map(|it| &it.facts);
+        let is_writable = facts.and_then(ServerFacts::read_only) == Some(false);
+        let has_source = (facts.and_then(ServerFacts::sources)).is_some_and(|it| !it.is_empty());
+        let is_aurora = !value("aurora_version").is_empty();
+        let traits = Traits {
+            version: [value("version"), value("server_version")].concat(),
+            has_tls,
+            read_limits: long_reads::settings()
+                .map(|name| (name.into(), value(name).into()))
+                .collect(),
+            shares_storage: match protocol {
+                Protocol::Mysql => is_storage_read_only && !has_source || is_aurora && is_writable,
+                Protocol::Pgsql => is_aurora,
+            },
+            address: value("address").parse().ok(),
+            standbys: value("standbys")
+                .split(' ')
+                .filter_map(|it| it.parse().ok())
+                .collect(),
+            manager_sessions: match self.group.executor {
+                Some(_) => managers::sessions(connection, protocol, self.cluster).await,
+                None => Vec::new(),
+            },
+            has_failover_slots: !value("sync_replication_slots").is_empty(),
+            has_partial_revokes: value("partial_revokes") == "ON",
+            report: if is_from_monitor && kind != Kind::Hostgroup && facts.is_some() {
+                // A Galera writer's query would wait for the cluster.
+                read_report(connection, protocol, is_writable && kind != Kind::Galera).await
+            } else {
+                None
+            },
+            identity: trial::identity(connection, protocol).await.ok(),
+            capacity: number("max_connections").map(|max_connections| Capacity {
+                max_connections,
+                reserved: number("reserved").unwrap_or(0),
+                databases: number("databases").unwrap_or(0),
+            }),
+        };
+        State {
+            kind,
+            is_mariadb: connection.is_mariadb(),
+            is_from_monitor,
+            machine: found.as_ref().ok().and_then(|it| it.machine.clone()),
+            lag: facts.and_then(ServerFacts::lag),
+            facts: found.map(|it| it.facts),
+            port: value("port").parse().ok(),
+            replicas: number("Slaves_connected"),
+            traits,
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The last step of `ctl setup --split`: logs in to this node as the application will, and sees
+//! which server answers a read.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_config::tls::{Connector, ServerTls, Trust};
+use quorumsql_config::{Password, PasswordRef, ProbeAccount, Protocol, ServerAddress, TlsMode};
+use quorumsql_dataplane::DataPlane;
+use quorumsql_servers::pool::ConnectError;
+use quorumsql_servers::pool::ServerRows;
+use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, Prober};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use crate::checks::replication::Layout;
+use crate::facts::group::Account;
+use crate::facts::survey::Survey;
+use crate::facts::visit::column;
+
+/// The time limit, which covers the first health checks of new servers and the first comparison of
+/// their positions.
+const TIME: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Reads that follow the query rules, and whose answers depend on no setting of the session.
+const MYSQL_IDENTITY: &str = "SELECT CONCAT_WS(' ', @@hostname, @@port, @@server_id)";
+const PGSQL_IDENTITY: &str =
+    "SELECT to_char(pg_postmaster_start_time() AT TIME ZONE 'UTC', 'YYYYMMDDHH24MISSUS')";
+
+/// Reads a text that identifies the server that answers.
+pub(crate) async fn identity(
+    connection: &mut ProbeConnection,
+    protocol: Protocol,
+) -> Result<String, ConnectError> {
+    let sql = match protocol {
+        Protocol::Mysql => MYSQL_IDENTITY,
+        Protocol::Pgsql => PGSQL_IDENTITY,
+    };
+    Ok(column(Ok(connection.query(sql).await?)).concat())
+}
+
+/// A read to try once the plan is in force.
+pub struct Trial {
+    protocol: Protocol,
+    /// The node's name and client listeners.
+    node: (String, String),
+    client: Account,
+    /// The identities that the members have seen at the writer's address.
+    writer: Vec<String>,
+    /// The identity and the address of each other server.
+    replicas: Vec<(String, String)>,
+}
+
+impl Trial {
+    /// Prepares the read; `None` if the first group of `survey` has no writer or no replica.
+    pub(crate) fn new(survey: &Survey, layout: &Layout, client: Account) -> Option<Self> {
+        let group = &survey.groups[0];
+        let writer = layout.writer?;
+        let node = survey.members.iter().find(|member| member.is_asked)?;
+        let identities = |server| {
+            let visits = survey.at(0, server);
+            visits.filter_map(|visit| visit.state.as_ref()?.traits.identity.clone())
+        };
+        let mut replicas = Vec::new();
+        for (index, server) in group.servers.iter().enumerate() {
+            if index != writer {
+                replicas.extend(identities(index).map(|it| (it, server.to_string())));
+            }
+        }
+        let listeners = &node.answer.listeners.clients[group.protocol.index()];
+        layout.has_replicas().then(|| Self {
+            protocol: group.protocol,
+            node: (node.name.clone(), listeners.clone()),
+            client,
+            writer: identities(writer).collect(),
+            replicas,
+        })
+    }
+
+    /// Tries the read, and returns the outcome as a sentence. Blocks.
+    pub(crate) fn run(self, dataplane: DataPlane) -> String {
+        let read = format!("read of {} through {}", self.client.name, self.node.0);
+        if self.client.is_hashed(self.protocol) {
+            return format!(
+                "No {read} was tried: the cluster has only the hash of its password. Give the \
+                 password with --password-file."
+            );
+        }
+        match self.on_own_thread(dataplane) {
+            Ok(server) => format!("A {read} was answered by {server}."),
+            Err(why) => format!("No {read} has reached a replica: {why}."),
+        }
+    }
+
+    fn on_own_thread(self, dataplane: DataPlane) -> Result<String, String> {
+        // Use a separate dialer: the pools' dialer would record this node as a database server.
+        let no_pools = Arc::new(ServerRows::new(0));
+        let prober =
+            Prober::start("prober", Arc::default(), no_pools).map_err(|it| it.to_string())?;
+        let (sender, receiver) = oneshot::channel();
+        prober.spawn(move |connector| async move {
+            let mut obstacle = "the node did not answer in time".to_owned();
+            let search = self.find_replica(&connector, &dataplane, &mut obstacle);
+            let outcome = timeout(TIME, search).await;
+            let _ = sender.send(outcome.unwrap_or(Err(obstacle)));
+        });
+        receiver.blocking_recv().map_err(|it| it.to_string())?
+    }
+
+    /// Reads until a replica answers. Meanwhile, `obstacle` says why no replica has answered.
+    async fn find_replica(
+        &self,
+        connector: &ProbeConnector,
+        dataplane: &DataPlane,
+        obstacle: &mut String,
+    ) -> Result<String, String> {
+        let tls = Connector::new(
+            TlsMode::Prefer,
+            &Trust::default(),
+            None,
+            Arc::new(rustls::NoKeyLog),
+        );
+        let node = ProbedServer {
+            protocol: self.protocol,
+            address: own_address(&self.node.1).ok_or("the node has no port for its clients")?,
+            tls: ServerTls::new(tls.map_err(|error| error.to_string())?),
+        };
+        let password = match PasswordRef::of_variable(&self.client.password_ref) {
+            Some(reference) => {
+                let password = dataplane.passwords().for_client(&reference).await;
+                Password::Given(password.map_err(|why| format!("it has no password ({why})"))?)
+            }
+            None => self.client.password.as_str().into(),
+        };
+        let account = ProbeAccount {
+            user: self.client.name.clone(),
+            password,
+            database: self.client.database.clone(),
+        };
+        let login = connector.connect(&node, &account).await;
+        let mut connection = login.map_err(|error| format!("the login failed ({error})"))?;
+        loop {
+            match identity(&mut connection, self.protocol).await {
+                Ok(identity) => match self.replica(&identity) {
+                    Some(replica) => return Ok(replica),
+                    None => {
+                        *obstacle = format!(
+                            "for {} s the primary answered. See whether the replicas lag or are \
+                             shunned (quorumsql ctl status), or a query rule comes first",
+                            TIME.as_secs()
+                        );
+                    }
+                },
+                Err(error) => return Err(format!("the read failed ({error})")),
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    fn replica(&self, identity: &str) -> Option<String> {
+        if self.writer.iter().any(|writer| writer == identity) {
+            return None;
+        }
+        match self.replicas.iter().find(|(known, _)| known == identity) {
+            Some((_, address)) => Some(format!("the replica {address}")),
+            // A reader's address may lead to another replica at each login.
+            None => (!self.writer.is_empty()).then(|| "a replica behind a reader's address".into()),
+        }
+    }
+}
+
+/// The address at which the node reaches the first of its own `listeners`.
+pub(crate) fn own_address(listeners: &str) -> Option<ServerAddress> {
+    let listener = listeners.split(';').next()?.trim();
+    let (host, port) = match listener.parse::<SocketAddr>() {
+        Ok(SocketAddr::V4(it)) if it.ip().is_unspecified() => {
+            (Ipv4Addr::LOCALHOST.to_string(), it.port())
+        }
+        Ok(it) if it.ip().is_unspecified() => (Ipv6Addr::LOCALHOST.to_string(), it.port()),
+        Ok(it) => (it.ip().to_string(), it.port()),
+        Err(_) if listener.starts_with('/') => (listener.to_owned(), 0),
+        Err(_) => {
+            let (host, port) = listener.rsplit_once(':')?;
+            (host.to_owned(), port.parse().ok()?)
+        }
+    };
+    let host = host.as_str().into();
+    Some(ServerAddress { host, port })
+}
