@@ -4,8 +4,9 @@ use quorumsql_config::Protocol;
 use quorumsql_host::escape::one_line;
 use quorumsql_proto::admin;
 
+use crate::facts::advice::{admin_action, list};
+use crate::facts::lack::Step;
 use crate::facts::tables::prefix;
-use crate::plan::scripts::Step;
 
 pub(crate) const RUN_THE_SQL: &str = "Run the SQL below.";
 pub(crate) const ADD_THE_LINE: &str = "Add the line below to pg_hba.conf, above any line that rejects the \
@@ -198,19 +199,13 @@ impl Finding {
     }
 }
 
-/// The advice to run an admin `statement`, followed by a LOAD of the module `prefix module`.
-pub(crate) fn admin_action(prefix: &str, module: &str, statement: &str) -> String {
-    let module = format!("{prefix} {module}").to_uppercase();
-    format!("In quorumsql ctl sql: {statement}; LOAD {module} TO RUNTIME")
-}
-
-/// Lists the first names, and counts the others.
-pub(crate) fn list(names: &[String]) -> String {
-    const MAX_NAMED: usize = 5;
-    match names.len().saturating_sub(MAX_NAMED) {
-        0 => names.join(", "),
-        more => format!("{} and {more} more", names[..MAX_NAMED].join(", ")),
-    }
+/// The finding for a MySQL account that anybody can use. `statement` gives the account a password.
+pub(crate) fn passwordless(who: &str, with: &str, statement: String) -> Finding {
+    let message = format!("{who} has no password, so anybody can log in with it");
+    let action = format!("Programs that use it will need the password. Set it with {with}.");
+    Finding::error(Check::Login, message)
+        .action(action)
+        .sql([statement])
 }
 
 pub(crate) fn extend_unique(known: &mut Vec<String>, more: impl IntoIterator<Item = String>) {

@@ -8,13 +8,18 @@ use quorumsql_config::Protocol;
 use quorumsql_servers::advice::MYSQL_PREAMBLE;
 use quorumsql_wire::sql::quote::mysql_identifier;
 
-use crate::checks::findings::{ADD_THE_LINE, Check, Finding, Findings, RUN_THE_SQL, Severity};
-use crate::checks::promotion::Executor;
+use crate::checks::executor::Executor;
+use crate::checks::findings::{
+    ADD_THE_LINE, Check, Finding, Findings, RUN_THE_SQL, Severity, passwordless,
+};
 use crate::checks::replication::Layout;
-use crate::checks::statements::{CATALOG_PRIVILEGES, Product, pg_hba_line};
+use crate::checks::statements::{CATALOG_PRIVILEGES, pg_hba_line};
+use crate::facts::account::Account;
 use crate::facts::answer::{Access, Cause, Defect, Refusal, Visit};
-use crate::facts::group::{Account, Group, Kind};
-use crate::facts::survey::{TIME, Visits};
+use crate::facts::group::{Group, Kind};
+use crate::facts::product::Product;
+use crate::facts::survey::Visits;
+use crate::facts::surveyor::TIME;
 
 /// An account, with the details that its findings need.
 struct Subject<'a> {
@@ -122,15 +127,6 @@ fn has_partial_revokes(
     let visits = visits[writer.unwrap_or(index)].iter();
     let mut states = visits.filter_map(|(_, visit)| (*visit)?.state.as_ref());
     states.any(|state| state.traits.has_partial_revokes)
-}
-
-/// The finding for a MySQL account that anybody can use. `statement` gives the account a password.
-pub(crate) fn passwordless(who: &str, with: &str, statement: String) -> Finding {
-    let message = format!("{who} has no password, so anybody can log in with it");
-    let action = format!("Programs that use it will need the password. Set it with {with}.");
-    Finding::error(Check::Login, message)
-        .action(action)
-        .sql([statement])
 }
 
 fn unfinished() -> Finding {

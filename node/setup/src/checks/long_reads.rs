@@ -4,30 +4,17 @@ use std::collections::BTreeMap;
 
 use quorumsql_config::Protocol;
 
-use crate::checks::findings::{Check, Finding, Findings, list};
+use crate::checks::findings::{Check, Finding, Findings};
 use crate::checks::replication::Layout;
+use crate::facts::advice::{Obstacle, list};
 use crate::facts::answer::State;
 use crate::facts::group::Group;
-use crate::facts::route::Obstacle;
+use crate::facts::state::{DELAY, FEEDBACK, LIMITS};
 use crate::facts::tables::Tables;
 
-const FEEDBACK: &str = "hot_standby_feedback";
-const DELAY: &str = "max_standby_streaming_delay";
 const DEFAULT_DELAY_MS: f64 = 30_000.0;
-/// Time limits of PostgreSQL, MySQL and MariaDB. 0 is no limit.
-const LIMITS: [&str; 4] = [
-    "statement_timeout",
-    "transaction_timeout",
-    "max_execution_time",
-    "max_statement_time",
-];
 
 type Settings = BTreeMap<String, String>;
-
-/// The names of the settings that [`check`] needs.
-pub(crate) fn settings() -> impl Iterator<Item = &'static str> {
-    LIMITS.into_iter().chain([FEEDBACK, DELAY])
-}
 
 /// Reports each setting once for all replicas of `group`, if reads go to them.
 pub(crate) fn check(

@@ -2,10 +2,10 @@
 
 use quorumsql_servers::advice::MYSQL_PREAMBLE;
 
-use crate::checks::promotion::Executor;
-use crate::checks::statements::Product;
+use crate::checks::executor::Executor;
+use crate::facts::account::{Account, Origin};
 use crate::facts::answer::{Cause, Refusal};
-use crate::facts::group::{Account, Origin};
+use crate::facts::product::Product;
 
 const PAGE: &str = include_str!("../../../../docs/configure/accounts.md");
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::checks::findings::{Check, Finding, Findings, Severity, admin_action};
+use crate::checks::findings::{Check, Finding, Findings, Severity};
 use crate::checks::split;
+use crate::facts::advice::{self, Obstacle, admin_action};
 use crate::facts::answer::State;
 use crate::facts::databases::ANY;
 use crate::facts::group::{Group, Kind, Server};
-use crate::facts::route::{Chooser, Client, Obstacle, Route, Router};
+use crate::facts::route::{Chooser, Client, Route, Router};
 use crate::facts::survey::Survey;
 use crate::facts::tables::{Tables, is_frontend, number, prefix, text};
 
@@ -54,7 +55,7 @@ pub(crate) async fn check(
                 group,
                 server,
                 state,
-                hostgroups: tables.hostgroups_of(server),
+                hostgroups: server.hostgroups(tables),
             });
         }
     }
@@ -72,14 +73,9 @@ pub(crate) async fn check(
     }
 }
 
-/// The finding for a split that does nothing. The traffic's check gives the same text for the same
-/// cause, so that the two merge.
-pub(crate) fn idle_split(check: Check, reader: u32, obstacle: Obstacle) -> Finding {
-    let message = format!(
-        "the split moves no read to hostgroup {reader}: {}",
-        obstacle.cause
-    );
-    Finding::warning(check, message).action(obstacle.action)
+fn idle_split(reader: u32, obstacle: Obstacle) -> Finding {
+    let message = advice::idle_split(reader, &obstacle.cause);
+    Finding::warning(Check::Routing, message).action(obstacle.action)
 }
 
 /// Each user in its own database, and in each that a mapping or a rule names.
@@ -299,14 +295,9 @@ impl Judge<'_> {
             return Some(Finding::error(Check::Routing, message).action(action));
         }
         if read.hostgroup == domain.reader() {
-            return Some(idle_split(
-                Check::Routing,
-                read.hostgroup,
-                self.unused_replicas(domain)?,
-            ));
+            return Some(idle_split(read.hostgroup, self.unused_replicas(domain)?));
         }
         let obstacle = read.overruled(self.tables.protocol, id)?;
-        (read.hostgroup == domain.hostgroups[0])
-            .then(|| idle_split(Check::Routing, domain.reader(), obstacle))
+        (read.hostgroup == domain.hostgroups[0]).then(|| idle_split(domain.reader(), obstacle))
     }
 }

@@ -8,54 +8,17 @@
 use std::net::IpAddr;
 
 use data_encoding::HEXLOWER;
-use quorumsql_config::Protocol;
 use quorumsql_documents::password_hashes;
-use quorumsql_servers::versions::{ServerVersion, is_mariadb};
 use quorumsql_wire::mysql::auth::{Sha2Hash, native_hash_text};
-use quorumsql_wire::sql::quote::{self, mysql_identifier, pgsql_identifier};
-use serde::{Deserialize, Serialize};
 
-use crate::facts::group::{Account, Origin};
+use crate::facts::account::{Account, Origin};
+use crate::facts::product::{Product, double_quotes};
 
 /// Stands for a password that is not shown. The placeholder has no quotes, so a statement that
 /// still contains it fails.
 const PLACEHOLDER: &str = "<password>";
 /// The privileges that the monitor needs to read the stored code of a schema.
 pub(crate) const CATALOG_PRIVILEGES: &str = "SELECT, SHOW VIEW, TRIGGER";
-
-/// The kind of server that statements are for. A product sorts before the products that can
-/// replicate from it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub(crate) enum Product {
-    Postgresql,
-    /// MySQL before 8.0, which lacks `caching_sha2_password`.
-    Mysql5,
-    Mariadb,
-    Mysql,
-    /// The server sent no greeting, as when no account matches the node's host. Statements use only
-    /// the syntax that all products share.
-    MariadbOrMysql,
-}
-
-/// Whether a name needs no quotes in PostgreSQL and in `pg_hba.conf`. Only the reserved words that
-/// serve as names of roles and databases in practice are listed.
-fn is_plain(name: &str) -> bool {
-    const KEYWORDS: &str = "all analyse analyze check default end grant group limit offset only \
-        order primary replication samegroup samerole sameuser select table user window";
-    name.starts_with(|first: char| first.is_ascii_lowercase())
-        && name
-            .bytes()
-            .all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || it == b'_')
-        && !KEYWORDS.split(' ').any(|keyword| keyword == name)
-}
-
-fn double_quotes(name: &str) -> String {
-    if is_plain(name) {
-        name.into()
-    } else {
-        pgsql_identifier(name)
-    }
-}
 
 /// Writes a single address as a network for `pg_hba.conf`.
 fn network(address: IpAddr) -> String {
@@ -77,45 +40,6 @@ pub(crate) fn pg_hba_line(database: &str, user: &str, address: Option<IpAddr>) -
 }
 
 impl Product {
-    pub(crate) fn of_greeting(version: &ServerVersion) -> Self {
-        match version.numbers().first() {
-            _ if is_mariadb(&version.text) => Self::Mariadb,
-            Some(..8) => Self::Mysql5,
-            Some(_) => Self::Mysql,
-            None => Self::MariadbOrMysql,
-        }
-    }
-
-    pub(crate) fn without_greeting(protocol: Protocol) -> Self {
-        match protocol {
-            Protocol::Mysql => Self::MariadbOrMysql,
-            Protocol::Pgsql => Self::Postgresql,
-        }
-    }
-
-    pub(crate) fn identifier(self, name: &str) -> String {
-        match self {
-            Self::Postgresql => double_quotes(name),
-            _ => mysql_identifier(name),
-        }
-    }
-
-    /// An account as GRANT names it. Only MySQL uses `host`.
-    pub(crate) fn account(self, name: &str, host: &str) -> String {
-        // A backslash in a string depends on `sql_mode`; a backslash in an identifier does not.
-        let part = |text: &str| {
-            if text.contains(['\'', '\\']) {
-                mysql_identifier(text)
-            } else {
-                quote::string(text)
-            }
-        };
-        match self {
-            Self::Postgresql => double_quotes(name),
-            _ => format!("{}@{}", part(name), part(host)),
-        }
-    }
-
     /// The clause that sets the password of `account`. A hash may have a random salt, so callers
     /// keep the clause for all findings.
     pub(crate) fn credential(self, account: &Account) -> String {
@@ -284,21 +208,6 @@ mod tests {
             assert!(!given.contains("hunter2"), "{given}");
             let has_hash = product != Product::MariadbOrMysql;
             assert_eq!(given.contains(PLACEHOLDER), !has_hash, "{given}");
-        }
-    }
-
-    #[test]
-    fn the_greeting_names_the_product() {
-        for (text, product) in [
-            ("5.7.44-log", Product::Mysql5),
-            ("8.0.33", Product::Mysql),
-            ("9.6.0", Product::Mysql),
-            ("5.5.5-10.11.14-MariaDB-0+deb12u2", Product::Mariadb),
-            ("11.8.3-MariaDB", Product::Mariadb),
-            ("hidden", Product::MariadbOrMysql),
-        ] {
-            let version = ServerVersion::new(text, 0, false);
-            assert_eq!(Product::of_greeting(&version), product, "{text}");
         }
     }
 

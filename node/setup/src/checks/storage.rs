@@ -4,12 +4,9 @@
 use quorumsql_config::Protocol;
 
 use crate::checks::findings::{Check, Finding, Findings, Severity};
-use crate::checks::replication::Layout;
+use crate::checks::replication::{Layout, SHARED_STORAGE};
 use crate::facts::group::Group;
 use crate::facts::tables::{Tables, text};
-
-/// The `check_type` that declares shared storage.
-pub(crate) const CHECK_TYPE: &str = "innodb_read_only";
 
 /// Reports a domain whose `check_type` does not fit its storage.
 pub(crate) fn check(tables: Tables<'_>, group: &Group, layout: &Layout, findings: &mut Findings) {
@@ -20,11 +17,11 @@ pub(crate) fn check(tables: Tables<'_>, group: &Group, layout: &Layout, findings
     let hostgroup = group.hostgroups[0];
     let check_type = text(pair, "check_type");
     // A row of `mysql_aws_aurora_hostgroups` overrides the pair's `check_type`.
-    let is_declared = check_type == CHECK_TYPE || group.check_type == CHECK_TYPE;
+    let is_declared = check_type == SHARED_STORAGE || group.check_type == SHARED_STORAGE;
     if group.protocol != Protocol::Mysql || !layout.shares_storage || is_declared {
         return;
     }
-    let (severity, effect) = if check_type.contains(CHECK_TYPE) {
+    let (severity, effect) = if check_type.contains(SHARED_STORAGE) {
         (Severity::Warning, "a former primary stays quarantined")
     } else if layout.has_replicas() {
         (Severity::Error, "a replica may count as the primary")
@@ -36,7 +33,7 @@ pub(crate) fn check(tables: Tables<'_>, group: &Group, layout: &Layout, findings
          {check_type}, so {effect}"
     );
     let statement = format!(
-        "UPDATE mysql_replication_hostgroups SET check_type = '{CHECK_TYPE}' \
+        "UPDATE mysql_replication_hostgroups SET check_type = '{SHARED_STORAGE}' \
          WHERE writer_hostgroup = {hostgroup}"
     );
     let finding = Finding::new(severity, Check::Configuration, message).of(group.protocol);

@@ -2,8 +2,10 @@
 
 use quorumsql_wire::sql::quote;
 
-use crate::checks::findings::{Check, Finding, Findings, list};
+use crate::checks::findings::{Check, Finding, Findings};
+use crate::facts::advice::{admin_action, list};
 use crate::facts::group::{Group, Server};
+use crate::facts::survey::Survey;
 use crate::facts::tables::prefix;
 
 /// `has_tls` tells, for a server's index, whether the checks' connections were encrypted. For a
@@ -52,8 +54,23 @@ fn advise(finding: Finding, group: &Group, server: &Server) -> Finding {
         quote::string(&server.host),
         server.port
     );
-    let change = crate::checks::findings::admin_action(name, "servers", &statement);
+    let change = admin_action(name, "servers", &statement);
     finding.action(format!("See that the server offers TLS. {change}"))
+}
+
+/// Reports the servers of the first group that were reached without TLS. Returns whether there are
+/// any.
+pub(crate) fn report_plain_servers(survey: &Survey, findings: &mut Findings) -> bool {
+    let group = &survey.groups[0];
+    let plain: Vec<_> = (0..group.servers.len())
+        .filter(|it| survey.has_tls(0, *it) == Some(false))
+        .collect();
+    for index in &plain {
+        let finding = Finding::error(Check::Connection, "TLS is required, but the connection has none")
+            .action("Check the server's TLS, use_ssl in its row, and *-ssl_p2s_mode (docs/configure/tls.md).");
+        findings.add(finding.of(group.protocol).at(&group.servers[*index]));
+    }
+    !plain.is_empty()
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! Names the users of a managed domain whose commits are exempt from its promise, because of a
-//! setting of the server or of the cluster. [`crate::facts::traffic`] names those that opt out themselves.
+//! setting of the server or of the cluster. `facts::traffic` names the users who opt out.
 
 use quorumsql_config::{ConnectionSetup, HostgroupId, Protocol, RuntimeConfig};
 use quorumsql_dataplane::weak_commits::{SYNCHRONOUS_COMMIT, is_weak};
@@ -9,9 +9,7 @@ use crate::checks::replication::Layout;
 use crate::facts::answer::{Access, Setting};
 use crate::facts::survey::Survey;
 use crate::facts::tables::prefix;
-
-/// MySQL's variable that keeps a session's writes from the replicas.
-pub(crate) const SQL_LOG_BIN: &str = "sql_log_bin";
+use crate::facts::traffic::commits::{SQL_LOG_BIN, may_stop_binlog};
 
 /// Checks the group `index` of `survey`, if it is managed or is to become managed.
 pub(crate) fn check(
@@ -70,15 +68,6 @@ fn weak_init_connect(protocol: Protocol, setup: &ConnectionSetup) -> Option<Stri
     }
 }
 
-/// Whether a MySQL text or digest assigns `sql_log_bin` a value that is not plainly on.
-pub(crate) fn may_stop_binlog(sql: &str) -> bool {
-    let sql = sql.to_ascii_lowercase().replace([' ', '\'', ':'], "");
-    let assignment = format!("{SQL_LOG_BIN}=");
-    let mut values = sql.split(&assignment).skip(1);
-    let is_on = |value: &str| ["1", "on", "true"].iter().any(|on| value.starts_with(on));
-    sql.contains("set") && values.any(|value| !is_on(value))
-}
-
 /// The finding for a user whose role or database has a weak `synchronous_commit`. The executor's
 /// check gives the same text for the same setting, so that the two merge.
 fn weak_default(user: &str, access: &Access) -> Option<Finding> {
@@ -94,23 +83,4 @@ fn weak_default(user: &str, access: &Access) -> Option<Finding> {
     };
     let lack = quorumsql_failover::weak_default(role, database, setting);
     Some(Finding::warning(Check::Promotion, lack.problem).action(lack.remedy.to_string()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_assignment_that_may_be_off_stops_the_binlog() {
-        for (sql, expected) in [
-            ("SET sql_log_bin = 0", true),
-            ("SET @@SESSION.SQL_LOG_BIN= ?", true),
-            ("SET NAMES utf8, sql_log_bin := 'OFF'", true),
-            ("SET sql_log_bin = ON", false),
-            ("SET @was = @@sql_log_bin", false),
-            ("SELECT @@sql_log_bin = ?", false),
-        ] {
-            assert_eq!(may_stop_binlog(sql), expected, "{sql}");
-        }
-    }
 }

@@ -8,11 +8,10 @@ use quorumsql_topology::ServerFacts;
 use quorumsql_topology::proof::Report;
 use serde::{Deserialize, Serialize};
 
-use crate::checks::statements::Product;
 use crate::facts::bypass::Bypass;
 use crate::facts::group::Kind;
-use crate::facts::traffic::Symptom;
-use crate::plan::scripts::Step;
+use crate::facts::lack::Lack;
+use crate::facts::product::Product;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Answer {
@@ -22,6 +21,18 @@ pub(crate) struct Answer {
     /// What the member's traffic shows, by protocol.
     #[serde(default)]
     pub(crate) symptoms: [Vec<Symptom>; 2],
+}
+
+/// A member's finding.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Symptom {
+    pub(crate) client: String,
+    pub(crate) message: String,
+    /// The counts that show it.
+    pub(crate) detail: String,
+    pub(crate) action: String,
+    /// The replicas are the cause, which a finding about replication explains better.
+    pub(crate) is_of_replicas: bool,
 }
 
 /// A member's addresses, as its bootstrap file spells them.
@@ -56,21 +67,6 @@ pub(crate) struct Visit {
     /// If the executor cannot log in, the unmet requirements that another account has seen.
     #[serde(default)]
     pub(crate) settings: Vec<Lack>,
-}
-
-/// A row of `FAILOVER PREPARE`.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Lack {
-    pub(crate) problem: String,
-    pub(crate) remedy: String,
-    /// The remedy is a `GRANT` or `ALTER ROLE`. An older member does not say so.
-    #[serde(default)]
-    pub(crate) is_account_sql: bool,
-    /// The remedy as a step of the server's script. An older member gives none.
-    #[serde(default)]
-    pub(crate) step: Option<Step>,
-    /// The executor does not rely on the server until the problem is fixed.
-    pub(crate) blocks: bool,
 }
 
 pub(crate) type Login = Result<Access, Refusal>;

@@ -7,8 +7,8 @@ use quorumsql_servers::versions::ServerVersion;
 use quorumsql_wire::sql::quote::mysql_identifier;
 use serde::{Deserialize, Serialize};
 
-use crate::checks::statements::Product;
-use crate::facts::visit::column;
+use crate::facts::probe::column;
+use crate::facts::product::Product;
 
 /// The most roles of one account that are checked.
 const MAX_ROLES: usize = 32;

@@ -3,8 +3,7 @@
 use quorumsql_config::Protocol;
 use quorumsql_documents::Row;
 
-use crate::facts::group::{DATABASE_COMMENT, Group};
-use crate::facts::tables::{Tables, number, text};
+use crate::facts::tables::{DATABASE_COMMENT, Tables, number, text};
 
 /// The name of the row for all other databases or users.
 pub(crate) const ANY: &str = "*";
@@ -39,26 +38,5 @@ impl<'a> Tables<'a> {
             .database(database)
             .and_then(|row| number(row, "hostgroup"));
         mapped.or_else(|| number(user?, "default_hostgroup"))
-    }
-
-    /// The active rows that lead to a server of `group`.
-    pub(crate) fn databases_on(self, group: &Group) -> Vec<&'a Row> {
-        let holders = group.servers.iter().flat_map(|it| self.hostgroups_of(it));
-        let ids: Vec<_> = holders.chain(group.hostgroups.iter().copied()).collect();
-        let is_here = |row: &&Row| number(row, "hostgroup").is_some_and(|id| ids.contains(&id));
-        self.databases().filter(is_here).collect()
-    }
-
-    /// A name by which clients reach `group`, if possible in the servers' database `real`.
-    pub(crate) fn client_database(self, group: &Group, real: &'a str) -> &'a str {
-        let mut rows = self.databases_on(group);
-        let is_open = self.database(real).is_none_or(|row| {
-            rows.contains(&row) || text(row, "active") != "0" && text(row, "hostgroup").is_empty()
-        });
-        rows.retain(|row| !is_open && text(row, "name") != ANY);
-        let alias = rows
-            .into_iter()
-            .min_by_key(|row| text(row, "dbname") != real);
-        alias.map_or(real, |row| text(row, "name"))
     }
 }

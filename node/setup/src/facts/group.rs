@@ -1,8 +1,9 @@
-//! The subject of the checks: groups of related servers, and the accounts that log in to those
-//! servers. Groups are sent to the other members over mutual TLS.
+//! The subject of the checks: groups of related servers.
+//! Groups are sent to the other members over mutual TLS.
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::net::IpAddr;
 
 use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_documents::Row;
@@ -10,24 +11,11 @@ use quorumsql_host::config::is_loopback;
 use quorumsql_runtime::Effective;
 use quorumsql_topology::proof::VOUCHED_REPLICAS;
 use quorumsql_topology::{Domain, DomainKind};
-use quorumsql_wire::{mysql, pgsql};
 use serde::{Deserialize, Serialize};
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::facts::account::Account;
 use crate::facts::databases::ANY;
-use crate::facts::tables::{self, Tables, number, text};
-use crate::facts::traffic::Split;
-use crate::plan::empty::EmptyHost;
-
-/// The most servers in one survey.
-const MAX_SERVERS: usize = 128;
-/// The most users of one group.
-const MAX_USERS: usize = 50;
-/// The default of `*-monitor_password`.
-pub(crate) const DEFAULT_MONITOR_PASSWORD: &str = "monitor";
-/// The prefix of a PostgreSQL user's comment that records `--database`. `pgsql_users` has no column
-/// for the database, and `ctl doctor` must check the same database.
-pub(crate) const DATABASE_COMMENT: &str = "ctl setup, database ";
+use crate::facts::tables::{DOMAINS, Tables, number, prefix, text};
 
 /// A failover domain, or a hostgroup outside the domains.
 #[derive(Clone, Serialize, Deserialize)]
@@ -96,28 +84,22 @@ pub(crate) struct Server {
     pub(crate) is_new: bool,
 }
 
+/// A rule that sends reads to a domain's readers.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Account {
-    pub(crate) name: String,
-    pub(crate) password: String,
-    /// A reference that replaces `password`, or empty. Each node resolves the reference for itself.
-    #[serde(default)]
-    pub(crate) password_ref: String,
-    /// The database to log in to; empty for any database of the user.
+pub(crate) struct Split {
+    pub(crate) rule: i64,
+    /// Empty for all users.
+    pub(crate) user: String,
+    /// Empty for all databases.
     pub(crate) database: String,
-    pub(crate) origin: Origin,
 }
 
-/// Where a password comes from, which decides how printed SQL shows the password.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Origin {
-    /// The caller gave the password. SQL shows the hash.
-    Given,
-    /// The configuration holds the password. SQL shows a placeholder, because the API hides stored
-    /// secrets.
-    Stored,
-    /// Setup generated the password. SQL shows the password in clear.
-    Generated,
+/// A listed host on whose port nothing listens.
+#[derive(Clone)]
+pub(crate) struct EmptyHost {
+    pub(crate) server: Server,
+    /// The addresses from which the host will replicate, as far as this node can tell.
+    pub(crate) addresses: Vec<IpAddr>,
 }
 
 impl Server {
@@ -136,6 +118,13 @@ impl Server {
         self.host.eq_ignore_ascii_case(&other.host) && self.port == other.port
     }
 
+    /// The hostgroups in which the server has a row that is in service.
+    pub(crate) fn hostgroups(&self, tables: Tables<'_>) -> Vec<u32> {
+        let rows = tables.rows("servers").iter().filter(|row| self.is_row(row));
+        let rows = rows.filter(|row| !text(row, "status").starts_with("OFFLINE"));
+        rows.filter_map(|row| number(row, "hostgroup_id")).collect()
+    }
+
     pub(crate) fn is_row(&self, row: &Row) -> bool {
         text(row, "hostname").eq_ignore_ascii_case(&self.host)
             && number(row, "port") == Some(self.port.into())
@@ -145,65 +134,6 @@ impl Server {
 impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.address().fmt(f)
-    }
-}
-
-impl Account {
-    /// The account with which the statements of `user`, a row of `*_users`, run on the servers.
-    pub(crate) fn of_user(tables: Tables<'_>, user: &Row) -> Self {
-        let attributes = tables::attributes(user);
-        let mapped = attributes.get("backend_user").and_then(|it| it.as_str());
-        let name = mapped.unwrap_or(text(user, "username"));
-        let rows = tables.rows("users").iter();
-        let row = rows
-            .filter(|row| text(row, "username") == name)
-            .max_by_key(|row| text(row, "backend") != "0");
-        Self {
-            name: name.into(),
-            password: text(row.unwrap_or(user), "password").into(),
-            password_ref: tables::password_ref(row.unwrap_or(user)),
-            database: tables.database_of(user).into(),
-            origin: Origin::Stored,
-        }
-    }
-
-    /// Applies `pgsql_databases`, which may rename the database and force an account.
-    pub(crate) fn mapped(mut self, tables: Tables<'_>, group: &Group) -> Self {
-        let row = if self.database.is_empty() {
-            let rows = tables.databases_on(group);
-            let are_forced = rows.iter().all(|row| !text(row, "backend_user").is_empty());
-            rows.last().copied().filter(|_| are_forced)
-        } else {
-            tables.database(&self.database)
-        };
-        let Some(row) = row else { return self };
-        let names = [text(row, "dbname"), text(row, "name")];
-        if let Some(name) = names.into_iter().find(|name| !["", ANY].contains(name)) {
-            self.database = name.into();
-        }
-        match tables.user(text(row, "backend_user")) {
-            Some(forced) => Self {
-                database: self.database,
-                ..Self::of_user(tables, forced)
-            },
-            None => self,
-        }
-    }
-
-    /// Whether the password is a hash, with which a node can log in only after a client has.
-    pub(crate) fn is_hashed(&self, protocol: Protocol) -> bool {
-        use mysql::auth::StoredPassword as Mysql;
-        use pgsql::password::StoredPassword as Pgsql;
-        match protocol {
-            Protocol::Mysql => matches!(
-                Mysql::parse(self.password.as_bytes()),
-                Mysql::Native(_) | Mysql::Sha2(_)
-            ),
-            Protocol::Pgsql => matches!(
-                Pgsql::parse(&self.password),
-                Pgsql::Md5(_) | Pgsql::Scram(_)
-            ),
-        }
     }
 }
 
@@ -333,24 +263,49 @@ impl Group {
         number(row, column).is_some_and(|id| self.hostgroups.contains(&id))
     }
 
-    /// Adds the users whose default hostgroup belongs to the group.
-    pub(crate) fn add_users(&mut self, tables: Tables<'_>, findings: &mut Findings) {
+    /// The active rows of `pgsql_databases` that lead to a server of the group.
+    pub(crate) fn databases<'a>(&self, tables: Tables<'a>) -> Vec<&'a Row> {
+        let holders = self
+            .servers
+            .iter()
+            .flat_map(|server| server.hostgroups(tables));
+        let ids: Vec<_> = holders.chain(self.hostgroups.iter().copied()).collect();
+        let is_here = |row: &&Row| number(row, "hostgroup").is_some_and(|id| ids.contains(&id));
+        tables.databases().filter(is_here).collect()
+    }
+
+    /// A name by which clients reach the group, if possible in the servers' database `real`.
+    pub(crate) fn client_database<'a>(&self, tables: Tables<'a>, real: &'a str) -> &'a str {
+        let mut rows = self.databases(tables);
+        let is_open = tables.database(real).is_none_or(|row| {
+            rows.contains(&row) || text(row, "active") != "0" && text(row, "hostgroup").is_empty()
+        });
+        rows.retain(|row| !is_open && text(row, "name") != ANY);
+        let alias = rows
+            .into_iter()
+            .min_by_key(|row| text(row, "dbname") != real);
+        alias.map_or(real, |row| text(row, "name"))
+    }
+
+    /// Whether `row` of `failover_domains` belongs to the group.
+    pub(crate) fn is_domain_row(&self, row: &Row) -> bool {
+        text(row, "protocol") == prefix(self.protocol)
+            && number(row, "writer_hostgroup") == Some(self.hostgroups[0])
+    }
+
+    /// The group's row of `failover_domains`, if the row has `executor = 'managed'`.
+    pub(crate) fn managed_row<'a>(&self, tables: Tables<'a>) -> Option<&'a Row> {
+        let mut rows = tables.document.tables.get(DOMAINS)?.iter();
+        rows.find(|row| self.is_domain_row(row) && text(row, "executor") == "managed")
+    }
+
+    /// The rows of the users whose default hostgroup belongs to the group.
+    pub(crate) fn user_rows<'a>(&self, tables: Tables<'a>) -> Vec<&'a Row> {
         let rows = tables.active_users().filter(|row| {
             let home = tables.home(Some(row), tables.database_of(row));
             home.is_some_and(|id| self.hostgroups.contains(&id))
         });
-        self.users = rows
-            .map(|row| Account::of_user(tables, row).mapped(tables, self))
-            .collect();
-        if self.users.len() > MAX_USERS {
-            let message = format!(
-                "only {MAX_USERS} of the {} users of hostgroup {} were checked",
-                self.users.len(),
-                self.hostgroups[0]
-            );
-            findings.add(Finding::warning(Check::Login, message).of(self.protocol));
-            self.users.truncate(MAX_USERS);
-        }
+        rows.collect()
     }
 
     /// Reduces the group to a check of the accounts: `monitor` must work on its servers, and
@@ -365,24 +320,6 @@ impl Group {
     }
 }
 
-/// Drops the servers beyond [`MAX_SERVERS`], and adds a warning.
-pub(crate) fn cap_servers(groups: &mut [Group], findings: &mut Findings) {
-    let total: usize = groups.iter().map(|group| group.servers.len()).sum();
-    if total > MAX_SERVERS {
-        let message = format!("only {MAX_SERVERS} of {total} servers were checked");
-        findings.add(Finding::warning(Check::Connection, message));
-    }
-    let mut left = MAX_SERVERS;
-    for group in groups {
-        if group.servers.len() > left {
-            group.servers.truncate(left);
-            // A truncated domain might seem to lack its writer.
-            group.kind = Kind::Hostgroup;
-        }
-        left -= group.servers.len();
-    }
-}
-
 #[cfg(test)]
 impl Group {
     /// A group of the hostgroups 10 and 20, without servers.
@@ -392,7 +329,7 @@ impl Group {
             password: String::new(),
             password_ref: String::new(),
             database: String::new(),
-            origin: Origin::Stored,
+            origin: crate::facts::account::Origin::Stored,
         };
         Self::new(protocol, kind, vec![10, 20], &monitor)
     }

@@ -5,19 +5,16 @@
 use quorumsql_config::Protocol;
 use quorumsql_servers::probe::ProbeConnection;
 
-use crate::checks::findings::{Check, Finding, Severity};
-use crate::facts::survey::Survey;
-use crate::facts::tables::Tables;
-use crate::facts::visit::column;
+use crate::facts::probe::column;
 
-struct Manager {
-    name: &'static str,
+pub(crate) struct Manager {
+    pub(crate) name: &'static str,
     /// `None` = both.
     protocol: Option<Protocol>,
     /// PostgreSQL: the `application_name` of its sessions. MySQL has no such name, so these are the
     /// customary names of its account.
-    sessions: &'static [&'static str],
-    action: &'static str,
+    pub(crate) sessions: &'static [&'static str],
+    pub(crate) action: &'static str,
 }
 
 const STOP_IT: &str = "Stop that manager. If it promotes no server, hand the domain over in SQL \
@@ -67,7 +64,7 @@ const MANAGERS: &[Manager] = &[
     },
 ];
 
-fn managers(protocol: Protocol) -> impl Iterator<Item = &'static Manager> {
+pub(crate) fn managers(protocol: Protocol) -> impl Iterator<Item = &'static Manager> {
     MANAGERS
         .iter()
         .filter(move |it| it.protocol.is_none_or(|only| only == protocol))
@@ -96,37 +93,4 @@ pub(crate) async fn sessions(
     let claims = quorumsql_failover::claim_query(protocol, cluster, CLAIM);
     names.extend(column(connection.query(&claims).await));
     names
-}
-
-/// A finding for each server of the survey's group `index` on which any member has seen a manager.
-pub(crate) fn signs(
-    tables: Tables<'_>,
-    survey: &Survey,
-    index: usize,
-    severity: Severity,
-) -> Vec<Finding> {
-    let group = &survey.groups[index];
-    // The cluster may have inherited a former manager's account.
-    let is_ours = |name: &str| {
-        let mut accounts = group.users.iter().chain(&group.executor);
-        let is_known = group.monitor.name == name || accounts.any(|it| it.name == name);
-        group.protocol == Protocol::Mysql && (is_known || tables.user(name).is_some())
-    };
-    let sign = |session: &String| {
-        let manager =
-            managers(group.protocol).find(|it| it.sessions.contains(&session.as_str()))?;
-        let message = format!(
-            "{} seems to manage the server (it has a session of \"{session}\"), and two failover \
-             managers can lose writes",
-            manager.name
-        );
-        Some(Finding::new(severity, Check::Promotion, message).action(manager.action))
-    };
-    let of_server = |server: usize| {
-        let states = survey.at(index, server).filter_map(|it| it.state.as_ref());
-        let sessions = states.flat_map(|it| &it.traits.manager_sessions);
-        let finding = sessions.filter(|it| !is_ours(it)).find_map(sign)?;
-        Some(finding.of(group.protocol).at(&group.servers[server]))
-    };
-    (0..group.servers.len()).filter_map(of_server).collect()
 }

@@ -1,13 +1,14 @@
 //! Asks the data plane where a new session's statement would go, as `EXPLAIN RULES` does.
 
-use quorumsql_config::Protocol;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_dataplane::DataPlane;
 use quorumsql_policy::explain::{ExplainQuery, ExplainStep};
 
-use crate::checks::findings::admin_action;
+use crate::facts::advice::{Obstacle, admin_action};
 use crate::facts::answer::Listeners;
 use crate::facts::tables::prefix;
-use crate::plan::trial::own_address;
 
 /// The router of one protocol on this node.
 #[derive(Clone, Copy)]
@@ -37,21 +38,6 @@ pub(crate) enum Chooser {
     FastRouting,
     /// The row of the database or the user.
     Default,
-}
-
-/// Why something does not work, and what to do about it.
-pub(crate) struct Obstacle {
-    pub(crate) cause: String,
-    pub(crate) action: String,
-}
-
-impl Obstacle {
-    pub(crate) fn new(cause: impl Into<String>, action: impl Into<String>) -> Self {
-        Self {
-            cause: cause.into(),
-            action: action.into(),
-        }
-    }
 }
 
 impl Client<'_> {
@@ -155,4 +141,23 @@ impl Route {
             _ => None,
         }
     }
+}
+
+/// The address at which the node reaches the first of its own `listeners`.
+pub(crate) fn own_address(listeners: &str) -> Option<ServerAddress> {
+    let listener = listeners.split(';').next()?.trim();
+    let (host, port) = match listener.parse::<SocketAddr>() {
+        Ok(SocketAddr::V4(it)) if it.ip().is_unspecified() => {
+            (Ipv4Addr::LOCALHOST.to_string(), it.port())
+        }
+        Ok(it) if it.ip().is_unspecified() => (Ipv6Addr::LOCALHOST.to_string(), it.port()),
+        Ok(it) => (it.ip().to_string(), it.port()),
+        Err(_) if listener.starts_with('/') => (listener.to_owned(), 0),
+        Err(_) => {
+            let (host, port) = listener.rsplit_once(':')?;
+            (host.to_owned(), port.parse().ok()?)
+        }
+    };
+    let host = host.as_str().into();
+    Some(ServerAddress { host, port })
 }

@@ -5,13 +5,12 @@ use quorumsql_runtime::RoleCheck;
 use quorumsql_servers::consistency::read_report;
 use quorumsql_servers::probe::ProbeConnection;
 use quorumsql_topology::{CheckType, ServerFacts};
+use tokio::time::Instant;
 
-use crate::checks::long_reads;
 use crate::facts::answer::{Capacity, State, Traits};
-use crate::facts::group::Kind;
+use crate::facts::group::{Group, Kind};
 use crate::facts::managers;
-use crate::facts::visit::Visitor;
-use crate::plan::trial;
+use crate::facts::probe::identity;
 
 /// Each statement returns names and values. If the server refuses a statement, only that
 /// statement's values are missing.
@@ -43,8 +42,28 @@ const PGSQL_VALUES: &[&str] = &[
      WHERE pg_catalog.current_setting('rds.extensions', true) LIKE '%aurora_stat_utils%'",
 ];
 
-impl Visitor<'_> {
-    pub(crate) async fn state(
+pub(crate) const FEEDBACK: &str = "hot_standby_feedback";
+pub(crate) const DELAY: &str = "max_standby_streaming_delay";
+/// Time limits of PostgreSQL, MySQL and MariaDB. 0 is no limit.
+pub(crate) const LIMITS: [&str; 4] = [
+    "statement_timeout",
+    "transaction_timeout",
+    "max_execution_time",
+    "max_statement_time",
+];
+
+/// Reads the state of a server of `group`.
+pub(crate) struct StateReader<'a> {
+    pub(crate) group: &'a Group,
+    /// The value of `mysql-monitor_replication_channels`.
+    pub(crate) channels: &'a [String],
+    /// This cluster's id.
+    pub(crate) cluster: &'a str,
+    pub(crate) deadline: Instant,
+}
+
+impl StateReader<'_> {
+    pub(crate) async fn read(
         &self,
         connection: &mut ProbeConnection,
         is_from_monitor: bool,
@@ -95,7 +114,9 @@ impl Visitor<'_> {
         let traits = Traits {
             version: [value("version"), value("server_version")].concat(),
             has_tls,
-            read_limits: long_reads::settings()
+            read_limits: LIMITS
+                .into_iter()
+                .chain([FEEDBACK, DELAY])
                 .map(|name| (name.into(), value(name).into()))
                 .collect(),
             shares_storage: match protocol {
@@ -119,7 +140,7 @@ impl Visitor<'_> {
             } else {
                 None
             },
-            identity: trial::identity(connection, protocol).await.ok(),
+            identity: identity(connection, protocol).await.ok(),
             capacity: number("max_connections").map(|max_connections| Capacity {
                 max_connections,
                 reserved: number("reserved").unwrap_or(0),

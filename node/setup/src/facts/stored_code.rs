@@ -1,30 +1,28 @@
-//! Names the triggers, views and routines that will pin their sessions for life, before any client
-//! has run them. Stored code replicates, so only this node reads it, and only on one server of each
-//! group. It uses only accounts whose logins the survey has seen to work.
+//! Finds the triggers, views and routines that pin their sessions for life. Stored code replicates,
+//! so only this node reads it, and only on one server of each group. The node uses only accounts
+//! whose logins the survey has seen to work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use quorumsql_config::{ProbeAccount, Protocol};
+use quorumsql_dataplane::DataPlane;
 use quorumsql_runtime::Effective;
 use quorumsql_servers::probe::{ProbeConnector, ProbedServer};
 use quorumsql_servers::sharing::{CatalogSurvey, LifelongPin};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use crate::checks::findings::{Check, Finding, Findings};
-use crate::checks::replication::Layout;
+use crate::facts::account::Account;
 use crate::facts::databases::ANY;
-use crate::facts::group::Account;
-use crate::facts::survey::{PARALLEL_VISITS, Survey, Surveyor, probed};
-use crate::facts::tables::{Tables, prefix, text};
-use crate::facts::visit::{column, probe_account};
+use crate::facts::probe::{column, probe_account, probed};
+use crate::facts::survey::Survey;
+use crate::facts::surveyor::PARALLEL_VISITS;
+use crate::facts::tables::{Tables, text};
 
 /// The time limit for all catalogs.
-const TIME: Duration = Duration::from_secs(15);
-/// The most objects that one finding names.
-const MAX_NAMED: usize = 25;
+pub(crate) const TIME: Duration = Duration::from_secs(15);
 
 /// The databases that a role may connect to.
 const PGSQL_OPEN_DATABASES: &str = "SELECT to_json(array(SELECT datname FROM pg_catalog.pg_database \
@@ -50,12 +48,13 @@ struct User {
     login: Option<ProbeAccount>,
 }
 
-/// The findings on one [`Target`].
-#[derive(Default)]
-struct Found {
+/// The stored code of one [`Target`] that pins for life.
+pub(crate) struct Found {
+    pub(crate) protocol: Protocol,
+    pub(crate) hostgroup: u32,
     /// Each object with its PostgreSQL database. A MySQL object's name has its schema.
-    pins: BTreeSet<(String, LifelongPin)>,
-    is_out_of_time: bool,
+    pub(crate) pins: BTreeSet<(String, LifelongPin)>,
+    pub(crate) is_out_of_time: bool,
 }
 
 impl Target {
@@ -66,11 +65,11 @@ impl Target {
         effective: &Effective,
         survey: &Survey,
         index: usize,
-        layout: &Layout,
+        writer: Option<usize>,
     ) -> Option<Self> {
         let group = &survey.groups[index];
         let has_login = |server: &usize| survey.states(index)[*server].is_some();
-        let server = (layout.writer).or_else(|| (0..group.servers.len()).find(has_login))?;
+        let server = writer.or_else(|| (0..group.servers.len()).find(has_login))?;
         let asked = survey.members.iter().find(|member| member.is_asked)?;
         let visit = asked.visit(index, server)?;
         let users: Vec<_> = (group.users.iter().zip(&visit.users))
@@ -88,7 +87,7 @@ impl Target {
             "" => text(row, "name"),
             name => name,
         };
-        let mapped = tables.databases_on(group).into_iter().map(real_name);
+        let mapped = group.databases(tables).into_iter().map(real_name);
         let monitor = &group.monitor;
         is_shared.then(|| Self {
             server: probed(group.protocol, &group.servers[server], effective),
@@ -104,7 +103,7 @@ impl Target {
     }
 
     async fn read(&self, connector: &ProbeConnector, deadline: Instant) -> Found {
-        let mut found = Found::default();
+        let mut all = BTreeSet::new();
         let read = async {
             let databases = match self.server.protocol {
                 Protocol::Mysql => BTreeMap::from([(String::new(), self.clients().collect())]),
@@ -112,11 +111,16 @@ impl Target {
             };
             for (database, clients) in databases {
                 let pins = self.read_catalog(connector, &database, &clients).await;
-                (found.pins).extend(pins.into_iter().map(|pin| (database.clone(), pin)));
+                all.extend(pins.into_iter().map(|pin| (database.clone(), pin)));
             }
         };
-        found.is_out_of_time = timeout_at(deadline, read).await.is_err();
-        found
+        let is_out_of_time = timeout_at(deadline, read).await.is_err();
+        Found {
+            protocol: self.server.protocol,
+            hostgroup: self.hostgroup,
+            pins: all,
+            is_out_of_time,
+        }
     }
 
     /// Reads one catalog with each of the `clients`, until all of its code has been seen.
@@ -180,48 +184,6 @@ impl Target {
         connection.close().await;
         databases
     }
-
-    fn report(&self, found: &Found, findings: &mut Findings) {
-        let protocol = self.server.protocol;
-        let mut by_remedy = BTreeMap::<_, Vec<_>>::new();
-        for (database, pin) in &found.pins {
-            let place = match database.as_str() {
-                "" => String::new(),
-                name => format!(" in database {name}"),
-            };
-            let object = format!("{}{place} ({})", pin.object, pin.reason);
-            by_remedy.entry(pin.remedy).or_default().push(object);
-        }
-        for (remedy, mut objects) in by_remedy {
-            if objects.len() > MAX_NAMED {
-                let more = objects.split_off(MAX_NAMED).len();
-                objects.push(format!("and {more} more"));
-            }
-            let message = format!(
-                "a session that runs these triggers, views or functions keeps its server connection until it ends: {}",
-                objects.join("; ")
-            );
-            let action = format!(
-                "To pool connections, {remedy} (docs/configure/servers.md#pinned-connections). \
-                 Otherwise allow a connection for each such client in max_connections."
-            );
-            let finding = Finding::warning(Check::Pins, message);
-            findings.add(finding.of(protocol).action(action));
-        }
-        if found.is_out_of_time {
-            let message = format!(
-                "the triggers, views and functions of hostgroup {} were not all checked within {} s",
-                self.hostgroup,
-                TIME.as_secs()
-            );
-            let action = format!(
-                "Under traffic, stats_{}_sharing names the code that pins sessions.",
-                prefix(protocol)
-            );
-            let finding = Finding::warning(Check::Pins, message);
-            findings.add(finding.of(protocol).action(action));
-        }
-    }
 }
 
 /// Whether stored code decides if the sessions of `account` share connections.
@@ -234,12 +196,8 @@ fn is_checked(tables: Tables<'_>, account: &Account) -> bool {
     })
 }
 
-/// Reads the stored code of `targets`, and reports the objects that pin for life.
-pub(crate) async fn check(surveyor: &Surveyor, targets: Vec<Target>, findings: &mut Findings) {
-    if targets.is_empty() {
-        return;
-    }
-    let dataplane = surveyor.dataplane.clone();
+/// Reads the stored code of `targets`; `None` if the node could not start a thread for that.
+pub(crate) async fn read(dataplane: DataPlane, targets: Vec<Target>) -> Option<Vec<Found>> {
     let read = quorumsql_tasks::spawn_blocking(move || {
         let prober = dataplane.start_prober().ok()?;
         let (sender, receiver) = oneshot::channel();
@@ -247,16 +205,9 @@ pub(crate) async fn check(surveyor: &Surveyor, targets: Vec<Target>, findings: &
             let deadline = Instant::now() + TIME;
             let reads = stream::iter(&targets).map(|target| target.read(&connector, deadline));
             let found: Vec<_> = reads.buffered(PARALLEL_VISITS).collect().await;
-            let _ = sender.send((targets, found));
+            let _ = sender.send(found);
         });
         receiver.blocking_recv().ok()
     });
-    let Ok(Some((targets, found))) = read.await else {
-        let message =
-            "triggers, views and functions were not checked: the node could not start the check";
-        return findings.add(Finding::warning(Check::Pins, message));
-    };
-    for (target, found) in targets.iter().zip(&found) {
-        target.report(found, findings);
-    }
+    read.await.ok()?
 }

@@ -2,11 +2,7 @@
 
 use quorumsql_config::Protocol;
 use quorumsql_documents::{Document, Row};
-use quorumsql_runtime::conflicts::{self, Conflict};
 use serde_json::{Map, Value};
-
-use crate::checks::findings::{Check, Finding, Findings, Severity};
-use crate::facts::group::{DEFAULT_MONITOR_PASSWORD, Server};
 
 /// Tables that give hostgroups a meaning, without the protocol's prefix.
 const HOSTGROUP_TABLES: [&str; 6] = [
@@ -26,6 +22,15 @@ const DESTINATION_COLUMNS: [&str; 5] = [
     "mirror_hostgroup",
     "hostgroup",
 ];
+
+/// The default of `*-monitor_password`.
+pub(crate) const DEFAULT_MONITOR_PASSWORD: &str = "monitor";
+/// The prefix of a PostgreSQL user's comment that records `--database`. `pgsql_users` has no column
+/// for the database, and `ctl doctor` must check the same database.
+pub(crate) const DATABASE_COMMENT: &str = "ctl setup, database ";
+/// Marks the rows that `ctl setup` adds.
+pub(crate) const COMMENT: &str = "ctl setup";
+pub(crate) const DOMAINS: &str = "failover_domains";
 
 #[derive(Clone, Copy)]
 pub(crate) struct Tables<'a> {
@@ -48,6 +53,13 @@ pub(crate) fn text<'r>(row: &'r Row, column: &str) -> &'r str {
 
 pub(crate) fn number(row: &Row, column: &str) -> Option<u32> {
     text(row, column).parse().ok()
+}
+
+pub(crate) fn row<const N: usize>(cells: [(&str, &dyn ToString); N]) -> Row {
+    cells
+        .into_iter()
+        .map(|(name, value)| (name.into(), Some(value.to_string())))
+        .collect()
 }
 
 pub(crate) fn attributes(row: &Row) -> Map<String, Value> {
@@ -126,13 +138,6 @@ impl<'a> Tables<'a> {
         })
     }
 
-    /// The hostgroups in which `server` has a row that is in service.
-    pub(crate) fn hostgroups_of(self, server: &Server) -> Vec<u32> {
-        let rows = self.rows("servers").iter().filter(|row| server.is_row(row));
-        let rows = rows.filter(|row| !text(row, "status").starts_with("OFFLINE"));
-        rows.filter_map(|row| number(row, "hostgroup_id")).collect()
-    }
-
     /// The row of `*_hostgroup_attributes`.
     pub(crate) fn hostgroup(self, id: u32) -> Option<&'a Row> {
         (self.rows("hostgroup_attributes").iter())
@@ -186,29 +191,5 @@ impl<'a> Tables<'a> {
             first += 20;
         }
         first
-    }
-
-    /// Reports the mistakes that the tables alone show.
-    pub(crate) fn check_conflicts(self, findings: &mut Findings) {
-        for conflict in conflicts::all(self.protocol, self.document) {
-            let severity = if conflict.is_error {
-                Severity::Error
-            } else {
-                Severity::Warning
-            };
-            let check = if conflict.is_of_promotion {
-                Check::Promotion
-            } else {
-                Check::Configuration
-            };
-            let finding = Finding::new(severity, check, conflict.message);
-            findings.add(finding.of(self.protocol).action(conflict.remedy));
-        }
-    }
-
-    /// The conflicts of [`Self::check_conflicts`], as a `LOAD` words them.
-    pub(crate) fn conflicts_as_warnings(self) -> Vec<String> {
-        let all = conflicts::all(self.protocol, self.document);
-        all.iter().map(Conflict::warning).collect()
     }
 }

@@ -4,22 +4,24 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use quorumsql_config::{Password, PasswordRef, ProbeAccount, Protocol};
+use quorumsql_config::{Password, ProbeAccount, Protocol};
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_failover::setting_lacks;
 use quorumsql_servers::pool::ConnectError;
-use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
+use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 use quorumsql_servers::sharing::Grants;
 use quorumsql_servers::versions::ServerVersions;
-use quorumsql_topology::promotion::{self, Remedy};
 use quorumsql_wire::sql::quote::mysql_identifier;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
-use crate::checks::statements::Product;
-use crate::facts::answer::{Access, Cause, Defect, Lack, Login, Refusal, State, Visit};
+use crate::facts::account::Account;
+use crate::facts::answer::{Access, Cause, Defect, Login, Refusal, State, Visit};
 use crate::facts::bypass::Bypass;
-use crate::facts::group::{Account, Group, Kind};
-use crate::plan::scripts::Step;
+use crate::facts::group::{Group, Kind};
+use crate::facts::lack::Lack;
+use crate::facts::probe::{PGSQL_HAS_ROLE, column, probe_account};
+use crate::facts::product::Product;
+use crate::facts::state::StateReader;
 
 const LOGIN_TIME: Duration = Duration::from_secs(5);
 /// The most characters of a server's error that are kept.
@@ -32,8 +34,6 @@ const MYSQL_SCHEMAS: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA
 const PGSQL_IS_MONITOR: &str = "SELECT pg_has_role('pg_read_all_stats', 'USAGE')";
 const PGSQL_SYNCHRONOUS_COMMIT: &str = "SELECT json_build_object('setting', setting, 'source', source) \
     FROM pg_catalog.pg_settings WHERE name = 'synchronous_commit'";
-pub(crate) const PGSQL_HAS_ROLE: &str =
-    "SELECT count(*) > 0 FROM pg_catalog.pg_roles WHERE rolname = $1";
 /// Lists the databases that a role probably uses: the databases that the role owns or is named
 /// after, or else up to four that the role may connect to.
 const PGSQL_DATABASES: &str = "WITH d AS (SELECT datname, datname = rolname OR datdba = r.oid AS is_own \
@@ -47,12 +47,9 @@ pub(crate) struct Visitor<'a> {
     pub(crate) versions: &'a ServerVersions,
     pub(crate) server: ProbedServer,
     pub(crate) group: &'a Group,
-    pub(crate) channels: &'a [String],
-    /// This cluster's id.
-    pub(crate) cluster: &'a str,
     /// The group's domain, if it exists already.
     pub(crate) domain: Option<&'a quorumsql_topology::Domain>,
-    pub(crate) deadline: Instant,
+    pub(crate) state: StateReader<'a>,
 }
 
 /// An open connection, and the privileges of its account.
@@ -82,7 +79,7 @@ impl Visitor<'_> {
         let mut first = None;
         match login {
             Ok(mut session) => {
-                let state = self.state(&mut session.connection, true).await;
+                let state = self.state.read(&mut session.connection, true).await;
                 session.access.defects = self.monitor_defects(&mut session, &state).await;
                 (visit.monitor, visit.state) = (Ok(session.access.clone()), Some(state));
                 first = Some(session);
@@ -110,7 +107,7 @@ impl Visitor<'_> {
             return visit;
         };
         if visit.state.is_none() {
-            visit.state = Some(self.state(connection, false).await);
+            visit.state = Some(self.state.read(connection, false).await);
         }
         let users = visit.users.iter_mut().zip(&self.group.users);
         let users = users.filter_map(|(login, user)| Some((login.as_mut()?, user)));
@@ -324,27 +321,6 @@ impl Visitor<'_> {
     }
 }
 
-impl From<promotion::Lack> for Lack {
-    fn from(lack: promotion::Lack) -> Self {
-        Self {
-            blocks: lack.prevents_protection(),
-            problem: lack.problem,
-            remedy: lack.remedy.to_string(),
-            is_account_sql: matches!(lack.remedy, Remedy::AccountSql(_)),
-            step: Step::of(lack.remedy),
-        }
-    }
-}
-
-pub(crate) fn probe_account(account: &Account, database: &str) -> ProbeAccount {
-    let reference = PasswordRef::of_variable(&account.password_ref);
-    ProbeAccount {
-        user: account.name.clone(),
-        password: Password::of(&account.password, reference.as_ref()),
-        database: database.into(),
-    }
-}
-
 /// Selects a MySQL user's schema, and checks that the catalogs of its schemas can be read.
 async fn check_schemas(
     session: &mut Session,
@@ -389,12 +365,6 @@ async fn check_schemas(
         }
     }
     Ok(())
-}
-
-/// The values of an answer's first column; none if the statement has failed.
-pub(crate) fn column(answer: Result<QueryRows, ConnectError>) -> Vec<String> {
-    let rows = answer.unwrap_or_default().rows.into_iter();
-    rows.filter_map(|row| row.into_iter().next()?).collect()
 }
 
 fn refusal(protocol: Protocol, error: &ConnectError, database: &str) -> Refusal {

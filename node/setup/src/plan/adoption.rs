@@ -10,8 +10,7 @@ use crate::checks::findings::{Check, Finding, Findings};
 use crate::checks::replication::Layout;
 use crate::facts::databases::ANY;
 use crate::facts::group::{Group, Kind};
-use crate::facts::tables::{Tables, number, prefix, text};
-use crate::plan::planner::{COMMENT, row};
+use crate::facts::tables::{COMMENT, Tables, number, prefix, row, text};
 
 /// The columns by which an import from PgBouncer leads clients to a hostgroup.
 const REFERENCES: [(&str, &str); 3] = [
@@ -38,8 +37,8 @@ pub(crate) fn adopt(
             &mut of_replicas
         };
         ids.extend(
-            tables
-                .hostgroups_of(server)
+            server
+                .hostgroups(tables)
                 .into_iter()
                 .filter(|id| !tables.is_in_domain(*id)),
         );

@@ -10,26 +10,16 @@ use quorumsql_proto::admin::{Topology, TopologyServer};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-use crate::checks::capacity;
 use crate::checks::findings::{Check, Finding, Findings};
-use crate::facts::group::{Group, Kind, Server};
+use crate::facts::group::{EmptyHost, Group, Kind, Server};
 use crate::facts::survey::Survey;
-use crate::facts::tables::{Tables, prefix};
-use crate::plan::planner::row;
+use crate::facts::tables::{Tables, prefix, row};
 use crate::plan::request::Wish;
-use crate::plan::service;
+use crate::plan::{pools, service};
 
 const LOOKUP_TIME: Duration = Duration::from_secs(5);
 /// The columns of `*_servers_ssl_params` that may differ among servers with the same TLS.
 const OWN_COLUMNS: [&str; 3] = ["hostname", "port", "comment"];
-
-/// A listed host on whose port nothing listens.
-#[derive(Clone)]
-pub(crate) struct EmptyHost {
-    pub(crate) server: Server,
-    /// The addresses from which the host will replicate, as far as this node can tell.
-    pub(crate) addresses: Vec<IpAddr>,
-}
 
 /// Moves the empty hosts from the servers of `group`, which is the survey's first, to its list
 /// `empty`. The checks then judge the other servers as a whole.
@@ -82,7 +72,7 @@ pub(crate) fn add_rows(planned: &mut Document, group: &Group) {
             ("use_ssl", &u8::from(use_ssl)),
         ]);
         new.extend(address.clone());
-        new.extend(capacity::smallest_pool(tables, group));
+        new.extend(pools::smallest_pool(tables, group));
         server_rows.push(new);
 
         let own_tls = tables.rows("servers_ssl_params");

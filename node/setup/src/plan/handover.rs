@@ -5,12 +5,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use quorumsql_config::{HostgroupId, Protocol};
+use quorumsql_failover::operator::Operator;
 use quorumsql_failover::pg_hba_line;
 use quorumsql_proto::admin::SetupResponse;
-use quorumsql_tasks::BoxFuture;
 use quorumsql_topology::DomainId;
 
-use crate::Checker;
 use crate::checks::findings::{Check, Finding, Findings};
 use crate::facts::survey::Survey;
 
@@ -51,6 +50,25 @@ impl Handover {
         }
     }
 
+    /// Waits for the handover, and adds its failures to `response`.
+    pub(crate) async fn wait(self, operator: &Operator, response: &mut SetupResponse) {
+        let messages = match operator.await_handover(self.domain).await {
+            Ok(alerts) => alerts.into_iter().map(|alert| alert.message).collect(),
+            Err(error) => vec![error.to_string()],
+        };
+        let mut findings = Findings::default();
+        for message in &messages {
+            let parts = message.split_once(". To do: ");
+            let (fault, remedy) = parts.unwrap_or((message, "see quorumsql ctl failover status"));
+            let finding = Finding::error(Check::Handover, fault).action(format!("To do: {remedy}"));
+            findings.add(self.with_lines(finding));
+        }
+        if !response.pg_hba.contains(&findings.pg_hba()) {
+            response.pg_hba += &findings.pg_hba();
+        }
+        response.findings.splice(..0, findings.into_messages());
+    }
+
     fn with_lines(&self, mut finding: Finding) -> Finding {
         finding.pg_hba.clone_from(&self.pg_hba);
         finding.of(self.domain.protocol)
@@ -78,33 +96,4 @@ fn addresses(survey: &Survey) -> BTreeSet<IpAddr> {
         all.extend(clients);
     }
     all
-}
-
-impl Checker {
-    /// Waits for the handover once the plan is committed, and adds its failures to `response`.
-    pub fn await_handover<'a>(
-        &'a self,
-        handover: Handover,
-        response: &'a mut SetupResponse,
-    ) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let messages = match self.operator.await_handover(handover.domain).await {
-                Ok(alerts) => alerts.into_iter().map(|alert| alert.message).collect(),
-                Err(error) => vec![error.to_string()],
-            };
-            let mut findings = Findings::default();
-            for message in &messages {
-                let parts = message.split_once(". To do: ");
-                let (fault, remedy) =
-                    parts.unwrap_or((message, "see quorumsql ctl failover status"));
-                let finding =
-                    Finding::error(Check::Handover, fault).action(format!("To do: {remedy}"));
-                findings.add(handover.with_lines(finding));
-            }
-            if !response.pg_hba.contains(&findings.pg_hba()) {
-                response.pg_hba += &findings.pg_hba();
-            }
-            response.findings.splice(..0, findings.into_messages());
-        })
-    }
 }

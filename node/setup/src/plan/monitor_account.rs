@@ -14,10 +14,11 @@ use quorumsql_servers::versions::ServerVersion;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::checks::statements::Product;
-use crate::facts::group::{Account, DEFAULT_MONITOR_PASSWORD, Group, Origin};
-use crate::facts::survey::probed;
-use crate::facts::visit::{PGSQL_HAS_ROLE, column, probe_account};
+use crate::facts::account::{Account, Origin};
+use crate::facts::group::Group;
+use crate::facts::probe::{PGSQL_HAS_ROLE, column, probe_account, probed};
+use crate::facts::product::Product;
+use crate::facts::tables::DEFAULT_MONITOR_PASSWORD;
 
 /// The time for the creation, and again for the account to reach the replicas.
 const TIME: Duration = Duration::from_secs(10);

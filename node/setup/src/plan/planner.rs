@@ -5,25 +5,23 @@
 use quorumsql_config::Protocol;
 use quorumsql_documents::import::pgbouncer::PLACEHOLDER_COMMENT;
 use quorumsql_documents::{Document, Row};
+use quorumsql_runtime::conflicts::SPLIT_COMMENT;
 use quorumsql_wire::sql::quote;
 
-use crate::checks::capacity;
 use crate::checks::findings::{Check, Finding, Findings, Severity};
-use crate::checks::promotion;
-use crate::checks::replication::Layout;
-use crate::checks::split;
-use crate::checks::storage;
+use crate::checks::replication::{Layout, SHARED_STORAGE};
+use crate::checks::split::CONSISTENCY;
+use crate::checks::{managers, promotion};
+use crate::facts::account::{Account, Origin};
 use crate::facts::databases::ANY;
-use crate::facts::group::{Account, DATABASE_COMMENT, Group, Kind, Origin};
-use crate::facts::managers;
+use crate::facts::group::{Group, Kind};
 use crate::facts::survey::Survey;
-use crate::facts::tables::{self, Tables, number, prefix, text};
-use crate::plan::adoption;
-use crate::plan::empty;
+use crate::facts::tables::{
+    self, COMMENT, DATABASE_COMMENT, DOMAINS, Tables, number, prefix, row, text,
+};
 use crate::plan::request::Wish;
+use crate::plan::{adoption, empty, pools, split};
 
-/// Marks the rows that the plan adds.
-pub(crate) const COMMENT: &str = "ctl setup";
 /// The lowest id of setup's rules. Operators choose lower ids, so their rules with `apply = 1` come
 /// first.
 const FIRST_RULE_ID: u32 = 10_000;
@@ -34,13 +32,6 @@ struct Planner<'a> {
     after: Document,
     wish: &'a Wish,
     group: &'a Group,
-}
-
-pub(crate) fn row<const N: usize>(cells: [(&str, &dyn ToString); N]) -> Row {
-    cells
-        .into_iter()
-        .map(|(name, value)| (name.into(), Some(value.to_string())))
-        .collect()
 }
 
 /// Returns the whole planned configuration; `None` if a new domain has no writer.
@@ -64,7 +55,7 @@ pub(crate) fn plan(
         adoption::plan(before, &mut planner.after, group, findings);
     }
     planner.add_servers(layout);
-    let is_managed = promotion::managed_row(before, group).is_some();
+    let is_managed = group.managed_row(before).is_some();
     if layout.shares_storage && wish.protocol == Protocol::Mysql && !is_managed {
         planner.declare_shared_storage();
     }
@@ -95,7 +86,7 @@ pub(crate) fn plan(
     }
     // The sizes come last, because a split gives each server a second pool.
     let planned = Tables::new(&planner.after, wish.protocol);
-    let servers = capacity::sized_rows(planned, group, &survey.states(0), survey.nodes());
+    let servers = pools::sized_rows(planned, group, &survey.states(0), survey.nodes());
     *planner.table("servers") = servers;
     empty::add_rows(&mut planner.after, group);
     Some(planner.after)
@@ -191,7 +182,7 @@ impl Planner<'_> {
         for pair in self.table("replication_hostgroups") {
             let is_default = ["", "read_only"].contains(&text(pair, "check_type"));
             if group.has(pair, "writer_hostgroup") && is_default {
-                pair.insert("check_type".into(), Some(storage::CHECK_TYPE.into()));
+                pair.insert("check_type".into(), Some(SHARED_STORAGE.into()));
             }
         }
     }
@@ -201,7 +192,7 @@ impl Planner<'_> {
         let group = self.group;
         self.set("executor_username", &executor.name);
         self.set("executor_password", &executor.password);
-        if promotion::managed_row(self.before, group).is_some() {
+        if group.managed_row(self.before).is_some() {
             return;
         }
         let mut settings = row([("executor", &"managed")]);
@@ -209,12 +200,8 @@ impl Planner<'_> {
         if group.size() == 2 {
             settings.extend(row([("min_copies", &1)]));
         }
-        let rows = self
-            .after
-            .tables
-            .entry(promotion::DOMAINS.into())
-            .or_default();
-        if let Some(own) = rows.iter_mut().find(|row| promotion::is_row_of(group, row)) {
+        let rows = self.after.tables.entry(DOMAINS.into()).or_default();
+        if let Some(own) = rows.iter_mut().find(|row| group.is_domain_row(row)) {
             own.extend(settings);
         } else {
             settings.extend(row([
@@ -347,9 +334,9 @@ impl Planner<'_> {
         let users = self.table("users").iter_mut();
         for user in users.filter(|row| text(row, "username") == name) {
             let mut attributes = tables::attributes(user);
-            let own = attributes.get(split::CONSISTENCY);
+            let own = attributes.get(CONSISTENCY);
             if own.is_none_or(|own| replaces_own && own != level) {
-                attributes.insert(split::CONSISTENCY.into(), level.into());
+                attributes.insert(CONSISTENCY.into(), level.into());
                 let attributes = serde_json::Value::Object(attributes).to_string();
                 user.insert("attributes".into(), Some(attributes));
             }
@@ -376,7 +363,7 @@ impl Planner<'_> {
             ("username", name),
             ("match_digest", &split::reads(self.wish.protocol)),
             ("destination_hostgroup", &self.group.reader()),
-            ("comment", &split::SPLIT_COMMENT),
+            ("comment", &SPLIT_COMMENT),
         ]);
         rule.extend(database.map(|name| (before.database_column().into(), Some(name))));
         self.table("query_rules").push(rule);
@@ -398,7 +385,7 @@ impl Planner<'_> {
         let is_in_use = of_rules.chain(of_users).any(is_other_reader)
             || rules
                 .iter()
-                .any(|rule| text(rule, "comment") == split::SPLIT_COMMENT);
+                .any(|rule| text(rule, "comment") == SPLIT_COMMENT);
         if layout.kind == Kind::Replication && !is_in_use {
             self.set(split::WRITER_READS, "false");
         }

@@ -5,9 +5,11 @@ use std::net::{Ipv6Addr, SocketAddr};
 use quorumsql_config::Protocol;
 use quorumsql_proto::admin::SetupRequest;
 
-use crate::facts::group::{Account, Group, Kind, Origin, Server};
+use crate::facts::account::{Account, Origin};
+use crate::facts::group::{Group, Kind, Server};
+use crate::facts::own_accounts::{EXECUTOR, EXECUTOR_DATABASE, OwnAccounts};
 use crate::facts::survey::Survey;
-use crate::facts::tables::{Tables, number, text};
+use crate::facts::tables::{self, Tables, number, prefix, text};
 
 /// The most servers in one request.
 const MAX_SERVERS: usize = 32;
@@ -192,9 +194,38 @@ impl Wish {
             }
             (group.monitor.password, group.monitor.origin) = (password.clone(), Origin::Given);
         }
-        group.users = vec![self.account(tables).mapped(tables, &group)];
+        group.users = vec![
+            self.account(tables)
+                .mapped(tables, &group.databases(tables)),
+        ];
         configured.retain(|other| !other.servers.is_empty());
         Ok((group, configured))
+    }
+
+    /// The executor's account for `--managed`, with the given, the stored or a generated password.
+    pub(crate) fn executor(&self, own: OwnAccounts<'_>) -> Result<Account, SetupError> {
+        let variable = format!("{}-executor_username", prefix(self.protocol));
+        if !own.tables.document.variables.contains_key(&variable) {
+            let message =
+                "--managed needs the newest feature level: see quorumsql ctl upgrade status";
+            return Err(SetupError::Invalid(message.into()));
+        }
+        let mut account = own.stored("executor", EXECUTOR_DATABASE);
+        if account.name.is_empty() {
+            account.name = EXECUTOR.into();
+        }
+        if let Some(password) = &self.executor_password {
+            (account.password, account.origin) = (password.clone(), Origin::Given);
+        } else if account.password.is_empty() {
+            let generated = own.generated_password("executor", self.protocol, &account.name);
+            account.password = generated.ok_or_else(|| {
+                SetupError::Invalid(
+                    "give the failover user's password: --executor-password-file".into(),
+                )
+            })?;
+            account.origin = Origin::Generated;
+        }
+        Ok(account)
     }
 
     /// Whether the request lists `server`.
@@ -215,7 +246,7 @@ impl Wish {
         let held: Vec<_> = self
             .servers
             .iter()
-            .flat_map(|it| tables.hostgroups_of(it))
+            .flat_map(|it| it.hostgroups(tables))
             .collect();
         let mapped = tables
             .databases()
@@ -231,7 +262,7 @@ impl Wish {
     /// The account with which a client logs in to a node that has the `planned` tables.
     pub(crate) fn client(&self, planned: Tables<'_>, survey: &Survey) -> Account {
         let database = match self.database(planned) {
-            "" => planned.client_database(&survey.groups[0], survey.database()),
+            "" => survey.groups[0].client_database(planned, survey.database()),
             named => named,
         };
         let row = planned.user(&self.user);
@@ -240,7 +271,7 @@ impl Wish {
             name: self.user.clone(),
             password: self.password.clone().unwrap_or_else(stored),
             password_ref: (row.filter(|_| self.password.is_none()))
-                .map(crate::facts::tables::password_ref)
+                .map(tables::password_ref)
                 .unwrap_or_default(),
             database: database.into(),
             origin: Origin::Stored,

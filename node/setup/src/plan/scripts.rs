@@ -5,18 +5,8 @@
 //! they can restart without an outage.
 
 use quorumsql_host::escape::one_line;
-use quorumsql_topology::promotion::Remedy;
-use serde::{Deserialize, Serialize};
 
 use crate::checks::findings::{Finding, Findings, extend_unique};
-
-/// A change of one server's configuration.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Step {
-    /// A statement on each line, or a comment with the instruction.
-    text: String,
-    needs_restart: bool,
-}
 
 /// A server that gets a script.
 pub(crate) struct Host {
@@ -24,29 +14,6 @@ pub(crate) struct Host {
     pub(crate) is_primary: bool,
     /// The lines that provide the password file, and install the service for database hosts.
     pub(crate) service: Vec<String>,
-}
-
-impl Step {
-    /// `None` for the SQL of an account, which replicates and is among a finding's `sql`.
-    pub(crate) fn of(remedy: Remedy) -> Option<Self> {
-        // `ALTER SYSTEM` must be sent alone. The last part may be a comment.
-        let sql = |sql: &str| {
-            let end = if sql.contains("; --") { "" } else { ";" };
-            one_line(sql).replace("; ", ";\n") + end
-        };
-        let by_hand = |text: &str| format!("-- By hand: {}", one_line(text));
-        let (text, needs_restart) = match remedy {
-            Remedy::AccountSql(_) => return None,
-            Remedy::Setting(text) => (sql(&text), false),
-            Remedy::SettingAtRestart(text) => (sql(&text), true),
-            Remedy::Restart(text) => (by_hand(&text), true),
-            Remedy::Advice(text) => (by_hand(&text), false),
-        };
-        Some(Self {
-            text,
-            needs_restart,
-        })
-    }
 }
 
 /// The scripts of all `hosts` on which something is left to do.
@@ -99,8 +66,11 @@ fn steps(host: &Host, findings: &[Finding]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_topology::promotion::Remedy;
+
     use super::*;
     use crate::checks::findings::Check;
+    use crate::facts::lack::Step;
 
     #[test]
     fn replicas_and_restarts_come_first() {

@@ -9,10 +9,10 @@ use quorumsql_host::own_file;
 use quorumsql_topology::promotion::password_file;
 pub(crate) use quorumsql_topology::rejoin::AGENT_ACCOUNT as ACCOUNT;
 
-use crate::EXECUTOR;
 use crate::checks::findings::{Check, Finding};
-use crate::checks::promotion;
-use crate::facts::group::{Group, Origin, Server};
+use crate::facts::account::Origin;
+use crate::facts::group::{Group, Server};
+use crate::facts::own_accounts::EXECUTOR;
 use crate::facts::survey::Survey;
 use crate::facts::tables::{Tables, text};
 use crate::plan::endpoints;
@@ -114,7 +114,7 @@ fn replication_arguments(planned: Tables<'_>, group: &Group) -> String {
     if let Some(executor) = group.executor.as_ref().filter(|own| own.name != EXECUTOR) {
         arguments += &format!(" --executor-user={}", shell_quoted(&executor.name));
     }
-    let domain = promotion::managed_row(planned, group);
+    let domain = group.managed_row(planned);
     let options = domain.map_or("", |row| text(row, "replication_options"));
     if !options.is_empty() {
         arguments += &format!(" --replication-options={}", shell_quoted(options));

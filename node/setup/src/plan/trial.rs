@@ -1,45 +1,27 @@
 //! The last step of `ctl setup --split`: logs in to this node as the application will, and sees
 //! which server answers a read.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_config::tls::{Connector, ServerTls, Trust};
-use quorumsql_config::{Password, PasswordRef, ProbeAccount, Protocol, ServerAddress, TlsMode};
+use quorumsql_config::{Password, PasswordRef, ProbeAccount, Protocol, TlsMode};
 use quorumsql_dataplane::DataPlane;
-use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::pool::ServerRows;
-use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, Prober};
+use quorumsql_servers::probe::{ProbeConnector, ProbedServer, Prober};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::checks::replication::Layout;
-use crate::facts::group::Account;
+use crate::facts::account::Account;
+use crate::facts::probe::identity;
+use crate::facts::route::own_address;
 use crate::facts::survey::Survey;
-use crate::facts::visit::column;
 
 /// The time limit, which covers the first health checks of new servers and the first comparison of
 /// their positions.
 const TIME: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
-
-/// Reads that follow the query rules, and whose answers depend on no setting of the session.
-const MYSQL_IDENTITY: &str = "SELECT CONCAT_WS(' ', @@hostname, @@port, @@server_id)";
-const PGSQL_IDENTITY: &str =
-    "SELECT to_char(pg_postmaster_start_time() AT TIME ZONE 'UTC', 'YYYYMMDDHH24MISSUS')";
-
-/// Reads a text that identifies the server that answers.
-pub(crate) async fn identity(
-    connection: &mut ProbeConnection,
-    protocol: Protocol,
-) -> Result<String, ConnectError> {
-    let sql = match protocol {
-        Protocol::Mysql => MYSQL_IDENTITY,
-        Protocol::Pgsql => PGSQL_IDENTITY,
-    };
-    Ok(column(Ok(connection.query(sql).await?)).concat())
-}
 
 /// A read to try once the plan is in force.
 pub struct Trial {
@@ -169,23 +151,4 @@ impl Trial {
             None => (!self.writer.is_empty()).then(|| "a replica behind a reader's address".into()),
         }
     }
-}
-
-/// The address at which the node reaches the first of its own `listeners`.
-pub(crate) fn own_address(listeners: &str) -> Option<ServerAddress> {
-    let listener = listeners.split(';').next()?.trim();
-    let (host, port) = match listener.parse::<SocketAddr>() {
-        Ok(SocketAddr::V4(it)) if it.ip().is_unspecified() => {
-            (Ipv4Addr::LOCALHOST.to_string(), it.port())
-        }
-        Ok(it) if it.ip().is_unspecified() => (Ipv6Addr::LOCALHOST.to_string(), it.port()),
-        Ok(it) => (it.ip().to_string(), it.port()),
-        Err(_) if listener.starts_with('/') => (listener.to_owned(), 0),
-        Err(_) => {
-            let (host, port) = listener.rsplit_once(':')?;
-            (host.to_owned(), port.parse().ok()?)
-        }
-    };
-    let host = host.as_str().into();
-    Some(ServerAddress { host, port })
 }

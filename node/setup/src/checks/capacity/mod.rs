@@ -11,12 +11,11 @@ use crate::checks::findings::{Check, Finding, Findings};
 use crate::facts::answer::{Capacity, State};
 use crate::facts::group::{Group, Server};
 use crate::facts::tables::{Tables, number, prefix, text};
-use crate::plan::planner::{COMMENT, row};
 
 /// The default of a row's `max_connections`, and the most that setup chooses.
-const DEFAULT_POOL: u32 = 1000;
+pub(crate) const DEFAULT_POOL: u32 = 1000;
 /// With a single connection, one open transaction would stop all other clients of a node.
-const MIN_POOL: u32 = 2;
+pub(crate) const MIN_POOL: u32 = 2;
 /// A node's connections for health checks, catalogs and positions (docs/configure/servers.md).
 const OWN_CONNECTIONS: u64 = 7;
 /// The nodes' share of a server's unreserved connections. Backups, administrators and other
@@ -34,7 +33,7 @@ struct Pool<'a> {
 }
 
 /// The connections that the nodes may open to one server.
-struct Demand<'a> {
+pub(crate) struct Demand<'a> {
     pools: Vec<Pool<'a>>,
     nodes: u64,
     /// The most connections that `pgsql_pools` allows one node.
@@ -43,7 +42,12 @@ struct Demand<'a> {
 }
 
 impl<'a> Demand<'a> {
-    fn new(tables: Tables<'a>, server: &Server, capacity: Capacity, nodes: usize) -> Self {
+    pub(crate) fn new(
+        tables: Tables<'a>,
+        server: &Server,
+        capacity: Capacity,
+        nodes: usize,
+    ) -> Self {
         let rows = tables.rows("servers").iter();
         let rows = rows.filter(|row| server.is_row(row));
         let rows: Vec<_> = rows
@@ -89,7 +93,7 @@ impl<'a> Demand<'a> {
     }
 
     /// The largest pool size for the chosen rows that stays within the budget.
-    fn fitting_size(&self, is_chosen: impl Fn(&Row) -> bool) -> Option<u32> {
+    pub(crate) fn fitting_size(&self, is_chosen: impl Fn(&Row) -> bool) -> Option<u32> {
         let fits = |size: &u32| self.total(|row| is_chosen(row).then_some(*size)) <= self.budget();
         (MIN_POOL..=DEFAULT_POOL).rev().find(fits)
     }
@@ -117,7 +121,7 @@ impl<'a> Pool<'a> {
     }
 }
 
-fn size_of_row(row: &Row) -> u32 {
+pub(crate) fn size_of_row(row: &Row) -> u32 {
     number(row, "max_connections").unwrap_or(DEFAULT_POOL)
 }
 
@@ -166,62 +170,6 @@ fn pgsql_pools_limit(tables: Tables<'_>, databases: u32) -> Option<u64> {
     products
         .map(|(each, count)| each.saturating_mul(count))
         .min()
-}
-
-fn sized_comment(size: u32) -> String {
-    format!("{COMMENT}, pool of {size}")
-}
-
-/// Whether setup created the row, and the row's size is still setup's choice.
-fn is_sized_by_setup(row: &Row) -> bool {
-    let comment = text(row, "comment");
-    let size = size_of_row(row);
-    comment == sized_comment(size) || comment == COMMENT && size == DEFAULT_POOL
-}
-
-/// The rows of `*_servers`, with setup's own rows for `group` resized. `states` has one entry for
-/// each server.
-pub(crate) fn sized_rows(
-    tables: Tables<'_>,
-    group: &Group,
-    states: &[Option<&State>],
-    nodes: usize,
-) -> Vec<Row> {
-    let capacity_of = |state: &Option<&State>| (*state)?.traits.capacity;
-    let smallest = (states.iter().filter_map(capacity_of)).min_by_key(|it| it.max_connections);
-    let mut rows = tables.rows("servers").to_vec();
-    for (server, state) in group.servers.iter().zip(states) {
-        // With `--force`, a new server may be down.
-        let Some(capacity) = capacity_of(state).or(smallest.filter(|_| server.is_new)) else {
-            continue;
-        };
-        let demand = Demand::new(tables, server, capacity, nodes);
-        let size = demand.fitting_size(is_sized_by_setup).unwrap_or(MIN_POOL);
-        for row in &mut rows {
-            if server.is_row(row) && is_sized_by_setup(row) && size_of_row(row) != size {
-                row.insert("max_connections".into(), Some(size.to_string()));
-                row.insert("comment".into(), Some(sized_comment(size)));
-            }
-        }
-    }
-    rows
-}
-
-/// The cells that give a new row the smallest pool among the servers of `group`. If setup has chosen
-/// that size, setup will also resize the new row.
-pub(crate) fn smallest_pool(tables: Tables<'_>, group: &Group) -> Row {
-    let is_member = |row: &&Row| {
-        group.has(row, "hostgroup_id") && group.servers.iter().any(|server| server.is_row(row))
-    };
-    let members = tables.rows("servers").iter().filter(is_member);
-    let smallest = members.min_by_key(|row| size_of_row(row));
-    let size = smallest.map_or(DEFAULT_POOL, size_of_row);
-    let comment = if smallest.is_some_and(is_sized_by_setup) {
-        sized_comment(size)
-    } else {
-        COMMENT.into()
-    };
-    row([("max_connections", &size), ("comment", &comment)])
 }
 
 /// Reports each server of `group` whose connections the nodes may use up. `states` has one entry

@@ -7,15 +7,18 @@ use quorumsql_topology::proof::{self, Doubt};
 use quorumsql_topology::{MemberState, ReplicationSource, ServerFacts};
 
 use crate::checks::findings::{Check, Finding, Findings, Severity};
-use crate::checks::storage;
 use crate::facts::answer::State;
 use crate::facts::group::{Group, Kind, Server};
+use crate::facts::tables::prefix;
 
 /// The lag, in seconds, above which a replica gets a warning.
 const MAX_LAG: u64 = 10;
 /// Values of `wsrep_local_state`.
 const GALERA_DONOR: u8 = 2;
 const GALERA_SYNCED: u8 = 4;
+
+/// The `check_type` that declares shared storage.
+pub(crate) const SHARED_STORAGE: &str = "innodb_read_only";
 
 /// The topology of a group.
 pub(crate) struct Layout {
@@ -201,7 +204,7 @@ impl<'a> Judge<'a> {
     fn shares_storage(&self) -> bool {
         let shares = |seen: &Seen<'_>| seen.state.traits.shares_storage;
         let mut readers = (self.seen.iter()).filter(|seen| seen.facts.read_only() == Some(true));
-        self.group.check_type == storage::CHECK_TYPE
+        self.group.check_type == SHARED_STORAGE
             || self.seen.iter().any(shares) && readers.all(shares)
     }
 
@@ -509,7 +512,7 @@ impl Layout {
             tls: has_tls(index),
         };
         Topology {
-            protocol: crate::facts::tables::prefix(group.protocol).into(),
+            protocol: prefix(group.protocol).into(),
             hostgroup: group.hostgroups[0],
             kind: kind.into(),
             servers: group.servers.iter().enumerate().map(server).collect(),

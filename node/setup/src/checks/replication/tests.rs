@@ -1,8 +1,8 @@
 use quorumsql_topology::{GaleraFacts, GroupFacts, MysqlFacts};
 
 use super::*;
+use crate::facts::account::{Account, Origin};
 use crate::facts::answer::Traits;
-use crate::facts::group::{Account, Origin};
 
 fn state(kind: Kind, facts: ServerFacts) -> State {
     State {

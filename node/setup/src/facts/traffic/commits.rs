@@ -4,10 +4,12 @@ use quorumsql_config::Protocol;
 use quorumsql_dataplane::weak_commits::{Source, WeakCommits};
 use quorumsql_observe::stats::DigestRow;
 
-use super::{Counters, Symptom};
-use crate::checks::weak_commits::{SQL_LOG_BIN, may_stop_binlog};
+use super::Counters;
+use crate::facts::answer::Symptom;
 use crate::facts::group::Group;
 
+/// MySQL's variable that keeps a session's writes from the replicas.
+pub(crate) const SQL_LOG_BIN: &str = "sql_log_bin";
 const ACTION: &str = "If these writes must survive a failover, remove the setting from the application \
     (docs/start/automatic-failover.md).";
 
@@ -55,6 +57,34 @@ fn change(source: Source) -> &'static str {
         Source::Statement => "lower synchronous_commit with SET or set_config()",
         Source::HiddenValue => {
             "set synchronous_commit to a value that the node does not see, if that is below on"
+        }
+    }
+}
+
+/// Whether a MySQL text or digest assigns `sql_log_bin` a value that is not plainly on.
+pub(crate) fn may_stop_binlog(sql: &str) -> bool {
+    let sql = sql.to_ascii_lowercase().replace([' ', '\'', ':'], "");
+    let assignment = format!("{SQL_LOG_BIN}=");
+    let mut values = sql.split(&assignment).skip(1);
+    let is_on = |value: &str| ["1", "on", "true"].iter().any(|on| value.starts_with(on));
+    sql.contains("set") && values.any(|value| !is_on(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_assignment_that_may_be_off_stops_the_binlog() {
+        for (sql, expected) in [
+            ("SET sql_log_bin = 0", true),
+            ("SET @@SESSION.SQL_LOG_BIN= ?", true),
+            ("SET NAMES utf8, sql_log_bin := 'OFF'", true),
+            ("SET sql_log_bin = ON", false),
+            ("SET @was = @@sql_log_bin", false),
+            ("SELECT @@sql_log_bin = ?", false),
+        ] {
+            assert_eq!(may_stop_binlog(sql), expected, "{sql}");
         }
     }
 }

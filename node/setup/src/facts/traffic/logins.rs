@@ -4,9 +4,9 @@ use quorumsql_config::{Protocol, UnsetSettings};
 use quorumsql_servers::pool::Turnover;
 use quorumsql_wire::sql::quote;
 
-use super::{Counters, MAX_SYMPTOMS, MIN_COUNT, Symptom, pinned};
-use crate::checks::findings::list;
-use crate::facts::route::Obstacle;
+use super::{Counters, MAX_SYMPTOMS, MIN_COUNT, pinned};
+use crate::facts::advice::{Obstacle, list};
+use crate::facts::answer::Symptom;
 use crate::facts::tables::prefix;
 
 /// With fewer closed connections and no known cause, a burst may simply have ended.

@@ -2,22 +2,20 @@
 //! lose, in the counters of real traffic. Each member judges its own counters, because only it has
 //! the catalogs behind them.
 
-mod commits;
+pub(crate) mod commits;
 mod logins;
 mod reads;
 
 use std::time::Duration;
 
-use quorumsql_config::Protocol;
 use quorumsql_observe::stats::{DigestRow, Stats};
 use quorumsql_runtime::Effective;
 use quorumsql_servers::pins::PinRow;
-use serde::{Deserialize, Serialize};
 
-use crate::checks::findings::{Check, Finding, Findings};
-use crate::facts::group::{Group, Kind};
-use crate::facts::route::{Obstacle, Router};
-use crate::facts::survey::Survey;
+use crate::facts::advice::Obstacle;
+use crate::facts::answer::Symptom;
+use crate::facts::group::{Group, Kind, Split};
+use crate::facts::route::Router;
 use crate::facts::tables::{Tables, number, text};
 
 /// Fewer reads or clients than this prove nothing.
@@ -30,28 +28,6 @@ const MAX_SPLITS: usize = 500;
 const RECENT_SECONDS: u64 = 900;
 /// The time in which the workers must hand over their digests.
 const GATHER_TIME: Duration = Duration::from_secs(2);
-
-/// A rule that sends reads to a domain's readers.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Split {
-    rule: i64,
-    /// Empty for all users.
-    user: String,
-    /// Empty for all databases.
-    database: String,
-}
-
-/// A member's finding.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Symptom {
-    client: String,
-    message: String,
-    /// The counts that show it.
-    detail: String,
-    action: String,
-    /// The replicas are the cause, which a finding about replication explains better.
-    is_of_replicas: bool,
-}
 
 /// One protocol's counters on this node.
 struct Counters<'a> {
@@ -121,27 +97,6 @@ pub(crate) async fn symptoms(
     let commits = groups.iter().flat_map(|group| counters.weak_commits(group));
     found.extend(commits.take(MAX_SYMPTOMS));
     found
-}
-
-/// Adds the members' symptoms to `findings`.
-pub(crate) fn report(survey: &Survey, protocol: Protocol, findings: &mut Findings) {
-    let are_replicas_faulty = findings.0.iter().any(|it| {
-        it.protocol == Some(protocol) && matches!(it.check, Check::Replication | Check::Connection)
-    });
-    for member in &survey.members {
-        let symptoms = member.answer.symptoms[protocol.index()].iter();
-        for symptom in symptoms.filter(|it| !(it.is_of_replicas && are_replicas_faulty)) {
-            let mut finding = Finding::warning(Check::Traffic, &symptom.message);
-            finding.detail = format!("on {}, {}", member.name, symptom.detail);
-            finding.nodes.push(member.name.clone());
-            findings.add(
-                finding
-                    .of(protocol)
-                    .client(&symptom.client)
-                    .action(&symptom.action),
-            );
-        }
-    }
 }
 
 impl Counters<'_> {

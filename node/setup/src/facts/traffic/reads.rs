@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 
 use quorumsql_observe::stats::DigestRow;
 
-use super::{Counters, MAX_SYMPTOMS, MIN_COUNT, Split, Symptom, pinned};
-use crate::checks::findings::Check;
-use crate::checks::routing::idle_split;
-use crate::facts::group::Group;
-use crate::facts::route::{Chooser, Client, Obstacle, Route};
+use super::{Counters, MAX_SYMPTOMS, MIN_COUNT, pinned};
+use crate::facts::advice::{Obstacle, idle_split};
+use crate::facts::answer::Symptom;
+use crate::facts::group::{Group, Split};
+use crate::facts::route::{Chooser, Client, Route};
 
 /// A split is idle if it moves less than one in this many reads.
 const IDLE_RATIO: u64 = 20;
@@ -174,16 +174,15 @@ impl Counters<'_> {
                 _ => (self.of_sessions(client, stuck), false),
             }
         };
-        let finding = idle_split(Check::Traffic, group.reader(), obstacle);
         Some(Symptom {
             client: client.name(),
-            message: finding.message,
+            message: idle_split(group.reader(), &obstacle.cause),
             detail: format!(
                 "{} reads ran on the primary, such as {}",
                 stuck.on_writer,
                 stuck.example()
             ),
-            action: finding.action,
+            action: obstacle.action,
             is_of_replicas,
         })
     }

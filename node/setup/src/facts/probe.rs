@@ -1,0 +1,60 @@
+//! What all logins of setup share: the address, the account, and the common queries.
+
+use quorumsql_config::tls::ServerTls;
+use quorumsql_config::{Password, PasswordRef, ProbeAccount, Protocol};
+use quorumsql_runtime::Effective;
+use quorumsql_servers::pool::ConnectError;
+use quorumsql_servers::probe::{ProbeConnection, ProbedServer, QueryRows};
+
+use crate::facts::account::Account;
+use crate::facts::group::Server;
+
+pub(crate) const PGSQL_HAS_ROLE: &str =
+    "SELECT count(*) > 0 FROM pg_catalog.pg_roles WHERE rolname = $1";
+
+/// Reads that follow the query rules, and whose answers depend on no setting of the session.
+const MYSQL_IDENTITY: &str = "SELECT CONCAT_WS(' ', @@hostname, @@port, @@server_id)";
+const PGSQL_IDENTITY: &str =
+    "SELECT to_char(pg_postmaster_start_time() AT TIME ZONE 'UTC', 'YYYYMMDDHH24MISSUS')";
+
+/// The address and the TLS with which the pools would reach `server`.
+pub(crate) fn probed(protocol: Protocol, server: &Server, effective: &Effective) -> ProbedServer {
+    let address = server.address();
+    let tls = if server.use_ssl {
+        effective.tls_of(protocol, &address)
+    } else {
+        ServerTls::DISABLE
+    };
+    ProbedServer {
+        protocol,
+        address,
+        tls,
+    }
+}
+
+pub(crate) fn probe_account(account: &Account, database: &str) -> ProbeAccount {
+    let reference = PasswordRef::of_variable(&account.password_ref);
+    ProbeAccount {
+        user: account.name.clone(),
+        password: Password::of(&account.password, reference.as_ref()),
+        database: database.into(),
+    }
+}
+
+/// The values of an answer's first column; none if the statement has failed.
+pub(crate) fn column(answer: Result<QueryRows, ConnectError>) -> Vec<String> {
+    let rows = answer.unwrap_or_default().rows.into_iter();
+    rows.filter_map(|row| row.into_iter().next()?).collect()
+}
+
+/// Reads a text that identifies the server that answers.
+pub(crate) async fn identity(
+    connection: &mut ProbeConnection,
+    protocol: Protocol,
+) -> Result<String, ConnectError> {
+    let sql = match protocol {
+        Protocol::Mysql => MYSQL_IDENTITY,
+        Protocol::Pgsql => PGSQL_IDENTITY,
+    };
+    Ok(column(Ok(connection.query(sql).await?)).concat())
+}
