@@ -1,4 +1,4 @@
-//! What `ctl setup` and `ctl doctor` need of the node.
+//! The parts of the node that `ctl setup` and `ctl doctor` work with.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -40,7 +40,8 @@ impl Checker {
         });
         let weak = Arc::downgrade(&surveyor);
         let _ = statistics.setup.set(Box::new(move |question| {
-            weak.upgrade().ok_or("it is stopping")?.answer(question)
+            let surveyor = weak.upgrade().ok_or("it is stopping")?;
+            surveyor.answer(question).map_err(|error| error.to_string())
         }));
         Arc::new(Self {
             surveyor,

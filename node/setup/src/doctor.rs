@@ -4,6 +4,7 @@ use futures::future::join_all;
 use quorumsql_config::Protocol;
 use quorumsql_documents::Document;
 use quorumsql_proto::admin::CheckResponse;
+use quorumsql_runtime::Effective;
 use quorumsql_tasks::BoxFuture;
 
 use crate::checker::Checker;
@@ -27,32 +28,10 @@ impl Checker {
         Box::pin(async move {
             let _call = self.calls.try_acquire().map_err(|_| SetupError::Busy)?;
             let effective = self.surveyor.runtime.current().await;
-            let mut groups = Vec::new();
             let mut findings = Findings::default();
-            for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-                let tables = Tables::new(&in_force, protocol);
-                let monitor = self.accounts(tables).monitor();
-                let executor = self.accounts(tables).executor();
-                for mut group in Group::all(tables, &effective, &monitor, executor.as_ref()) {
-                    group.needs_no_monitor =
-                        group.kind == Kind::Hostgroup && tables.names_no_monitor();
-                    coverage::add_users(&mut group, tables, &mut findings);
-                    group.splits = Some(splits(tables, &group));
-                    groups.push(group);
-                }
-                conflicts::check(tables, &mut findings);
-            }
-            coverage::omit_following_sides(&self.operator, &mut groups, &mut findings).await;
-            coverage::cap_servers(&mut groups, &mut findings);
-            if groups.is_empty() {
-                findings.add(
-                    Finding::error(Check::Configuration, "the cluster has no servers").action(
-                        "Run: quorumsql ctl setup --pgsql HOST,HOST --user NAME (or --mysql).",
-                    ),
-                );
-            }
+            let groups = self.groups(&in_force, &effective, &mut findings).await;
             let domains = &effective.committed.domains;
-            let rehearsals = join_all(domains.iter().map(|one| self.operator.rehearsed(one)));
+            let rehearsals = join_all(domains.iter().map(|domain| self.operator.rehearsed(domain)));
             let (survey, rehearsals) = tokio::join!(self.surveyor.ask_all(groups), rehearsals);
             for (domain, problems) in domains.iter().zip(rehearsals) {
                 promotion::add_rehearsal(domain.id, problems, &mut findings);
@@ -107,5 +86,36 @@ impl Checker {
                 ..CheckResponse::default()
             })
         })
+    }
+
+    /// The groups of both protocols to survey, with their users and splits.
+    async fn groups(
+        &self,
+        in_force: &Document,
+        effective: &Effective,
+        findings: &mut Findings,
+    ) -> Vec<Group> {
+        let mut groups = Vec::new();
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            let tables = Tables::new(in_force, protocol);
+            let monitor = self.accounts(tables).monitor();
+            let executor = self.accounts(tables).executor();
+            for mut group in Group::all(tables, effective, &monitor, executor.as_ref()) {
+                group.needs_no_monitor = group.kind == Kind::Hostgroup && tables.names_no_monitor();
+                coverage::add_users(&mut group, tables, findings);
+                group.splits = Some(splits(tables, &group));
+                groups.push(group);
+            }
+            conflicts::check(tables, findings);
+        }
+        coverage::omit_following_sides(&self.operator, &mut groups, findings).await;
+        coverage::cap_servers(&mut groups, findings);
+        if groups.is_empty() {
+            findings.add(
+                Finding::error(Check::Configuration, "the cluster has no servers")
+                    .action("Run: quorumsql ctl setup --pgsql HOST,HOST --user NAME (or --mysql)."),
+            );
+        }
+        groups
     }
 }

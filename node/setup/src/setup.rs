@@ -16,10 +16,11 @@ use crate::facts::account::Origin;
 use crate::facts::group::{Group, Kind, Server};
 use crate::facts::stored_code::Target;
 use crate::facts::survey::Survey;
+use crate::facts::surveyor::Surveyor;
 use crate::facts::tables::{DEFAULT_MONITOR_PASSWORD, Tables};
 use crate::plan::handover::Handover;
 use crate::plan::monitor_account::{Creation, Failure};
-use crate::plan::request::{SetupError, Wish};
+use crate::plan::request::{Request, SetupError};
 use crate::plan::split::moves_reads;
 use crate::plan::trial::Trial;
 use crate::plan::{adoption, empty, endpoints, planner, scripts, service, summary};
@@ -36,27 +37,57 @@ pub struct Plan {
     pub reported_conflicts: Vec<String>,
 }
 
+impl Plan {
+    /// Finds the changes from `in_force` to `planned`, and the steps that follow their commit. All
+    /// checks must have run, because an error cancels the wait for the handover.
+    fn new(
+        in_force: Tables<'_>,
+        planned: Document,
+        request: &Request,
+        survey: &Survey,
+        layout: &Layout,
+        findings: &mut Findings,
+    ) -> Self {
+        let group = &survey.groups[0];
+        let after = Tables::new(&planned, request.protocol);
+        let handover = Handover::new(survey).filter(|_| group.managed_row(after).is_some());
+        let has_new_servers = group.managed_row(in_force).is_none() || !group.empty.is_empty();
+        if has_new_servers && let Some(handover) = &handover {
+            handover.remind_of_pg_hba(findings);
+        }
+        // While all other hosts are empty, no replica can be handed over.
+        let is_awaited = request.managed && layout.has_replicas() && !findings.has_errors();
+        let trial = Trial::new(survey, layout, request.client(after, survey));
+        Self {
+            handover: handover.filter(|_| is_awaited),
+            reported_conflicts: conflicts::as_warnings(after),
+            trial: trial.filter(|_| moves_reads(after, &request.user, layout)),
+            document: planner::difference(in_force.document, planned),
+        }
+    }
+}
+
 impl Checker {
-    /// `ctl setup`: checks the servers and accounts in `request`, and plans the changes to
+    /// `ctl setup`: checks the servers and accounts in `message`, and plans the changes to
     /// `in_force`. There is no plan if the writer of a new domain is unknown.
     ///
     /// # Errors
     /// The request is invalid, or too many calls are running.
     pub fn plan<'a>(
         &'a self,
-        request: &'a SetupRequest,
+        message: &'a SetupRequest,
         in_force: Document,
     ) -> BoxFuture<'a, Result<(SetupResponse, Option<Plan>), SetupError>> {
         Box::pin(async move {
-            let wish = Wish::parse(request)?;
-            if wish.dba.is_some() && self.surveyor.consensus.identity().is_drill() {
+            let request = Request::parse(message)?;
+            if request.dba.is_some() && self.surveyor.consensus.identity().is_drill() {
                 return Err(SetupError::Invalid(
                     "this cluster is a drill, which creates no account".into(),
                 ));
             }
             let _call = self.calls.try_acquire().map_err(|_| SetupError::Busy)?;
-            let tables = Tables::new(&in_force, wish.protocol);
-            if wish.password.is_none() && tables.user(&wish.user).is_none() {
+            let tables = Tables::new(&in_force, request.protocol);
+            if request.password.is_none() && tables.user(&request.user).is_none() {
                 let response = SetupResponse {
                     needs_password: true,
                     ..SetupResponse::default()
@@ -64,9 +95,7 @@ impl Checker {
                 return Ok((response, None));
             }
             let mut findings = Findings::default();
-            let (survey, monitor_account) = self
-                .prepare(&wish, tables, request.dry_run, &mut findings)
-                .await?;
+            let (survey, monitor_account) = self.prepare(&request, tables, &mut findings).await?;
             // A node that is down must not prevent adding a user, so silence is only a warning.
             let (layout, mut topology) =
                 groups::judge(&survey, Severity::Warning, &mut findings).swap_remove(0);
@@ -78,71 +107,63 @@ impl Checker {
                 monitor_account,
                 ..SetupResponse::default()
             };
-            let mut planned = planner::plan(tables, &wish, &survey, &layout, &mut findings);
-            let hosts = planned
-                .as_mut()
-                .filter(|_| wish.managed)
-                .map(|planned| self.plan_hosts(tables, planned, &survey, &layout, &mut findings));
-            if let Some(planned) = &planned {
-                let tables = Tables::new(planned, wish.protocol);
-                let router = self.surveyor.router(wish.protocol);
-                routing::check(tables, router, &survey, &mut findings).await;
-                long_reads::check(tables, group, &layout, &survey.states(0), &mut findings);
-                let effective = self.surveyor.runtime.effective();
-                let target = Target::new(tables, &effective, &survey, 0, layout.writer);
-                stored_code::check(
-                    &self.surveyor.dataplane,
-                    Vec::from_iter(target),
-                    &mut findings,
-                )
-                .await;
-            }
-            let plan = planned.map(|planned| {
-                let tables = Tables::new(&planned, wish.protocol);
-                conflicts::check(tables, &mut findings);
-                let config = self.surveyor.dataplane.config();
-                weak_commits::check(&config, &survey, 0, &layout, &mut findings);
-                split::check_user(tables, &layout, &wish.user, &mut findings);
-                storage::check(tables, group, &layout, &mut findings);
-                capacity::check(
+            let mut hosts = Vec::new();
+            let mut plan = None;
+            if let Some(mut planned) =
+                planner::plan(tables, &request, &survey, &layout, &mut findings)
+            {
+                if request.managed {
+                    hosts = self.plan_hosts(tables, &mut planned, &survey, &layout, &mut findings);
+                }
+                let after = Tables::new(&planned, request.protocol);
+                self.check_plan(after, &request, &survey, &layout, &mut findings)
+                    .await;
+                response.failover = summary::failover(after, group, &layout);
+                response.reads = summary::reads(after, &request.user, &layout);
+                endpoints::describe(&mut response, after, &request, &survey, &mut findings);
+                empty::report(after, &survey, self.authority.as_deref(), &mut findings);
+                plan = Some(Plan::new(
                     tables,
-                    group,
-                    &survey.states(0),
-                    survey.nodes(),
+                    planned,
+                    &request,
+                    &survey,
+                    &layout,
                     &mut findings,
-                );
-                response.failover = summary::failover(tables, group, &layout);
-                response.reads = summary::reads(tables, &wish.user, &layout);
-                endpoints::describe(&mut response, tables, &wish, &survey, &mut findings);
-                let trial = Trial::new(&survey, &layout, wish.client(tables, &survey));
-                let is_managed = |document| {
-                    group
-                        .managed_row(Tables::new(document, wish.protocol))
-                        .is_some()
-                };
-                empty::report(tables, &survey, self.authority.as_deref(), &mut findings);
-                let handover = Handover::new(&survey).filter(|_| is_managed(&planned));
-                let has_new_servers = !is_managed(&in_force) || !group.empty.is_empty();
-                if let Some(handover) = handover.as_ref().filter(|_| has_new_servers) {
-                    handover.remind_of_pg_hba(&mut findings);
-                }
-                // While all other hosts are empty, no replica can be handed over.
-                let is_awaited = wish.managed && layout.has_replicas() && !findings.has_errors();
-                Plan {
-                    handover: handover.filter(|_| is_awaited),
-                    reported_conflicts: conflicts::as_warnings(tables),
-                    trial: trial.filter(|_| moves_reads(tables, &wish.user, &layout)),
-                    document: planner::difference(&in_force, planned),
-                }
-            });
-            response.blocked = plan.is_none() || findings.has_errors() && !request.force;
-            (response.sql, response.pg_hba) = (findings.sql(), findings.pg_hba());
-            if let Some(hosts) = hosts {
-                response.scripts = scripts::write(hosts, &findings);
+                ));
             }
+            response.blocked = plan.is_none() || findings.has_errors() && !message.force;
+            response.sql = findings.sql();
+            response.pg_hba = findings.pg_hba();
+            response.scripts = scripts::write(hosts, &findings);
             response.findings = findings.into_messages();
             Ok((response, plan))
         })
+    }
+
+    /// Runs the checks that depend on the `planned` tables.
+    async fn check_plan(
+        &self,
+        planned: Tables<'_>,
+        request: &Request,
+        survey: &Survey,
+        layout: &Layout,
+        findings: &mut Findings,
+    ) {
+        let Surveyor {
+            dataplane, runtime, ..
+        } = &*self.surveyor;
+        let group = &survey.groups[0];
+        let states = survey.states(0);
+        let router = self.surveyor.router(group.protocol);
+        routing::check(planned, router, survey, findings).await;
+        long_reads::check(planned, group, layout, &states, findings);
+        let target = Target::new(planned, &runtime.effective(), survey, 0, layout.writer);
+        stored_code::check(dataplane, Vec::from_iter(target), findings).await;
+        conflicts::check(planned, findings);
+        weak_commits::check(&dataplane.config(), survey, 0, layout, findings);
+        split::check_user(planned, layout, &request.user, findings);
+        storage::check(planned, group, layout, findings);
+        capacity::check(planned, group, &states, survey.nodes(), findings);
     }
 
     /// The servers that get a script. The plan that hands them over also adds the account of the
@@ -184,13 +205,12 @@ impl Checker {
         group.servers.iter().enumerate().map(host).collect()
     }
 
-    /// Surveys the servers of `wish`, and again after it has created the monitor's account or
+    /// Surveys the servers of `request`, and again after it has created the monitor's account or
     /// adopted hostgroups. Also returns the sentence about that account.
     async fn prepare(
         &self,
-        wish: &Wish,
+        request: &Request,
         tables: Tables<'_>,
-        is_dry_run: bool,
         findings: &mut Findings,
     ) -> Result<(Survey, String), SetupError> {
         let effective = self.surveyor.runtime.current().await;
@@ -198,53 +218,52 @@ impl Checker {
         let executor = self.accounts(tables).executor();
         let mut configured = Group::all(tables, &effective, &stored, executor.as_ref());
         coverage::omit_following_sides(&self.operator, &mut configured, findings).await;
-        let (mut group, others) = wish.group(tables, configured, &stored)?;
-        if wish.managed {
-            group.executor = Some(wish.executor(self.accounts(tables))?);
+        let (mut group, others) = request.group(tables, configured, &stored)?;
+        if request.managed {
+            group.executor = Some(request.executor(self.accounts(tables))?);
         }
-        let layout = |survey: &Survey| {
-            replication::judge(
-                &survey.groups[0],
-                &survey.states(0),
-                &mut Findings::default(),
-            )
-        };
-        let mut survey = self.settle(group.clone(), &others, tables, findings).await;
-        empty::set_apart(wish, &mut group, &mut survey).await;
-        let is_tls_lacking = wish.requires_tls && tls::report_plain_servers(&survey, findings);
+        let mut survey = self
+            .survey_with_monitor(group.clone(), &others, tables, findings)
+            .await;
+        empty::set_apart(request, &mut group, &mut survey).await;
+        let is_tls_lacking = request.requires_tls && tls::report_plain_servers(&survey, findings);
         let mut created = String::new();
-        if let Some(dba) = wish
-            .dba
-            .as_ref()
-            .filter(|_| survey.lacks_monitor() && !is_tls_lacking)
+        if let Some(dba) = &request.dba
+            && survey.lacks_monitor()
+            && !is_tls_lacking
         {
-            let creation =
-                Creation::new(&survey.groups[0], layout(&survey).writer, dba, &effective);
+            let writer = first_layout(&survey).writer;
+            let creation = Creation::new(&survey.groups[0], writer, dba, &effective);
             let dataplane = self.surveyor.dataplane.clone();
+            let is_dry_run = request.is_dry_run;
             let outcome =
                 quorumsql_tasks::spawn_blocking(move || creation?.run(&dataplane, is_dry_run));
             match outcome.await.unwrap_or(Err(Failure::Unknown)) {
                 Ok(sentence) => created = sentence,
                 Err(why) => {
                     let message =
-                        format!("{} could not create the monitor's account: {why}", dba.0);
-                    findings.add(Finding::error(Check::Login, message).of(wish.protocol));
+                        format!("{} could not create the monitor's account: {why}", dba.user);
+                    findings.add(Finding::error(Check::Login, message).of(request.protocol));
                 }
             }
         }
-        if !created.is_empty() && !is_dry_run {
-            survey = self.settle(group.clone(), &others, tables, findings).await;
+        if !created.is_empty() && !request.is_dry_run {
+            survey = self
+                .survey_with_monitor(group.clone(), &others, tables, findings)
+                .await;
         }
-        if let Some(adopted) = adoption::adopt(tables, &group, &layout(&survey), wish.home(tables))
-        {
-            survey = self.settle(adopted, &others, tables, findings).await;
+        let layout = first_layout(&survey);
+        if let Some(adopted) = adoption::adopt(tables, &group, &layout, request.home(tables)) {
+            survey = self
+                .survey_with_monitor(adopted, &others, tables, findings)
+                .await;
         }
         Ok((survey, created))
     }
 
     /// Surveys `group` with the monitor's working password, or else with the generated password
     /// that the operator will be told to set. The survey's first group is `group`.
-    async fn settle(
+    async fn survey_with_monitor(
         &self,
         group: Group,
         others: &[Group],
@@ -259,7 +278,7 @@ impl Checker {
                 || !other
                     .servers
                     .iter()
-                    .all(|server| group.servers.iter().any(|it| it.is(server)))
+                    .all(|server| group.servers.iter().any(|own| own.is(server)))
         });
         let monitor = group.monitor.clone();
         let is_changed = (&monitor.name, &monitor.password) != (&stored.name, &stored.password);
@@ -284,8 +303,9 @@ impl Checker {
         match generated.filter(|_| may_generate && survey.lacks_monitor()) {
             None => survey,
             Some(password) => {
-                (groups[0].monitor.password, groups[0].monitor.origin) =
-                    (password, Origin::Generated);
+                tracing::debug!("the monitor logs in nowhere, so the generated password is tried");
+                groups[0].monitor.password = password;
+                groups[0].monitor.origin = Origin::Generated;
                 self.surveyor.ask_preferring_tls(groups).await
             }
         }
@@ -310,4 +330,14 @@ impl Checker {
             outcome.unwrap_or_else(|error| format!("No read was tried: {error}."))
         })
     }
+}
+
+/// The layout of the survey's first group. Its findings are dropped, because only those of the last
+/// survey count.
+fn first_layout(survey: &Survey) -> Layout {
+    replication::judge(
+        &survey.groups[0],
+        &survey.states(0),
+        &mut Findings::default(),
+    )
 }

@@ -32,7 +32,10 @@ impl<'a> Executor<'a> {
     pub(crate) fn new(account: &'a Account, product: Product, has_failover_slots: bool) -> Self {
         let grants = |protocol, is_mariadb| {
             let statements = quorumsql_failover::grants(protocol, is_mariadb, &account.name);
-            statements.iter().map(|it| terminated(it)).collect()
+            statements
+                .iter()
+                .map(|statement| terminated(statement))
+                .collect()
         };
         let mut optional = Vec::new();
         if product == Product::Postgresql {
@@ -68,7 +71,7 @@ impl<'a> Executor<'a> {
             Ok(lacks) => {
                 let mut found: Vec<_> = lacks.iter().map(|lack| self.lack(lack)).collect();
                 // An optional grant is no finding, so it is printed only beside other SQL.
-                let last = found.iter_mut().rfind(|it| !it.sql.is_empty());
+                let last = found.iter_mut().rfind(|finding| !finding.sql.is_empty());
                 if let Some(last) = last {
                     last.sql.extend_from_slice(&self.optional);
                 }

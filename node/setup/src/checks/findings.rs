@@ -209,9 +209,9 @@ pub(crate) fn passwordless(who: &str, with: &str, statement: String) -> Finding 
 }
 
 pub(crate) fn extend_unique(known: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
-    for one in more {
-        if !known.contains(&one) {
-            known.push(one);
+    for text in more {
+        if !known.contains(&text) {
+            known.push(text);
         }
     }
 }
@@ -233,7 +233,9 @@ impl Findings {
     }
 
     pub(crate) fn has_errors(&self) -> bool {
-        self.0.iter().any(|it| it.severity == Severity::Error)
+        self.0
+            .iter()
+            .any(|finding| finding.severity == Severity::Error)
     }
 
     /// All statements without duplicates, under comments that say where to run them.
@@ -264,7 +266,12 @@ impl Findings {
 
     fn sections(&self, lines_of: impl Fn(&Finding) -> (String, &Vec<String>)) -> String {
         let mut sections: Vec<Vec<String>> = Vec::new();
-        for (heading, lines) in self.0.iter().map(lines_of).filter(|it| !it.1.is_empty()) {
+        for (heading, lines) in self
+            .0
+            .iter()
+            .map(lines_of)
+            .filter(|(_, lines)| !lines.is_empty())
+        {
             let index = sections.iter().position(|section| section[0] == heading);
             let index = index.unwrap_or_else(|| {
                 sections.push(vec![heading]);
@@ -281,10 +288,10 @@ impl Findings {
         self.0.sort_by_key(|finding| finding.severity);
         let mut causes: Vec<Finding> = Vec::new();
         for finding in self.0 {
-            if let Some(same) = causes.iter_mut().find(|it| it.has_cause_of(&finding)) {
+            if let Some(same) = causes.iter_mut().find(|cause| cause.has_cause_of(&finding)) {
                 extend_unique(&mut same.nodes, finding.nodes);
                 same.other_servers.push(finding.server);
-            } else if let Some(outage) = causes.iter_mut().find(|it| it.explains(&finding)) {
+            } else if let Some(outage) = causes.iter_mut().find(|cause| cause.explains(&finding)) {
                 outage.action += &format!(" For a promotion: {}.", finding.message);
             } else {
                 causes.push(finding);

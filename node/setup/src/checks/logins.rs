@@ -51,7 +51,11 @@ pub(crate) fn judge(
             has_partial_revokes,
             credential: OnceCell::new(),
         };
-        let users: Vec<_> = group.users.iter().map(|it| subject(it, false)).collect();
+        let users: Vec<_> = group
+            .users
+            .iter()
+            .map(|user| subject(user, false))
+            .collect();
         let executor = (group.executor.as_ref().filter(|_| can_be_managed))
             .map(|account| Executor::new(account, product, has_failover_slots));
         (subject(&group.monitor, true), users, executor)
@@ -175,9 +179,12 @@ fn place_sql(group: &Group, layout: &Layout, findings: &mut [Finding]) {
     });
     let of_writer = findings
         .iter()
-        .filter(|it| Some(&it.server) == writer.as_ref());
-    let of_writer: Vec<_> = of_writer.flat_map(|it| it.sql.clone()).collect();
-    for finding in findings.iter_mut().filter(|it| !it.sql.is_empty()) {
+        .filter(|finding| Some(&finding.server) == writer.as_ref());
+    let of_writer: Vec<_> = of_writer.flat_map(|finding| finding.sql.clone()).collect();
+    for finding in findings
+        .iter_mut()
+        .filter(|finding| !finding.sql.is_empty())
+    {
         let is_own = layout.kind == Kind::Replication
             && group.protocol == Protocol::Mysql
             && writer.is_some()

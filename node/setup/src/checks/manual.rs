@@ -77,6 +77,9 @@ fn the_manual_has_the_printed_sql_of_the_executor() {
             is_port_closed: false,
         };
         let findings = Executor::new(account, product, false).judge(&Err(missing));
-        findings.into_iter().flat_map(|it| it.sql).collect()
+        findings
+            .into_iter()
+            .flat_map(|finding| finding.sql)
+            .collect()
     });
 }

@@ -48,7 +48,7 @@ pub(crate) async fn check(
         .groups
         .iter()
         .enumerate()
-        .filter(|(_, it)| it.protocol == tables.protocol)
+        .filter(|(_, group)| group.protocol == tables.protocol)
     {
         for (server, state) in group.servers.iter().zip(survey.states(index)) {
             seen.push(Seen {
@@ -123,13 +123,13 @@ fn clients<'a>(tables: Tables<'a>, findings: &mut Findings) -> Vec<Client<'a>> {
 
 impl Seen<'_> {
     fn is_same_machine(&self, other: &Self) -> bool {
-        let [one, two] = [self, other].map(|it| it.state?.machine.as_ref());
+        let [one, two] = [self, other].map(|seen| seen.state?.machine.as_ref());
         self.server.is(other.server) || one.is_some() && one == two
     }
 
     fn is_replica(&self) -> bool {
         self.state
-            .and_then(|it| it.facts.as_ref().ok()?.read_only())
+            .and_then(|state| state.facts.as_ref().ok()?.read_only())
             == Some(true)
     }
 }
@@ -138,13 +138,13 @@ impl Judge<'_> {
     fn members(&self) -> impl Iterator<Item = &Seen<'_>> {
         self.seen
             .iter()
-            .filter(|it| it.group.kind != Kind::Hostgroup)
+            .filter(|seen| seen.group.kind != Kind::Hostgroup)
     }
 
     fn domain(&self, hostgroup: u32) -> Option<&Group> {
         self.members()
-            .map(|it| it.group)
-            .find(|it| it.hostgroups.contains(&hostgroup))
+            .map(|seen| seen.group)
+            .find(|group| group.hostgroups.contains(&hostgroup))
     }
 
     fn client(&self, client: Client<'_>) -> Option<Finding> {
@@ -164,11 +164,11 @@ impl Judge<'_> {
         let held: Vec<_> = self
             .seen
             .iter()
-            .filter(|it| it.hostgroups.contains(&id))
+            .filter(|seen| seen.hostgroups.contains(&id))
             .collect();
         let members = self
             .members()
-            .filter(|member| held.iter().any(|it| it.is_same_machine(member)));
+            .filter(|member| held.iter().any(|holder| holder.is_same_machine(member)));
         let member = members.min_by_key(|member| member.is_replica())?;
         let writer = member.group.hostgroups[0];
         let Obstacle { cause, mut action } = self.redirection(write, writer);
@@ -195,7 +195,7 @@ impl Judge<'_> {
     fn past_the_writer(&self, write: &Route) -> Option<Finding> {
         let domain = self
             .domain(write.hostgroup)
-            .filter(|it| it.kind != Kind::Unknown)?;
+            .filter(|domain| domain.kind != Kind::Unknown)?;
         let id = write.hostgroup;
         let writer = domain.hostgroups[0];
         // A user whose default is the readers' hostgroup is meant only to read.
@@ -261,7 +261,7 @@ impl Judge<'_> {
         let writer = domain
             .servers
             .iter()
-            .find(|it| Some(it.to_string()) == domain.decided_writer)?;
+            .find(|server| Some(server.to_string()) == domain.decided_writer)?;
         let rows = self.tables.rows("servers").iter();
         let replicas = rows.filter(|row| domain.has(row, "hostgroup_id") && !writer.is_row(row));
         let unused = replicas
@@ -279,7 +279,7 @@ impl Judge<'_> {
         let id = text(rule, "rule_id").parse().ok()?;
         let domain = self.domain(number(rule, "destination_hostgroup")?)?;
         let read = self.router.route(client, READ)?;
-        if let Some(write) = write.filter(|it| !domain.hostgroups.contains(&it.hostgroup))
+        if let Some(write) = write.filter(|write| !domain.hostgroups.contains(&write.hostgroup))
             && read.chooser() == Chooser::Rule(id)
         {
             let message = format!(

@@ -63,7 +63,7 @@ fn advise(finding: Finding, group: &Group, server: &Server) -> Finding {
 pub(crate) fn report_plain_servers(survey: &Survey, findings: &mut Findings) -> bool {
     let group = &survey.groups[0];
     let plain: Vec<_> = (0..group.servers.len())
-        .filter(|it| survey.has_tls(0, *it) == Some(false))
+        .filter(|server| survey.has_tls(0, *server) == Some(false))
         .collect();
     for index in &plain {
         let finding = Finding::error(Check::Connection, "TLS is required, but the connection has none")

@@ -7,12 +7,13 @@ use crate::facts::survey::Survey;
 
 /// Adds the members' symptoms to `findings`.
 pub(crate) fn check(survey: &Survey, protocol: Protocol, findings: &mut Findings) {
-    let are_replicas_faulty = findings.0.iter().any(|it| {
-        it.protocol == Some(protocol) && matches!(it.check, Check::Replication | Check::Connection)
+    let are_replicas_faulty = findings.0.iter().any(|finding| {
+        finding.protocol == Some(protocol)
+            && matches!(finding.check, Check::Replication | Check::Connection)
     });
     for member in &survey.members {
         let symptoms = member.answer.symptoms[protocol.index()].iter();
-        for symptom in symptoms.filter(|it| !(it.is_of_replicas && are_replicas_faulty)) {
+        for symptom in symptoms.filter(|symptom| !(symptom.is_of_replicas && are_replicas_faulty)) {
             let mut finding = Finding::warning(Check::Traffic, &symptom.message);
             finding.detail = format!("on {}, {}", member.name, symptom.detail);
             finding.nodes.push(member.name.clone());

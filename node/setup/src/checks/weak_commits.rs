@@ -54,7 +54,7 @@ pub(crate) fn check(
     }
 }
 
-/// What `init_connect` does to exempt commits, if anything.
+/// Describes how `init_connect` exempts commits; `None` if it does not.
 fn weak_init_connect(protocol: Protocol, setup: &ConnectionSetup) -> Option<String> {
     match protocol {
         Protocol::Mysql => {

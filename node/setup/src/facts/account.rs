@@ -36,7 +36,9 @@ impl Account {
     /// The account with which the statements of `user`, a row of `*_users`, run on the servers.
     pub(crate) fn of_user(tables: Tables<'_>, user: &Row) -> Self {
         let attributes = tables::attributes(user);
-        let mapped = attributes.get("backend_user").and_then(|it| it.as_str());
+        let mapped = attributes
+            .get("backend_user")
+            .and_then(|value| value.as_str());
         let name = mapped.unwrap_or(text(user, "username"));
         let rows = tables.rows("users").iter();
         let row = rows

@@ -18,7 +18,7 @@ pub(crate) struct Answer {
     pub(crate) listeners: Listeners,
     /// The visits by group and server; `None` if the time ran out.
     pub(crate) visits: Vec<Vec<Option<Visit>>>,
-    /// What the member's traffic shows, by protocol.
+    /// The problems that the member's traffic shows, by protocol.
     #[serde(default)]
     pub(crate) symptoms: [Vec<Symptom>; 2],
 }

@@ -1,4 +1,4 @@
-//! What a server lacks for a promotion, as a member reports it.
+//! A server's unmet requirement for a promotion, in the form in which a member reports it.
 
 use quorumsql_host::escape::one_line;
 use quorumsql_topology::promotion::{self, Remedy};

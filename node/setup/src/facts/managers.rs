@@ -67,7 +67,7 @@ const MANAGERS: &[Manager] = &[
 pub(crate) fn managers(protocol: Protocol) -> impl Iterator<Item = &'static Manager> {
     MANAGERS
         .iter()
-        .filter(move |it| it.protocol.is_none_or(|only| only == protocol))
+        .filter(move |manager| manager.protocol.is_none_or(|only| only == protocol))
 }
 
 /// The names of the managers' sessions on a server, except for the connections of replicas.
@@ -77,7 +77,7 @@ pub(crate) async fn sessions(
     protocol: Protocol,
     cluster: &str,
 ) -> Vec<String> {
-    let names: Vec<_> = managers(protocol).map(|it| it.sessions).collect();
+    let names: Vec<_> = managers(protocol).map(|manager| manager.sessions).collect();
     let names = names.concat().join("', '");
     let sql = match protocol {
         Protocol::Mysql => format!(

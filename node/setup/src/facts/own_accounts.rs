@@ -32,7 +32,7 @@ impl OwnAccounts<'_> {
     }
 
     pub(crate) fn executor(&self) -> Option<Account> {
-        Some(self.stored("executor", EXECUTOR_DATABASE)).filter(|it| !it.name.is_empty())
+        Some(self.stored("executor", EXECUTOR_DATABASE)).filter(|account| !account.name.is_empty())
     }
 
     /// The account in the variables `*-PURPOSE_username` and `*-PURPOSE_password`.

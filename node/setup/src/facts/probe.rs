@@ -1,4 +1,4 @@
-//! What all logins of setup share: the address, the account, and the common queries.
+//! The address and the account of a login, and the queries that several readers share.
 
 use quorumsql_config::tls::ServerTls;
 use quorumsql_config::{Password, PasswordRef, ProbeAccount, Protocol};

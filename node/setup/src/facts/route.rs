@@ -31,7 +31,7 @@ pub(crate) struct Route {
     steps: Vec<ExplainStep>,
 }
 
-/// What has named the hostgroup, before the routing guard.
+/// The setting that has named the hostgroup, before the routing guard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Chooser {
     Rule(i64),
@@ -51,7 +51,8 @@ impl Client<'_> {
 
 impl<'a> Router<'a> {
     pub(crate) fn new(dataplane: &'a DataPlane, listeners: &Listeners, protocol: Protocol) -> Self {
-        let port = own_address(&listeners.clients[protocol.index()]).map_or(0, |it| it.port);
+        let port =
+            own_address(&listeners.clients[protocol.index()]).map_or(0, |address| address.port);
         Self {
             dataplane,
             protocol,
@@ -85,7 +86,7 @@ impl Route {
         let last = self
             .steps
             .iter()
-            .rfind(|it| it.effect.contains("destination_hostgroup="));
+            .rfind(|step| step.effect.contains("destination_hostgroup="));
         last.map_or(Chooser::Default, |step| {
             step.rule_id
                 .map_or(Chooser::FastRouting, |id| Chooser::Rule(id.0))
@@ -96,7 +97,7 @@ impl Route {
         let last = self
             .steps
             .iter()
-            .rfind(|it| it.effect.contains("multiplex="))?;
+            .rfind(|step| step.effect.contains("multiplex="))?;
         Some(
             last.rule_id
                 .filter(|_| last.effect.contains("multiplex=0"))?
@@ -147,11 +148,13 @@ impl Route {
 pub(crate) fn own_address(listeners: &str) -> Option<ServerAddress> {
     let listener = listeners.split(';').next()?.trim();
     let (host, port) = match listener.parse::<SocketAddr>() {
-        Ok(SocketAddr::V4(it)) if it.ip().is_unspecified() => {
-            (Ipv4Addr::LOCALHOST.to_string(), it.port())
+        Ok(SocketAddr::V4(address)) if address.ip().is_unspecified() => {
+            (Ipv4Addr::LOCALHOST.to_string(), address.port())
         }
-        Ok(it) if it.ip().is_unspecified() => (Ipv6Addr::LOCALHOST.to_string(), it.port()),
-        Ok(it) => (it.ip().to_string(), it.port()),
+        Ok(address) if address.ip().is_unspecified() => {
+            (Ipv6Addr::LOCALHOST.to_string(), address.port())
+        }
+        Ok(address) => (address.ip().to_string(), address.port()),
         Err(_) if listener.starts_with('/') => (listener.to_owned(), 0),
         Err(_) => {
             let (host, port) = listener.rsplit_once(':')?;

@@ -107,9 +107,10 @@ impl StateReader<'_> {
         let found =
             quorumsql_monitor::examine(connection, protocol, check, self.channels, self.deadline)
                 .await;
-        let facts = found.as_ref().ok().map(|it| &it.facts);
+        let facts = found.as_ref().ok().map(|found| &found.facts);
         let is_writable = facts.and_then(ServerFacts::read_only) == Some(false);
-        let has_source = (facts.and_then(ServerFacts::sources)).is_some_and(|it| !it.is_empty());
+        let has_source =
+            (facts.and_then(ServerFacts::sources)).is_some_and(|sources| !sources.is_empty());
         let is_aurora = !value("aurora_version").is_empty();
         let traits = Traits {
             version: [value("version"), value("server_version")].concat(),
@@ -126,7 +127,7 @@ impl StateReader<'_> {
             address: value("address").parse().ok(),
             standbys: value("standbys")
                 .split(' ')
-                .filter_map(|it| it.parse().ok())
+                .filter_map(|address| address.parse().ok())
                 .collect(),
             manager_sessions: match self.group.executor {
                 Some(_) => managers::sessions(connection, protocol, self.cluster).await,
@@ -151,9 +152,9 @@ impl StateReader<'_> {
             kind,
             is_mariadb: connection.is_mariadb(),
             is_from_monitor,
-            machine: found.as_ref().ok().and_then(|it| it.machine.clone()),
+            machine: found.as_ref().ok().and_then(|found| found.machine.clone()),
             lag: facts.and_then(ServerFacts::lag),
-            facts: found.map(|it| it.facts),
+            facts: found.map(|found| found.facts),
             port: value("port").parse().ok(),
             replicas: number("Slaves_connected"),
             traits,

@@ -42,6 +42,24 @@ pub(crate) struct Surveyor {
     pub(crate) listen: ListenSection,
 }
 
+/// Why a member has given no answer. The texts follow "nothing was checked from node NAME:".
+#[derive(thiserror::Error, Debug)]
+pub(crate) enum SurveyError {
+    #[error("it does not answer")]
+    Unreachable,
+    #[error("it does not answer ({})", .0.message())]
+    Call(Box<tonic::Status>),
+    /// Holds no cause, because serde's error could quote a password.
+    #[error("it runs another build")]
+    Question,
+    #[error(transparent)]
+    Answer(#[from] serde_json::Error),
+    #[error(transparent)]
+    Thread(#[from] std::io::Error),
+    #[error("its checks have failed")]
+    Panic,
+}
+
 impl Surveyor {
     pub(crate) async fn ask_all(self: &Arc<Self>, groups: Vec<Group>) -> Survey {
         let mut all = self.consensus.status().expected_members();
@@ -54,11 +72,15 @@ impl Surveyor {
             match answer {
                 Ok(answer) => members.push(Member {
                     is_asked: member.node_id == self.consensus.identity().node_id,
-                    host: (member.raft_addr.rsplit_once(':').map_or("", |it| it.0)).into(),
+                    host: (member
+                        .raft_addr
+                        .rsplit_once(':')
+                        .map_or("", |(host, _)| host))
+                    .into(),
                     name: member.name,
                     answer,
                 }),
-                Err(why) => silent.push((member.name, why)),
+                Err(why) => silent.push((member.name, why.to_string())),
             }
         }
         let mut survey = Survey {
@@ -78,13 +100,14 @@ impl Surveyor {
         if trial.demands_tls {
             return survey;
         }
-        let may_help = |it: &Refusal| matches!(it.cause, Cause::Tls | Cause::Hba(_) | Cause::Other);
+        let may_help =
+            |refusal: &Refusal| matches!(refusal.cause, Cause::Tls | Cause::Hba(_) | Cause::Other);
         let mut candidates = Vec::new();
         for (index, server) in std::mem::take(&mut trial.servers).into_iter().enumerate() {
             let is_refused = (survey.at(0, index).flat_map(Visit::logins))
                 .any(|login| login.as_ref().is_err_and(may_help));
             if server.is_new && survey.progress(index) == 0 {
-                // Nothing shows that the server has TLS.
+                tracing::debug!(%server, "a new server gets no TLS, because no login shows that it has any");
                 survey.groups[0].servers[index].use_ssl = false;
             }
             if server.is_new && is_refused {
@@ -103,10 +126,13 @@ impl Surveyor {
             if plain.progress(tried) <= survey.progress(index) {
                 continue;
             }
-            survey.groups[0].servers[index].use_ssl = false;
+            let server = &mut survey.groups[0].servers[index];
+            tracing::debug!(%server, "a new server gets no TLS, because logins get further without");
+            server.use_ssl = false;
             for member in &mut survey.members {
-                let same = plain.members.iter().find(|it| it.name == member.name);
-                member.answer.visits[0][index] = same.and_then(|it| it.visit(0, tried)).cloned();
+                let same = plain.members.iter().find(|other| other.name == member.name);
+                member.answer.visits[0][index] =
+                    same.and_then(|other| other.visit(0, tried)).cloned();
             }
         }
         survey
@@ -116,39 +142,32 @@ impl Surveyor {
         self: &Arc<Self>,
         member: &MemberStatus,
         question: &str,
-    ) -> Result<Answer, String> {
+    ) -> Result<Answer, SurveyError> {
         let answer = if member.node_id == self.consensus.identity().node_id {
             let own = Arc::clone(self);
             let question = question.to_owned();
             let answer = quorumsql_tasks::spawn_blocking(move || own.answer(&question));
-            answer.await.map_err(|error| error.to_string())??
+            answer.await.map_err(|_| SurveyError::Panic)??
         } else if member.role == "unreachable" {
-            return Err("it does not answer".into());
+            return Err(SurveyError::Unreachable);
         } else {
             let question = format!("{SETUP_PREFIX}{question}");
             let answer = self
                 .consensus
                 .stats_of(member, question, TIME + GRACE)
                 .await;
-            answer.map_err(|status| match status.code() {
-                tonic::Code::Unimplemented => "it runs an older build".into(),
-                _ => format!("it does not answer ({})", status.message()),
-            })?
+            answer.map_err(|status| SurveyError::Call(status.into()))?
         };
-        serde_json::from_str(&answer).map_err(|error| error.to_string())
+        Ok(serde_json::from_str(&answer)?)
     }
 
     /// Visits the servers of the groups in `question` on a separate thread. Blocks.
-    pub(crate) fn answer(&self, question: &str) -> Result<String, String> {
-        // serde's error could quote a password.
+    pub(crate) fn answer(&self, question: &str) -> Result<String, SurveyError> {
         let groups: Vec<Group> =
-            serde_json::from_str(question).map_err(|_| "it runs another build")?;
+            serde_json::from_str(question).map_err(|_| SurveyError::Question)?;
         let effective = self.runtime.effective();
         let listeners = self.listeners(&effective);
-        let prober = self
-            .dataplane
-            .start_prober()
-            .map_err(|error| error.to_string())?;
+        let prober = self.dataplane.start_prober()?;
         let symptoms = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| {
             let router = Router::new(&self.dataplane, &listeners, protocol);
             // The prober has started, so there is a runtime.
@@ -162,15 +181,13 @@ impl Surveyor {
             let visits = visit_all(&connector, versions, &groups, &effective, &cluster).await;
             let _ = sender.send(visits);
         });
-        let visits = receiver
-            .blocking_recv()
-            .map_err(|_| "its checks have failed")?;
-        serde_json::to_string(&Answer {
+        let visits = receiver.blocking_recv().map_err(|_| SurveyError::Panic)?;
+        let answer = Answer {
             listeners,
             visits,
             symptoms,
-        })
-        .map_err(|error| error.to_string())
+        };
+        Ok(serde_json::to_string(&answer)?)
     }
 
     pub(crate) fn router(&self, protocol: Protocol) -> Router<'_> {
@@ -217,12 +234,12 @@ async fn visit_all(
         .get("mysql-monitor_replication_channels");
     let channels = channels.unwrap_or("").split(',').map(str::trim);
     let channels: &Vec<_> = &channels
-        .filter(|it| !it.is_empty())
+        .filter(|channel| !channel.is_empty())
         .map(String::from)
         .collect();
     let servers = groups
         .iter()
-        .flat_map(|group| group.servers.iter().map(move |it| (group, it)));
+        .flat_map(|group| group.servers.iter().map(move |server| (group, server)));
     let visits = stream::iter(servers).map(|(group, server)| {
         let server = probed(group.protocol, server, effective);
         let domain = effective.committed.domains.iter().find(|domain| {

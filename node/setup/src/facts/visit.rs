@@ -81,7 +81,8 @@ impl Visitor<'_> {
             Ok(mut session) => {
                 let state = self.state.read(&mut session.connection, true).await;
                 session.access.defects = self.monitor_defects(&mut session, &state).await;
-                (visit.monitor, visit.state) = (Ok(session.access.clone()), Some(state));
+                visit.monitor = Ok(session.access.clone());
+                visit.state = Some(state);
                 first = Some(session);
             }
             Err(refusal) => {
@@ -170,7 +171,8 @@ impl Visitor<'_> {
             Protocol::Mysql => {
                 let mut session = self.log_in(user, "").await?;
                 let monitor = first.as_ref().filter(|_| has_monitor);
-                let checked = check_schemas(&mut session, user, monitor.map(|it| &it.grants)).await;
+                let checked =
+                    check_schemas(&mut session, user, monitor.map(|monitor| &monitor.grants)).await;
                 if let Err(refusal) = checked {
                     let host = Some(session.access.host.clone());
                     // The GRANT that fixes the refusal depends on the server's state.
@@ -359,7 +361,7 @@ async fn check_schemas(
         };
         schemas.retain(|schema| !sees(grants, schema) && !sees(monitor, schema));
         schemas.truncate(MAX_SCHEMAS);
-        access.has_competing_grant = schemas.iter().any(|it| monitor.has_pattern_for(it));
+        access.has_competing_grant = schemas.iter().any(|schema| monitor.has_pattern_for(schema));
         if !schemas.is_empty() {
             access.defects.push(Defect::HiddenSchemas(schemas));
         }
@@ -400,7 +402,8 @@ fn cause(kind: ServerErrorKind, message: &str) -> Cause {
         LoginRejected if message.contains("pg_hba.conf") => {
             // The message holds the node's address as the server sees it, even behind NAT. The
             // surrounding words depend on the server's language.
-            let is_separator = |it: char| !(it.is_ascii_alphanumeric() || it == '.' || it == ':');
+            let is_separator =
+                |sign: char| !(sign.is_ascii_alphanumeric() || sign == '.' || sign == ':');
             Cause::Hba(
                 message
                     .split(is_separator)

@@ -43,7 +43,7 @@ pub(crate) fn adopt(
                 .filter(|id| !tables.is_in_domain(*id)),
         );
     }
-    let replicas_in = |id: u32| of_replicas.iter().filter(|it| **it == id).count();
+    let replicas_in = |id: u32| of_replicas.iter().filter(|other| **other == id).count();
     let home = home.filter(|id| of_primary.contains(id) || of_replicas.contains(id));
     let best = of_primary
         .into_iter()
@@ -66,8 +66,14 @@ pub(crate) fn adopt(
         .filter(|id| *id != writer)
         .filter(suits_reads);
     let reader = readers.min_by_key(|id| (Reverse(replicas_in(*id)), *id));
+    tracing::debug!(
+        writer,
+        reader,
+        "the new domain adopts the hostgroups that hold its servers"
+    );
     let mut adopted = group.clone();
-    (adopted.hostgroups[0], adopted.hostgroups[2]) = (writer, reader.unwrap_or(group.reader()));
+    adopted.hostgroups[0] = writer;
+    adopted.hostgroups[2] = reader.unwrap_or(group.reader());
     adopted.add_servers(tables);
     Some(adopted)
 }
@@ -139,7 +145,7 @@ fn is_a_default(tables: Tables<'_>, id: u32) -> bool {
 fn is_twin(tables: Tables<'_>, one: u32, other: u32) -> bool {
     let addresses = |id| -> BTreeSet<_> {
         let rows = servers(tables, id).into_iter();
-        rows.map(|row| ["hostname", "port", "use_ssl"].map(|it| text(row, it)))
+        rows.map(|row| ["hostname", "port", "use_ssl"].map(|column| text(row, column)))
             .collect()
     };
     !addresses(one).is_empty()

@@ -14,7 +14,7 @@ use crate::checks::findings::{Check, Finding, Findings};
 use crate::facts::group::{EmptyHost, Group, Kind, Server};
 use crate::facts::survey::Survey;
 use crate::facts::tables::{Tables, prefix, row};
-use crate::plan::request::Wish;
+use crate::plan::request::Request;
 use crate::plan::{pools, service};
 
 const LOOKUP_TIME: Duration = Duration::from_secs(5);
@@ -23,7 +23,7 @@ const OWN_COLUMNS: [&str; 3] = ["hostname", "port", "comment"];
 
 /// Moves the empty hosts from the servers of `group`, which is the survey's first, to its list
 /// `empty`. The checks then judge the other servers as a whole.
-pub(crate) async fn set_apart(wish: &Wish, group: &mut Group, survey: &mut Survey) {
+pub(crate) async fn set_apart(request: &Request, group: &mut Group, survey: &mut Survey) {
     let can_rebuild =
         group.executor.is_some() && matches!(group.kind, Kind::Unknown | Kind::Replication);
     let servers = &survey.groups[0].servers;
@@ -31,7 +31,7 @@ pub(crate) async fn set_apart(wish: &Wish, group: &mut Group, survey: &mut Surve
     let is_empty = |index: &usize| {
         let server = &servers[*index];
         let had_data = group.with_data.contains(&server.to_string());
-        wish.names(server) && !had_data && survey.is_port_closed(*index)
+        request.names(server) && !had_data && survey.is_port_closed(*index)
     };
     let indexes: Vec<usize> = (0..servers.len()).filter(is_empty).collect();
     if !can_rebuild || indexes.len() == servers.len() {
@@ -40,6 +40,7 @@ pub(crate) async fn set_apart(wish: &Wish, group: &mut Group, survey: &mut Surve
     group.empty = join_all(indexes.iter().map(|index| resolve(&servers[*index]))).await;
     for index in indexes.into_iter().rev() {
         let removed = survey.remove_server(index);
+        tracing::debug!(server = %removed, "a host counts as empty: its port is closed, and it never had data");
         group.servers.retain(|server| !server.is(&removed));
     }
     survey.groups[0].empty.clone_from(&group.empty);

@@ -13,7 +13,7 @@ use crate::checks::findings::{Check, Finding, Findings};
 use crate::facts::survey::{Member, Survey};
 use crate::facts::tables::{Tables, prefix};
 use crate::plan::planner::WEB_ENABLED;
-use crate::plan::request::Wish;
+use crate::plan::request::Request;
 
 /// The default of `admin-web_port`, which leaves the port to the bootstrap file.
 const DEFAULT_WEB_PORT: u16 = 6080;
@@ -71,7 +71,7 @@ impl Endpoint {
         listeners
             .split(';')
             .filter_map(endpoint)
-            .min_by_key(|it| it.is_loopback)
+            .min_by_key(|endpoint| endpoint.is_loopback)
     }
 
     fn for_clients(member: &Member, protocol: Protocol) -> Option<Self> {
@@ -115,7 +115,7 @@ pub(crate) fn grpc(survey: &Survey) -> Grpc {
 pub(crate) fn describe(
     response: &mut SetupResponse,
     tables: Tables<'_>,
-    wish: &Wish,
+    request: &Request,
     survey: &Survey,
     findings: &mut Findings,
 ) {
@@ -143,11 +143,11 @@ pub(crate) fn describe(
         .unwrap_or_default();
 
     let endpoints: Vec<_> = (members.iter())
-        .filter_map(|member| Endpoint::for_clients(member, wish.protocol))
+        .filter_map(|member| Endpoint::for_clients(member, request.protocol))
         .collect();
-    let name = prefix(wish.protocol);
-    let database = wish.client(tables, survey).database;
-    match connection(wish.protocol, &endpoints, &wish.user, &database) {
+    let name = prefix(request.protocol);
+    let database = request.client(tables, survey).database;
+    match connection(request.protocol, &endpoints, &request.user, &database) {
         Some(found) => (response.connection, response.client) = found,
         None => findings.add(
             Finding::error(
@@ -174,7 +174,7 @@ fn connection(
         Protocol::Pgsql => {
             let hosts: Vec<_> = endpoints
                 .iter()
-                .map(|it| format!("{}:{}", it.host, it.port))
+                .map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port))
                 .collect();
             let uri = format!("postgresql://{account}@{}/{path}", hosts.join(","));
             let client = format!("psql {}", shell_word(&uri));
@@ -217,7 +217,7 @@ fn shell_word(text: &str) -> String {
 /// Replaces the characters that HAProxy does not allow in a name.
 fn word(name: &str) -> String {
     name.replace(
-        |it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it),
+        |sign: char| !sign.is_ascii_alphanumeric() && !"-_.".contains(sign),
         "_",
     )
 }

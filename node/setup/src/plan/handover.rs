@@ -35,7 +35,7 @@ impl Handover {
                 writer: HostgroupId(group.hostgroups[0]),
             },
             pg_hba: addresses
-                .map(|it| pg_hba_line(&executor.name, it))
+                .map(|address| pg_hba_line(&executor.name, address))
                 .collect(),
         })
     }
@@ -81,7 +81,7 @@ fn addresses(survey: &Survey) -> BTreeSet<IpAddr> {
     let servers = &survey.groups[0].servers;
     let mut all: BTreeSet<_> = servers
         .iter()
-        .filter_map(|it| it.host.parse().ok())
+        .filter_map(|server| server.host.parse().ok())
         .collect();
     let empty = survey.groups[0].empty.iter();
     all.extend(empty.flat_map(|host| &host.addresses));

@@ -19,6 +19,7 @@ use crate::facts::group::Group;
 use crate::facts::probe::{PGSQL_HAS_ROLE, column, probe_account, probed};
 use crate::facts::product::Product;
 use crate::facts::tables::DEFAULT_MONITOR_PASSWORD;
+use crate::plan::request::DbaLogin;
 
 /// The time for the creation, and again for the account to reach the replicas.
 const TIME: Duration = Duration::from_secs(10);
@@ -55,7 +56,7 @@ impl Creation {
     pub(crate) fn new(
         group: &Group,
         writer: Option<usize>,
-        (user, password): &(String, String),
+        DbaLogin { user, password }: &DbaLogin,
         effective: &Effective,
     ) -> Result<Self, Failure> {
         let monitor = group.monitor.clone();
@@ -67,7 +68,7 @@ impl Creation {
         let servers: Vec<_> = group
             .servers
             .iter()
-            .map(|it| probed(group.protocol, it, effective))
+            .map(|server| probed(group.protocol, server, effective))
             .collect();
         Ok(Self {
             writer,

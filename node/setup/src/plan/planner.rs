@@ -19,7 +19,7 @@ use crate::facts::survey::Survey;
 use crate::facts::tables::{
     self, COMMENT, DATABASE_COMMENT, DOMAINS, Tables, number, prefix, row, text,
 };
-use crate::plan::request::Wish;
+use crate::plan::request::Request;
 use crate::plan::{adoption, empty, pools, split};
 
 /// The lowest id of setup's rules. Operators choose lower ids, so their rules with `apply = 1` come
@@ -30,14 +30,14 @@ pub(crate) const WEB_ENABLED: &str = "admin-web_enabled";
 struct Planner<'a> {
     before: Tables<'a>,
     after: Document,
-    wish: &'a Wish,
+    request: &'a Request,
     group: &'a Group,
 }
 
 /// Returns the whole planned configuration; `None` if a new domain has no writer.
 pub(crate) fn plan(
     before: Tables<'_>,
-    wish: &Wish,
+    request: &Request,
     survey: &Survey,
     layout: &Layout,
     findings: &mut Findings,
@@ -46,7 +46,7 @@ pub(crate) fn plan(
     let mut planner = Planner {
         before,
         after: before.document.clone(),
-        wish,
+        request,
         group,
     };
     if group.kind == Kind::Unknown {
@@ -56,36 +56,38 @@ pub(crate) fn plan(
     }
     planner.add_servers(layout);
     let is_managed = group.managed_row(before).is_some();
-    if layout.shares_storage && wish.protocol == Protocol::Mysql && !is_managed {
+    if layout.shares_storage && request.protocol == Protocol::Mysql && !is_managed {
         planner.declare_shared_storage();
     }
     planner.set("monitor_username", &group.monitor.name);
     planner.set("monitor_password", &group.monitor.password);
-    if let Some(executor) = group.executor.as_ref().filter(|_| wish.managed) {
+    if let Some(executor) = group.executor.as_ref().filter(|_| request.managed) {
         let mut obstacles = managers::signs(before, survey, 0, Severity::Error);
         obstacles.extend(promotion::obstacle(group, layout));
         if obstacles.is_empty() {
             planner.hand_over(executor);
         }
-        obstacles.into_iter().for_each(|it| findings.add(it));
+        obstacles
+            .into_iter()
+            .for_each(|obstacle| findings.add(obstacle));
     }
-    match before.user(&wish.user) {
+    match before.user(&request.user) {
         Some(user) => planner.update_user(user, findings),
         None => planner.add_user(),
     }
     let is_ours = planner.check_home(findings);
-    if wish.split && is_ours {
-        let planned = Tables::new(&planner.after, wish.protocol);
-        let database = wish.client(planned, survey).database;
-        for scope in split::missing_scopes(planned, group, &wish.user, &database) {
+    if request.split && is_ours {
+        let planned = Tables::new(&planner.after, request.protocol);
+        let database = request.client(planned, survey).database;
+        for scope in split::missing_scopes(planned, group, &request.user, &database) {
             planner.add_split(layout, scope);
         }
     }
-    if let Some(level) = wish.read_consistency.as_ref().filter(|_| is_ours) {
+    if let Some(level) = request.read_consistency.as_ref().filter(|_| is_ours) {
         planner.set_consistency(level, true);
     }
     // The sizes come last, because a split gives each server a second pool.
-    let planned = Tables::new(&planner.after, wish.protocol);
+    let planned = Tables::new(&planner.after, request.protocol);
     let servers = pools::sized_rows(planned, group, &survey.states(0), survey.nodes());
     *planner.table("servers") = servers;
     empty::add_rows(&mut planner.after, group);
@@ -106,12 +108,12 @@ pub(crate) fn difference(before: &Document, mut after: Document) -> Document {
 
 impl Planner<'_> {
     fn table(&mut self, name: &str) -> &mut Vec<Row> {
-        let name = format!("{}_{name}", prefix(self.wish.protocol));
+        let name = format!("{}_{name}", prefix(self.request.protocol));
         self.after.tables.entry(name).or_default()
     }
 
     fn set(&mut self, variable: &str, value: &str) {
-        let name = format!("{}-{variable}", prefix(self.wish.protocol));
+        let name = format!("{}-{variable}", prefix(self.request.protocol));
         self.after.variables.insert(name, value.into());
     }
 
@@ -215,8 +217,8 @@ impl Planner<'_> {
 
     /// The column and the value that store `--database`.
     fn database_cell(&self) -> Option<(&'static str, String)> {
-        let database = Some(&self.wish.database).filter(|name| !name.is_empty())?;
-        Some(match self.wish.protocol {
+        let database = Some(&self.request.database).filter(|name| !name.is_empty())?;
+        Some(match self.request.protocol {
             Protocol::Mysql => ("default_schema", database.clone()),
             Protocol::Pgsql => ("comment", format!("{DATABASE_COMMENT}{database}")),
         })
@@ -224,8 +226,8 @@ impl Planner<'_> {
 
     fn add_user(&mut self) {
         let mut user = row([
-            ("username", &self.wish.user),
-            ("password", &self.wish.password.as_deref().unwrap_or("")),
+            ("username", &self.request.user),
+            ("password", &self.request.password.as_deref().unwrap_or("")),
             ("default_hostgroup", &self.group.hostgroups[0]),
         ]);
         // A user that was looked up until now keeps its restrictions.
@@ -245,19 +247,19 @@ impl Planner<'_> {
 
     /// Returns whether the user's statements go to this domain, and reports it if they do not.
     fn check_home(&self, findings: &mut Findings) -> bool {
-        let planned = Tables::new(&self.after, self.wish.protocol);
-        let name = &self.wish.user;
+        let planned = Tables::new(&self.after, self.request.protocol);
+        let name = &self.request.user;
         let Some(old) = self
-            .wish
+            .request
             .home(planned)
             .filter(|id| !self.group.hostgroups.contains(id))
         else {
             return true;
         };
-        let table = prefix(self.wish.protocol);
+        let table = prefix(self.request.protocol);
         let new = self.group.hostgroups[0];
         let mapped = planned
-            .database(self.wish.database(planned))
+            .database(self.request.database(planned))
             .filter(|row| number(row, "hostgroup") == Some(old));
         let (subject, statement) = match mapped.map(|row| text(row, "name")) {
             Some(database) => (
@@ -279,14 +281,14 @@ impl Planner<'_> {
             "{subject} {old}, but these servers have hostgroup {new}; spell them as in \
              {table}_servers, name another user or database, or move this one after ctl setup --force"
         );
-        let finding = Finding::error(Check::Configuration, message).of(self.wish.protocol);
+        let finding = Finding::error(Check::Configuration, message).of(self.request.protocol);
         findings.add(finding.admin_action(table, "users", &statement));
         false
     }
 
     fn update_user(&mut self, user: &Row, findings: &mut Findings) {
-        let protocol = self.wish.protocol;
-        let name = &self.wish.user;
+        let protocol = self.request.protocol;
+        let name = &self.request.user;
         let table = prefix(protocol);
         let literal = quote::string(name);
         let mut report = |finding: Finding, change: String| {
@@ -307,7 +309,7 @@ impl Planner<'_> {
         let is_replaceable = self.group.users[0].origin == Origin::Given
             && !stored.is_hashed(protocol)
             && stored.password_ref.is_empty();
-        let password = self.wish.password.clone().filter(|_| is_replaceable);
+        let password = self.request.password.clone().filter(|_| is_replaceable);
         let database = self
             .database_cell()
             .filter(|(column, _)| text(user, column).is_empty());
@@ -330,7 +332,7 @@ impl Planner<'_> {
     }
 
     fn set_consistency(&mut self, level: &str, replaces_own: bool) {
-        let name = &self.wish.user;
+        let name = &self.request.user;
         let users = self.table("users").iter_mut();
         for user in users.filter(|row| text(row, "username") == name) {
             let mut attributes = tables::attributes(user);
@@ -346,7 +348,7 @@ impl Planner<'_> {
     /// Adds the rule for `database`, or for all databases.
     fn add_split(&mut self, layout: &Layout, database: Option<String>) {
         let before = self.before;
-        let name = &self.wish.user;
+        let name = &self.request.user;
         let rules = before.rows("query_rules");
         let planned = self.table("query_rules");
         // The placeholder would end the evaluation before this rule.
@@ -361,7 +363,7 @@ impl Planner<'_> {
             ("rule_id", &id),
             ("active", &1),
             ("username", name),
-            ("match_digest", &split::reads(self.wish.protocol)),
+            ("match_digest", &split::reads(self.request.protocol)),
             ("destination_hostgroup", &self.group.reader()),
             ("comment", &SPLIT_COMMENT),
         ]);

@@ -27,7 +27,8 @@ pub(crate) fn sized_rows(
     nodes: usize,
 ) -> Vec<Row> {
     let capacity_of = |state: &Option<&State>| (*state)?.traits.capacity;
-    let smallest = (states.iter().filter_map(capacity_of)).min_by_key(|it| it.max_connections);
+    let smallest =
+        (states.iter().filter_map(capacity_of)).min_by_key(|capacity| capacity.max_connections);
     let mut rows = tables.rows("servers").to_vec();
     for (server, state) in group.servers.iter().zip(states) {
         // With `--force`, a new server may be down.

@@ -29,7 +29,7 @@ pub enum SetupError {
 }
 
 /// A valid request.
-pub(crate) struct Wish {
+pub(crate) struct Request {
     pub(crate) protocol: Protocol,
     servers: Vec<Server>,
     pub(crate) user: String,
@@ -42,9 +42,15 @@ pub(crate) struct Wish {
     monitor_password: Option<String>,
     pub(crate) managed: bool,
     pub(crate) executor_password: Option<String>,
-    /// The name and password of the administrator's login that the operator has lent.
-    pub(crate) dba: Option<(String, String)>,
+    pub(crate) dba: Option<DbaLogin>,
     pub(crate) requires_tls: bool,
+    pub(crate) is_dry_run: bool,
+}
+
+/// The administrator's login that the operator has lent.
+pub(crate) struct DbaLogin {
+    pub(crate) user: String,
+    pub(crate) password: String,
 }
 
 fn ensure(holds: bool, message: impl FnOnce() -> String) -> Result<(), SetupError> {
@@ -53,7 +59,7 @@ fn ensure(holds: bool, message: impl FnOnce() -> String) -> Result<(), SetupErro
         .ok_or_else(|| SetupError::Invalid(message()))
 }
 
-impl Wish {
+impl Request {
     pub(crate) fn parse(request: &SetupRequest) -> Result<Self, SetupError> {
         let (protocol, port) = match request.protocol.as_str() {
             "mysql" => (Protocol::Mysql, 3306),
@@ -61,7 +67,11 @@ impl Wish {
             _ => return Err(SetupError::Invalid("the protocol is mysql or pgsql".into())),
         };
         let mut servers = Vec::new();
-        for text in request.servers.iter().filter(|it| !it.trim().is_empty()) {
+        for text in request
+            .servers
+            .iter()
+            .filter(|text| !text.trim().is_empty())
+        {
             let server = parse_server(text.trim(), port)?;
             if !servers.contains(&server) {
                 servers.push(server);
@@ -124,10 +134,13 @@ impl Wish {
             monitor_user: request.monitor_user.clone(),
             monitor_password: request.monitor_password.clone(),
             managed: request.managed,
-            dba: (!request.dba_user.is_empty())
-                .then(|| (request.dba_user.clone(), request.dba_password.clone())),
+            dba: (!request.dba_user.is_empty()).then(|| DbaLogin {
+                user: request.dba_user.clone(),
+                password: request.dba_password.clone(),
+            }),
             requires_tls: request.require_tls,
             executor_password: request.executor_password.clone(),
+            is_dry_run: request.dry_run,
         })
     }
 
@@ -181,18 +194,22 @@ impl Wish {
             }
         }
         group.demands_tls = self.requires_tls
-            || group.servers.iter().any(|it| it.use_ssl && !it.is_new)
+            || group
+                .servers
+                .iter()
+                .any(|server| server.use_ssl && !server.is_new)
             || !tables.variable("ssl_p2s_ca").is_empty();
         if !self.monitor_user.is_empty() && self.monitor_user != group.monitor.name {
-            (group.monitor.name, group.monitor.origin) =
-                (self.monitor_user.clone(), Origin::Stored);
+            group.monitor.name = self.monitor_user.clone();
+            group.monitor.origin = Origin::Stored;
         }
         if let Some(password) = &self.monitor_password {
             if !group.monitor.password_ref.is_empty() {
                 let message = "monitor_password_ref is set, so give no password for the monitor";
                 return Err(SetupError::Invalid(message.into()));
             }
-            (group.monitor.password, group.monitor.origin) = (password.clone(), Origin::Given);
+            group.monitor.password = password.clone();
+            group.monitor.origin = Origin::Given;
         }
         group.users = vec![
             self.account(tables)
@@ -215,7 +232,8 @@ impl Wish {
             account.name = EXECUTOR.into();
         }
         if let Some(password) = &self.executor_password {
-            (account.password, account.origin) = (password.clone(), Origin::Given);
+            account.password = password.clone();
+            account.origin = Origin::Given;
         } else if account.password.is_empty() {
             let generated = own.generated_password("executor", self.protocol, &account.name);
             account.password = generated.ok_or_else(|| {
@@ -246,7 +264,7 @@ impl Wish {
         let held: Vec<_> = self
             .servers
             .iter()
-            .flat_map(|it| it.hostgroups(tables))
+            .flat_map(|server| server.hostgroups(tables))
             .collect();
         let mapped = tables
             .databases()
@@ -298,7 +316,8 @@ impl Wish {
         let is_mapped = row.is_some_and(|row| text(row, "username") != account.name);
         let is_used = !is_mapped && account.password_ref.is_empty();
         if let Some(password) = self.password.as_ref().filter(|_| is_used) {
-            (account.password, account.origin) = (password.clone(), Origin::Given);
+            account.password = password.clone();
+            account.origin = Origin::Given;
         }
         account
     }
@@ -362,7 +381,9 @@ mod tests {
             ("/run/postgresql", None),
         ] {
             let server = parse_server(text, 5432).ok();
-            let found = server.as_ref().map(|it| (it.host.as_str(), it.port));
+            let found = server
+                .as_ref()
+                .map(|server| (server.host.as_str(), server.port));
             assert_eq!(found, expected, "{text}");
         }
         let error = parse_server("postgresql://app:secret@db1", 5432).unwrap_err();
@@ -378,11 +399,11 @@ mod tests {
             password: Some(password.into()),
             ..SetupRequest::default()
         };
-        assert!(Wish::parse(&request(MAX_SERVERS, "p")).is_ok());
+        assert!(Request::parse(&request(MAX_SERVERS, "p")).is_ok());
         let long = "p".repeat(MAX_PASSWORD + 1);
         for (servers, password) in [(0, "p"), (MAX_SERVERS + 1, "p"), (1, ""), (1, &long)] {
             assert!(
-                Wish::parse(&request(servers, password)).is_err(),
+                Request::parse(&request(servers, password)).is_err(),
                 "{servers}"
             );
         }

@@ -32,7 +32,9 @@ pub(crate) fn write(mut hosts: Vec<Host>, findings: &Findings) -> String {
 
 fn steps(host: &Host, findings: &[Finding]) -> Vec<String> {
     let settings = |needs_restart| {
-        let own = findings.iter().filter(|it| it.server == host.server);
+        let own = findings
+            .iter()
+            .filter(|finding| finding.server == host.server);
         let steps = own.filter_map(|finding| finding.step.as_ref());
         let steps = steps.filter(move |step| step.needs_restart == needs_restart);
         steps.map(|step| step.text.clone())
@@ -43,7 +45,10 @@ fn steps(host: &Host, findings: &[Finding]) -> Vec<String> {
         lines.push("-- Restart this server once, before the next run of ctl setup.".into());
     }
     extend_unique(&mut lines, settings(false));
-    for finding in findings.iter().filter(|it| it.sql_server == host.server) {
+    for finding in findings
+        .iter()
+        .filter(|finding| finding.sql_server == host.server)
+    {
         let statements = finding.sql.iter().map(|sql| one_line(sql).into_owned());
         extend_unique(&mut lines, statements);
     }

@@ -25,7 +25,7 @@ pub(crate) fn add_account(planned: &mut Document, password: &str) -> bool {
     let accounts = planned.variables.entry(STATS_ACCOUNTS.into()).or_default();
     let mut listed = accounts
         .split(';')
-        .filter_map(|it| it.trim().split_once(':'));
+        .filter_map(|account| account.trim().split_once(':'));
     if let Some((_, stored)) = listed.find(|(name, _)| *name == ACCOUNT) {
         return stored == password;
     }

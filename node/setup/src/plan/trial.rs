@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorumsql_config::tls::{Connector, ServerTls, Trust};
 use quorumsql_config::{Password, PasswordRef, ProbeAccount, Protocol, TlsMode};
 use quorumsql_dataplane::DataPlane;
-use quorumsql_servers::pool::ServerRows;
+use quorumsql_servers::pool::{ConnectError, ServerRows};
 use quorumsql_servers::probe::{ProbeConnector, ProbedServer, Prober};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -26,13 +26,40 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// A read to try once the plan is in force.
 pub struct Trial {
     protocol: Protocol,
-    /// The node's name and client listeners.
-    node: (String, String),
+    /// The name of the asked node.
+    node: String,
+    /// The node's client listeners.
+    listeners: String,
     client: Account,
     /// The identities that the members have seen at the writer's address.
     writer: Vec<String>,
     /// The identity and the address of each other server.
     replicas: Vec<(String, String)>,
+}
+
+/// Why no replica has answered the read.
+#[derive(thiserror::Error, Debug)]
+enum TrialError {
+    #[error(transparent)]
+    Thread(#[from] std::io::Error),
+    #[error("the node has no port for its clients")]
+    NoPort,
+    #[error("{0}")]
+    Tls(String),
+    #[error("it has no password ({0})")]
+    NoPassword(String),
+    #[error("the login failed ({0})")]
+    Login(ConnectError),
+    #[error("the read failed ({0})")]
+    Read(ConnectError),
+    #[error("the node did not answer in time")]
+    NoAnswer,
+    #[error(
+        "for {} s the primary answered. See whether the replicas lag or are shunned \
+         (quorumsql ctl status), or a query rule comes first",
+        TIME.as_secs()
+    )]
+    OnlyPrimary,
 }
 
 impl Trial {
@@ -48,13 +75,14 @@ impl Trial {
         let mut replicas = Vec::new();
         for (index, server) in group.servers.iter().enumerate() {
             if index != writer {
-                replicas.extend(identities(index).map(|it| (it, server.to_string())));
+                replicas.extend(identities(index).map(|identity| (identity, server.to_string())));
             }
         }
         let listeners = &node.answer.listeners.clients[group.protocol.index()];
         layout.has_replicas().then(|| Self {
             protocol: group.protocol,
-            node: (node.name.clone(), listeners.clone()),
+            node: node.name.clone(),
+            listeners: listeners.clone(),
             client,
             writer: identities(writer).collect(),
             replicas,
@@ -63,7 +91,7 @@ impl Trial {
 
     /// Tries the read, and returns the outcome as a sentence. Blocks.
     pub(crate) fn run(self, dataplane: DataPlane) -> String {
-        let read = format!("read of {} through {}", self.client.name, self.node.0);
+        let read = format!("read of {} through {}", self.client.name, self.node);
         if self.client.is_hashed(self.protocol) {
             return format!(
                 "No {read} was tried: the cluster has only the hash of its password. Give the \
@@ -76,28 +104,29 @@ impl Trial {
         }
     }
 
-    fn on_own_thread(self, dataplane: DataPlane) -> Result<String, String> {
+    fn on_own_thread(self, dataplane: DataPlane) -> Result<String, TrialError> {
         // Use a separate dialer: the pools' dialer would record this node as a database server.
         let no_pools = Arc::new(ServerRows::new(0));
-        let prober =
-            Prober::start("prober", Arc::default(), no_pools).map_err(|it| it.to_string())?;
+        let prober = Prober::start("prober", Arc::default(), no_pools)?;
         let (sender, receiver) = oneshot::channel();
         prober.spawn(move |connector| async move {
-            let mut obstacle = "the node did not answer in time".to_owned();
-            let search = self.find_replica(&connector, &dataplane, &mut obstacle);
+            let mut at_timeout = TrialError::NoAnswer;
+            let search = self.find_replica(&connector, &dataplane, &mut at_timeout);
             let outcome = timeout(TIME, search).await;
-            let _ = sender.send(outcome.unwrap_or(Err(obstacle)));
+            let _ = sender.send(outcome.unwrap_or(Err(at_timeout)));
         });
-        receiver.blocking_recv().map_err(|it| it.to_string())?
+        receiver
+            .blocking_recv()
+            .unwrap_or(Err(TrialError::NoAnswer))
     }
 
-    /// Reads until a replica answers. Meanwhile, `obstacle` says why no replica has answered.
+    /// Reads until a replica answers. Meanwhile, `at_timeout` says why no replica has answered.
     async fn find_replica(
         &self,
         connector: &ProbeConnector,
         dataplane: &DataPlane,
-        obstacle: &mut String,
-    ) -> Result<String, String> {
+        at_timeout: &mut TrialError,
+    ) -> Result<String, TrialError> {
         let tls = Connector::new(
             TlsMode::Prefer,
             &Trust::default(),
@@ -106,13 +135,13 @@ impl Trial {
         );
         let node = ProbedServer {
             protocol: self.protocol,
-            address: own_address(&self.node.1).ok_or("the node has no port for its clients")?,
-            tls: ServerTls::new(tls.map_err(|error| error.to_string())?),
+            address: own_address(&self.listeners).ok_or(TrialError::NoPort)?,
+            tls: ServerTls::new(tls.map_err(|error| TrialError::Tls(error.to_string()))?),
         };
         let password = match PasswordRef::of_variable(&self.client.password_ref) {
             Some(reference) => {
                 let password = dataplane.passwords().for_client(&reference).await;
-                Password::Given(password.map_err(|why| format!("it has no password ({why})"))?)
+                Password::Given(password.map_err(TrialError::NoPassword)?)
             }
             None => self.client.password.as_str().into(),
         };
@@ -122,21 +151,13 @@ impl Trial {
             database: self.client.database.clone(),
         };
         let login = connector.connect(&node, &account).await;
-        let mut connection = login.map_err(|error| format!("the login failed ({error})"))?;
+        let mut connection = login.map_err(TrialError::Login)?;
         loop {
-            match identity(&mut connection, self.protocol).await {
-                Ok(identity) => match self.replica(&identity) {
-                    Some(replica) => return Ok(replica),
-                    None => {
-                        *obstacle = format!(
-                            "for {} s the primary answered. See whether the replicas lag or are \
-                             shunned (quorumsql ctl status), or a query rule comes first",
-                            TIME.as_secs()
-                        );
-                    }
-                },
-                Err(error) => return Err(format!("the read failed ({error})")),
+            let read = identity(&mut connection, self.protocol).await;
+            if let Some(replica) = self.replica(&read.map_err(TrialError::Read)?) {
+                return Ok(replica);
             }
+            *at_timeout = TrialError::OnlyPrimary;
             sleep(PAUSE).await;
         }
     }

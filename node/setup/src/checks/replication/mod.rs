@@ -96,7 +96,8 @@ pub(crate) fn judge(group: &Group, states: &[Option<&State>], findings: &mut Fin
     }
     layout.doubt = layout.writer.and_then(|writer| judge.positions(writer));
     for Seen { index, facts, .. } in &judge.seen {
-        layout.is_multi_primary |= matches!(facts, ServerFacts::Group(it) if !it.single_primary);
+        layout.is_multi_primary |=
+            matches!(facts, ServerFacts::Group(member) if !member.single_primary);
         layout.roles[*index] = match layout.kind {
             _ if layout.writer == Some(*index) => "writer",
             Kind::Replication if facts.read_only() == Some(true) => "replica",
@@ -128,13 +129,13 @@ impl<'a> Judge<'a> {
             seen: Vec::new(),
             is_complete: states
                 .iter()
-                .all(|it| it.is_some_and(|it| it.facts.is_ok())),
+                .all(|state| state.is_some_and(|state| state.facts.is_ok())),
             found: Vec::new(),
         };
         for (index, (server, state)) in group.servers.iter().zip(states).enumerate() {
             let Some(state) = state else { continue };
             let same = (judge.seen.iter())
-                .find(|it| state.machine.is_some() && it.state.machine == state.machine);
+                .find(|other| state.machine.is_some() && other.state.machine == state.machine);
             match (&state.facts, same) {
                 (Err(why), _) if state.is_from_monitor => {
                     let message = format!("the monitor cannot read its role: {why}");
@@ -214,7 +215,7 @@ impl<'a> Judge<'a> {
                 .traits
                 .report
                 .iter()
-                .any(|it| it.position.is_none())
+                .any(|report| report.position.is_none())
         };
         let (writers, replicas): (Vec<Seen<'_>>, Vec<_>) =
             (self.seen.iter().copied()).partition(|seen| Some(seen.index) == writer);
@@ -228,12 +229,16 @@ impl<'a> Judge<'a> {
     fn positions(&mut self, writer: usize) -> Option<Doubt> {
         let seen = self.seen.clone();
         let report = |seen: &Seen<'a>| seen.state.traits.report.as_ref();
-        let relay = |id| seen.iter().filter_map(report).find(|it| it.server_id == id);
-        let writers = report(seen.iter().find(|it| it.index == writer)?)?;
+        let relay = |id| {
+            seen.iter()
+                .filter_map(report)
+                .find(|report| report.server_id == id)
+        };
+        let writers = report(seen.iter().find(|server| server.index == writer)?)?;
         let has_one_origin =
             !self.group.has_many_writers && seen[0].state.kind == Kind::Replication;
         let mut doubts = Vec::new();
-        for replica in seen.iter().filter(|it| it.index != writer) {
+        for replica in seen.iter().filter(|server| server.index != writer) {
             let name = replica.server.to_string();
             let doubt = report(replica).and_then(|own| {
                 // The servers were asked at the same time, so a sound replica may seem ahead.
@@ -244,8 +249,9 @@ impl<'a> Judge<'a> {
                     .or_else(|| proof::excess(writers, own).filter(is_sure))
             });
             // A lack of positions matters only to a split, which has a finding of its own.
-            let has_error = |it: &Finding| it.server == name && it.severity == Severity::Error;
-            if let Some(doubt) = doubt.as_ref().filter(|it| !it.lacks_position())
+            let has_error =
+                |finding: &Finding| finding.server == name && finding.severity == Severity::Error;
+            if let Some(doubt) = doubt.as_ref().filter(|doubt| !doubt.lacks_position())
                 && !self.found.iter().any(has_error)
             {
                 let message = format!("reads that must see a write avoid it: {doubt}");
@@ -342,7 +348,7 @@ impl<'a> Judge<'a> {
             return;
         };
         // A primary that does not answer has its own finding, and explains why nothing arrives.
-        if writer.is_none() && !self.is_complete && sources.iter().all(|it| it.applying) {
+        if writer.is_none() && !self.is_complete && sources.iter().all(|source| source.applying) {
             return;
         }
         let start = if is_pgsql {
@@ -417,7 +423,9 @@ impl<'a> Judge<'a> {
     fn members(&mut self) -> Option<usize> {
         let mut candidates = Vec::new();
         let seen = self.seen.clone();
-        let cluster = seen.iter().find(|it| it.facts.cluster_identity().is_some());
+        let cluster = seen
+            .iter()
+            .find(|member| member.facts.cluster_identity().is_some());
         for member in &seen {
             let (is_in_service, may_write, size) = match member.facts {
                 ServerFacts::Galera(facts) => (
@@ -434,8 +442,8 @@ impl<'a> Judge<'a> {
                 ),
                 _ => continue,
             };
-            let other =
-                cluster.filter(|it| it.facts.cluster_identity() != member.facts.cluster_identity());
+            let other = cluster
+                .filter(|first| first.facts.cluster_identity() != member.facts.cluster_identity());
             if !is_in_service {
                 let message =
                     "the member is not synced with a primary component, or not ONLINE in its group";
@@ -459,7 +467,8 @@ impl<'a> Judge<'a> {
         if candidates.is_empty() {
             self.no_writer();
         }
-        let is_decided = |it: &&Seen<'_>| Some(it.server.to_string()) == self.group.decided_writer;
+        let is_decided =
+            |candidate: &&Seen<'_>| Some(candidate.server.to_string()) == self.group.decided_writer;
         let writer = candidates.iter().find(is_decided).or(candidates.first());
         writer.map(|writer| writer.index)
     }

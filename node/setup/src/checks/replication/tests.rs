@@ -148,13 +148,18 @@ fn a_managed_domain_knows_which_of_two_primaries_is_the_former() {
         use_ssl: false,
         is_new: false,
     }));
-    (group.executor, group.decided_writer) = (Some(account), Some("new:3306".into()));
+    group.executor = Some(account);
+    group.decided_writer = Some("new:3306".into());
     let old = mysql(1, false, None);
     let new = mysql(2, false, None);
     let mut findings = Findings::default();
     let layout = judge(&group, &[Some(&old), Some(&new)], &mut findings);
     assert_eq!(layout.writer, Some(1));
-    let servers: Vec<_> = findings.0.iter().map(|it| it.server.as_str()).collect();
+    let servers: Vec<_> = findings
+        .0
+        .iter()
+        .map(|finding| finding.server.as_str())
+        .collect();
     assert_eq!(servers, ["old:3306"]);
 }
 

@@ -18,8 +18,10 @@ impl Counters<'_> {
     /// Each symptom with its cause.
     pub(super) fn idle_pools(&self) -> Vec<(String, Symptom)> {
         let mut users = Vec::from_iter(self.router.dataplane.turnovers(self.router.protocol));
-        users.retain(|(_, it)| it.clients >= MIN_COUNT && it.closed * 2 >= it.clients);
-        users.sort_by_key(|(_, it)| std::cmp::Reverse(it.closed));
+        users.retain(|(_, turnover)| {
+            turnover.clients >= MIN_COUNT && turnover.closed * 2 >= turnover.clients
+        });
+        users.sort_by_key(|(_, turnover)| std::cmp::Reverse(turnover.closed));
         let symptom = |(user, Turnover { clients, closed }): (String, Turnover)| {
             let Obstacle { cause, action } = self.login_obstacle(&user, closed)?;
             let symptom = Symptom {
@@ -51,7 +53,7 @@ impl Counters<'_> {
             value?.parse::<u64>().ok()
         };
         if let Some(age) =
-            variable("connection_max_age_ms").filter(|it| (1..SHORT_AGE_MS).contains(it))
+            variable("connection_max_age_ms").filter(|age| (1..SHORT_AGE_MS).contains(age))
         {
             return Some(Obstacle::new(
                 format!("{name}-connection_max_age_ms is {age}"),
@@ -82,7 +84,7 @@ impl Counters<'_> {
             return None;
         }
         let mut all = dataplane.named_connections().into_iter();
-        let named = all.find(|it| it.user == user && it.connections * 2 >= closed)?;
+        let named = all.find(|named| named.user == user && named.connections * 2 >= closed)?;
         let settings = if named.settings.is_empty() {
             "of a function".into()
         } else {

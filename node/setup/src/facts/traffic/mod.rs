@@ -69,7 +69,7 @@ pub(crate) async fn symptoms(
     } = router;
     let groups: Vec<_> = groups
         .iter()
-        .filter(|it| it.protocol == protocol && it.splits.is_some())
+        .filter(|group| group.protocol == protocol && group.splits.is_some())
         .collect();
     if groups.is_empty() {
         return Vec::new();
@@ -87,7 +87,10 @@ pub(crate) async fn symptoms(
     let reads = groups.iter().flat_map(|group| counters.idle_splits(group));
     let mut found: Vec<_> = reads.take(MAX_SYMPTOMS).collect();
     for (cause, symptom) in counters.idle_pools() {
-        match found.iter_mut().find(|it| it.message.ends_with(&cause)) {
+        match found
+            .iter_mut()
+            .find(|known| known.message.ends_with(&cause))
+        {
             Some(same) => {
                 same.detail += &format!("; the pool saves no login either: {}", symptom.detail)
             }

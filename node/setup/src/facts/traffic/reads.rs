@@ -33,14 +33,14 @@ struct Stuck<'a> {
 fn has(row: &DigestRow, part: &str) -> bool {
     row.text
         .windows(part.len())
-        .any(|it| it.eq_ignore_ascii_case(part.as_bytes()))
+        .any(|window| window.eq_ignore_ascii_case(part.as_bytes()))
 }
 
 fn begins(row: &DigestRow, words: [&str; 2]) -> bool {
     words.iter().any(|word| {
         row.text
             .get(..word.len())
-            .is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()))
+            .is_some_and(|start| start.eq_ignore_ascii_case(word.as_bytes()))
     })
 }
 
@@ -141,8 +141,8 @@ impl Counters<'_> {
     fn hits(&self, split: &Split) -> u64 {
         let mut rules = self.stats.rules(self.router.protocol).iter();
         rules
-            .find(|it| it.rule_id.0 == split.rule)
-            .map_or(0, |it| it.hits)
+            .find(|rule| rule.rule_id.0 == split.rule)
+            .map_or(0, |rule| rule.hits)
     }
 
     fn symptom(
@@ -160,7 +160,7 @@ impl Counters<'_> {
             .splits
             .iter()
             .flatten()
-            .any(|it| route.chooser() == Chooser::Rule(it.rule));
+            .any(|split| route.chooser() == Chooser::Rule(split.rule));
         let (obstacle, is_of_replicas) = if !is_matched {
             (self.of_rules(&route, split)?, false)
         } else if self.hits(split) < MIN_COUNT {
@@ -215,7 +215,7 @@ impl Counters<'_> {
             && let Some(pin) = self
                 .pins
                 .iter()
-                .find(|it| it.digest == stuck.commonest.digest)
+                .find(|pin| pin.digest == stuck.commonest.digest)
         {
             return Some(pinned(pin));
         }
