@@ -13,7 +13,6 @@ pub(crate) struct Account {
     pub(crate) name: String,
     pub(crate) password: String,
     /// A reference that replaces `password`, or empty. Each node resolves the reference for itself.
-    #[serde(default)]
     pub(crate) password_ref: String,
     /// The database to log in to; empty for any database of the user.
     pub(crate) database: String,

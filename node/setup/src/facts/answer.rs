@@ -1,5 +1,6 @@
 //! The results of one member's checks. Answers travel between members as JSON and hold no secret. A
-//! member may run an older build, so new fields need a default, and enums get no new variants.
+//! member may run the previous release, so a new field needs `#[serde(default)]`, and enums get no
+//! new variants.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,7 +20,6 @@ pub(crate) struct Answer {
     /// The visits by group and server; `None` if the time ran out.
     pub(crate) visits: Vec<Vec<Option<Visit>>>,
     /// The problems that the member's traffic shows, by protocol.
-    #[serde(default)]
     pub(crate) symptoms: [Vec<Symptom>; 2],
 }
 
@@ -43,12 +43,9 @@ pub(crate) struct Listeners {
     pub(crate) http: String,
     pub(crate) web: String,
     pub(crate) web_has_tls: bool,
-    #[serde(default)]
     pub(crate) grpc: String,
-    #[serde(default)]
     pub(crate) grpc_has_tls: bool,
     /// The health port answers the service for database hosts.
-    #[serde(default)]
     pub(crate) http_serves_hosts: bool,
 }
 
@@ -65,7 +62,6 @@ pub(crate) struct Visit {
     /// The server's unmet requirements for promotion; `None` if the executor's login was not tried.
     pub(crate) executor: Option<Result<Vec<Lack>, Refusal>>,
     /// If the executor cannot log in, the unmet requirements that another account has seen.
-    #[serde(default)]
     pub(crate) settings: Vec<Lack>,
 }
 
@@ -80,15 +76,12 @@ pub(crate) struct Access {
     pub(crate) database: String,
     pub(crate) defects: Vec<Defect>,
     /// The cause of [`Defect::BypassesReadOnly`].
-    #[serde(default)]
     pub(crate) bypass: Bypass,
     /// The monitor has a grant whose pattern competes with a grant on one of the
     /// [`Defect::HiddenSchemas`].
-    #[serde(default)]
     pub(crate) has_competing_grant: bool,
     /// PostgreSQL, in a managed domain: the `synchronous_commit` with which the user's sessions
     /// begin.
-    #[serde(default)]
     pub(crate) synchronous_commit: Option<Setting>,
 }
 
@@ -133,7 +126,6 @@ pub(crate) struct Refusal {
     /// MySQL: the host part of the account, if only the database was refused.
     pub(crate) host: Option<String>,
     /// The host has answered that nothing listens on the port.
-    #[serde(default)]
     pub(crate) is_port_closed: bool,
 }
 
@@ -171,42 +163,34 @@ pub(crate) struct State {
     pub(crate) port: Option<u16>,
     /// The number of connected replicas; `None` if unknown.
     pub(crate) replicas: Option<u32>,
-    #[serde(default)]
     pub(crate) traits: Traits,
 }
 
 /// The properties in which servers of the same product differ.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Traits {
-    /// The version as the server writes it. An older member leaves it empty.
-    #[serde(default)]
+    /// The version as the server writes it.
     pub(crate) version: String,
     /// The server is an instance of Aurora, or a reader like Aurora's.
     pub(crate) shares_storage: bool,
     /// The schema in a GRANT is a plain name, not a pattern.
     pub(crate) has_partial_revokes: bool,
     /// The position that read consistency needs, as the monitor sees it; `None` if unknown.
-    #[serde(default)]
     pub(crate) report: Option<Report>,
     /// The server's answer to the read of a [`crate::Trial`].
     pub(crate) identity: Option<String>,
     pub(crate) capacity: Option<Capacity>,
-    /// The connection that read the state was encrypted. An older member does not say.
-    pub(crate) has_tls: Option<bool>,
+    /// The connection that read the state was encrypted.
+    pub(crate) has_tls: bool,
     /// The settings that end long reads, by name.
-    #[serde(default)]
     pub(crate) read_limits: BTreeMap<String, String>,
     /// PostgreSQL: the server's own end of the node's connection.
-    #[serde(default)]
     pub(crate) address: Option<IpAddr>,
     /// PostgreSQL: the addresses from which standbys are connected.
-    #[serde(default)]
     pub(crate) standbys: Vec<IpAddr>,
     /// The names of the sessions that seem to be another failover manager's.
-    #[serde(default)]
     pub(crate) manager_sessions: Vec<String>,
     /// PostgreSQL 17 or later: logical slots can outlast a failover.
-    #[serde(default)]
     pub(crate) has_failover_slots: bool,
 }
 

@@ -52,7 +52,6 @@ pub(crate) struct Group {
     pub(crate) executor: Option<Account>,
     pub(crate) users: Vec<Account>,
     /// The rules that send reads to the readers; `None` if traffic is not to be judged.
-    #[serde(default)]
     pub(crate) splits: Option<Vec<Split>>,
 }
 

@@ -9,11 +9,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Lack {
     pub(crate) problem: String,
     pub(crate) remedy: String,
-    /// The remedy is a `GRANT` or `ALTER ROLE`. An older member does not say so.
-    #[serde(default)]
+    /// The remedy is a `GRANT` or `ALTER ROLE`.
     pub(crate) is_account_sql: bool,
-    /// The remedy as a step of the server's script. An older member gives none.
-    #[serde(default)]
+    /// The remedy as a step of the server's script.
     pub(crate) step: Option<Step>,
     /// The executor does not rely on the server until the problem is fixed.
     pub(crate) blocks: bool,

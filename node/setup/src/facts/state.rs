@@ -73,7 +73,7 @@ impl StateReader<'_> {
             Protocol::Mysql => MYSQL_VALUES,
             Protocol::Pgsql => PGSQL_VALUES,
         };
-        let has_tls = Some(connection.has_tls());
+        let has_tls = connection.has_tls();
         let mut pairs = Vec::new();
         for sql in statements {
             pairs.extend(connection.query(sql).await.unwrap_or_default().rows);

@@ -101,7 +101,7 @@ impl Survey {
     /// Whether all connections to a server were encrypted; `None` if there was none.
     pub(crate) fn has_tls(&self, group: usize, server: usize) -> Option<bool> {
         self.at(group, server)
-            .filter_map(|visit| visit.state.as_ref()?.traits.has_tls)
+            .filter_map(|visit| Some(visit.state.as_ref()?.traits.has_tls))
             .min()
     }
 
@@ -130,7 +130,7 @@ impl Survey {
                 .at(group, server)
                 .filter_map(|visit| visit.state.as_ref());
             states.max_by_key(|state| {
-                // An older build reads no capacity.
+                // A server may refuse the query of its settings to some accounts.
                 let is_whole = state.traits.capacity.is_some();
                 (state.facts.is_ok(), state.is_from_monitor, is_whole)
             })

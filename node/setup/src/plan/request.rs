@@ -9,7 +9,7 @@ use crate::facts::account::{Account, Origin};
 use crate::facts::group::{Group, Kind, Server};
 use crate::facts::own_accounts::{EXECUTOR, EXECUTOR_DATABASE, OwnAccounts};
 use crate::facts::survey::Survey;
-use crate::facts::tables::{self, Tables, number, prefix, text};
+use crate::facts::tables::{self, Tables, number, text};
 
 /// The most servers in one request.
 const MAX_SERVERS: usize = 32;
@@ -221,12 +221,6 @@ impl Request {
 
     /// The executor's account for `--managed`, with the given, the stored or a generated password.
     pub(crate) fn executor(&self, own: OwnAccounts<'_>) -> Result<Account, SetupError> {
-        let variable = format!("{}-executor_username", prefix(self.protocol));
-        if !own.tables.document.variables.contains_key(&variable) {
-            let message =
-                "--managed needs the newest feature level: see quorumsql ctl upgrade status";
-            return Err(SetupError::Invalid(message.into()));
-        }
         let mut account = own.stored("executor", EXECUTOR_DATABASE);
         if account.name.is_empty() {
             account.name = EXECUTOR.into();
