@@ -7,7 +7,7 @@ use crate::checks::findings::{ADD_THE_LINE, Check, Finding, RUN_THE_SQL, Severit
 use crate::checks::statements::pg_hba_line;
 use crate::facts::account::Account;
 use crate::facts::answer::{Cause, Refusal};
-use crate::facts::lack::Lack;
+use crate::facts::lack::LackReport;
 use crate::facts::own_accounts::EXECUTOR_DATABASE;
 use crate::facts::product::Product;
 
@@ -66,7 +66,7 @@ impl<'a> Executor<'a> {
     }
 
     /// The findings of one member at one server.
-    pub(crate) fn judge(&self, outcome: &Result<Vec<Lack>, Refusal>) -> Vec<Finding> {
+    pub(crate) fn judge(&self, outcome: &Result<Vec<LackReport>, Refusal>) -> Vec<Finding> {
         match outcome {
             Ok(lacks) => {
                 let mut found: Vec<_> = lacks.iter().map(|lack| self.lack(lack)).collect();
@@ -81,7 +81,7 @@ impl<'a> Executor<'a> {
         }
     }
 
-    pub(crate) fn lack(&self, lack: &Lack) -> Finding {
+    pub(crate) fn lack(&self, lack: &LackReport) -> Finding {
         let severity = if lack.blocks {
             Severity::Error
         } else {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::facts::bypass::Bypass;
 use crate::facts::group::Kind;
-use crate::facts::lack::Lack;
+use crate::facts::lack::LackReport;
 use crate::facts::product::Product;
 
 #[derive(Serialize, Deserialize)]
@@ -60,9 +60,9 @@ pub(crate) struct Visit {
     /// `None` if no account could log in.
     pub(crate) state: Option<State>,
     /// The server's unmet requirements for promotion; `None` if the executor's login was not tried.
-    pub(crate) executor: Option<Result<Vec<Lack>, Refusal>>,
+    pub(crate) executor: Option<Result<Vec<LackReport>, Refusal>>,
     /// If the executor cannot log in, the unmet requirements that another account has seen.
-    pub(crate) settings: Vec<Lack>,
+    pub(crate) settings: Vec<LackReport>,
 }
 
 pub(crate) type Login = Result<Access, Refusal>;

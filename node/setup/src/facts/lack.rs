@@ -4,9 +4,9 @@ use quorumsql_host::escape::one_line;
 use quorumsql_topology::promotion::{self, Remedy};
 use serde::{Deserialize, Serialize};
 
-/// A row of `FAILOVER PREPARE`.
+/// A [`promotion::Lack`] in an answer, with its remedy spelled out.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Lack {
+pub(crate) struct LackReport {
     pub(crate) problem: String,
     pub(crate) remedy: String,
     /// The remedy is a `GRANT` or `ALTER ROLE`.
@@ -25,7 +25,7 @@ pub(crate) struct Step {
     pub(crate) needs_restart: bool,
 }
 
-impl From<promotion::Lack> for Lack {
+impl From<promotion::Lack> for LackReport {
     fn from(lack: promotion::Lack) -> Self {
         Self {
             blocks: lack.prevents_protection(),

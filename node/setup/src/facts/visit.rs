@@ -18,7 +18,7 @@ use crate::facts::account::Account;
 use crate::facts::answer::{Access, Cause, Defect, Login, Refusal, State, Visit};
 use crate::facts::bypass::Bypass;
 use crate::facts::group::{Group, Kind};
-use crate::facts::lack::Lack;
+use crate::facts::lack::LackReport;
 use crate::facts::probe::{PGSQL_HAS_ROLE, column, probe_account};
 use crate::facts::product::Product;
 use crate::facts::state::StateReader;
@@ -127,14 +127,14 @@ impl Visitor<'_> {
             let account = probe_account(account, "");
             let server = self.server.clone();
             let lacks = setting_lacks(session.connection, server, account, self.domain).await;
-            visit.settings = lacks.into_iter().flatten().map(Lack::from).collect();
+            visit.settings = lacks.into_iter().flatten().map(LackReport::from).collect();
         }
         visit
     }
 
     /// Lists the server's unmet requirements for promotion. A running executor ends the other
     /// sessions of its account when it connects, so a broken session gets a second try.
-    async fn lacks(&self, executor: &Account) -> Result<Vec<Lack>, Refusal> {
+    async fn lacks(&self, executor: &Account) -> Result<Vec<LackReport>, Refusal> {
         match self.ask_for_lacks(executor).await {
             Err(refusal) if matches!(refusal.cause, Cause::Unreachable | Cause::Other) => {
                 self.ask_for_lacks(executor).await
@@ -143,7 +143,7 @@ impl Visitor<'_> {
         }
     }
 
-    async fn ask_for_lacks(&self, executor: &Account) -> Result<Vec<Lack>, Refusal> {
+    async fn ask_for_lacks(&self, executor: &Account) -> Result<Vec<LackReport>, Refusal> {
         let Session { connection, .. } = self.log_in(executor, &executor.database).await?;
         let account = probe_account(executor, &executor.database);
         let server = self.server.clone();
@@ -157,7 +157,7 @@ impl Visitor<'_> {
             host: None,
             is_port_closed: false,
         })?;
-        Ok(lacks.into_iter().map(Lack::from).collect())
+        Ok(lacks.into_iter().map(LackReport::from).collect())
     }
 
     /// Logs in as `user`. With `has_monitor`, `first` is the monitor's session.
