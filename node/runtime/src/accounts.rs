@@ -173,10 +173,11 @@ pub(super) fn check(
     for (place, account) in &named {
         warnings.extend(check_account(accounts, protocol, place, account)?);
     }
+    let named: BTreeSet<_> = named.into_iter().map(|(_, account)| account).collect();
     for table in tables.iter().filter(|table| table.table == users) {
         let unused = each(table, |row| {
             let name = row.text("username")?;
-            let is_named = named.iter().any(|(_, account)| **account == name);
+            let is_named = named.contains(&name);
             let is_unused = row.flag("active")? && !row.flag("frontend")? && !is_named;
             let text = match protocol {
                 Protocol::Mysql => {

@@ -18,7 +18,7 @@ pub(crate) fn add_users(group: &mut Group, tables: Tables<'_>, findings: &mut Fi
     let rows = group.user_rows(tables);
     let databases = group.databases(tables);
     let account = |row: &&Row| Account::of_user(tables, row).mapped(tables, &databases);
-    group.users = rows.iter().map(account).collect();
+    group.users = rows.iter().take(MAX_USERS).map(account).collect();
     if rows.len() > MAX_USERS {
         let message = format!(
             "only {MAX_USERS} of the {} users of hostgroup {} were checked",
@@ -26,7 +26,6 @@ pub(crate) fn add_users(group: &mut Group, tables: Tables<'_>, findings: &mut Fi
             group.hostgroups[0]
         );
         findings.add(Finding::warning(Check::Login, message).of(group.protocol));
-        group.users.truncate(MAX_USERS);
     }
 }
 

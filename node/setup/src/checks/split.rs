@@ -1,6 +1,8 @@
 //! Checks that the consistency of a split that `--split` has set up suits the servers.
 //! `quorumsql_runtime::conflicts` finds the settings that defeat the rule.
 
+use std::collections::HashSet;
+
 use quorumsql_config::Protocol;
 use quorumsql_documents::Row;
 use quorumsql_runtime::conflicts::SPLIT_COMMENT;
@@ -41,12 +43,17 @@ pub(crate) fn consistency(tables: Tables<'_>, rule: &Row) -> String {
     own.unwrap_or_else(|| tables.variable(CONSISTENCY).into())
 }
 
+
+/// Runs [`check_user`] for the users of `group`.
 pub(crate) fn check(tables: Tables<'_>, group: &Group, layout: &Layout, findings: &mut Findings) {
-    for user in tables
-        .active_users()
-        .filter(|user| group.has(user, "default_hostgroup"))
-    {
-        check_user(tables, layout, text(user, "username"), findings);
+    let rules = tables.rows("query_rules").iter();
+    let splits = rules.filter(|rule| text(rule, "comment") == SPLIT_COMMENT);
+    let with_split: HashSet<_> = splits.map(|rule| text(rule, "username")).collect();
+    for user in tables.active_users() {
+        let name = text(user, "username");
+        if with_split.contains(name) && group.has(user, "default_hostgroup") {
+            check_user(tables, layout, name, findings);
+        }
     }
 }
 
