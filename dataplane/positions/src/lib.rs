@@ -5,4 +5,4 @@
 mod position;
 pub mod proof;
 
-pub use self::position::{Gtid, Position};
+pub use self::position::{Gtid, Position, parse_lsn};

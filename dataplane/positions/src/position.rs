@@ -217,6 +217,15 @@ fn gtid_set(text: &str) -> Runs<'_> {
     runs
 }
 
+/// Parses an LSN as PostgreSQL prints it: two hexadecimal halves of 32 bits, as in `16/B374D848`
+/// (the manual's section "pg_lsn Type").
+#[must_use]
+pub fn parse_lsn(text: &str) -> Option<u64> {
+    let (high, low) = text.split_once('/')?;
+    let half = |hex| u32::from_str_radix(hex, 16).ok().map(u64::from);
+    Some(half(high)? << 32 | half(low)?)
+}
+
 /// Formats the position in the server's own notation.
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -281,6 +290,17 @@ mod tests {
         ] {
             let completed = Position::completed(list(current).as_ref(), list(logged).as_ref());
             assert_eq!(completed, list(expected));
+        }
+    }
+
+    #[test]
+    fn an_lsn_has_two_halves_of_32_bits() {
+        for lsn in [0, 0x16_B374_D848, u64::MAX] {
+            assert_eq!(parse_lsn(&Position::Lsn(lsn).to_string()), Some(lsn));
+        }
+        assert_eq!(parse_lsn("0/01000028"), Some(0x100_0028));
+        for text in ["", "16", "16/", "1/2/3", "0/100000000", "G/0"] {
+            assert_eq!(parse_lsn(text), None, "{text}");
         }
     }
 }

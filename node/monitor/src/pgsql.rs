@@ -1,6 +1,6 @@
 //! Role and lag of PostgreSQL servers.
 
-use quorumsql_topology::{PgsqlFacts, Position, ReplicationSource, ServerFacts};
+use quorumsql_topology::{PgsqlFacts, Position, ReplicationSource, ServerFacts, parse_lsn};
 use tokio::time::Instant;
 
 use super::check::{CheckAnswer, Failure};
@@ -194,11 +194,7 @@ impl Recovery {
 
 fn facts(row: ProbeRow<'_>) -> Result<PgsqlFacts, Failure> {
     let in_recovery = row.required("in_recovery", ProbeRow::flag)?;
-    let hex = |text: &str| u32::from_str_radix(text, 16).ok();
-    let lsn = |name| {
-        let (high, low) = row.text(name)?.split_once('/')?;
-        Some(u64::from(hex(high)?) << 32 | u64::from(hex(low)?))
-    };
+    let lsn = |name| parse_lsn(row.text(name)?);
     let source = |status| ReplicationSource {
         host: row.text("sender_host").unwrap_or_default().into(),
         port: row.number("sender_port").unwrap_or(0),

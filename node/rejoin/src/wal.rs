@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use anyhow::Context as _;
+use quorumsql_topology::{Position, parse_lsn};
 use serde::{Deserialize, Serialize};
 
 /// A position in the WAL.
@@ -30,16 +31,15 @@ impl FromStr for Lsn {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        let half = |hex| u32::from_str_radix(hex, 16).ok().map(u64::from);
-        text.split_once('/')
-            .and_then(|(high, low)| Some(Self(half(high)? << 32 | half(low)?)))
+        parse_lsn(text)
+            .map(Self)
             .with_context(|| format!("{text:?} is not a WAL position"))
     }
 }
 
 impl fmt::Display for Lsn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:X}/{:X}", self.0 >> 32, self.0 & 0xffff_ffff)
+        Position::Lsn(self.0).fmt(f)
     }
 }
 

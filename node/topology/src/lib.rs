@@ -51,7 +51,7 @@ pub mod verdict;
 mod vote;
 mod words;
 
-pub use quorumsql_positions::{Gtid, Position, proof};
+pub use quorumsql_positions::{Gtid, Position, parse_lsn, proof};
 
 pub use self::published::Published;
 pub use self::{domain::*, facts::*, fault::*, roles::*, vote::*};

@@ -1,8 +1,8 @@
 //! The queries that make a server's [`Report`], for each kind of server.
 
 use quorumsql_config::Protocol;
-use quorumsql_positions::Position;
 use quorumsql_positions::proof::{FILTERS, Filter, Report, mariadb_commits};
+use quorumsql_positions::{Position, parse_lsn};
 
 use crate::pool::ConnectError;
 use crate::probe::{ProbeConnection, QueryRows};
@@ -305,9 +305,7 @@ fn number<T: std::str::FromStr>(text: Option<&str>) -> Option<T> {
 }
 
 fn lsn(answer: &QueryRows, column: &str) -> Option<u64> {
-    let (high, low) = value(answer, column)?.split_once('/')?;
-    let half = |text| u32::from_str_radix(text, 16).ok().map(u64::from);
-    Some(half(high)? << 32 | half(low)?)
+    parse_lsn(value(answer, column)?)
 }
 
 /// Tracks an LSN before which all commits of a PostgreSQL primary end.

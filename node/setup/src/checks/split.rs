@@ -43,7 +43,6 @@ pub(crate) fn consistency(tables: Tables<'_>, rule: &Row) -> String {
     own.unwrap_or_else(|| tables.variable(CONSISTENCY).into())
 }
 
-
 /// Runs [`check_user`] for the users of `group`.
 pub(crate) fn check(tables: Tables<'_>, group: &Group, layout: &Layout, findings: &mut Findings) {
     let rules = tables.rows("query_rules").iter();
