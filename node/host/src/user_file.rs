@@ -60,13 +60,13 @@ pub fn read_pem(path: &Path) -> Result<String, FileError> {
 /// parser. A bundle made with `cat` can have a mark before each part, and pasted text may be
 /// indented. MySQL ends the keys that it generates with a NUL byte.
 fn plain_pem(bytes: Vec<u8>) -> String {
-    let text = unify_line_ends(decode(bytes)).replace(['\u{feff}', '\0'], "\n");
+    let text = unify_line_ends(decode(&bytes)).replace(['\u{feff}', '\0'], "\n");
     text.lines().flat_map(|line| [line.trim(), "\n"]).collect()
 }
 
 /// Reads a stream as [`read`] reads a file.
 pub fn read_from(source: impl Read, limit: usize) -> Result<String, FileError> {
-    let text = unify_line_ends(decode(take(source, limit)?));
+    let text = unify_line_ends(decode(&take(source, limit)?));
     match text.find('\0') {
         Some(at) => Err(FileError::Binary(line_at(&text, at))),
         None => Ok(text),
@@ -96,33 +96,19 @@ fn take(source: impl Read, limit: usize) -> Result<Vec<u8>, FileError> {
     Ok(bytes)
 }
 
-fn decode(bytes: Vec<u8>) -> String {
-    let mut text = match &bytes[..] {
-        [0xff, 0xfe, units @ ..] => decode_utf16(units, u16::from_le_bytes),
-        [0xfe, 0xff, units @ ..] => decode_utf16(units, u16::from_be_bytes),
-        _ => String::from_utf8(bytes).unwrap_or_else(|error| mark_foreign(error.as_bytes())),
-    };
-    text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());
-    text
-}
-
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    let (pairs, odd) = bytes.as_chunks();
-    char::decode_utf16(pairs.iter().copied().map(unit))
-        .map(|character| character.unwrap_or(FOREIGN))
-        .chain(odd.iter().map(|_| FOREIGN))
-        .collect()
-}
-
-fn mark_foreign(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        if !chunk.invalid().is_empty() && !text.ends_with(FOREIGN) {
-            text.push(FOREIGN);
-        }
+/// Decodes UTF-8, or UTF-16 after its byte order mark.
+fn decode(bytes: &[u8]) -> String {
+    let (text, _, has_invalid_bytes) = encoding_rs::UTF_8.decode(bytes);
+    // A tool that adds a mark to a marked file leaves two.
+    let text = text.trim_start_matches('\u{feff}');
+    if has_invalid_bytes {
+        text.replace(
+            char::REPLACEMENT_CHARACTER,
+            FOREIGN.encode_utf8(&mut [0; 4]),
+        )
+    } else {
+        text.to_owned()
     }
-    text
 }
 
 /// Converts line ends to LF. A lone CR stays in a file that has LFs, because that CR may be part of
@@ -154,6 +140,7 @@ mod tests {
         for saved in [
             "ä\nb\n".into(),
             "\u{feff}ä\r\nb\r\n".into(),
+            "\u{feff}\u{feff}ä\nb\n".into(),
             "ä\rb\r".into(),
             "ä\r\r\nb\n".into(),
             utf16(u16::to_le_bytes),
@@ -162,6 +149,7 @@ mod tests {
             assert_eq!(text(&saved).as_deref(), Ok("ä\nb\n"), "{saved:?}");
         }
         assert_eq!(text(b"a\rb\n").as_deref(), Ok("a\rb\n"));
+        assert_eq!(text("\u{fffd}".as_bytes()).as_deref(), Ok("\u{fffd}"));
     }
 
     #[test]
@@ -173,6 +161,9 @@ mod tests {
     #[test]
     fn what_is_no_text_is_refused_with_its_line() {
         assert_eq!(text(b"a\r\nB\xfcro"), Err(format!("line 2: {NOT_UTF8}")));
+        for cut_short in [&b"\xff\xfe\n\0a"[..], b"\xff\xfe\n\0\x3d\xd8"] {
+            assert_eq!(text(cut_short), Err(format!("line 2: {NOT_UTF8}")));
+        }
         assert!(text(b"a\0\n\0").unwrap_err().starts_with("line 1: a NUL"));
         let endless = read(Path::new("/dev/zero"), 1 << 20).unwrap_err();
         assert_eq!(endless.to_string(), "it is larger than 1 MiB");
