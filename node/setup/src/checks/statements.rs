@@ -168,10 +168,9 @@ impl Product {
 }
 
 fn caching_sha2(password: &[u8]) -> Option<String> {
-    let mut salt = [0; 20];
-    getrandom::fill(&mut salt).ok()?;
-    // MySQL's salts are ASCII without NUL and `$`.
-    let hash = Sha2Hash::new(password, salt.map(|byte| b'0' + byte % 64));
+    let mut random = [0; 20];
+    getrandom::fill(&mut random).ok()?;
+    let hash = Sha2Hash::new(password, Sha2Hash::salt(random));
     Some(format!(
         "IDENTIFIED WITH caching_sha2_password AS 0x{}",
         HEXLOWER.encode(&hash.text())

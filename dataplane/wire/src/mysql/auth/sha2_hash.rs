@@ -15,6 +15,8 @@ use super::{equal, sha256};
 const USUAL_ROUNDS: u32 = 5000;
 /// The most rounds that a stored hash may require, because a client waits while they are computed.
 const MAX_ROUNDS: u32 = 100_000;
+/// The digits of crypt's base 64.
+const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 /// The longest password that `caching_sha2_password` hashes (MySQL's `MAX_PLAINTEXT_LENGTH`). A
 /// round's cost grows with the password, and the sender is not authenticated yet.
 pub const MAX_HASHED_PASSWORD: usize = 256;
@@ -51,6 +53,12 @@ impl Sha2Hash {
             salt,
             output: Output::Crypt(sha256_crypt(password, &salt, USUAL_ROUNDS)),
         }
+    }
+
+    /// Turns random bytes into a printable salt. MySQL's salts are ASCII without NUL and `$`.
+    #[must_use]
+    pub fn salt(random: [u8; 20]) -> [u8; 20] {
+        random.map(|byte| ALPHABET[usize::from(byte % 64)])
     }
 
     /// Parses `$A$005$<salt><digest>`, the same with `$B$`, or `$5$<salt>$<digest>`. A hash with too
@@ -192,7 +200,6 @@ fn repeated(block: &[u8; 32], length: usize) -> Zeroizing<Vec<u8>> {
 
 /// The base 64 of crypt: groups of three bytes in the algorithm's order, low six bits first.
 fn crypt_base64(digest: &[u8; 32]) -> [u8; 43] {
-    const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let mut text = [0; 43];
     let mut at = 0;
     let mut put = |mut value: u32, count: usize| {
@@ -212,4 +219,17 @@ fn crypt_base64(digest: &[u8; 32]) -> [u8; 43] {
     }
     put(byte(31) << 8 | byte(30), 3);
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_published_test_vector_matches() {
+        assert_eq!(
+            &sha256_crypt(b"Hello world!", b"saltstring", 5000),
+            b"5B8vYYiY.CVt1RlTTf8KbXBH3hsxY/GNooZaBBGWEc5"
+        );
+    }
 }
