@@ -38,7 +38,6 @@ pub mod pauses;
 pub mod rejection;
 pub mod revisions;
 pub mod secrets;
-mod sha256_crypt;
 pub mod sqlfn;
 pub mod sqlite_message;
 pub mod sqlname;

@@ -1,14 +1,10 @@
 //! The SQL functions that the admin interface adds to SQLite.
 
 use chrono::{DateTime, Datelike as _};
-use data_encoding::HEXUPPER;
+use quorumsql_wire::mysql::auth::{Sha2Hash, native_hash_text};
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Result};
-use sha1::Sha1;
-use sha2::Digest;
-
-use crate::sha256_crypt;
 
 /// Length of a salt in `caching_sha2_password`.
 const SALT_BYTES: usize = 20;
@@ -79,8 +75,7 @@ fn native_password(context: &Context<'_>) -> String {
     let Some(password) = text(context, 0) else {
         return WRONG_TYPE.into();
     };
-    let hash = HEXUPPER.encode(&Sha1::digest(Sha1::digest(password)));
-    format!("*{hash}")
+    native_hash_text(password)
 }
 
 /// Returns `$A$005$`, 20 bytes of salt and the SHA-256 crypt hash of 5000 rounds: as text if that
@@ -103,25 +98,13 @@ fn caching_sha2_password(context: &Context<'_>) -> Value {
             return wrong("Invalid argument size");
         }
         salt[..given.len()].copy_from_slice(given);
-    } else if !random_salt(&mut salt) {
+    } else if getrandom::fill(&mut salt).is_ok() {
+        salt = Sha2Hash::salt(salt);
+    } else {
         return Value::Null;
     }
-    let stored = [
-        b"$A$005$",
-        &salt[..],
-        sha256_crypt::hash(password, &salt, 5000).as_bytes(),
-    ]
-    .concat();
+    let stored = Sha2Hash::new(password, salt).text();
     String::from_utf8(stored).map_or_else(|error| Value::Blob(error.into_bytes()), Value::Text)
-}
-
-/// Fills `salt` with random printable characters other than `$`, which would end the salt in the
-/// stored form. Returns `false` if the system provides no random bytes.
-fn random_salt(salt: &mut [u8; SALT_BYTES]) -> bool {
-    let drawn = getrandom::fill(salt).is_ok();
-    salt.iter_mut()
-        .for_each(|byte| *byte = sha256_crypt::ALPHABET[usize::from(*byte & 63)]);
-    drawn
 }
 
 #[cfg(test)]
