@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_cutover::checks::EqualSchemas;
+use quorumsql_readiness::Evidence;
 use quorumsql_runtime::Effective;
 use quorumsql_topology::cutover::Follower;
 use quorumsql_topology::decide::{Alert, AlertKind, RoundMemory, decide};
@@ -16,8 +18,6 @@ use quorumsql_topology::{DomainId, Executor, ServerId};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use super::bursts::Bursts;
-use super::executor::Evidence;
-use super::executor::cutover::checks::EqualSchemas;
 use super::lease::{self, Grants};
 use super::local::LocalNode;
 use super::management::Status;

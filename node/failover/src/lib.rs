@@ -35,6 +35,7 @@
 //! Observations never change the configuration tables, and reach the Raft log only as evidence.
 #![forbid(unsafe_code)]
 
+mod accounts;
 mod automatic;
 mod bursts;
 pub mod command;
@@ -51,12 +52,14 @@ mod management;
 mod message;
 pub mod operator;
 mod overrides;
+mod prepare;
 mod rebuild;
 pub mod reply;
 mod reporter;
 mod reports;
 mod sessions;
 mod term;
+mod thread;
 mod timers;
 mod turn;
 mod view;
@@ -77,9 +80,7 @@ use tokio::task::JoinSet;
 
 use self::command::CommandError;
 use self::exchange::Exchange;
-pub use self::executor::{
-    claim_query, grants, lacks, pg_hba_grants, pg_hba_line, setting_lacks, slot_grant, weak_default,
-};
+
 use self::holder::Holder;
 pub use self::lease::Renewal;
 use self::local::{LocalNode, RETRY};

@@ -1,10 +1,10 @@
 //! The sessions of the nodes that a cutover waits for, or would end.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorumsql_config::{HostgroupId, Protocol, ReplicationPair, ServerAddress, ServingSide};
+use quorumsql_config::{HostgroupId, Protocol, ReplicationPair, ServingSide};
+use quorumsql_cutover::checks::Census;
 use quorumsql_runtime::Effective;
 use quorumsql_topology::DomainId;
 use quorumsql_topology::cutover::{Cause, Cutover};
@@ -20,19 +20,6 @@ const MAX_NAMED: usize = 20;
 const SHORTEST_LONG_STATEMENT: Duration = Duration::from_secs(1);
 /// The time that a node has to list its sessions.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-
-/// All nodes' use of one domain.
-#[derive(Debug, Default)]
-pub(crate) struct Census {
-    /// A clause about each session that a cutover would end.
-    pub(crate) ending: Vec<String>,
-    /// A clause about each statement that has run for longer than `drain_ms`.
-    pub(crate) long_statements: Vec<String>,
-    /// The process ids of the nodes' pooled connections, which are no direct clients.
-    pub(crate) backends: BTreeSet<(ServerAddress, u32)>,
-    /// The nodes that have not answered.
-    pub(crate) silent: Vec<u64>,
-}
 
 /// Asks all members about their sessions in the domain `id`.
 pub(crate) async fn census(holder: &Holder, id: DomainId) -> Census {

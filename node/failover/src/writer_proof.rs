@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 
 use quorumsql_config::ServerAddress;
 use quorumsql_proto::risks::NO_CONFIRMATION;
+use quorumsql_replication::pgsql::standby_name;
 use quorumsql_runtime::Effective;
 use quorumsql_servers::consistency::WriterProof;
 use quorumsql_servers::fence::BootTime;
 use quorumsql_topology::promotion::{TESTIMONY_TIME, Testimony, Witnesses, may_be_replaced};
 use quorumsql_topology::{Domain, DomainId, DomainKind, Vote};
 
-use super::executor::standby_name;
 use super::lease;
 use super::local::{LocalNode, RETRY};
 

@@ -8,22 +8,10 @@
 //! A round is dropped when the Raft log or a verdict changes meanwhile, so a failover never waits
 //! behind upkeep. The domain's turn is held only to commit.
 
-mod connection;
-pub(crate) mod cutover;
-mod error;
-mod failures;
-mod grants;
-mod marks;
-mod mysql;
-mod parity;
-mod pgsql;
-mod prepare;
-mod secrets;
-mod server;
-mod sessions;
-mod statements;
+mod cutover;
+mod follower;
+mod lock;
 mod tasks;
-mod verifier;
 mod watcher;
 
 use std::panic::AssertUnwindSafe;
@@ -33,24 +21,17 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::join_all;
 use quorumsql_config::ServerAddress;
+use quorumsql_cutover::Sides;
+use quorumsql_replication::{Server, Sessions};
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_store::failover::{COLLATION_LEVEL, FROZEN_POSITION_LEVEL};
-use quorumsql_topology::cutover as rules;
 use quorumsql_topology::decide::{Action, Decision, Plan};
 use quorumsql_topology::promotion::{self, Inspections, Memory, Operation, Sighting, Step, Work};
-use quorumsql_topology::{DomainId, Reason};
+use quorumsql_topology::{DomainId, Reason, cutover as rules};
 
-use self::cutover::{Drain, Sides};
-pub use self::grants::{grants, pg_hba_grants, pg_hba_line, slot_grant};
-pub use self::marks::claim_query;
-pub(crate) use self::pgsql::standby_name;
-pub use self::pgsql::weak_default;
-pub use self::prepare::{lacks, setting_lacks};
-pub(crate) use self::prepare::{problems, scheduled_events};
-use self::server::Server;
-use self::sessions::Sessions;
+use self::cutover::Drain;
+use self::lock::Lock;
 pub(crate) use self::tasks::Executors;
-pub(crate) use self::verifier::{Evidence, REFRESH_TIME};
 use crate::entry::{Author, DomainChange};
 use crate::holder::{Findings, HeldDomain, Holder};
 use crate::turn::CommitError;
@@ -66,14 +47,19 @@ async fn execute<S: Server>(
     held: &HeldDomain,
     connector: &ProbeConnector,
 ) {
+    let lock = Lock {
+        holder,
+        id,
+        token: held.token,
+    };
     loop {
         let mut executor = Executor::<S> {
             holder,
             id,
             held,
-            sessions: Sessions::new(holder, id, held.token, connector),
+            sessions: Sessions::new(&lock, connector),
             memory: Memory::default(),
-            sides: Sides::new(holder, id, held.token, connector),
+            sides: Sides::new(&lock, &holder.equal_schemas, connector),
             cutover_memory: rules::Memory::default(),
             drain: None,
             failed_version: None,
@@ -246,7 +232,24 @@ impl<S: Server> Executor<'_, S> {
     ) -> (Inspections, Option<Instant>) {
         let mut inspections = Inspections::new();
         if view.domain.is_managed() {
-            inspections = self.sessions.inspect(view, sightings, timeout).await;
+            let monitor = self
+                .holder
+                .node
+                .dataplane
+                .config()
+                .side(self.id.protocol)
+                .monitor
+                .clone();
+            inspections = self
+                .sessions
+                .inspect(
+                    &view.domain,
+                    &view.state,
+                    sightings,
+                    monitor.as_deref(),
+                    timeout,
+                )
+                .await;
         }
         let is_choosing = view.state.promotion.step == Some(Step::Revoke);
         let request = self

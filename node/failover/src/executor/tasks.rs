@@ -4,17 +4,18 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use quorumsql_config::Protocol;
+use quorumsql_readiness::{Input, verify};
+use quorumsql_replication::Server;
+use quorumsql_replication::mysql::Mysql;
+use quorumsql_replication::pgsql::Pgsql;
 use quorumsql_runtime::Effective;
 use quorumsql_servers::probe::{ProbeConnector, Prober};
 use quorumsql_tasks::restart_on_panic;
 use quorumsql_topology::DomainId;
 use tokio::sync::oneshot;
 
-use super::cutover::follower;
-use super::mysql::Mysql;
-use super::pgsql::Pgsql;
-use super::verifier::profile::Profiled;
-use super::{execute, verifier, watcher};
+use super::{execute, follower, watcher};
+use crate::accounts;
 use crate::holder::{Findings, HeldDomain, Holder};
 use crate::management::Status;
 
@@ -111,7 +112,7 @@ impl Executors {
     }
 }
 
-async fn run<S: Profiled>(
+async fn run<S: Server>(
     holder: &Holder,
     id: DomainId,
     held: &HeldDomain,
@@ -131,12 +132,13 @@ async fn run<S: Profiled>(
 }
 
 /// Runs the executor and the verifier whenever this cluster manages the domain.
-async fn manage<S: Profiled>(
+async fn manage<S: Server>(
     holder: &Holder,
     id: DomainId,
     held: &HeldDomain,
     connector: &ProbeConnector,
 ) {
+    let input = || verifier_input(holder, id);
     let mut statuses = held.management.subscribe();
     let is_active = |status: &Option<Status>| {
         status
@@ -152,8 +154,20 @@ async fn manage<S: Profiled>(
             biased;
             _ = statuses.wait_for(|status| !is_active(status)) => {}
             () = execute::<S>(holder, id, held, connector) => {}
-            () = Box::pin(verifier::run::<S>(holder, id, &held.evidence, connector)) => {}
+            () = verify(id.protocol, &input, &held.evidence, connector) => {}
         }
         *held.findings.lock() = Findings::default();
     }
+}
+
+fn verifier_input(holder: &Holder, id: DomainId) -> Option<Input> {
+    let effective = holder.effective();
+    let domain = effective.committed.domain(id)?;
+    Some(Input {
+        domain: domain.clone(),
+        state: effective.states.of(domain).clone(),
+        users: accounts::users(&holder.node, domain),
+        timeout: holder.node.variables().executor_timeout,
+        logins: accounts::logins(effective, id),
+    })
 }

@@ -10,15 +10,13 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use quorumsql_config::{Protocol, ServerAddress};
+use quorumsql_replication::{ExecutorError, MarkedSession, Search, within};
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_topology::DomainId;
 use quorumsql_topology::management::{ForeignSession, Look, Management, Mark, Watch};
 
-use super::error::ExecutorError;
-use super::marks::{MarkedSession, Search};
-use super::prepare::login;
-use super::sessions::within;
+use crate::accounts::login;
 use crate::entry::{Author, DomainChange};
 use crate::holder::{HeldDomain, Holder};
 use crate::management::{self, Status};
@@ -186,8 +184,7 @@ impl Watcher<'_> {
         kept: Option<MarkedSession>,
         search: Search<'_>,
     ) -> Result<(MarkedSession, Vec<ForeignSession>), ExecutorError> {
-        let login = login(&self.holder.effective(), self.id, server)
-            .map_err(ExecutorError::Precondition)?;
+        let login = login(&self.holder.effective(), self.id, server)?;
         let mut session = match kept.filter(|session| session.login == login) {
             Some(session) => session,
             None => Box::pin(MarkedSession::open(self.connector, login, search.cluster)).await?,

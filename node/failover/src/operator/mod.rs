@@ -27,6 +27,7 @@ use quorumsql_dataplane::DataPlane;
 use quorumsql_errors::NodeError;
 use quorumsql_proto::admin::{Plan, ServerVerdict};
 use quorumsql_raft::Consensus;
+use quorumsql_readiness::REFRESH_TIME;
 use quorumsql_runtime::{Effective, Runtime};
 use quorumsql_store::command::{Origin, Rejection, random_id};
 use quorumsql_store::tables::needs_upgrade;
@@ -45,7 +46,6 @@ use self::selector::{listed, with_server};
 pub use self::status::phase_in_effect;
 use crate::Failover;
 use crate::command::{Action, ChangeOrder, CommandError, HolderRequest, Outcome};
-use crate::executor::REFRESH_TIME;
 use crate::management::{changes_servers, refusal_in_drill};
 use crate::reply::CHECK_TIME;
 

@@ -10,7 +10,7 @@ use quorumsql_topology::{Domain, DomainState};
 
 use super::{LONGEST_WAIT, Operator, Selector};
 use crate::command::{CommandError, HolderRequest};
-use crate::executor;
+use crate::prepare;
 use crate::reply::{committed_plan, warnings};
 
 /// A command waits for its promotion for `drain_ms` plus this many executor timeouts: one for each
@@ -45,14 +45,18 @@ impl Operator {
             if domain.is_managed() && self.consensus.schema().version >= VERIFY_LEVEL {
                 // Without an answer, the last rehearsal is shown.
                 let request = HolderRequest::Verify(domain.id.to_string());
-                drop(self.failover.ask(request, executor::REFRESH_TIME).await);
+                drop(
+                    self.failover
+                        .ask(request, quorumsql_readiness::REFRESH_TIME)
+                        .await,
+                );
             }
             let (lacks, mut problems, following) = tokio::join!(
-                executor::problems(&self.dataplane, &effective, domain),
+                prepare::problems(&self.dataplane, &effective, domain),
                 self.rehearsed(domain),
                 self.following_side(domain)
             );
-            let mut lacks = lacks.map_err(CommandError::Unavailable)?;
+            let mut lacks = lacks.map_err(|error| CommandError::Unavailable(error.to_string()))?;
             lacks.retain(|lack| !following.servers.contains(&lack.server));
             let is_lack = |one: &ServerProblem| {
                 (lacks.iter())

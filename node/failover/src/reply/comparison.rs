@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_cutover::checks::Depth;
 use quorumsql_proto::admin::CutoverFinding;
 use quorumsql_topology::DomainId;
 use tokio::sync::{Notify, watch};
@@ -11,7 +12,6 @@ use tokio::time::timeout;
 
 use super::cutover::findings;
 use crate::command::{CommandError, Outcome, Reply};
-use crate::executor::cutover::checks::Depth;
 use crate::holder::Holder;
 use crate::turn::CommitError;
 

@@ -5,17 +5,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorumsql_config::ServerAddress;
+use quorumsql_cutover::checks::{Checked, Depth, Finding};
 use quorumsql_proto::admin::{CutoverFinding, Plan};
 use quorumsql_runtime::Runtime;
-use quorumsql_topology::cutover::{self, Cause, Cutover, Failure, Level, Obstacle, Request, Stage};
+use quorumsql_topology::cutover::{self, Cause, Cutover, Failure, Level, Request, Stage};
 use quorumsql_topology::{Domain, DomainId};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::change::{author, earlier, evidence, member};
+use super::checks::check;
 use super::report::{dry_run, plan_header};
 use crate::command::{ChangeOrder, CommandError, Outcome, Reply};
 use crate::entry::DomainChange;
-use crate::executor::cutover::checks::{self, Checked, Depth, Finding};
 use crate::holder::Holder;
 use crate::turn::{CommitError, DecisionTurn};
 use crate::view::DomainView;
@@ -107,34 +108,6 @@ async fn settled_view(holder: &Holder, id: DomainId) -> Result<DomainView, Commi
     let view = || holder.view(id).ok_or(CommitError::NoDomain);
     await_tidy(&holder.node.runtime, &view()?.domain).await;
     view()
-}
-
-async fn check(
-    holder: &Holder,
-    view: &DomainView,
-    target: &ServerAddress,
-    depth: Depth,
-) -> Result<Checked, Failure> {
-    // The checks' sessions would disturb a running cutover, and would find both sides closed.
-    if view.state.cutover.is_some() {
-        let obstacles = cutover::obstacles(&view.situation(&view.sightings()), target);
-        let finding = |Obstacle {
-                           cause,
-                           problem,
-                           remedy,
-                       }| Finding {
-            server: target.clone(),
-            problem,
-            remedy,
-            cause,
-        };
-        return Ok(Checked {
-            findings: obstacles.into_iter().map(finding).collect(),
-            ..Checked::default()
-        });
-    }
-    let checked = checks::check(holder, view, target, depth).await;
-    checked.map_err(|why| Failure::new(Cause::Setup, why))
 }
 
 fn unchanged(view: &DomainView, order: &ChangeOrder, server: &str) -> Outcome {

@@ -2,6 +2,7 @@
 //! commits. `switchover`, `cutover` and `comparison` run the checks that take too long for a turn.
 
 mod change;
+mod checks;
 mod comparison;
 mod cutover;
 mod report;
@@ -10,6 +11,7 @@ mod upgrade;
 
 use std::sync::Arc;
 
+use quorumsql_cutover::checks::Depth;
 use quorumsql_topology::DomainId;
 
 pub(crate) use self::change::{committed_plan, warnings};
@@ -18,7 +20,6 @@ pub(crate) use self::cutover::{CHECK_TIME, await_tidy};
 pub(crate) use self::report::plan_header;
 pub use self::report::{alerts, follower_lag_bytes, rehearsal_result};
 use super::command::{Action, CommandError, HolderRequest, Outcome, Reply};
-use super::executor::cutover::checks::Depth;
 use super::holder::Holder;
 use super::management;
 use super::turn::CommitError;

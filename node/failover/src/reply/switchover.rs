@@ -10,8 +10,8 @@ use quorumsql_topology::promotion::{Cause, Leftover};
 
 use super::change::member;
 use crate::command::{Action, CommandError};
-use crate::executor::scheduled_events;
 use crate::holder::Holder;
+use crate::prepare::scheduled_events;
 use crate::turn::CommitError;
 
 /// Checks `action`, which makes `server` the primary.

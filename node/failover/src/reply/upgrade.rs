@@ -1,14 +1,13 @@
 //! Gathers the facts for the scripts of a major upgrade, on the leader.
 
+use quorumsql_cutover::checks::{GRANTS_SQL, LIMIT_SQL, PASSWORDS_SQL, SiteDatabase};
 use quorumsql_proto::admin::{KeylessTable, UpgradeDatabase, UpgradeFacts, UpgradeSetting};
 use quorumsql_topology::DomainId;
 use quorumsql_topology::cutover::{Cause, Failure};
 
+use super::checks::examine;
 use super::cutover::row;
 use crate::command::CommandError;
-use crate::executor::cutover::checks::{
-    GRANTS_SQL, LIMIT_SQL, PASSWORDS_SQL, SiteDatabase, examine,
-};
 use crate::holder::Holder;
 use crate::turn::CommitError;
 
@@ -18,8 +17,7 @@ pub(super) async fn facts(holder: &Holder, id: DomainId) -> Result<UpgradeFacts,
     if view.state.cutover.is_some() {
         return Err(Failure::new(Cause::Setup, "a cutover is under way").into());
     }
-    let examined = examine(holder, &view).await;
-    let examined = examined.map_err(|why| Failure::new(Cause::Setup, why))?;
+    let examined = examine(holder, &view).await?;
     let findings = examined.findings.into_iter().map(row).collect();
     let Some(site) = examined.site else {
         return Ok(UpgradeFacts {

@@ -31,7 +31,7 @@ pub(crate) struct Executor<'a> {
 impl<'a> Executor<'a> {
     pub(crate) fn new(account: &'a Account, product: Product, has_failover_slots: bool) -> Self {
         let grants = |protocol, is_mariadb| {
-            let statements = quorumsql_failover::grants(protocol, is_mariadb, &account.name);
+            let statements = quorumsql_replication::grants(protocol, is_mariadb, &account.name);
             statements
                 .iter()
                 .map(|statement| terminated(statement))
@@ -39,8 +39,8 @@ impl<'a> Executor<'a> {
         };
         let mut optional = Vec::new();
         if product == Product::Postgresql {
-            let for_hba = quorumsql_failover::pg_hba_grants(&account.name);
-            let for_slots = quorumsql_failover::slot_grant(&account.name, has_failover_slots);
+            let for_hba = quorumsql_replication::pg_hba_grants(&account.name);
+            let for_slots = quorumsql_replication::slot_grant(&account.name, has_failover_slots);
             optional.extend(for_hba.map(|grant| terminated(&grant)));
             optional.extend([FOR_SLOTS.into(), terminated(&for_slots)]);
         }

@@ -81,6 +81,6 @@ fn weak_default(user: &str, access: &Access) -> Option<Finding> {
         // The server's own setting is the executor's concern.
         _ => return None,
     };
-    let lack = quorumsql_failover::weak_default(role, database, setting);
+    let lack = quorumsql_replication::weak_default(role, database, setting);
     Some(Finding::warning(Check::Promotion, lack.problem).action(lack.remedy.to_string()))
 }

@@ -90,7 +90,7 @@ pub(crate) async fn sessions(
         ),
     };
     let mut names = column(connection.query(&sql).await);
-    let claims = quorumsql_failover::claim_query(protocol, cluster, CLAIM);
+    let claims = quorumsql_replication::claim_query(protocol, cluster, CLAIM);
     names.extend(column(connection.query(&claims).await));
     names
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorumsql_config::{Password, ProbeAccount, Protocol};
 use quorumsql_errors::ServerErrorKind;
-use quorumsql_failover::setting_lacks;
+use quorumsql_replication::setting_lacks;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 use quorumsql_servers::sharing::Grants;
@@ -147,10 +147,10 @@ impl Visitor<'_> {
         let Session { connection, .. } = self.log_in(executor, &executor.database).await?;
         let account = probe_account(executor, &executor.database);
         let server = self.server.clone();
-        let lacks = quorumsql_failover::lacks(connection, server, account, self.domain).await;
-        let lacks = lacks.map_err(|text| Refusal {
+        let lacks = quorumsql_replication::lacks(connection, server, account, self.domain).await;
+        let lacks = lacks.map_err(|error| Refusal {
             cause: Cause::Other,
-            text: text.chars().take(MAX_TEXT).collect(),
+            text: error.to_string().chars().take(MAX_TEXT).collect(),
             database: executor.database.clone(),
             account_exists: None,
             passwordless_host: None,

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_failover::operator::Operator;
-use quorumsql_failover::pg_hba_line;
 use quorumsql_proto::admin::SetupResponse;
+use quorumsql_replication::pg_hba_line;
 use quorumsql_topology::DomainId;
 
 use crate::checks::findings::{Check, Finding, Findings};

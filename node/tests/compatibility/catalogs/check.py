@@ -58,7 +58,7 @@ LEFT_OUT = re.compile(
 # The versions to which the product does not send a query, or on which it tries another. The patterns
 # match a query's file or text.
 NOT_FOR = {
-    r"^node/(failover|rejoin|ctl)/": r"PostgreSQL 14|MySQL 5",
+    r"^node/(replication|readiness|cutover|failover|rejoin|ctl)/": r"PostgreSQL 14|MySQL 5",
     r"^node/ai/sql/|^node/monitor/src/group": r"MySQL 5",
     r"subfailover": r"PostgreSQL 1[56]",
     r"SHOW REPLICA STATUS|RESOURCE_GROUP|CURRENT_ROLE|APPLICABLE_ROLES": r"MySQL 5",

@@ -362,9 +362,7 @@ async fn the_serving_side_alone_shows_what_would_stop_replication() {
         1,
         "{alone:#?}"
     );
-    lab.on_both_sides(include_str!(
-        "../../../failover/src/executor/cutover/checks/sql/grants.sql"
-    ));
+    lab.on_both_sides(include_str!("../../../cutover/src/checks/sql/grants.sql"));
     assert_eq!(lab.old.query(owners), owners_before);
     let runs_programs = "SELECT pg_has_role('executor', 'pg_execute_server_program', 'MEMBER')";
     assert_eq!(lab.old.query(runs_programs), "f");

@@ -1,0 +1,37 @@
+//! The SQL that inspects and changes one database server, as the failover user. The code calls that
+//! account the *executor*. `quorumsql_topology::promotion` decides what to do, and
+//! `quorumsql_failover` when.
+//!
+//! | Part | Job |
+//! |---|---|
+//! | [`Server`] | The inspection and the operations, with the SQL of [`mysql`] and of [`pgsql`] |
+//! | [`Sessions`] | The sessions on a domain's servers, which need the [`DomainLock`] |
+//! | [`MarkedSession`] | Shows other clusters that this cluster manages a server |
+//! | [`lacks`], [`grants()`] | The grants and settings that the executor needs |
+#![forbid(unsafe_code)]
+
+mod connection;
+mod error;
+mod failures;
+mod grants;
+mod lock;
+mod marks;
+pub mod mysql;
+pub mod pgsql;
+mod requirements;
+mod secrets;
+mod server;
+mod sessions;
+mod statements;
+
+pub use self::connection::{Connection, Row, advisory};
+pub use self::error::{ExecutorError, within};
+pub use self::failures::Failures;
+pub use self::grants::{grants, pg_hba_grants, pg_hba_line, slot_grant};
+pub use self::lock::{DomainLock, check_unclaimed};
+pub use self::marks::{MarkedSession, Search, claim_query};
+pub use self::pgsql::requirements::weak_default;
+pub use self::requirements::{lacks, lacks_of_login, setting_lacks};
+pub use self::secrets::Secrets;
+pub use self::server::{Login, Logins, Monitor, Server, TIMEOUTS_IF_FAR};
+pub use self::sessions::{RETRIES, Sessions};
