@@ -1,13 +1,11 @@
-//! The outcome of a trial login, and the rule for when to repeat the login. Pure.
+//! The rule for when to repeat a trial login. Pure.
 //!
 //! Servers lock an account after some wrong passwords in a row, however far apart, and on a replica
 //! no client may ever reset that count. A pause alone therefore protects no account.
 
 use std::time::{Duration, Instant};
 
-use quorumsql_errors::ServerErrorKind;
-use quorumsql_servers::pool::{ConnectError, Fault};
-
+use crate::login::{FailureKind, LoginFailure};
 use crate::profile::Epoch;
 
 /// The pause between two logins of a user that a server accepts.
@@ -18,69 +16,10 @@ pub(crate) const SHORT_PAUSE: Duration = Duration::from_secs(15);
 const CHANGE_PAUSE: Duration = Duration::from_secs(5);
 /// The most wrong passwords in a row without a change on the server and an operator's command.
 const MAX_STRIKES: u32 = 2;
-/// The most characters of a server's error that are kept.
-const MAX_TEXT: usize = 300;
-
-/// A failed login.
-#[derive(Clone)]
-pub struct Failure {
-    pub(crate) kind: FailureKind,
-    /// The server's error.
-    pub text: String,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FailureKind {
-    /// A refusal that may count towards locking the account.
-    Password,
-    /// Any other refusal.
-    Access,
-    /// The failure says nothing about the account.
-    Inconclusive,
-}
-
-impl Failure {
-    pub(crate) fn inconclusive(text: impl Into<String>) -> Self {
-        Self {
-            kind: FailureKind::Inconclusive,
-            text: text.into(),
-        }
-    }
-
-    /// Whether the failure says something about the account.
-    pub fn is_refusal(&self) -> bool {
-        self.kind != FailureKind::Inconclusive
-    }
-}
-
-impl From<ConnectError> for Failure {
-    fn from(failure: ConnectError) -> Self {
-        use ServerErrorKind::*;
-        let kind = match &failure {
-            ConnectError::Server { error, fault } => match error.kind() {
-                WrongPassword => FailureKind::Password,
-                // LDAP, PAM and RADIUS share this state with a missing rule.
-                LoginRejected if !error.message.contains("pg_hba.conf") => FailureKind::Password,
-                kind if kind.is_host_refused() => FailureKind::Access,
-                // `offline_mode` and `require_secure_transport` spare some accounts or open sessions.
-                OfflineMode | TlsRequired => FailureKind::Access,
-                // The session was killed, as the executor does with its account's sessions.
-                Interrupted | ConnectionKilled => FailureKind::Inconclusive,
-                _ if *fault == Fault::Client => FailureKind::Access,
-                _ => FailureKind::Inconclusive,
-            },
-            ConnectError::Unusable(_) | ConnectError::UnfitPassword(_) => FailureKind::Password,
-            ConnectError::Tls(_) | ConnectError::UnknownServer(_) => FailureKind::Access,
-            _ => FailureKind::Inconclusive,
-        };
-        let text = failure.to_string().chars().take(MAX_TEXT).collect();
-        Self { kind, text }
-    }
-}
 
 /// The last login of one account on one server.
 pub(crate) struct Attempt {
-    pub(crate) failure: Option<Failure>,
+    pub(crate) failure: Option<LoginFailure>,
     pub(crate) at: Instant,
     stamp: String,
     /// The wrong passwords since the last success.
@@ -90,7 +29,7 @@ pub(crate) struct Attempt {
 impl Attempt {
     pub(crate) fn new(
         earlier: Option<&Self>,
-        failure: Option<Failure>,
+        failure: Option<LoginFailure>,
         epoch: &Epoch,
         at: Instant,
     ) -> Self {
@@ -116,12 +55,13 @@ impl Attempt {
         now: Instant,
     ) -> bool {
         let age = now - self.at;
-        let is_asked = request > Some(self.at);
+        let is_asked = request.is_some_and(|at| at > self.at);
+        let has_restarted = epoch.started.is_some_and(|at| at > self.at);
         let has_changed = epoch.stamp != self.stamp;
         let pause = self.failure.as_ref().map_or(pause, |_| SHORT_PAUSE);
         match self.strikes {
             // A restart resets the server's counts.
-            _ if epoch.started > Some(self.at) => true,
+            _ if has_restarted => true,
             0 => is_asked || age >= if has_changed { CHANGE_PAUSE } else { pause },
             1..MAX_STRIKES => has_changed || age >= USER_PAUSE,
             // The command alone is no reason, because a monitoring tool may poll it.
@@ -149,9 +89,9 @@ mod tests {
             let is_due =
                 (last.as_ref()).is_none_or(|one| one.is_due(&epoch, USER_PAUSE, request, now));
             if is_due {
-                let failure = kind.map(|kind| Failure {
+                let failure = kind.map(|kind| LoginFailure {
                     kind,
-                    text: String::new(),
+                    ..LoginFailure::inconclusive("")
                 });
                 last = Some(Attempt::new(last.as_ref(), failure, &epoch, now));
             }

@@ -7,7 +7,8 @@ use std::time::Instant;
 use quorumsql_config::Protocol;
 use quorumsql_replication::{Login, within};
 
-use crate::attempt::{Attempt, Failure, SHORT_PAUSE};
+use crate::attempt::{Attempt, SHORT_PAUSE};
+use crate::login::LoginFailure;
 use crate::profile::{Epoch, Profile, Profiled};
 use crate::trial::Pass;
 
@@ -35,7 +36,7 @@ impl<S: Profiled> Contact<S> {
     }
 
     /// The failure of the executor's last trial login.
-    pub(crate) fn failure(&self) -> Option<&Failure> {
+    pub(crate) fn failure(&self) -> Option<&LoginFailure> {
         self.attempt.as_ref()?.failure.as_ref()
     }
 
@@ -68,7 +69,7 @@ impl<S: Profiled> Contact<S> {
         profile
     }
 
-    async fn log_in(&mut self, pass: &Pass<'_>) -> Result<(), Failure> {
+    async fn log_in(&mut self, pass: &Pass<'_>) -> Result<(), LoginFailure> {
         let server = &self.login.server;
         let mut account = self.login.account.clone();
         if server.protocol == Protocol::Mysql {

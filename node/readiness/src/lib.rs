@@ -13,6 +13,7 @@ mod attempt;
 mod contact;
 mod databases;
 mod evidence;
+pub mod login;
 mod mysql;
 pub mod parity;
 mod pgsql;
@@ -21,8 +22,6 @@ mod trial;
 mod users;
 mod verifier;
 
-pub use self::attempt::Failure;
 pub use self::evidence::{Evidence, REFRESH_TIME};
-pub use self::trial::Pass;
 pub use self::users::Users;
 pub use self::verifier::{Input, verify};

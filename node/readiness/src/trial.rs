@@ -8,50 +8,37 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use quorumsql_config::{ProbeAccount, Protocol, ServerAddress};
-use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
-use quorumsql_wire::sql::quote::mysql_identifier;
 
-use crate::attempt::{Attempt, Failure, FailureKind, USER_PAUSE};
+use crate::attempt::{Attempt, USER_PAUSE};
+use crate::login::{FailureKind, LoginFailure, log_in};
 use crate::profile::{Database, Epoch};
 
 /// The conditions of one pass of the verifier.
-pub struct Pass<'a> {
-    /// Opens the connections.
-    pub connector: &'a ProbeConnector,
+pub(crate) struct Pass<'a> {
+    pub(crate) connector: &'a ProbeConnector,
     /// The limit for one login or one query.
-    pub timeout: Duration,
+    pub(crate) timeout: Duration,
     /// The time of an operator's command that waits for the pass.
-    pub request: Option<Instant>,
+    pub(crate) request: Option<Instant>,
 }
 
 impl Pass<'_> {
-    /// Logs in and runs a statement, because MySQL refuses an expired password only then.
     async fn log_in(
         &self,
         server: &ProbedServer,
         account: &ProbeAccount,
-    ) -> Result<ProbeConnection, Failure> {
-        let login = async {
-            let mut connection = self.connector.connect(server, account).await?;
-            connection.query("SELECT 1").await?;
-            if server.protocol == Protocol::Mysql && !account.database.is_empty() {
-                let schema = mysql_identifier(&account.database);
-                connection.query(&format!("USE {schema}")).await?;
-            }
-            Ok(connection)
-        };
-        let result = tokio::time::timeout(self.timeout, login).await;
-        Ok(result.unwrap_or(Err(ConnectError::Timeout))?)
+    ) -> Result<ProbeConnection, LoginFailure> {
+        log_in(self.connector, server, account, self.timeout).await
     }
 
     /// Logs in with a password that has just worked on the writer, or that the replicas keep sending
     /// anyway. PostgreSQL itself counts no failures, so such a login may be repeated freely there.
-    pub async fn log_in_again(
+    pub(crate) async fn log_in_again(
         &self,
         server: &ProbedServer,
         account: &ProbeAccount,
-    ) -> Result<ProbeConnection, Failure> {
+    ) -> Result<ProbeConnection, LoginFailure> {
         self.log_in(server, account).await.map_err(|mut failure| {
             if server.protocol == Protocol::Pgsql && failure.is_refusal() {
                 failure.kind = FailureKind::Access;
@@ -88,13 +75,14 @@ impl Trial {
             || works && replicas.iter().any(|one| self.is_due_on(one, pass))
     }
 
-    pub(crate) fn failure(&self, server: &ServerAddress) -> Option<&Failure> {
+    pub(crate) fn failure(&self, server: &ServerAddress) -> Option<&LoginFailure> {
         self.attempts.get(server)?.failure.as_ref()
     }
 
     /// Whether `server` has been tried, and has not refused the last login.
     pub(crate) fn works_on(&self, server: &ServerAddress) -> bool {
-        self.attempts.contains_key(server) && !self.failure(server).is_some_and(Failure::is_refusal)
+        self.attempts.contains_key(server)
+            && !self.failure(server).is_some_and(LoginFailure::is_refusal)
     }
 
     /// Logs in to the writer, and then to the replicas.
@@ -126,7 +114,7 @@ impl Trial {
         }
     }
 
-    fn record(&mut self, target: &Target, failure: Option<Failure>, at: Instant) {
+    fn record(&mut self, target: &Target, failure: Option<LoginFailure>, at: Instant) {
         let server = &target.server.address;
         let attempt = Attempt::new(self.attempts.get(server), failure, &target.epoch, at);
         self.attempts.insert(server.clone(), attempt);
@@ -139,9 +127,9 @@ async fn accepted_logins(
     databases: &[Database],
     writer: &ProbedServer,
     pass: &Pass<'_>,
-) -> Result<Vec<ProbeAccount>, Failure> {
+) -> Result<Vec<ProbeAccount>, LoginFailure> {
     let mut accepted = Vec::new();
-    let mut last = Failure::inconclusive("the role is missing, or may connect to no database");
+    let mut last = LoginFailure::inconclusive("the role is missing, or may connect to no database");
     for database in databases {
         if !database.is_used && !accepted.is_empty() {
             break;

@@ -17,10 +17,10 @@ use quorumsql_topology::promotion::{
 };
 use quorumsql_topology::{Domain, DomainId, DomainState};
 
-use crate::attempt::Failure;
 use crate::contact::Contact;
 use crate::databases;
 use crate::evidence::{Evidence, Report};
+use crate::login::LoginFailure;
 use crate::parity::Settings;
 use crate::profile::{Database, Member, Pair, Profile, Profiled};
 use crate::trial::{Pass, Target, Trial};
@@ -265,7 +265,7 @@ impl<S: Profiled> Verifier<S> {
             let attempt = trial.and_then(|trial| trial.attempts.get(server));
             let why = match (on_writer, attempt.map(|one| &one.failure)) {
                 // A writer that has just died must not hide a replica's refusal.
-                (_, Some(Some(failure))) if !on_writer.is_some_and(Failure::is_refusal) => {
+                (_, Some(Some(failure))) if !on_writer.is_some_and(LoginFailure::is_refusal) => {
                     add_failure(&mut fitness, id, server, user, failure);
                     continue;
                 }
@@ -350,7 +350,7 @@ fn add_failure(
     id: DomainId,
     server: &ServerAddress,
     who: &str,
-    failure: &Failure,
+    failure: &LoginFailure,
 ) {
     let text = &failure.text;
     if !failure.is_refusal() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorumsql_config::{ProbeAccount, ServerAddress};
-use quorumsql_readiness::Pass;
+use quorumsql_readiness::login::log_in;
 use quorumsql_replication::Row;
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_topology::Vote;
@@ -62,20 +62,22 @@ pub(super) async fn accounts(
         let sql = format!("ALTER ROLE {role} LOGIN; GRANT CONNECT ON DATABASE {name} TO {role}");
         found.push(place.within(database).mend(Cause::Login, problem, sql));
     }
-    let pass = Pass {
-        connector,
-        timeout: context.patience(),
-        request: None,
-    };
+
     let database = &target.side.server.login.account.database;
     let listed = users.accounts.iter().map(|account| ProbeAccount {
         database: database.clone(),
         ..account.clone()
     });
     for batch in Vec::from_iter(listed.chain(context.monitor.clone())).chunks(CONCURRENT_LOGINS) {
-        let trials = batch
-            .iter()
-            .map(|account| try_login(&pass, &source.side, &target.side, account));
+        let trials = batch.iter().map(|account| {
+            try_login(
+                connector,
+                context.patience(),
+                &source.side,
+                &target.side,
+                account,
+            )
+        });
         found.extend(join_all(trials).await.into_iter().flatten());
     }
     found.extend(users.unverified.iter().map(|what| untried(place, what)));
@@ -97,23 +99,20 @@ pub(super) fn superusers(context: &Context, primary: &Primary) -> Vec<Finding> {
 }
 
 async fn try_login(
-    pass: &Pass<'_>,
+    connector: &ProbeConnector,
+    limit: Duration,
     source: &Side,
     target: &Side,
     account: &ProbeAccount,
 ) -> Option<Finding> {
-    let failure = pass
-        .log_in_again(&target.server.login.server, account)
+    let failure = log_in(connector, &target.server.login.server, account, limit)
         .await
         .err()?;
     let place = Place::of(target.address());
     let user = &account.user;
     let error = failure.text;
     Some(
-        match pass
-            .log_in_again(&source.server.login.server, account)
-            .await
-        {
+        match log_in(connector, &source.server.login.server, account, limit).await {
             Err(failure) if failure.is_refusal() => untried(
                 place,
                 &format!(
