@@ -131,7 +131,7 @@ fn judge_settings(pair: &mut Pair<'_, Facts>) {
         [follower, candidate].map(|member| member.facts.variables.text("lower_case_table_names"));
     if own != wanted {
         pair.fitness.obstacles.push(Obstacle {
-harm: Harm::Endangers(follower.address.clone()),
+cause: Harm::Endangers(follower.address.clone()),
 server: follower.address.clone(),
 problem: format!("its lower_case_table_names is {own}, but {wanted} on {}, so a change can miss its table", candidate.address),
 remedy: "rebuild the replica with the primary's value".into(),
@@ -174,7 +174,7 @@ fn judge_tls(pair: &mut Pair<'_, Facts>) {
     } else if lacks_tls && follower_verifies_by_default(pair) {
         // A server without a source hides its settings, so this is only a warning.
         pair.fitness.obstacles.push(Obstacle {
-            harm: Harm::Endangers(follower.address.clone()),
+            cause: Harm::Endangers(follower.address.clone()),
             server: candidate.address.clone(),
             problem: format!("it offers no TLS, which {} requires of a source by default", follower.address),
             remedy: "set up TLS, or put SOURCE_SSL=0 into failover_domains.replication_options, and LOAD FAILOVER TO RUNTIME".into(),
@@ -218,7 +218,7 @@ fn judge_version(pair: &mut Pair<'_, Facts>) {
     let follower = pair.follower;
     if follower.facts.release_series() < candidate.facts.release_series() {
         pair.fitness.obstacles.push(Obstacle {
-            harm: Harm::Endangers(follower.address.clone()),
+            cause: Harm::Endangers(follower.address.clone()),
             server: follower.address.clone(),
             problem: format!(
                 "its version {} is older than {}, so its replication from {} could stop",
@@ -342,7 +342,7 @@ mod tests {
                 fitness: &mut fitness,
             });
             assert_eq!(
-                fitness.obstacles.pop().map(|one| one.harm),
+                fitness.obstacles.pop().map(|one| one.cause),
                 expected,
                 "{setting:?}"
             );

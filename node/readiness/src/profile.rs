@@ -114,7 +114,7 @@ impl<'a, F> Pair<'a, F> {
         let candidate = self.candidate.address;
         let follower = self.follower.address;
         self.fitness.obstacles.push(Obstacle {
-            harm: Harm::Strands(follower.clone()),
+            cause: Harm::Strands(follower.clone()),
             server: server.clone(),
             problem: format!("{fault}, so {follower} could not follow {candidate}"),
             remedy: remedy.into(),

@@ -370,7 +370,7 @@ fn add_failure(
         }
     };
     fitness.obstacles.push(Obstacle {
-        harm: Harm::LocksOut,
+        cause: Harm::LocksOut,
         server: server.clone(),
         problem: format!("it refuses the login of {who} ({text})"),
         remedy: format!("{action}. Then run FAILOVER PREPARE {}", id.in_sql()),

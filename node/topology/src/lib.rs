@@ -40,6 +40,7 @@ pub mod discovery;
 mod domain;
 mod facts;
 mod fault;
+mod finding;
 pub mod leadership;
 pub mod management;
 pub mod promotion;
@@ -53,5 +54,6 @@ mod words;
 
 pub use quorumsql_positions::{Gtid, Position, parse_lsn, proof};
 
+pub use self::finding::Finding;
 pub use self::published::Published;
 pub use self::{domain::*, facts::*, fault::*, roles::*, vote::*};

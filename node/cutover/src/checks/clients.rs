@@ -9,13 +9,13 @@ use quorumsql_readiness::login::log_in;
 use quorumsql_replication::Row;
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_topology::Vote;
-use quorumsql_topology::cutover::Cause;
+use quorumsql_topology::cutover::{Cause, Finding};
 use quorumsql_wire::sql::quote::pgsql_identifier;
 use tokio::sync::oneshot;
 
 use super::catalog::Primary;
 use super::context::{Census, Cluster, Context};
-use super::finding::{Finding, Place};
+use super::finding::Place;
 use crate::side::{Side, array};
 
 /// The most trial logins at a time.

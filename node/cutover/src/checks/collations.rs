@@ -12,11 +12,11 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use quorumsql_replication::{Connection, ExecutorError};
-use quorumsql_topology::cutover::Cause;
+use quorumsql_topology::cutover::{Cause, Finding};
 use serde::Deserialize;
 
 use super::catalog::read_json;
-use super::finding::{Finding, Place};
+use super::finding::Place;
 
 /// The upgrade's scripts choose the indexes to rebuild by the same query.
 const COLLATED: &str = include_str!("sql/collated.sql");

@@ -9,14 +9,14 @@ use quorumsql_readiness::Users;
 use quorumsql_replication::{Logins, TIMEOUTS_IF_FAR, within};
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_store::command::TableRows;
-use quorumsql_topology::cutover::Cause;
+use quorumsql_topology::cutover::{Cause, Finding};
 use quorumsql_topology::verdict::Survey;
 use quorumsql_topology::{Domain, PgsqlFacts, ServerFacts};
 use tokio::sync::{mpsc, oneshot};
 
 use super::catalog::Primary;
 use super::database::Contents;
-use super::finding::{Finding, Place};
+use super::finding::Place;
 use super::{Depth, setup};
 use crate::side::{Access, Side};
 

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use quorumsql_replication::{Connection, ExecutorError, Row};
-use quorumsql_topology::cutover::Cause;
+use quorumsql_topology::cutover::{Cause, Finding};
 use quorumsql_wire::sql::quote::pgsql_identifier;
 
-use super::finding::{Finding, MAX_FINDINGS, Place};
+use super::finding::{MAX_FINDINGS, Place};
 use super::objects::FORMATS;
 use crate::mark::mark;
 use crate::side::Side;

@@ -2,11 +2,11 @@
 
 use quorumsql_readiness::parity::Needs;
 use quorumsql_replication::{Connection, ExecutorError};
-use quorumsql_topology::cutover::Cause;
+use quorumsql_topology::cutover::{Cause, Finding};
 use serde::Deserialize;
 
 use super::catalog::{Primary, read_json};
-use super::finding::{Finding, Place};
+use super::finding::Place;
 use super::flaws::{Flaws, Origin};
 use super::objects;
 use crate::side::Side;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use quorumsql_config::ServerAddress;
-use quorumsql_topology::cutover::Cause;
+use quorumsql_topology::cutover::{Cause, Finding};
 
 /// The most findings that are listed for one cause.
 pub(super) const MAX_FINDINGS: usize = 20;
@@ -11,25 +11,6 @@ pub(super) const MAX_FINDINGS: usize = 20;
 pub(super) const MAX_EARLY_FINDINGS: usize = 500;
 /// The most characters of a problem, which may quote a server.
 const MAX_PROBLEM: usize = 1000;
-
-/// An obstacle to a cutover, or a note.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Finding {
-    /// The server that the finding concerns.
-    pub server: ServerAddress,
-    /// The fault, as a clause.
-    pub problem: String,
-    /// SQL with a comment that says where to run it, or an instruction in lower case.
-    pub remedy: String,
-    /// The fault, as a word for programs.
-    pub cause: Cause,
-}
-
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.server, self.problem)
-    }
-}
 
 /// A server, or one of its databases.
 #[derive(Clone, Copy)]

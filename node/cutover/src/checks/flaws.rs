@@ -6,10 +6,11 @@
 use quorumsql_readiness::parity::unlogged_tables;
 use quorumsql_replication::{Connection, ExecutorError};
 use quorumsql_topology::cutover::Cause::{self, Setup, Tables};
+use quorumsql_topology::cutover::Finding;
 use serde::Deserialize;
 
 use super::catalog::read_json;
-use super::finding::{Finding, Place};
+use super::finding::Place;
 use super::serving::Keyless;
 use crate::side::NAME;
 

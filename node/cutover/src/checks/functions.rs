@@ -12,13 +12,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use quorumsql_errors::SqlstateClass;
 use quorumsql_replication::{Connection, ExecutorError};
 use quorumsql_servers::pool::ConnectError;
-use quorumsql_topology::cutover::Cause;
+use quorumsql_topology::cutover::{Cause, Finding};
 use quorumsql_wire::sql::quote::pgsql_identifier;
 use serde::Deserialize;
 
 use super::body::{Body, Kind, Operation, Reference};
 use super::catalog::read_json;
-use super::finding::{Finding, Place};
+use super::finding::Place;
 
 /// The most checks, indexes and columns that the finding about one function names.
 const MAX_USERS: usize = 5;

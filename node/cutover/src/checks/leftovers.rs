@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use quorumsql_topology::cutover::Cause;
+use quorumsql_topology::cutover::{Cause, Finding};
 use quorumsql_wire::sql::quote::pgsql_string;
 
 use super::catalog::{Primary, Slot, Subscription};
-use super::finding::Finding;
 use crate::side::NAME;
 
 /// Everything but physical slots. `moved` has the databases that move.

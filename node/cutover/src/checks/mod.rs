@@ -34,12 +34,11 @@ use std::time::Duration;
 use futures::future::{LocalBoxFuture, join_all};
 use quorumsql_replication::ExecutorError;
 use quorumsql_servers::probe::ProbeConnector;
-use quorumsql_topology::cutover::{Cause, Databases, Level};
+use quorumsql_topology::cutover::{Cause, Databases, Finding, Level};
 
 use self::catalog::Primary;
 pub use self::context::{Census, Context};
 use self::database::{Contents, Pair};
-pub use self::finding::Finding;
 use self::finding::{MAX_EARLY_FINDINGS, Place, capped, capped_at};
 pub use self::passwords::PASSWORDS_SQL;
 pub use self::schema::EqualSchemas;

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_replication::{Connection, ExecutorError};
-use quorumsql_topology::cutover::Cause;
+use quorumsql_topology::cutover::{Cause, Finding};
 use serde::Deserialize;
 
 use super::catalog::read_json;
-use super::finding::{Finding, Place};
+use super::finding::Place;
 use super::serving::as_remedy;
 
 /// Lets the role `mover` see whether passwords differ between the sides.

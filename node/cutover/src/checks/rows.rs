@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use data_encoding::HEXUPPER;
 use quorumsql_config::{HostgroupId, ServerAddress};
 use quorumsql_store::command::{TableRows, Value};
-use quorumsql_topology::cutover::Cause;
+use quorumsql_topology::cutover::{Cause, Finding};
 use quorumsql_wire::sql::quote;
 
-use super::finding::{Finding, Place};
+use super::finding::Place;
 
 /// The columns that name or describe a server, and do not change how it is served.
 const OWN_COLUMNS: [&str; 5] = ["hostgroup_id", "hostname", "port", "username", "comment"];

@@ -15,12 +15,12 @@ use std::collections::{BTreeSet, HashMap};
 use parking_lot::Mutex;
 use quorumsql_replication::{Connection, ExecutorError};
 use quorumsql_servers::pool::ConnectError;
-use quorumsql_topology::cutover::Cause;
+use quorumsql_topology::cutover::{Cause, Finding};
 use serde::Deserialize;
 
 use super::catalog::{Primary, read_json};
 use super::database::Pair;
-use super::finding::{Finding, Place};
+use super::finding::Place;
 use super::objects::{self, Comparison, Definition, Difference, FORMATS, MAX_DIFFERENCES};
 use super::{passwords, probe};
 use crate::side::{NAME, Side, array};

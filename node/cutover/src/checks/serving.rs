@@ -8,13 +8,12 @@ use std::collections::BTreeMap;
 use quorumsql_config::ServerAddress;
 use quorumsql_replication::{Connection, ExecutorError};
 use quorumsql_servers::probe::ProbeConnector;
-use quorumsql_topology::cutover::Cause;
+use quorumsql_topology::cutover::{Cause, Finding};
 
 use super::catalog::read_json;
 use super::collations::Collations;
 use super::context::{Cluster, Context};
 use super::database::Contents;
-use super::finding::Finding;
 use super::flaws::{Flaws, Origin};
 use super::{clients, functions, leftovers, setup, survey};
 use crate::side::Access;

@@ -1,10 +1,11 @@
 //! Judges the settings, grants, subscriptions and slots of both primaries. Pure.
 
 use quorumsql_topology::cutover::Cause::{Schema, Settings, Setup};
+use quorumsql_topology::cutover::Finding;
 use quorumsql_wire::sql::quote::{pgsql_identifier as identifier, pgsql_string};
 
 use super::catalog::{Primary, Subscription};
-use super::finding::{Finding, Place};
+use super::finding::Place;
 use super::serving::{LIMIT_SQL, as_remedy};
 use crate::side::NAME;
 

@@ -6,14 +6,14 @@ use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_readiness::parity::{Scope, Settings};
 use quorumsql_replication::{Connection, ExecutorError, Server as _};
 use quorumsql_servers::probe::ProbeConnector;
-use quorumsql_topology::cutover::{self, Cause, Level};
+use quorumsql_topology::cutover::{self, Cause, Finding, Level};
 use quorumsql_topology::promotion::Remedy;
 use quorumsql_wire::sql::quote;
 
 use super::collations::Collations;
 use super::context::{Cluster, Context};
 use super::database::{Contents, Pair};
-use super::finding::{Finding, Place};
+use super::finding::Place;
 use super::rows::Tables;
 use super::schema::Basis;
 use super::{Checked, Depth, clients, data, functions, leftovers, objects, setup};

@@ -1,10 +1,10 @@
 //! The pure parts of the checks.
 
 use quorumsql_config::ServerAddress;
-use quorumsql_topology::cutover::Cause;
+use quorumsql_topology::cutover::{Cause, Finding};
 
 use super::catalog::{Catalog, Database, Primary, Slot, Subscription};
-use super::finding::{Finding, MAX_FINDINGS, capped};
+use super::finding::{MAX_FINDINGS, capped};
 use super::flaws::{Flaw, Origin};
 use super::{leftovers, setup};
 use crate::side::NAME;

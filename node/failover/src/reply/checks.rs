@@ -1,7 +1,7 @@
 //! Gives the checks of a cutover the leader's knowledge, and a thread.
 
 use quorumsql_config::{Protocol, ServerAddress};
-use quorumsql_cutover::checks::{self, Census, Checked, Context, Depth, Examined, Finding};
+use quorumsql_cutover::checks::{self, Census, Checked, Context, Depth, Examined};
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_topology::cutover::{self, Cause, Failure};
 use tokio::sync::{mpsc, oneshot};
@@ -27,12 +27,7 @@ pub(super) async fn check(
     depth: Depth,
 ) -> Result<Checked, Failure> {
     let obstacles = cutover::obstacles(&view.situation(&view.sightings()), target);
-    let obstacles = Vec::from_iter(obstacles.into_iter().map(|obstacle| Finding {
-        server: target.clone(),
-        problem: obstacle.problem,
-        remedy: obstacle.remedy,
-        cause: obstacle.cause,
-    }));
+
     // The checks' sessions would disturb a running cutover, and would find both sides closed.
     if view.state.cutover.is_some() {
         return Ok(Checked {

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorumsql_config::ServerAddress;
-use quorumsql_cutover::checks::{Checked, Depth, Finding};
+use quorumsql_cutover::checks::{Checked, Depth};
 use quorumsql_proto::admin::{CutoverFinding, Plan};
 use quorumsql_runtime::Runtime;
-use quorumsql_topology::cutover::{self, Cause, Cutover, Failure, Level, Request, Stage};
+use quorumsql_topology::cutover::{self, Cause, Cutover, Failure, Finding, Level, Request, Stage};
 use quorumsql_topology::{Domain, DomainId};
 use tokio::time::{Instant, timeout, timeout_at};
 

@@ -58,7 +58,7 @@ pub(super) fn judge_standby(
         ));
     }
     let obstacle = |problem| Obstacle {
-        harm: Harm::CannotRun,
+        cause: Harm::CannotRun,
         server: address.clone(),
         problem,
         remedy: Needs::REMEDY.into(),

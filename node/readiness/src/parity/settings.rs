@@ -206,7 +206,7 @@ impl Settings {
         let differences = own.differences(other);
         let clauses: Vec<_> = differences.iter().map(ToString::to_string).collect();
         (!differences.is_empty()).then(|| Obstacle {
-            harm: Harm::Differs,
+            cause: Harm::Differs,
             server: server.clone(),
             problem: format!(
                 "its defaults differ from those of {model}, so a statement can have another effect there ({})",

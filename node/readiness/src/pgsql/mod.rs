@@ -313,7 +313,7 @@ fn judge_next_start(pair: &mut Pair<'_, Facts>, limit: &Limit, needed: u64) {
         None => format!("its {name} changes at its next start; if it is lowered,"),
     };
     pair.fitness.obstacles.push(Obstacle {
-        harm: Harm::Endangers(follower.clone()),
+        cause: Harm::Endangers(follower.clone()),
         server: follower.clone(),
         problem: format!("{change} it could not start as a standby of {candidate}, which has {needed}"),
         remedy: format!(

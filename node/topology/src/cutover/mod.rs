@@ -45,7 +45,7 @@ mod work;
 
 pub use self::follower::{Follower, other_primaries};
 pub use self::memory::Memory;
-pub use self::request::{Obstacle, Request, intercept, obstacles, request};
+pub use self::request::{Finding, Request, intercept, obstacles, request};
 pub use self::situation::{Inspection, Inspections, Situation, inspected};
 pub use self::{cause::*, state::*, work::*};
 

@@ -26,34 +26,27 @@ pub struct Request {
 
 /// A reason to refuse a cutover that follows from the roles and the monitors' verdicts.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Obstacle {
-    /// The obstacle, as a word for programs.
-    pub cause: Cause,
+struct Obstacle {
     /// The obstacle, as a sentence.
-    pub problem: String,
-    /// The instruction that removes the obstacle.
-    pub remedy: String,
+    problem: String,
+    remedy: String,
 }
 
 fn setup(problem: impl Into<String>, remedy: impl Into<String>) -> Obstacle {
     Obstacle {
-        cause: Cause::Setup,
         problem: problem.into(),
         remedy: remedy.into(),
     }
 }
 
 impl From<Obstacle> for Failure {
-    fn from(
-        Obstacle {
-            cause,
-            problem,
-            remedy,
-        }: Obstacle,
-    ) -> Self {
-        Self::new(cause, format!("{problem}. To do: {remedy}"))
+    fn from(Obstacle { problem, remedy }: Obstacle) -> Self {
+        Self::new(Cause::Setup, format!("{problem}. To do: {remedy}"))
     }
 }
+
+/// An obstacle to a cutover, or a note: a row of `FAILOVER PREPARE … TO`.
+pub type Finding = crate::Finding<Cause>;
 
 /// The entry that begins a cutover.
 pub fn request(situation: &Situation<'_>, request: Request) -> Result<Entry, Failure> {
@@ -90,12 +83,18 @@ pub fn request(situation: &Situation<'_>, request: Request) -> Result<Entry, Fai
 }
 
 /// The reasons for which [`request`] would refuse a cutover to `target`.
-pub fn obstacles(situation: &Situation<'_>, target: &ServerAddress) -> Vec<Obstacle> {
+pub fn obstacles(situation: &Situation<'_>, target: &ServerAddress) -> Vec<Finding> {
     let found = [
         source(situation).err(),
         check_target(situation, target).err(),
     ];
-    found.into_iter().flatten().collect()
+    let finding = |Obstacle { problem, remedy }| Finding {
+        server: target.clone(),
+        cause: Cause::Setup,
+        problem,
+        remedy,
+    };
+    found.into_iter().flatten().map(finding).collect()
 }
 
 /// The writer of a domain that can begin a cutover.

@@ -25,17 +25,7 @@ pub struct Fitness {
 }
 
 /// A fault that would show after a server's promotion.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Obstacle {
-    /// The consequence of the fault.
-    pub harm: Harm,
-    /// The server on which the remedy is applied.
-    pub server: ServerAddress,
-    /// The fault, as a clause about `server`.
-    pub problem: String,
-    /// The statement or action that fixes the fault.
-    pub remedy: String,
-}
+pub type Obstacle = crate::Finding<Harm>;
 
 /// The consequence of an [`Obstacle`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,12 +54,14 @@ impl Harm {
 impl Fitness {
     /// Whether the server is known to be unable to run the database.
     pub(super) fn cannot_run(&self) -> bool {
-        self.obstacles.iter().any(|one| one.harm == Harm::CannotRun)
+        self.obstacles
+            .iter()
+            .any(|one| one.cause == Harm::CannotRun)
     }
 
     /// Whether `follower` is known to be unable to replicate from this server.
     pub(super) fn strands(&self, follower: &ServerAddress) -> bool {
-        (self.obstacles.iter()).any(|one| matches!(&one.harm, Harm::Strands(it) if it == follower))
+        (self.obstacles.iter()).any(|one| matches!(&one.cause, Harm::Strands(it) if it == follower))
     }
 }
 
@@ -83,7 +75,7 @@ pub(super) fn obstacles<'a>(
     };
     let own = situation.answer(target).into_iter();
     own.flat_map(|own| &own.fitness.obstacles)
-        .filter(|one| one.harm.follower().is_none_or(counts))
+        .filter(|one| one.cause.follower().is_none_or(counts))
         .collect()
 }
 
@@ -107,7 +99,7 @@ pub(super) fn fatal_obstacles<'a>(
     let commits_wait = situation.domain.policy.min_copies > 1
         && confirmers.all(|server| own.is_some_and(|own| own.fitness.strands(server)));
     let mut found = obstacles(situation, target);
-    found.retain(|one| match &one.harm {
+    found.retain(|one| match &one.cause {
         Harm::CannotRun | Harm::LocksOut => true,
         Harm::Strands(follower) => commits_wait && could_confirm(follower),
         Harm::Endangers(_) | Harm::Differs => false,
@@ -134,7 +126,7 @@ pub(super) fn damage(situation: &Situation<'_>, target: &ServerAddress) -> Damag
     let mut endangered = BTreeSet::new();
     let mut differs = false;
     for obstacle in obstacles(situation, target) {
-        match &obstacle.harm {
+        match &obstacle.cause {
             Harm::LocksOut => locked_out += 1,
             Harm::Strands(follower) => stranded.extend([follower]),
             Harm::Endangers(follower) => endangered.extend([follower]),
@@ -144,7 +136,9 @@ pub(super) fn damage(situation: &Situation<'_>, target: &ServerAddress) -> Damag
         }
     }
     Damage {
-        commits_wait: fatal.iter().any(|one| matches!(one.harm, Harm::Strands(_))),
+        commits_wait: fatal
+            .iter()
+            .any(|one| matches!(one.cause, Harm::Strands(_))),
         locked_out,
         stranded: stranded.len(),
         endangered: endangered.len(),

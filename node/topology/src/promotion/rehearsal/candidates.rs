@@ -35,7 +35,7 @@ pub(super) fn problems(situation: &Situation<'_>, writer: &ServerAddress) -> Vec
     for (candidate, _) in candidates(situation) {
         let fatal = fitness::fatal_obstacles(situation, candidate, Some(writer));
         for one in fitness::obstacles(situation, candidate) {
-            let cause = match one.harm {
+            let cause = match one.cause {
                 Harm::LocksOut => Cause::Login,
                 Harm::Strands(_) | Harm::Endangers(_) => Cause::Follower,
                 Harm::CannotRun => Cause::Libraries,
@@ -70,7 +70,7 @@ pub(super) fn mismatches(situation: &Situation<'_>, writer: &ServerAddress) -> V
         )
     };
     let obstacles = fitness::obstacles(situation, writer).into_iter();
-    let endangering = obstacles.filter(|one| matches!(one.harm, Harm::Endangers(_)));
+    let endangering = obstacles.filter(|one| matches!(one.cause, Harm::Endangers(_)));
     endangering.map(problem).collect()
 }
 

@@ -14,7 +14,7 @@ impl Cluster {
     fn hinder(&mut self, harm: Harm) {
         self.domain.members[1].rule = PromotionRule::Prefer;
         self.servers.all[1].fitness.obstacles.push(Obstacle {
-            harm,
+            cause: harm,
             server: address(1),
             problem: String::new(),
             remedy: String::new(),
