@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorumsql_proto::admin::{Alert, CutoverFinding, Plan, ServerVerdict, UpgradeFacts};
 use quorumsql_topology::cutover::{Cause, Failure};
 use quorumsql_topology::promotion::Leftover;
+use quorumsql_topology::promotion::rebuild::{Event, StandbyHistory};
 use serde::{Deserialize, Serialize};
 
 /// A request to the leader. Domains are identified by their display names.
@@ -82,7 +83,7 @@ pub(crate) enum Action {
     },
     ReportRebuild {
         server: String,
-        report: crate::rebuild::HostReport,
+        report: HostReport,
     },
 }
 
@@ -108,6 +109,20 @@ impl Action {
             | Self::Abort => None,
         }
     }
+}
+
+/// A host's report, as the node that has received it passes it on.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct HostReport {
+    pub(crate) id: u64,
+    pub(crate) event: Option<Event>,
+    pub(crate) progress: String,
+    pub(crate) has_stopped: bool,
+    pub(crate) has_written: bool,
+    /// The role version at which the server's standing was `replaced`.
+    pub(crate) replaced_at: Option<u64>,
+    #[serde(default)]
+    pub(crate) history: Option<StandbyHistory>,
 }
 
 /// The options that every change takes.

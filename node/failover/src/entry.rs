@@ -5,6 +5,7 @@ use std::time::Duration;
 use data_encoding::HEXLOWER;
 use quorumsql_config::ServerAddress;
 use quorumsql_proto::log::{self as pb, decision::Effect};
+use quorumsql_store::failover::DomainRecord;
 use quorumsql_topology::cutover::{self, Cutover};
 use quorumsql_topology::decide::{Decision, Plan, WriterCandidate};
 use quorumsql_topology::management::Management;
@@ -14,7 +15,6 @@ use quorumsql_topology::{Assignment, DomainId, DomainState, Position};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::timers::block_expires;
 use super::view::DomainView;
 
 /// The largest evidence that is stored. Larger evidence is shortened, and gets a digest of the
@@ -135,6 +135,12 @@ pub(super) fn entry(
         effect: Some(effect),
         ..pb::Decision::default()
     }
+}
+
+/// Whether the domain is blocked only until its window ends. The entry that unblocks a domain also
+/// forgets an abandoned cutover, whose two sides an operator must compare first.
+pub(super) fn block_expires(record: &DomainRecord) -> bool {
+    record.blocked && record.abandoned_cutover.is_none()
 }
 
 /// Converts a duration to the milliseconds that the history shows.

@@ -66,7 +66,7 @@ impl Exchange {
             .ok()?
             .ok();
         }
-        call_member(&self.node, to, &call, timeout).await
+        self.node.call(to, &call, timeout).await
     }
 
     /// Like [`Self::call`], to the leader. The wait ends when another leader is elected.
@@ -113,16 +113,4 @@ impl Exchange {
             (PeerCall::Report(_) | PeerCall::Command(_), _) => PeerAnswer::NotHolder,
         }
     }
-}
-
-/// Calls another member over the network; `None` if no answer came in time.
-pub(super) async fn call_member(
-    node: &LocalNode,
-    to: u64,
-    call: &PeerCall,
-    timeout: Duration,
-) -> Option<PeerAnswer> {
-    let body = serde_json::to_vec(call).ok()?;
-    let answer = node.consensus.call_failover(to, body.into(), timeout);
-    serde_json::from_slice(&answer.await?).ok()
 }

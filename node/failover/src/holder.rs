@@ -18,12 +18,13 @@ use quorumsql_topology::{DomainId, Executor, ServerId};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use super::bursts::Bursts;
+use super::comparison::Comparisons;
 use super::lease::{self, Grants};
 use super::local::LocalNode;
 use super::management::Status;
 use super::message::{News, PeerAnswer, Report};
 use super::reports::Reports;
-use super::view::DomainView;
+use super::view::{DomainView, HostReports};
 
 /// Changes that follow each other within this time are one incident.
 const INCIDENT_GAP: Duration = Duration::from_secs(10);
@@ -45,6 +46,7 @@ pub struct Holder {
     /// The voters have sent their first reports, or the wait for those reports has ended.
     pub(super) has_listened: AtomicBool,
     pub(super) equal_schemas: Arc<EqualSchemas>,
+    pub(super) comparisons: Comparisons,
     pub(super) proposal_places: Semaphore,
 }
 
@@ -60,9 +62,9 @@ pub(super) struct HeldDomain {
     /// `None` unless the domain is managed, and its watcher has begun.
     pub(super) management: watch::Sender<Option<Status>>,
     pub(super) findings: Mutex<Findings>,
-    pub(super) host_reports: Mutex<crate::rebuild::HostReports>,
+    pub(super) host_reports: Mutex<HostReports>,
     pub(super) follower: Mutex<Option<Follower>>,
-    pub(super) comparison: Mutex<Option<crate::reply::Comparison>>,
+
     pub(super) evidence: Evidence,
     /// An operator wants the executor to try its ineffective operations again.
     pub(super) wants_retry: Mutex<bool>,
@@ -92,6 +94,10 @@ pub(super) struct ProposalProgress {
 }
 
 impl HeldDomain {
+    pub(super) fn status(&self) -> Option<Status> {
+        self.management.borrow().clone()
+    }
+
     /// Wakes the domain's task for automatic decisions, and its executor.
     pub(super) fn wake_all(&self) {
         self.wake.notify_one();
@@ -127,6 +133,7 @@ impl Holder {
             guiding: Mutex::default(),
             has_listened: AtomicBool::new(false),
             equal_schemas: Arc::default(),
+            comparisons: Comparisons::default(),
             proposal_places: Semaphore::new(PROPOSALS),
         }
     }
@@ -134,6 +141,11 @@ impl Holder {
     /// The configuration and roles in force on the leader.
     pub fn effective(&self) -> Arc<Effective> {
         self.node.runtime.effective()
+    }
+
+    /// The state of a domain whose lock this leader has taken.
+    pub(super) fn held(&self, id: DomainId) -> Option<Arc<HeldDomain>> {
+        self.domains.borrow().get(&id).cloned()
     }
 
     /// The current view of a domain; `None` if there is no such domain. The call decides nothing
@@ -265,7 +277,7 @@ impl Holder {
             .into_iter()
             .filter_map(|id| effective.committed.domain(*id))
         {
-            let Some(held) = self.domains.borrow().get(&domain.id).cloned() else {
+            let Some(held) = self.held(domain.id) else {
                 continue;
             };
             if domain.servers().any(|server| changed.contains(&server)) {

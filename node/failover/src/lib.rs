@@ -39,6 +39,7 @@ mod accounts;
 mod automatic;
 mod bursts;
 pub mod command;
+mod comparison;
 mod drain;
 mod entry;
 mod exchange;
@@ -80,7 +81,6 @@ use tokio::task::JoinSet;
 
 use self::command::CommandError;
 use self::exchange::Exchange;
-
 use self::holder::Holder;
 pub use self::lease::Renewal;
 use self::local::{LocalNode, RETRY};
@@ -114,7 +114,7 @@ impl Failover {
             proposals: Default::default(),
             commits: Default::default(),
             renewal: Default::default(),
-            refreshes: Default::default(),
+
             weighed: Default::default(),
         };
         let exchange = Exchange::start(Arc::new(node));
@@ -128,7 +128,7 @@ impl Failover {
             first.take().unwrap_or_else(&new_reporter).run()
         })));
         let node = exchange.node.clone();
-        node.refresh_writer_proofs(&node.runtime.effective());
+        node.refresh_writer_proofs(&node.runtime.effective(), &mut Default::default());
         let mut proofs = JoinSet::new();
         proofs.spawn(boxed(restart_on_panic(move || {
             writer_proof::run(node.clone())

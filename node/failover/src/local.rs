@@ -13,7 +13,7 @@ use quorumsql_store::command::ReadLevel;
 use quorumsql_topology::FailoverVariables;
 
 use super::lease::Renewal;
-use super::writer_proof::Refreshes;
+use super::message::{PeerAnswer, PeerCall};
 
 /// The timeout for a call to another member, and for committed state to come into force. Both
 /// normally take milliseconds.
@@ -34,7 +34,7 @@ pub(super) struct LocalNode {
     pub(super) commits: Mutex<(u64, Duration)>,
     /// The last renewal of this node's route lease.
     pub(super) renewal: Mutex<Option<Renewal>>,
-    pub(super) refreshes: Mutex<Refreshes>,
+
     /// This node's local overrides that the leader has taken into account.
     pub(super) weighed: Mutex<Vec<LocalOverride>>,
 }
@@ -42,6 +42,18 @@ pub(super) struct LocalNode {
 impl LocalNode {
     pub(super) fn variables(&self) -> FailoverVariables {
         self.runtime.effective().committed.variables.failover()
+    }
+
+    /// Calls another member over the network; `None` if no answer came in time.
+    pub(super) async fn call(
+        &self,
+        to: u64,
+        call: &PeerCall,
+        timeout: Duration,
+    ) -> Option<PeerAnswer> {
+        let body = serde_json::to_vec(call).ok()?;
+        let answer = self.consensus.call_failover(to, body.into(), timeout);
+        serde_json::from_slice(&answer.await?).ok()
     }
 
     /// The index of the newest failover state that is applied on this node. That state may not be

@@ -5,21 +5,18 @@
 
 use std::time::{Duration, Instant};
 
+use quorumsql_raft::Consensus;
 use quorumsql_topology::DomainId;
 use quorumsql_topology::decide::{Alert, AlertKind};
 use quorumsql_topology::management::{Management, Watch};
+use quorumsql_topology::promotion::Promotion;
 use rusqlite::{OptionalExtension as _, params};
 
 use crate::command::{Action, CommandError};
-use crate::holder::{HeldDomain, Holder};
-use crate::local::{PATIENCE, RETRY};
-use crate::view::DomainView;
 
 /// How long a takeover keeps its claim against another cluster's. The claim of a dead cluster
 /// lapses sooner.
 const INSIST_TIME: Duration = Duration::from_secs(15);
-/// How long a command waits for the other cluster to let go, or for the executor's first round.
-const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 /// A backup brings along the decisions of the former cluster, which do not count.
 const NEWEST: &str = "SELECT action FROM main.failover_decisions \
@@ -53,24 +50,17 @@ impl Status {
         }
     }
 
+    /// The status after a change to `management` is committed.
+    pub(crate) fn committed(id: DomainId, management: Management) -> Self {
+        let is_takeover = management == Management::TakenOver;
+        Self {
+            insists_until: is_takeover.then(|| Instant::now() + INSIST_TIME),
+            ..Self::new(id, management)
+        }
+    }
+
     pub(crate) fn is_taking_over(&self) -> bool {
         self.insists_until.is_some_and(|end| Instant::now() < end)
-    }
-}
-
-impl HeldDomain {
-    pub(crate) fn status(&self) -> Option<Status> {
-        self.management.borrow().clone()
-    }
-
-    /// Puts a committed change in force.
-    pub(crate) fn set_management(&self, id: DomainId, management: Management) {
-        let insists_until =
-            (management == Management::TakenOver).then(|| Instant::now() + INSIST_TIME);
-        self.management.send_replace(Some(Status {
-            insists_until,
-            ..Status::new(id, management)
-        }));
     }
 }
 
@@ -84,11 +74,14 @@ pub(crate) fn action(management: Management) -> &'static str {
 }
 
 /// The status with which a leader begins; `None` if the history cannot be read.
-pub(crate) async fn recorded(holder: &Holder, id: DomainId) -> Option<Status> {
-    let promotion = holder.view(id)?.state.promotion;
+pub(crate) async fn recorded(
+    consensus: Consensus,
+    id: DomainId,
+    promotion: &Promotion,
+) -> Option<Status> {
     // A restore and a yield both clear these, and only an executor sets them.
     let has_executed = promotion.protected || promotion.step.is_some();
-    let consensus = holder.node.consensus.clone();
+
     let is_restored = consensus.identity().is_restored();
     if has_executed && !is_restored {
         return Some(Status::new(id, Management::Managing));
@@ -147,54 +140,4 @@ pub(crate) fn changes_servers(action: &Action) -> bool {
             | Action::Cutover { .. }
             | Action::Rebuild { .. }
     )
-}
-
-/// Refuses a change of the servers unless this cluster manages them.
-pub(crate) async fn check_active(holder: &Holder, id: DomainId) -> Result<(), CommandError> {
-    // An executor that has only just begun has nothing yet to judge the command by.
-    let is_beginning = |view: &DomainView| {
-        let may_run = view
-            .management
-            .as_ref()
-            .is_none_or(|status| status.management.is_active());
-        view.domain.is_managed() && may_run && view.inspections.is_empty()
-    };
-    wait_while(holder, id, ANSWER_TIME, is_beginning).await;
-    let alert = holder.view(id).and_then(|view| view.management?.alert);
-    match alert.filter(|alert| is_passive(alert.kind.as_str())) {
-        Some(alert) => Err(CommandError::Refused {
-            reason: alert.kind.to_string(),
-            text: alert.text,
-        }),
-        None => Ok(()),
-    }
-}
-
-/// Waits briefly until the leader has read the state of a managed domain. Until then, the absence
-/// of an alert means nothing.
-pub(crate) async fn await_status(holder: &Holder, id: DomainId) {
-    wait_while(holder, id, PATIENCE, |view| {
-        view.domain.is_managed() && view.management.is_none()
-    })
-    .await;
-}
-
-/// Waits briefly until the other cluster has let go.
-pub(crate) async fn await_takeover(holder: &Holder, id: DomainId) {
-    wait_while(holder, id, ANSWER_TIME, |view| {
-        view.management.as_ref().is_some_and(Status::is_taking_over)
-    })
-    .await;
-}
-
-async fn wait_while(
-    holder: &Holder,
-    id: DomainId,
-    limit: Duration,
-    holds: impl Fn(&DomainView) -> bool,
-) {
-    let began = Instant::now();
-    while began.elapsed() < limit && holder.view(id).is_some_and(|view| holds(&view)) {
-        tokio::time::sleep(RETRY).await;
-    }
 }

@@ -2,41 +2,20 @@
 //!
 //! Only a change of the stage is logged. Hosts repeat their progress, which the leader keeps in memory.
 
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorumsql_config::ServerAddress;
 use quorumsql_proto::admin::Alert;
 use quorumsql_topology::decide::StatusAlert;
-use quorumsql_topology::promotion::rebuild::{
-    self, Change, Event, Order, Past, Stage, StandbyHistory,
-};
+use quorumsql_topology::promotion::rebuild::{self, Change, Order, Past, Stage};
 use quorumsql_topology::{Assignment, Reason};
-use serde::{Deserialize, Serialize};
 
-use crate::command::CommandError;
+use crate::command::{CommandError, HostReport};
 use crate::entry::DomainChange;
 use crate::view::DomainView;
 
 /// Three times the longest pause between a host's reports.
 const SILENCE: Duration = Duration::from_secs(60);
-
-/// A host's report, as the node that has received it passes it on.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct HostReport {
-    pub(crate) id: u64,
-    pub(crate) event: Option<Event>,
-    pub(crate) progress: String,
-    pub(crate) has_stopped: bool,
-    pub(crate) has_written: bool,
-    /// The role version at which the server's standing was `replaced`.
-    pub(crate) replaced_at: Option<u64>,
-    #[serde(default)]
-    pub(crate) history: Option<StandbyHistory>,
-}
-
-/// The last report about each order, with the time of its arrival.
-pub(crate) type HostReports = BTreeMap<ServerAddress, (HostReport, Instant)>;
 
 /// The entry for an operator's order.
 pub(crate) fn order(

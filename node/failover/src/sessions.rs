@@ -9,8 +9,6 @@ use quorumsql_runtime::Effective;
 use quorumsql_topology::DomainId;
 use quorumsql_topology::cutover::{Cause, Cutover};
 
-use super::exchange::call_member;
-use super::holder::Holder;
 use super::local::LocalNode;
 use super::message::{NodeSessions, PeerAnswer, PeerCall, ReportedServer};
 
@@ -22,8 +20,7 @@ const SHORTEST_LONG_STATEMENT: Duration = Duration::from_secs(1);
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
 /// Asks all members about their sessions in the domain `id`.
-pub(crate) async fn census(holder: &Holder, id: DomainId) -> Census {
-    let node = &holder.node;
+pub(crate) async fn census(node: &LocalNode, id: DomainId) -> Census {
     let members = node.consensus.leadership().borrow().members.clone();
     let answers = join_all(members.iter().map(|member| ask(node, *member, id.writer))).await;
     let mut census = Census::default();
@@ -50,7 +47,10 @@ async fn ask(node: &LocalNode, member: u64, writer: HostgroupId) -> Option<NodeS
     if member == node.id {
         return Some(node.sessions(writer).await);
     }
-    match call_member(node, member, &PeerCall::Sessions(writer.0), ANSWER_LIMIT).await? {
+    match node
+        .call(member, &PeerCall::Sessions(writer.0), ANSWER_LIMIT)
+        .await?
+    {
         PeerAnswer::Sessions(sessions) => Some(sessions),
         _ => None,
     }

@@ -15,7 +15,7 @@ use quorumsql_store::failover::{DomainRecord, Pause};
 use quorumsql_topology::DomainId;
 use rusqlite::{Connection, OptionalExtension as _};
 
-use super::entry::DomainChange;
+use super::entry::{DomainChange, block_expires};
 use super::local::LocalNode;
 
 /// The timers of one domain.
@@ -32,12 +32,6 @@ enum Timer {
     /// A freeze or a downtime, identified by the log index at which it began.
     Pause(u64),
     Window,
-}
-
-/// Whether the domain is blocked only until its window ends. The entry that unblocks a domain also
-/// forgets an abandoned cutover, whose two sides an operator must compare first.
-pub(super) fn block_expires(record: &DomainRecord) -> bool {
-    record.blocked && record.abandoned_cutover.is_none()
 }
 
 /// An earlier build ends a window without unblocking the domain, so a block needs a window too.

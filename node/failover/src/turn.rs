@@ -12,10 +12,12 @@ use quorumsql_topology::{DomainId, Phase};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 
+use super::command::HostReport;
 use super::entry::{Author, DomainChange, decision_id, entry, ms};
 use super::guidance;
 use super::holder::{HeldDomain, Holder, ProposalProgress};
 use super::local::PATIENCE;
+use super::management::Status;
 use super::view::DomainView;
 
 /// The exclusive right to decide about one domain, held until the value is dropped.
@@ -125,7 +127,7 @@ impl DecisionTurn<'_> {
     }
 
     /// Keeps the progress that the host of `server` reports, if that server has an order.
-    pub(crate) fn note_progress(&self, server: &str, report: &crate::rebuild::HostReport) {
+    pub(crate) fn note_progress(&self, server: &str, report: &HostReport) {
         let orders = &self.view.state.rebuilds;
         let mut reports = self.held.host_reports.lock();
         reports.retain(|server, _| orders.contains_key(server));
@@ -284,7 +286,8 @@ impl DecisionTurn<'_> {
         }
         self.progress.unsure = !node.in_force(index).await;
         if let Some(management) = management {
-            self.held.set_management(domain, management);
+            let status = Status::committed(domain, management);
+            self.held.management.send_replace(Some(status));
         }
         Ok(done)
     }

@@ -1,8 +1,10 @@
 //! The leader's view of one domain at one moment.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use quorumsql_config::ServerAddress;
 use quorumsql_store::failover::DomainRecord;
 use quorumsql_topology::cutover::{self, Follower};
 use quorumsql_topology::decide::{self, Alert, AlertKind, Plan, Refusal, RoleRequest, RoundMemory};
@@ -10,12 +12,18 @@ use quorumsql_topology::promotion::{self, Inspections, Rehearsal, Sightings, Sit
 use quorumsql_topology::verdict::Survey;
 use quorumsql_topology::{Domain, DomainState};
 
+use crate::command::HostReport;
+use crate::management::Status;
+
+/// The last report about each order, with the time of its arrival.
+pub(crate) type HostReports = BTreeMap<ServerAddress, (HostReport, Instant)>;
+
 /// The input of a decision, and the automatic plan that follows from the input.
 #[derive(Clone, Debug)]
 pub struct DomainView {
     pub domain: Domain,
     pub(crate) state: DomainState,
-    pub(crate) management: Option<crate::management::Status>,
+    pub(crate) management: Option<Status>,
     /// The rows behind `state`, with lock, freeze and downtimes.
     pub record: DomainRecord,
     pub(crate) survey: Survey,
@@ -29,7 +37,7 @@ pub struct DomainView {
     pub(crate) rehearsal: Option<Arc<Rehearsal>>,
     /// The broken replicas of the executor's last round.
     pub(crate) diagnoses: Arc<promotion::Diagnoses>,
-    pub(crate) host_reports: crate::rebuild::HostReports,
+    pub(crate) host_reports: HostReports,
     /// The primary of the side that follows by logical replication.
     pub(crate) follower: Option<Follower>,
 }

@@ -36,10 +36,11 @@ pub(super) struct Refreshes {
 pub(super) async fn run(node: Arc<LocalNode>) {
     let mut effective = node.runtime.watch();
     let mut leadership = node.consensus.leadership();
+    let mut refreshes = Refreshes::default();
     loop {
         let before = effective.borrow_and_update().clone();
         leadership.mark_unchanged();
-        let pause = node.refresh_writer_proofs(&before);
+        let pause = node.refresh_writer_proofs(&before, &mut refreshes);
         let changed = effective.wait_for(|now| {
             now.committed.index != before.committed.index
                 || now.overrides != before.overrides
@@ -55,7 +56,11 @@ pub(super) async fn run(node: Arc<LocalNode>) {
 
 impl LocalNode {
     /// Sets the data plane's proofs, and returns the time until that is due again.
-    pub(super) fn refresh_writer_proofs(&self, effective: &Effective) -> Duration {
+    pub(super) fn refresh_writer_proofs(
+        &self,
+        effective: &Effective,
+        refreshes: &mut Refreshes,
+    ) -> Duration {
         let renewal = *self.renewal.lock();
         let mut proofs = Vec::new();
         let mut overdue = Vec::new();
@@ -86,10 +91,10 @@ impl LocalNode {
         }
         self.dataplane
             .set_writer_proofs(proofs.into_iter().collect());
-        self.ask_for_testimony(&overdue);
+        self.ask_for_testimony(&overdue, &mut refreshes.asked_at);
         // A node starts without proof, which is no news.
         if renewal.is_some() {
-            self.log_unproven();
+            self.log_unproven(&mut refreshes.unproven);
         }
         pause.max(RETRY)
     }
@@ -152,8 +157,7 @@ impl LocalNode {
         })
     }
 
-    fn ask_for_testimony(&self, domains: &[&Domain]) {
-        let asked_at = &mut self.refreshes.lock().asked_at;
+    fn ask_for_testimony(&self, domains: &[&Domain], asked_at: &mut Option<Instant>) {
         if domains.is_empty() || asked_at.is_some_and(|at| at.elapsed() < ASK_INTERVAL) {
             return;
         }
@@ -163,9 +167,9 @@ impl LocalNode {
         }
     }
 
-    fn log_unproven(&self) {
+    fn log_unproven(&self, logged: &mut BTreeSet<DomainId>) {
         let now = self.unproven_domains();
-        let before = std::mem::replace(&mut self.refreshes.lock().unproven, now.clone());
+        let before = std::mem::replace(logged, now.clone());
         for domain in now.difference(&before) {
             tracing::warn!(%domain, "writes and strong reads wait: neither a leader nor the servers confirm the primary");
         }

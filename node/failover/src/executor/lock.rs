@@ -38,8 +38,7 @@ impl DomainLock for Lock<'_> {
     }
 
     fn is_newcomer(&self) -> bool {
-        let domains = self.holder.domains.borrow();
-        let status = domains.get(&self.id).and_then(|held| held.status());
+        let status = self.holder.held(self.id).and_then(|held| held.status());
         status.is_some_and(|status| status.is_newcomer)
     }
 

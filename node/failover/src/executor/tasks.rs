@@ -57,7 +57,7 @@ impl Executors {
             if !is_managed && !follower::has_second_side(effective, domain) {
                 continue;
             }
-            let Some(held) = holder.domains.borrow().get(&id).cloned() else {
+            let Some(held) = holder.held(id) else {
                 continue;
             };
             let kept = before

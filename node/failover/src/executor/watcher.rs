@@ -45,10 +45,13 @@ pub(super) async fn run(
     connector: &ProbeConnector,
 ) {
     let first = loop {
-        match management::recorded(holder, id).await {
-            Some(first) => break first,
-            None => tokio::time::sleep(INTERVAL).await,
+        let consensus = holder.node.consensus.clone();
+        if let Some(view) = holder.view(id)
+            && let Some(first) = management::recorded(consensus, id, &view.state.promotion).await
+        {
+            break first;
         }
+        tokio::time::sleep(INTERVAL).await;
     };
     let watch = if first.is_newcomer {
         Watch::of_newcomer(Instant::now())

@@ -15,8 +15,7 @@ use super::command::Effect;
 use super::selector::with_server;
 use super::standing::with_history;
 use super::{Operator, OperatorCommand, Selector};
-use crate::command::{Action, CommandError, Options};
-use crate::rebuild::HostReport;
+use crate::command::{Action, CommandError, HostReport, Options};
 
 const MAX_PROGRESS_CHARS: usize = 1000;
 

@@ -45,7 +45,7 @@ pub(super) async fn check(
     };
     let take_censuses = async {
         while let Some(request) = requests.recv().await {
-            drop(request.send(census(holder, view.domain.id).await));
+            drop(request.send(census(&holder.node, view.domain.id).await));
         }
     };
     let (checked, ()) = tokio::join!(on_own_thread(&holder.node.dataplane, work), take_censuses);

@@ -2,6 +2,7 @@
 //! turn, so that they delay no failover.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_config::ServerAddress;
@@ -54,6 +55,19 @@ pub(super) async fn findings(
         member(&view, server).or_else(|error| ServerAddress::parse(server).ok_or(error))?;
     let checked = check(holder, &view, &target, depth).await?;
     Ok(checked.findings.into_iter().map(row).collect())
+}
+
+/// Answers one question about the `COMPARE` with this `key`.
+pub(super) async fn compare(
+    holder: &Arc<Holder>,
+    id: DomainId,
+    server: String,
+    key: String,
+) -> Reply {
+    holder.held(id).ok_or(CommitError::NotHolder)?;
+    let own = Arc::clone(holder);
+    let work = Box::pin(async move { findings(&own, id, &server, Depth::Data).await });
+    holder.comparisons.poll(id, key, work).await
 }
 
 /// A finding as operators get it.

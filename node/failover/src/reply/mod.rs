@@ -3,8 +3,8 @@
 
 mod change;
 mod checks;
-mod comparison;
 mod cutover;
+mod management;
 mod report;
 mod switchover;
 mod upgrade;
@@ -15,13 +15,12 @@ use quorumsql_cutover::checks::Depth;
 use quorumsql_topology::DomainId;
 
 pub(crate) use self::change::{committed_plan, warnings};
-pub(crate) use self::comparison::Comparison;
 pub(crate) use self::cutover::{CHECK_TIME, await_tidy};
 pub(crate) use self::report::plan_header;
 pub use self::report::{alerts, follower_lag_bytes, rehearsal_result};
 use super::command::{Action, CommandError, HolderRequest, Outcome, Reply};
 use super::holder::Holder;
-use super::management;
+use super::management::changes_servers;
 use super::turn::CommitError;
 use super::view::DomainView;
 
@@ -92,7 +91,7 @@ pub(super) async fn carry_out(holder: &Arc<Holder>, request: HolderRequest) -> R
         } => {
             let id = id(&domain).ok_or(CommitError::NoDomain)?;
             match comparison {
-                Some(key) => comparison::poll(holder, id, server, key).await?,
+                Some(key) => cutover::compare(holder, id, server, key).await?,
                 None => Outcome::Findings(
                     cutover::findings(holder, id, &server, Depth::Catalogs).await?,
                 ),
@@ -110,7 +109,7 @@ pub(super) async fn carry_out(holder: &Arc<Holder>, request: HolderRequest) -> R
                 management::await_takeover(holder, id).await;
                 return Ok(outcome);
             }
-            if management::changes_servers(&order.action) {
+            if changes_servers(&order.action) {
                 management::check_active(holder, id).await?;
             }
             if let Action::Cutover { server, accept } = &order.action {
@@ -133,7 +132,7 @@ pub(super) async fn carry_out(holder: &Arc<Holder>, request: HolderRequest) -> R
 
 /// Renews the evidence of a domain's rehearsal. Without a working writer, nothing may wait for that.
 async fn verify(holder: &Holder, id: DomainId) {
-    let held = holder.domains.borrow().get(&id).cloned();
+    let held = holder.held(id);
     if let Some(held) = held.filter(|held| held.findings.lock().rehearsal.is_some()) {
         held.evidence.refresh().await;
     }

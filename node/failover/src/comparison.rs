@@ -1,19 +1,17 @@
 //! Runs `COMPARE` on the leader. A comparison can take hours, so the operator's node keeps asking
 //! for the result, and the comparison ends when the node stops asking.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_cutover::checks::Depth;
+use parking_lot::Mutex;
 use quorumsql_proto::admin::CutoverFinding;
 use quorumsql_topology::DomainId;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use super::cutover::findings;
 use crate::command::{CommandError, Outcome, Reply};
-use crate::holder::Holder;
-use crate::turn::CommitError;
 
 /// The longest that one question waits for the result.
 const POLL_TIME: Duration = Duration::from_secs(1);
@@ -22,9 +20,12 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 
 type Found = Result<Vec<CutoverFinding>, CommandError>;
 
-/// The last comparison of a domain. Only one runs at a time.
+/// The last comparison of each domain. Only one runs in a domain at a time.
+#[derive(Default)]
+pub(crate) struct Comparisons(Mutex<HashMap<DomainId, Comparison>>);
+
 #[derive(Clone)]
-pub(crate) struct Comparison {
+struct Comparison {
     key: String,
     asked: Arc<Notify>,
     result: watch::Receiver<Option<Found>>,
@@ -65,25 +66,33 @@ impl Comparison {
     }
 }
 
-/// Asks for the comparison with this `key`, and starts it unless it has begun.
-pub(super) async fn poll(holder: &Arc<Holder>, id: DomainId, server: String, key: String) -> Reply {
-    let held = holder.domains.borrow().get(&id).cloned();
-    let held = held.ok_or(CommitError::NotHolder)?;
-    let holder = holder.clone();
-    let comparison = match &mut *held.comparison.lock() {
-        Some(own) if own.key == key => own.clone(),
-        Some(other) if other.is_running() => {
-            return Err(CommandError::Refused {
-                reason: "busy".into(),
-                text: format!("another COMPARE is running in {id}"),
-            });
-        }
-        place => {
-            let work = async move { findings(&holder, id, &server, Depth::Data).await };
-            place.insert(Comparison::start(key, work)).clone()
-        }
-    };
-    comparison.ask().await
+impl Comparisons {
+    /// Asks for the comparison with this `key`, and starts `work` unless that comparison has begun.
+    pub(crate) async fn poll(
+        &self,
+        id: DomainId,
+        key: String,
+        work: impl Future<Output = Found> + Send + 'static,
+    ) -> Reply {
+        let comparison = {
+            let mut all = self.0.lock();
+            match all.get(&id) {
+                Some(own) if own.key == key => own.clone(),
+                Some(other) if other.is_running() => {
+                    return Err(CommandError::Refused {
+                        reason: "busy".into(),
+                        text: format!("another COMPARE is running in {id}"),
+                    });
+                }
+                _ => {
+                    let new = Comparison::start(key, work);
+                    all.insert(id, new.clone());
+                    new
+                }
+            }
+        };
+        comparison.ask().await
+    }
 }
 
 #[cfg(test)]
