@@ -1,17 +1,14 @@
 //! The sessions in which the executor carries out a cutover, with their deadlines.
-//!
-//! As in a promotion, a session connects, confirms the lock, and ends the cutover's other sessions
-//! on its server. No statement of a former leader, or of work that was given up, can take effect
-//! after the inspection that follows.
+//! [`FencedSessions`] opens them, as for a promotion.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::{join_all, try_join};
-use quorumsql_config::{Protocol, ServerAddress};
+use quorumsql_config::ServerAddress;
 use quorumsql_replication::{
-    Connection, DomainLock, ExecutorError, Failures, RETRIES, check_unclaimed, within,
+    Age, Connection, DomainLock, ExecutorError, FencedSessions, Login, Patience, within,
 };
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_topology::cutover::{Cause, Cutover, Failure, Inspection, Inspections, Operation};
@@ -34,21 +31,20 @@ const LIMITS: &str = "SELECT datname, datconnlimit FROM pg_database WHERE datcon
 
 /// The sessions for the operations of `quorumsql_topology::cutover`.
 pub struct Sides<'a> {
-    lock: &'a dyn DomainLock,
+    sessions: FencedSessions<'a, Session>,
     equal_schemas: &'a EqualSchemas,
     connector: &'a ProbeConnector,
-    /// The sessions that are not in use. A session is taken out for each use, so that dropping the
-    /// work closes the session.
-    idle: RefCell<BTreeMap<ServerAddress, Session>>,
-    failures: Failures,
     /// The LSN of [`Operation::NotePosition`] in this round.
     noted: Cell<Option<u64>>,
 }
 
+/// The connections to one server, and the facts of the last inspection that operations rest on.
 struct Session {
     side: Side,
-    /// The inspection on which the round's operations rest.
-    seen: Inspection,
+    /// [`Inspection::started`].
+    started: String,
+    /// [`Inspection::limits`].
+    limits: BTreeMap<String, i32>,
 }
 
 impl<'a> Sides<'a> {
@@ -58,14 +54,11 @@ impl<'a> Sides<'a> {
         equal_schemas: &'a EqualSchemas,
         connector: &'a ProbeConnector,
     ) -> Self {
-        let (idle, failures, noted) = Default::default();
         Self {
-            lock,
+            sessions: FencedSessions::new(lock),
             equal_schemas,
             connector,
-            idle,
-            failures,
-            noted,
+            noted: Cell::new(None),
         }
     }
 
@@ -78,77 +71,61 @@ impl<'a> Sides<'a> {
     ) -> Inspections {
         self.noted.set(None);
         if !record.is_some_and(Cutover::is_undecided) {
-            self.idle.borrow_mut().retain(|server, session| {
+            self.sessions.retain(|server, session| {
                 session.side.databases.clear();
                 servers.contains(server)
             });
         }
         let Some(record) = record else {
-            self.failures.clear();
+            self.sessions.forget_failures();
             return Inspections::new();
         };
-        self.failures.forget_expired();
-        let retry = if record.holds_clients() {
-            RETRIES.0
-        } else {
-            RETRIES.1
+        let patience = Patience {
+            limit: timeout,
+            is_urgent: record.holds_clients(),
         };
         let inspect = async |server: &ServerAddress| {
-            let inspection = within(timeout, self.inspect_one(record, server));
-            let result = self.failures.attempt(server, retry, inspection).await;
-            (server.clone(), result)
+            let inspection = self.sessions.inspect(
+                server,
+                patience,
+                async |login| self.connect(login).await,
+                async |session, age| self.inspect_one(record, session, age).await,
+            );
+            (server.clone(), inspection.await)
         };
         Inspections::from_iter(join_all(servers.iter().map(&inspect)).await)
+    }
+
+    async fn connect(&self, login: Login) -> Result<Session, ExecutorError> {
+        Ok(Session {
+            side: Side::connect(self.connector, login, Access::Change).await?,
+            started: String::new(),
+            limits: BTreeMap::new(),
+        })
     }
 
     async fn inspect_one(
         &self,
         record: &Cutover,
-        server: &ServerAddress,
+        session: &mut Session,
+        age: Age,
     ) -> Result<Inspection, ExecutorError> {
-        let session = if let Ok(Session { mut side, .. }) = self.take(server)
-            && let Ok(seen) = inspection(side.main()).await
-        {
-            Session { side, seen }
-        } else {
-            self.connect(record, server).await?
-        };
-        let seen = session.seen.clone();
-        self.keep(session);
-        Ok(seen)
-    }
-
-    async fn connect(
-        &self,
-        record: &Cutover,
-        server: &ServerAddress,
-    ) -> Result<Session, ExecutorError> {
-        let login = self.lock.login(server)?;
-        let mut side = Side::connect(self.connector, login, Access::Change).await?;
-        self.lock.confirm().await?;
-        check_unclaimed(self.lock, Protocol::Pgsql, side.main()).await?;
-        let others = format!(
-            "FROM pg_stat_activity WHERE usename = session_user AND pid <> pg_backend_pid() \
-             AND application_name = '{}'",
-            Access::Change.application_name()
-        );
-        side.server.shut_out(&others).await?;
-        let seen = inspection(side.main()).await?;
-        let mut session = Session { side, seen };
-        let is_primary = [&record.source.server, &record.target.server].contains(&server);
+        let seen = inspection(session.side.main()).await?;
+        session.started.clone_from(&seen.started);
+        session.limits.clone_from(&seen.limits);
         // Early logins shorten the clients' wait. The operation that needs them reports a failure.
-        if is_primary
-            && record.is_undecided()
-            && self.enter(&mut session, &names(record)).await.is_err()
-        {
+        let is_primary =
+            [&record.source.server, &record.target.server].contains(&session.side.address());
+        let enters_early = age == Age::New && is_primary && record.is_undecided();
+        if enters_early && self.enter(session, &names(record)).await.is_err() {
             session.side.databases.clear();
         }
-        Ok(session)
+        Ok(seen)
     }
 
     /// Gives `session` connections to exactly these databases of the inspected server.
     async fn enter(&self, session: &mut Session, names: &[String]) -> Result<(), ExecutorError> {
-        let Session { side, seen } = session;
+        let Session { side, started, .. } = session;
         side.databases.retain(|name, _| names.contains(name));
         if side.databases.len() == names.len() {
             return Ok(());
@@ -156,13 +133,11 @@ impl<'a> Sides<'a> {
         side.enter(names).await?;
         let sql = format!("SELECT {STARTED}");
         let rows = side.in_each(async |_, it| it.row(&sql).await).await?;
-        if rows.values().any(|row| row.text("started") != seen.started) {
-            return Err(ExecutorError::precondition(
-                "it has restarted, or its name leads to several servers",
-            ));
+        if rows.values().any(|row| row.text("started") != *started) {
+            return Err(ExecutorError::Restarted);
         }
         // A successor may have ended this node's sessions before the new ones began.
-        self.lock.confirm().await
+        self.sessions.lock().confirm().await
     }
 
     /// Runs an operation on the sessions that brought the round's inspections. `users` lists the
@@ -195,33 +170,43 @@ impl<'a> Sides<'a> {
     ) -> Result<(), ExecutorError> {
         let names = &names(record);
         let wait = &Wait::up_to(timeout);
+        let sessions = &self.sessions;
         match operation {
             Operation::Close => {
                 let limits = names.iter().map(|name| (name, 0));
-                self.on(server, async |it| {
-                    fence::set_limits(it.side.main(), limits).await
-                })
-                .await
+                sessions
+                    .with(server, async |session| {
+                        fence::set_limits(session.side.main(), limits).await
+                    })
+                    .await
             }
-            Operation::Open => self.on(server, async |it| it.open(record).await).await,
+            Operation::Open => {
+                sessions
+                    .with(server, async |session| session.open(record).await)
+                    .await
+            }
             Operation::EndClients => {
-                self.on(server, async |it| {
-                    fence::end_clients(it.side.main(), names, timeout).await
-                })
-                .await
+                sessions
+                    .with(server, async |session| {
+                        fence::end_clients(session.side.main(), names, timeout).await
+                    })
+                    .await
             }
             Operation::NotePosition => {
-                let lsn = self.on(server, async |it| mark::flush(it.side.main()).await);
+                let lsn = sessions.with(server, async |session| {
+                    mark::flush(session.side.main()).await
+                });
                 self.noted.set(Some(lsn.await?));
                 Ok(())
             }
             Operation::AwaitPosition => {
                 let unknown = || ExecutorError::precondition("the primary's position is unknown");
                 let lsn = self.noted.get().ok_or_else(unknown)?;
-                self.on(server, async |it| {
-                    mark::await_replay(it.side.main(), lsn, wait).await
-                })
-                .await
+                sessions
+                    .with(server, async |session| {
+                        mark::await_replay(session.side.main(), lsn, wait).await
+                    })
+                    .await
             }
             Operation::Mark => {
                 self.on_both(record, async |source, target| {
@@ -257,18 +242,18 @@ impl<'a> Sides<'a> {
                 .await
             }
             Operation::DropSlots(slots) => {
-                self.on(server, async |it| {
-                    replication::drop_slots(it.side.main(), slots, wait).await
-                })
-                .await
-            }
-            Operation::Subscribe => {
-                self.on(server, async |it| self.subscribe(it, names).await)
+                sessions
+                    .with(server, async |session| {
+                        replication::drop_slots(session.side.main(), slots, wait).await
+                    })
                     .await
             }
-            Operation::Physical(_) => Err(ExecutorError::precondition(
-                "physical replication has sessions of its own",
-            )),
+            Operation::Subscribe => {
+                sessions
+                    .with(server, async |session| self.subscribe(session, names).await)
+                    .await
+            }
+            Operation::Physical(_) => unreachable!("physical replication has sessions of its own"),
         }
     }
 
@@ -285,45 +270,36 @@ impl<'a> Sides<'a> {
         replication::subscribe(&mut session.side).await
     }
 
-    async fn on<T>(
-        &self,
-        server: &ServerAddress,
-        work: impl AsyncFnOnce(&mut Session) -> Result<T, ExecutorError>,
-    ) -> Result<T, ExecutorError> {
-        let mut session = self.take(server)?;
-        let value = work(&mut session).await?;
-        self.keep(session);
-        Ok(value)
-    }
-
     /// Runs `work` on the source and the target, which have entered all databases.
     async fn on_both(
         &self,
         record: &Cutover,
         work: impl AsyncFnOnce(&mut Side, &mut Side) -> Result<(), ExecutorError>,
     ) -> Result<(), ExecutorError> {
-        let mut source = self.take(&record.source.server)?;
-        let mut target = self.take(&record.target.server)?;
         let names = &names(record);
-        try_join(
-            self.enter(&mut source, names),
-            self.enter(&mut target, names),
-        )
-        .await?;
-        work(&mut source.side, &mut target.side).await?;
-        self.keep(source);
-        self.keep(target);
-        Ok(())
+        let on_source = async |source: &mut Session| {
+            let on_target = async |target: &mut Session| {
+                try_join(self.enter(source, names), self.enter(target, names)).await?;
+                work(&mut source.side, &mut target.side).await
+            };
+            self.sessions.with(&record.target.server, on_target).await
+        };
+        self.sessions.with(&record.source.server, on_source).await
+    }
+}
+
+impl quorumsql_replication::Session for Session {
+    fn connection(&mut self) -> &mut Connection {
+        self.side.main()
     }
 
-    fn take(&self, server: &ServerAddress) -> Result<Session, ExecutorError> {
-        let ended = || ExecutorError::Precondition(format!("the connection to {server} has ended"));
-        self.idle.borrow_mut().remove(server).ok_or_else(ended)
-    }
-
-    fn keep(&self, session: Session) {
-        let server = session.side.address().clone();
-        self.idle.borrow_mut().insert(server, session);
+    async fn end_other_sessions(&mut self) -> Result<(), ExecutorError> {
+        let others = format!(
+            "FROM pg_stat_activity WHERE usename = session_user AND pid <> pg_backend_pid() \
+            AND application_name = '{}'",
+            Access::Change.application_name()
+        );
+        self.side.server.shut_out(&others).await
     }
 }
 
@@ -332,7 +308,7 @@ impl Session {
     /// database from closing would stop the undo too.
     async fn open(&mut self, record: &Cutover) -> Result<(), ExecutorError> {
         let logged = record.databases.iter().map(|(name, it)| (name, it.limit));
-        let present = &self.seen.limits;
+        let present = &self.limits;
         let due = logged.filter(|(name, limit)| present.get(*name).is_some_and(|it| it != limit));
         fence::set_limits(self.side.main(), due).await
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorumsql_config::ServerAddress;
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_topology::cutover::Failure;
@@ -41,6 +42,15 @@ pub enum ExecutorError {
     /// This node may no longer be the leader.
     #[error("no quorum confirms this node's lock")]
     LockUnconfirmed,
+    /// The session that brought the last inspection of this server is closed.
+    #[error("the connection to {0} has ended")]
+    SessionEnded(ServerAddress),
+    /// Only a new session has the new privileges.
+    #[error("its grants have changed")]
+    GrantsChanged,
+    /// The sessions on one server do not agree on its start.
+    #[error("it has restarted, or its name leads to several servers")]
+    Restarted,
     /// A session of another cluster claims the server.
     #[error("another cluster manages it")]
     Claimed,

@@ -5,7 +5,8 @@
 //! | Part | Job |
 //! |---|---|
 //! | [`Server`] | The inspection and the operations, with the SQL of [`mysql`] and of [`pgsql`] |
-//! | [`Sessions`] | The sessions on a domain's servers, which need the [`DomainLock`] |
+//! | [`FencedSessions`] | The only way to change a server, which needs the [`DomainLock`] |
+//! | [`Sessions`] | The fenced sessions of promotions, with their deadlines |
 //! | [`MarkedSession`] | Shows other clusters that this cluster manages a server |
 //! | [`lacks`], [`grants()`] | The grants and settings that the executor needs |
 #![forbid(unsafe_code)]
@@ -13,8 +14,8 @@
 mod connection;
 mod error;
 mod failures;
+mod fenced;
 mod grants;
-mod lock;
 mod marks;
 pub mod mysql;
 pub mod pgsql;
@@ -26,12 +27,11 @@ mod statements;
 
 pub use self::connection::{Connection, Row, advisory};
 pub use self::error::{ExecutorError, within};
-pub use self::failures::Failures;
+pub use self::fenced::{Age, DomainLock, FencedSessions, Patience, Session};
 pub use self::grants::{grants, pg_hba_grants, pg_hba_line, slot_grant};
-pub use self::lock::{DomainLock, check_unclaimed};
 pub use self::marks::{MarkedSession, Search, claim_query};
 pub use self::pgsql::requirements::weak_default;
 pub use self::requirements::{lacks, lacks_of_login, setting_lacks};
 pub use self::secrets::Secrets;
 pub use self::server::{Login, Logins, Monitor, Server, TIMEOUTS_IF_FAR};
-pub use self::sessions::{RETRIES, Sessions};
+pub use self::sessions::Sessions;
