@@ -1,16 +1,16 @@
-//! The cutover's part of the executor's round.
+//! Carries out the work of `quorumsql_topology::cutover`.
 
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
 use quorumsql_config::ServerAddress;
 use quorumsql_replication::Server;
-use quorumsql_topology::cutover::{Cutover, Failure, Operation, Work};
+use quorumsql_topology::cutover::{Failure, Operation, Work};
 use quorumsql_topology::promotion;
 
-use super::{Executor, PAUSES, outdated};
+use super::Executor;
+use super::stages::{Basis, Stopped, Watchdog, run_stages};
 use crate::accounts;
-use crate::turn::CommitError;
+use crate::entry::ms;
 use crate::view::DomainView;
 
 /// The state that nodes must have in force for their reports to prove a drain.
@@ -24,11 +24,8 @@ impl<S: Server> Executor<'_, S> {
     /// The session or the node that a cutover's drain waits for.
     pub(super) fn blocker(&mut self, view: &DomainView) -> Option<String> {
         let role_version = view.state.role_version;
-        let kept = self
-            .drain
-            .take()
-            .filter(|it| it.role_version == role_version);
-        view.state.cutover.as_ref().filter(|it| it.is_draining())?;
+        let kept = (self.drain.take()).filter(|drain| drain.role_version == role_version);
+        (view.state.cutover.as_ref()).filter(|record| record.is_draining())?;
         let index = self.holder.effective().states.index;
         let drain = self.drain.insert(kept.unwrap_or(Drain {
             role_version,
@@ -37,95 +34,76 @@ impl<S: Server> Executor<'_, S> {
         self.holder.reports.borrow().blocker(self.id, drain.index)
     }
 
-    /// Returns when the drain has no [`Self::blocker`].
-    pub(super) async fn drained(&self) {
-        if let Some(Drain { index, .. }) = self.drain {
-            let mut reports = self.holder.reports.subscribe();
-            drop(
-                reports
-                    .wait_for(|it| it.blocker(self.id, index).is_none())
-                    .await,
-            );
-        }
+    /// Returns when `drain` has no [`Self::blocker`].
+    pub(super) async fn drained(&self, drain: Drain) {
+        let mut reports = self.holder.reports.subscribe();
+        let drained = reports.wait_for(|reports| reports.blocker(self.id, drain.index).is_none());
+        drop(drained.await);
     }
 
     /// Runs the stages of `work`, and commits its entry if all have succeeded.
-    pub(super) async fn cut_over(&mut self, view: &DomainView, work: Work, timeout: Duration) {
-        let holder = self.holder;
-        let held = self.held;
-        let takes_over = (work.stages.iter().flatten())
-            .any(|(_, it)| matches!(it, Operation::Physical(promotion::Operation::TakeOver(_))));
-        let interrupted = async {
-            if takes_over {
-                outdated(holder, held, view, |it| it.state.promotion.step).await;
-            } else {
-                outdated(holder, held, view, |it| {
-                    (it.state.clone(), it.domain.clone())
-                })
-                .await;
-            }
-        };
-        let has_succeeded = tokio::select! {
-            biased;
-            () = interrupted => false,
-            has_succeeded = self.run_stages(view, &work, timeout) => has_succeeded,
-        };
-        self.worked_at = Instant::now();
-        if let Some(entry) = work.entry.filter(|_| has_succeeded) {
-            let plan = |now: &DomainView| entry.plan(&now.state, &now.plan);
-            let result = self.commit(view, entry.decision.clone(), plan).await;
-            if result.is_err_and(|error| error != CommitError::VersionConflict) {
-                tokio::time::sleep(PAUSES.1).await;
-            }
-        }
-    }
-
-    async fn run_stages(&mut self, view: &DomainView, work: &Work, timeout: Duration) -> bool {
-        let Some(record) = &view.state.cutover else {
-            return false;
-        };
+    pub(super) async fn cut_over(&mut self, watchdog: Watchdog<'_>, work: Work, timeout: Duration) {
+        let view = watchdog.seen;
+        let Work { stages, entry } = work;
+        let summary = entry.as_ref().map(|entry| entry.summary.as_str());
+        tracing::debug!(domain = %self.id, stages = stages.len(), summary, "the rules of the cutover have work");
+        let takes_over = (stages.iter().flatten()).any(|(_, operation)| {
+            matches!(
+                operation,
+                Operation::Physical(promotion::Operation::TakeOver(_))
+            )
+        });
+        let basis = if takes_over { Basis::Step } else { Basis::All };
         let version = view.state.role_version;
-        self.failed_version.take_if(|it| *it != version);
-        for stage in &work.stages {
-            let running =
-                (stage.iter()).map(|(server, it)| self.operate(view, record, server, it, timeout));
-            let results = join_all(running).await;
-            for ((server, operation), result) in stage.iter().zip(&results) {
-                (self.cutover_memory).on_done(server, operation, result, Instant::now());
+        self.failed_version.take_if(|failed| *failed != version);
+        let running = self.operate_sides(view, &stages, timeout);
+        let result = watchdog.run(basis, running).await.flatten();
+        self.worked_at = Instant::now();
+        match (result, entry) {
+            (Ok(()), Some(entry)) => {
+                let plan = |now: &DomainView| entry.plan(&now.state, &now.plan);
+                let _ = self.commit(view, entry.decision.clone(), plan).await;
             }
-            if results.iter().any(Result::is_err) {
-                self.failed_version = Some(version);
-                return false;
-            }
+            (Err(Stopped::Failed), _) => self.failed_version = Some(version),
+            (Ok(()), None) | (Err(Stopped::Outdated), _) => {}
         }
-        true
     }
 
-    async fn operate(
-        &self,
+    /// Runs `stages`, and tells the rules each result.
+    async fn operate_sides(
+        &mut self,
         view: &DomainView,
-        record: &Cutover,
-        server: &ServerAddress,
-        operation: &Operation,
+        stages: &[Vec<(ServerAddress, Operation)>],
         timeout: Duration,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Stopped> {
+        let record = (view.state.cutover.as_ref()).expect("only a cutover's record gives work");
         let domain = self.id;
-        let began = Instant::now();
-        let result = if let Operation::Physical(physical) = operation {
-            let result = self.sessions.run(server, physical, timeout).await;
-            result.map_err(|error| Failure::new(operation.cause(), error.to_string()))
-        } else {
-            let users = || accounts::users(&self.holder.node, &view.domain).names;
-            self.sides
-                .run(record, server, operation, &users, timeout)
-                .await
+        let is_repetition = self.failed_version.is_some();
+        let users = || accounts::users(&self.holder.node, &view.domain).names;
+        let run = async |server: &ServerAddress, operation: &Operation| {
+            let began = Instant::now();
+            let result = if let Operation::Physical(physical) = operation {
+                let result = self.sessions.run(server, physical, timeout).await;
+                result.map_err(|error| Failure::new(operation.cause(), error.to_string()))
+            } else {
+                self.sides
+                    .run(record, server, operation, &users, timeout)
+                    .await
+            };
+            let ms = ms(began.elapsed());
+            match &result {
+                _ if is_repetition => {}
+                Ok(()) => tracing::info!(%domain, %server, ms, "cutover: {operation}"),
+                Err(error) => {
+                    tracing::warn!(%domain, %server, %error, "cutover: {operation} failed")
+                }
+            }
+            result
         };
-        let ms = crate::entry::ms(began.elapsed());
-        match &result {
-            _ if self.failed_version.is_some() => {}
-            Ok(()) => tracing::info!(%domain, %server, ms, "cutover: {operation}"),
-            Err(error) => tracing::warn!(%domain, %server, %error, "cutover: {operation} failed"),
-        }
-        result
+        let memory = &mut self.cutover_memory;
+        run_stages(stages, run, |server, operation, result| {
+            memory.on_done(server, operation, result, Instant::now());
+        })
+        .await
     }
 }
