@@ -54,12 +54,12 @@ impl Holder {
         ids.extend(of_withheld.flat_map(|target| &target.domains));
         let domains = self.domains.borrow();
         for (id, held) in ids.iter().filter_map(|id| domains.get_key_value(id)) {
-            let hold = held
+            let evaluation = held.evaluation.borrow();
+            let hold = evaluation
                 .hold
-                .lock()
                 .map(|kind| (id.to_string(), kind.to_string()));
             guidance.holds.extend(hold);
-            let memory = held.memory.lock();
+            let memory = &evaluation.memory;
             let judged = memory.admissions.iter().filter(|one| one.node == node);
             guidance.admissions.extend(judged.map(|one| {
                 let server = ReportedServer::from(&(id.protocol, one.server.clone()));

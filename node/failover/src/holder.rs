@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use quorumsql_cutover::checks::EqualSchemas;
@@ -25,9 +25,6 @@ use super::management::Status;
 use super::message::{News, PeerAnswer, Report};
 use super::reports::Reports;
 use super::view::{DomainView, HostReports};
-
-/// Changes that follow each other within this time are one incident.
-const INCIDENT_GAP: Duration = Duration::from_secs(10);
 
 /// The most decisions that wait for the log at once. The proposer commits them in batches, and
 /// refuses those that its queue has no room for.
@@ -50,34 +47,47 @@ pub struct Holder {
     pub(super) proposal_places: Semaphore,
 }
 
-/// A domain whose lock this leader holds.
+/// A domain whose lock this leader holds. Each task publishes one value, and [`Holder::view`] reads
+/// them all without waiting for any task.
 #[derive(Default)]
 pub(super) struct HeldDomain {
+    /// The lock's fencing token, which every entry carries.
     pub(super) token: u64,
-    /// Locked by the task that decides.
+    /// Locked by whoever decides; see [`Holder::turn`].
     pub(super) turn: Arc<tokio::sync::Mutex<ProposalProgress>>,
     /// Wakes the task for automatic decisions.
     pub(super) wake: Notify,
+    /// Makes the executor look whether its round is outdated.
     pub(super) wake_executor: Notify,
-    /// `None` unless the domain is managed, and its watcher has begun.
+    /// Published by whoever has the turn.
+    pub(super) evaluation: watch::Sender<Evaluation>,
+    /// Published by the executor.
+    pub(super) round: watch::Sender<Round>,
+    /// Published by the watcher, and by the turn that commits a change. `None` unless the domain is
+    /// managed, and its watcher has begun.
     pub(super) management: watch::Sender<Option<Status>>,
-    pub(super) findings: Mutex<Findings>,
-    pub(super) host_reports: Mutex<HostReports>,
-    pub(super) follower: Mutex<Option<Follower>>,
-
+    /// Published by the follower's task, and during a cutover by the executor instead.
+    pub(super) follower: watch::Sender<Option<Follower>>,
+    /// Published by the verifier.
     pub(super) evidence: Evidence,
-    /// An operator wants the executor to try its ineffective operations again.
-    pub(super) wants_retry: Mutex<bool>,
-    pub(super) memory: Mutex<RoundMemory>,
-    /// The alert that blocks the domain's writes, according to the last evaluation.
-    pub(super) hold: Mutex<Option<AlertKind>>,
-    /// When the first and the latest change of the present incident were reported.
-    pub(super) incident: Mutex<Option<(Instant, Instant)>>,
+}
+
+/// What the turns have found, and what commands have left for other tasks.
+#[derive(Clone, Default)]
+pub(super) struct Evaluation {
+    pub(super) memory: RoundMemory,
+    /// The alert that blocks the domain's writes.
+    pub(super) hold: Option<AlertKind>,
+    pub(super) host_reports: HostReports,
+    /// How often operators have told the executor to try its ineffective operations again.
+    pub(super) retries: u64,
 }
 
 /// The results of the executor's last round.
 #[derive(Clone, Default)]
-pub(super) struct Findings {
+pub(super) struct Round {
+    /// The [`Evaluation::retries`] that the round has heeded.
+    pub(super) retries: u64,
     pub(super) inspections: Arc<Inspections>,
     pub(super) alerts: Vec<Alert>,
     pub(super) rehearsal: Option<Arc<Rehearsal>>,
@@ -103,33 +113,18 @@ impl HeldDomain {
         self.wake.notify_one();
         self.wake_executor.notify_one();
     }
-
-    /// Begins an incident, or prolongs the present one.
-    pub(super) fn note_incident(&self, now: Instant) {
-        let first = self.incident_start(now).unwrap_or(now);
-        *self.incident.lock() = Some((first, now));
-    }
-
-    /// When the present incident began, if there is one.
-    pub(super) fn incident_start(&self, now: Instant) -> Option<Instant> {
-        self.incident
-            .lock()
-            .filter(|(_, latest)| now.duration_since(*latest) < INCIDENT_GAP)
-            .map(|(first, _)| first)
-    }
 }
 
 impl Holder {
     /// `node` must have everything in force that earlier leaders committed.
     pub(super) fn new(node: Arc<LocalNode>, term: u64, grants: Grants) -> Self {
-        let (domains, reports, bursts) = Default::default();
         Self {
             node,
             term,
-            domains,
-            reports,
+            domains: watch::Sender::default(),
+            reports: watch::Sender::default(),
             grants: watch::Sender::new(grants),
-            bursts,
+            bursts: watch::Sender::default(),
             guiding: Mutex::default(),
             has_listened: AtomicBool::new(false),
             equal_schemas: Arc::default(),
@@ -169,20 +164,26 @@ impl Holder {
         self.reports
             .send_if_modified(|reports| reports.forget_silent(interval, now));
         let survey = self.reports.borrow().survey(domain, &voters, now);
-        let (mut memory, findings, host_reports, follower, management) = self
-            .domains
-            .borrow()
-            .get(&id)
-            .map(|held| {
-                (
-                    held.memory.lock().clone(),
-                    held.findings.lock().clone(),
-                    held.host_reports.lock().clone(),
-                    held.follower.lock().clone(),
-                    held.status(),
-                )
-            })
+        let held = self.held(id);
+        let held = held.as_deref();
+        let evaluation = held.map(|held| held.evaluation.borrow().clone());
+        let Evaluation {
+            mut memory,
+            host_reports,
+            retries,
+            ..
+        } = evaluation.unwrap_or_default();
+        let mut round = held
+            .map(|held| held.round.borrow().clone())
             .unwrap_or_default();
+        let follower = held.and_then(|held| held.follower.borrow().clone());
+        let management = held.and_then(HeldDomain::status);
+        if round.retries < retries {
+            // The operator who asked for the retry must not see the old alert any more.
+            round
+                .alerts
+                .retain(|alert| alert.kind != AlertKind::Ineffective);
+        }
         let mut domain = domain.clone();
         let has_yielded = management
             .as_ref()
@@ -193,9 +194,9 @@ impl Holder {
         }
         let plan = decide(&domain, &state, &survey, &mut memory);
         let stalls = self.reports.borrow().stalls(&domain);
-        let mut alerts = [findings.alerts, plan.alerts.clone(), stalls].concat();
+        let mut alerts = [round.alerts, plan.alerts.clone(), stalls].concat();
         alerts.extend(management.iter().filter_map(|status| status.alert.clone()));
-        explain_alerts(&mut alerts, &findings.diagnoses);
+        explain_alerts(&mut alerts, &round.diagnoses);
         let view = DomainView {
             domain,
             management,
@@ -205,9 +206,9 @@ impl Holder {
             memory,
             plan,
             alerts,
-            inspections: findings.inspections,
-            rehearsal: findings.rehearsal,
-            diagnoses: findings.diagnoses,
+            inspections: round.inspections,
+            rehearsal: round.rehearsal,
+            diagnoses: round.diagnoses,
             host_reports,
             follower: None,
         };
@@ -281,7 +282,8 @@ impl Holder {
                 continue;
             };
             if domain.servers().any(|server| changed.contains(&server)) {
-                held.note_incident(now);
+                self.reports
+                    .send_modify(|reports| reports.incidents.note(domain.id, now));
                 self.burst(domain.servers());
             }
             held.wake_all();

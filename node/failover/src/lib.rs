@@ -46,6 +46,7 @@ mod exchange;
 mod executor;
 mod guidance;
 mod holder;
+mod incidents;
 mod leadership;
 mod lease;
 mod local;

@@ -9,6 +9,7 @@ use quorumsql_topology::verdict::Survey;
 use quorumsql_topology::{Domain, DomainId, Observation, ServerId};
 
 use super::drain::Waves;
+use super::incidents::Incidents;
 use super::message::{DrainOrder, Report, Stall};
 use super::sessions::unconfirmed;
 
@@ -20,6 +21,7 @@ pub(super) struct Reports {
     drains: BTreeMap<u64, Drains>,
     /// The first phases of drains, by the domain's display name.
     waves: BTreeMap<String, Waves>,
+    pub(super) incidents: Incidents,
 }
 
 /// A node's last report about the cutovers that drain, and about the first phases of all drains.

@@ -98,7 +98,11 @@ async fn keep_locks(holder: &Arc<Holder>) {
         let now = effective.borrow_and_update().clone();
         let is_configured = now.committed.index != before.committed.index;
         let changed: Vec<_> = if is_configured {
-            now.committed.domains.iter().map(|it| it.id).collect()
+            now.committed
+                .domains
+                .iter()
+                .map(|domain| domain.id)
+                .collect()
         } else {
             now.states.changed_since(&before.states).collect()
         };
@@ -107,21 +111,16 @@ async fn keep_locks(holder: &Arc<Holder>) {
             acquire(holder, locks.map(|lock| lock.token).max().unwrap_or(0)).await;
             continue;
         };
+        if is_configured {
+            forget_deleted(holder, &now);
+        }
         let mut running = inherited.take().unwrap_or_default();
-        holder.domains.send_if_modified(|domains| {
-            // The task of a dropped lock ends when it wakes.
-            let mut dropped = Vec::new();
-            if is_configured {
-                let is_gone = |id: &DomainId, _: &mut _| now.committed.domain(*id).is_none();
-                dropped.extend(domains.extract_if(is_gone).map(|(_, held)| held));
-            }
-            let mut has_new_lock = false;
-            for (id, token) in tokens {
-                if domains.get(&id).is_none_or(|held| held.token != token) {
-                    let held = Arc::new(HeldDomain {
-                        token,
-                        ..HeldDomain::default()
-                    });
+        for (id, token) in tokens {
+            let held = holder
+                .held(id)
+                .filter(|held| held.token == token)
+                .unwrap_or_else(|| {
+                    let held = begin_holding(holder, id, token);
                     let timers = running.remove(&id).unwrap_or_default();
                     tasks.spawn(boxed(automatic::run(
                         holder.clone(),
@@ -129,17 +128,13 @@ async fn keep_locks(holder: &Arc<Holder>) {
                         held.clone(),
                         timers,
                     )));
-                    dropped.extend(domains.insert(id, held));
-                    has_new_lock = true;
-                }
-                if is_configured {
-                    domains[&id].wake.notify_one();
-                }
-                domains[&id].wake_executor.notify_one();
+                    held
+                });
+            if is_configured {
+                held.wake.notify_one();
             }
-            dropped.iter().for_each(|held| held.wake.notify_one());
-            has_new_lock || !dropped.is_empty()
-        });
+            held.wake_executor.notify_one();
+        }
         executors.follow(holder, &now, &changed);
         while tasks.try_join_next().is_some() {}
         let next = effective.wait_for(|next| indexes(next) != indexes(&now));
@@ -147,6 +142,36 @@ async fn keep_locks(holder: &Arc<Holder>) {
             return;
         }
         before = now;
+    }
+}
+
+/// Gives a domain a new state for the lock with this `token`.
+fn begin_holding(holder: &Holder, id: DomainId, token: u64) -> Arc<HeldDomain> {
+    let held = Arc::new(HeldDomain {
+        token,
+        ..HeldDomain::default()
+    });
+    holder.domains.send_modify(|domains| {
+        // The task of a dropped lock ends when it wakes.
+        if let Some(dropped) = domains.insert(id, Arc::clone(&held)) {
+            dropped.wake.notify_one();
+        }
+    });
+    held
+}
+
+/// Drops the state of the domains that `effective` no longer has.
+fn forget_deleted(holder: &Holder, effective: &Effective) {
+    let mut deleted = Vec::new();
+    holder.domains.send_if_modified(|domains| {
+        deleted.extend(domains.extract_if(|id, _| effective.committed.domain(*id).is_none()));
+        !deleted.is_empty()
+    });
+    for (id, held) in deleted {
+        held.wake.notify_one();
+        holder
+            .reports
+            .send_modify(|reports| reports.incidents.end(id));
     }
 }
 

@@ -105,12 +105,16 @@ impl Holder {
             return Err(CommitError::NotHolder);
         }
         // A writer with a full or hung disk answers every probe, so only its stall dates the fault.
-        if !self.reports.borrow().stalls(&view.domain).is_empty() {
-            held.note_incident(view.survey.at);
+        let has_stall = !self.reports.borrow().stalls(&view.domain).is_empty();
+        if has_stall {
+            self.reports
+                .send_modify(|reports| reports.incidents.note(id, view.survey.at));
         }
-        held.memory.lock().clone_from(&view.memory);
         let hold = guidance::hold(&view.alerts);
-        *held.hold.lock() = hold;
+        held.evaluation.send_modify(|evaluation| {
+            evaluation.memory.clone_from(&view.memory);
+            evaluation.hold = hold;
+        });
         if hold.is_some() || !view.memory.admissions.is_empty() {
             self.guiding.lock().insert(id);
         } else {
@@ -129,18 +133,20 @@ impl DecisionTurn<'_> {
     /// Keeps the progress that the host of `server` reports, if that server has an order.
     pub(crate) fn note_progress(&self, server: &str, report: &HostReport) {
         let orders = &self.view.state.rebuilds;
-        let mut reports = self.held.host_reports.lock();
-        reports.retain(|server, _| orders.contains_key(server));
-        if let Some(server) = orders.keys().find(|it| it.to_string() == server) {
-            reports.insert(server.clone(), (report.clone(), Instant::now()));
-        }
+        self.held.evaluation.send_modify(|evaluation| {
+            let reports = &mut evaluation.host_reports;
+            reports.retain(|server, _| orders.contains_key(server));
+            if let Some(server) = orders.keys().find(|ordered| ordered.to_string() == server) {
+                reports.insert(server.clone(), (report.clone(), Instant::now()));
+            }
+        });
     }
 
     /// Makes the executor try its ineffective operations again.
     pub(crate) fn retry(&self) {
-        *self.held.wants_retry.lock() = true;
-        let alerts = &mut self.held.findings.lock().alerts;
-        alerts.retain(|alert| alert.kind != quorumsql_topology::decide::AlertKind::Ineffective);
+        self.held
+            .evaluation
+            .send_modify(|evaluation| evaluation.retries += 1);
     }
 
     /// The decision with which this request of an operator was already carried out.
@@ -302,9 +308,15 @@ impl DecisionTurn<'_> {
             .take()
             .filter(|_| decision.after_fence)
             .unwrap_or(now);
-        let began = self.held.incident_start(wanted).unwrap_or(wanted);
+        let id = self.view.domain.id;
+        let reports = &self.holder.reports;
+        let began = reports
+            .borrow()
+            .incidents
+            .start(id, wanted)
+            .unwrap_or(wanted);
         if decision.phase == Phase::Open {
-            *self.held.incident.lock() = None;
+            reports.send_modify(|reports| reports.incidents.end(id));
         }
         [wanted.duration_since(began), now.duration_since(wanted)]
     }

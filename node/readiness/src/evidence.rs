@@ -22,14 +22,21 @@ pub(crate) struct Report {
     pub(crate) request: Option<Instant>,
 }
 
+/// What the executor and operators want of the verifier.
+#[derive(Clone, Default)]
+pub(crate) struct Demand {
+    /// The servers that have answered the executor's last round.
+    pub(crate) answering: BTreeSet<ServerAddress>,
+    /// When `answering` has last changed.
+    changed_at: Option<Instant>,
+    /// The last request for fresh findings.
+    pub(crate) request: Option<Instant>,
+}
+
 /// The verifier's input and output. A request is identified by its time.
 #[derive(Default)]
 pub struct Evidence {
-    /// The servers that have answered the executor's last round.
-    pub(crate) answering: Mutex<BTreeSet<ServerAddress>>,
-    /// When `answering` has last changed.
-    changed_at: Mutex<Option<Instant>>,
-    pub(crate) request: Mutex<Option<Instant>>,
+    pub(crate) demand: Mutex<Demand>,
     pub(crate) wake: Notify,
     pub(crate) report: watch::Sender<Report>,
     /// The last request whose findings the leader's view shows.
@@ -39,10 +46,11 @@ pub struct Evidence {
 impl Evidence {
     /// Repeats the checks, and waits until the leader's view shows their result.
     pub async fn refresh(&self) {
-        let request = Some(*self.request.lock().insert(Instant::now()));
+        let request = *self.demand.lock().request.insert(Instant::now());
         self.wake.notify_one();
         let mut shown = self.shown.subscribe();
-        drop(timeout(REFRESH_TIME, shown.wait_for(|shown| *shown >= request)).await);
+        let is_shown = shown.wait_for(|shown| shown.is_some_and(|shown| shown >= request));
+        drop(timeout(REFRESH_TIME, is_shown).await);
     }
 
     /// Adds the latest findings to `inspections`, and returns the request that they satisfy.
@@ -52,27 +60,24 @@ impl Evidence {
         inspections: &mut Inspections,
         is_choosing: bool,
     ) -> Option<Instant> {
-        let answers = inspections.iter().filter(|(_, one)| one.is_ok());
+        let answers = inspections
+            .iter()
+            .filter(|(_, inspection)| inspection.is_ok());
         let answering: BTreeSet<_> = answers.map(|(server, _)| server.clone()).collect();
-        if std::mem::replace(&mut *self.answering.lock(), answering.clone()) != answering {
-            *self.changed_at.lock() = Some(Instant::now());
-            self.wake.notify_one();
-        }
-        if is_choosing && !answering.is_empty() {
+        let has_answers = !answering.is_empty();
+        let changed_at = self.note_answering(answering);
+        if is_choosing && has_answers {
             let mut reports = self.report.subscribe();
             drop(
                 timeout(
                     FIRST_PASS_TIME,
-                    reports.wait_for(|one| !one.fitness.is_empty()),
+                    reports.wait_for(|report| !report.fitness.is_empty()),
                 )
                 .await,
             );
         }
         // A verifier that gives no result must not hold up a failover for ever.
-        let is_awaited = self
-            .changed_at
-            .lock()
-            .is_some_and(|at| at.elapsed() < REFRESH_TIME);
+        let is_awaited = changed_at.is_some_and(|at| at.elapsed() < REFRESH_TIME);
         let report = self.report.borrow();
         for (server, inspection) in inspections {
             let Ok(inspection) = inspection else { continue };
@@ -93,6 +98,17 @@ impl Evidence {
         report.request
     }
 
+    /// Wakes the verifier if other servers answer than before, and returns when that last happened.
+    fn note_answering(&self, answering: BTreeSet<ServerAddress>) -> Option<Instant> {
+        let mut demand = self.demand.lock();
+        if demand.answering != answering {
+            demand.answering = answering;
+            demand.changed_at = Some(Instant::now());
+            self.wake.notify_one();
+        }
+        demand.changed_at
+    }
+
     /// Records that the leader's view has the findings for `request`.
     pub fn on_shown(&self, request: Option<Instant>) {
         self.shown.send_replace(request);
@@ -102,6 +118,17 @@ impl Evidence {
     pub async fn sleep(&self, pause: Duration) {
         let shown = *self.shown.borrow();
         let mut reports = self.report.subscribe();
-        drop(timeout(pause, reports.wait_for(|one| one.request > shown)).await);
+        drop(
+            timeout(
+                pause,
+                reports.wait_for(|report| is_newer(report.request, shown)),
+            )
+            .await,
+        );
     }
+}
+
+/// Whether there is a `request` that came after the `satisfied` one.
+pub(crate) fn is_newer(request: Option<Instant>, satisfied: Option<Instant>) -> bool {
+    request.is_some_and(|request| satisfied.is_none_or(|satisfied| request > satisfied))
 }

@@ -1,7 +1,7 @@
 //! The task that keeps a domain's evidence current. The verifier runs beside the executor, on
 //! sessions of its own, so a slow login delays no failover.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use quorumsql_topology::{Domain, DomainId, DomainState};
 
 use crate::contact::Contact;
 use crate::databases;
-use crate::evidence::{Evidence, Report};
+use crate::evidence::{Demand, Evidence, Report, is_newer};
 use crate::login::LoginFailure;
 use crate::parity::Settings;
 use crate::profile::{Database, Member, Pair, Profile, Profiled};
@@ -95,7 +95,9 @@ impl<S: Profiled> Verifier<S> {
         evidence: &Evidence,
         connector: &ProbeConnector,
     ) {
-        let request = *evidence.request.lock();
+        let Demand {
+            answering, request, ..
+        } = evidence.demand.lock().clone();
         let satisfied = evidence.report.borrow().request;
         let Some(input) = input() else {
             return;
@@ -105,10 +107,10 @@ impl<S: Profiled> Verifier<S> {
         let pass = Pass {
             connector,
             timeout: input.timeout,
-            request: request.filter(|_| request > satisfied),
+            request: request.filter(|_| is_newer(request, satisfied)),
         };
         self.users = input.users;
-        self.follow(&*input.logins, domain, evidence);
+        self.follow(&*input.logins, domain, &answering);
         self.visit(&pass).await;
 
         let state = &input.state;
@@ -162,9 +164,14 @@ impl<S: Profiled> Verifier<S> {
     }
 
     /// Keeps a contact for each member that answers, and forgets deleted servers and users.
-    fn follow(&mut self, logins: &Logins<'_>, domain: &Domain, evidence: &Evidence) {
+    fn follow(
+        &mut self,
+        logins: &Logins<'_>,
+        domain: &Domain,
+        answering: &BTreeSet<ServerAddress>,
+    ) {
         let mut before = std::mem::take(&mut self.contacts);
-        for server in evidence.answering.lock().iter() {
+        for server in answering {
             if let Ok(login) = logins(server) {
                 let kept = before.remove(server).filter(|one| one.login == login);
                 (self.contacts).insert(server.clone(), kept.unwrap_or_else(|| Contact::new(login)));

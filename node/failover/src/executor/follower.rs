@@ -34,7 +34,7 @@ pub(super) async fn watch(
         match view_with_second_side(holder, id) {
             None => {
                 watch.close_sessions();
-                *held.follower.lock() = None;
+                held.follower.send_replace(None);
             }
             // Subscriptions and slots are in motion.
             Some(view) if view.state.cutover.is_some() => watch.forget_progress(),
@@ -44,7 +44,7 @@ pub(super) async fn watch(
                 let timeout = holder.node.variables().executor_timeout;
                 let found = watch.find(&view.sightings(), writer, last, timeout).await;
                 if view_with_second_side(holder, id).is_some_and(|now| now.state == view.state) {
-                    *held.follower.lock() = found;
+                    held.follower.send_replace(found);
                 }
             }
         }

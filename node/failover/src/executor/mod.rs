@@ -35,7 +35,7 @@ use self::lock::Lock;
 use self::stages::{Basis, Watchdog};
 pub(crate) use self::tasks::Executors;
 use crate::entry::{Author, DomainChange};
-use crate::holder::{Findings, HeldDomain, Holder};
+use crate::holder::{HeldDomain, Holder, Round};
 use crate::turn::CommitError;
 use crate::view::DomainView;
 
@@ -70,6 +70,7 @@ async fn execute<S: Server>(
             failed_version: None,
             worked_at: Instant::now(),
             configured: 0,
+            retries: held.evaluation.borrow().retries,
         };
         // The panic hook logs a panic, which must not leave the domain without an executor.
         while AssertUnwindSafe(executor.round())
@@ -98,6 +99,8 @@ struct Executor<'a, S> {
     worked_at: Instant,
     /// The log index of the last round's configuration.
     configured: u64,
+    /// The operators' requests for a retry that are heeded.
+    retries: u64,
 }
 
 /// The rules' answer in one round.
@@ -150,7 +153,7 @@ impl<S: Server> Executor<'_, S> {
         let record = view.state.cutover.as_ref();
         if record.is_some() {
             // The follower's task rests during a cutover, and resumes with the side that is left.
-            self.held.follower.lock().clone_from(&view.follower);
+            self.held.follower.send_replace(view.follower.clone());
         }
         // The servers are inspected after this, so they show all work of a drained domain.
         let is_drained =
@@ -187,7 +190,8 @@ impl<S: Server> Executor<'_, S> {
         } else {
             rules::promotion::Next::default()
         };
-        self.show(Findings {
+        self.publish(Round {
+            retries: self.retries,
             inspections: Arc::new(inspections),
             alerts: [cutover.alerts, promotion.alerts].concat(),
             rehearsal: promotion.rehearsal.map(Arc::new),
@@ -246,12 +250,16 @@ impl<S: Server> Executor<'_, S> {
             && self.holder.node.consensus.schema().version < COLLATION_LEVEL
     }
 
-    fn show(&self, findings: Findings) {
-        let mut shown = self.held.findings.lock();
-        if shown.alerts != findings.alerts {
+    fn publish(&self, round: Round) {
+        let mut has_news = false;
+        self.held.round.send_modify(|last| {
+            has_news = last.alerts != round.alerts || last.retries != round.retries;
+            *last = round;
+        });
+        // The task for automatic decisions logs the alerts, and tells the nodes of a hold.
+        if has_news {
             self.held.wake.notify_one();
         }
-        *shown = findings;
     }
 
     /// Waits for the next round, which a change begins at once.
@@ -274,7 +282,8 @@ impl<S: Server> Executor<'_, S> {
     fn end_pauses_if_due(&mut self) {
         let index = self.holder.effective().committed.index;
         let is_configured = std::mem::replace(&mut self.configured, index) != index;
-        let is_wanted = std::mem::take(&mut *self.held.wants_retry.lock());
+        let retries = self.held.evaluation.borrow().retries;
+        let is_wanted = std::mem::replace(&mut self.retries, retries) != retries;
         if is_wanted {
             self.sessions.acknowledge();
         }

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use super::{execute, follower, watcher};
 use crate::accounts;
-use crate::holder::{Findings, HeldDomain, Holder};
+use crate::holder::{HeldDomain, Holder, Round};
 use crate::management::Status;
 
 /// The executor tasks of one leader, which end when this value is dropped.
@@ -98,8 +98,8 @@ impl Executors {
                 _ = stopped => {}
                 () = run => {}
             }
-            *own.findings.lock() = Findings::default();
-            *own.follower.lock() = None;
+            own.round.send_replace(Round::default());
+            own.follower.send_replace(None);
             if is_managed {
                 own.management.send_replace(None);
             }
@@ -156,7 +156,7 @@ async fn manage<S: Server>(
             () = execute::<S>(holder, id, held, connector) => {}
             () = verify(id.protocol, &input, &held.evidence, connector) => {}
         }
-        *held.findings.lock() = Findings::default();
+        held.round.send_replace(Round::default());
     }
 }
 

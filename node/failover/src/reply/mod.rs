@@ -133,7 +133,7 @@ pub(super) async fn carry_out(holder: &Arc<Holder>, request: HolderRequest) -> R
 /// Renews the evidence of a domain's rehearsal. Without a working writer, nothing may wait for that.
 async fn verify(holder: &Holder, id: DomainId) {
     let held = holder.held(id);
-    if let Some(held) = held.filter(|held| held.findings.lock().rehearsal.is_some()) {
+    if let Some(held) = held.filter(|held| held.round.borrow().rehearsal.is_some()) {
         held.evidence.refresh().await;
     }
 }
