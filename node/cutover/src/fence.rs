@@ -84,7 +84,7 @@ async fn await_logins(
         let obstacle = format!("a login to database {} is under way", login.text("datname"));
         wait.pause(&obstacle).await?;
         let now = server.rows(&sql).await?;
-        logins.retain(|login| now.iter().any(|it| it.get("id") == login.get("id")));
+        logins.retain(|login| now.iter().any(|row| row.get("id") == login.get("id")));
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_topology::cutover::{self, Follower};
 use quorumsql_topology::promotion::Sightings;
 
-use crate::replication::{self, Slot, Subscription};
+use crate::replication::{self, Slot, SlotFault, Subscription};
 use crate::side::{Access, Side};
 
 /// The pause after a failure on a server that is not known to follow, and may be a stranger's.
@@ -73,7 +73,9 @@ impl<'a> FollowerWatch<'a> {
                 continue;
             }
             match self.read(server, replication::subscriptions, timeout).await {
-                Some(found) if found.is_empty() => last = last.filter(|it| *it != server),
+                Some(found) if found.is_empty() => {
+                    last = last.filter(|follower| *follower != server)
+                }
                 Some(found) => return Some(self.measure(server, &found, writer, timeout).await),
                 None => {
                     self.failed_at.insert(server.clone(), Instant::now());
@@ -101,9 +103,9 @@ impl<'a> FollowerWatch<'a> {
         };
         let stuck = (slots.as_ref()).and_then(|slots| self.retries.stuck(subscriptions, slots));
         let stopped = stopped.or(stuck);
-        let (lag_bytes, fault) = match slots.map(|it| lag(subscriptions, &it)).transpose() {
+        let (lag_bytes, fault) = match slots.map(|slots| lag(subscriptions, &slots)).transpose() {
             Ok(lag) => (lag, stopped.or_else(|| open_database(subscriptions))),
-            Err(fault) => (None, Some(fault)),
+            Err(fault) => (None, Some(fault.to_string())),
         };
         Follower {
             server: server.clone(),
@@ -139,14 +141,17 @@ impl<'a> FollowerWatch<'a> {
 
 /// Names a database of the follower in which clients' writes would be lost.
 fn open_database(subscriptions: &[Subscription]) -> Option<String> {
-    let name = &subscriptions.iter().find(|it| it.is_open)?.database;
+    let name = &subscriptions
+        .iter()
+        .find(|subscription| subscription.is_open)?
+        .database;
     Some(format!(
         "database {name} lacks CONNECTION LIMIT 0, so clients can write on both sides"
     ))
 }
 
 /// The bytes of WAL that the slowest subscription has not confirmed, or why one cannot follow.
-fn lag(subscriptions: &[Subscription], slots: &[Slot]) -> Result<u64, String> {
+fn lag(subscriptions: &[Subscription], slots: &[Slot]) -> Result<u64, SlotFault> {
     subscriptions.iter().try_fold(0, |most: u64, subscription| {
         let slot = subscription.slot_among(slots)?;
         Ok(most.max(slot.wal_end - slot.confirmed))
@@ -163,14 +168,17 @@ impl Workers {
     fn stopped(&mut self, subscriptions: &[Subscription], now: Instant) -> Option<String> {
         let before = std::mem::take(&mut self.0);
         let mut stopped = None;
-        for it in subscriptions {
-            let worked_at = match before.get(&it.database) {
-                Some(&(last, at)) if last.is_none() || last != it.worker => at,
+        for subscription in subscriptions {
+            let Subscription {
+                database, worker, ..
+            } = subscription;
+            let worked_at = match before.get(database) {
+                Some(&(last, at)) if last.is_none() || last != *worker => at,
                 _ => now,
             };
-            self.0.insert(it.database.clone(), (it.worker, worked_at));
+            self.0.insert(database.clone(), (*worker, worked_at));
             if now - worked_at >= TIME_TO_START {
-                stopped.get_or_insert_with(|| it.stopped());
+                stopped.get_or_insert_with(|| subscription.stopped());
             }
         }
         stopped

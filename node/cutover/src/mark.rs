@@ -76,7 +76,8 @@ fn obstacle(
                 ExecutorError::precondition("the target has no subscription").in_database(database),
             );
         };
-        let slot = (subscription.slot_among(slots)).map_err(ExecutorError::Precondition)?;
+        let slot = (subscription.slot_among(slots))
+            .map_err(|fault| ExecutorError::Precondition(fault.to_string()))?;
         // Another consumer could advance the slot, and a worker receives before it applies. So
         // neither position is a proof alone.
         if subscription.worker.is_some() && slot.confirmed.min(subscription.received) >= mark {
@@ -148,20 +149,38 @@ mod tests {
     #[test]
     fn a_worker_that_fails_is_stopped_and_not_behind() {
         let is_stopped = |change| matches!(after(change), Ok(Some(Obstacle::Stopped(_))));
-        assert!(is_stopped(|it, _| it.worker = None));
-        assert!(is_stopped(|it, _| (it.received, it.errors) = (99, 1)));
-        assert!(!is_stopped(|it, _| it.received = 99));
-        assert_eq!(passes(|it, _| it.errors = 1), Some(true));
+        assert!(is_stopped(|subscription, _| subscription.worker = None));
+        assert!(is_stopped(|subscription, _| (
+            subscription.received,
+            subscription.errors
+        ) = (99, 1)));
+        assert!(!is_stopped(|subscription, _| subscription.received = 99));
+        assert_eq!(
+            passes(|subscription, _| subscription.errors = 1),
+            Some(true)
+        );
     }
 
     #[test]
     fn a_mark_needs_the_word_of_both_sides() {
         assert_eq!(passes(|_, _| {}), Some(true));
         assert_eq!(passes(|_, slot| slot.confirmed = 99), Some(false));
-        assert_eq!(passes(|it, _| it.received = 99), Some(false));
-        assert_eq!(passes(|it, _| it.worker = None), Some(false));
-        assert_eq!(passes(|it, _| it.is_enabled = false), None);
-        assert_eq!(passes(|it, _| it.database.clear()), None);
+        assert_eq!(
+            passes(|subscription, _| subscription.received = 99),
+            Some(false)
+        );
+        assert_eq!(
+            passes(|subscription, _| subscription.worker = None),
+            Some(false)
+        );
+        assert_eq!(
+            passes(|subscription, _| subscription.is_enabled = false),
+            None
+        );
+        assert_eq!(
+            passes(|subscription, _| subscription.database.clear()),
+            None
+        );
         assert_eq!(passes(|_, slot| slot.database.clear()), None);
         assert_eq!(passes(|_, slot| slot.is_lost = true), None);
         assert_eq!(passes(|_, slot| slot.confirmed = 121), None);

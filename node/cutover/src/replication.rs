@@ -50,28 +50,43 @@ pub(crate) struct Slot {
     pub(crate) wal_end: u64,
 }
 
+/// Why no slot can feed a subscription.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SlotFault {
+    /// The subscription has disabled itself after an error; see [`Subscription::stopped`].
+    #[error("{0}")]
+    Stopped(String),
+    #[error("the subscription in database {database} is disabled")]
+    Disabled { database: String },
+    #[error(
+        "the subscription in database {database} reads the slot {slot}, which the primary lacks"
+    )]
+    Missing { database: String, slot: String },
+    #[error(
+        "the subscription in database {database} reads the slot {slot}, which has lost its WAL"
+    )]
+    Lost { database: String, slot: String },
+    #[error(
+        "the subscription in database {database} skips changes, because it has the position of an earlier publisher"
+    )]
+    Ahead { database: String },
+}
+
 impl Subscription {
-    /// The publisher's slot that feeds the subscription, or why none can.
-    pub(crate) fn slot_among<'a>(&self, slots: &'a [Slot]) -> Result<&'a Slot, String> {
-        let Self {
-            database,
-            slot: name,
-            ..
-        } = self;
-        let slot = (slots.iter()).find(|it| it.name == *name && it.database == *database);
-        let fault = match slot {
-            _ if !self.is_enabled && self.stops_at_error && self.errors > 0 => {
-                return Err(self.stopped());
-            }
-            _ if !self.is_enabled => "is disabled".into(),
-            None => format!("reads the slot {name}, which the primary lacks"),
-            Some(slot) if slot.is_lost => format!("reads the slot {name}, which has lost its WAL"),
-            Some(slot) if slot.confirmed > slot.wal_end => {
-                "skips changes, because it has the position of an earlier publisher".into()
-            }
-            Some(slot) => return Ok(slot),
-        };
-        Err(format!("the subscription in database {database} {fault}"))
+    /// The publisher's slot that feeds the subscription.
+    pub(crate) fn slot_among<'a>(&self, slots: &'a [Slot]) -> Result<&'a Slot, SlotFault> {
+        let database = self.database.clone();
+        let slot = self.slot.clone();
+        let found = (slots.iter()).find(|other| other.name == slot && other.database == database);
+        let has_disabled_itself = !self.is_enabled && self.stops_at_error && self.errors > 0;
+        match found {
+            _ if has_disabled_itself => Err(SlotFault::Stopped(self.stopped())),
+            _ if !self.is_enabled => Err(SlotFault::Disabled { database }),
+            None => Err(SlotFault::Missing { database, slot }),
+            Some(found) if found.is_lost => Err(SlotFault::Lost { database, slot }),
+            Some(found) if found.confirmed > found.wal_end => Err(SlotFault::Ahead { database }),
+            Some(found) => Ok(found),
+        }
     }
 
     /// The clause for a subscriber that has skipped changes ("Logical Replication", Conflicts).
@@ -153,7 +168,8 @@ pub(crate) async fn slots(primary: &mut Connection) -> Result<Vec<Slot>, Executo
 /// Enables the subscriptions of the entered databases.
 pub(crate) async fn subscribe(side: &mut Side) -> Result<(), ExecutorError> {
     let sql = format!("ALTER SUBSCRIPTION {NAME} ENABLE");
-    side.in_each(async |_, it| it.execute(&sql).await).await?;
+    side.in_each(async |_, session| session.execute(&sql).await)
+        .await?;
     Ok(())
 }
 
@@ -166,11 +182,14 @@ pub(crate) async fn unsubscribe(
 ) -> Result<(), ExecutorError> {
     let before = subscriptions(target.main()).await?;
     let sql = format!("ALTER SUBSCRIPTION {NAME} DISABLE");
-    target.in_each(async |_, it| it.execute(&sql).await).await?;
+    target
+        .in_each(async |_, session| session.execute(&sql).await)
+        .await?;
     loop {
         let mut all = subscriptions(target.main()).await?.into_iter();
-        let running =
-            all.find(|it| it.worker.is_some() && target.databases.contains_key(&it.database));
+        let running = all.find(|subscription| {
+            subscription.worker.is_some() && target.databases.contains_key(&subscription.database)
+        });
         let Some(Subscription { database, .. }) = running else {
             return require_all_applied(target, &before, wait).await;
         };
@@ -217,7 +236,7 @@ pub(crate) async fn create_slots(
     let with_failover = databases_with_failover(source.main(), target.main()).await?;
     let create = async |database: &str, session: &mut Connection| {
         let name = quote::pgsql_string(names.get(database).map_or("", String::as_str));
-        let fails_over = with_failover.iter().any(|it| it == database);
+        let fails_over = with_failover.iter().any(|name| name == database);
         let option = if fails_over { ", failover => true" } else { "" };
         let sql = format!("SELECT pg_create_logical_replication_slot({name}, 'pgoutput'{option})");
         session.execute(&sql).await

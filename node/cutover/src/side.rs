@@ -110,7 +110,11 @@ impl Side {
     /// Keeps a session in each of the databases `names`.
     pub(crate) async fn enter(&mut self, names: &[String]) -> Result<(), ExecutorError> {
         let missing = (names.iter()).filter(|name| !self.databases.contains_key(*name));
-        let visit = async |name: &String| self.visit(name).await.map(|it| (name.clone(), it));
+        let visit = async |name: &String| {
+            self.visit(name)
+                .await
+                .map(|session| (name.clone(), session))
+        };
         let entered = try_join_all(missing.map(visit)).await?;
         self.databases.extend(entered);
         Ok(())
@@ -133,6 +137,8 @@ impl Side {
 
 /// Formats texts as an SQL array.
 pub(crate) fn array(texts: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    let quoted = texts.into_iter().map(|it| quote::pgsql_string(it.as_ref()));
+    let quoted = texts
+        .into_iter()
+        .map(|text| quote::pgsql_string(text.as_ref()));
     format!("ARRAY[{}]::text[]", Vec::from_iter(quoted).join(", "))
 }

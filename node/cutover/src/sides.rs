@@ -132,7 +132,9 @@ impl<'a> Sides<'a> {
         }
         side.enter(names).await?;
         let sql = format!("SELECT {STARTED}");
-        let rows = side.in_each(async |_, it| it.row(&sql).await).await?;
+        let rows = side
+            .in_each(async |_, connection| connection.row(&sql).await)
+            .await?;
         if rows.values().any(|row| row.text("started") != *started) {
             return Err(ExecutorError::Restarted);
         }
@@ -264,8 +266,12 @@ impl<'a> Sides<'a> {
     ) -> Result<(), ExecutorError> {
         let mut due = replication::subscriptions(session.side.main()).await?;
         // A subscription without a slot is one that the operator is about to drop.
-        due.retain(|it| names.contains(&it.database) && !it.is_enabled && !it.slot.is_empty());
-        let due = Vec::from_iter(due.into_iter().map(|it| it.database));
+        due.retain(|subscription| {
+            names.contains(&subscription.database)
+                && !subscription.is_enabled
+                && !subscription.slot.is_empty()
+        });
+        let due = Vec::from_iter(due.into_iter().map(|subscription| subscription.database));
         self.enter(session, &due).await?;
         replication::subscribe(&mut session.side).await
     }
@@ -307,9 +313,12 @@ impl Session {
     /// Changes only the limits that differ, because the lock or the missing grant that has kept a
     /// database from closing would stop the undo too.
     async fn open(&mut self, record: &Cutover) -> Result<(), ExecutorError> {
-        let logged = record.databases.iter().map(|(name, it)| (name, it.limit));
+        let logged = record
+            .databases
+            .iter()
+            .map(|(name, database)| (name, database.limit));
         let present = &self.limits;
-        let due = logged.filter(|(name, limit)| present.get(*name).is_some_and(|it| it != limit));
+        let due = logged.filter(|(name, limit)| present.get(*name).is_some_and(|now| now != limit));
         fence::set_limits(self.side.main(), due).await
     }
 }

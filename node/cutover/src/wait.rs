@@ -7,8 +7,9 @@ use quorumsql_replication::ExecutorError;
 /// The time for the answer to a wait's last poll, before the server counts as silent.
 pub(crate) const LAST_ANSWER: Duration = Duration::from_millis(500);
 
-/// The shortest and the longest pause between two polls. The pause grows with the time waited.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+/// The bounds of the pause between two polls, which grows with the time waited.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) struct Wait {
     began: Instant,
@@ -25,10 +26,12 @@ impl Wait {
     pub(crate) async fn pause(&self, obstacle: &str) -> Result<(), ExecutorError> {
         let waited = self.began.elapsed();
         if waited >= self.limit {
-            let text = format!("after {} ms, {obstacle}", self.limit.as_millis());
-            return Err(ExecutorError::Precondition(text));
+            return Err(ExecutorError::WaitExpired {
+                limit: self.limit,
+                obstacle: obstacle.into(),
+            });
         }
-        tokio::time::sleep((waited / 5).clamp(PAUSES.0, PAUSES.1)).await;
+        tokio::time::sleep((waited / 5).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
         Ok(())
     }
 }

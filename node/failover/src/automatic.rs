@@ -29,6 +29,14 @@ struct Steps {
     alerts: Vec<Alert>,
 }
 
+/// The event that the next step waits for.
+enum Next {
+    /// A report, a commit or the end of the observation interval.
+    Change,
+    /// Also the end of the leases for the writer that this view has closed.
+    Fence(Box<DomainView>),
+}
+
 /// Runs until the leader's lock of the domain is no longer `held`.
 pub(super) async fn run(holder: Arc<Holder>, id: DomainId, held: Arc<HeldDomain>, timers: Timers) {
     let mut steps = Steps {
@@ -36,34 +44,31 @@ pub(super) async fn run(holder: Arc<Holder>, id: DomainId, held: Arc<HeldDomain>
         ..Steps::default()
     };
     while holder
-        .domains
-        .borrow()
-        .get(&id)
-        .is_some_and(|current| Arc::ptr_eq(current, &held))
+        .held(id)
+        .is_some_and(|current| Arc::ptr_eq(&current, &held))
     {
         // The panic hook logs a panic, which must not end the decisions about this domain.
         match AssertUnwindSafe(steps.step(&holder, id))
             .catch_unwind()
             .await
         {
-            Ok(Ok(None)) => held.wake.notified().await,
-            Ok(Ok(Some(view))) => tokio::select! {
+            Ok(Ok(Next::Change)) => held.wake.notified().await,
+            Ok(Ok(Next::Fence(view))) => tokio::select! {
                 () = held.wake.notified() => {}
                 () = holder.fence_passed(&view) => {}
             },
-            Ok(Err(_)) | Err(_) => tokio::time::sleep(BACK_OFF).await,
+            Ok(Err(error)) => {
+                tracing::debug!(domain = %id, %error, "no automatic decision");
+                tokio::time::sleep(BACK_OFF).await;
+            }
+            Err(_) => tokio::time::sleep(BACK_OFF).await,
         }
     }
 }
 
 impl Steps {
-    /// Commits at most one entry; a commit wakes the task again. Returns the view if an opening
-    /// must wait for route leases.
-    async fn step(
-        &mut self,
-        holder: &Holder,
-        id: DomainId,
-    ) -> Result<Option<DomainView>, CommitError> {
+    /// Commits at most one entry; a commit wakes the task again.
+    async fn step(&mut self, holder: &Holder, id: DomainId) -> Result<Next, CommitError> {
         let mut turn = holder.turn(id).await?;
         let view = turn.view();
         let now = view.survey.at;
@@ -84,22 +89,26 @@ impl Steps {
             if ends_window {
                 self.timers.forget_window();
             }
-            return Ok(None);
+            return Ok(Next::Change);
         }
         if let Some(change) = crate::rebuild::next(view) {
-            return turn.commit(change, &Author::Holder).await.map(|_| None);
+            return turn
+                .commit(change, &Author::Holder)
+                .await
+                .map(|_| Next::Change);
         }
         let Some(decision) = view.plan.decision.clone() else {
             let Some(position) = view.plan.last_position.clone() else {
-                return Ok(None);
+                return Ok(Next::Change);
             };
             return turn
                 .commit(DomainChange::LastPosition(position), &Author::Holder)
                 .await
-                .map(|_| None);
+                .map(|_| Next::Change);
         };
         if turn.must_wait(&decision) {
-            return Ok(Some(turn.view().clone()));
+            tracing::debug!(domain = %id, "the opening waits: a node may still have a lease for the old writer");
+            return Ok(Next::Fence(Box::new(turn.view().clone())));
         }
         // Lifting a latch is never delayed, because a former writer that has rejoined may be
         // promoted at any moment.
@@ -110,12 +119,15 @@ impl Steps {
                 .placed_at
                 .is_some_and(|placed| now < placed + PLACEMENT_INTERVAL)
             {
-                return Ok(None);
+                tracing::debug!(domain = %id, "the placement waits: the last one was too recent");
+                return Ok(Next::Change);
             }
             self.placed_at = Some(now);
         }
         let change = DomainChange::Roles(decision, Box::new(turn.view().plan.clone()));
-        turn.commit(change, &Author::Holder).await.map(|_| None)
+        turn.commit(change, &Author::Holder)
+            .await
+            .map(|_| Next::Change)
     }
 
     /// Logs one line when an alert begins, and one when it ends.

@@ -60,14 +60,20 @@ impl Holder {
                 .map(|kind| (id.to_string(), kind.to_string()));
             guidance.holds.extend(hold);
             let memory = &evaluation.memory;
-            let judged = memory.admissions.iter().filter(|one| one.node == node);
-            guidance.admissions.extend(judged.map(|one| {
-                let server = ReportedServer::from(&(id.protocol, one.server.clone()));
-                (server, one.machine.clone(), one.admitted)
+            let judged = memory
+                .admissions
+                .iter()
+                .filter(|admission| admission.node == node);
+            guidance.admissions.extend(judged.map(|admission| {
+                let server = ReportedServer::from(&(id.protocol, admission.server.clone()));
+                (server, admission.machine.clone(), admission.admitted)
             }));
             // No evaluation includes a learner's observations, so a learner is answered from its
             // report.
-            for (server, seen) in withheld.iter().filter(|one| one.0.0 == id.protocol) {
+            for (server, seen) in withheld
+                .iter()
+                .filter(|((protocol, _), _)| *protocol == id.protocol)
+            {
                 let admitted = seen.machine.clone();
                 let admitted = admitted.filter(|machine| memory.admits(&server.1, machine));
                 (guidance.admissions)

@@ -228,12 +228,15 @@ impl Holder {
         };
         let probed = at_least(News::Probed).collect();
         let changed = at_least(News::Changed).collect();
-        let withheld = report.observations.iter().filter(|one| one.2.withheld);
+        let withheld = report
+            .observations
+            .iter()
+            .filter(|(.., seen)| seen.withheld);
         let withheld: Vec<_> = withheld
             .map(|(server, _, seen)| (server.id(), seen.clone()))
             .collect();
         let has_override =
-            report.complete && report.observations.iter().any(|one| one.2.overridden);
+            report.complete && report.observations.iter().any(|(.., seen)| seen.overridden);
         // A node that is already fenced loses little by waiting until the other nodes have reported
         // their overrides.
         let is_early = report.fenced && !self.has_listened.load(Ordering::Relaxed);
@@ -241,17 +244,21 @@ impl Holder {
             .send_modify(|reports| reports.on_report(node, report, now));
         self.on_news(&probed, &changed, now);
 
+        let refuse = |reason: &str| {
+            tracing::debug!(node, reason, "no route lease");
+            PeerAnswer::Noted
+        };
         let Some(confirmed_ago) = self.node.consensus.confirmed_leader(self.term) else {
-            return PeerAnswer::Noted;
+            return refuse("no quorum confirms this leader");
         };
         if self.is_weighing() {
-            return PeerAnswer::Noted;
+            return refuse("a writer is about to be closed for a node's local override");
         }
         if has_override {
             return PeerAnswer::Weighed;
         }
         if is_early {
-            return PeerAnswer::Noted;
+            return refuse("the voters' first reports are missing");
         }
         let mut renewed = false;
         // The index is read under the lock of the grants. A task that has seen a close and then
@@ -265,7 +272,7 @@ impl Holder {
                 guidance: Some(self.guidance(node, &withheld)),
             }
         } else {
-            PeerAnswer::Noted
+            refuse("the node lacks the newest decision")
         }
     }
 

@@ -41,7 +41,7 @@ pub(super) fn leased_domains(effective: &Effective) -> impl Iterator<Item = &Dom
         effective
             .overrides
             .iter()
-            .any(|one| one.change.names_writer_of(domain))
+            .any(|local| local.change.names_writer_of(domain))
     };
     effective
         .committed

@@ -207,7 +207,8 @@ impl Failover {
             return Vec::new();
         };
         let effective = holder.effective();
-        let views = (effective.committed.domains.iter()).filter_map(|it| holder.view(it.id));
+        let views =
+            (effective.committed.domains.iter()).filter_map(|domain| holder.view(domain.id));
         views
             .map(|view| (view.domain.id, reply::alerts(&view)))
             .collect()

@@ -16,10 +16,13 @@ const WEIGHING_TIME: Duration = Duration::from_secs(10);
 
 /// The servers that this node's overrides name as writers.
 pub(super) fn named_writers(effective: &Effective) -> Vec<ServerId> {
-    let named = effective.overrides.iter().flat_map(|one| {
+    let named = effective.overrides.iter().flat_map(|local| {
         let domains = effective.committed.domains.iter();
         domains.filter_map(|domain| {
-            Some((domain.id.protocol, one.change.named_writer(domain)?.clone()))
+            Some((
+                domain.id.protocol,
+                local.change.named_writer(domain)?.clone(),
+            ))
         })
     });
     named.collect()
@@ -27,12 +30,12 @@ pub(super) fn named_writers(effective: &Effective) -> Vec<ServerId> {
 
 impl Failover {
     /// Whether an override has to stay although the quorum has been back for `back_for`.
-    pub fn needs_override(&self, one: &LocalOverride, back_for: Duration) -> bool {
+    pub fn needs_override(&self, local: &LocalOverride, back_for: Duration) -> bool {
         let node = &self.exchange.node;
         let effective = node.runtime.effective();
         let needs = |domain: &Domain| {
             let state = effective.states.of(domain);
-            let named = one.change.named_writer(domain)?;
+            let named = local.change.named_writer(domain)?;
             let is_pair = domain.kind.group().is_none() && !domain.has_independent_writers();
             if !is_pair || !domain.policy.active || state.writers().all(|writer| writer == named) {
                 return None;
@@ -42,7 +45,7 @@ impl Failover {
                 .observation(&(domain.id.protocol, named.clone()));
             let is_writable = seen.and_then(|seen| seen.facts?.read_only()) == Some(false);
             // A frozen domain cannot close its writer.
-            let is_pending = back_for < WEIGHING_TIME && !node.weighed.lock().contains(one);
+            let is_pending = back_for < WEIGHING_TIME && !node.weighed.lock().contains(local);
             Some(is_pending || state.frozen && is_writable)
         };
         effective
@@ -60,7 +63,7 @@ impl Holder {
         let named = self.reports.borrow().overridden();
         let closes = |domain: &Domain| {
             let decision = self.view(domain.id).and_then(|view| view.plan.decision);
-            decision.is_some_and(|one| matches!(one.action, Action::Close | Action::Move))
+            decision.is_some_and(|decision| matches!(decision.action, Action::Close | Action::Move))
         };
         !named.is_empty()
             && (self.effective().committed.domains.iter())

@@ -93,7 +93,7 @@ pub(crate) fn entry(
     (order, clause): Change,
 ) -> DomainChange {
     let mut orders = view.state.rebuilds.clone();
-    let stage = order.as_ref().map(|it| it.stage);
+    let stage = order.as_ref().map(|order| order.stage);
     orders.remove(server);
     orders.extend(order.map(|order| (server.clone(), order)));
     DomainChange::Rebuilds {

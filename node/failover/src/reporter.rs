@@ -261,7 +261,10 @@ impl Reporter {
             pause
         };
         self.set_fences();
-        let lease = self.fences.as_ref().and_then(|it| it.shortest_lease);
+        let lease = self
+            .fences
+            .as_ref()
+            .and_then(|fences| fences.shortest_lease);
         (lease.map(|lease| lease / RENEWALS).into_iter())
             .chain(is_draining.then_some(DRAIN_REPORTS))
             .fold(pause, Duration::min)

@@ -50,7 +50,10 @@ struct Observer {
 
 impl Reports {
     pub(super) fn on_report(&mut self, node: u64, report: Report, now: Instant) {
-        let overridden = report.observations.iter().filter(|one| one.2.overridden);
+        let overridden = report
+            .observations
+            .iter()
+            .filter(|(.., seen)| seen.overridden);
         let overridden = overridden.map(|(server, ..)| server.id()).collect();
         let observations = report
             .observations
@@ -149,7 +152,10 @@ impl Reports {
     pub(super) fn blocker(&self, domain: DomainId, index: u64) -> Option<String> {
         let name = domain.to_string();
         let answer = |node: &u64| {
-            let drains = self.drains.get(node).filter(|it| it.in_force >= index)?;
+            let drains = self
+                .drains
+                .get(node)
+                .filter(|drains| drains.in_force >= index)?;
             let (_, blocker) = drains.blockers.iter().find(|(of, _)| *of == name)?;
             Some(blocker.clone())
         };

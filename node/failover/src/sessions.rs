@@ -72,7 +72,10 @@ impl LocalNode {
             return NodeSessions::default();
         };
         let (named, count) = self.dataplane.ended_by_cutover(pair, MAX_NAMED).await;
-        let mut ending: Vec<_> = named.into_iter().map(|one| self.clause(one)).collect();
+        let mut ending: Vec<_> = named
+            .into_iter()
+            .map(|session| self.clause(session))
+            .collect();
         if count > MAX_NAMED {
             let more = count - MAX_NAMED;
             ending.push(format!("node {} has {more} more pinned sessions", self.id));
@@ -103,7 +106,10 @@ impl LocalNode {
         };
         let limit = domain.policy.drain.max(SHORTEST_LONG_STATEMENT);
         let named = self.dataplane.long_statements(pair, limit, MAX_NAMED).await;
-        named.into_iter().map(|one| self.clause(one)).collect()
+        named
+            .into_iter()
+            .map(|session| self.clause(session))
+            .collect()
     }
 
     /// Why the drain of `cutover` must wait for this node; `None` if the node is drained.

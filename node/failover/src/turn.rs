@@ -96,7 +96,9 @@ impl Holder {
         held: &HeldDomain,
         progress: &mut ProposalProgress,
     ) -> Result<DomainView, CommitError> {
-        progress.unsure = progress.unsure && !self.node.catch_up().await;
+        if progress.unsure && self.node.catch_up().await {
+            progress.unsure = false;
+        }
         if progress.unsure || self.node.consensus.confirmed_leader(self.term).is_none() {
             return Err(CommitError::NotHolder);
         }
@@ -230,6 +232,11 @@ impl DecisionTurn<'_> {
         author: &Author,
         request: Option<&str>,
     ) -> Result<CommittedDecision, CommitError> {
+        // The state machine compares the entry's token, which comes from the view, with the lock.
+        debug_assert_eq!(
+            self.view.record.lock.map(|lock| lock.token),
+            Some(self.held.token)
+        );
         let node = &self.holder.node;
         let domain = self.view.domain.id;
         let number = node.proposals.fetch_add(1, Ordering::Relaxed);

@@ -46,12 +46,17 @@ impl DomainView {
     /// Adds the follower and its alerts. During a cutover the record names the follower, and
     /// `watched` may be out of date.
     pub(crate) fn with_follower(mut self, watched: Option<Follower>) -> Self {
-        self.follower = match self.state.cutover.as_ref().map(|it| &it.sides().1.server) {
+        self.follower = match self
+            .state
+            .cutover
+            .as_ref()
+            .map(|record| &record.sides().1.server)
+        {
             Some(server) => Some(Follower {
                 server: server.clone(),
                 lag_bytes: watched
-                    .filter(|it| it.server == *server)
-                    .and_then(|it| it.lag_bytes),
+                    .filter(|follower| follower.server == *server)
+                    .and_then(|follower| follower.lag_bytes),
                 fault: None,
             }),
             None => watched,
@@ -60,7 +65,7 @@ impl DomainView {
             let sightings = self.sightings();
             if sightings
                 .get(&follower.server)
-                .is_some_and(|it| it.is_foreign)
+                .is_some_and(|sighting| sighting.is_foreign)
             {
                 follower.amend(&self.state, &sightings, &mut self.alerts);
                 self.follower = Some(follower);
@@ -109,12 +114,12 @@ impl DomainView {
             ..self.plan.clone()
         };
         if let Some(entry) = cutover::intercept(&self.state, &sightings, request) {
-            return Ok(entry?.map_or_else(unchanged, |it| it.plan(&self.state, &self.plan)));
+            return Ok(entry?.map_or_else(unchanged, |entry| entry.plan(&self.state, &self.plan)));
         }
         let situation = self.situation(&sightings);
         if promotion::takes(&situation, request) {
             let entry = promotion::request(&situation, request)?;
-            return Ok(entry.map_or_else(unchanged, |it| it.plan(&self.state, &self.plan)));
+            return Ok(entry.map_or_else(unchanged, |entry| entry.plan(&self.state, &self.plan)));
         }
         decide::request(
             &self.domain,

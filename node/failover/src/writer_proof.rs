@@ -65,7 +65,8 @@ impl LocalNode {
         let mut proofs = Vec::new();
         let mut overdue = Vec::new();
         let mut pause = Duration::MAX;
-        for domain in lease::leased_domains(effective).filter(|it| self.needs_proof(effective, it))
+        for domain in
+            lease::leased_domains(effective).filter(|domain| self.needs_proof(effective, domain))
         {
             let lease = domain.policy.route_lease;
             let mut until = renewal.map(|renewal| renewal.end(lease));
@@ -106,7 +107,10 @@ impl LocalNode {
         let testimony = writer.and_then(|writer| self.testimony(domain, writer));
         !is_only_voter
             && effective.states.has_failover
-            && may_be_replaced(domain, testimony.as_ref().map(|(it, _)| &it.facts))
+            && may_be_replaced(
+                domain,
+                testimony.as_ref().map(|(testimony, _)| &testimony.facts),
+            )
     }
 
     fn testimony(&self, domain: &Domain, server: &ServerAddress) -> Option<(Testimony, BootTime)> {

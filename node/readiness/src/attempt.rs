@@ -86,8 +86,8 @@ mod tests {
                 started: None,
             };
             let request = asks.then_some(now);
-            let is_due =
-                (last.as_ref()).is_none_or(|one| one.is_due(&epoch, USER_PAUSE, request, now));
+            let is_due = (last.as_ref())
+                .is_none_or(|attempt| attempt.is_due(&epoch, USER_PAUSE, request, now));
             if is_due {
                 let failure = kind.map(|kind| LoginFailure {
                     kind,

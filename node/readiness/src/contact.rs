@@ -51,13 +51,14 @@ impl<S: Profiled> Contact<S> {
         let epoch = |profile: Option<&Profile<S::Facts>>| {
             profile
                 .or(earlier)
-                .map_or_else(Epoch::default, |one| one.epoch.clone())
+                .map_or_else(Epoch::default, |profile| profile.epoch.clone())
         };
         let now = Instant::now();
         let is_due = (self.attempt.as_ref()).is_none_or(|last| {
             last.is_due(&epoch(profile.as_ref()), SHORT_PAUSE, pass.request, now)
         });
-        let is_interrupted = had_session || self.failure().is_some_and(|one| !one.is_refusal());
+        let is_interrupted =
+            had_session || self.failure().is_some_and(|failure| !failure.is_refusal());
         if is_due || is_interrupted && profile.is_none() {
             let failure = self.log_in(pass).await.err();
             if profile.is_none() {

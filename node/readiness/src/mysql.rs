@@ -342,7 +342,7 @@ mod tests {
                 fitness: &mut fitness,
             });
             assert_eq!(
-                fitness.obstacles.pop().map(|one| one.cause),
+                fitness.obstacles.pop().map(|obstacle| obstacle.cause),
                 expected,
                 "{setting:?}"
             );

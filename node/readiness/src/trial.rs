@@ -72,7 +72,7 @@ impl Trial {
     pub(crate) fn is_due(&self, writer: &Target, replicas: &[Target], pass: &Pass<'_>) -> bool {
         let works = self.failure(&writer.server.address).is_none();
         self.is_due_on(writer, pass)
-            || works && replicas.iter().any(|one| self.is_due_on(one, pass))
+            || works && replicas.iter().any(|replica| self.is_due_on(replica, pass))
     }
 
     pub(crate) fn failure(&self, server: &ServerAddress) -> Option<&LoginFailure> {
@@ -94,13 +94,14 @@ impl Trial {
         pass: &Pass<'_>,
     ) {
         let began = Instant::now();
-        let used = databases.iter().filter(|one| one.is_used);
-        self.used = used.map(|one| one.name.clone()).collect();
+        let used = databases.iter().filter(|database| database.is_used);
+        self.used = used.map(|database| database.name.clone()).collect();
         let accepted = accepted_logins(account, databases, &writer.server, pass).await;
         self.record(writer, accepted.as_ref().err().cloned(), began);
         let Ok(accepted) = accepted else { return };
-        let due = (replicas.iter())
-            .filter(|one| self.failure(&one.server.address).is_none() || self.is_due_on(one, pass));
+        let due = (replicas.iter()).filter(|replica| {
+            self.failure(&replica.server.address).is_none() || self.is_due_on(replica, pass)
+        });
         let outcomes = due.map(async |replica| {
             for account in &accepted {
                 if let Err(failure) = pass.log_in_again(&replica.server, account).await {

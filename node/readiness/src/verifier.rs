@@ -173,7 +173,9 @@ impl<S: Profiled> Verifier<S> {
         let mut before = std::mem::take(&mut self.contacts);
         for server in answering {
             if let Ok(login) = logins(server) {
-                let kept = before.remove(server).filter(|one| one.login == login);
+                let kept = before
+                    .remove(server)
+                    .filter(|contact| contact.login == login);
                 (self.contacts).insert(server.clone(), kept.unwrap_or_else(|| Contact::new(login)));
             }
         }
@@ -206,7 +208,7 @@ impl<S: Profiled> Verifier<S> {
         let reached = self
             .contacts
             .iter()
-            .filter(|(_, one)| one.session.is_some());
+            .filter(|(_, contact)| contact.session.is_some());
         let targets = reached.filter_map(|(server, contact)| {
             let epoch = self.profiles.get(server)?.epoch.clone();
             Some(Target {
@@ -215,13 +217,15 @@ impl<S: Profiled> Verifier<S> {
             })
         });
         let (own, replicas): (Vec<_>, Vec<_>) =
-            targets.partition(|one| one.server.address == *writer);
-        let session = (self.contacts.get_mut(writer)).and_then(|one| one.session.as_mut());
+            targets.partition(|target| target.server.address == *writer);
+        let session = (self.contacts.get_mut(writer)).and_then(|contact| contact.session.as_mut());
         let Some((own, session)) = own.first().zip(session) else {
             return true;
         };
         let mut accounts: Vec<_> = self.users.accounts.iter().collect();
-        accounts.sort_by_cached_key(|one| Some(self.trials.get(*one)?.attempts.get(writer)?.at));
+        accounts.sort_by_cached_key(|account| {
+            Some(self.trials.get(*account)?.attempts.get(writer)?.at)
+        });
         let began = Instant::now();
         for account in accounts {
             let trial = self.trials.entry(account.clone()).or_default();
@@ -270,7 +274,7 @@ impl<S: Profiled> Verifier<S> {
                 .zip(writer)
                 .and_then(|(trial, writer)| trial.failure(writer));
             let attempt = trial.and_then(|trial| trial.attempts.get(server));
-            let why = match (on_writer, attempt.map(|one| &one.failure)) {
+            let why = match (on_writer, attempt.map(|attempt| &attempt.failure)) {
                 // A writer that has just died must not hide a replica's refusal.
                 (_, Some(Some(failure))) if !on_writer.is_some_and(LoginFailure::is_refusal) => {
                     add_failure(&mut fitness, id, server, user, failure);

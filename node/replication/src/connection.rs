@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{MAX_ANSWER, ProbeConnection, QueryRows};
-use quorumsql_topology::promotion::{Lack, LackKind, Purpose, Remedy};
 
 use crate::error::ExecutorError;
 
@@ -148,9 +147,9 @@ impl Row {
     /// The value, which must be a number.
     pub fn number<T: FromStr>(&self, name: &str) -> Result<T, ExecutorError> {
         let text = self.required(name)?;
-        text.parse().map_err(|_| {
-            let reason = format!("the server shows {name} as {text}, not as a number");
-            ExecutorError::Precondition(reason)
+        text.parse().map_err(|_| ExecutorError::NotANumber {
+            name: name.into(),
+            text: text.into(),
         })
     }
 
@@ -174,75 +173,6 @@ impl<N: AsRef<str>, V: Into<String>> FromIterator<(N, V)> for Row {
 
 pub(crate) async fn pause() {
     tokio::time::sleep(POLL_INTERVAL).await;
-}
-
-/// A lack that keeps the executor from relying on the server.
-pub(crate) fn blocking(problem: impl Into<String>, remedy: impl Into<Remedy>) -> Lack {
-    Lack {
-        problem: problem.into(),
-        remedy: remedy.into(),
-        kind: LackKind::Blocking,
-    }
-}
-
-/// A lack that the executor can work with.
-pub fn advisory(problem: impl Into<String>, remedy: impl Into<Remedy>) -> Lack {
-    Lack {
-        kind: LackKind::Advisory,
-        ..blocking(problem, remedy)
-    }
-}
-
-/// A setting with which the server can drop an acknowledged write.
-pub(crate) fn lossy(problem: impl Into<String>, remedy: impl Into<Remedy>) -> Lack {
-    Lack {
-        kind: LackKind::Lossy,
-        ..blocking(problem, remedy)
-    }
-}
-
-/// A property of the server that cannot be checked.
-pub(crate) fn unverified(what: &str, why: &str) -> Lack {
-    Lack {
-        kind: LackKind::Unverified,
-        ..blocking(what, why)
-    }
-}
-
-/// The lack of the optional grant with which the executor ends sessions that block a replica.
-pub(crate) fn cannot_end_sessions(grant: String) -> Lack {
-    Lack {
-        kind: LackKind::Optional(Purpose::EndSessions),
-        ..blocking(
-            "the failover user may not end other accounts' sessions",
-            Remedy::AccountSql(grant),
-        )
-    }
-}
-
-/// The lack of a server that is configured by its Unix socket.
-pub(crate) fn unreachable_socket() -> Lack {
-    blocking(
-        "its address is a Unix socket, where replicas cannot reach it",
-        "configure the server with a host and a port",
-    )
-}
-
-/// The lack of a replica whose connection has `settings` that are missing from
-/// `replication_options`; `None` if `settings` is empty.
-pub(crate) fn unlisted_settings(settings: &str) -> Option<Lack> {
-    (!settings.is_empty()).then(|| {
-        advisory(
-            format!(
-                "it replicates with {settings}, which replication_options lacks, so after a \
-                 promotion a replica can connect without that"
-            ),
-            format!(
-                "put {settings} into failover_domains.replication_options, and LOAD FAILOVER TO \
-                 RUNTIME; files must have the same path on every server. Or change the replica"
-            ),
-        )
-    })
 }
 
 /// Cuts a message off at its first quotation. Servers quote pieces of a statement, so a search for

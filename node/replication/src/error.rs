@@ -27,6 +27,25 @@ pub enum ExecutorError {
     /// The work has outlasted this limit.
     #[error("no answer within {} ms", .0.as_millis())]
     Timeout(Duration),
+    /// The server answers, but a condition has not come about.
+    #[error("after {} ms, {obstacle}", .limit.as_millis())]
+    WaitExpired {
+        /// The time that was waited.
+        limit: Duration,
+        /// The last obstacle, as a clause.
+        obstacle: String,
+    },
+    /// A value has an unexpected form.
+    #[error("the server shows {name} as {text}, not as a number")]
+    NotANumber {
+        /// The column's name.
+        name: String,
+        /// The column's value.
+        text: String,
+    },
+    /// `failover_domains.replication_options` has this mistake.
+    #[error("{0}")]
+    InvalidOptions(String),
     /// A query that always has a row has none.
     #[error("the server answered with no row")]
     NoRow,

@@ -8,8 +8,9 @@ use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 use quorumsql_topology::Domain;
 use quorumsql_topology::promotion::{Lack, LackKind};
 
-use crate::connection::{Connection, blocking};
+use crate::connection::Connection;
 use crate::error::ExecutorError;
+use crate::lack::blocking;
 use crate::mysql::Mysql;
 use crate::pgsql::{self, Pgsql};
 use crate::server::{Login, Monitor, Server as _};

@@ -105,7 +105,8 @@ impl Primary {
 
     /// The cutover's subscription in `database`.
     pub(super) fn subscription(&self, database: &str) -> Option<&Subscription> {
-        (self.catalog.subscriptions.iter()).find(|one| one.name == NAME && one.database == database)
+        (self.catalog.subscriptions.iter())
+            .find(|subscription| subscription.name == NAME && subscription.database == database)
     }
 
     /// The name of the slot on the other side that `database` subscribes to.

@@ -131,7 +131,10 @@ impl Context {
     /// The members that some node reaches, with their facts.
     pub(super) fn members(&self) -> impl Iterator<Item = (&ServerAddress, &PgsqlFacts)> {
         self.survey.servers.iter().filter_map(|(server, seen)| {
-            match seen.iter().find_map(|(_, one)| one.fresh_facts())? {
+            match seen
+                .iter()
+                .find_map(|(_, observation)| observation.fresh_facts())?
+            {
                 ServerFacts::Pgsql(facts) => Some((server, facts)),
                 _ => None,
             }

@@ -111,7 +111,7 @@ impl Pair<'_> {
                 .filter_map(|flaw| flaw.finding(source, Origin::Source { has_reverse_slot })),
         );
         let types = self.compare(include_str!("sql/types.sql")).await?;
-        for difference in types.iter().filter(|one| one.is_on_both()) {
+        for difference in types.iter().filter(|difference| difference.is_on_both()) {
             let problem = format!(
                 "{}; drivers cache OIDs, so all sessions would end",
                 difference.problem()
@@ -129,7 +129,7 @@ impl Pair<'_> {
             .compare(EXTENSIONS)
             .await?
             .iter()
-            .filter(|one| one.is_on_both())
+            .filter(|difference| difference.is_on_both())
         {
             found.push(target.advise(
                 Cause::Settings,

@@ -104,7 +104,7 @@ pub(super) fn capped_at(mut findings: Vec<Finding>, limit: usize) -> Vec<Finding
     findings.sort_by_key(|finding| (finding.cause.level(), finding.cause));
     findings.dedup();
     let mut listed = Vec::new();
-    for group in findings.chunk_by(|one, next| one.cause == next.cause) {
+    for group in findings.chunk_by(|finding, next| finding.cause == next.cause) {
         listed.extend(group.iter().take(limit).cloned());
         listed.extend(group.get(limit).map(|next| Finding {
             problem: format!(

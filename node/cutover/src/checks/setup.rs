@@ -347,7 +347,7 @@ pub(super) fn forward(source: &Primary, target: &Primary, name: &str) -> Option<
             remedy,
         ));
     };
-    if !usable.any(|one| one.name == slot) {
+    if !usable.any(|other| other.name == slot) {
         let problem =
             format!("the slot {slot}, which the target subscribes to, is missing or unusable");
         return Some(
@@ -388,7 +388,7 @@ fn reverse(source: &Primary, target: &Primary, name: &str) -> Option<Finding> {
     }
     let existing = target.slot_for(source, name);
     let is_taken =
-        existing.is_some_and(|one| one.is_active || one.database.as_deref() != Some(name));
+        existing.is_some_and(|other| other.is_active || other.database.as_deref() != Some(name));
     let mut earlier = source
         .catalog
         .databases
@@ -412,7 +412,11 @@ fn reverse(source: &Primary, target: &Primary, name: &str) -> Option<Finding> {
 fn unused_slot_name(subscriber: &Primary, publisher: &Primary, name: &str) -> String {
     let databases = || subscriber.catalog.databases.keys();
     let is_unused = |slot: &String| {
-        publisher.catalog.slots.iter().all(|one| one.name != *slot)
+        publisher
+            .catalog
+            .slots
+            .iter()
+            .all(|other| other.name != *slot)
             && databases().all(|other| subscriber.slot_name(other) != Some(slot.as_str()))
     };
     let mut unused = (1_u32..)
@@ -437,7 +441,9 @@ fn subscribe(
     let quoted = |value: &str| format!("'{}'", value.replace('\\', r"\\").replace('\'', r"\'"));
     let user = publisher
         .subscription(name)
-        .map_or(&publisher.catalog.executor, |one| &one.owner);
+        .map_or(&publisher.catalog.executor, |subscription| {
+            &subscription.owner
+        });
     let host = &publisher.address.host;
     let port = publisher.address.port;
     let connection = format!(

@@ -139,7 +139,10 @@ pub(super) fn check_count(place: Place<'_>, databases: usize) -> Result<(), Find
 
 /// Refuses a target that cannot be a follower, unless the rules have done so in `found`.
 fn no_follower(place: Place<'_>, found: &[Finding]) -> Result<(), Finding> {
-    if found.iter().any(|one| one.cause.level() == Level::Refuse) {
+    if found
+        .iter()
+        .any(|finding| finding.cause.level() == Level::Refuse)
+    {
         return Ok(());
     }
     let problem = "it is not a primary with another system identifier than the current primary's";
@@ -199,7 +202,8 @@ impl Survey<'_> {
     /// The databases of both sides that have data or the subscription on either.
     async fn choose_databases(&mut self) -> Result<Vec<String>, Finding> {
         let place = Place::of(&self.context.target);
-        let both = [&self.source, &self.target].map(|one| one.primary.catalog.databases.keys());
+        let both =
+            [&self.source, &self.target].map(|cluster| cluster.primary.catalog.databases.keys());
         let names = BTreeSet::from_iter(both.into_iter().flatten().cloned());
         check_count(place, names.len())?;
         let mut moved = Vec::new();
@@ -225,8 +229,11 @@ impl Survey<'_> {
         let source = &self.source.primary;
         let target = &self.target.primary;
         let place = source.place().within(name);
-        self.found
-            .extend(contents[0].iter().flat_map(|one| one.losses(place)));
+        self.found.extend(
+            contents[0]
+                .iter()
+                .flat_map(|contents| contents.losses(place)),
+        );
         if self.context.keeps_open(&self.source.side, name) {
             for (primary, contents) in [source, target].into_iter().zip(contents) {
                 let place = primary.place().within(name);
@@ -235,7 +242,10 @@ impl Survey<'_> {
             }
             return false;
         }
-        let is_needed = contents.iter().flatten().any(|one| one.has_data(name))
+        let is_needed = contents
+            .iter()
+            .flatten()
+            .any(|contents| contents.has_data(name))
             || source
                 .subscription(name)
                 .or(target.subscription(name))
@@ -382,7 +392,9 @@ impl Survey<'_> {
         let old = Settings::of_pgsql(source, Scope::Tuning).await?;
         let new = Settings::of_pgsql(target, Scope::Tuning).await?;
         let differences = new.differences(&old);
-        let of_servers = differences.iter().map(|one| format!("its setting {one}"));
+        let of_servers = differences
+            .iter()
+            .map(|difference| format!("its setting {difference}"));
         let unread = (!old.is_complete() || !new.is_complete())
             .then(|| "the servers' settings were not compared".to_owned());
         let of_databases =
@@ -467,7 +479,7 @@ impl Survey<'_> {
     /// The notes come first, so that no cap hides that data was not compared.
     async fn data(&mut self, depth: Depth, moved: &[String]) {
         let place = Place::of(&self.context.target);
-        let lags = self.found.iter().any(|one| one.cause == Cause::Lag);
+        let lags = self.found.iter().any(|finding| finding.cause == Cause::Lag);
         let remedy = if depth == Depth::Catalogs {
             let server = quote::string(&place.server.to_string());
             format!(

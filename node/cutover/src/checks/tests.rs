@@ -120,7 +120,8 @@ fn each_fault_of_the_setup_has_one_finding() {
     ];
     for (change, remedy) in cases {
         let found = findings(change);
-        let is_expected = |one: &Finding| one.cause == Cause::Setup && one.remedy.contains(remedy);
+        let is_expected =
+            |finding: &Finding| finding.cause == Cause::Setup && finding.remedy.contains(remedy);
         assert!(
             matches!(&found[..], [one] if is_expected(one)),
             "{remedy}: {found:?}"
@@ -135,7 +136,11 @@ fn the_slot_of_a_copy_that_has_yet_to_subscribe_is_no_leftover() {
         new.subscriptions.clear();
         old.slots.push(slot("audit", "postgres"));
     });
-    let left = Vec::from_iter(found.iter().filter(|one| one.cause == Cause::Consumers));
+    let left = Vec::from_iter(
+        found
+            .iter()
+            .filter(|finding| finding.cause == Cause::Consumers),
+    );
     assert!(
         matches!(left[..], [one] if one.problem.contains("audit")),
         "{left:?}"

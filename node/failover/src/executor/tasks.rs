@@ -77,7 +77,12 @@ impl Executors {
     ) -> Option<Task> {
         if self.thread.is_none() {
             let thread = holder.node.dataplane.start_executor();
-            self.thread = thread.inspect_err(|error| tracing::error!(%error, domain = %id, "the executor's thread did not start")).ok();
+            match thread {
+                Ok(thread) => self.thread = Some(thread),
+                Err(error) => {
+                    tracing::error!(%error, domain = %id, "the executor's thread did not start")
+                }
+            }
         }
         let (stop, stopped) = oneshot::channel();
         let holder = Arc::clone(holder);

@@ -125,6 +125,7 @@ impl Watcher<'_> {
         if let Some(next) = self.watch.next(view.state.writers().next(), now)
             && !must_go_on
         {
+            tracing::debug!(domain = %self.id, before = ?status.management, ?next, "the other clusters' claims have changed");
             self.change(&status, next).await;
         }
     }

@@ -88,7 +88,8 @@ impl OperatorCommand {
                 "takes a duration of 1 to {MAX_DURATION_S} seconds"
             )));
         }
-        let effect = take_effect(verb, &mut arguments).map_err(|what| invalid(&what))?;
+        let effect =
+            take_effect(verb, &mut arguments).map_err(|mistake| invalid(&mistake.to_string()))?;
         check_rest(verb, &arguments).map_err(invalid)?;
         let ChangeRequest {
             protocol,
@@ -115,10 +116,28 @@ impl OperatorCommand {
     }
 }
 
+/// A mistake in a command's arguments, as a clause that follows the verb.
+#[derive(Debug, thiserror::Error)]
+enum ArgumentError {
+    #[error("needs a server as 'host:port'")]
+    NoServer,
+    #[error("needs a duration")]
+    NoDuration,
+    #[error("cannot accept that: {0}")]
+    UnknownLeftover(String),
+    #[error("cannot accept `{0}`, only {known}", known = acceptable())]
+    Unacceptable(Cause),
+    #[error("knows no cause `{0}`; it can accept {known}", known = acceptable())]
+    UnknownCause(String),
+}
+
+fn acceptable() -> String {
+    Cause::ACCEPTABLE.map(Cause::as_str).join(", ")
+}
+
 /// Takes the verb's own arguments out of `arguments`.
-fn take_effect(verb: Verb, arguments: &mut ChangeRequest) -> Result<Effect, String> {
-    let mut server =
-        || address(&take(&mut arguments.server)).ok_or("needs a server as 'host:port'");
+fn take_effect(verb: Verb, arguments: &mut ChangeRequest) -> Result<Effect, ArgumentError> {
+    let mut server = || address(&take(&mut arguments.server)).ok_or(ArgumentError::NoServer);
     Ok(Effect::Decision(match verb {
         Verb::Switchover => Action::Switchover {
             server: server()?,
@@ -148,7 +167,10 @@ fn take_effect(verb: Verb, arguments: &mut ChangeRequest) -> Result<Effect, Stri
         Verb::Release => Action::Release { server: server()? },
         Verb::Downtime => Action::Downtime {
             server: server()?,
-            duration_s: arguments.duration_s.take().ok_or("needs a duration")?,
+            duration_s: arguments
+                .duration_s
+                .take()
+                .ok_or(ArgumentError::NoDuration)?,
         },
         Verb::EndDowntime => Action::EndDowntime { server: server()? },
         Verb::AcceptIdentity => Action::AcceptIdentity,
@@ -157,20 +179,20 @@ fn take_effect(verb: Verb, arguments: &mut ChangeRequest) -> Result<Effect, Stri
 }
 
 /// Parses the words after a switchover's `ACCEPT`.
-fn leftovers(words: &[String]) -> Result<BTreeSet<Leftover>, String> {
+fn leftovers(words: &[String]) -> Result<BTreeSet<Leftover>, ArgumentError> {
     let words = words.iter().map(|word| word.trim());
     let parsed = words.filter(|word| !word.is_empty()).map(str::parse);
-    let parsed: Result<_, String> = parsed.collect();
-    parsed.map_err(|why| format!("cannot accept that: {why}"))
+    parsed
+        .map(|word| word.map_err(ArgumentError::UnknownLeftover))
+        .collect()
 }
 
 /// Parses the causes after a cutover's `ACCEPT`.
-fn accepted(words: &[String]) -> Result<BTreeSet<Cause>, String> {
-    let known = Cause::ACCEPTABLE.map(Cause::as_str).join(", ");
+fn accepted(words: &[String]) -> Result<BTreeSet<Cause>, ArgumentError> {
     let parse = |word: &str| match word.parse::<Cause>() {
         Ok(cause) if cause.level() == Level::Accept => Ok(cause),
-        Ok(cause) => Err(format!("cannot accept `{cause}`, only {known}")),
-        Err(_) => Err(format!("knows no cause `{word}`; it can accept {known}")),
+        Ok(cause) => Err(ArgumentError::Unacceptable(cause)),
+        Err(_) => Err(ArgumentError::UnknownCause(word.into())),
     };
     let words = words.iter().map(|word| word.trim());
     words.filter(|word| !word.is_empty()).map(parse).collect()

@@ -26,7 +26,9 @@ impl Operator {
                 let status = self.status(selector).await?.pop().unwrap_or_default();
                 let effective = self.current().await?;
                 let domains = selector.select(&effective.committed.domains)?;
-                let acts = |it: &&Domain| it.is_managed() && it.policy.active && !status.frozen;
+                let acts = |domain: &&Domain| {
+                    domain.is_managed() && domain.policy.active && !status.frozen
+                };
                 let Some(domain) = domains.into_iter().find(acts) else {
                     return Ok(Vec::new());
                 };
@@ -48,7 +50,10 @@ impl Operator {
                 {
                     return Ok(failures);
                 } else if is_late {
-                    let causes = status.alerts.iter().map(|it| format!("; {}", it.message));
+                    let causes = status
+                        .alerts
+                        .iter()
+                        .map(|alert| format!("; {}", alert.message));
                     let causes: String = causes.collect();
                     return Err(CommandError::Unknown(format!(
                         "{id} is not protected yet{causes}"
@@ -94,8 +99,11 @@ fn is_settled(domain: &Domain, state: &DomainState, status: &DomainStatus) -> bo
         member.disabled
             || member.rule == PromotionRule::MustNot
             || state.downtimes.contains(server)
-            || state.roles.get(server).is_some_and(|it| {
-                matches!(it.role, Role::Writer | Role::Offline | Role::Quarantined)
+            || state.roles.get(server).is_some_and(|assignment| {
+                matches!(
+                    assignment.role,
+                    Role::Writer | Role::Offline | Role::Quarantined
+                )
             })
             || status.ackers.contains(&name)
             || state

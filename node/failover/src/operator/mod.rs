@@ -156,7 +156,7 @@ impl Operator {
                     Err(error) => {
                         return Err(error.with_note(&format!(
                             "already done in {}",
-                            listed(domains[..done].iter().map(|one| one.id))
+                            listed(domains[..done].iter().map(|domain| domain.id))
                         )));
                     }
                 }

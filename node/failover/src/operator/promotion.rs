@@ -58,9 +58,10 @@ impl Operator {
             );
             let mut lacks = lacks.map_err(|error| CommandError::Unavailable(error.to_string()))?;
             lacks.retain(|lack| !following.servers.contains(&lack.server));
-            let is_lack = |one: &ServerProblem| {
-                (lacks.iter())
-                    .any(|lack| (&lack.server, &lack.problem) == (&one.server, &one.problem))
+            let is_lack = |problem: &ServerProblem| {
+                (lacks.iter()).any(|lack| {
+                    (&lack.server, &lack.problem) == (&problem.server, &problem.problem)
+                })
             };
             problems.retain(|problem| !is_lack(problem));
             Ok([problems, lacks].concat())
@@ -176,8 +177,12 @@ pub(super) fn final_plan(first: Decision, last: Decision) -> Plan {
     plan.summary += &warnings(&first);
     let before = committed_plan(first).servers;
     for server in &mut plan.servers {
-        let earlier = before.iter().find(|one| one.server == server.server);
-        server.role = earlier.map(|one| one.role.clone()).unwrap_or_default();
+        let earlier = before
+            .iter()
+            .find(|earlier| earlier.server == server.server);
+        server.role = earlier
+            .map(|earlier| earlier.role.clone())
+            .unwrap_or_default();
     }
     plan
 }

@@ -47,7 +47,13 @@ impl Operator {
                     id: report.id,
                     event,
                     progress: progress
-                        .map(|it| if it.is_control() { ' ' } else { it })
+                        .map(|character| {
+                            if character.is_control() {
+                                ' '
+                            } else {
+                                character
+                            }
+                        })
                         .collect(),
                     has_stopped: report.has_stopped,
                     has_written: report.has_written,
@@ -137,7 +143,7 @@ impl Operator {
                 && other
                     .members
                     .iter()
-                    .any(|it| it.address.to_string() == *server)
+                    .any(|member| member.address.to_string() == *server)
         });
         let (reason, text) = if self.consensus.schema().version < REBUILD_LEVEL {
             ("not_upgraded", needs_upgrade("FAILOVER REBUILD"))

@@ -230,7 +230,7 @@ fn prepare(
             if view
                 .alerts
                 .iter()
-                .all(|it| it.kind != decide::AlertKind::Ineffective) =>
+                .all(|alert| alert.kind != decide::AlertKind::Ineffective) =>
         {
             nothing("the domain is not blocked")
         }

@@ -169,7 +169,8 @@ fn refusal(findings: &[Finding], accept: &BTreeSet<Cause>) -> Option<CommandErro
         .filter(|cause| cause.level() != Level::Note && !accept.contains(cause))
         .collect();
     let reason = causes.first()?.to_string();
-    let names = |causes: &BTreeSet<Cause>| Vec::from_iter(causes.iter().map(|it| it.as_str()));
+    let names =
+        |causes: &BTreeSet<Cause>| Vec::from_iter(causes.iter().map(|cause| cause.as_str()));
     let mut text = format!("the cutover is refused for {}", names(&causes).join(", "));
     let acceptable = &causes & &BTreeSet::from(Cause::ACCEPTABLE);
     if !acceptable.is_empty() {

@@ -166,7 +166,7 @@ pub(super) fn verdicts(view: &DomainView, cluster: &ClusterStatus) -> Vec<Server
 /// The answer to EVALUATE.
 pub(super) fn evaluation(view: &DomainView) -> Plan {
     let rehearsal = current_rehearsal(view);
-    let problems = rehearsal.iter().flat_map(|one| &one.problems);
+    let problems = rehearsal.iter().flat_map(|rehearsal| &rehearsal.problems);
     let row = |problem: &Problem| ServerProblem {
         server: (problem.server.as_ref().map(ToString::to_string)).unwrap_or_default(),
         problem: problem.problem.clone(),
@@ -175,7 +175,7 @@ pub(super) fn evaluation(view: &DomainView) -> Plan {
         cause: problem.cause.to_string(),
     };
     // `FAILOVER PREPARE` reads the other reminders from the servers. None has an effect on the result.
-    let reminders = (rehearsal.iter().flat_map(|one| &one.reminders))
+    let reminders = (rehearsal.iter().flat_map(|rehearsal| &rehearsal.reminders))
         .filter(|reminder| reminder.cause != Cause::Requirement)
         .map(|reminder| ServerProblem {
             effect: String::new(),
@@ -186,12 +186,12 @@ pub(super) fn evaluation(view: &DomainView) -> Plan {
         follower: (view.follower.as_ref())
             .map_or_else(String::new, |follower| follower.server.to_string()),
         follower_lag_bytes: follower_lag_bytes(view),
-        rehearsal: rehearsal.map_or("", |one| one.result()).into(),
+        rehearsal: rehearsal.map_or("", |rehearsal| rehearsal.result()).into(),
         rehearsal_problems: problems.map(row).chain(reminders).collect(),
-        zone_loss: (rehearsal.and_then(|one| one.zone_loss))
-            .map_or_else(String::new, |one| one.to_string()),
+        zone_loss: (rehearsal.and_then(|rehearsal| rehearsal.zone_loss))
+            .map_or_else(String::new, |loss| loss.to_string()),
         unverified: rehearsal
-            .map(|one| one.unverified.clone())
+            .map(|rehearsal| rehearsal.unverified.clone())
             .unwrap_or_default(),
         ..dry_run(view, &view.plan)
     }
@@ -201,7 +201,11 @@ pub(super) fn evaluation(view: &DomainView) -> Plan {
 /// summary.
 pub(super) fn left_behind(view: &DomainView) -> String {
     let mut text = String::new();
-    for problem in view.rehearsal.iter().flat_map(|one| one.left_behind()) {
+    for problem in view
+        .rehearsal
+        .iter()
+        .flat_map(|rehearsal| rehearsal.left_behind())
+    {
         let sentence = format!(". Warning: {problem}");
         if text.len() + sentence.len() > MAX_LEFT_BEHIND {
             return text + ". Further warnings are left out; FAILOVER PREPARE lists all";

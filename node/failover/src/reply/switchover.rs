@@ -44,9 +44,12 @@ pub(super) async fn check_leftovers(
         Leftover::Events => {
             scheduled_events(&holder.node.dataplane, &holder.effective(), id, writer).await
         }
-        Leftover::Unlogged => (view.rehearsal.iter().flat_map(|it| &it.reminders))
-            .find(|problem| problem.cause == Cause::Unlogged)
-            .map(ToString::to_string),
+        Leftover::Unlogged => (view
+            .rehearsal
+            .iter()
+            .flat_map(|rehearsal| &rehearsal.reminders))
+        .find(|problem| problem.cause == Cause::Unlogged)
+        .map(ToString::to_string),
     };
     // The clause comes first, because MySQL's clients cut a message at 512 bytes.
     problem.map_or(Ok(()), |problem| {

@@ -128,7 +128,8 @@ impl Survey {
         let is_complete = join_all(tours).await.into_iter().all(|is_done| is_done);
         // The visits to the writer may have shown what to try on the standbys.
         let is_commanded = (pass.request).is_some_and(|at| at.elapsed() < COMMAND_PATIENCE);
-        let has_more = || (self.plans(&logins, state, pass).values()).any(|it| !it.due.is_empty());
+        let has_more =
+            || (self.plans(&logins, state, pass).values()).any(|plan| !plan.due.is_empty());
         is_complete && !(is_commanded && has_more())
     }
 
@@ -259,8 +260,11 @@ impl Server {
                 .any(|server| server.depends_on_host(name));
             let is_wanted = differs || is_used || explores && !database.is_limited;
             let is_outdated = |visit: &Visit| {
-                let mut models = references.iter().filter_map(|one| one.visits.get(name));
-                is_old(visit) || models.any(|it| it.at > visit.at && !visit.has_tried_all_of(it))
+                let mut models = references
+                    .iter()
+                    .filter_map(|server| server.visits.get(name));
+                is_old(visit)
+                    || models.any(|model| model.at > visit.at && !visit.has_tried_all_of(model))
             };
             if is_wanted && self.visits.get(name).is_none_or(is_outdated) {
                 due.push(name.clone());

@@ -28,11 +28,11 @@ pub(super) fn judge_standby(
         let on_writer = writer.and_then(|writer| writer.visits.get(database));
         let visit = server.visits.get(database);
         if let Some(visit) = visit {
-            let unmet = (visit.contents.needs).unmet(on_writer.map(|one| &one.contents.needs));
+            let unmet = (visit.contents.needs).unmet(on_writer.map(|model| &model.contents.needs));
             problems.extend(
                 unmet
                     .iter()
-                    .map(|it| format!("in the database {database}, {it}")),
+                    .map(|clause| format!("in the database {database}, {clause}")),
             );
         }
         let why = match on_writer {

@@ -218,8 +218,12 @@ impl Settings {
 
     fn remedy(&self, differences: &[Difference<'_>]) -> String {
         let assignments = |scope: &str| {
-            let assignable = differences.iter().filter(|one| one.wanted.advice.is_none());
-            let each = assignable.map(|one| format!("{scope}{} = {}", one.name, one.wanted.shown));
+            let assignable = differences
+                .iter()
+                .filter(|difference| difference.wanted.advice.is_none());
+            let each = assignable.map(|difference| {
+                format!("{scope}{} = {}", difference.name, difference.wanted.shown)
+            });
             each.collect::<Vec<_>>().join(", ")
         };
         let statement = match self.product {
@@ -235,7 +239,9 @@ impl Settings {
                 assignments("")
             )),
         };
-        let advice = differences.iter().filter_map(|one| one.wanted.advice);
+        let advice = differences
+            .iter()
+            .filter_map(|difference| difference.wanted.advice);
         let parts: Vec<_> = statement.as_deref().into_iter().chain(advice).collect();
         parts.join("; -- and ")
     }

@@ -102,11 +102,12 @@ impl Mysql {
     ) -> Result<Option<Lock>, ExecutorError> {
         let appliers = self.connection.rows(APPLIERS).await?;
         let of_applier = |applier: &Row| {
-            let transaction = (transactions.iter()).find(|one| one.get("id") == applier.get("id"));
-            let waits = transaction.is_some_and(|one| one.text("state") == "LOCK WAIT");
+            let transaction = (transactions.iter()).find(|row| row.get("id") == applier.get("id"));
+            let waits = transaction.is_some_and(|row| row.text("state") == "LOCK WAIT");
             lock_in(applier.text("state")).or(waits.then_some(Lock::Row))
         };
-        let of_channel = channel.and_then(|one| lock_in(one.0.text("replica_sql_running_state")));
+        let of_channel =
+            channel.and_then(|channel| lock_in(channel.0.text("replica_sql_running_state")));
         Ok(appliers.iter().find_map(of_applier).or(of_channel))
     }
 
@@ -197,7 +198,7 @@ fn suspects(
 ) -> Result<Vec<Blocker>, ExecutorError> {
     let transactions: HashMap<_, _> = transactions
         .iter()
-        .map(|one| (one.text("id"), one))
+        .map(|row| (row.text("id"), row))
         .collect();
     let mut sessions_of = HashMap::<_, usize>::new();
     for client in clients {
@@ -206,7 +207,7 @@ fn suspects(
     let mut ordered = Vec::new();
     for client in clients {
         let transaction = transactions.get(client.text("id"));
-        if lock == Lock::Row && transaction.is_none_or(|one| one.text("locks") == "0") {
+        if lock == Lock::Row && transaction.is_none_or(|row| row.text("locks") == "0") {
             continue;
         }
         let seconds = client.number("time").unwrap_or(0);
@@ -258,7 +259,10 @@ mod tests {
         let transactions = [Row::from_iter([("id", "4"), ("locks", "2")])];
         let order = |lock| {
             let suspects = suspects(lock, &clients, &transactions).unwrap();
-            suspects.iter().map(|one| one.id).collect::<Vec<_>>()
+            suspects
+                .iter()
+                .map(|suspect| suspect.id)
+                .collect::<Vec<_>>()
         };
         assert_eq!(order(Lock::Row), [4]);
         assert_eq!(order(Lock::Table), [3, 4, 5, 2, 1]);

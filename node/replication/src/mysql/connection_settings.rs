@@ -8,7 +8,7 @@ use quorumsql_wire::sql::quote;
 
 use super::dialect::Dialect;
 use super::inspection::Channel;
-use crate::connection::unlisted_settings;
+use crate::lack::unlisted_settings;
 
 /// Columns of `SHOW REPLICA STATUS` that are `Yes` or 1 when set, with their options.
 const SWITCHES: [(&str, &str); 3] = [

@@ -4,6 +4,8 @@ use quorumsql_config::{ProbeAccount, Protocol, ServerAddress};
 use quorumsql_topology::promotion::replication_options;
 use quorumsql_wire::sql::quote;
 
+use crate::error::ExecutorError;
+
 /// The product of a server that speaks the MySQL protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Dialect {
@@ -86,7 +88,7 @@ impl Dialect {
         account: &ProbeAccount,
         options: &str,
         turns_on_gtids: bool,
-    ) -> Result<String, String> {
+    ) -> Result<String, ExecutorError> {
         let mut settings = vec![
             ("SOURCE_HOST", quote::string(&source.host)),
             ("SOURCE_PORT", source.port.to_string()),
@@ -106,7 +108,8 @@ impl Dialect {
             Self::Mysql => ("SOURCE_AUTO_POSITION", "1".into()),
             Self::Mariadb => ("SOURCE_USE_GTID", "slave_pos".into()),
         }));
-        let options = replication_options(Protocol::Mysql, options)?;
+        let options =
+            replication_options(Protocol::Mysql, options).map_err(ExecutorError::InvalidOptions)?;
         for option in &options {
             settings.retain(|(name, _)| *name != option.name);
             let value = if option.is_number {

@@ -284,10 +284,13 @@ fn inspection(
     // Earlier releases of MariaDB 10.11 also drop commits if they start with the replica's flag.
     let has_started_as_replica = status.0.text("rpl_status") != "AUTH_MASTER"
         || (variables.values.is_on(REPLICA_FLAG) && !variables.has_flag());
-    let backlog = channel.map_or(Backlog::Applied, |one| one.backlog(&positions, dialect));
+    let backlog = channel.map_or(Backlog::Applied, |channel| {
+        channel.backlog(&positions, dialect)
+    });
     // A replica counts as revoked only once an SQL thread with work left has been started.
-    let is_cut_off = channel
-        .is_none_or(|one| !one.io_runs() && (one.sql_runs() || backlog != Backlog::Applying));
+    let is_cut_off = channel.is_none_or(|channel| {
+        !channel.io_runs() && (channel.sql_runs() || backlog != Backlog::Applying)
+    });
     Inspection {
         is_writable,
         has_restarted: !is_writable && is_new,
@@ -347,7 +350,7 @@ fn mariadb_positions(row: &Row, fetched: &str) -> Result<Positions, ExecutorErro
     let domain = |gtid: &str| gtid.split('-').next().map(String::from);
     let settled = applied
         .split(',')
-        .filter(|gtid| pending.iter().all(|one| domain(one) != domain(gtid)));
+        .filter(|gtid| pending.iter().all(|other| domain(other) != domain(gtid)));
     let received: Vec<_> = settled.chain(pending.iter().copied()).collect();
     Ok(Positions {
         received: Position::GtidList(latest(&received, by_domain)?),
@@ -361,7 +364,7 @@ fn latest(lists: &[&str], key: fn(u64, u64) -> (u64, u64)) -> Result<String, Exe
     let mut latest = BTreeMap::new();
     let gtids = lists.iter().flat_map(|list| list.split(',')).map(str::trim);
     for gtid in gtids.filter(|gtid| !gtid.is_empty()) {
-        let numbers: Option<Vec<u64>> = gtid.split('-').map(|one| one.parse().ok()).collect();
+        let numbers: Option<Vec<u64>> = gtid.split('-').map(|number| number.parse().ok()).collect();
         let Some(&[domain, server, sequence]) = numbers.as_deref() else {
             return Err(ExecutorError::Precondition(format!(
                 "the server shows {gtid} as a GTID"
@@ -418,8 +421,9 @@ mod tests {
 
     #[test]
     fn a_position_may_be_in_the_binary_log_or_in_gtid_slave_pos() {
-        let texts =
-            |all: Positions| [all.applied, all.history, all.received].map(|one| one.to_string());
+        let texts = |all: Positions| {
+            [all.applied, all.history, all.received].map(|position| position.to_string())
+        };
         let restored = positions("", "0-1-9", "", "0-1-12");
         assert_eq!(texts(restored), ["0-1-9", "0-1-9", "0-1-12"]);
         let former_writer = positions("0-2-20", "0-1-9,1-1-3", "0-1-9,0-2-20", "");

@@ -11,8 +11,9 @@ use quorumsql_topology::promotion::{Lack, LackKind};
 use super::Mysql;
 use super::dialect::Dialect;
 use super::requirements::Version;
-use crate::connection::{Connection, Row, advisory, lossy, unverified};
+use crate::connection::{Connection, Row};
 use crate::error::{ExecutorError, within};
+use crate::lack::{advisory, lossy, unverified};
 use crate::marks::MYSQL_NAMED;
 use crate::server::Monitor;
 

@@ -9,7 +9,8 @@
 use quorumsql_topology::promotion::Lack;
 
 use super::dialect::Dialect;
-use crate::connection::{Row, advisory, lossy, unverified};
+use crate::connection::Row;
+use crate::lack::{advisory, lossy, unverified};
 
 /// A server's part in replication.
 #[derive(Clone, Copy, PartialEq, Eq)]

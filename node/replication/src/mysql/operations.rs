@@ -47,8 +47,7 @@ impl Mysql {
     ) -> Result<(), ExecutorError> {
         let account = &self.login.account;
         let options = &self.login.replication_options;
-        let sql = (self.dialect).change_source(source, account, options, turns_on_gtids);
-        let sql = sql.map_err(ExecutorError::Precondition)?;
+        let sql = (self.dialect).change_source(source, account, options, turns_on_gtids)?;
         self.send_password(&sql).await
     }
 
@@ -219,11 +218,11 @@ impl Mysql {
     ) -> Result<(), ExecutorError> {
         self.stop_writes().await?;
         let before = self.channel().await?.map(|channel| channel.source());
-        let has_source = before.as_ref().is_some_and(|one| one.address == *source);
+        let has_source = before.as_ref().is_some_and(|link| link.address == *source);
         let is_acker = has_source && confirms && self.variables(&[]).await?.has_flag();
         let is_well = before
             .as_ref()
-            .is_some_and(|one| one.is_running && one.is_receiving);
+            .is_some_and(|link| link.is_running && link.is_receiving);
         if is_acker && is_well && self.status().await?.confirms() {
             return self.set(&[(SOURCE_FLAG, "0")]).await;
         }
@@ -262,7 +261,7 @@ impl Mysql {
             self.change_source(source, !keeps_relay_log).await?;
         } else if !keeps_relay_log {
             // The source would refuse a position that names an errant transaction.
-            let is_slave_pos = |one: &Channel| one.0.text("using_gtid") == "Slave_Pos";
+            let is_slave_pos = |channel: &Channel| channel.0.text("using_gtid") == "Slave_Pos";
             if !(has_source && within.is_none() && channel.as_ref().is_some_and(is_slave_pos)) {
                 self.resume_at(&applied).await?;
             }
@@ -288,7 +287,11 @@ impl Mysql {
 
     pub(super) async fn dismiss(&mut self) -> Result<(), ExecutorError> {
         self.set(&[(REPLICA_FLAG, "0")]).await?;
-        if self.channel().await?.is_some_and(|one| one.io_runs()) {
+        if self
+            .channel()
+            .await?
+            .is_some_and(|channel| channel.io_runs())
+        {
             self.stop_io_thread().await?;
             self.connection.execute("START REPLICA IO_THREAD").await?;
         }

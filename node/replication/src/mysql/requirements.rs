@@ -11,9 +11,9 @@ use super::dialect::Dialect;
 use super::inspection::{Channel, REPLICA_FLAG, SOURCE_FLAG, Variables};
 use super::lossy_settings::{self, Role};
 use super::{Mysql, connection_settings, events};
-use crate::connection::{advisory, blocking, cannot_end_sessions, unreachable_socket};
 use crate::error::ExecutorError;
 use crate::grants::mysql_privileges;
+use crate::lack::{advisory, blocking, cannot_end_sessions, unreachable_socket};
 use crate::server::Monitor;
 
 /// The three numbers of a version.
@@ -198,7 +198,9 @@ pub fn default_tls(dialect: Dialect, version: Version) -> &'static [&'static str
 
 /// Reads the value of `@@version`.
 pub fn parse_version(text: &str) -> Version {
-    let mut numbers = text.split(['.', '-']).map(|one| one.parse().unwrap_or(0));
+    let mut numbers = text
+        .split(['.', '-'])
+        .map(|number| number.parse().unwrap_or(0));
     [(); 3].map(|()| numbers.next().unwrap_or(0))
 }
 
@@ -234,7 +236,11 @@ fn lacking<'a>(
             || (is_part_of_super && held.contains("SUPER"))
             || (privilege == "REPLICA MONITOR" && held.contains("SLAVE MONITOR"))
     };
-    wanted.iter().copied().filter(|one| !is_held(one)).collect()
+    wanted
+        .iter()
+        .copied()
+        .filter(|privilege| !is_held(privilege))
+        .collect()
 }
 
 fn wrong_settings(variables: &Variables, dialect: Dialect) -> Vec<Lack> {

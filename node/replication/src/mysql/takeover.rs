@@ -44,8 +44,9 @@ impl Mysql {
     pub(super) async fn end_interrupted_trial(&mut self) -> Result<(), ExecutorError> {
         // The inspection reports a missing privilege.
         let channels = self.all_channels().await.unwrap_or_default();
-        let is_trace =
-            |one: &Channel| one.name() == TRIAL || one.0.text("source_host").ends_with(PARKED);
+        let is_trace = |channel: &Channel| {
+            channel.name() == TRIAL || channel.0.text("source_host").ends_with(PARKED)
+        };
         if channels.iter().any(is_trace) {
             self.remove_trial().await?;
             self.connection.execute("START REPLICA").await?;
@@ -59,9 +60,7 @@ impl Mysql {
         let title = self.dialect.change_source_title();
         let account = &self.login.account;
         let options = &self.login.replication_options;
-        let change = dialect
-            .change_source(source, account, options, true)
-            .map_err(ExecutorError::Precondition)?;
+        let change = dialect.change_source(source, account, options, true)?;
         let host = dialect.variable("source_host");
         let settings = connection_settings::copied(&own, dialect);
         self.on_trial(&format!("{title} {host} = 'trial{PARKED}', {settings}"))
@@ -87,7 +86,7 @@ impl Mysql {
                 .all_channels()
                 .await?
                 .into_iter()
-                .find(|one| one.name() == name);
+                .find(|channel| channel.name() == name);
             let channel = channel.ok_or(ExecutorError::NoRow)?;
             let link = channel.source();
             if link.error.is_some()
@@ -105,7 +104,7 @@ impl Mysql {
             .all_channels()
             .await?
             .iter()
-            .any(|one| one.name() == TRIAL)
+            .any(|channel| channel.name() == TRIAL)
         {
             self.on_trial("STOP REPLICA").await?;
             self.on_trial("RESET REPLICA ALL").await?;

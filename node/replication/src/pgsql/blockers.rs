@@ -120,7 +120,11 @@ mod tests {
                 ("may_end", may_end),
             ])
         });
-        let ids: Vec<_> = suspects(&rows).unwrap().iter().map(|one| one.id).collect();
+        let ids: Vec<_> = suspects(&rows)
+            .unwrap()
+            .iter()
+            .map(|suspect| suspect.id)
+            .collect();
         assert_eq!(ids, [1, 2, 4]);
     }
 }

@@ -8,8 +8,8 @@ use quorumsql_topology::promotion::{
 };
 
 use super::settings::{TIMEOUTS, pair};
-use crate::connection::{blocking, unlisted_settings};
 use crate::error::ExecutorError;
+use crate::lack::{blocking, unlisted_settings};
 
 /// The keywords for the source and the account, which the executor sets.
 const REPLACED: &str = "application_name dbname fallback_application_name host hostaddr \
@@ -42,14 +42,14 @@ fn own_settings(conninfo: &str) -> Vec<ReplicationOption> {
 fn text<'a>(settings: impl IntoIterator<Item = &'a ReplicationOption>) -> String {
     let pairs = settings
         .into_iter()
-        .map(|one| pair((&one.name, &one.value)));
+        .map(|option| pair((&option.name, &option.value)));
     pairs.collect::<Vec<_>>().join(" ")
 }
 
 /// The domain's `options`, followed by the settings of `conninfo` that `options` does not name.
 pub(super) fn with_kept(options: &str, conninfo: &str) -> Result<String, ExecutorError> {
     let mut all =
-        replication_options(Protocol::Pgsql, options).map_err(ExecutorError::Precondition)?;
+        replication_options(Protocol::Pgsql, options).map_err(ExecutorError::InvalidOptions)?;
     let mut kept = own_settings(conninfo);
     kept.retain(|own| all.iter().all(|listed| listed.name != own.name));
     if kept.is_empty() {
@@ -71,8 +71,8 @@ pub(super) fn unlisted(conninfo: &str, options: &str) -> Option<Lack> {
         ));
     }
     let mut own = own_settings(conninfo);
-    let is_foreign = |one: &&ReplicationOption| {
-        check_replication_options(Protocol::Pgsql, &pair((&one.name, ""))).is_err()
+    let is_foreign = |option: &&ReplicationOption| {
+        check_replication_options(Protocol::Pgsql, &pair((&option.name, ""))).is_err()
     };
     if let Some(ReplicationOption { name, .. }) = own.iter().find(is_foreign) {
         return Some(blocking(

@@ -108,7 +108,7 @@ impl Pgsql {
         let confirming = standbys.iter().filter(|standby| {
             standby.is_on("is_listed") && matches!(standby.text("state"), "streaming" | "stopping")
         });
-        let confirmers: BTreeSet<_> = confirming.clone().map(|one| one.text("name")).collect();
+        let confirmers: BTreeSet<_> = confirming.clone().map(|row| row.text("name")).collect();
         let flushed = confirming.filter_map(|standby| standby.number("flushed").ok());
         // Only the diagnosis of a standby that does not stream needs the primary's files.
         let kept = if in_recovery || self.do_all_stream(&standbys, known) {
@@ -245,7 +245,7 @@ fn source(state: &Row) -> Option<Source> {
 
 /// A row of [`STANDBYS`], if the connection has a member's name and has confirmed something.
 fn sender(row: &Row, known: &BTreeSet<ServerAddress>) -> Option<Sender> {
-    let standby = (known.iter()).find(|one| standby_name(one) == row.text("name"))?;
+    let standby = (known.iter()).find(|server| standby_name(server) == row.text("name"))?;
     Some(Sender {
         id: row.number("pid").ok()?,
         standby: standby.clone(),
@@ -320,7 +320,13 @@ mod tests {
                 ("sender_host", "old"),
                 ("sender_port", "5432"),
             ]));
-            source.map(|one| (one.address.to_string(), one.is_running, one.is_receiving))
+            source.map(|source| {
+                (
+                    source.address.to_string(),
+                    source.is_running,
+                    source.is_receiving,
+                )
+            })
         };
         assert_eq!(link("host=old"), Some(("old:5432".into(), true, true)));
         assert_eq!(link("host=new"), Some(("new:5432".into(), true, false)));

@@ -4,11 +4,10 @@ use quorumsql_topology::promotion::{Lack, LackKind, Remedy};
 use quorumsql_wire::sql::quote::pgsql_identifier;
 
 use super::{connection_settings, settings, slots};
-use crate::connection::{
-    Connection, Row, advisory, blocking, cannot_end_sessions, unreachable_socket,
-};
+use crate::connection::{Connection, Row};
 use crate::error::ExecutorError;
 use crate::grants::{PGSQL_FUNCTIONS, PGSQL_PARAMETERS, PGSQL_REWIND_FUNCTIONS, PGSQL_ROLES};
+use crate::lack::{advisory, blocking, cannot_end_sessions, unreachable_socket};
 use crate::secrets::PasswordSource;
 use crate::server::Login;
 

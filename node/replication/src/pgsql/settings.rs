@@ -42,8 +42,10 @@ pub(super) fn is_standby_name(name: &str) -> bool {
 pub(super) fn has_name_of(conninfo: &str, address: &ServerAddress) -> bool {
     let name = standby_name(address);
     match parse_conninfo(conninfo) {
-        Some(options) => (options.iter().rfind(|one| one.name == "application_name"))
-            .is_some_and(|one| one.value == name),
+        Some(options) => (options
+            .iter()
+            .rfind(|option| option.name == "application_name"))
+        .is_some_and(|option| option.value == name),
         None => conninfo
             .split(' ')
             .any(|pair| pair.strip_prefix("application_name=") == Some(&name)),
@@ -62,7 +64,12 @@ pub(super) fn any_of(names: &[String]) -> String {
 pub(super) fn waiting(setting: &str, known: &BTreeSet<ServerAddress>) -> Waiting {
     let ackers = || {
         let names = setting.strip_prefix("ANY 1 (")?.strip_suffix(')')?;
-        let find = |name| known.iter().find(|one| standby_name(one) == name).cloned();
+        let find = |name| {
+            known
+                .iter()
+                .find(|server| standby_name(server) == name)
+                .cloned()
+        };
         names.split(", ").map(find).collect::<Option<_>>()
     };
     match setting {
@@ -88,7 +95,7 @@ pub(super) fn conninfo(
     password: &PasswordSource,
 ) -> Result<String, ExecutorError> {
     let options =
-        replication_options(Protocol::Pgsql, options).map_err(ExecutorError::Precondition)?;
+        replication_options(Protocol::Pgsql, options).map_err(ExecutorError::InvalidOptions)?;
     let port = source.port.to_string();
     let name = standby_name(standby);
     let mut pairs = vec![

@@ -3,8 +3,9 @@
 use quorumsql_topology::promotion::Lack;
 use quorumsql_topology::rejoin::UNARCHIVED_NOTICE;
 
-use crate::connection::{Connection, advisory};
+use crate::connection::Connection;
 use crate::error::ExecutorError;
+use crate::lack::advisory;
 
 const MAY_READ: &str = "SELECT 1 WHERE \
     has_function_privilege('pg_read_binary_file(text, bigint, bigint, boolean)', 'EXECUTE')";

@@ -127,7 +127,10 @@ async fn read(
 
 /// The member whose slot has this name. A member's slot is named like the standby.
 fn member(name: &str, known: &BTreeSet<ServerAddress>) -> Option<ServerAddress> {
-    known.iter().find(|one| standby_name(one) == name).cloned()
+    known
+        .iter()
+        .find(|server| standby_name(server) == name)
+        .cloned()
 }
 
 fn slot(row: &Row, known: &BTreeSet<ServerAddress>) -> Slot {

@@ -8,8 +8,9 @@ use quorumsql_topology::promotion::{Lack, Remedy, Slot, SlotKind, Slots, UsedSlo
 use quorumsql_wire::sql::quote::pgsql_identifier;
 
 use super::{PARAMETERS, SLOT_NAME, SYNC, Settings, read};
-use crate::connection::{Connection, advisory, blocking};
+use crate::connection::Connection;
 use crate::error::ExecutorError;
+use crate::lack::{advisory, blocking};
 use crate::server::Login;
 
 const STATE: &str = "SELECT pg_is_in_recovery() AS in_recovery, session_user AS role";
