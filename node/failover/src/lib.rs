@@ -29,10 +29,29 @@
 //! 7. **Route.** `node/runtime` places the servers anew, and the node's next report acknowledges
 //!    the decision.
 //!
-//! In a managed domain the `executor` moves the writer role instead, and commits through the same
-//! `turn`. A leader that does not reach the servers hands its role over (`leadership`).
-//!
 //! Observations never change the configuration tables, and reach the Raft log only as evidence.
+//!
+//! # A promotion, and what fences it
+//!
+//! In a managed domain the `executor` moves the writer role itself, in rounds, and commits through
+//! the same `turn`. `executor/promotion.rs` lists the steps. Four parties could do harm meanwhile:
+//!
+//! | Party | Fence | Where |
+//! |---|---|---|
+//! | The old writer | No synchronous replica receives from it, so it can acknowledge nothing | Step `revoke` of `quorumsql_topology::promotion` |
+//! | A node that missed the close | The new writer opens after that node's lease and the servers' testimony have ended | `lease`, `writer_proof`, `executor/promotion.rs` |
+//! | A former leader | The log rejects its token, and its successor ends its sessions on the servers | `turn`, `executor/lock.rs`, [`quorumsql_replication::FencedSessions`] |
+//! | Another cluster | A session on each server shows who manages it, and the other cluster opens none | `executor/watcher.rs`, `management` |
+//!
+//! # The modules
+//!
+//! | Runs on | Modules |
+//! |---|---|
+//! | Every node | `reporter`, `lease`, `writer_proof`, `drain`, `sessions`, `overrides`; `exchange` carries each `message` |
+//! | The leader | `term` starts `automatic` and `executor`; `holder` has their state, and builds the `view`; `leadership` hands the role to a node that reaches more |
+//! | An operator's node | `operator` sends each `command` to the leader's `reply`; `prepare` needs no leader |
+//!
+//! The SQL is in `quorumsql_replication`, `quorumsql_readiness` and `quorumsql_cutover`.
 #![forbid(unsafe_code)]
 
 mod accounts;
