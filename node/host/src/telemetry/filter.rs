@@ -4,46 +4,6 @@ use tracing_subscriber::EnvFilter;
 
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
-/// Log targets that bootstrap files may name below `quorumsql::`, each with the real target in that
-/// code's crate.
-const ALIASES: [(&str, &str); 27] = [
-    ("admin", "quorumsql_admin"),
-    ("admin_password", "quorumsql_host::admin_password"),
-    ("ai", "quorumsql_ai"),
-    ("allocator", "quorumsql_host::allocator"),
-    ("config", "quorumsql_host::config"),
-    ("ctl", "quorumsql_ctl"),
-    ("demo", "quorumsql_demo"),
-    ("document", "quorumsql_documents"),
-    ("doorway", "quorumsql_api::preauth"),
-    ("dumps", "quorumsql_host::dumps"),
-    ("failover", "quorumsql_failover"),
-    ("grpc", "quorumsql_api::grpc"),
-    ("http", "quorumsql_api::http"),
-    ("import", "quorumsql_documents::import"),
-    ("lifecycle", "quorumsql_host::lifecycle"),
-    ("modules", "quorumsql_admin::modules"),
-    ("monitor", "quorumsql_monitor"),
-    ("operator", "quorumsql_failover::operator"),
-    ("process", "quorumsql_host::process"),
-    ("programs", "quorumsql_host::programs"),
-    ("rejoin", "quorumsql_rejoin"),
-    ("runtime", "quorumsql_runtime"),
-    ("sql_server", "quorumsql_sql"),
-    ("stats", "quorumsql_stats"),
-    ("telemetry", "quorumsql_host::telemetry"),
-    ("tls", "quorumsql_runtime::tls"),
-    ("topology", "quorumsql_topology"),
-];
-
-/// Log targets that bootstrap files may name below `quorumsql_ai::`, each with the real target.
-const AI_ALIASES: [(&str, &str); 4] = [
-    ("catalog", "quorumsql_ai_mcp::catalog"),
-    ("mcp", "quorumsql_ai_mcp"),
-    ("rag", "quorumsql_ai_retrieval"),
-    ("sql", "quorumsql_ai_sql"),
-];
-
 /// The data plane's layers. A directive for `quorumsql_dataplane` also selects these crates.
 const DATAPLANE_LAYERS: [&str; 4] = ["config", "observe", "servers", "policy"];
 
@@ -62,7 +22,6 @@ pub(super) fn directives(level: &str) -> String {
         }
         given => given
             .split(',')
-            .map(resolve_alias)
             .flat_map(with_layers)
             .collect::<Vec<_>>()
             .join(","),
@@ -110,23 +69,11 @@ fn normalize_directive(directive: &str) -> Option<String> {
     }
 }
 
-fn resolve_alias(directive: &str) -> String {
-    let resolve = |prefix: &str, aliases: &[(&str, &str)]| {
-        let path = directive.trim().strip_prefix(prefix)?;
-        let (module, rest) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
-        let (_, target) = aliases.iter().find(|(alias, _)| *alias == module)?;
-        Some(format!("{target}{rest}"))
-    };
-    let resolved =
-        resolve("quorumsql::", &ALIASES).or_else(|| resolve("quorumsql_ai::", &AI_ALIASES));
-    resolved.unwrap_or_else(|| directive.to_owned())
-}
-
-fn with_layers(directive: String) -> Vec<String> {
+fn with_layers(directive: &str) -> Vec<String> {
     let rest = directive.trim().strip_prefix("quorumsql_dataplane");
     let of_layers = |rest| DATAPLANE_LAYERS.map(|layer| format!("quorumsql_{layer}{rest}"));
     let mut all = rest.map_or_else(Vec::new, |rest| of_layers(rest).into());
-    all.push(directive);
+    all.push(directive.to_owned());
     all
 }
 
@@ -180,29 +127,6 @@ mod tests {
         ] {
             assert_eq!(normalize_level(given).ok().as_deref(), expected, "{given}");
         }
-    }
-
-    #[test]
-    fn a_target_below_quorumsql_selects_the_crate_that_has_its_code() {
-        let level =
-            "warn,quorumsql::failover::term=debug,quorumsql::http=info,quorumsql::admin_port=info";
-        assert!(logs(level, "quorumsql_failover::term", Level::DEBUG));
-        assert!(!logs(level, "quorumsql_failover::holder", Level::INFO));
-        assert!(logs(level, "quorumsql_api::http::metrics", Level::INFO));
-        assert!(logs(level, "quorumsql::admin_port", Level::INFO));
-        assert!(!logs(level, "quorumsql_admin", Level::INFO));
-    }
-
-    #[test]
-    fn a_target_of_the_ai_worker_selects_the_crates_that_have_its_code() {
-        let level = "warn,quorumsql_ai=info,quorumsql_ai::rag::ingest=debug";
-        assert!(logs(
-            level,
-            "quorumsql_ai_retrieval::ingest::task",
-            Level::DEBUG
-        ));
-        assert!(!logs(level, "quorumsql_ai_retrieval::sink", Level::DEBUG));
-        assert!(logs(level, "quorumsql_ai_mcp::pipeline", Level::INFO));
     }
 
     #[test]
