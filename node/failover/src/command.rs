@@ -14,19 +14,19 @@ pub(crate) enum HolderRequest {
     /// Asks for the alerts alone. `Evaluate` includes the alerts too.
     Alerts(Vec<String>),
     Verdicts(Vec<String>),
-    /// Asks for the diagnoses of broken replicas. From feature level 9.
+    /// Asks for the diagnoses of broken replicas.
     Faults(Vec<String>),
     Evaluate(Vec<String>),
-    /// Repeats the logins and checks of a domain's rehearsal. From feature level 8.
+    /// Repeats the logins and checks of a domain's rehearsal.
     Verify(String),
-    /// Checks a cutover to `server`. From feature level 8.
+    /// Checks a cutover to `server`.
     CheckCutover {
         domain: String,
         server: String,
         /// With `COMPARE`: a key that stays equal while the node asks for the result.
         comparison: Option<String>,
     },
-    /// Examines a domain's serving side for the scripts of an upgrade. From feature level 9.
+    /// Examines a domain's serving side for the scripts of an upgrade.
     DescribeUpgrade(String),
     Change(String, ChangeOrder),
 }
@@ -71,12 +71,10 @@ pub(crate) enum Action {
     AcceptIdentity,
     TakeOver,
     Abort,
-    /// From feature level 8.
     Cutover {
         server: String,
         accept: BTreeSet<Cause>,
     },
-    /// From feature level 8, like `ReportRebuild`.
     Rebuild {
         server: String,
         discard: bool,

@@ -43,7 +43,7 @@ impl Holder {
     pub(super) fn guidance(&self, node: u64, withheld: &[(ServerId, Observation)]) -> Guidance {
         let mut guidance = Guidance::default();
         self.reports.send_if_modified(|reports| {
-            guidance.drain_orders = Some(reports.take_drain_orders(node));
+            guidance.drain_orders = reports.take_drain_orders(node);
             false
         });
         let targets = self.node.runtime.current_targets();

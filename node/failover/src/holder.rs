@@ -269,7 +269,7 @@ impl Holder {
         if renewed {
             PeerAnswer::Lease {
                 confirmed_ago,
-                guidance: Some(self.guidance(node, &withheld)),
+                guidance: self.guidance(node, &withheld),
             }
         } else {
             refuse("the node lacks the newest decision")

@@ -1,7 +1,7 @@
 //! The failover messages between members, sent as JSON on the peer port. No message is stored in
 //! the Raft log.
 //!
-//! Builds of different levels talk to each other, so a new field needs `#[serde(default)]`.
+//! Builds of adjacent levels talk to each other, so a new field needs `#[serde(default)]`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,9 +34,8 @@ pub(super) enum PeerAnswer {
     /// `confirmed_ago`.
     Lease {
         confirmed_ago: Duration,
-        /// `None` from a leader whose build sends no guidance.
         #[serde(default)]
-        guidance: Option<Guidance>,
+        guidance: Guidance,
     },
     /// The report was accepted, and all consequences of its local overrides are decided. Only a
     /// build that reports overrides gets this answer.
@@ -126,10 +125,9 @@ pub(super) struct Guidance {
     pub(super) admissions: Vec<(ReportedServer, String, bool)>,
     /// The display names of domains, each with the alert that blocks the domain's writes.
     pub(super) holds: Vec<(String, String)>,
-    /// The display names of domains, each with an order. `None` from a leader whose build knows no
-    /// first phase of a drain.
+    /// The display names of domains, each with an order.
     #[serde(default)]
-    pub(super) drain_orders: Option<Vec<(String, DrainOrder)>>,
+    pub(super) drain_orders: Vec<(String, DrainOrder)>,
 }
 
 /// Why an observation is sent, least urgent first.
@@ -182,29 +180,5 @@ impl ReportedServer {
                 port: *port,
             },
         )
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn messages_of_feature_level_4_are_understood() {
-        let report = r#"{"Report":{"in_force":7,"complete":true,"stalls":[],"observations":[[
-            {"Mysql":["db",3306]},"Periodic",{"vote":"up","age_ms":1,"round":2,"confirmed":true,
-            "error":null,"facts":{"mysql":{"read_only":false,"server_id":1,"replicated":null,
-            "position":{"gtid_list":"0-1-5"},"sources":[]}}}]]}}"#;
-        let Ok(PeerCall::Report(report)) = serde_json::from_str(report) else {
-            panic!("no report");
-        };
-        let (.., seen) = &report.observations[0];
-        assert!(seen.fresh_facts().is_some() && seen.machine.is_none() && !seen.withheld);
-
-        let lease = r#"{"Lease":{"confirmed_ago":{"secs":0,"nanos":5}}}"#;
-        assert!(matches!(
-            serde_json::from_str(lease),
-            Ok(PeerAnswer::Lease { guidance: None, .. })
-        ));
     }
 }

@@ -230,10 +230,7 @@ impl Reporter {
         };
         if let Some(PeerAnswer::Lease { guidance, .. }) = &answer {
             self.guided_at = Instant::now();
-            let orders = guidance
-                .as_ref()
-                .and_then(|all| all.drain_orders.as_deref());
-            node.obey(effective, orders).await;
+            node.obey(effective, &guidance.drain_orders).await;
         }
         if matches!(
             answer,
@@ -281,7 +278,7 @@ impl Reporter {
     fn on_answer(&self, effective: &Effective, answer: Option<&PeerAnswer>) {
         let node = &self.exchange.node;
         match answer {
-            Some(PeerAnswer::Lease { guidance, .. }) => self.follow(effective, guidance.as_ref()),
+            Some(PeerAnswer::Lease { guidance, .. }) => self.follow(effective, Some(guidance)),
             Some(PeerAnswer::Weighed) => node.weighed.lock().clone_from(&effective.overrides),
             // An election keeps the last guidance in force.
             _ if node.consensus.status().read_only_reason.is_none() => {}

@@ -83,8 +83,7 @@ impl<S: Profiled> Contact<S> {
         // kept, because each session has its own time of the last reload.
         if self.session.is_none() || server.protocol == Protocol::Mysql {
             let session = self.session.insert(S::new(connection, self.login.clone()));
-            // The first statement marks the session. Until then, a restored cluster would take the
-            // session for an earlier build's executor. The next read notices a failure.
+            // The first statement marks the session. The next read notices a failure.
             drop(within(pass.timeout, session.connection().execute("SELECT 1")).await);
         }
         Ok(())

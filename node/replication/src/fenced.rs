@@ -185,7 +185,6 @@ async fn check_unclaimed(
 ) -> Result<(), ExecutorError> {
     let search = Search {
         cluster: lock.cluster(),
-        includes_unnamed: false,
     };
     let is_newcomer = lock.is_newcomer();
     let is_claim = |mark| mark == Mark::Claims || mark == Mark::Stranger && is_newcomer;

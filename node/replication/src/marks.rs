@@ -23,12 +23,9 @@ use crate::connection::{Connection, Row};
 use crate::error::ExecutorError;
 use crate::server::Login;
 
-/// Shows that a session is not an earlier build's. The session must keep its `application_name`, by
-/// which such a build ends former leaders. The keys spell `qsql` and `exec`.
+/// Keeps a restored cluster of version 0.10.0 from taking the session for another cluster's executor.
+/// The keys spell `qsql` and `exec`.
 pub(crate) const PGSQL_NAMED: &str = "SELECT pg_try_advisory_lock_shared(1903391084, 1702389091)";
-const PGSQL_IS_UNNAMED: &str = "application_name = 'quorumsql-executor' AND pid NOT IN \
-    (SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND pid IS NOT NULL \
-    AND classid = 1903391084 AND objid = 1702389091)";
 
 /// Like [`PGSQL_NAMED`].
 pub(crate) const MYSQL_NAMED: &str = "DO GET_LOCK(CONCAT('quorumsql.named.', CONNECTION_ID()), 0)";
@@ -49,7 +46,7 @@ pub fn claim_query(protocol: Protocol, cluster: &str, name: &str) -> String {
     let sessions = match protocol {
         Protocol::Pgsql => format!(
             "pg_catalog.pg_stat_activity WHERE {} = 'claims'",
-            pgsql_mark(cluster, false)
+            pgsql_mark(cluster)
         ),
         Protocol::Mysql => format!(
             "{} WHERE {} = 'stranger'",
@@ -65,8 +62,6 @@ pub fn claim_query(protocol: Protocol, cluster: &str, name: &str) -> String {
 pub struct Search<'a> {
     /// The id of this cluster, whose sessions are left out.
     pub cluster: &'a str,
-    /// Whether the executor's sessions without a cluster's id count too.
-    pub includes_unnamed: bool,
 }
 
 impl Search<'_> {
@@ -105,26 +100,20 @@ impl Search<'_> {
              FROM pg_stat_activity WHERE backend_type = 'client backend' \
              AND application_name LIKE 'quorumsql-%' AND (usename = session_user \
              OR has_function_privilege(usesysid, 'pg_promote(boolean, integer)', 'EXECUTE'))",
-            pgsql_mark(self.cluster, self.includes_unnamed)
+            pgsql_mark(self.cluster)
         )
     }
 
-    /// A host without a port is the Unix socket, which a host's service uses, but no executor.
     fn mysql(self) -> String {
-        let Self {
-            cluster,
-            includes_unnamed,
-        } = self;
-        let [own, claims, watches, named] =
-            [cluster, "claims", "watches", "named"].map(mysql_holds);
+        let Self { cluster } = self;
+        let [own, claims, watches] = [cluster, "claims", "watches"].map(mysql_holds);
         let of_account = "information_schema.processlist \
             WHERE user = (SELECT user FROM information_schema.processlist WHERE id = CONNECTION_ID())";
         let slot_mark = mysql_slot_mark(cluster);
         let slots = mysql_slots();
         format!(
-            "SELECT CASE WHEN {own} OR {named} THEN NULL WHEN {claims} THEN 'claims' \
-             WHEN {watches} THEN 'watches' \
-             WHEN {includes_unnamed} AND host LIKE '%:%' THEN 'unnamed' END AS mark, \
+            "SELECT CASE WHEN {own} THEN NULL WHEN {claims} THEN 'claims' \
+             WHEN {watches} THEN 'watches' END AS mark, \
              REGEXP_REPLACE(host, ':[0-9]+$', '') AS host, GREATEST(0, time) AS idle \
              FROM {of_account} AND command IN ('Sleep', 'Query') \
              UNION ALL SELECT {slot_mark}, CONCAT('session ', id), 0 FROM {slots} \
@@ -134,12 +123,11 @@ impl Search<'_> {
 }
 
 /// The mark of a row of `pg_stat_activity`; NULL for `cluster`'s own sessions.
-fn pgsql_mark(cluster: &str, includes_unnamed: bool) -> String {
+fn pgsql_mark(cluster: &str) -> String {
     format!(
         "CASE WHEN application_name LIKE '% {cluster}' THEN NULL \
          WHEN application_name LIKE 'quorumsql-claims %' THEN 'claims' \
-         WHEN application_name LIKE 'quorumsql-watches %' THEN 'watches' \
-         WHEN {includes_unnamed} AND usename = session_user AND {PGSQL_IS_UNNAMED} THEN 'unnamed' END"
+         WHEN application_name LIKE 'quorumsql-watches %' THEN 'watches' END"
     )
 }
 

@@ -14,16 +14,16 @@ use crate::meta::Meta;
 pub const LEVEL: u32 = 3;
 
 /// The feature level that introduced managed domains.
-pub const PROMOTION_LEVEL: u32 = 6;
+pub(crate) const PROMOTION_LEVEL: u32 = 6;
 
 /// The feature level that introduced `failover_roles.identity`.
-pub const IDENTITY_LEVEL: u32 = 8;
+pub(crate) const IDENTITY_LEVEL: u32 = 8;
 
 /// The feature level that introduced orders to rebuild a server.
-pub const REBUILD_LEVEL: u32 = 8;
+pub(crate) const REBUILD_LEVEL: u32 = 8;
 
 /// The feature level that introduced cutovers.
-pub const CUTOVER_LEVEL: u32 = 8;
+pub(crate) const CUTOVER_LEVEL: u32 = 8;
 
 /// The feature level from which a frozen domain takes the position that its next writer must have.
 pub const FROZEN_POSITION_LEVEL: u32 = 10;

@@ -12,9 +12,6 @@
 //! **A node that has reported itself drained starts nothing more.** It reports that only in the
 //! second phase, and never returns to the first. The leader waits for a silent node that it last saw
 //! in the first phase, and counts that node's route lease as one for the old writer.
-//!
-//! A node of feature level 8 or lower has only the second phase. Such a leader gives no orders, so
-//! its nodes end the first phase with its first answer.
 
 mod waves;
 
@@ -64,20 +61,14 @@ impl LocalNode {
         all
     }
 
-    /// Carries out the leader's `orders`, which are `None` from a leader that knows no first phase.
-    pub(super) async fn obey(
-        &self,
-        effective: &Effective,
-        orders: Option<&[(String, DrainOrder)]>,
-    ) {
+    /// Carries out the leader's `orders`.
+    pub(super) async fn obey(&self, effective: &Effective, orders: &[(String, DrainOrder)]) {
         let holds: Vec<_> = effective.transaction_holds().collect();
         for (domain, _) in holds {
             let name = domain.id.to_string();
-            let order = match orders {
-                Some(orders) => orders.iter().find(|(of, _)| *of == name).map(|own| own.1),
-                None => Some(DrainOrder::End),
+            let Some(&(_, order)) = orders.iter().find(|(of, _)| *of == name) else {
+                continue;
             };
-            let Some(order) = order else { continue };
             tracing::debug!(domain = %domain.id, ?order, "drain");
             let plane = &self.dataplane;
             let protocol = domain.id.protocol;

@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use quorumsql_config::{Protocol, ServerAddress};
+use quorumsql_config::ServerAddress;
 use quorumsql_replication::{ExecutorError, MarkedSession, Search, within};
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::ProbeConnector;
@@ -134,7 +134,6 @@ impl Watcher<'_> {
         let mut kept = std::mem::take(&mut self.sessions);
         let search = Search {
             cluster: &self.holder.node.consensus.identity().cluster_id,
-            includes_unnamed: self.heeds_unnamed(),
         };
         let servers = view.domain.members.iter().map(|member| &member.address);
         let looking = servers
@@ -161,25 +160,6 @@ impl Watcher<'_> {
             looks.push((server.clone(), look));
         }
         looks
-    }
-
-    /// Whether sessions without an identity can only be another cluster's.
-    fn heeds_unnamed(&self) -> bool {
-        let consensus = &self.holder.node.consensus;
-        if !consensus.identity().is_restored() {
-            return false;
-        }
-        let members = consensus.status().members;
-        let has_mixed_builds = members
-            .windows(2)
-            .any(|pair| pair[0].build != pair[1].build);
-        let may_be_former_leader = has_mixed_builds && self.watch.management().is_active();
-        // MySQL's sessions have no name that would tell health checks from an executor.
-        let effective = self.holder.effective();
-        let variables = effective.committed.variables.of(self.id.protocol);
-        let may_be_monitor = self.id.protocol == Protocol::Mysql
-            && variables.text("monitor_username") == variables.text("executor_username");
-        !may_be_former_leader && !may_be_monitor
     }
 
     async fn look(

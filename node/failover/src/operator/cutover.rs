@@ -8,8 +8,6 @@ use futures::TryStreamExt as _;
 use quorumsql_config::Protocol;
 use quorumsql_proto::admin::{CutoverFinding, Decision, Plan, PrepareCutoverRequest};
 use quorumsql_store::command::Channel;
-use quorumsql_store::failover::CUTOVER_LEVEL;
-use quorumsql_store::tables::needs_upgrade;
 use quorumsql_tasks::BoxFuture;
 use quorumsql_topology::cutover::{Cause, Failure};
 use quorumsql_topology::decide::{Action, AlertKind};
@@ -88,7 +86,7 @@ impl Operator {
             if check.compares {
                 self.consensus.refuse_on_satellite().map_err(rejected)?;
             }
-            let effective = self.current().await?;
+            let effective = self.runtime.current().await;
             let began = Instant::now();
             let selector = check.selector.preferring_pgsql();
             let domains = selector.select(&effective.committed.domains)?;
@@ -118,17 +116,11 @@ impl Operator {
         })
     }
 
-    /// Refuses a cutover that an older node could not log, and one of MySQL servers.
+    /// Refuses a cutover of MySQL servers.
     pub(super) fn check_cutover(&self, domain: &Domain) -> Result<(), CommandError> {
         if domain.id.protocol != Protocol::Pgsql {
             let text = "a cutover moves only PostgreSQL domains; upgrade MySQL and MariaDB with FAILOVER SWITCHOVER";
             return Err(Failure::new(Cause::Setup, text).into());
-        }
-        if self.consensus.schema().version < CUTOVER_LEVEL {
-            return Err(CommandError::Refused {
-                reason: "not_upgraded".into(),
-                text: needs_upgrade("FAILOVER CUTOVER"),
-            });
         }
         Ok(())
     }

@@ -24,7 +24,7 @@ impl Operator {
             let mut is_first = true;
             loop {
                 let status = self.status(selector).await?.pop().unwrap_or_default();
-                let effective = self.current().await?;
+                let effective = self.runtime.current().await;
                 let domains = selector.select(&effective.committed.domains)?;
                 let acts = |domain: &&Domain| {
                     domain.is_managed() && domain.policy.active && !status.frozen

@@ -123,7 +123,7 @@ impl Operator {
     }
 
     async fn filter(&self, selector: Selector) -> Result<Filter, CommandError> {
-        let effective = self.current().await?;
+        let effective = self.runtime.current().await;
         Ok(match selector.select(&effective.committed.domains)?[..] {
             [domain] if selector.hostgroup.is_some() => {
                 (Some(domain.id.protocol_name()), Some(domain.id.writer.0))

@@ -30,7 +30,6 @@ use quorumsql_raft::Consensus;
 use quorumsql_readiness::REFRESH_TIME;
 use quorumsql_runtime::{Effective, Runtime};
 use quorumsql_store::command::{Origin, Rejection, random_id};
-use quorumsql_store::tables::needs_upgrade;
 use quorumsql_tasks::BoxFuture;
 use quorumsql_topology::decide::AlertKind;
 use quorumsql_topology::management::WATCH_TIME;
@@ -80,7 +79,7 @@ impl Operator {
         selector: Selector,
     ) -> BoxFuture<'_, Result<Vec<ServerVerdict>, CommandError>> {
         Box::pin(async move {
-            let effective = self.current().await?;
+            let effective = self.runtime.current().await;
             match self
                 .question(
                     HolderRequest::Verdicts,
@@ -97,7 +96,7 @@ impl Operator {
     /// The decisions that the leader would make now.
     pub fn evaluate(&self, selector: Selector) -> BoxFuture<'_, Result<Vec<Plan>, CommandError>> {
         Box::pin(async move {
-            let effective = self.current().await?;
+            let effective = self.runtime.current().await;
             self.evaluations(&selector.select(&effective.committed.domains)?)
                 .await
         })
@@ -118,7 +117,7 @@ impl Operator {
         origin: Origin,
     ) -> BoxFuture<'a, Result<Vec<Plan>, CommandError>> {
         Box::pin(async move {
-            let effective = self.current().await?;
+            let effective = self.runtime.current().await;
             let domains = self.concerned(command, &effective).await?;
             let Effect::Decision(action) = &command.effect else {
                 return Ok(vec![
@@ -271,17 +270,6 @@ impl Operator {
         error.with_note(
             "to name a primary here: SET LOCAL OVERRIDE WRITER OF HOSTGROUP n 'host:port'",
         )
-    }
-
-    /// Returns the state in force, once that state includes everything that this node has applied.
-    async fn current(&self) -> Result<Arc<Effective>, CommandError> {
-        if self.consensus.schema().version < quorumsql_store::failover::LEVEL {
-            return Err(CommandError::Refused {
-                reason: "not_upgraded".into(),
-                text: needs_upgrade("FAILOVER"),
-            });
-        }
-        Ok(self.runtime.current().await)
     }
 
     /// Reads this node's tables on a blocking thread.

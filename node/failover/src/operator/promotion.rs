@@ -17,9 +17,6 @@ use crate::reply::{committed_plan, warnings};
 /// step, and one for going back.
 const TIMEOUTS: u32 = 4;
 
-/// The feature level from which every leader knows [`HolderRequest::Verify`].
-const VERIFY_LEVEL: u32 = 8;
-
 impl Operator {
     /// The grants and settings that each server lacks for `executor = 'managed'`, and the problems
     /// that the rehearsal of a managed domain has found.
@@ -28,7 +25,7 @@ impl Operator {
         selector: Selector,
     ) -> BoxFuture<'_, Result<Vec<ServerProblem>, CommandError>> {
         Box::pin(async move {
-            let effective = self.current().await?;
+            let effective = self.runtime.current().await;
             let domain = match selector.select(&effective.committed.domains)?[..] {
                 [domain] if selector.hostgroup.is_some() => domain,
                 _ => return Err(CommandError::Invalid("PREPARE needs a hostgroup".into())),
@@ -42,7 +39,7 @@ impl Operator {
                     ),
                 });
             }
-            if domain.is_managed() && self.consensus.schema().version >= VERIFY_LEVEL {
+            if domain.is_managed() {
                 // Without an answer, the last rehearsal is shown.
                 let request = HolderRequest::Verify(domain.id.to_string());
                 drop(

@@ -3,8 +3,6 @@
 use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_proto::admin::{Plan, RebuildOrder, RebuildReport};
 use quorumsql_store::command::Origin;
-use quorumsql_store::failover::REBUILD_LEVEL;
-use quorumsql_store::tables::needs_upgrade;
 use quorumsql_tasks::BoxFuture;
 use quorumsql_topology::promotion::rebuild::{StandbyHistory, obstacle};
 use quorumsql_topology::rejoin::{Standing, Timelines};
@@ -83,7 +81,7 @@ impl Operator {
         selector: Selector,
         server: &str,
     ) -> Result<Option<u64>, CommandError> {
-        let effective = self.current().await?;
+        let effective = self.runtime.current().await;
         let domains = with_server(&selector.select(&effective.committed.domains)?, server)?;
         let standings = self.standings(selector, Some(server)).await?.servers;
         let is_replaced =
@@ -100,7 +98,7 @@ impl Operator {
         selector: Selector,
         server: &str,
     ) -> Result<Option<StandbyHistory>, CommandError> {
-        let effective = self.current().await?;
+        let effective = self.runtime.current().await;
         let domains = with_server(&selector.select(&effective.committed.domains)?, server)?;
         let Some(domain) = domains
             .into_iter()
@@ -128,7 +126,7 @@ impl Operator {
         .await
     }
 
-    /// Refuses a rebuild that an older node could not log, or that another domain could object to.
+    /// Refuses a rebuild that another domain could object to.
     pub(super) fn check_rebuild(
         &self,
         action: &Action,
@@ -145,20 +143,13 @@ impl Operator {
                     .iter()
                     .any(|member| member.address.to_string() == *server)
         });
-        let (reason, text) = if self.consensus.schema().version < REBUILD_LEVEL {
-            ("not_upgraded", needs_upgrade("FAILOVER REBUILD"))
-        } else if is_shared {
-            (
-                "configured",
-                format!("{server} belongs to several failover domains"),
-            )
-        } else {
-            return Ok(());
-        };
-        Err(CommandError::Refused {
-            reason: reason.into(),
-            text,
-        })
+        if is_shared {
+            return Err(CommandError::Refused {
+                reason: "configured".into(),
+                text: format!("{server} belongs to several failover domains"),
+            });
+        }
+        Ok(())
     }
 }
 

@@ -25,9 +25,6 @@ const HISTORY: &str = r#"SELECT action, reason, writers_before, writers_after,
     WHERE protocol = ?1 AND writer_hostgroup = ?2 AND "index" <= ?4 AND role_version_after > role_version_before
     ORDER BY seq DESC LIMIT 1000"#;
 
-/// The feature level from which every leader answers [`HolderRequest::Faults`].
-const FAULTS_LEVEL: u32 = 9;
-
 impl Operator {
     /// The standing of one server, or of all. The caller has passed a linearizable barrier.
     pub fn standings<'a>(
@@ -40,7 +37,7 @@ impl Operator {
                 return Err(refusal_in_drill());
             }
             let applied = self.consensus.watch().borrow().failover_index;
-            let effective = self.current().await?;
+            let effective = self.runtime.current().await;
             let index = effective.states.index;
             if index < applied {
                 let why = "this node has not put the newest roles in force yet";
@@ -111,9 +108,6 @@ impl Operator {
 
     /// The leader's word for the fault of each broken replica; empty if the leader does not answer.
     async fn faults(&self, domain: &Domain) -> BTreeMap<String, String> {
-        if self.consensus.schema().version < FAULTS_LEVEL {
-            return BTreeMap::new();
-        }
         match self.question(HolderRequest::Faults, &[domain]).await {
             Ok(Outcome::Faults(faults)) => faults,
             _ => BTreeMap::new(),
@@ -159,6 +153,7 @@ impl Operator {
                 writer_timeline: timelines.map_or(0, |timelines| timelines.writer),
                 oldest_lossless_timeline: timelines
                     .map_or(0, |timelines| timelines.oldest_lossless),
+                // Only agents of version 0.10.0 read this field.
                 is_writer: state.writers().any(|writer| *writer == server),
             })
         })

@@ -18,7 +18,7 @@ impl Operator {
         selector: Selector,
     ) -> BoxFuture<'_, Result<Vec<DomainStatus>, CommandError>> {
         Box::pin(async move {
-            let effective = self.current().await?;
+            let effective = self.runtime.current().await;
             let domains = selector.select(&effective.committed.domains)?;
             let plans = self.evaluations(&domains).await.unwrap_or_else(|error| {
                 let alerts = vec![Alert {
@@ -153,7 +153,7 @@ impl Operator {
         selector: Selector,
     ) -> BoxFuture<'_, Result<Vec<DomainLock>, CommandError>> {
         Box::pin(async move {
-            let effective = self.current().await?;
+            let effective = self.runtime.current().await;
             let domains = selector.select(&effective.committed.domains)?;
             Ok(self
                 .row_of_each(

@@ -1,15 +1,11 @@
 //! The operator's side of `ctl failover scripts`: asks the leader for the facts of the serving side.
 
 use quorumsql_proto::admin::UpgradeFacts;
-use quorumsql_store::tables::needs_upgrade;
 use quorumsql_tasks::BoxFuture;
 
 use super::{CHANGE_TIME, Operator, Selector, unexpected_answer};
 use crate::command::{CommandError, HolderRequest, Outcome};
 use crate::reply::CHECK_TIME;
-
-/// The feature level from which every leader answers [`HolderRequest::DescribeUpgrade`].
-const DESCRIBE_LEVEL: u32 = 9;
 
 impl Operator {
     /// The facts from which `ctl` writes the scripts of a major upgrade.
@@ -22,16 +18,10 @@ impl Operator {
                 let text = "the scripts of an upgrade need a hostgroup";
                 return Err(CommandError::Invalid(text.into()));
             }
-            let effective = self.current().await?;
+            let effective = self.runtime.current().await;
             let selector = selector.preferring_pgsql();
             let domain = selector.select(&effective.committed.domains)?[0];
             self.check_cutover(domain)?;
-            if self.consensus.schema().version < DESCRIBE_LEVEL {
-                return Err(CommandError::Refused {
-                    reason: "not_upgraded".into(),
-                    text: needs_upgrade("ctl failover scripts"),
-                });
-            }
             let request = HolderRequest::DescribeUpgrade(domain.id.to_string());
             let answer = self.failover.ask(request, CHECK_TIME + CHANGE_TIME);
             match answer.await?? {

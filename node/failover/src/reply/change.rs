@@ -194,8 +194,7 @@ fn prepare(
             Some(_) => other(
                 DomainChange::Management(Management::TakenOver),
                 crate::management::action(Management::TakenOver),
-                "this cluster manages the servers, and any other only watches; a cluster of an \
-                 earlier build does not let go, and must be stopped",
+                "this cluster manages the servers, and any other only watches",
             ),
         },
         Action::Abort => roles(RoleRequest::Abort),

@@ -144,8 +144,6 @@ fn request(
         return Err(refusal);
     }
     let mut accepted = accept.clone();
-    // No step needs this consent, and a node of level 8 could not read the record with it.
-    accepted.remove(&Cause::Tls);
     // Accepting other types ends all sessions, which equal types do not call for.
     if checked
         .findings
@@ -231,13 +229,5 @@ mod tests {
             "{text}"
         );
         assert_eq!(refusal(&findings[2..], &[Sessions, Unlogged].into()), None);
-    }
-
-    #[test]
-    fn the_consent_to_lost_tls_stays_out_of_the_log() {
-        let target = ServerAddress::parse("a:1").unwrap();
-        let accept = [Cause::Unlogged, Cause::Tls].into();
-        let request = request(target, Checked::default(), &accept).unwrap();
-        assert_eq!(request.accepted, [Cause::Unlogged].into());
     }
 }

@@ -188,7 +188,7 @@ async fn a_forged_claim_stops_no_manager(lab: &mut Lab) {
     lab.wait_writer(&replicas).await;
 }
 
-/// A restored cluster would yield to such sessions of its own.
+/// A restored cluster of version 0.10.0 would yield to such sessions.
 async fn a_check_leaves_no_session_without_a_mark(lab: &Lab) {
     let prepare = format!("FAILOVER PREPARE {}", lab.domain());
     let unmarked = "SELECT COUNT(*) FROM information_schema.processlist \

@@ -35,10 +35,6 @@ impl Watch {
                  lose writes. This cluster goes on, because any user could forge that claim. To do: \
                  stop one of the clusters, or end that session"
             )
-        } else if let Some(place) = self.place_of(Mark::Unnamed) {
-            format!(
-                "another cluster of an earlier build, or another program, uses the failover user on {place}. To do: stop it, because it cannot be made to let go"
-            )
         } else {
             let place = self.place_of(Mark::Watches)?;
             format!(
@@ -62,11 +58,6 @@ impl Watch {
                  watches. To do: stop one of the clusters; once the other is gone for good, run \
                  {command}",
                 place.as_deref().unwrap_or("the servers")
-            )
-        } else if let Some(place) = self.place_of(Mark::Unnamed) {
-            format!(
-                "another cluster of an earlier build manages {place}, so this cluster only \
-                 watches. To do: stop one of the clusters; if it is no cluster that uses the failover user there, run {command}"
             )
         } else if !self.servers.is_empty() && !self.do_enough_answer(Duration::ZERO, now) {
             format!(

@@ -14,9 +14,6 @@
 //! A claim counts only if the session's account could change replication anyway. MySQL and MariaDB
 //! do not show another account's privileges, so any user could forge such a *stranger's* claim. It
 //! keeps a cluster from beginning to manage, and never stops a cluster that already does.
-//!
-//! Earlier builds claim nothing. Their executors are known only by their activity, and cannot be
-//! told from this cluster's own former leaders, so only a restored cluster heeds them.
 
 mod alerts;
 #[cfg(test)]
@@ -34,9 +31,6 @@ pub const WATCH_TIME: Duration = Duration::from_secs(20);
 pub const MAX_IDLE: Duration = Duration::from_secs(10);
 /// MySQL shows idle times in whole seconds.
 const IDLE_PRECISION: Duration = Duration::from_secs(1);
-/// How often sessions without an identity must be seen at work to count as an executor. A check or
-/// a person may use the account too.
-const MIN_ACTIVITIES: u32 = 3;
 
 /// A cluster's relation to the servers of a managed domain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,7 +41,7 @@ pub enum Management {
     Yielded,
     /// The executor runs.
     Managing,
-    /// The executor runs since a `FAILOVER TAKE OVER`, which overrules sessions without an identity.
+    /// The executor runs since a `FAILOVER TAKE OVER`.
     TakenOver,
 }
 
@@ -65,8 +59,6 @@ crate::words! {
         Watches = "watches",
         /// MySQL and MariaDB: a session of another account claims the server.
         Stranger = "stranger",
-        /// The session has no identity, like the executor of an earlier build.
-        Unnamed = "unnamed",
     }
 }
 
@@ -114,37 +106,11 @@ struct Observed {
     is_stopped: bool,
     /// The sessions of the last look that count as evidence.
     sessions: Vec<ForeignSession>,
-    unnamed_at: Option<Instant>,
-    unnamed_activities: u32,
 }
 
 impl Observed {
     fn has(&self, mark: Mark) -> bool {
         self.sessions.iter().any(|session| session.mark == mark)
-    }
-
-    /// Counts the activity of sessions without an identity, and drops those sessions until they
-    /// have behaved like an executor.
-    fn weigh_unnamed(&mut self, now: Instant) {
-        if self.unnamed_at.take_if(|at| now - *at > MAX_IDLE).is_some() {
-            self.unnamed_activities = 0;
-        }
-        let unnamed = self
-            .sessions
-            .iter()
-            .filter(|session| session.mark == Mark::Unnamed);
-        if let Some(active_at) = unnamed.map(|session| now - session.idle).max()
-            && self
-                .unnamed_at
-                .is_none_or(|at| active_at > at + IDLE_PRECISION)
-        {
-            self.unnamed_at = Some(active_at);
-            self.unnamed_activities += 1;
-        }
-        if self.unnamed_activities < MIN_ACTIVITIES {
-            self.sessions
-                .retain(|session| session.mark != Mark::Unnamed);
-        }
     }
 }
 
@@ -207,7 +173,6 @@ impl Watch {
                     .sessions
                     .retain(|session| session.idle + IDLE_PRECISION < now - self.began);
             }
-            observed.weigh_unnamed(now);
             let rivals = observed
                 .sessions
                 .iter()
@@ -268,9 +233,6 @@ impl Watch {
         let claimed = self.claimed().count();
         let has_lost_half = claimed > 0 && 2 * claimed >= answering;
         let has_lost_writer = self.claimed().any(|server| Some(server) == writer);
-        // A rebuild uses the account too, but on one server only.
-        let meets_earlier_build = self.management == Management::Managing
-            && self.count(|server| server.has(Mark::Unnamed)) > 1;
-        has_lost_half || has_lost_writer || meets_earlier_build || self.is_preempted()
+        has_lost_half || has_lost_writer || self.is_preempted()
     }
 }

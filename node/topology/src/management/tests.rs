@@ -10,7 +10,7 @@ fn server(port: u16) -> ServerAddress {
 
 /// Looks once a second, and returns the first change with its second. Each phase has a length and
 /// a letter for each server, of which the first is the writer: `.` free, `c` claimed, `w` watched,
-/// `s` a stranger's claim, `u` an unnamed session, `x` stopped, `?` silent. A capital is a session
+/// `s` a stranger's claim, `x` stopped, `?` silent. A capital is a session
 /// that has been idle since the phase began.
 fn first_change(management: Management, phases: &[(u64, &str)]) -> Option<(u64, Management)> {
     first_change_of(Watch::new(management, Instant::now()), phases)
@@ -27,7 +27,6 @@ fn first_change_of(mut watch: Watch, phases: &[(u64, &str)]) -> Option<(u64, Man
                 'c' => Mark::Claims,
                 'w' => Mark::Watches,
                 's' => Mark::Stranger,
-                'u' => Mark::Unnamed,
                 'x' => return Look::Stopped,
                 '?' => return Look::Unknown,
                 _ => return Look::Sessions(Vec::new()),
@@ -47,7 +46,7 @@ fn first_change_of(mut watch: Watch, phases: &[(u64, &str)]) -> Option<(u64, Man
 
 #[test]
 fn a_copy_yields_to_an_executor_that_returns_within_the_watch() {
-    for (letters, second) in [("ccc", 12), ("..c", 12), ("uuu", 16)] {
+    for (letters, second) in [("ccc", 12), ("..c", 12)] {
         assert_eq!(
             first_change(Watching, &[(12, "..."), (60, letters)]),
             Some((second, Yielded)),
@@ -80,12 +79,10 @@ fn a_copy_manages_only_if_enough_servers_answer() {
 
 #[test]
 fn the_connections_of_a_dead_host_delay_no_recovery() {
-    for letters in ["CCC", "UUU"] {
-        assert_eq!(
-            first_change(Watching, &[(10, letters), (60, "...")]),
-            Some((20, Managing))
-        );
-    }
+    assert_eq!(
+        first_change(Watching, &[(10, "CCC"), (60, "...")]),
+        Some((20, Managing))
+    );
     assert_eq!(
         first_change(Yielded, &[(30, "ccc"), (10, "CCC"), (60, "...")]),
         Some((50, Managing))
@@ -94,7 +91,7 @@ fn the_connections_of_a_dead_host_delay_no_recovery() {
 
 #[test]
 fn an_incumbent_yields_only_to_a_cluster_that_holds_the_domain() {
-    for letters in ["www", "..c", "u..", "UUU", "???", "xxx"] {
+    for letters in ["www", "..c", "???", "xxx"] {
         assert_eq!(first_change(Managing, &[(10, letters)]), None, "{letters}");
     }
     for letters in ["c..", ".cc", "?.c"] {
@@ -104,8 +101,6 @@ fn an_incumbent_yields_only_to_a_cluster_that_holds_the_domain() {
             "{letters}"
         );
     }
-    assert_eq!(first_change(Managing, &[(60, "uuu")]), Some((4, Yielded)));
-    assert_eq!(first_change(TakenOver, &[(60, "uuu")]), None);
 }
 
 #[test]
