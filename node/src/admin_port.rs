@@ -17,8 +17,7 @@ pub(crate) async fn report(listen: ListenSection, consensus: Consensus, runtime:
         ("admin-mysql_ifaces", listen.admin_mysql, None),
         ("admin-mysql_requires_tls", requires_tls, Some("false")),
     ] {
-        // A node that has just joined has no variables yet, and a cluster at feature level 3 lacks
-        // `admin-mysql_requires_tls`.
+        // A node that has just joined has no variables yet.
         if changes
             .wait_for(|now| now.committed.variables.get(name).is_some())
             .await

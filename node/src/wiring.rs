@@ -257,7 +257,10 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     let recovery = recover_from_full_disk(consensus.clone(), life.clone());
     tasks.spawn(boxed(recovery));
 
-    predecessor.inspect(|predecessor| predecessor.relieve(&mut sockets));
+    match predecessor {
+        Some(predecessor) => predecessor.relieve(&mut sockets),
+        None => consensus.mark_started(),
+    }
     Service {
         config: &config,
         life: &life,

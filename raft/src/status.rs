@@ -29,7 +29,7 @@ pub struct MemberStatus {
     pub contact_ms: Option<u64>,
     /// The version of the member's build.
     pub build: String,
-    /// The highest feature level that the member's build knows; 0 = not reported yet.
+    /// The highest feature level that the member's build knows; 0 = the member is still starting.
     pub feature_level: u32,
     /// The transport's error for this node's last call to the member; empty if the call was answered.
     pub last_error: String,

@@ -3,10 +3,8 @@
 //! Changes come from the replicated state and are the same on all nodes. Other events are kept only by the node that
 //! saw the event, so a read of the table asks all members.
 
-use quorumsql_raft::Draft;
 use quorumsql_stats::Statistics;
 use quorumsql_stats::audit::AuditRecord;
-use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 
 pub(super) const COLUMNS: &str = "time VARCHAR NOT NULL , event VARCHAR NOT NULL , username VARCHAR NOT NULL , client_addr VARCHAR NOT NULL , \
@@ -20,13 +18,11 @@ pub(super) fn fill(
     table: &str,
     warnings: &mut Vec<String>,
 ) -> rusqlite::Result<()> {
-    if Schema::of(connection)?.version >= Draft::LEVEL {
-        connection.execute_batch(&format!(
+    connection.execute_batch(&format!(
             "INSERT INTO {table} SELECT {}, 'change', actor, client_addr, node, channel, statement, result, reason, log_index, revision
              FROM main.config_audit ORDER BY id",
             utc_time("at_ms")
         ))?;
-    }
     let sql = format!(
         "INSERT INTO {table} VALUES ({}, ?2, ?3, ?4, ?5, ?6, ?7, ?8, '', NULL, NULL)",
         utc_time("?1")

@@ -4,9 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use quorumsql_raft::Draft;
 use quorumsql_store::command::{Origin, RequestId};
-use quorumsql_store::tables::Schema;
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension};
 
@@ -89,9 +87,6 @@ impl RunningChange {
 
     /// The number of the change's parts that this node has received, and the total number.
     fn parts(&self, connection: &Connection) -> rusqlite::Result<Option<(i64, i64)>> {
-        if Schema::of(connection)?.version < Draft::LEVEL {
-            return Ok(None);
-        }
         let sql = "SELECT position + 1, count FROM main.pending_parts WHERE writer = ?1 ORDER BY position DESC LIMIT 1";
         connection
             .query_row(sql, [self.id.client], |row| row.try_into())

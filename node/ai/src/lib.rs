@@ -72,7 +72,6 @@ impl Validator for NodeValidator {
     }
 
     fn check_level(&self, level: u32, tables: &[TableRows]) -> Result<(), String> {
-        RowValidator.check_level(level, tables)?;
         quorumsql_ai_retrieval::config::check_level(level, &mcp::rag(tables)?)
     }
 

@@ -10,7 +10,6 @@ use quorumsql_proto::ai::{Question, Topic, worker_client::WorkerClient};
 use quorumsql_proto::peer::BatchCall;
 use quorumsql_raft::Consensus;
 use quorumsql_store::command::ReadLevel;
-use quorumsql_store::feeds;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -84,7 +83,7 @@ impl Link {
             other => Some(other),
         };
         let node_id = node_id.ok_or_else(|| Status::unavailable("there is no leader"))?;
-        if node_id == status.node_id || status.feature_level < feeds::LEVEL {
+        if node_id == status.node_id {
             let late = |_| Status::deadline_exceeded("ai-worker has not answered in time");
             let answer = tokio::time::timeout(limit, self.ask_own(question)).await;
             return answer.map_err(late)?;

@@ -88,7 +88,7 @@ fn other_table(mcp: &Mcp, column: &ai::VectorColumn) -> Option<String> {
         .sources
         .iter()
         .find(|row| row.id == column.source_id)?;
-    let source = Source::parse(row, &mcp.rag.endpoints).ok()?;
+    let source = Source::parse_stored(row, &mcp.rag.endpoints).ok()?;
     let mut targets = mcp.targets.iter().map(|target| &target.public);
     let target = targets.find(|target| target.id == source.target_id);
     let is_pgsql = target.is_some_and(|target| target.protocol() == ai::Protocol::Pgsql);

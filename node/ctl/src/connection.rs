@@ -71,7 +71,7 @@ pub(crate) async fn connect_for(
     }
     let (address, password) = match (&args.endpoint, &config) {
         (Some(endpoint), _) => (endpoint.as_str(), password),
-        // A node of an earlier build has no socket.
+        // `--ca` asks for the port, or the node has no socket open.
         (None, Some(config)) if password.is_none() => {
             let kept = admin_password::kept(&config.node.data_dir)?;
             (config.listen.grpc.as_str(), kept)

@@ -277,8 +277,17 @@ fn upgrade(status: &StatusResponse) -> String {
     });
     let next = match upgrade_obstacle.as_str() {
         _ if known_level == feature_level => "nothing to finalize".to_owned(),
+        obstacle if feature_level + 1 < *known_level => format!(
+            "it takes no changes until it has raised itself to feature level {}: {}",
+            known_level - 1,
+            if obstacle.is_empty() {
+                "that is under way"
+            } else {
+                obstacle
+            }
+        ),
         "" => format!(
-            "`quorumsql ctl upgrade finalize` brings feature level {known_level}; until then earlier builds can run again"
+            "`quorumsql ctl upgrade finalize` brings feature level {known_level}; until then the previous version can run again"
         ),
         obstacle => format!("feature level {known_level} has to wait: {obstacle}"),
     };

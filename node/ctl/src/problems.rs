@@ -1,10 +1,9 @@
 //! `ctl status`, and the problems that it shares with `ctl doctor`.
 
 use quorumsql_proto::admin::{
-    Consequence, DatabaseServer, ListProblemsRequest, Problem, ProblemList, StatusResponse,
+    Consequence, DatabaseServer, ListProblemsRequest, Problem, StatusResponse,
 };
 use serde::Serialize;
-use tonic::Code;
 
 use crate::args::GrpcArgs;
 use crate::output::Format;
@@ -15,10 +14,8 @@ use crate::{cluster_admin, hashes, line, refused, servers, status, table, warn};
 struct Report {
     #[serde(flatten)]
     status: StatusResponse,
-    /// `None` if the node's build is too old to list problems.
-    problems: Option<Vec<Problem>>,
-    /// `None` if the node's build is too old to list servers.
-    servers: Option<Vec<DatabaseServer>>,
+    problems: Vec<Problem>,
+    servers: Vec<DatabaseServer>,
 }
 
 /// Runs `ctl status`. Problems do not change the exit code.
@@ -30,43 +27,25 @@ pub(crate) async fn print_status(
     // The servers are asked for first, because the node may wait for silent members.
     let servers = servers::list(connection).await?;
     let status = status(connection).await?;
-    let list = list(connection).await?;
-    let mut page = String::new();
-    if let Some(servers) = &servers {
-        let note = |warning| format!("connections are not all counted: {warning}");
-        warn(&Vec::from_iter(servers.warnings.iter().map(note)));
-        page += &servers::text(&servers.servers);
-    }
-    if let Some(list) = &list {
-        warn(&list.warnings);
-        page += &text(&list.problems, list.time_ms);
-    }
+    let mut client = cluster_admin(connection).await?;
+    let list = client.list_problems(ListProblemsRequest {}).await;
+    let list = list.map_err(refused)?.into_inner();
+    let note = |warning| format!("connections are not all counted: {warning}");
+    warn(&Vec::from_iter(servers.warnings.iter().map(note)));
+    warn(&list.warnings);
+    let mut page = servers::text(&servers.servers);
+    page += &text(&list.problems, list.time_ms);
     page += &crate::config::pending_changes(connection).await;
     page += &table(&status);
-    if wants_hashes
-        || list
-            .iter()
-            .flat_map(|list| &list.problems)
-            .any(is_divergence)
-    {
+    if wants_hashes || list.problems.iter().any(is_divergence) {
         page += &hashes(&status);
     }
     let report = Report {
         status,
-        problems: list.map(|list| list.problems),
-        servers: servers.map(|list| list.servers),
+        problems: list.problems,
+        servers: servers.servers,
     };
     format.print(&report, |_| page)
-}
-
-/// Asks the node for the list; `None` if its build is too old to have one.
-pub(crate) async fn list(connection: &GrpcArgs) -> anyhow::Result<Option<ProblemList>> {
-    let mut client = cluster_admin(connection).await?;
-    match client.list_problems(ListProblemsRequest {}).await {
-        Ok(list) => Ok(Some(list.into_inner())),
-        Err(error) if error.code() == Code::Unimplemented => Ok(None),
-        Err(error) => Err(refused(error)),
-    }
 }
 
 /// Whether a problem says that a node's hashes differ from the other nodes'.

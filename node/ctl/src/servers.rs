@@ -1,19 +1,14 @@
 //! The database servers, with which `ctl status` begins.
 
 use quorumsql_proto::admin::{DatabaseServer, ListServersRequest, ServerList};
-use tonic::Code;
 
 use crate::args::GrpcArgs;
 use crate::{cluster_admin, columns, refused};
 
-/// Asks the node for the list; `None` if its build is too old to have one.
-pub(crate) async fn list(connection: &GrpcArgs) -> anyhow::Result<Option<ServerList>> {
+pub(crate) async fn list(connection: &GrpcArgs) -> anyhow::Result<ServerList> {
     let mut client = cluster_admin(connection).await?;
-    match client.list_servers(ListServersRequest {}).await {
-        Ok(list) => Ok(Some(list.into_inner())),
-        Err(error) if error.code() == Code::Unimplemented => Ok(None),
-        Err(error) => Err(refused(error)),
-    }
+    let list = client.list_servers(ListServersRequest {}).await;
+    Ok(list.map_err(refused)?.into_inner())
 }
 
 /// Formats the servers. Each row starts with the protocol, so that a script that selects a line by

@@ -32,7 +32,6 @@ mod faults;
 mod firewall;
 mod hashes;
 mod jobs;
-mod level;
 mod logs;
 mod managed;
 pub mod mcp;

@@ -81,8 +81,6 @@ pub struct Committed {
     pub(super) policies: Policies,
     /// Where the leader discovers servers.
     pub sources: Vec<Source>,
-    /// `mysql_aws_aurora_hostgroups` has rows that wait for the end of an upgrade.
-    pub(super) has_dormant_aurora: bool,
     pub jobs: Vec<Job>,
     pub routes: Vec<ProgramRoute>,
     pub mcp: Arc<Mcp>,
@@ -229,10 +227,9 @@ impl Committed {
         let mut tables = existing_tables(connection, module.tables)?;
         for table in &mut tables {
             table.rows.retain(|row| module.owns(row.first()));
-            // Older members ignore these rows, and all nodes must place the servers alike.
+            // Tables from before discovery hold these rows without effect, until they are migrated.
             if table.table == aurora::TABLE {
                 let is_in_force = self.indexes.contains_key(DISCOVERY);
-                self.has_dormant_aurora = !is_in_force && !table.rows.is_empty();
                 table.rows.retain(|_| is_in_force);
             }
         }

@@ -81,10 +81,6 @@ impl Validator for RowValidator {
         }
     }
 
-    fn check_level(&self, level: u32, tables: &[TableRows]) -> Result<(), String> {
-        super::level::check(level, tables)
-    }
-
     fn check_references(
         &self,
         _module: &str,

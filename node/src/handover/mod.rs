@@ -38,7 +38,7 @@ struct Hello {
     build: String,
     /// The highest feature level that the new process knows.
     level: u32,
-    /// The new process answers an [`Offer`], and inherits the peer port instead of binding it.
+    /// Always set: version 0.10.0 sends no [`Offer`] otherwise.
     #[serde(default)]
     prepares: bool,
 }

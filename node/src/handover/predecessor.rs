@@ -128,6 +128,7 @@ impl Predecessor {
             let _gone = kill_process(pid, Signal::KILL);
         }
         node.runtime.set_predecessor(None);
+        node.consensus.mark_started();
         tracing::info!("restart complete: the old process has ended");
     }
 

@@ -24,8 +24,6 @@ const RUNNING_BUILD: &str = "/proc/self/exe";
 pub(crate) struct Successor {
     channel: Channel,
     child: Child,
-    /// See [`Hello::prepares`].
-    prepares: bool,
 }
 
 impl Successor {
@@ -66,9 +64,7 @@ impl Successor {
             )
         })?;
         let offer = Offer::new(config, interfaces, &node.runtime, sockets);
-        if successor.prepares
-            && let Err(error) = successor.prepare(node, sockets, offer).await
-        {
+        if let Err(error) = successor.prepare(node, sockets, offer).await {
             let _gone = successor.child.kill().await;
             return Err(
                 error.context("nothing has changed, because the new process cannot take over")
@@ -130,25 +126,14 @@ impl Successor {
             .stdin(stdin)
             .spawn()?;
         // After an error here, the new process finds the channel closed and ends.
-        let (
-            Hello {
-                build,
-                level,
-                prepares,
-            },
-            _,
-        ) = channel.receive(SILENCE).await?;
+        let (Hello { build, level, .. }, _) = channel.receive(SILENCE).await?;
         let needed = node.consensus.watch().borrow().feature_level;
         anyhow::ensure!(
             level >= needed,
             "build {build} knows feature level {level}, and the cluster has {needed}"
         );
         tracing::info!(build, pid = child.id(), "restart: a new process takes over");
-        Ok(Self {
-            channel,
-            child,
-            prepares,
-        })
+        Ok(Self { channel, child })
     }
 
     /// Hands the data directory and the sockets to the new process, and returns the process that
@@ -163,11 +148,6 @@ impl Successor {
         node.consensus.release().await;
         for lent in &sockets.lent {
             sockets.kept.append(&mut lent.lock());
-        }
-        if !self.prepares {
-            sockets
-                .kept
-                .retain(|(address, _)| *address != config.listen.peer);
         }
         if let Err(error) = self.pass_on(node, sockets).await {
             tracing::error!(

@@ -59,8 +59,6 @@ pub(super) enum StatsRequest {
     /// The same with the columns of feature level 11.
     MysqlHolderDetails,
     PgsqlHolderDetails,
-    /// Answered by the problems that the node itself has found.
-    Problems,
     /// Answered by the node's own problems, and by its view of the quorum, the time and the given
     /// servers.
     Report(Vec<DoubtedServer>),
@@ -106,7 +104,7 @@ pub(super) struct NodeTotals {
 #[error("member {name} does not answer ({cause})")]
 pub struct SilentMember {
     name: String,
-    pub(super) cause: Silence,
+    cause: Silence,
 }
 
 /// The reason why a member gave no usable answer.
@@ -219,7 +217,6 @@ impl Statistics {
                 StatsRequest::View(view) => {
                     serde_json::to_string(&self.own_view(view).await?.cut(max_bytes))
                 }
-                StatsRequest::Problems => serde_json::to_string(&self.problems.own()),
                 StatsRequest::Report(doubted) => serde_json::to_string(&self.report(&doubted)),
                 StatsRequest::Day => {
                     serde_json::to_string(&self.own_day().await.map_err(serde_json::Error::custom)?)

@@ -1,17 +1,20 @@
 //! Builds of different feature levels in one cluster: the way there and, before `finalize`, back.
+//! A cluster that has skipped a level raises itself.
 
 use std::process::{Command, Output};
 
-use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
+use mysql_async::{Conn, Row};
 use quorumsql_harness::cluster::{Demo, binary};
 use quorumsql_harness::wait::PATIENCE;
+use quorumsql_store::tables::newest_level;
 
-use super::support::{admin, eventually, fingerprint, one, text};
-use crate::support::shows;
+use super::support::{admin, eventually, fingerprint, mysql, one, refusal_of, shows, text};
 
 /// A build with one more level: `raft/store/src/tables/next_level.rs`.
-pub(crate) const NEXT: (&str, &str) = ("QUORUMSQL_TEST_NEXT_LEVEL", "1");
+const NEXT: (&str, &str) = ("QUORUMSQL_TEST_NEXT_LEVEL", "1");
+/// A build that is two levels beyond [`NEXT`].
+const DISTANT: (&str, &str) = ("QUORUMSQL_TEST_NEXT_LEVEL", "3");
 
 pub(crate) fn ctl(host: &str, arguments: &[&str]) -> Output {
     Command::new(binary())
@@ -27,6 +30,21 @@ pub(crate) async fn finalize(host: &str) {
         ctl(host, &["upgrade", "finalize"]).status.success()
     })
     .await;
+}
+
+/// Waits until the cluster has raised itself, and checks that it has stopped at `level`.
+pub(crate) async fn await_raise(host: &str, level: u32) {
+    let mut conn = admin(host).await;
+    eventually("the raise", PATIENCE, async || {
+        let history = conn.query::<Row, _>("SHOW CONFIG HISTORY").await;
+        let authors = history.iter().flatten().map(|row| row.get::<String, _>(2));
+        authors.flatten().any(|author| author == "upgrade")
+    })
+    .await;
+    let status = said(&ctl(host, &["upgrade", "status"]));
+    let expected =
+        format!("the cluster has feature level {level}\n`quorumsql ctl upgrade finalize` brings");
+    assert!(status.starts_with(&expected), "{status}");
 }
 
 pub(crate) fn said(output: &Output) -> String {
@@ -90,6 +108,50 @@ async fn nodes_get_one_more_level_one_by_one_and_can_go_back_until_it_is_finaliz
         log.contains("run the build with which the upgrade was finalized, or a newer one"),
         "{log}"
     );
+
+    a_lost_member_holds_up_the_raise(&mut demo, &hosts[..2]).await;
+}
+
+/// Node 3 is down, and the others skip a level.
+async fn a_lost_member_holds_up_the_raise(demo: &mut Demo, hosts: &[String]) {
+    const CHANGE: &str = "DELETE FROM mysql_test_things";
+    for node in 1..=2 {
+        restart(demo, node, &[DISTANT]).await;
+    }
+    let reason = format!(
+        "raised itself from feature level {} to {}: node ",
+        newest_level() + 1,
+        newest_level() + 2
+    );
+    for host in hosts {
+        let mut conn = admin(host).await;
+        eventually("the reason", PATIENCE, async || {
+            let refusal = refusal_of(&mut conn, CHANGE).await;
+            refusal.contains(&reason) && refusal.contains("(node3) is unreachable")
+        })
+        .await;
+    }
+    let status = said(&ctl(&hosts[0], &["upgrade", "status"]));
+    assert!(status.contains("it takes no changes until"), "{status}");
+
+    let writer = "SELECT @@server_id FOR UPDATE";
+    let mut client = mysql(&hosts[0]).await;
+    assert_eq!(one(&mut client, writer).await, "1");
+    let _may_be_cut = client.query_drop("SHUTDOWN").await;
+    eventually("another primary", PATIENCE, async || {
+        let id = mysql(&hosts[1]).await.query_first::<u32, _>(writer).await;
+        id.is_ok_and(|id| id != Some(1))
+    })
+    .await;
+
+    let mut conn = admin(&hosts[0]).await;
+    let lost = "SELECT node_id FROM stats_cluster_nodes WHERE name = 'node3'";
+    let lost = one(&mut conn, lost).await;
+    let removed = ctl(&hosts[0], &["remove", &lost]);
+    assert!(removed.status.success(), "{}", said(&removed));
+    await_raise(&hosts[0], newest_level() + 2).await;
+    done(&mut conn, &[CHANGE]).await;
+    equal(hosts).await;
 }
 
 /// Restarts a node with another environment.

@@ -8,6 +8,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
 use prost::bytes::{Buf as _, BufMut as _};
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
+use quorumsql_store::command::Channel;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Status, Streaming};
@@ -81,7 +82,7 @@ impl Call {
         request
             .metadata_mut()
             .insert("authorization", authorization.map_err(ApiError::invalid)?);
-        request.extensions_mut().insert(web.channel());
+        request.extensions_mut().insert(Channel::Web);
         request.extensions_mut().insert(TcpConnectInfo {
             local_addr: None,
             remote_addr: Some(self.caller.address),

@@ -35,7 +35,6 @@ use quorumsql_failover::operator::Operator;
 use quorumsql_host::config::is_loopback;
 use quorumsql_host::lifecycle::Lifecycle;
 use quorumsql_stats::Statistics;
-use quorumsql_store::command::Channel;
 use quorumsql_tasks::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
@@ -43,8 +42,6 @@ use tokio::sync::{Semaphore, watch};
 /// The most concurrent changes, statements and streams. Admin accounts and stats accounts each have
 /// this limit.
 const MAX_LONG_CALLS: usize = 32;
-/// The feature level from which the log has [`Channel::Web`].
-const CHANNEL_LEVEL: u32 = 5;
 
 /// The parts of the node that the web port shows.
 #[derive(Clone)]
@@ -104,15 +101,6 @@ impl Web {
                 () = traffic::sample(&port) => Ok(()),
             }
         })
-    }
-
-    /// The channel that history and audit record.
-    fn channel(&self) -> Channel {
-        if self.node.consensus.schema().version >= CHANNEL_LEVEL {
-            Channel::Web
-        } else {
-            Channel::Grpc
-        }
     }
 }
 

@@ -79,7 +79,7 @@ impl Core {
             answer.ok()?.into_inner()
         };
         let is_built = |module| !state.unbuilt_modules.contains(module);
-        (modules.iter().all(is_built)).then(|| state.live_index.unwrap_or(state.applied_index))
+        state.live_index.filter(|_| modules.iter().all(is_built))
     }
 
     /// The configurations of all other members that answer within `timeout`, by node id.

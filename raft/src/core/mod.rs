@@ -123,6 +123,8 @@ pub(crate) struct Core {
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// The cached rows of `cluster_nodes`.
     pub(crate) roster: Arc<Roster>,
+    /// Set once the node's start is complete; see [`crate::Consensus::mark_started`].
+    pub(crate) has_started: AtomicBool,
     /// Set once this node knows that it is no longer a member, so that peers refuse its calls.
     pub(crate) expelled: AtomicBool,
     /// Set once consensus has stopped for a cause that, unlike a full disk, does not end by itself.

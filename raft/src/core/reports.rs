@@ -16,7 +16,6 @@ use std::{
 use openraft::ServerState;
 use parking_lot::Mutex;
 use quorumsql_proto::peer as pb;
-use quorumsql_store::tables::newest_level;
 use tonic::Status;
 
 use super::{Core, ms};
@@ -300,7 +299,7 @@ impl Core {
             last_log_index: metrics.last_log_index.unwrap_or(0),
             build: self.options.build.clone(),
             incarnation: self.identity.incarnation.clone(),
-            feature_level: newest_level(),
+            feature_level: crate::membership::upgrade::reported_level(self),
             protocol: PROTOCOL,
             age_ms: 0,
             stopped: stopped.or_else(abstention).unwrap_or_default(),

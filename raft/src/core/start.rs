@@ -144,6 +144,7 @@ impl Core {
             rows: Mutex::new(None),
             tasks: Mutex::default(),
             roster,
+            has_started: AtomicBool::new(false),
             expelled: AtomicBool::new(false),
             stopped_for_good: AtomicBool::new(false),
             refusals: Arc::default(),
@@ -186,6 +187,7 @@ impl Core {
             keep_running(self.clone(), locate::run),
             keep_running(self.clone(), membership::supervise),
             keep_running(self.clone(), membership::inquire),
+            keep_running(self.clone(), membership::upgrade::raise_outdated),
             keep_running(self.clone(), membership::satellites::expire),
             keep_running(self.clone(), membership::authorities::fetch_when_promoted),
         ];

@@ -235,9 +235,9 @@ impl Core {
     }
 }
 
-/// The value of a member's bootstrap file, if the cluster has recorded another. Earlier builds report no values.
+/// The value of a member's bootstrap file, if the cluster has recorded another.
 fn ignored(configured: &str, recorded: &str) -> Option<String> {
-    (!configured.is_empty() && configured != recorded).then(|| configured.to_owned())
+    (configured != recorded).then(|| configured.to_owned())
 }
 
 /// Whether a write is worth trying. A leader that reaches a quorum ignores `silent`: on a busy machine, or before a new

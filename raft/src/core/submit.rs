@@ -84,15 +84,7 @@ impl Core {
                 return Outcome::Rejected(Rejection::long_statement(bytes, MAX_STATEMENT_BYTES));
             }
         }
-        // These checks run here, because a leader of an earlier build would not understand the request.
-        if matches!(request.op, Op::FinalizeUpgrade { .. })
-            && let Some(reason) = self.status().upgrade_obstacle
-        {
-            return Outcome::Rejected(Rejection::admin(reason));
-        }
-        if matches!(request.op, Op::ChangeNode { .. })
-            && let Err(rejection) = membership::roles::check_level(self)
-        {
+        if let Err(rejection) = membership::upgrade::check(self, &request) {
             return Outcome::Rejected(rejection);
         }
         let started = Instant::now();
@@ -304,6 +296,9 @@ impl Core {
 
     /// Executes a request that another node has forwarded. A request is never forwarded twice.
     pub(crate) async fn execute_forwarded(&self, request: Request) -> pb::ForwardResponse {
+        if let Err(rejection) = membership::upgrade::check(self, &request) {
+            return request::outcome_to(Outcome::Rejected(rejection));
+        }
         match self.execute(request).await {
             ProposerAnswer::Outcome(outcome) => request::outcome_to(outcome),
             ProposerAnswer::NotLeader => {

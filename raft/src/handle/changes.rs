@@ -7,6 +7,7 @@ use quorumsql_tasks::BoxFuture;
 
 use super::Consensus;
 use crate::Draft;
+use crate::membership::upgrade;
 use crate::network::request::MAX_TIMEOUT;
 
 /// The slowest pace that is expected of a change, about a tenth of what one core does.
@@ -17,9 +18,10 @@ impl Consensus {
     /// Starts a transaction on a private copy of this node's tables. Blocks during the copy.
     ///
     /// # Errors
-    /// The cluster's feature level has no transactions, or the tables cannot be copied.
+    /// The cluster's feature level is outdated, or the tables cannot be copied.
     pub fn draft(&self) -> Result<Draft, Rejection> {
         let core = &self.inner.core;
+        upgrade::refuse_if_outdated(core)?;
         Draft::open(core.state.path(), core.proposer.validator())
     }
 

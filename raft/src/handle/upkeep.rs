@@ -27,6 +27,12 @@ const ROOM_PROBE_PAUSE: Duration = Duration::from_secs(2);
 const PROBES_WITH_ROOM: u32 = 6;
 
 impl Consensus {
+    /// Reports that the node has started, and that no older process can take its place any more. A
+    /// cluster of an outdated feature level raises itself only when all members have done so.
+    pub fn mark_started(&self) {
+        self.inner.core.has_started.store(true, Ordering::Relaxed);
+    }
+
     /// Waits until consensus has stopped on a full disk, and that disk has room again. A new
     /// process can then go on with the same files. After any other stop, this records that the stop
     /// is for good, and waits for ever.

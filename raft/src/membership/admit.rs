@@ -9,6 +9,7 @@ use quorumsql_proto::{log as log_pb, peer as pb};
 use quorumsql_store::command::{Channel, Origin, RequestId, now_ms};
 use quorumsql_store::members::MemberRole;
 use quorumsql_store::state_machine::{ApplyOutcome, ApplyResult};
+use quorumsql_store::tables::oldest_level;
 use sha2::{Digest, Sha256};
 use tonic::Status;
 
@@ -117,11 +118,12 @@ async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinRes
     let token_sha256: [u8; 32] = Sha256::digest(&request.secret).into();
     refuse_expired(core, &token_sha256)?;
     let level = core.state.watch().borrow().feature_level;
-    if request.feature_level < level {
+    let needed = level.max(oldest_level());
+    if request.feature_level < needed {
         let build = &request.build;
         let known = request.feature_level;
         let reason = format!(
-            "this cluster has feature level {level}, build {build} knows {known}: join with a newer one"
+            "this cluster needs feature level {needed}, build {build} knows {known}: join with a newer one"
         );
         return Err(Status::failed_precondition(reason));
     }

@@ -219,7 +219,7 @@ async fn ask(
     peer: &str,
 ) -> Result<pb::JoinResponse, StartError> {
     let tls = |e: tonic::transport::Error| StartError::Join(format!("{peer}: {e}"));
-    let verifier = tls::joining(token.pins.clone(), &token.cluster_id);
+    let verifier = tls::joining(token.pins.clone());
     // The verifier ignores the name. By default tonic takes the host, and refuses the brackets of an IPv6 address.
     let config = ClientTlsConfig::new().domain_name("join.quorumsql.internal");
     let channel = endpoint(peer)

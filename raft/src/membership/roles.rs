@@ -7,19 +7,6 @@ use quorumsql_store::command::{NodeChange, Op, Outcome, Rejection, Request};
 
 use crate::{core::Core, proposer::ProposerAnswer, status::MemberStatus};
 
-/// The feature level from which leaders understand these requests.
-const LEVEL: u32 = 4;
-
-pub(crate) fn check_level(core: &Core) -> Result<(), Rejection> {
-    match core.state.watch().borrow().feature_level {
-        LEVEL.. => Ok(()),
-        level => Err(Rejection::admin(format!(
-            "promote, demote, replace and rotate-peer-key need feature level {LEVEL}, the cluster has {level}: \
-             run quorumsql ctl upgrade finalize when all members are upgraded"
-        ))),
-    }
-}
-
 /// Commits the change if this node leads and the cluster keeps its quorum.
 pub(crate) async fn change(core: &Core, request: Request) -> ProposerAnswer {
     // Two demotions at once must not each count on the other's vote.

@@ -15,7 +15,7 @@ use quorumsql_store::command::{
 };
 use tonic::Status;
 
-use super::{authorities, roles};
+use super::authorities;
 use crate::own_file;
 use crate::{
     blocking,
@@ -34,7 +34,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// Rotates the key, and returns the index from which the old key is refused.
 pub(crate) async fn rotate(core: &Core, origin: Origin) -> Result<u64, Rejection> {
-    roles::check_level(core)?;
     let _turn = core
         .rotation_turn
         .try_lock()

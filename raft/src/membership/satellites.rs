@@ -12,8 +12,6 @@ use std::{
 use parking_lot::Mutex;
 use quorumsql_proto::{log as log_pb, peer as pb};
 use quorumsql_store::command::{Channel, NodeChange, Op, Rejection, Request};
-use quorumsql_store::members::{MemberRole, SATELLITE_LEVEL};
-use quorumsql_store::tables::needs_upgrade;
 
 use super::change::{exclude, propose};
 use crate::{core::Core, identity::Identity, network::tls::KeyHash};
@@ -37,13 +35,6 @@ pub(crate) fn refuse(node: &Identity) -> Result<(), Rejection> {
 pub(crate) fn check(core: &Core, request: &Request) -> Result<(), Rejection> {
     let own = core.identity.node_id;
     match &request.op {
-        // A leader of an earlier build would make a learner's token of it.
-        Op::JoinToken {
-            role: MemberRole::Satellite,
-            ..
-        } if core.state.watch().borrow().schema_version < SATELLITE_LEVEL => {
-            Err(Rejection::admin(needs_upgrade("the role satellite")))
-        }
         Op::LayerCopy(copy) if copy.dry_run => Ok(()),
         // The node records its listeners.
         Op::NodeOverride { node_id, .. }

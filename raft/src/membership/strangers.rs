@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use quorumsql_proto::peer as pb;
-use tonic::Code;
 
 use crate::core::Core;
 
@@ -38,22 +37,9 @@ pub(crate) async fn inquire(core: Arc<Core>) {
                         .ok()
                 }
             });
-        let (answers, refusals): (Vec<_>, Vec<_>) = join_all(asked)
-            .await
-            .into_iter()
-            .flatten()
-            .partition(Result::is_ok);
-        let earlier_builds = refusals
-            .iter()
-            .flat_map(|refusal| refusal.as_ref().err())
-            .any(|status| status.code() == Code::Unimplemented);
-        core.roster.introduced(
-            answers
-                .into_iter()
-                .flatten()
-                .map(tonic::Response::into_inner),
-            earlier_builds,
-        );
+        let answers = join_all(asked).await.into_iter().flatten().flatten();
+        core.roster
+            .introduced(answers.map(tonic::Response::into_inner));
         tokio::time::sleep(PAUSE).await;
     }
 }

@@ -1,7 +1,5 @@
 //! Join tokens. A token is the base64 of the cluster id, the key hashes of the members to join through, and 32 secret
 //! bytes.
-//!
-//! Tokens of earlier builds have the hash of the authority's certificate instead of the key hashes.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use data_encoding::HEXLOWER_PERMISSIVE;

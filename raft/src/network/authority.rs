@@ -10,7 +10,7 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType,
 };
 
-use super::tls::{KeyHash, any_peer_name, peer_name};
+use super::tls::{KeyHash, peer_name};
 
 /// A private key, and the signing request for the key.
 pub(crate) struct KeyRequest {
@@ -72,23 +72,19 @@ impl Authority {
         })
     }
 
-    /// Issues the peer certificate of node `id`. The authority's certificate is appended, for nodes that join with a
-    /// token of an earlier build.
+    /// Issues the peer certificate of node `id`.
     pub(crate) fn issue_peer(
         &self,
         request_pem: &str,
         id: u64,
         cluster_id: &str,
     ) -> Result<String, rcgen::Error> {
-        let names = vec![
-            SanType::DnsName(peer_name(id, cluster_id).try_into()?),
-            SanType::DnsName(any_peer_name(cluster_id).try_into()?),
-        ];
+        let names = vec![SanType::DnsName(peer_name(id, cluster_id).try_into()?)];
         let usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
-        Ok(self.issue(request_pem, &format!("node {id}"), names, usages)? + &self.cert_pem)
+        self.issue(request_pem, &format!("node {id}"), names, usages)
     }
 
     /// Issues a certificate for the ports of clients and operators. The certificate is not valid for a peer.

@@ -10,7 +10,7 @@
 //! A member that has not moved is called by name, even while its name fails. The name may lead over a relay or a
 //! network that the operator has chosen.
 //!
-//! The addresses travel as gRPC metadata, which earlier builds ignore.
+//! The addresses travel as gRPC metadata.
 
 use std::{
     collections::BTreeMap,

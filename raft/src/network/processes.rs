@@ -22,7 +22,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(5);
 /// The most processes that are remembered beside an incumbent.
 const MAX_OTHERS: usize = 16;
 
-/// The number of all processes of earlier builds.
+/// The number of a process that has not named itself.
 pub(crate) const UNKNOWN: u64 = 0;
 
 /// The processes by node id.

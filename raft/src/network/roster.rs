@@ -1,13 +1,7 @@
 //! Caches `cluster_nodes`: which nodes may call this node, their keys, and which members are to be
 //! added, replaced or removed.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::{Mutex, RwLock};
 use quorumsql_proto::peer as pb;
@@ -79,9 +73,6 @@ pub(crate) struct Roster {
     /// The applied index at which the rows were read, and the rows.
     rows: RwLock<(u64, Rows)>,
     introductions: Introductions,
-    /// Members of an earlier build were asked about an unknown node and do not support the
-    /// question.
-    earlier_builds: AtomicBool,
     /// Keys of the nodes that were reached at the addresses of members.
     reached: Mutex<BTreeMap<u64, KeyHash>>,
     /// Notified when an unknown node calls or answers.
@@ -106,7 +97,6 @@ impl Roster {
             own,
             rows: RwLock::new((0, Arc::new(rows))),
             introductions,
-            earlier_builds: AtomicBool::new(false),
             reached: Mutex::default(),
             strangers: Notify::new(),
         }
@@ -174,8 +164,7 @@ impl Roster {
         }) {
             Some((Some(key), next)) => Credential::Key(key, next),
             Some((None, _)) => Credential::Certificate,
-            None if self.earlier_builds.load(Ordering::Relaxed) => Credential::Certificate,
-            // A cluster of an earlier build, whose members are known by their certificates alone.
+            // The oldest tables have no keys, so their members are known by their certificates.
             None if rows.values().all(|row| row.key.is_none())
                 && !self.introductions.have_keys() =>
             {
@@ -250,20 +239,14 @@ impl Roster {
         known
     }
 
-    /// Records the members that other nodes have listed. `earlier_builds` = some nodes do not
-    /// support the question.
-    pub(crate) fn introduced(
-        &self,
-        answers: impl IntoIterator<Item = pb::Members>,
-        earlier_builds: bool,
-    ) {
+    /// Records the members that other nodes have listed.
+    pub(crate) fn introduced(&self, answers: impl IntoIterator<Item = pb::Members>) {
         self.introductions.add(
             answers
                 .into_iter()
                 .flat_map(|answer| answer.members)
                 .filter_map(Introduced::from_pb),
         );
-        self.earlier_builds.store(earlier_builds, Ordering::Relaxed);
     }
 
     /// Checks that the recognised node `id` may still call this node.
@@ -481,7 +464,7 @@ mod tests {
     #[test]
     fn members_vouch_for_those_whom_the_tables_do_not_have() {
         let slept = roster(1, [(1, Some(1)), (2, Some(2))]);
-        slept.introduced(told([(2, 9), (3, 3)]), false);
+        slept.introduced(told([(2, 9), (3, 3)]));
         assert_eq!(slept.recognise(3, key_of(3), || true), Ok(()));
         assert_eq!(
             slept.recognise(3, key_of(9), || true),
@@ -492,17 +475,11 @@ mod tests {
             Err(Unrecognised::OtherKey(2)),
             "its own tables count first"
         );
-        slept.introduced([], true);
-        assert_eq!(
-            slept.recognise(4, key_of(9), || true),
-            Ok(()),
-            "the others are of an earlier build"
-        );
 
         // Node 2 was removed before node 7 joined. Node 7 is still applying the beginning of the
         // log.
         let fresh = roster(7, [(1, None), (2, Some(2))]);
-        fresh.introduced(told([(1, 1)]), false);
+        fresh.introduced(told([(1, 1)]));
         assert_eq!(fresh.recognise(1, key_of(1), || true), Ok(()));
         for (id, key) in [(1, 9), (2, 2), (8, 8)] {
             assert!(fresh.recognise(id, key_of(key), || true).is_err(), "{id}");
@@ -518,14 +495,14 @@ mod tests {
             (3, row("c", None, false)),
         ]);
         let current = Roster::new(1, rows.clone(), Introductions::default());
-        current.introduced(told([(1, 1), (2, 2), (4, 4)]), false);
+        current.introduced(told([(1, 1), (2, 2), (4, 4)]));
         assert_eq!(
             asked(&current),
             [3, 4],
             "2 was introduced before it was removed"
         );
         let fresh = Roster::new(7, rows, Introductions::default());
-        fresh.introduced(told([(1, 1)]), false);
+        fresh.introduced(told([(1, 1)]));
         assert_eq!(
             asked(&fresh),
             [1],

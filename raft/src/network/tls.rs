@@ -21,11 +21,6 @@ pub(crate) fn peer_name(id: u64, cluster_id: &str) -> String {
     format!("n{id}.{cluster_id}.quorumsql.internal")
 }
 
-/// The subject alternative name of every member. A node that joins with a token of an earlier build expects this name.
-pub(super) fn any_peer_name(cluster_id: &str) -> String {
-    format!("peer.{cluster_id}.quorumsql.internal")
-}
-
 /// The SHA-256 of a public key (SubjectPublicKeyInfo), which identifies the holder of the private key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct KeyHash(pub(crate) [u8; 32]);
@@ -76,38 +71,15 @@ pub(crate) fn verify_server(
     )
 }
 
-/// Checks that one of `authorities` has signed the certificate for `name`.
-fn certified(
-    authorities: &RootCertStore,
-    certificate: &CertificateDer<'_>,
-    name: &str,
-    now: UnixTime,
-) -> Result<(), rustls::Error> {
-    verify_server(authorities, certificate, &[], now)?;
-    let parsed = ParsedCertificate::try_from(certificate)?;
-    let name = ServerName::try_from(name).map_err(|e| rustls::Error::General(e.to_string()))?;
-    rustls::client::verify_server_name(&parsed, &name)
-}
-
-/// The verifier of a joining node, which trusts only the keys that the token names. A token of an earlier build names
-/// the authority instead.
-pub(crate) fn joining(pins: Vec<[u8; 32]>, cluster_id: &str) -> Arc<dyn ServerCertVerifier> {
-    let name = any_peer_name(cluster_id);
-    verifier(move |certificate, chain, now| {
+/// The verifier of a joining node, which trusts only the keys that the token names.
+pub(crate) fn joining(pins: Vec<[u8; 32]>) -> Arc<dyn ServerCertVerifier> {
+    verifier(move |certificate, _, _| {
         if pins.contains(&KeyHash::of_certificate(certificate)?.0) {
             return Ok(());
         }
-        let authority = chain
-            .iter()
-            .find(|authority| pins.contains(&Sha256::digest(authority).into()));
-        let unknown = || {
-            rustls::Error::General(
-                "this is no member that the token names; join through the one that made it".into(),
-            )
-        };
-        let mut authorities = RootCertStore::empty();
-        authorities.add(authority.ok_or_else(unknown)?.clone().into_owned())?;
-        certified(&authorities, certificate, &name, now)
+        Err(rustls::Error::General(
+            "this is no member that the token names; join through the one that made it".into(),
+        ))
     })
 }
 
@@ -243,13 +215,11 @@ mod tests {
     #[test]
     fn a_joiner_trusts_whom_its_token_names_and_not_what_the_authority_signed() {
         let authority = Authority::for_members(CLUSTER).unwrap();
-        let other = Authority::for_members(CLUSTER).unwrap();
         let member = issued(&authority, 1);
         let forged = issued(&authority, 1);
-        let foreign = issued(&other, 1);
         let host = ServerName::try_from("10.0.0.7").unwrap();
         let verify = |pin: [u8; 32], chain: &[CertificateDer<'_>]| {
-            joining(vec![[0; 32], pin], CLUSTER)
+            joining(vec![[0; 32], pin])
                 .verify_server_cert(&chain[0], &chain[1..], &host, &[], UnixTime::now())
                 .is_ok()
         };
@@ -257,16 +227,8 @@ mod tests {
         assert!(verify(key, &member));
         assert!(!verify(key, &forged));
         assert!(
-            !verify(
-                key,
-                &[forged[0].clone(), member[0].clone(), member[1].clone()]
-            ),
+            !verify(key, &[forged[0].clone(), member[0].clone()]),
             "the member's certificate has signed nothing"
         );
-        // A token of an earlier build names the authority.
-        let authority = Sha256::digest(&member[1]).into();
-        assert!(verify(authority, &member));
-        assert!(!verify(authority, &foreign));
-        assert!(!verify(authority, &[foreign[0].clone(), member[1].clone()]));
     }
 }

@@ -334,9 +334,13 @@ impl Batch<'_> {
         statement: &str,
         reason: &str,
     ) -> Result<Computed, StorageError> {
-        if level_of(&op) > meta.feature_level
-            && !matches!(op, Op::Bootstrap(_) | Op::FeatureLevel(_))
-        {
+        let allowed = match op {
+            Op::Bootstrap(_) | Op::FeatureLevel(_) => u32::MAX,
+            Op::Migrate(_) => meta.feature_level,
+            // Between the two entries of an upgrade, the tables are older than the level.
+            _ => meta.feature_level.min(meta.schema_version),
+        };
+        if level_of(&op) > allowed {
             return Ok(rejected(Rejection::admin(needs_upgrade("this command"))));
         }
         let based = depends_on_rows(&op);

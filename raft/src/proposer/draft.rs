@@ -60,9 +60,6 @@ impl DraftReader {
 }
 
 impl Draft {
-    /// The schema version from which a cluster has transactions and the audit of changes.
-    pub const LEVEL: u32 = transaction::LEVEL;
-
     /// A draft of the tables of a node that does not run. Such a draft only checks changes.
     ///
     /// # Errors
@@ -82,7 +79,7 @@ impl Draft {
         );
         let tables = Speculation::copy_of(state, &uri).map_err(failed)?;
         let meta = Meta::read(tables.connection()).map_err(failed)?;
-        if meta.schema_version < Self::LEVEL {
+        if meta.schema_version < transaction::LEVEL {
             return Err(Rejection::admin(needs_upgrade(
                 "a change in several steps (transaction, ROLLBACK CONFIG, apply, import)",
             )));

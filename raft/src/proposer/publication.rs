@@ -180,7 +180,7 @@ impl Publication {
                     .check_override(validator)
                     .map_err(|reason| Rejection::admin(format!("SET NODE refused: {reason}")))?,
                 Cause::Upgrade => next.check_upgrade(validator, state).map_err(|reason| {
-                    Rejection::admin(format!("the upgrade cannot be finalized: {reason}"))
+                    Rejection::admin(format!("the tables cannot be upgraded: {reason}"))
                 })?,
             }
             let module = next.module.name;

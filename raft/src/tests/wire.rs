@@ -1,4 +1,4 @@
-//! The bytes by which builds of feature level 4 hand leadership over and answer a leader. A mixed cluster needs this
+//! The bytes by which builds of the previous level hand leadership over and answer a leader. A mixed cluster needs this
 //! build to read and write the same bytes.
 
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest};

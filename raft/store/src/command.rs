@@ -333,7 +333,7 @@ pub struct LayerCopy {
 
 impl LayerCopy {
     /// The feature level that introduced `only`.
-    pub const LEVEL_OF_ONLY: u32 = 4;
+    pub(crate) const LEVEL_OF_ONLY: u32 = 4;
 }
 
 /// The values of `admin-edit_conflicts`.

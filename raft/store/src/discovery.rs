@@ -2,7 +2,7 @@
 
 /// The feature level that brings `discovery_sources`, puts `mysql_aws_aurora_hostgroups` in force,
 /// and lets a transaction load its own rows alone.
-pub const LEVEL: u32 = 7;
+pub(crate) const LEVEL: u32 = 7;
 
 /// The module of `discovery_sources`.
 pub const MODULE: &str = "DISCOVERY";

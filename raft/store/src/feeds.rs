@@ -12,7 +12,7 @@ use crate::integer::{signed, unsigned};
 use crate::meta::Meta;
 
 /// The feature level that introduced feeds and curated rows.
-pub const LEVEL: u32 = 5;
+pub(crate) const LEVEL: u32 = 5;
 
 /// The most feeds in a cluster.
 pub const MAX_FEEDS: u64 = 256;

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use crate::command::Op;
 
 /// The feature level that introduced MCP tokens.
-pub const LEVEL: u32 = 5;
+pub(crate) const LEVEL: u32 = 5;
 
 const PREFIX: &str = "qsql_";
 const ID_CHARS: usize = 12;

@@ -1,7 +1,7 @@
 //! The roles in `cluster_nodes` and `join_tokens`.
 
 /// The feature level that introduced satellites.
-pub const SATELLITE_LEVEL: u32 = 8;
+pub(crate) const SATELLITE_LEVEL: u32 = 8;
 
 /// What a member is meant to be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

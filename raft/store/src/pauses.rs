@@ -8,7 +8,7 @@ use quorumsql_proto::log::NodeOverride;
 use crate::command::Op;
 
 /// The feature level that introduced pauses.
-pub const LEVEL: u32 = 5;
+pub(crate) const LEVEL: u32 = 5;
 /// The node id under which pauses are stored. No member has it.
 pub const ALL_NODES: u64 = 0;
 /// The start of a pause's row name. The database name follows; an empty one means all databases.

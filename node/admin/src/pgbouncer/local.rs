@@ -48,8 +48,8 @@ pub(super) struct Socket {
     pub(super) application_name: String,
     /// `logical` or `physical`.
     pub(super) replication: Option<String>,
-    /// The number of prepared statements; `None` = the member runs an older build.
-    pub(super) statements: Option<u64>,
+    /// The number of prepared statements.
+    pub(super) statements: u64,
 }
 
 impl Socket {
@@ -78,10 +78,8 @@ pub(super) struct DatabaseStats {
     pub(super) database: String,
     pub(super) total: [u64; 7],
     pub(super) recent: [u64; 7],
-    /// The counters that members of older builds do not send.
-    #[serde(default)]
+    /// The counters that later versions of PgBouncer have added.
     pub(super) later_total: [u64; 4],
-    #[serde(default)]
     pub(super) later_recent: [u64; 4],
     /// The length of time that `recent` covers.
     pub(super) period: Duration,
@@ -263,7 +261,7 @@ impl Census {
                 tls: session.tls.into(),
                 application_name: session.application_name.clone(),
                 replication: replication(session),
-                statements: Some(session.summary.statements.into()),
+                statements: session.summary.statements.into(),
                 ..Socket::default()
             })
         };
@@ -310,7 +308,7 @@ impl Census {
                 application_name: holder
                     .map_or_else(String::new, |session| session.application_name.clone()),
                 replication: holder.and_then(|session| replication(session)),
-                statements: Some(statements.unwrap_or(0) as u64),
+                statements: statements.unwrap_or(0) as u64,
             }
         };
         self.connections.iter().map(socket).collect()

@@ -47,12 +47,8 @@ pub(crate) enum Request {
 
 /// Why a member's answer is missing.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Silence {
-    #[error("it runs an older build")]
-    OlderBuild,
-    #[error("{0}")]
-    Failed(String),
-}
+#[error("{0}")]
+pub(crate) struct Silence(String);
 
 /// Installs the handler for the other members' requests. Must be called on the control plane's
 /// runtime.
@@ -126,7 +122,7 @@ async fn ask(
     if member.node_id == context.consensus.identity().node_id {
         let own = quorumsql_tasks::spawn_blocking(move || answer(&context, &request, usize::MAX));
         let own = own.await.unwrap_or_else(|error| Err(error.to_string()));
-        return own.map_err(Silence::Failed);
+        return own.map_err(Silence);
     }
     let limit = match request {
         Request::Pools
@@ -140,10 +136,7 @@ async fn ask(
     };
     let text = format!("{PGBOUNCER_PREFIX}{}", serde_json::json!(request));
     let answer = context.consensus.stats_of(member, text, limit).await;
-    answer.map_err(|status| match status.code() {
-        tonic::Code::Unimplemented => Silence::OlderBuild,
-        _ => Silence::Failed(status.message().into()),
-    })
+    answer.map_err(|status| Silence(status.message().into()))
 }
 
 /// Asks all members but absent satellites at once, and returns the answers sorted by member name.
@@ -157,7 +150,7 @@ pub(crate) async fn ask_all<Row: DeserializeOwned + Send + 'static>(
         let request = request.clone();
         calls.spawn(boxed(async move {
             let read = |text: String| {
-                serde_json::from_str(&text).map_err(|error| Silence::Failed(error.to_string()))
+                serde_json::from_str(&text).map_err(|error| Silence(error.to_string()))
             };
             let answer = ask(context, &member, request).await.and_then(read);
             (member.name, answer)

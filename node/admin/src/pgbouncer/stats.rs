@@ -141,14 +141,4 @@ mod tests {
         );
         assert!(totals(&parts).contains(&row!["avg_wait_time", 10]));
     }
-
-    #[test]
-    fn a_member_of_an_older_build_has_fewer_counters() {
-        let older = r#"{"database": "shop", "total": [1, 2, 3, 4, 5, 6, 7],
-            "recent": [0, 0, 0, 0, 0, 0, 0], "period": {"secs": 60, "nanos": 0}}"#;
-        assert_eq!(
-            stats_totals(&[serde_json::from_str(older).unwrap()]),
-            [row!["shop", 1, 2, 3, 4, 5, 6, 7, 0, 0, 0, 0]]
-        );
-    }
 }

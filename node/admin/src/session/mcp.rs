@@ -6,7 +6,6 @@ use quorumsql_proto::ai::RuleQuestion;
 use quorumsql_sql::{Done, Rows, SqlError, StatementResult, Value};
 use quorumsql_store::command::now_ms;
 use quorumsql_store::mcp_tokens::{self, NewToken};
-use quorumsql_store::tables::needs_upgrade;
 
 use super::transaction::{AfterCommit, Transaction};
 use super::{AdminSession, done};
@@ -18,9 +17,6 @@ const CONFIRM_TIME: Duration = Duration::from_secs(3);
 
 impl AdminSession {
     pub(super) async fn mcp(&mut self, command: McpCommand) -> Result<StatementResult, SqlError> {
-        if self.context.consensus.schema().version < mcp_tokens::LEVEL {
-            return Err(handler_error(needs_upgrade("MCP")));
-        }
         let columns = command.columns();
         let rows = match command {
             McpCommand::CreateToken {

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use quorumsql_errors::NodeError;
 use quorumsql_sql::{Done, Face, SqlError, StatementResult};
-use quorumsql_stats::excerpt::Excerpt;
 use quorumsql_store::pauses;
 
 use super::transaction::AfterCommit;
@@ -14,7 +13,7 @@ use super::{AdminSession, done};
 use crate::error::handler_error;
 use crate::parse::{self, Command, ConsoleCommand, CopyCommand};
 use crate::pgbouncer::local::Drain;
-use crate::pgbouncer::members::{Request, Silence, ask_all};
+use crate::pgbouncer::members::{Request, ask_all};
 use crate::pgbouncer::settings::Settings;
 
 /// How long to wait for a member that does not confirm a command.
@@ -30,8 +29,6 @@ const MODULES: [&str; 4] = [
     "PGSQL QUERY RULES",
     "PGSQL VARIABLES",
 ];
-
-type Drains = Vec<(String, Result<Excerpt<Drain>, Silence>)>;
 
 impl AdminSession {
     /// Parses a statement. The session's port and database decide whether console commands are
@@ -82,15 +79,7 @@ impl AdminSession {
     }
 
     async fn pause(&mut self, database: Option<String>) -> Result<(), SqlError> {
-        let before = self.check_database(database.as_deref()).await?;
-        if let Some((member, _)) = before
-            .iter()
-            .find(|(_, drain)| matches!(drain, Err(Silence::OlderBuild)))
-        {
-            return Err(handler_error(format!(
-                "nothing is paused: member {member} runs an older build, which cannot pause"
-            )));
-        }
+        self.check_database(database.as_deref()).await?;
         self.submit(pauses::op(database.as_deref(), true)).await?;
         let waiting = self.context.running.wait(self.owner());
         let request = Request::Drain(database.clone());
@@ -246,13 +235,11 @@ impl AdminSession {
     }
 
     /// Refuses or warns of an unknown database, so that a typo does not look like a success.
-    /// Returns each member's state of the database.
-    async fn check_database(&mut self, database: Option<&str>) -> Result<Drains, SqlError> {
-        let drains: Drains =
-            ask_all(&self.context, &Request::Drain(database.map(String::from))).await;
+    async fn check_database(&mut self, database: Option<&str>) -> Result<(), SqlError> {
         let Some(name) = database else {
-            return Ok(drains);
+            return Ok(());
         };
+        let drains = ask_all::<Drain>(&self.context, &Request::Drain(Some(name.into()))).await;
         let settings = Settings::read(&self.context).await?;
         let mut answers = drains
             .iter()
@@ -266,7 +253,7 @@ impl AdminSession {
                 "no node has had a connection to a database named {name}"
             ));
         }
-        Ok(drains)
+        Ok(())
     }
 
     async fn is_paused(&self, database: Option<&str>) -> Result<bool, SqlError> {

@@ -6,8 +6,7 @@ use std::time::Duration;
 use quorumsql_host::allocator;
 use quorumsql_host::dumps::Dumps;
 use quorumsql_sql::{Done, Face, Rows, SqlError, StatementResult};
-use quorumsql_store::command::{LayerCopy, Op};
-use quorumsql_store::tables::needs_upgrade;
+use quorumsql_store::command::Op;
 use rusqlite::OptionalExtension;
 use rusqlite::types::Value;
 
@@ -96,11 +95,6 @@ impl AdminSession {
     /// Sets `admin-read_only` for the whole cluster, because a load balancer may send the next connection to another
     /// node. Overrides of single nodes are removed. Other staged variables stay staged.
     async fn set_read_only(&mut self, on: bool) -> Result<StatementResult, SqlError> {
-        self.require_single_row_load(if on {
-            "PROXYSQL READONLY"
-        } else {
-            "PROXYSQL READWRITE"
-        })?;
         self.set(SetCommand::Variable {
             name: READ_ONLY.into(),
             value: on.to_string(),
@@ -130,16 +124,7 @@ impl AdminSession {
         .await
     }
 
-    /// Refuses a LOAD of one row at a feature level where the leader might load all rows.
-    pub(super) fn require_single_row_load(&self, command: &str) -> Result<(), SqlError> {
-        if self.context.consensus.schema().version < LayerCopy::LEVEL_OF_ONLY {
-            Err(handler_error(needs_upgrade(command)))
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Enforces `admin-read_only`, but only from the feature level at which `PROXYSQL READWRITE` works.
+    /// Enforces `admin-read_only`.
     pub(super) async fn check_read_only(&self, command: &Command) -> Result<(), SqlError> {
         if matches!(
             command,
@@ -152,9 +137,7 @@ impl AdminSession {
     }
 
     pub(super) async fn check_writable(&self) -> Result<(), SqlError> {
-        if self.context.consensus.schema().version >= LayerCopy::LEVEL_OF_ONLY
-            && is_read_only(&*self.context.variables().await?)
-        {
+        if is_read_only(&*self.context.variables().await?) {
             return Err(sql_error(
                 "attempt to write a readonly database: admin-read_only is set; PROXYSQL READWRITE clears it",
             ));

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorumsql_errors::NodeError;
-use quorumsql_raft::{Draft, DraftReader, TableRead};
+use quorumsql_raft::{DraftReader, TableRead};
 use quorumsql_sql::{Done, Face, SqlError, StatementResult};
 use quorumsql_stats::audit::AuditEvent;
 use quorumsql_store::command::{Committed, Op, ReadLevel};
-use quorumsql_store::tables::needs_upgrade;
 
 use super::{AdminSession, done};
 use crate::drafts::OpenDraft;
@@ -78,19 +77,11 @@ impl AdminSession {
         &mut self,
         command: TransactionCommand,
     ) -> Result<StatementResult, SqlError> {
-        let is_available = self.context.consensus.schema().version >= Draft::LEVEL;
-        if !is_available && command != TransactionCommand::Commit {
-            // Only a warning: tools that send BEGIN must keep working during a rolling upgrade.
-            self.warn(format!(
-                "each statement is committed at once, and ROLLBACK undoes nothing: {}",
-                needs_upgrade("BEGIN")
-            ));
-        }
         let (tag, info) = match command {
             TransactionCommand::Begin => {
                 if self.transaction.is_open() {
                     self.warn("there is already a transaction in progress");
-                } else if is_available {
+                } else {
                     self.transaction = Transaction::Reading;
                 }
                 ("BEGIN", String::new())

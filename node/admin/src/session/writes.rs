@@ -84,9 +84,6 @@ impl AdminSession {
         &mut self,
         mut copy: CopyCommand,
     ) -> Result<StatementResult, SqlError> {
-        if copy.only.is_some() {
-            self.require_single_row_load("LOAD MYSQL USER")?;
-        }
         if copy.modules.len() > 1 {
             let schema = self.context.consensus.schema();
             copy.modules

@@ -1,7 +1,6 @@
 //! The MCP server's tables whose visible columns differ from the stored columns.
 
-use quorumsql_store::mcp_tokens::LEVEL;
-use quorumsql_store::tables::{Schema, TableDescription};
+use quorumsql_store::tables::TableDescription;
 use rusqlite::types::Value;
 
 use super::derived::DerivedTable;
@@ -20,9 +19,6 @@ pub(super) const TOKENS: DerivedTable = DerivedTable {
     columns: "token_id VARCHAR NOT NULL PRIMARY KEY , user_name VARCHAR NOT NULL , created_at INT NOT NULL , \
               expires_at INT NOT NULL , active INT NOT NULL , comment VARCHAR NOT NULL , created_by VARCHAR NOT NULL",
     rows: |_, connection| {
-        if Schema::of(connection)?.version < LEVEL {
-            return Ok(Vec::new());
-        }
         let sql = "SELECT token_id, user_name, created_at, expires_at, active, comment, author \
                    FROM main.mcp_tokens ORDER BY created_at, token_id";
         select(connection, sql)

@@ -34,14 +34,7 @@ async fn client(connection: &GrpcArgs) -> anyhow::Result<Client> {
 
 pub(super) async fn doctor(connection: &GrpcArgs, format: Format) -> anyhow::Result<()> {
     let report = client(connection).await?.check(CheckRequest {}).await;
-    let mut report = report.map_err(failure)?.into_inner();
-    // A node of an earlier build leaves the problems out of this answer.
-    if report.time_ms == 0
-        && let Some(list) = crate::problems::list(connection).await?
-    {
-        report.problems = list.problems;
-        report.time_ms = list.time_ms;
-    }
+    let report = report.map_err(ExitError::from)?.into_inner();
     warn(&report.warnings);
     format.print(&report, text::doctor)?;
     anyhow::ensure!(
@@ -58,7 +51,11 @@ pub(super) async fn doctor(connection: &GrpcArgs, format: Format) -> anyhow::Res
 /// Doctor's findings on stored code that pins sessions, as warnings.
 pub(super) async fn pin_warnings(connection: &GrpcArgs) -> anyhow::Result<Vec<String>> {
     let report = client(connection).await?.check(CheckRequest {}).await;
-    let findings = report.map_err(failure)?.into_inner().findings.into_iter();
+    let findings = report
+        .map_err(ExitError::from)?
+        .into_inner()
+        .findings
+        .into_iter();
     let pins = findings.filter(|finding| finding.check == "pins");
     Ok(pins
         .map(|finding| format!("{}. {}", finding.message, finding.action))
@@ -233,20 +230,13 @@ async fn run(client: &mut Client, request: &SetupRequest) -> Result<SetupRespons
         .run(request.clone())
         .await
         .map_err(|status| match status.code() {
-            Code::Unauthenticated => failure(Status::unauthenticated(format!(
+            Code::Unauthenticated => ExitError::from(Status::unauthenticated(format!(
                 "the cluster refuses the admin account ({}): set QUORUMSQL_ADMIN_PASSWORD, or add \
              --admin-password-file FILE; --user and --password-file name the application here",
                 status.message()
             ))),
             Code::InvalidArgument => ExitError::new(USAGE, status.message()),
-            _ => failure(status),
+            _ => status.into(),
         });
     Ok(response?.into_inner())
-}
-
-fn failure(status: Status) -> ExitError {
-    if status.code() == Code::Unimplemented {
-        return ExitError::new(1, "the node runs an older build, which has no such checks");
-    }
-    status.into()
 }

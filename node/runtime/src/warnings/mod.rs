@@ -57,12 +57,6 @@ pub(super) fn after_load(
         warnings.extend(tls::after_load(committed, protocol, loaded));
         warnings.extend(lookups::warning(committed, protocol, loaded));
     }
-    if loaded("MYSQL SERVERS") && committed.has_dormant_aurora {
-        warnings.push(format!(
-            "{} has no effect until all nodes are upgraded and `quorumsql ctl upgrade finalize` has run",
-            crate::aurora::TABLE
-        ));
-    }
     if loaded("FAILOVER") {
         warnings.extend(unused_policies(committed));
     }

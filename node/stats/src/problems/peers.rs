@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::finding::Kind;
 use super::merge::Reported;
 use super::observations::PeerViews;
-use crate::members::{Silence, SilentMember, StatsRequest};
+use crate::members::{SilentMember, StatsRequest};
 use crate::{PROTOCOLS, Statistics};
 
 /// The most silent servers that a node asks the others about.
@@ -27,8 +27,8 @@ pub(crate) type DoubtedServer = (usize, String, u16);
 #[serde(default)]
 pub(crate) struct Report {
     problems: Vec<Reported>,
-    /// The node's wall clock; `None` from a build that reports only its problems.
-    time_ms: Option<u64>,
+    /// The node's wall clock.
+    time_ms: u64,
     has_quorum: bool,
     /// The servers that answer this node, as indexes into the request.
     reached: Vec<usize>,
@@ -69,7 +69,7 @@ impl Statistics {
             problems: self.problems.own(),
             has_quorum: has_quorum(&self.consensus.status()),
             reached: reached.map(|(at, _)| at).collect(),
-            time_ms: Some(now_ms()),
+            time_ms: now_ms(),
         }
     }
 
@@ -124,23 +124,10 @@ impl Statistics {
         doubted: &[DoubtedServer],
     ) -> Result<(Report, Option<i64>), SilentMember> {
         let request = StatsRequest::Report(doubted.to_vec());
-        match self.ask::<Report>(member.clone(), request).await {
-            Ok((_, report, took)) => {
-                let halfway_ms = i128::from(now_ms()) - (took / 2).as_millis() as i128;
-                let offset = |time_ms| i64::try_from(i128::from(time_ms) - halfway_ms).ok();
-                let offset_ms = report.time_ms.and_then(offset);
-                Ok((report, offset_ms))
-            }
-            Err(silent) if matches!(silent.cause, Silence::OlderBuild) => {
-                let (_, problems, _) = self.ask(member.clone(), StatsRequest::Problems).await?;
-                let report = Report {
-                    problems,
-                    ..Report::default()
-                };
-                Ok((report, None))
-            }
-            Err(silent) => Err(silent),
-        }
+        let (_, report, took) = self.ask::<Report>(member.clone(), request).await?;
+        let halfway_ms = i128::from(now_ms()) - (took / 2).as_millis() as i128;
+        let offset_ms = i64::try_from(i128::from(report.time_ms) - halfway_ms).ok();
+        Ok((report, offset_ms))
     }
 
     /// By how many milliseconds the clock of each other node is ahead of this node's.
@@ -150,7 +137,7 @@ impl Statistics {
 }
 
 /// Whether this node, as part of a quorum, knows another node's problem to be false. Such reports
-/// come from a node that cannot call out, has just come back, or runs an older build.
+/// come from a node that cannot call out, or has just come back.
 fn is_refuted(reported: &Reported, cluster: &ClusterStatus) -> bool {
     let problem = &reported.problem;
     let is_heard = |it: &MemberStatus| it.name == problem.subject && it.role != "unreachable";

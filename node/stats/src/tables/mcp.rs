@@ -1,7 +1,5 @@
 //! The MCP server of this node.
 
-use quorumsql_store::mcp_tokens::LEVEL;
-
 use super::{RowsResult, TableReading, TableTemplate};
 use crate::mcp::{phase_name, time};
 
@@ -195,9 +193,6 @@ fn tools(read: &mut TableReading<'_>) -> RowsResult {
 }
 
 fn rules(read: &mut TableReading<'_>) -> RowsResult {
-    if read.of.consensus.schema().version < LEVEL {
-        return Ok(Vec::new());
-    }
     let hits = read.of.mcp.state().counts.rule_hits.clone();
     let sql = "SELECT rule_id, username, target_id FROM main.base_runtime_mcp_query_rules \
                WHERE active ORDER BY rule_id";

@@ -6,14 +6,12 @@
 
 use std::fs;
 
-use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::own_net;
-use quorumsql_store::tables::newest_level;
 
 use super::mcp::{assert_mcp_answers, assert_unchecked_mcp_answers};
-use super::{assert_contents, layout, start, unpack};
+use super::{assert_contents, start, unpack};
 use crate::support::{admin, one, run, text};
-use crate::upgrade::{NEXT, ctl, done, finalize};
+use crate::upgrade::{done, finalize};
 
 const ROWS: &str = include_str!("level-5.txt");
 const MCP: &str = include_str!("level-5-mcp.json");
@@ -28,27 +26,13 @@ const POSITIONAL_INSERT: &str = "INSERT INTO genai_endpoints \
 fn a_data_directory_of_level_5_keeps_its_rows_history_tokens_and_indexes() {
     let directory = unpack(5);
     let host = format!("{}.1", own_net());
-    let state = directory.path().join("data/state.db");
-    let before = layout(&state);
-    let node = start(directory.path(), &host, &[]);
-    run(assert_contents(&host, ROWS, 0));
+    let _node = start(directory.path(), &host, 5);
+    run(assert_contents(&host, ROWS, 1));
     assert_mcp_answers(&host, MCP);
-    let refused = run(async { admin(&host).await.query_drop(OF_LEVEL_6).await });
-    assert!(refused.is_err_and(|error| error.to_string().contains("upgrade finalize")));
-    // Masking must not name a secret column of a later level.
-    let masked = ctl(&host, &["sql", "-e", "SELECT * FROM genai_endpoints"]);
-    assert!(masked.status.success(), "{masked:?}");
-    assert_eq!(layout(&state), before, "one can go back");
-    drop(node);
 
-    let _node = start(directory.path(), &host, &[NEXT]);
     run(async {
         finalize(&host).await;
-        let status = ctl(&host, &["upgrade", "status"]);
-        let level = format!("the cluster has feature level {}", newest_level() + 1);
-        assert!(status.stdout.starts_with(level.as_bytes()), "{status:?}");
-        // The upgrade adds a revision.
-        assert_contents(&host, ROWS, 1).await;
+        assert_contents(&host, ROWS, 2).await;
 
         let mut conn = admin(&host).await;
         done(&mut conn, &["ROLLBACK CONFIG TO 2 FOR MYSQL QUERY RULES"]).await;
@@ -74,8 +58,8 @@ fn the_snapshot_and_the_feeds_of_level_5_restore_a_lost_state_and_lost_indexes()
     // Reading the layout has merged the write-ahead log into this file.
     fs::remove_file(directory.path().join("data/state.db")).expect("it is there");
     fs::remove_dir_all(directory.path().join("data/ai")).expect("it is there");
-    let _node = start(directory.path(), &host, &[]);
-    run(assert_contents(&host, ROWS, 0));
+    let _node = start(directory.path(), &host, 5);
+    run(assert_contents(&host, ROWS, 1));
     run(finalize(&host));
     assert_unchecked_mcp_answers(&host, MCP);
 }

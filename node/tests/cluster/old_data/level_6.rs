@@ -5,12 +5,11 @@
 use std::fs;
 
 use quorumsql_harness::cluster::own_net;
-use quorumsql_store::tables::newest_level;
 
 use super::mcp::{assert_mcp_answers, assert_unchecked_mcp_answers};
-use super::{assert_contents, layout, start, unpack};
+use super::{assert_contents, start, unpack};
 use crate::support::{admin, one, run};
-use crate::upgrade::{ctl, done, finalize, said};
+use crate::upgrade::{done, finalize};
 
 const ROWS: &str = include_str!("level-6.txt");
 const MCP: &str = include_str!("level-6-mcp.json");
@@ -21,34 +20,17 @@ const POSITIONAL_INSERTS: [&str; 2] = [
     "INSERT INTO pgsql_users VALUES ('p', 'p', 1, 0, 10, 1, 0, 1, 1, 100, '', '')",
 ];
 
-fn assert_level(host: &str, level: u32) {
-    let status = said(&ctl(host, &["upgrade", "status"]));
-    let expected = format!("the cluster has feature level {level}");
-    assert!(status.starts_with(&expected), "{status}");
-}
-
 #[test]
 fn a_data_directory_of_level_6_keeps_its_rows_promotions_and_indexes() {
     let directory = unpack(6);
     let host = format!("{}.1", own_net());
-    let state = directory.path().join("data/state.db");
-    let before = layout(&state);
-    let _node = start(directory.path(), &host, &[]);
-    run(assert_contents(&host, ROWS, 0));
+    let _node = start(directory.path(), &host, 6);
+    run(assert_contents(&host, ROWS, 1));
     assert_mcp_answers(&host, MCP);
-    assert_level(&host, 6);
-    // Masking must not name a secret column of a later level.
-    for table in ["mysql_users", "pgsql_users", "mcp_auth_profiles"] {
-        let masked = ctl(&host, &["sql", "-e", &format!("SELECT * FROM {table}")]);
-        assert!(masked.status.success(), "{masked:?}");
-    }
-    assert_eq!(layout(&state), before, "one can go back");
 
     run(async {
         finalize(&host).await;
-        assert_level(&host, newest_level());
-        // The upgrade adds a revision.
-        assert_contents(&host, ROWS, 1).await;
+        assert_contents(&host, ROWS, 2).await;
 
         let mut conn = admin(&host).await;
         let rule = "SELECT comment FROM runtime_pgsql_query_rules WHERE rule_id = 50";
@@ -67,8 +49,8 @@ fn the_snapshot_and_the_feeds_of_level_6_restore_a_lost_state_and_lost_indexes()
     // Reading the layout has merged the write-ahead log into this file.
     fs::remove_file(directory.path().join("data/state.db")).expect("it is there");
     fs::remove_dir_all(directory.path().join("data/ai")).expect("it is there");
-    let _node = start(directory.path(), &host, &[]);
-    run(assert_contents(&host, ROWS, 0));
+    let _node = start(directory.path(), &host, 6);
+    run(assert_contents(&host, ROWS, 1));
     run(finalize(&host));
     assert_unchecked_mcp_answers(&host, MCP);
 }

@@ -1,4 +1,4 @@
-//! Data directories of earlier builds open with all data intact.
+//! Data directories of earlier builds open, and are migrated, with all data intact.
 
 mod level_10;
 mod level_5;
@@ -11,45 +11,28 @@ mod mcp;
 use std::path::Path;
 use std::process::Command;
 
-use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::{binary, own_net};
 use quorumsql_harness::ports::Ports;
 use quorumsql_harness::process::Process;
 use quorumsql_harness::wait::{PATIENCE, equal};
 use quorumsql_store::command::Layer;
-use quorumsql_store::tables::{Schema, newest_level};
+use quorumsql_store::tables::{Schema, newest_level, oldest_level};
 use rusqlite::Connection;
 use tempfile::TempDir;
 
 use crate::first_node::configure;
-use crate::support::{admin, eventually, one, refusal_of, run, text};
-use crate::upgrade::{NEXT, ctl, done, finalize, said};
+use crate::support::{admin, eventually, one, run, text};
+use crate::upgrade::{await_raise, done, finalize};
 
 const LEVEL_4: &str = include_str!("level-4.txt");
 
-/// A statement that needs feature level 5.
-const OF_LEVEL_5: &str = "SET mysql-read_consistency = 'session'";
-/// Others, of the MCP server.
-const OF_MCP: [&str; 4] = [
+/// Statements for what the tables of level 4 lack.
+const OF_LEVEL_5: [&str; 5] = [
+    "SET mysql-read_consistency = 'session'",
     "INSERT INTO mcp_users (name) VALUES ('ann')",
     "LOAD MCP USERS TO RUNTIME",
     "MCP TOKEN CREATE FOR 'ann'",
     "SET mcp-enabled = true",
-];
-
-/// Rows that a node of level 4 would serve unprotected.
-const PROTECTED_AT_LEVEL_5: [(&str, &str, &str); 3] = [
-    (
-        "mysql_users",
-        "MYSQL USERS",
-        r#"(username, attributes) VALUES ('cert', '{"spiffe_id": "spiffe://a/b"}')"#,
-    ),
-    ("pgsql_users", "PGSQL USERS", "(username) VALUES ('*')"),
-    (
-        "mysql_servers_ssl_params",
-        "MYSQL SERVERS",
-        "(hostname) VALUES ('db')",
-    ),
 ];
 
 /// The text of each table in `state.db`.
@@ -95,25 +78,22 @@ fn unpack(level: u32) -> TempDir {
     directory
 }
 
-/// Starts a node on an unpacked directory, and returns when its ports are open.
-fn start(directory: &Path, host: &str, environment: &[(&str, &str)]) -> Process {
+/// Starts a node on an unpacked directory of `level`, and returns when the node takes changes.
+fn start(directory: &Path, host: &str, level: u32) -> Process {
     let config = configure(directory, host);
-    let mut argv = vec!["env".to_owned()];
-    argv.extend(
-        environment
-            .iter()
-            .map(|(name, value)| format!("{name}={value}")),
-    );
-    argv.extend([
+    let argv = [
         binary().display().to_string(),
         "run".into(),
         // The directory has the addresses at which it was written, and tests run side by side.
         "--reset-interfaces".into(),
         "--config".into(),
         config.clone(),
-    ]);
+    ];
     let mut node = Process::start("quorumsql run", None, &argv, &directory.join("log"));
-    Ports::of(config.as_ref(), environment).wait_open(&mut node, &[]);
+    Ports::of(config.as_ref(), &[]).wait_open(&mut node, &[]);
+    if level < oldest_level() {
+        run(await_raise(host, oldest_level()));
+    }
     node
 }
 
@@ -124,21 +104,23 @@ fn assert_opens_and_replays(level: u32, rows: &str, rollback: &str, (query, valu
     let host = format!("{}.1", own_net());
     let state = directory.path().join("data/state.db");
     let before = layout(&state);
-    let node = start(directory.path(), &host, &[]);
-    run(assert_contents(&host, rows, 0));
-    assert_eq!(layout(&state), before, "one can go back");
+    let raises = usize::from(level < oldest_level());
+    let node = start(directory.path(), &host, level);
+    run(assert_contents(&host, rows, raises));
+    if raises == 0 {
+        assert_eq!(layout(&state), before, "one can go back");
+    }
     drop(node);
 
     // Without a state, the node applies every entry of the old build's log again.
     for file in ["state.db", "state.db-wal", "state.db-shm"] {
         let _may_be_missing = std::fs::remove_file(state.with_file_name(file));
     }
-    let _node = start(directory.path(), &host, &[NEXT]);
+    let _node = start(directory.path(), &host, level);
     run(async {
-        assert_contents(&host, rows, 0).await;
+        assert_contents(&host, rows, raises).await;
         finalize(&host).await;
-        // The upgrade adds a revision.
-        assert_contents(&host, rows, 1).await;
+        assert_contents(&host, rows, raises + 1).await;
         let mut conn = admin(&host).await;
         done(&mut conn, &[rollback]).await;
         assert_eq!(one(&mut conn, query).await, value);
@@ -155,45 +137,18 @@ fn each_closed_level_has_a_data_directory() {
 fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
     let directory = unpack(4);
     let host = format!("{}.1", own_net());
-    let state = directory.path().join("data/state.db");
-    let before = layout(&state);
-    let node = start(directory.path(), &host, &[]);
+    let _node = start(directory.path(), &host, 4);
     run(async {
-        assert_contents(&host, LEVEL_4, 0).await;
-        let refused = admin(&host).await.query_drop(OF_LEVEL_5).await;
-        assert!(refused.is_err_and(|error| error.to_string().contains("upgrade finalize")));
-        for sql in OF_MCP {
-            let refused = admin(&host).await.query_drop(sql).await;
-            let refusal = refused.expect_err(sql).to_string();
-            assert!(refusal.contains("upgrade finalize"), "{sql}: {refusal}");
-        }
-        for (table, module, row) in PROTECTED_AT_LEVEL_5 {
-            let mut conn = admin(&host).await;
-            done(&mut conn, &["BEGIN", &format!("INSERT INTO {table} {row}")]).await;
-            let refused = conn.query_drop(format!("LOAD {module} TO RUNTIME")).await;
-            let refusal = refused.expect_err(row).to_string();
-            assert!(refusal.contains("older nodes would ignore it"), "{refusal}");
-        }
-        let of_mcp = "SELECT count(*) FROM (SELECT 1 FROM stats_mcp_query_rules UNION SELECT 1 FROM mcp_user_tokens)";
-        assert_eq!(one(&mut admin(&host).await, of_mcp).await, "0");
-        assert_eq!(layout(&state), before, "one can go back");
-    });
-    drop(node);
-
-    let _node = start(directory.path(), &host, &[NEXT]);
-    run(async {
-        finalize(&host).await;
-        assert_ne!(layout(&state), before);
-        // The upgrade adds a revision.
         assert_contents(&host, LEVEL_4, 1).await;
+        finalize(&host).await;
+        assert_contents(&host, LEVEL_4, 2).await;
 
         let mut conn = admin(&host).await;
         let rules = "SELECT group_concat(comment) FROM runtime_mysql_query_rules";
         assert_eq!(one(&mut conn, rules).await, "second");
         done(&mut conn, &["ROLLBACK CONFIG TO 2 FOR MYSQL QUERY RULES"]).await;
         assert_eq!(one(&mut conn, rules).await, "first");
-        done(&mut conn, &[OF_LEVEL_5]).await;
-        done(&mut conn, &OF_MCP).await;
+        done(&mut conn, &OF_LEVEL_5).await;
     });
 }
 
@@ -203,12 +158,12 @@ fn the_snapshot_of_level_4_restores_a_lost_state() {
     let host = format!("{}.1", own_net());
     // Reading the layout has merged the write-ahead log into this file.
     std::fs::remove_file(directory.path().join("data/state.db")).expect("it is there");
-    let _node = start(directory.path(), &host, &[]);
-    run(assert_contents(&host, LEVEL_4, 0));
+    let _node = start(directory.path(), &host, 4);
+    run(assert_contents(&host, LEVEL_4, 1));
 }
 
 /// Compares answers with those of the build that wrote the directory. Each paragraph of `answers` is
-/// a query and its rows. The history begins with `later_revisions` that `answers` cannot have.
+/// a query and its rows. The history begins with `later_revisions`, one for each upgrade.
 async fn assert_contents(host: &str, answers: &str, later_revisions: usize) {
     let mut conn = admin(host).await;
     done(
@@ -234,9 +189,7 @@ fn a_data_directory_of_levels_1_to_3_starts_and_goes_on_with_all_it_had() {
 fn start_and_upgrade(level: u32) {
     let directory = unpack(level);
     let host = format!("{}.1", own_net());
-    let state = directory.path().join("data/state.db");
-    let before = layout(&state);
-    let _node = start(directory.path(), &host, &[]);
+    let _node = start(directory.path(), &host, level);
     run(async {
         let mut conn = admin(&host).await;
         for (sql, expected) in [
@@ -261,21 +214,10 @@ fn start_and_upgrade(level: u32) {
                 "1^SELECT,3y",
             ),
             ("SELECT @@mysql-max_connections", "777"),
-            (
-                "SELECT @@mysql-server_version",
-                if level < 3 { "8.0.11" } else { "" },
-            ),
             ("SELECT hostname FROM runtime_pgsql_servers", "pg1"),
         ] {
             assert_eq!(one(&mut conn, sql).await, expected, "{sql}");
         }
-        eventually("a leader", PATIENCE, async || {
-            equal(
-                one(&mut conn, "SELECT role FROM stats_cluster_nodes").await,
-                "leader",
-            )
-        })
-        .await;
         done(
             &mut conn,
             &[
@@ -309,47 +251,7 @@ fn start_and_upgrade(level: u32) {
         )
         .await;
         let holder = "SELECT count(holder) FROM failover_locks WHERE writer_hostgroup = 30";
-        let news = [
-            (3, holder),
-            (3, "DELETE FROM failover_domains"),
-            (3, "LOAD FAILOVER TO RUNTIME"),
-            (4, "LOAD SCHEDULER TO RUNTIME"),
-        ];
-        for (_, sql) in news.into_iter().filter(|(since, _)| level < *since) {
-            let refusal = refusal_of(&mut conn, sql).await;
-            assert!(refusal.contains("upgrade finalize"), "{refusal}");
-        }
-        let refusal = refusal_of(&mut conn, "FAILOVER PREPARE PGSQL HOSTGROUP 30 TO 'a:1'").await;
-        assert_eq!(refusal.contains("upgrade finalize"), level < 8, "{refusal}");
-        for verb in [&["demote", "1"][..], &["rotate-peer-key"]] {
-            assert_eq!(
-                said(&ctl(&host, verb)).contains("need feature level 4"),
-                level < 4,
-                "{verb:?}"
-            );
-        }
-        let token = Command::new(binary())
-            .args(["token", "create", "--role", "satellite"])
-            .args(["--endpoint", &format!("{host}:6034")])
-            .output()
-            .expect("it runs");
-        assert_eq!(said(&token).contains("upgrade finalize"), level < 8);
-        assert_eq!(layout(&state), before, "one can go back");
-
-        assert!(
-            said(&ctl(&host, &["upgrade", "status"])).starts_with(&format!(
-                "the cluster has feature level {level}\n`quorumsql ctl upgrade finalize` brings"
-            ))
-        );
-        let finalized = ctl(&host, &["upgrade", "finalize"]);
-        assert!(
-            finalized.status.success()
-                && said(&finalized).starts_with(&format!(
-                    "the cluster has feature level {} since index ",
-                    newest_level()
-                )),
-            "{finalized:?}"
-        );
+        finalize(&host).await;
         assert_eq!(
             one(&mut conn, "SELECT group_concat(hostname || comment) FROM runtime_mysql_servers WHERE hostname = 'db2'").await,
             "db2staged"

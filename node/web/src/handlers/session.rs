@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorumsql_api::grpc::credentials::{Right, parse_basic};
 use quorumsql_stats::audit::AuditEvent;
-use quorumsql_store::command::Origin;
+use quorumsql_store::command::{Channel, Origin};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tonic::Code;
@@ -92,7 +92,7 @@ fn check_password(port: &Port, address: SocketAddr, basic: &str) -> Result<Calle
     };
     let origin = Origin {
         actor,
-        channel: port.web.channel(),
+        channel: Channel::Web,
         node: port.web.node.consensus.identity().node_id,
         client_addr: ip.to_string(),
     };

@@ -8,8 +8,8 @@ use super::*;
 
 const LATER: &str = "is newer than this cluster: when all members run a build that knows it, `quorumsql ctl upgrade finalize`";
 
-/// Does the leader's part of `ctl upgrade finalize`.
-pub(super) async fn finalize(lab: &Lab) -> Committed {
+/// Commits the first entry of an upgrade.
+async fn raise_level(lab: &Lab) {
     let op = pb::log_entry::Op::FeatureLevel(pb::FeatureLevel {
         level: newest_level(),
     });
@@ -26,6 +26,11 @@ pub(super) async fn finalize(lab: &Lab) -> Committed {
         )
         .await;
     assert!(matches!(raised, CommandAnswer::Applied(result) if result.outcome == ApplyOutcome::Ok));
+}
+
+/// Does the leader's part of `ctl upgrade finalize`.
+pub(super) async fn finalize(lab: &Lab) -> Committed {
+    raise_level(lab).await;
     match lab
         .outcome(Op::FinalizeUpgrade {
             level: newest_level(),
@@ -117,6 +122,28 @@ async fn what_only_this_build_knows_is_refused_by_name_until_the_upgrade_is_fina
         lab.rows("SELECT count(*) FROM base_runtime_mysql_test_things"),
         ["1"]
     );
+    replay::assert_equal_elsewhere(&lab);
+}
+
+#[tokio::test]
+async fn after_a_refused_migration_the_old_tables_can_be_corrected() {
+    let lab = Lab::new().await;
+    raise_level(&lab).await;
+    *lab.validator.refuse.lock() = Some("a wrong row".into());
+    let level = newest_level();
+    let refusal = lab.refused(Op::FinalizeUpgrade { level }).await.message;
+    assert!(refusal.contains("a wrong row"), "{refusal}");
+    assert_eq!(lab.rows("SELECT schema_version FROM raft_meta"), ["2"]);
+
+    *lab.validator.refuse.lock() = None;
+    lab.ok("INSERT INTO mysql_query_rules (active) VALUES (1)")
+        .await;
+    lab.copy(load("MYSQL QUERY RULES")).await;
+    let token = Op::McpToken(pb::McpToken::default());
+    let refusal = lab.refused(token).await.message;
+    assert!(refusal.contains(LATER), "its table is missing: {refusal}");
+
+    finalize(&lab).await;
     replay::assert_equal_elsewhere(&lab);
 }
 

@@ -219,10 +219,7 @@ async fn a_join_that_is_repeated_with_another_key_gets_nothing() {
         feature_level: newest_level(),
         ..Default::default()
     };
-    let joining = joining(
-        JoinToken::decode(&token).unwrap().pins,
-        &nodes[0].on().identity().cluster_id,
-    );
+    let joining = joining(JoinToken::decode(&token).unwrap().pins);
     let channel = endpoint(&nodes[0].options.advertise)
         .unwrap()
         .tls_config_with_verifier(ClientTlsConfig::new(), joining)

@@ -98,8 +98,7 @@ async fn a_rolling_restart_keeps_the_quorum_although_no_name_follows() {
     );
 }
 
-/// A node that advertises an IP address announces no other, so the leader cannot find it, as if the leader were of an
-/// earlier build.
+/// A node that advertises an IP address announces no other, so the leader cannot find it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_node_is_unready_until_the_leader_reaches_it() {
     let mut nodes = cluster(3, LogStoreKind::Sqlite).await;

@@ -472,7 +472,7 @@ async fn strangers_are_refused() {
 
     // Without a client certificate only Join is open.
     let token = JoinToken::decode(&first.first_token).unwrap();
-    let verifier = joining(token.pins.clone(), &token.cluster_id);
+    let verifier = joining(token.pins.clone());
     let channel = endpoint(&peer)
         .unwrap()
         .tls_config_with_verifier(ClientTlsConfig::new(), verifier)

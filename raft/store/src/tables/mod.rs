@@ -32,7 +32,7 @@ use crate::command::Value;
 use crate::discovery::MODULE as DISCOVERY;
 
 pub use description::{ColumnDescription, TableDescription};
-pub use schema::{Schema, needs_upgrade, newest_level};
+pub use schema::{Schema, needs_upgrade, newest_level, oldest_level};
 pub use user_attributes::UserAttribute;
 pub use variables::{
     ADMIN_VERSION, NEW_CLUSTER_VALUES, VariableDescription, VariableEffect, VariableKind,

@@ -2,7 +2,8 @@
 //! addition.
 //!
 //! Only debug builds have this level. It is active in the unit tests of this crate and of
-//! `quorumsql-raft`, and in processes with `QUORUMSQL_TEST_NEXT_LEVEL=1`.
+//! `quorumsql-raft`, and in processes with `QUORUMSQL_TEST_NEXT_LEVEL=1`. A higher number adds
+//! further levels, which are empty.
 
 use super::description::{TableDescription, column};
 use super::variables::{VariableDescription, parse};
@@ -10,12 +11,14 @@ use super::{LEVEL, ModuleDescription, module};
 
 const NEXT: u32 = LEVEL + 1;
 
-/// Whether the next level is active in this process.
-pub(super) fn is_known() -> bool {
-    static KNOWN: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| {
-        cfg!(test) || is_raft_test() || std::env::var_os("QUORUMSQL_TEST_NEXT_LEVEL").is_some()
+/// The number of fictitious levels that this process knows.
+pub(super) fn count() -> u32 {
+    static COUNT: std::sync::LazyLock<u32> = std::sync::LazyLock::new(|| {
+        let given = std::env::var("QUORUMSQL_TEST_NEXT_LEVEL").ok();
+        let given = given.and_then(|count| count.parse().ok());
+        given.unwrap_or((cfg!(test) || is_raft_test()).into())
     });
-    *KNOWN
+    *COUNT
 }
 
 /// Whether this process runs the unit tests of `quorumsql-raft`. `cfg!(test)` is false in a

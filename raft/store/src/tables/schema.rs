@@ -40,10 +40,17 @@ static SCHEMAS: LazyLock<Vec<OnceLock<Schema>>> =
 #[must_use]
 pub fn newest_level() -> u32 {
     #[cfg(debug_assertions)]
-    if super::next_level::is_known() {
-        return LEVEL + 1;
+    if let further @ 1.. = super::next_level::count() {
+        return LEVEL + further;
     }
     LEVEL
+}
+
+/// The lowest feature level at which this build takes changes. A cluster of an older level raises
+/// itself to this one.
+#[must_use]
+pub fn oldest_level() -> u32 {
+    newest_level() - 1
 }
 
 impl Schema {

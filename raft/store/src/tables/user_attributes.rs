@@ -7,44 +7,39 @@ use serde_json::Value;
 pub struct UserAttribute {
     /// The key.
     pub name: &'static str,
-    /// The feature level that a LOAD needs, because an older member would serve the user without
-    /// this protection. 0 for other keys.
-    pub since: u32,
     /// The value may hold a password, or a program's arguments.
     pub is_secret: bool,
 }
 
-const fn public(name: &'static str, since: u32) -> UserAttribute {
+const fn public(name: &'static str) -> UserAttribute {
     UserAttribute {
         name,
-        since,
         is_secret: false,
     }
 }
 
-const fn secret(name: &'static str, since: u32) -> UserAttribute {
+const fn secret(name: &'static str) -> UserAttribute {
     UserAttribute {
         name,
-        since,
         is_secret: true,
     }
 }
 
 const ALL: [UserAttribute; 14] = [
-    secret("additional_password", 0),
-    public("allowed_networks", 5),
-    public("backend_user", 5),
-    public("default-transaction_isolation", 0),
-    public("hba", 6),
-    public("hints", 0),
-    public("lookup", 0),
-    secret("password_ref", 7),
-    public("read_consistency", 0),
-    public("require_x509", 10),
-    public("sharing", 0),
-    public("spiffe_id", 5),
-    public("unset_settings", 0),
-    public("workload_class", 0),
+    secret("additional_password"),
+    public("allowed_networks"),
+    public("backend_user"),
+    public("default-transaction_isolation"),
+    public("hba"),
+    public("hints"),
+    public("lookup"),
+    secret("password_ref"),
+    public("read_consistency"),
+    public("require_x509"),
+    public("sharing"),
+    public("spiffe_id"),
+    public("unset_settings"),
+    public("workload_class"),
 ];
 
 impl UserAttribute {

@@ -408,8 +408,6 @@ struct WatermarkJson {
     tombstone_column: Option<String>,
     reconcile_hours: Option<f64>,
     serve_unchecked: bool,
-    /// Accepted for the sources of older builds, and without effect.
-    max_delete_fraction: Option<f64>,
 }
 
 impl Watermark {
@@ -431,9 +429,6 @@ impl Watermark {
             json.reconcile_hours.unwrap_or(24.0),
             0.0..=8760.0,
         )?;
-        if let Some(fraction) = json.max_delete_fraction {
-            within("max_delete_fraction", fraction, 0.0..=1.0)?;
-        }
         Ok(Self {
             mode,
             overlap: Duration::from_secs(overlap),

@@ -45,12 +45,6 @@ pub struct RagConfig {
     pub is_leader: bool,
     /// The cluster's id. A store that was made in another cluster, as before a restore, is void.
     pub cluster_id: String,
-    /// The set of defaults that a new index gets; 0 while a member may run a build that knows no
-    /// other.
-    pub edition: u32,
-    /// Whether every member's build can keep the vectors of deleted rows. A batch leaves out the
-    /// vectors that the leader's store has, so all stores must keep the same ones.
-    pub keeps_deleted: bool,
     /// The limits that variables set.
     pub limits: Limits,
     /// All sources in the order of their ids. Disabled sources are included, because they keep
@@ -92,13 +86,13 @@ impl RagConfig {
         let settings = rag.settings.clone().unwrap_or_default();
         let mut endpoints = readable(&rag.endpoints, Endpoint::parse);
         endpoints.retain(|endpoint| endpoint.is_active);
-        let sources = readable(&rag.sources, |row| Source::parse(row, &rag.endpoints));
+        let sources = readable(&rag.sources, |row| {
+            Source::parse_stored(row, &rag.endpoints)
+        });
         Self {
             is_enabled: settings.enabled,
             is_leader: rag.is_leader,
             cluster_id: rag.cluster_id.clone(),
-            edition: (rag.cluster_level >= 6).into(),
-            keeps_deleted: rag.cluster_level >= 10,
             limits: Limits {
                 k_max: settings.k_max as usize,
                 candidates_max: settings.candidates_max as usize,
@@ -261,21 +255,13 @@ pub fn check(rag: &ai::Rag) -> Result<(), String> {
 /// # Errors
 /// A text that names the row and says what to do.
 pub fn check_level(level: u32, rag: &ai::Rag) -> Result<(), String> {
-    const COMPOSITE_KEYS: u32 = 6;
     const SERVE_UNCHECKED: u32 = 11;
     for row in &rag.sources {
         let watermark: Value = serde_json::from_str(&row.watermark_json).unwrap_or_default();
-        let (setting, needed) = if watermark.get("serve_unchecked").is_some() {
-            ("serve_unchecked in watermark_json", SERVE_UNCHECKED)
-        } else if row.pk_column.contains(',') {
-            ("pk_column with several columns", COMPOSITE_KEYS)
-        } else {
-            continue;
-        };
-        if level < needed {
+        if level < SERVE_UNCHECKED && watermark.get("serve_unchecked").is_some() {
             return Err(format!(
-                "rag_sources ({}): {setting} needs feature level {needed}: upgrade all nodes, \
-                 then run `quorumsql ctl upgrade finalize`",
+                "rag_sources ({}): serve_unchecked in watermark_json needs feature level \
+                 {SERVE_UNCHECKED}: upgrade all nodes, then run `quorumsql ctl upgrade finalize`",
                 row.id
             ));
         }

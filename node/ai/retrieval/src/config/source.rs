@@ -48,6 +48,20 @@ pub struct Source {
 }
 
 impl Source {
+    /// Like [`Self::parse`], for a row that is in force. LOAD refuses `max_delete_fraction`, but a
+    /// row that an earlier build has loaded may have it.
+    ///
+    /// # Errors
+    /// A text with the row, the column and the reason.
+    pub fn parse_stored(row: &ai::RagSource, endpoints: &[ai::Endpoint]) -> Result<Self, String> {
+        let mut row = row.clone();
+        if let Ok(serde_json::Value::Object(mut keys)) = serde_json::from_str(&row.watermark_json) {
+            keys.remove("max_delete_fraction");
+            row.watermark_json = serde_json::Value::Object(keys).to_string();
+        }
+        Self::parse(&row, endpoints)
+    }
+
     /// The columns that documents and vectors are made of. A column of vectors comes last.
     pub(crate) fn document_columns(&self) -> Vec<String> {
         let vectors = self.embedding.as_ref().and_then(|it| it.column.as_deref());

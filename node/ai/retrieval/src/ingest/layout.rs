@@ -7,6 +7,9 @@ use super::task::Task;
 use crate::batch::{Layout, Model};
 use crate::embed::{EmbedError, Window};
 
+/// The [`Layout::edition`] of a new index.
+const EDITION: u32 = 1;
+
 /// The model of the configuration, completed by its endpoint's row and its files.
 #[derive(Default)]
 pub(super) struct Description {
@@ -51,7 +54,7 @@ impl Task {
 
     fn edition(&self) -> u32 {
         match self.is_moved() {
-            true => self.definition.edition,
+            true => EDITION,
             false => self.index.layout.edition,
         }
     }
@@ -81,10 +84,7 @@ impl Task {
                     "the endpoint {id} is not active"
                 )))
             }
-            // Older builds ignore a recipe, and would embed their queries in another way.
-            (_, Some(endpoint), Some(model)) if definition.edition > 0 => {
-                self.rag.embedder.describe(endpoint, model).await
-            }
+            (_, Some(endpoint), Some(model)) => self.rag.embedder.describe(endpoint, model).await,
             (_, _, model) => {
                 return Description {
                     model,
@@ -139,11 +139,7 @@ impl Task {
             active,
             next,
             edition,
-            keep_deleted_sec: if definition.keeps_deleted {
-                KEEP_DELETED.as_secs()
-            } else {
-                0
-            },
+            keep_deleted_sec: KEEP_DELETED.as_secs(),
             has_bigrams: stored.has_bigrams,
             field_types: stored.field_types,
         };

@@ -148,8 +148,6 @@ struct Definition {
     reader: Result<Target, ReaderError>,
     endpoint: Option<Arc<Endpoint>>,
     model: Option<batch::Model>,
-    edition: u32,
-    keeps_deleted: bool,
     sink_login: Result<Target, String>,
 }
 
@@ -162,8 +160,6 @@ impl Definition {
             reader: config.reader(source),
             endpoint: endpoint.cloned(),
             model: embedding.and_then(|it| batch::Model::of(it, config)),
-            edition: config.edition,
-            keeps_deleted: config.keeps_deleted,
             sink_login: config.sink_login(source),
         }
     }

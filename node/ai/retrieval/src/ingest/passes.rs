@@ -165,7 +165,7 @@ impl Task {
         layout.field_types = Some(table.selection.mapper.field_types());
         // An older index gets bigrams only in a full run, because every node must then index all
         // words again.
-        layout.has_bigrams |= layout.edition > 0 || is_full && self.definition.edition > 0;
+        layout.has_bigrams |= layout.edition > 0 || is_full;
         let cursor = &self.index.cursor;
         let mode = &self.definition.source.watermark.mode;
         let is_new = is_full || cursor.shape != self.definition.shape(self.fit());

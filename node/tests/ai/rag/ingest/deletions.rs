@@ -17,7 +17,7 @@ const TABLES: &str = "
 pub(in super::super) fn check(lab: &mut Lab) {
     let model = Embeddings::start();
     lab.on_postgres(TABLES);
-    let watermark = json!({"mode": "pk", "overlap_sec": 0, "max_delete_fraction": 0.2, "reconcile_hours": EVERY_PASS});
+    let watermark = json!({"mode": "pk", "overlap_sec": 0, "reconcile_hours": EVERY_PASS});
     let embedding = json!({"endpoint": "minilm", "dim": Embeddings::DIM});
     let columns = json!({"watermark_json": watermark, "embedding_json": embedding});
     let statements = [endpoint(&model), source(PRICES, "pg", "prices", &columns)];
