@@ -268,7 +268,7 @@ pub mod create_join_token_request {
         Unspecified = 0,
         Voter = 1,
         Learner = 2,
-        /// A learner that only follows. Its token admits any number of nodes until it expires. Needs feature level 8.
+        /// A learner that only follows. Its token admits any number of nodes until it expires.
         Satellite = 3,
     }
     impl Role {
@@ -3076,7 +3076,7 @@ pub mod failover_client {
                 .insert(GrpcMethod::new("quorumsql.admin.v1.Failover", "Rebuild"));
             self.inner.unary(req, path, codec).await
         }
-        /// For quorumsql rejoin-service, with a stats account: tells the progress of a rebuild.
+        /// For quorumsql rejoin-service, with the stats account `rejoin`: tells the progress of a rebuild.
         pub async fn report_rebuild(
             &mut self,
             request: impl tonic::IntoRequest<super::RebuildReport>,
@@ -3277,7 +3277,7 @@ pub mod failover_server {
             &self,
             request: tonic::Request<super::ChangeRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::PlanList>, tonic::Status>> + std::marker::Send;
-        /// For quorumsql rejoin-service, with a stats account: tells the progress of a rebuild.
+        /// For quorumsql rejoin-service, with the stats account `rejoin`: tells the progress of a rebuild.
         fn report_rebuild(
             &self,
             request: tonic::Request<super::RebuildReport>,

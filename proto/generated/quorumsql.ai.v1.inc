@@ -112,9 +112,6 @@ pub struct Rag {
     pub is_leader: bool,
     #[prost(string, tag = "7")]
     pub cluster_id: ::prost::alloc::string::String,
-    /// The level that every member supports.
-    #[prost(uint32, tag = "8")]
-    pub cluster_level: u32,
 }
 /// The variables `genai-rag_*`, `genai-flat_max_bytes` and `genai-catalog_endpoint`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

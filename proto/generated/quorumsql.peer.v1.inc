@@ -222,7 +222,7 @@ pub struct NodeReport {
     pub build: ::prost::alloc::string::String,
     #[prost(string, tag = "7")]
     pub incarnation: ::prost::alloc::string::String,
-    /// Highest feature level that the build knows.
+    /// Highest feature level that the build knows; 0 = the node is still starting in a cluster of an outdated level.
     #[prost(uint32, tag = "8")]
     pub feature_level: u32,
     #[prost(uint32, tag = "9")]
@@ -233,7 +233,7 @@ pub struct NodeReport {
     /// Set = the node takes no part in consensus, for good or for a while.
     #[prost(string, tag = "11")]
     pub stopped: ::prost::alloc::string::String,
-    /// A random number for each start of the node; 0 from earlier builds.
+    /// A random number for each start of the node.
     #[prost(uint64, tag = "12")]
     pub process: u64,
     /// The name in the node's bootstrap file.
@@ -308,7 +308,7 @@ pub struct JoinRequest {
     /// Member whose place (and, if it likes, name and address) the node takes; 0 = none.
     #[prost(uint64, tag = "11")]
     pub replaces: u64,
-    /// 16 random bytes with which the node answers a call at `raft_addr`. Empty = it does not listen, as builds below level 7.
+    /// 16 random bytes with which the node answers a call at `raft_addr`. Empty = it does not listen.
     #[prost(bytes = "bytes", tag = "12")]
     pub callback_nonce: ::prost::bytes::Bytes,
 }
@@ -340,7 +340,7 @@ pub struct JoinResponse {
     /// Whom the new node believes until its own tables say who is a member.
     #[prost(message, optional, tag = "11")]
     pub members: ::core::option::Option<Members>,
-    /// What all members derive the looks of unknown users and the RSA key of MySQL logins from. Empty = the leader is of an earlier build.
+    /// What all members derive the looks of unknown users and the RSA key of MySQL logins from.
     #[prost(string, tag = "12")]
     pub login_secret: ::prost::alloc::string::String,
     #[prost(bool, tag = "13")]
@@ -503,7 +503,6 @@ pub struct JoinToken {
     pub voter: bool,
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
-    /// Feature level 8.
     #[prost(bool, tag = "4")]
     pub satellite: bool,
 }
@@ -758,7 +757,7 @@ pub struct ConfigState {
     pub contact_ms: ::core::option::Option<u64>,
     #[prost(message, repeated, tag = "3")]
     pub layers: ::prost::alloc::vec::Vec<ModuleLayer>,
-    /// Changes up to this index are in force in its data plane; absent from builds before level 4.
+    /// Changes up to this index are in force in its data plane.
     #[prost(uint64, optional, tag = "40")]
     pub live_index: ::core::option::Option<u64>,
     /// Modules that the node cannot build, e.g. `MYSQL SERVERS`: `live_index` does not hold for them.
@@ -1159,7 +1158,7 @@ pub mod raft_transport_client {
                 );
             self.inner.client_streaming(req, path, codec).await
         }
-        /// Asked by a sender that sees no progress itself. Builds below level 7 answer UNIMPLEMENTED.
+        /// Asked by a sender that sees no progress itself.
         pub async fn read_snapshot_state(
             &mut self,
             request: impl tonic::IntoRequest<super::Blank>,
@@ -1227,7 +1226,7 @@ pub mod raft_transport_server {
             tonic::Response<super::SnapshotResponse>,
             tonic::Status,
         >> + std::marker::Send;
-        /// Asked by a sender that sees no progress itself. Builds below level 7 answer UNIMPLEMENTED.
+        /// Asked by a sender that sees no progress itself.
         fn read_snapshot_state(
             &self,
             request: tonic::Request<super::Blank>,
@@ -1712,7 +1711,7 @@ pub mod internal_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Observations, route leases, bursts and operators' commands; never passed on. Not called below feature level 3.
+        /// Observations, route leases, bursts and operators' commands; never passed on.
         pub async fn failover(
             &mut self,
             request: impl tonic::IntoRequest<super::FailoverMessage>,
@@ -1759,7 +1758,7 @@ pub mod internal_client {
                 .insert(GrpcMethod::new("quorumsql.peer.v1.Internal", "Kill"));
             self.inner.unary(req, path, codec).await
         }
-        /// Process list, totals and an operator's KILL of the called node; never passed on. Builds below level 4 answer UNIMPLEMENTED.
+        /// Process list, totals and an operator's KILL of the called node; never passed on.
         pub async fn stats(
             &mut self,
             request: impl tonic::IntoRequest<super::StatsMessage>,
@@ -1781,7 +1780,7 @@ pub mod internal_client {
                 .insert(GrpcMethod::new("quorumsql.peer.v1.Internal", "Stats"));
             self.inner.unary(req, path, codec).await
         }
-        /// For the batch files of the called node; never passed on. Not called below feature level 5.
+        /// For the batch files of the called node; never passed on.
         pub async fn batch(
             &mut self,
             request: impl tonic::IntoRequest<super::BatchCall>,
@@ -1960,7 +1959,7 @@ pub mod internal_client {
                 .insert(GrpcMethod::new("quorumsql.peer.v1.Internal", "CertifyKey"));
             self.inner.unary(req, path, codec).await
         }
-        /// Signs for a node without the key of the clients' authority. Builds below level 10 answer UNIMPLEMENTED.
+        /// Signs for a node without the key of the clients' authority.
         pub async fn certify_server(
             &mut self,
             request: impl tonic::IntoRequest<super::ServerCertificateRequest>,
@@ -1982,7 +1981,7 @@ pub mod internal_client {
                 .insert(GrpcMethod::new("quorumsql.peer.v1.Internal", "CertifyServer"));
             self.inner.unary(req, path, codec).await
         }
-        /// Tells the leader the caller's `[tls] extra_names`, and returns those of all members. Builds below level 10 answer UNIMPLEMENTED.
+        /// Tells the leader the caller's `[tls] extra_names`, and returns those of all members.
         pub async fn share_client_names(
             &mut self,
             request: impl tonic::IntoRequest<super::ClientNames>,
@@ -2187,7 +2186,7 @@ pub mod internal_server {
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with InternalServer.
     pub trait Internal: std::marker::Send + std::marker::Sync + 'static {
-        /// Observations, route leases, bursts and operators' commands; never passed on. Not called below feature level 3.
+        /// Observations, route leases, bursts and operators' commands; never passed on.
         fn failover(
             &self,
             request: tonic::Request<super::FailoverMessage>,
@@ -2197,12 +2196,12 @@ pub mod internal_server {
             &self,
             request: tonic::Request<super::KillRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::KillAnswer>, tonic::Status>> + std::marker::Send;
-        /// Process list, totals and an operator's KILL of the called node; never passed on. Builds below level 4 answer UNIMPLEMENTED.
+        /// Process list, totals and an operator's KILL of the called node; never passed on.
         fn stats(
             &self,
             request: tonic::Request<super::StatsMessage>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::StatsMessage>, tonic::Status>> + std::marker::Send;
-        /// For the batch files of the called node; never passed on. Not called below feature level 5.
+        /// For the batch files of the called node; never passed on.
         fn batch(
             &self,
             request: tonic::Request<super::BatchCall>,
@@ -2241,12 +2240,12 @@ pub mod internal_server {
             &self,
             request: tonic::Request<super::Pem>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::Pem>, tonic::Status>> + std::marker::Send;
-        /// Signs for a node without the key of the clients' authority. Builds below level 10 answer UNIMPLEMENTED.
+        /// Signs for a node without the key of the clients' authority.
         fn certify_server(
             &self,
             request: tonic::Request<super::ServerCertificateRequest>,
         ) -> impl Future<Output = std::result::Result<tonic::Response<super::Pem>, tonic::Status>> + std::marker::Send;
-        /// Tells the leader the caller's `[tls] extra_names`, and returns those of all members. Builds below level 10 answer UNIMPLEMENTED.
+        /// Tells the leader the caller's `[tls] extra_names`, and returns those of all members.
         fn share_client_names(
             &self,
             request: tonic::Request<super::ClientNames>,

@@ -358,7 +358,6 @@ impl Supervisor {
                 is_leader: status.leader_id == Some(status.node_id)
                     && !self.parts.node.consensus.identity().is_drill(),
                 cluster_id: status.cluster_id,
-                cluster_level: status.feature_level,
                 ..rag
             }),
             certificate_chain: shown
