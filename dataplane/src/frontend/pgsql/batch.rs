@@ -231,11 +231,10 @@ impl PgsqlSession {
 
     /// The statement that `name` will denote once all messages sent so far are answered.
     pub(super) fn prepared_statement(&self, name: &[u8]) -> Option<&PreparedStatement> {
-        let pending = self
-            .server
-            .as_ref()
-            .and_then(|server| server.conn.due.statement(name));
-        pending.unwrap_or_else(|| self.state.statements.get(name))
+        match &self.server {
+            Some(server) => server.conn.due.resolve(&self.state.statements, name),
+            None => self.state.statements.get(name),
+        }
     }
 }
 

@@ -280,26 +280,20 @@ impl AttachedServer {
         state: &mut SessionState,
         intended: OnSuccess,
     ) {
-        match intended {
-            OnSuccess::Run(effects) => {
-                self.pins.join(effects.pins);
-                let made = made_before_error(&effects);
-                core.account.login.names.add_those_of(made);
-                state.made_names.add_those_of(made);
-                state.made_names.remove(UNKNOWN_NAMES);
-                // Part of the failed text may have been committed.
-                for change in effects.changes() {
-                    if let SessionChange::Unread(name) = change {
-                        self.doubt(name, &state.settings);
-                    }
-                }
+        (self.conn.statements()).on_error(&mut state.statements, &intended);
+        let OnSuccess::Run(effects) = intended else {
+            return;
+        };
+        self.pins.join(effects.pins);
+        let made = made_before_error(&effects);
+        core.account.login.names.add_those_of(made);
+        state.made_names.add_those_of(made);
+        state.made_names.remove(UNKNOWN_NAMES);
+        // Part of the failed text may have been committed.
+        for change in effects.changes() {
+            if let SessionChange::Unread(name) = change {
+                self.doubt(name, &state.settings);
             }
-            // A server drops its unnamed statement before it parses the next.
-            OnSuccess::Define { number: 0, .. } | OnSuccess::DefineAgain => {
-                self.conn.state.prepared.unnamed = 0;
-                state.statements.remove(&b""[..]);
-            }
-            _ => {}
         }
     }
 }

@@ -8,9 +8,9 @@ use std::rc::Rc;
 
 use quorumsql_errors::NodeError;
 use quorumsql_observe::logs::EventKind;
-use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
+use quorumsql_servers::backend::pgsql::pending::{Expects, PendingResponse};
 use quorumsql_servers::backend::pgsql::prepared::{
-    ParsedStatement, PreparedStatement, ServerName, StatementText, is_ours, next_id,
+    ClientParse, Location, Original, PreparedStatement, ServerName, StatementText, may_be_of_sql,
 };
 use quorumsql_servers::fence;
 use quorumsql_servers::pins::Pin;
@@ -21,6 +21,7 @@ use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage, Parse, Target};
 use quorumsql_wire::sql::{Effects, SessionChange, StatementClass};
 
+use super::attached::Attached;
 use super::batch::unknown_statement;
 use super::local::{has_reserved_name, reserved_name_error};
 use super::log::log_bind;
@@ -65,68 +66,47 @@ impl PgsqlSession {
         header: Header,
         input: &[u8],
     ) -> Handled {
-        if self
-            .server
-            .as_ref()
-            .is_some_and(|server| server.conn.due.is_comparing())
-        {
+        if self.attached()?.server.conn.due.is_comparing() {
             return Break(MessageStep::Hold);
         }
-        match decode(header, input)? {
+        let expects = match decode(header, input)? {
             FrontendMessage::Parse(parse) => return self.send_parse(config, parse, header, input),
             FrontendMessage::Bind(bind) => return self.send_bind(config, bind, header, input),
             FrontendMessage::Describe(Target::Statement, name) => {
-                let (there, _) = self.find_on_server(config, name, header)?;
-                let on_success = OnSuccess::Describe {
-                    name: name.into(),
-                    types: Box::default(),
-                };
-                self.expect(PendingResponse {
-                    on_success,
-                    ..PendingResponse::new(Expects::Describe)
-                });
-                let Some(there) = there else {
-                    return Break(forward(header));
-                };
-                self.write_to_server(|out| frontend::describe(out, Target::Statement, &there));
-                return Break(drop_message(header));
+                let (location, _) = self.find_on_server(config, name, header)?;
+                let server = self.attached()?.server;
+                return Break(
+                    match server.map(|mut map, out| map.describe(out, name, location)) {
+                        Original::Forward => forward(header),
+                        Original::Drop => drop_message(header),
+                    },
+                );
             }
             FrontendMessage::Close(Target::Statement, name) => {
-                // A server knows a statement by the client's name only if SQL's PREPARE made it.
-                // Closing an unknown name succeeds too.
-                let is_text =
-                    self.prepared_statement(name).is_none() && !name.is_empty() && !is_ours(name);
-                self.expect(PendingResponse {
-                    on_success: OnSuccess::Forget(name.into()),
-                    ..PendingResponse::new(Expects::Close)
-                });
-                self.write_to_server(|out| {
-                    frontend::close(
-                        out,
-                        Target::Statement,
-                        if is_text { name } else { ServerName::NONE },
-                    )
-                });
+                let Attached { server, state, .. } = self.attached()?;
+                server.map(|mut map, out| map.close(out, &state.statements, name));
                 return Break(drop_message(header));
             }
             FrontendMessage::Execute { portal, .. } => {
-                self.expect_execute(portal);
-                if let ([], rest @ [b'P', ..]) = (portal, &input[header.size()..]) {
-                    return Break(MessageStep::Pass(Passing {
-                        dropped: 0,
-                        forwarded: header.size() + self.expect_repetitions(config, rest),
-                    }));
-                }
+                let current = self.config();
+                self.attached()?.expect_execute(&current, portal);
+                let repetitions = match (portal, &input[header.size()..]) {
+                    ([], rest @ [b'P', ..]) => self.expect_repetitions(config, rest),
+                    _ => 0,
+                };
+                return Break(MessageStep::Pass(Passing {
+                    dropped: 0,
+                    forwarded: header.size() + repetitions,
+                }));
             }
-            FrontendMessage::Describe(Target::Portal, _) => {
-                self.expect(PendingResponse::new(Expects::Describe))
-            }
+            FrontendMessage::Describe(Target::Portal, _) => Expects::Describe,
             FrontendMessage::Close(Target::Portal, name) => {
                 self.state.portals.retain(|portal| *portal.name != *name);
-                self.expect(PendingResponse::new(Expects::Close));
+                Expects::Close
             }
             _ => return Break(violation("invalid message format")),
-        }
+        };
+        self.attached()?.expect(expects);
         Break(forward(header))
     }
 
@@ -139,16 +119,13 @@ impl PgsqlSession {
         input: &[u8],
     ) -> Handled {
         let text = self.planner(config).text(parse.sql, parse.parameter_types);
-        let allowed = self.evaluate_in_batch(config, &text);
-        self.or_refuse(allowed, header)?;
-        let is_taken = !parse.name.is_empty() && self.prepared_statement(parse.name).is_some();
-        let lacks_room =
-            !parse.name.is_empty() && self.state.has_too_many_statements(text.bytes(), config);
+        self.evaluate_in_batch(config, &text, header)?;
+        let is_named = !parse.name.is_empty();
+        let is_taken = is_named && self.prepared_statement(parse.name).is_some();
+        let lacks_room = is_named && self.state.has_too_many_statements(text.bytes(), config);
         if is_taken || lacks_room {
             // A server reports a syntax error first, so have it parse the text.
-            if let Some(server) = &mut self.server {
-                server.parse(0, &text.sql, parse.parameter_types);
-            }
+            (self.attached()?.server).parse(0, &text.sql, parse.parameter_types);
             let error = if is_taken {
                 let name = String::from_utf8_lossy(parse.name);
                 NodeError::DuplicateStatement
@@ -158,65 +135,40 @@ impl PgsqlSession {
             };
             return Break(self.refuse(&ErrorFields::error(error), header));
         }
-        if let Some(server) = self.server.as_mut().filter(|_| text.has_escaped_quote) {
+        let deallocates = matches!(&text.scanned.changes[..], [SessionChange::Deallocate(name)]
+            if self.prepared_statement(name.as_bytes()).is_some());
+        let Attached {
+            server,
+            identity,
+            entry,
+            ..
+        } = self.attached()?;
+        if text.has_escaped_quote {
             server.check_quoting(Quoting::of(text.mode()), &text.sql);
         }
-        let replaced = match &text.scanned.changes[..] {
-            // The proxy deallocates a protocol-level statement itself. The server gets a dummy
-            // statement to deallocate instead.
-            [SessionChange::Deallocate(name)]
-                if self.prepared_statement(name.as_bytes()).is_some() =>
-            {
-                self.server
-                    .as_mut()
-                    .map(|server| [b"DEALLOCATE ", &*server.parse(0, b"", b"")].concat())
-            }
-            _ => text.written().map(|_| text.sql.to_vec()),
-        };
-        let sql = replaced.as_deref().unwrap_or(parse.sql);
-        let needs_no_description = text.needs_no_description();
-        let statement = self.identity.new_statement(Rc::clone(&text));
-        let number = if parse.name.is_empty() { 0 } else { next_id() };
-        if let Some(server) = self.server.as_ref().filter(|_| number != 0) {
+        // The proxy deallocates a protocol-level statement itself. The server gets a dummy statement
+        // to deallocate instead.
+        let dummy = deallocates.then(|| [b"DEALLOCATE ", &*server.parse(0, b"", b"")].concat());
+        if is_named {
             server.conn.traffic().client_parses.add(1);
             server.conn.traffic().server_parses.add(1);
         }
-        let on_success = OnSuccess::Define {
-            name: parse.name.into(),
-            statement,
-            number,
+        let mapped = ClientParse {
+            name: parse.name,
+            statement: identity.new_statement(Rc::clone(&text)),
+            replaced: dummy.as_deref().or(text.written().map(|_| &*text.sql)),
+            is_described: text.needs_no_description()
+                || is_followed_up(parse.name, &input[header.size()..]),
+            is_logged: server.log_sent(&entry.log, EventKind::Prepare),
         };
-        self.expect(PendingResponse {
-            on_success,
-            is_logged: (self.server.as_ref())
-                .is_some_and(|server| server.log_sent(&self.entry.log, EventKind::Prepare)),
-            ..PendingResponse::new(Expects::Parse)
-        });
-        // A later execution elsewhere needs the statement's types and rows, so the proxy sends a
-        // Describe unless the client does. An unnamed statement that is bound at once needs none.
-        let is_described =
-            needs_no_description || is_followed_up(parse.name, &input[header.size()..]);
-        if number == 0 && replaced.is_none() && is_described {
-            let whole = self.expect_whole_execution(config, text, input);
-            return Break(MessageStep::Pass(Passing {
-                dropped: 0,
-                forwarded: whole.unwrap_or(header.size()),
-            }));
+        if server.map(|mut map, out| map.parse(out, mapped)) == Original::Drop {
+            return Break(drop_message(header));
         }
-        let name = ServerName::of(number);
-        let there = if number == 0 { b"" } else { &*name };
-        self.write_to_server(|out| frontend::parse(out, there, sql, parse.parameter_types));
-        if !is_described {
-            self.write_to_server(|out| frontend::describe(out, Target::Statement, there));
-            self.expect(PendingResponse::own(
-                Expects::Describe,
-                OnSuccess::Describe {
-                    name: parse.name.into(),
-                    types: Box::default(),
-                },
-            ));
-        }
-        Break(drop_message(header))
+        let whole = self.expect_whole_execution(config, text, input)?;
+        Break(MessageStep::Pass(Passing {
+            dropped: 0,
+            forwarded: whole.unwrap_or(header.size()),
+        }))
     }
 
     /// Sends a Bind. Only the names at its start are read; the rest is forwarded as it arrives.
@@ -227,41 +179,41 @@ impl PgsqlSession {
         header: Header,
         input: &[u8],
     ) -> Handled {
-        let (there, text) = self.find_on_server(config, bind.statement, header)?;
-        if let Some(server) = &mut self.server {
-            text.iter()
-                .for_each(|text| server.suspect_arguments(&text.sql));
-            server.suspect_arguments(bind.rest);
-            server.note_portal(&mut self.state, &self.entry, text, &bind);
-            if server.request.mirror.is_some() {
-                let scope = self.core.scope();
-                server.capture_bind(scope, &self.state, &bind, input.len() >= header.size());
-            }
-            server.request.has_bound = true;
-            server
-                .conn
-                .traffic()
-                .binds
-                .add(u64::from(!bind.statement.is_empty()));
+        let (location, text) = self.find_on_server(config, bind.statement, header)?;
+        let Attached {
+            server,
+            state,
+            core,
+            entry,
+            ..
+        } = self.attached()?;
+        if let Some(text) = &text {
+            server.suspect_arguments(&text.sql);
         }
-        self.expect(PendingResponse::new(Expects::Bind));
-        let Some(there) = there else {
+        server.suspect_arguments(bind.rest);
+        server.note_portal(state, entry, text, &bind);
+        if server.request.mirror.is_some() {
+            server.capture_bind(core.scope(), state, &bind, input.len() >= header.size());
+        }
+        server.request.has_bound = true;
+        let is_named = !bind.statement.is_empty();
+        server.conn.traffic().binds.add(u64::from(is_named));
+        server.conn.due.push(PendingResponse::new(Expects::Bind));
+        let Location::Renamed(there) = location else {
             return Break(forward(header));
         };
         let length =
             u32::try_from(header.body - bind.statement.len() + there.len() + 4).unwrap_or(u32::MAX);
-        if let Some(server) = &mut self.server {
-            let output = server.output.get_or_insert_with(|| server.chunks.take());
-            for part in [
-                b"B",
-                &length.to_be_bytes()[..],
-                bind.portal,
-                b"\0",
-                &there,
-                b"\0",
-            ] {
-                output.extend_from_slice(part);
-            }
+        let output = server.output.get_or_insert_with(|| server.chunks.take());
+        for part in [
+            b"B",
+            &length.to_be_bytes()[..],
+            bind.portal,
+            b"\0",
+            &there,
+            b"\0",
+        ] {
+            output.extend_from_slice(part);
         }
         let start = input.len().min(header.size()) - bind.rest.len();
         Break(MessageStep::Pass(Passing {
@@ -270,109 +222,22 @@ impl PgsqlSession {
         }))
     }
 
-    pub(super) fn expect_execute(&mut self, portal: &[u8]) {
-        let Some(Portal {
-            text,
-            changes,
-            multiplex,
-            timeout,
-            workload,
-            logged,
-            mirrored,
-            ..
-        }) = self
-            .state
-            .portals
-            .iter()
-            .find(|known| *known.name == *portal)
-        else {
-            if let Some(server) = &mut self.server {
-                server.request.executed = server.request.executed.then(Executed::Other);
-            }
-            return self.expect(PendingResponse::new(Expects::Execute));
-        };
-        let text = Rc::clone(text);
-        let changes = changes.clone();
-        let multiplex = *multiplex;
-        let mirrored = mirrored.take();
-        let workload = *workload;
-        let timeout = *timeout;
-        let is_logged = (self.server.as_ref())
-            .is_some_and(|server| server.log_execute(&self.core, &self.entry, logged.as_deref()));
-        let config = self.config();
-        let Some(server) = &mut self.server else {
-            return;
-        };
-        server.separate_statements(&config);
-        let on_success = server.text_effects(
-            &mut self.core,
-            &self.identity,
-            &config,
-            &text.scanned,
-            changes,
-            multiplex,
-        );
-        let timer = server.timer(&config, &text.scanned, workload);
-        let begins = text.scanned.begins();
-        let next = if begins {
-            Executed::OnlyBegin
-        } else {
-            Executed::Other
-        };
-        server.request.executed = server.request.executed.then(next);
-        // A BEGIN takes no time, so the next statement's limit starts at once.
-        let limit = (!begins).then(|| config.pgsql.query_timeout(timeout, server.conn.hostgroup()));
-        server.request.last_limit = limit;
-        server.conn.due.push(PendingResponse {
-            timer,
-            limit: limit.and_then(|limit| NonZeroU32::new(limit.as_millis().try_into().ok()?)),
-            on_success,
-            is_logged,
-            mirrored,
-            ..PendingResponse::new(Expects::Execute)
-        });
-        server.conn.begin_write(text.scanned.class);
-        // A batch may begin by only preparing, and execute after a Flush.
-        if !server.awaits_write {
-            server.awaits_write = fence::may_write(text.scanned.class, text.scanned.effects, false);
-        }
-        // CALL and DO may commit or roll back the batch's settings without any sign.
-        let sets = server
-            .request
-            .effects
-            .intersects(Effects::SESSION_SETTING | Effects::SET_CONFIG);
-        if sets
-            && matches!(
-                text.scanned.class,
-                StatementClass::Call | StatementClass::Other
-            )
-        {
-            server.doubt_transaction(&self.state.settings);
-        }
-        if text.scanned.effects.contains(Effects::READS_CLIENT) {
-            server.exchange = Exchange::CopyExpected;
-        } else if text.scanned.class == StatementClass::Ddl {
-            server.vacate_for(&self.core.ctx, self.entry.id(), &text.sql);
-        }
-    }
-
     /// Applies the rules to a statement of a batch, once per batch and statement, and updates the
-    /// request.
+    /// request. Breaks if the client's message is refused.
     fn evaluate_in_batch(
         &mut self,
         config: &Rc<Snapshot>,
         text: &Rc<StatementText>,
-    ) -> Result<(), ErrorFields> {
+        header: Header,
+    ) -> ControlFlow<MessageStep> {
         let facts = &text.scanned;
         if has_reserved_name(facts) {
-            return Err(reserved_name_error());
+            return Break(self.refuse(&reserved_name_error(), header));
         }
-        let Some(server) = &mut self.server else {
-            return Ok(());
-        };
+        let server = self.attached()?.server;
         if server.request.has_evaluated(text) {
             server.separate_statements(config);
-            return Ok(());
+            return Continue(());
         }
         server.request.evaluated = Some(Rc::clone(text));
         server.request.class = server.request.class.join(facts.class);
@@ -383,61 +248,57 @@ impl PgsqlSession {
         let sent_as = SentAs::Batch(facts.class, facts.effects);
         let runs = !server.request.only_prepares;
         let action = self.plan_prepared(config, text, sent_as, runs);
-        let mut run = run_or_error(action, facts)?;
-        if let Some(server) = &mut self.server {
-            let mut late = Admission::planned(&mut run);
-            if !runs {
-                late.exempt();
-            }
-            server.admit_late(self.core.scope(), config, late)?;
-            if server.conn.due.limit().is_none() {
-                self.deadline.end_statement();
-            }
-            server.request.attempts.set_timeout(run.timeout);
-            server.request.multiplex = run.multiplex;
-            server.request.mirror = run.mirror;
-            server.lacks_proof |= runs && run.read.lacks_proof;
-            server.pins.follow_rule(run.multiplex);
-            server.continue_sequences(&mut self.state.sequences, facts);
-            server.separate_statements(config);
-            server.judge_late(&mut self.core, config, facts);
+        let mut run = self.or_refuse(run_or_error(action, facts), header)?;
+        let mut late = Admission::planned(&mut run);
+        if !runs {
+            late.exempt();
         }
-        Ok(())
+        let Attached { server, core, .. } = self.attached()?;
+        let admitted = server.admit_late(core.scope(), config, late);
+        self.or_refuse(admitted, header)?;
+        let Attached {
+            server,
+            state,
+            core,
+            deadline,
+            ..
+        } = self.attached()?;
+        if server.conn.due.limit().is_none() {
+            deadline.end_statement();
+        }
+        server.request.attempts.set_timeout(run.timeout);
+        server.request.multiplex = run.multiplex;
+        server.request.mirror = run.mirror;
+        server.lacks_proof |= runs && run.read.lacks_proof;
+        server.pins.follow_rule(run.multiplex);
+        server.continue_sequences(&mut state.sequences, facts);
+        server.separate_statements(config);
+        server.judge_late(core, config, facts);
+        Continue(())
     }
 
-    /// Resolves the client's name of a statement. Returns the name on the server, or `None` if that
-    /// is the same, and the text. Breaks if the client's message must wait or is refused.
+    /// Resolves the client's name of a statement. Returns where the server has the statement, and
+    /// the text if the session knows it. Breaks if the client's message must wait or is refused.
     fn find_on_server(
         &mut self,
         config: &Rc<Snapshot>,
         name: &[u8],
         header: Header,
-    ) -> ControlFlow<MessageStep, (Option<ServerName>, Option<Rc<StatementText>>)> {
+    ) -> ControlFlow<MessageStep, (Location, Option<Rc<StatementText>>)> {
         let Some(statement) = self.prepared_statement(name).cloned() else {
-            // Only the server knows statements from SQL's PREPARE. They pin the session, so no
-            // other client can meet them.
-            if !name.is_empty() && !is_ours(name) {
-                return Continue((None, None));
+            if may_be_of_sql(name) {
+                return Continue((Location::SameName, None));
             }
             return Break(self.refuse(&unknown_statement(name), header));
         };
-        let text = Rc::clone(&statement.text);
-        let allowed = self.evaluate_in_batch(config, &text);
-        self.or_refuse(allowed, header)?;
-        let Some(server) = &mut self.server else {
-            return Break(MessageStep::Hold);
-        };
+        self.evaluate_in_batch(config, &statement.text, header)?;
+        let server = self.attached()?.server;
         let key = server.key_for(&statement);
-        let due = &server.conn.due;
-        let held = &server.conn.state.prepared;
-        if name.is_empty() && due.unnamed().unwrap_or(held.unnamed) == statement.id() {
-            return Continue((None, Some(text)));
-        }
-        let there = match due.number_of(key).or_else(|| held.find(key)) {
-            Some(number) => ServerName::of(number),
-            None => self.parse_again(&statement, key, header)?,
+        let location = match server.conn.statements().locate(name, &statement, key) {
+            Some(location) => location,
+            None => Location::Renamed(self.parse_again(&statement, key, header)?),
         };
-        Continue((Some(there), Some(text)))
+        Continue((location, Some(statement.text)))
     }
 
     /// Parses a statement that the connection lacks. The client's message waits until the server
@@ -449,9 +310,7 @@ impl PgsqlSession {
         key: u64,
         header: Header,
     ) -> ControlFlow<MessageStep, ServerName> {
-        let Some(server) = &mut self.server else {
-            return Break(MessageStep::Hold);
-        };
+        let server = self.attached()?.server;
         // An unnamed statement that was executed at once has never been described.
         let Some(parsed) = &statement.parsed else {
             return Break(self.refuse(&unknown_statement(b""), header));
@@ -501,16 +360,91 @@ impl PgsqlSession {
         if is_plain || statement.text.has_varying_columns() {
             return Continue(there);
         }
-        server.write(|out| {
-            frontend::describe(out, Target::Statement, &there);
-            frontend::flush(out);
-        });
-        let ParsedStatement { rows, .. } = **parsed;
-        server.conn.due.push(PendingResponse::own(
-            Expects::Describe,
-            OnSuccess::Compare { key, rows },
-        ));
+        server.map(|mut map, out| map.compare(out, &there, key, parsed.rows));
         Break(MessageStep::Hold)
+    }
+}
+
+impl Attached<'_> {
+    /// Queues the response to an Execute of `portal`.
+    pub(super) fn expect_execute(&mut self, config: &Snapshot, portal: &[u8]) {
+        let server = &mut *self.server;
+        let Some(Portal {
+            text,
+            changes,
+            multiplex,
+            timeout,
+            workload,
+            logged,
+            mirrored,
+            ..
+        }) = self
+            .state
+            .portals
+            .iter()
+            .find(|known| *known.name == *portal)
+        else {
+            server.request.executed = server.request.executed.then(Executed::Other);
+            return self.expect(Expects::Execute);
+        };
+        let text = Rc::clone(text);
+        let changes = changes.clone();
+        let multiplex = *multiplex;
+        let mirrored = mirrored.take();
+        let workload = *workload;
+        let timeout = *timeout;
+        let is_logged = server.log_execute(self.core, self.entry, logged.as_deref());
+        server.separate_statements(config);
+        let on_success = server.text_effects(
+            self.core,
+            self.identity,
+            config,
+            &text.scanned,
+            changes,
+            multiplex,
+        );
+        let timer = server.timer(config, &text.scanned, workload);
+        let begins = text.scanned.begins();
+        let next = if begins {
+            Executed::OnlyBegin
+        } else {
+            Executed::Other
+        };
+        server.request.executed = server.request.executed.then(next);
+        // A BEGIN takes no time, so the next statement's limit starts at once.
+        let limit = (!begins).then(|| config.pgsql.query_timeout(timeout, server.conn.hostgroup()));
+        server.request.last_limit = limit;
+        server.conn.due.push(PendingResponse {
+            timer,
+            limit: limit.and_then(|limit| NonZeroU32::new(limit.as_millis().try_into().ok()?)),
+            on_success,
+            is_logged,
+            mirrored,
+            ..PendingResponse::new(Expects::Execute)
+        });
+        server.conn.begin_write(text.scanned.class);
+        // A batch may begin by only preparing, and execute after a Flush.
+        if !server.awaits_write {
+            server.awaits_write = fence::may_write(text.scanned.class, text.scanned.effects, false);
+        }
+        // CALL and DO may commit or roll back the batch's settings without any sign.
+        let sets = server
+            .request
+            .effects
+            .intersects(Effects::SESSION_SETTING | Effects::SET_CONFIG);
+        if sets
+            && matches!(
+                text.scanned.class,
+                StatementClass::Call | StatementClass::Other
+            )
+        {
+            server.doubt_transaction(&self.state.settings);
+        }
+        if text.scanned.effects.contains(Effects::READS_CLIENT) {
+            server.exchange = Exchange::CopyExpected;
+        } else if text.scanned.class == StatementClass::Ddl {
+            server.vacate_for(&self.core.ctx, self.entry.id(), &text.sql);
+        }
     }
 }
 

@@ -12,6 +12,7 @@
 
 mod acquire;
 mod admission;
+mod attached;
 mod batch;
 mod batch_route;
 mod begin;

@@ -64,26 +64,14 @@ impl AttachedServer {
             prepared.take_old()
         };
         if !old.is_empty() {
-            self.send_internal_command(OnSuccess::Nothing, |out| {
-                old.iter().for_each(|number| {
-                    frontend::close(out, Target::Statement, &ServerName::of(*number))
-                });
-                frontend::sync(out);
-            });
+            self.map(|mut map, out| map.close_own(out, &old));
         }
     }
 
     /// Sends a Parse for the statement with this `key`, and returns its new name. A key of 0 means
     /// that the statement is used only once.
     pub(super) fn parse(&mut self, key: u64, sql: &[u8], types: &[u8]) -> ServerName {
-        let number = next_id();
-        let name = ServerName::of(number);
-        self.write(|out| frontend::parse(out, &name, sql, types));
-        self.conn.due.push(PendingResponse::own(
-            Expects::Parse,
-            OnSuccess::Hold { key, number },
-        ));
-        name
+        self.map(|mut map, out| map.parse_own(out, key, sql, types))
     }
 
     /// Sets parameters within the client's batch.

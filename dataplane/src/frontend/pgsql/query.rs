@@ -19,6 +19,7 @@ use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, FrontendMessage};
 use quorumsql_wire::sql::{FIRST_USER_OID, SessionChange, StatementClass, StatementFacts};
 
+use super::attached::Attached;
 use super::begin::{plain_end, tag_of};
 use super::local::{LocalAnswer, empty_tag, reserved_name_error};
 use super::messages::{Handled, MessageStep, decode, drop_message, forward, violation};
@@ -81,9 +82,13 @@ impl PgsqlSession {
             ));
         }
         self.run(Progress::Request(config, header, Source::Query(sql)))?;
-        let Some(server) = &mut self.server else {
-            return Break(MessageStep::Hold);
-        };
+        let Attached {
+            server,
+            core,
+            identity,
+            entry,
+            ..
+        } = self.attached()?;
         let Some(text) = server.request.text.clone() else {
             return Break(MessageStep::Hold);
         };
@@ -91,23 +96,16 @@ impl PgsqlSession {
         let rewritten = server.request.rewritten.clone();
         let sent = rewritten.as_ref().map_or(sql, |sql| sql);
         let mirrored = (server.request.mirror.is_some())
-            .then(|| server.capture_query(self.core.scope(), &text, sent))
+            .then(|| server.capture_query(core.scope(), &text, sent))
             .flatten();
-        let on_success = server.text_effects(
-            &mut self.core,
-            &self.identity,
-            config,
-            &text,
-            None,
-            multiplex,
-        );
+        let on_success = server.text_effects(core, identity, config, &text, None, multiplex);
         server.suspect_arguments(sent);
         let timer = server.timer(config, &text, server.request.admission.class());
         server.conn.begin_write(text.class);
         if text.class == StatementClass::Ddl {
-            server.vacate_for(&self.core.ctx, self.entry.id(), sent);
+            server.vacate_for(&core.ctx, entry.id(), sent);
         }
-        let is_logged = server.log_sent(&self.entry.log, EventKind::Query);
+        let is_logged = server.log_sent(&entry.log, EventKind::Query);
         server.conn.due.push(PendingResponse {
             on_success,
             timer,
@@ -118,7 +116,7 @@ impl PgsqlSession {
         let Some(sql) = rewritten else {
             return Break(forward(header));
         };
-        self.write_to_server(|out| frontend::query(out, &sql));
+        server.write(|out| frontend::query(out, &sql));
         Break(drop_message(header))
     }
 
@@ -234,14 +232,9 @@ impl PgsqlSession {
             header,
             Source::FunctionCall(number),
         ))?;
-        if let Some(server) = self
-            .server
-            .as_mut()
-            .filter(|_| !LARGE_OBJECTS.contains(&number))
-        {
-            server.pins.add(Pin::Routine);
-        }
-        self.expect(PendingResponse::new(Expects::Query));
+        let mut attached = self.attached()?;
+        (attached.server.pins).add_if(Pin::Routine, !LARGE_OBJECTS.contains(&number));
+        attached.expect(Expects::Query);
         Break(forward(header))
     }
 

@@ -236,7 +236,9 @@ impl PgsqlSession {
                     return Err(RunOnWriter.into());
                 }
                 if let Some(server) = &mut self.server
-                    && !server.on_description(&mut self.state, &self.identity, message, body)
+                    && server
+                        .on_description(&mut self.state, &self.identity, message, body)
+                        .is_err()
                 {
                     self.fail(&ErrorFields::error(NodeError::StalePlan));
                 }

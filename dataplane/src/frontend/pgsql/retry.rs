@@ -16,6 +16,7 @@ use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::LoginTarget;
 use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::login::log_in;
+use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::pool::{ConnectError, Dialect as _, Fault};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -101,6 +102,23 @@ impl AttachedServer {
                 replay.sent.extend_from_slice(bytes)
             }
             _ => self.end_replay(),
+        }
+    }
+
+    /// Records what a retry would have to undo of a successful message's `effect`.
+    #[inline]
+    pub(super) fn note_for_replay(&mut self, effect: &OnSuccess) {
+        match (effect, &mut self.exchange) {
+            (
+                OnSuccess::Define {
+                    name, number: 1.., ..
+                },
+                Exchange::Repeatable(replay),
+            ) => {
+                replay.prepared.push(name.clone());
+            }
+            (OnSuccess::Forget(_), _) => self.end_replay(),
+            _ => {}
         }
     }
 

@@ -7,7 +7,7 @@ use quorumsql_config::Protocol;
 use quorumsql_errors::NodeError;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
-use quorumsql_servers::backend::pgsql::prepared::{ServerName, next_id};
+use quorumsql_servers::backend::pgsql::prepared::{ServerName, StatementMap, next_id};
 use quorumsql_servers::fence;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
@@ -183,8 +183,23 @@ impl AttachedServer {
     pub(super) fn write(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
         let mut bytes = Vec::with_capacity(128);
         encode(&mut bytes);
+        self.append(&bytes);
+    }
+
+    /// Lets `map` turn a message into bytes for the server, and into the responses that are due.
+    #[inline]
+    pub(super) fn map<T>(&mut self, map: impl FnOnce(StatementMap<'_>, &mut Vec<u8>) -> T) -> T {
+        let mut bytes = Vec::new();
+        let mapped = map(self.conn.statements(), &mut bytes);
+        if !bytes.is_empty() {
+            self.append(&bytes);
+        }
+        mapped
+    }
+
+    fn append(&mut self, bytes: &[u8]) {
         let output = self.output.get_or_insert_with(|| self.chunks.take());
-        output.extend_from_slice(&bytes);
+        output.extend_from_slice(bytes);
     }
 
     /// Sends an internal statement in the extended protocol. Unlike a Query, this leaves the

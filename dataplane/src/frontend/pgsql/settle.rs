@@ -14,7 +14,9 @@ use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::backend::pgsql::pending::{
     Expects, OnSuccess, PendingResponse, TextEffects,
 };
-use quorumsql_servers::backend::pgsql::prepared::{ParsedStatement, shape};
+use quorumsql_servers::backend::pgsql::prepared::{
+    ChangedRows, ParsedStatement, PreparedStatement, StatementMap,
+};
 use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, DATE_STYLE, changes_literals};
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::Owner;
@@ -64,28 +66,26 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return;
         };
-        if matches!(done.expects, Expects::Query | Expects::OwnCommands)
-            && !matches!(done.on_success, OnSuccess::Ping)
-        {
-            server.conn.state.prepared.unnamed = 0;
-        }
-        if done.expects == Expects::Query && !self.state.statements.is_empty() {
-            self.state.statements.remove(&b""[..]);
-        }
-        if !matches!(done.on_success, OnSuccess::Nothing) {
-            self.take_effect(done.on_success);
+        server.note_for_replay(&done.on_success);
+        let names = &mut self.state.statements;
+        let effect = (server.conn.statements()).on_success(names, done.expects, done.on_success);
+        if !matches!(effect, OnSuccess::Nothing) {
+            self.take_effect(effect);
         }
     }
 
+    /// Applies an effect that does not concern prepared statements.
     #[inline(never)]
     fn take_effect(&mut self, effect: OnSuccess) {
         let Some(server) = &mut self.server else {
             return;
         };
-        let prepared = &mut server.conn.state.prepared;
         match effect {
             OnSuccess::Nothing
+            | OnSuccess::Define { .. }
             | OnSuccess::DefineAgain
+            | OnSuccess::Hold { .. }
+            | OnSuccess::Forget(_)
             | OnSuccess::Describe { .. }
             | OnSuccess::Compare { .. } => {}
             OnSuccess::Check(Some(findings)) => server.on_checked(&self.core, findings),
@@ -97,26 +97,6 @@ impl PgsqlSession {
                 server.end_reading();
                 server.note_found_pins(&self.core);
                 server.note_pins(&self.core, &self.state, None);
-            }
-            OnSuccess::Define {
-                name,
-                statement,
-                number,
-            } => {
-                if number > 0 {
-                    prepared.add(statement.key(), number);
-                    if let Exchange::Repeatable(replay) = &mut server.exchange {
-                        replay.prepared.push(name.clone());
-                    }
-                } else {
-                    prepared.unnamed = statement.id();
-                }
-                self.state.statements.insert(name, statement);
-            }
-            OnSuccess::Hold { key, number } => prepared.add(key, number),
-            OnSuccess::Forget(name) => {
-                server.end_replay();
-                self.state.statements.remove(&name);
             }
             OnSuccess::Ping => note_answer(&server.conn, micros()),
             OnSuccess::Begin => self.begin = None,
@@ -557,51 +537,28 @@ impl AttachedServer {
         }))
     }
 
-    /// Handles the two messages that describe a statement: its parameter types, then its row
-    /// format. Returns `false` if the rows differ from those that the client was told.
+    /// Handles a ParameterDescription, a RowDescription or NoData.
     pub(super) fn on_description(
         &mut self,
         state: &mut SessionState,
         identity: &PgsqlIdentity,
         message: u8,
         body: &[u8],
-    ) -> bool {
+    ) -> Result<(), ChangedRows> {
         let conn = &mut **self.conn;
-        let is_of_rows = message != backend::tag::PARAMETER_DESCRIPTION;
-        match conn.due.head_mut().map(|head| &mut head.on_success) {
-            Some(&mut OnSuccess::Compare { key, rows }) if is_of_rows && rows != shape(body) => {
-                conn.state.prepared.retire(key);
-                return false;
-            }
-            Some(OnSuccess::Describe { types, .. }) if !is_of_rows => {
-                *types = body.get(2..).unwrap_or_default().into()
-            }
-            Some(OnSuccess::Describe { name, types }) => {
-                let Some(statement) = state
-                    .statements
-                    .get_mut(name)
-                    .filter(|statement| statement.parsed.is_none())
-                else {
-                    return true;
-                };
-                let parsed = identity
-                    .worker
-                    .registry
-                    .borrow_mut()
-                    .settle(ParsedStatement {
-                        id: statement.id(),
-                        text: Rc::clone(&statement.text),
-                        settings: conn.state.settings.parse_parameters(),
-                        types: std::mem::take(types),
-                        rows: shape(body),
-                        is_private: !self.transaction.local.is_empty() || self.pins.has_state(),
-                    });
-                conn.state.prepared.settle(statement.id(), parsed.id);
-                statement.parsed = Some(parsed);
-            }
-            _ => {}
-        }
-        true
+        let share = |statement: &PreparedStatement, types, rows| {
+            let parsed = ParsedStatement {
+                id: statement.id(),
+                text: Rc::clone(&statement.text),
+                settings: conn.state.settings.parse_parameters(),
+                types,
+                rows,
+                is_private: !self.transaction.local.is_empty() || self.pins.has_state(),
+            };
+            identity.worker.registry.borrow_mut().settle(parsed)
+        };
+        let mut map = StatementMap::new(&mut conn.state.prepared, &mut conn.due);
+        map.on_description(&mut state.statements, message, body, share)
     }
 }
 

@@ -4,6 +4,7 @@
 //! other messages need only their responses queued. A batch of inserts repeats the same execution
 //! with other values, and these repetitions need no plan either.
 
+use std::ops::ControlFlow::{self, Continue};
 use std::rc::Rc;
 
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
@@ -13,7 +14,8 @@ use quorumsql_wire::pgsql::execution::Execution;
 use quorumsql_wire::pgsql::frontend::Bind;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
-use super::{PgsqlSession, Portal};
+use super::messages::MessageStep;
+use super::{AttachedServer, PgsqlSession, Portal};
 
 const SYNC: &[u8] = b"S\0\0\0\x04";
 
@@ -45,38 +47,42 @@ impl PgsqlSession {
         config: &Snapshot,
         text: Rc<StatementText>,
         input: &[u8],
-    ) -> Option<usize> {
-        let execution = executions(&text, input).next()?;
-        let server = self.server.as_deref()?;
+    ) -> ControlFlow<MessageStep, Option<usize>> {
+        let Some(execution) = executions(&text, input).next() else {
+            return Continue(None);
+        };
+        let is_fenced =
+            |server: &AttachedServer| server.pass_fence_again(&self.core, &self.phase).is_break();
         // With workload classes, each Execute is admitted on its own.
         if config.pgsql.workload.is_some()
             || self.needs_each_message(config, &text)
-            || server.pass_fence_again(&self.core, &self.phase).is_break()
+            || self.server.as_deref().is_some_and(is_fenced)
         {
-            return None;
+            return Continue(None);
         }
-        let server = self.server.as_deref_mut()?;
+        let current = self.config();
+        let mut attached = self.attached()?;
         // Only a trace and a change of the session would read the values.
         let bind = Bind {
             portal: b"",
             statement: b"",
             rest: b"",
         };
-        server.note_portal(&mut self.state, &self.entry, Some(text), &bind);
-        server.request.has_bound = true;
-        self.expect(PendingResponse::new(Expects::Bind));
+        (attached.server).note_portal(attached.state, attached.entry, Some(text), &bind);
+        attached.server.request.has_bound = true;
+        attached.expect(Expects::Bind);
         if execution.describes {
-            self.expect(PendingResponse::new(Expects::Describe));
+            attached.expect(Expects::Describe);
         }
-        self.expect_execute(b"");
+        attached.expect_execute(&current, b"");
         let rest = &input[execution.size..];
         let further = if rest.starts_with(SYNC) {
-            self.expect(PendingResponse::new(Expects::Sync));
+            attached.expect(Expects::Sync);
             SYNC.len()
         } else {
             self.expect_repetitions(config, rest)
         };
-        Some(execution.size + further)
+        Continue(Some(execution.size + further))
     }
 
     /// Queues the responses to the repetitions at the start of `input`, which follows an Execute of

@@ -33,7 +33,7 @@ use crate::notifiers::Notifier;
 use crate::pool::Residue;
 use names::SettingNames;
 use pending::PendingResponses;
-use prepared::HeldStatements;
+use prepared::{HeldStatements, StatementMap};
 use settings::{APPLICATION_NAME, ParameterChange, Settings, encode, name_before_16};
 
 pub use cancel::{CancelKey, CancelRequest, ack_wait, ack_wait_in_pool, send_cancel};
@@ -305,6 +305,12 @@ impl PgBackend {
             tainted: false,
             state,
         }
+    }
+
+    /// The map from clients' statements to this connection's.
+    #[inline]
+    pub fn statements(&mut self) -> StatementMap<'_> {
+        StatementMap::new(&mut self.state.prepared, &mut self.due)
     }
 
     /// Whether no cancel request is in flight.

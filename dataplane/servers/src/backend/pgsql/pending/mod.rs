@@ -23,7 +23,7 @@ use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::sql::SessionChange;
 
 use super::check::Findings;
-use super::prepared::PreparedStatement;
+use super::prepared::{Names, PreparedStatement};
 use super::settings::{Settings, changes_literals};
 use crate::pins::PinSet;
 
@@ -469,10 +469,17 @@ impl PendingResponses {
         (0..end).rev().map(|at| &self.due[at])
     }
 
+    /// The statement that `name` will refer to once everything is answered, for a client that has
+    /// these `names` now.
+    #[inline]
+    pub fn resolve<'s>(&'s self, names: &'s Names, name: &[u8]) -> Option<&'s PreparedStatement> {
+        self.statement(name).unwrap_or_else(|| names.get(name))
+    }
+
     /// The statement that the client's `name` will refer to once everything is answered;
     /// `Some(None)` if it will be closed. `None` means that no outstanding message affects the
     /// name.
-    pub fn statement(&self, name: &[u8]) -> Option<Option<&PreparedStatement>> {
+    fn statement(&self, name: &[u8]) -> Option<Option<&PreparedStatement>> {
         self.latest().find_map(|due| match &due.on_success {
             OnSuccess::Define {
                 name: known,
@@ -491,7 +498,7 @@ impl PendingResponses {
     }
 
     /// The number in the server-side name of the statement with `key`, if its Parse is outstanding.
-    pub fn number_of(&self, key: u64) -> Option<u64> {
+    pub(super) fn number_of(&self, key: u64) -> Option<u64> {
         self.latest().find_map(|due| match &due.on_success {
             OnSuccess::Define {
                 statement, number, ..
@@ -503,7 +510,7 @@ impl PendingResponses {
 
     /// The id of the server's unnamed statement once everything is answered; 0 if there will be
     /// none. `None` means that no outstanding message affects it.
-    pub fn unnamed(&self) -> Option<u64> {
+    pub(super) fn unnamed(&self) -> Option<u64> {
         self.latest().find_map(|due| match &due.on_success {
             OnSuccess::Define {
                 statement,

@@ -5,10 +5,11 @@
 //! shape. Clients share a server-side statement only if all of these agree.
 //!
 //! A worker's [`Registry`] finds equal statements. `HeldStatements` lists the statements on one
-//! connection, where each has a [`ServerName`].
+//! connection, where each has a [`ServerName`]. A [`StatementMap`] maps messages between the two.
 
 mod detached;
 mod held;
+mod map;
 mod name;
 mod registry;
 
@@ -25,6 +26,7 @@ use super::settings::Parameters;
 
 pub use detached::DetachedPrepared;
 pub(crate) use held::HeldStatements;
+pub use map::{ChangedRows, ClientParse, Location, Original, StatementMap, may_be_of_sql};
 pub use name::{ServerName, is_ours, renamed};
 pub use registry::Registry;
 
