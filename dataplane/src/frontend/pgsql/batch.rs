@@ -24,7 +24,7 @@ use super::messages::{Handled, LONGEST, MessageStep, Passing, decode, drop_messa
 use super::names::LeadingNames;
 use super::plan::{Planner, SentAs, run_or_error};
 use super::quoting::escaped_quote;
-use super::request::{Request, only_sets};
+use super::request::{Binds, Request, only_sets};
 use super::run::{Progress, Source};
 use super::sharing::with_types;
 use super::unnamed::executions;
@@ -150,7 +150,7 @@ impl PgsqlSession {
         } else {
             SentAs::Batch(request.class, request.effects)
         };
-        let runs = !request.only_prepares;
+        let runs = !request.only_prepares();
         if runs {
             self.state.flags.next = 0;
         }
@@ -249,7 +249,11 @@ impl BatchFacts {
     /// Finishes the facts of a batch whose end has been seen. A batch without a Bind only prepares,
     /// so it changes no data and can always be repeated.
     fn complete(mut self, has_bound: bool) -> Self {
-        self.request.only_prepares = !has_bound;
+        self.request.binds = if has_bound {
+            Binds::Unsent
+        } else {
+            Binds::Absent
+        };
         if self.others.is_empty() {
             self.request.retry_after = if has_bound {
                 retry_after(Protocol::Pgsql, self.request.class, self.request.effects)

@@ -79,7 +79,7 @@ impl PgsqlSession {
             request.class,
             StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
         );
-        if is_open && ends && !request.only_prepares {
+        if is_open && ends && !request.only_prepares() {
             Intent::End
         } else if is_open || has_locks {
             Intent::Continue

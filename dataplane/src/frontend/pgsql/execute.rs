@@ -28,7 +28,7 @@ use super::log::log_bind;
 use super::messages::{Handled, MessageStep, Passing, decode, drop_message, forward, violation};
 use super::plan::{SentAs, run_or_error};
 use super::quoting::Quoting;
-use super::request::Executed;
+use super::request::{Binds, Executed};
 use super::{AttachedServer, Exchange, PgsqlSession, Portal, SessionState};
 use crate::session::parts::Admission;
 use crate::worker::session::SessionEntry;
@@ -195,7 +195,7 @@ impl PgsqlSession {
         if server.request.mirror.is_some() {
             server.capture_bind(core.scope(), state, &bind, input.len() >= header.size());
         }
-        server.request.has_bound = true;
+        server.request.binds = Binds::Sent;
         let is_named = !bind.statement.is_empty();
         server.conn.traffic().binds.add(u64::from(is_named));
         server.conn.due.push(PendingResponse::new(Expects::Bind));
@@ -246,7 +246,7 @@ impl PgsqlSession {
         // A batch may stay open for ever, so each new statement is planned under the newest rules.
         server.request.config = Some(Rc::clone(config));
         let sent_as = SentAs::Batch(facts.class, facts.effects);
-        let runs = !server.request.only_prepares;
+        let runs = !server.request.only_prepares();
         let action = self.plan_prepared(config, text, sent_as, runs);
         let mut run = self.or_refuse(run_or_error(action, facts), header)?;
         let mut late = Admission::planned(&mut run);
@@ -323,7 +323,7 @@ impl PgsqlSession {
             .any(|pin| server.pins.has(pin));
         // The server refuses the Parse, as it would have refused the client's message.
         let will_fail =
-            server.conn.status == TransactionStatus::Failed && !server.request.has_bound;
+            server.conn.status == TransactionStatus::Failed && server.request.binds != Binds::Sent;
         let is_set = statement.text.scanned.class == StatementClass::Set;
         let want = if is_plain || is_unknown || will_fail || is_set {
             &have

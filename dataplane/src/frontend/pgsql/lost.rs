@@ -24,7 +24,7 @@ use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 use super::cache::timeout_error;
 use super::local::LocalBatch;
 use super::messages::{Handled, MessageStep, Passing, decode, drop_message};
-use super::request::Request;
+use super::request::{Binds, Request};
 use super::retry::Refusal;
 use super::{AttachedServer, End, Exchange, PgsqlSession, Phase};
 use crate::session::parts::{
@@ -395,7 +395,9 @@ impl PgsqlSession {
             .for_each(|name| drop(self.state.statements.remove(name)));
         self.state.portals.clear();
         self.entry.log.with(|trace| trace.discard_open(true));
-        request.has_bound = false;
+        if request.binds == Binds::Sent {
+            request.binds = Binds::Unsent;
+        }
         Some((conn, request))
     }
 

@@ -17,6 +17,7 @@ use quorumsql_wire::pgsql::frame::{Frame, HEADER_LENGTH, Header, run_of};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
 
 use super::lost::{LostTransaction, failed_context};
+use super::request::Binds;
 use super::{AttachedServer, End, Exchange, PgsqlSession, Phase, SMALL_MESSAGE};
 use crate::frontend::drive::Next;
 
@@ -540,7 +541,7 @@ impl AttachedServer {
     /// next request may go to another server. asyncpg prepares statements in this way.
     fn on_flush(&mut self, header: Header) -> MessageStep {
         if self.conn.due.awaits_sync() {
-            if self.request.has_bound {
+            if self.request.binds == Binds::Sent {
                 return forward(header);
             }
             self.write(frontend::sync);

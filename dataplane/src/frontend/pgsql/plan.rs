@@ -108,14 +108,14 @@ impl PgsqlSession {
         };
         if let (Continue(request), Some(begin)) = (&mut planned, &self.begin) {
             let only_ends = request.ends && matches!(request.class, StatementClass::Transaction(_));
+            let runs = !request.only_prepares();
             let Request {
                 route,
                 attempts,
                 admission,
-                only_prepares,
                 ..
             } = request;
-            begin.lead(route, attempts, admission, !*only_prepares, only_ends);
+            begin.lead(route, attempts, admission, runs, only_ends);
         }
         planned
     }

@@ -47,6 +47,18 @@ impl Executed {
     }
 }
 
+/// How far a request has come towards running a statement.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Binds {
+    /// The request is a batch without a Bind, so it only prepares statements.
+    Absent,
+    /// The request may run statements, and the server has no Bind of it.
+    #[default]
+    Unsent,
+    /// The server has a Bind of the batch.
+    Sent,
+}
+
 /// The facts about a request's statements, and the request's state in each session part.
 #[derive(Default)]
 pub(super) struct Request {
@@ -97,10 +109,7 @@ pub(super) struct Request {
     pub(super) opens_empty_transaction: bool,
     /// `DISCARD SEQUENCES` has been sent within the batch.
     pub(super) has_discarded_sequences: bool,
-    /// A Bind of the batch has been sent.
-    pub(super) has_bound: bool,
-    /// The batch has no Bind.
-    pub(super) only_prepares: bool,
+    pub(super) binds: Binds,
     /// The request is a Query that ends a batch outside a transaction block, and begins no block.
     pub(super) ends_pipeline: bool,
 
@@ -129,17 +138,23 @@ pub(super) struct Request {
 }
 
 impl Request {
-    /// Adopts the plan of the first statement. The caller must set `only_prepares` first.
+    /// Adopts the plan of the first statement. The caller must set `binds` first.
     #[inline]
     pub(super) fn follow(&mut self, run: &mut Run, facts: &StatementFacts, variables: &Variables) {
         self.route = Route::planned(run);
-        self.attempts = Attempts::planned(run, variables, !self.only_prepares);
+        self.attempts = Attempts::planned(run, variables, !self.only_prepares());
         self.admission = Admission::planned(run);
         (self.mirror, self.multiplex) = (run.mirror.take(), run.multiplex);
         self.digest = facts.digest;
         if run.read.may_write {
             self.assume_write();
         }
+    }
+
+    /// Whether the request runs no statement.
+    #[inline]
+    pub(super) fn only_prepares(&self) -> bool {
+        self.binds == Binds::Absent
     }
 
     /// Whether `text` is the statement whose rules were evaluated last.
@@ -172,7 +187,7 @@ impl Request {
     pub(super) fn assume_implicit_write(&mut self) {
         self.effects |= Effects::WRITES_IMPLICITLY;
         self.only_sets = false;
-        self.retry_after = self.retry_after.filter(|_| self.only_prepares);
+        self.retry_after = self.retry_after.filter(|_| self.only_prepares());
         self.cache.leave();
     }
 

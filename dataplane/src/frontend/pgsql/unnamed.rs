@@ -15,6 +15,7 @@ use quorumsql_wire::pgsql::frontend::Bind;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::messages::MessageStep;
+use super::request::Binds;
 use super::{AttachedServer, PgsqlSession, Portal};
 
 const SYNC: &[u8] = b"S\0\0\0\x04";
@@ -69,7 +70,7 @@ impl PgsqlSession {
             rest: b"",
         };
         (attached.server).note_portal(attached.state, attached.entry, Some(text), &bind);
-        attached.server.request.has_bound = true;
+        attached.server.request.binds = Binds::Sent;
         attached.expect(Expects::Bind);
         if execution.describes {
             attached.expect(Expects::Describe);
