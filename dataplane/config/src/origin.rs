@@ -79,6 +79,13 @@ impl<T> OriginCache<T> {
         )
     }
 
+    /// Calls `work` with the value that [`Self::with`] has used last, if there is one.
+    pub fn with_last(&self, work: impl FnOnce(&T)) {
+        if let Some((_, last)) = &*self.0.borrow() {
+            work(last);
+        }
+    }
+
     /// Empties the cache.
     pub fn clear(&mut self) {
         self.0.take();

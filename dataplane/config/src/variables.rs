@@ -51,6 +51,8 @@ pub struct Variables {
     /// `ping_after_silence_ms`, in microseconds: how long a worker may have read nothing from a
     /// writer before a write pings its connection first. Zero disables the ping.
     pub ping_after_silence_micros: u64,
+    /// `pgsql-plan_reuse_threshold`: the executions from which a read reuses its plan; 0 = never.
+    pub plan_reuse_threshold: u32,
     /// `log_unhealthy_connections`: log each server connection that a session loses.
     pub log_unhealthy_connections: bool,
     /// The databases that `PAUSE` has paused (PostgreSQL).
@@ -231,6 +233,7 @@ impl Default for Variables {
             connect_retries_delay: Duration::ZERO,
             ping_timeout_server: Duration::from_millis(200),
             ping_after_silence_micros: 10_000,
+            plan_reuse_threshold: 5,
             log_unhealthy_connections: true,
             paused: Paused::default(),
             shun_on_failures: 5,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_config::{HostgroupId, ProbeAccount, Protocol, ProtocolConfig, Server};
+use quorumsql_config::{HostgroupId, ProbeAccount, Protocol, ProtocolConfig, Server, Variables};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::depth;
 use quorumsql_harness::wait::{Polling, eventually};
@@ -28,6 +28,11 @@ impl Node {
                 password: "monitor".into(),
                 database: String::new(),
             })),
+            // Whether a read is frequent depends on the machine's speed.
+            variables: Arc::new(Variables {
+                plan_reuse_threshold: 0,
+                ..Variables::default()
+            }),
             ..ProtocolConfig::default()
         };
         let servers = vec![Server::new(hostgroup, local_address(server), 1000)];

@@ -36,6 +36,7 @@ mod raw;
 mod reach;
 mod remains;
 mod repeat;
+mod reuse;
 mod routing;
 mod row_security;
 mod settings;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use quorumsql_basics::random::SeededRandom;
+use quorumsql_config::Variables;
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wire::pgsql::{
@@ -13,7 +14,7 @@ use quorumsql_harness::wire::pgsql::{
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
-use crate::support::{Setup, raw_client_at};
+use crate::support::{Setup, quick, raw_client_at};
 
 /// Seeds of the dialogues of one run; `QUORUMSQL_DIALOGUES=FIRST..LAST` runs others.
 fn default_seeds() -> std::ops::Range<u64> {
@@ -310,7 +311,11 @@ async fn a_client_reads_what_it_would_read_directly() {
         .map(|server| server.root("demo", "CREATE TABLE r (i int)"))
         .collect();
     assert_eq!(made.len(), 2);
-    let plane = Setup::writer(&servers[1], 1).start();
+    let variables = Variables {
+        plan_reuse_threshold: 1,
+        ..quick()
+    };
+    let plane = Setup::writer(&servers[1], 1).variables(variables).start();
     let ports = [servers[0].port, plane.port];
     let mut looks = Vec::new();
     for port in ports {

@@ -8,7 +8,8 @@ pub(crate) const READ_CONSISTENCY: &str = "read_consistency";
 /// The key in a user's or rule's `attributes` that sets the workload class of statements.
 pub(crate) const WORKLOAD_CLASS: &str = "workload_class";
 const FLAG_OUTS: &str = "flagOUTs";
-const KNOWN: [&str; 3] = [READ_CONSISTENCY, WORKLOAD_CLASS, FLAG_OUTS];
+const PLAN_REUSE: &str = "plan_reuse";
+const KNOWN: [&str; 4] = [READ_CONSISTENCY, WORKLOAD_CLASS, PLAN_REUSE, FLAG_OUTS];
 /// The most entries of `flagOUTs`. Each random choice scans all entries.
 const MAX_FLAGS: usize = 1000;
 
@@ -32,6 +33,11 @@ pub(crate) fn flag_outs(attributes: &Value) -> Option<Vec<WeightedFlag>> {
     entries.iter().map(entry).collect()
 }
 
+/// Whether the rule lets reads reuse their plans. Any value but `true` and 1 turns that off.
+pub(crate) fn plan_reuse(attributes: &Value) -> Option<bool> {
+    (attributes.get(PLAN_REUSE)).map(|value| *value == true || *value == 1)
+}
+
 /// Warns if `attributes` is not an object or has an unknown key.
 pub(crate) fn warning(attributes: &Value) -> Option<String> {
     let Some(keys) = attributes.as_object().map(serde_json::Map::keys) else {
@@ -40,6 +46,6 @@ pub(crate) fn warning(attributes: &Value) -> Option<String> {
     let mut unknown = keys.filter(|key| !KNOWN.contains(&key.as_str()));
     let key = unknown.next()?;
     Some(format!(
-        "has the key {key:?}, which has no effect; known are {READ_CONSISTENCY}, {WORKLOAD_CLASS} and {FLAG_OUTS}"
+        "has the key {key:?}, which has no effect; known are {READ_CONSISTENCY}, {WORKLOAD_CLASS}, {PLAN_REUSE} and {FLAG_OUTS}"
     ))
 }

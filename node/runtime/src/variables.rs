@@ -63,6 +63,8 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         ping_after_silence_micros: from
             .number("ping_after_silence_ms", d.ping_after_silence_micros / 1000)
             .saturating_mul(1000),
+        // Before level 11 the variable does not exist, so nobody could turn the reuse off.
+        plan_reuse_threshold: from.number("plan_reuse_threshold", 0),
         log_unhealthy_connections: from
             .flag("log_unhealthy_connections", d.log_unhealthy_connections),
         paused: paused(from, protocol),

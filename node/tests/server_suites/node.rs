@@ -25,6 +25,9 @@ impl Node {
              LOAD {protocol} VARIABLES TO RUNTIME"
         );
         node.demo.admin(1, &script);
+        // Few reads of a suite repeat.
+        let reuse = "SET pgsql-plan_reuse_threshold = 1; LOAD PGSQL VARIABLES TO RUNTIME";
+        node.demo.admin(1, reuse);
         node
     }
 

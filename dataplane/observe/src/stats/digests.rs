@@ -94,6 +94,8 @@ pub struct DigestEntry {
     pub command: Counter,
     /// The workload class of the latest executions, as an index into [`Class::ALL`].
     pub workload: Counter,
+    /// The executions that have reused a plan, each added after the execution was counted.
+    pub plan_reuses: Counter,
     first_tick: u64,
     /// Guards the counters below, so that a row never shows half an execution.
     lock: SeqLock,
@@ -120,6 +122,7 @@ impl DigestEntry {
             text: key.text.into(),
             command: Counter::default(),
             workload: Counter::default(),
+            plan_reuses: Counter::default(),
             first_tick: tick,
             lock: SeqLock::default(),
             last_tick,
@@ -193,6 +196,7 @@ impl DigestEntry {
             other.max.get(),
         );
         self.histogram.merge(&other.histogram);
+        self.plan_reuses.add(other.plan_reuses.get());
     }
 
     #[inline]
@@ -239,6 +243,7 @@ impl DigestEntry {
             rows_sent,
             percentiles,
             workload: Class::ALL[self.workload.get() as usize],
+            plan_reuses: self.plan_reuses.get(),
         }
     }
 
@@ -425,6 +430,8 @@ pub struct DigestRow {
     pub percentiles: Percentiles,
     /// The workload class of the latest executions.
     pub workload: Class,
+    /// PostgreSQL: the executions that have reused a plan.
+    pub plan_reuses: u64,
 }
 
 /// Sums the entries of several workers into rows, sorted by key. Each worker's entries come with
@@ -465,6 +472,7 @@ impl DigestRow {
             self.workload = other.workload;
         }
         self.count += other.count;
+        self.plan_reuses += other.plan_reuses;
         self.first_seen_ago = self.first_seen_ago.max(other.first_seen_ago);
         self.last_seen_ago = self.last_seen_ago.min(other.last_seen_ago);
         self.sum_time += other.sum_time;

@@ -8,6 +8,7 @@ mod firewall;
 mod logs;
 mod mirror;
 mod pins;
+mod reuse;
 mod steps;
 mod workload;
 
@@ -61,7 +62,7 @@ pub struct ExplainQuery {
 pub struct ExplainStep {
     /// The kind of step: `parse`, `rule`, `fast_routing`, `hint`, `rewrite`, `firewall`, `default`,
     /// `answer`, `class`, `route`, `guard`, `consistency`, `cache`, `delay`, `retries`, `mirror`,
-    /// `pin`, `tenant`, `limit`, `breaker`, `server` or `log`.
+    /// `plan`, `pin`, `tenant`, `limit`, `breaker`, `server` or `log`.
     pub kind: &'static str,
     /// The rule's id, for a step of the kind `rule`.
     pub rule_id: Option<RuleId>,
@@ -133,7 +134,11 @@ pub fn explain(
         scanned: None,
     };
     let Plan {
-        facts, action, log, ..
+        facts,
+        action,
+        rewritten,
+        log,
+        ..
     } = pipeline::plan(&recorder, &state.config, &session, text);
     let mut steps = recorder.steps.take();
     match action {
@@ -151,6 +156,11 @@ pub fn explain(
         Action::Run(run) => {
             steps.extend(actions::attempts(&run, &side.variables));
             steps.extend(run.mirror.as_deref().map(mirror::step));
+            let reads_table = facts.class == StatementClass::Read && facts.names_table;
+            if query.protocol == Protocol::Pgsql && reads_table {
+                let sql = rewritten.as_deref().unwrap_or(query.sql.as_bytes());
+                steps.push(reuse::step(side, databases, &session, (sql, &facts), &run));
+            }
             let (pins, hostgroup) = pins::explain(side, databases, &session, &facts, &run);
             steps.extend(pins);
             if let Some(ticket) = &run.ticket {

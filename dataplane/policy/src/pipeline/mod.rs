@@ -46,6 +46,7 @@ pub mod scan;
 pub mod workload;
 
 use std::cell::RefMut;
+use std::num::NonZeroU32;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -54,6 +55,7 @@ use quorumsql_config::rules::{Multiplex, RuleActions, RuleInput, RuleOutcome};
 use quorumsql_config::workload::Class;
 use quorumsql_config::{
     HostgroupId, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuntimeConfig,
+    Variables,
 };
 use quorumsql_observe::mirror::MirrorPlan;
 use quorumsql_observe::statement::{KnownStatement, StatementCache};
@@ -347,6 +349,13 @@ impl<L> Action<L> {
 }
 
 impl Run {
+    /// The executions from which a PostgreSQL read reuses its plan; `None` if that is turned off.
+    #[inline]
+    pub fn plan_reuse(&self, variables: &Variables) -> Option<NonZeroU32> {
+        let of_rules = self.actions.as_ref().and_then(|actions| actions.plan_reuse);
+        NonZeroU32::new(variables.plan_reuse_threshold).filter(|_| of_rules != Some(false))
+    }
+
     /// Runs the statement with no admission ticket and no setting from the rules.
     fn plain(destination: Destination, class: Class) -> Self {
         Self {

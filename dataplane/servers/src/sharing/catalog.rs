@@ -65,6 +65,9 @@ pub struct Catalog {
     /// PostgreSQL: the functions with effects.
     pub(super) functions: BTreeSet<u32>,
     pub(super) dependents: Dependents,
+    /// PostgreSQL: the names that lead to code which the server may build into a plan. `None` if any
+    /// statement may reach such code.
+    pub(super) planned_code: Option<HashSet<NameKey>>,
     /// MySQL: all schemas of the server. `schemas` has only those that have been read.
     pub(super) listed: HashSet<NameKey>,
     /// Some read may write through a view, a policy or the like.
@@ -292,6 +295,16 @@ impl Catalog {
     /// Whether a cached plan may contain the value of a setting.
     pub fn may_freeze_settings(&self) -> bool {
         self.freezes_settings || self.is_never_read()
+    }
+
+    /// Whether the plan of a text with these `names` may contain a policy, the body of an SQL function,
+    /// or the result of an IMMUTABLE function. A server does not renew such a plan when a role's
+    /// membership changes, when time passes, or when the function would return something else.
+    pub fn may_plan_with_code(&self, names: &Names) -> bool {
+        match (&self.planned_code, names.keys()) {
+            (Some(leading), Some(names)) => names.iter().any(|name| leading.contains(name)),
+            _ => true,
+        }
     }
 
     /// Whether implicitly run code may read the session's last generated id.

@@ -63,6 +63,8 @@ pub(super) struct Database {
     pub(super) key: Key,
     /// Changes when the verdict changes, comes into doubt or is cleared.
     pub(super) epoch: AtomicU64,
+    /// PostgreSQL: counts the notices of DDL, most of which leave the epoch as it is.
+    pub(super) ddl_count: AtomicU64,
     pub(super) state: Mutex<State>,
     /// Wakes the reader before its next poll is due.
     pub(super) wake: Notify,
@@ -176,6 +178,7 @@ impl Databases {
                 Arc::new(Database {
                     key: key.clone(),
                     epoch: AtomicU64::new(EPOCHS.fetch_add(1, Ordering::Relaxed)),
+                    ddl_count: AtomicU64::new(0),
                     state: Mutex::new(state),
                     wake: Notify::new(),
                     attempts: watch::Sender::new(()),
@@ -240,6 +243,7 @@ impl Databases {
         let Some(database) = self.known(key) else {
             return;
         };
+        database.ddl_count.fetch_add(1, Ordering::Release);
         let mut state = database.state.lock();
         state.ddl.add(definition);
         if state.judge_ddl(Instant::now()) {

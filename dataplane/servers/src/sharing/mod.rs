@@ -69,7 +69,7 @@ use std::time::Duration;
 use quorumsql_config::HostgroupId;
 
 pub use accounts::ClientLogin;
-pub use catalog::{CatalogSource, MissingName};
+pub use catalog::{Catalog, CatalogSource, MissingName};
 pub use database::{Databases, Key, may_add_code};
 pub use hold::Hold;
 pub use mysql::ddl::composes_ddl;
@@ -79,7 +79,7 @@ pub use object::CodeEffects;
 pub use record::Finding;
 pub use sequences::SequenceUse;
 pub use survey::{CatalogSurvey, SurveyedCode};
-pub use view::{Basis, CatalogWait, Catalogs, Lookup, ReadRisk, View};
+pub use view::{Basis, CatalogWait, Catalogs, Lookup, ReadRisk, SchemaVersion, View};
 
 /// The most bytes of the response to a catalog query.
 const MAX_ANSWER: usize = 256 << 20;

@@ -106,6 +106,13 @@ impl Basis {
     }
 }
 
+/// Changes with each DDL that any node passes on, and each change that the catalog's reader sees.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct SchemaVersion {
+    pub(crate) epoch: u64,
+    pub(crate) ddl_count: u64,
+}
+
 /// Whether a statement that looks like a read writes, through a view, a policy or the like.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum ReadRisk {
@@ -257,6 +264,14 @@ impl View {
         } else {
             Basis(self.checked.get().1)
         }
+    }
+
+    /// The version of the database's schema; `None` unless the verdict `basis` is the current one.
+    #[inline]
+    pub fn schema_version(&self, basis: Basis) -> Option<SchemaVersion> {
+        let epoch = self.epoch();
+        let ddl_count = self.database.borrow().ddl_count.load(Ordering::Acquire);
+        (basis == Basis(epoch)).then_some(SchemaVersion { epoch, ddl_count })
     }
 
     /// Whether a request that needs `ticket` has no verdict, so that it must run on the writer.

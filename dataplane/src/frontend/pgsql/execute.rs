@@ -120,6 +120,12 @@ impl PgsqlSession {
     ) -> Handled {
         let text = self.planner(config).text(parse.sql, parse.parameter_types);
         self.evaluate_in_batch(config, &text, header)?;
+        if let Some(length) = self.reuse_plan_for_batch(config, &text, input)? {
+            return Break(MessageStep::Pass(Passing {
+                dropped: length,
+                forwarded: 0,
+            }));
+        }
         let is_named = !parse.name.is_empty();
         let is_taken = is_named && self.prepared_statement(parse.name).is_some();
         let lacks_room = is_named && self.state.has_too_many_statements(text.bytes(), config);

@@ -304,6 +304,7 @@ pub(super) fn timer(
         workload,
         started: micros(),
         rows: RowCounts::default(),
+        reuses_plan: false,
     })
 }
 

@@ -207,6 +207,9 @@ pub(super) fn count(
         timer.started,
         timer.rows,
     );
+    if timer.reuses_plan && config.pgsql.variables.query_digests {
+        (timer.facts.counted).with_last(|counted| counted.entry.plan_reuses.add(1));
+    }
     if let Some(server) = server {
         let traffic = server.conn.traffic();
         traffic.query_micros.add(taken);

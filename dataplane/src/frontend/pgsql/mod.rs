@@ -46,6 +46,7 @@ mod quoting;
 mod relay;
 mod request;
 mod retry;
+mod reuse;
 mod run;
 mod send;
 mod sequences;

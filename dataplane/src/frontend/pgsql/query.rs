@@ -10,6 +10,7 @@ use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::{Action, Plan, Text};
 use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::pending::{Expects, PendingResponse};
+use quorumsql_servers::backend::pgsql::prepared::Original;
 use quorumsql_servers::backend::pgsql::settings::APPLICATION_NAME;
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::KeyParts;
@@ -26,6 +27,7 @@ use super::messages::{Handled, MessageStep, decode, drop_message, forward, viola
 use super::plan::{SentAs, run_or_error};
 use super::quoting::escaped_quote;
 use super::request::{Executed, Request, only_sets};
+use super::reuse::Form;
 use super::run::{Progress, Source};
 use super::{PgsqlIdentity, PgsqlSession};
 use crate::session::parts::{ServerAccount, retry_after};
@@ -106,6 +108,9 @@ impl PgsqlSession {
             server.vacate_for(&core.ctx, entry.id(), sent);
         }
         let is_logged = server.log_sent(&entry.log, EventKind::Query);
+        let mut attached = self.attached()?;
+        let original = attached.reuse_plan(config, sent, &text, Form::Query);
+        let server = attached.server;
         server.conn.due.push(PendingResponse {
             on_success,
             timer,
@@ -113,6 +118,9 @@ impl PgsqlSession {
             mirrored,
             ..PendingResponse::new(Expects::Query)
         });
+        if original == Original::Drop {
+            return Break(drop_message(header));
+        }
         let Some(sql) = rewritten else {
             return Break(forward(header));
         };

@@ -195,6 +195,11 @@ impl PgsqlSession {
         if server.awaits_write && matches!(message, tag::COMMAND_COMPLETE | tag::READY) {
             server.check_success()?;
         }
+        if server.conn.due.is_attempt_next()
+            && !matches!(message, tag::PARAMETER_STATUS | tag::NOTIFICATION)
+        {
+            return self.on_attempt_message(message, body, raw);
+        }
         match message {
             tag::NOTICE if ends_ack_wait(body) => return Err(server.unacknowledged()),
             tag::NOTICE if server.conn.due.is_own_next() => {
@@ -337,7 +342,7 @@ impl PgsqlSession {
 /// Treats a shutdown warning as the loss of the connection. A server that crashes or is stopped in
 /// immediate mode sends such a warning and then closes.
 #[cold]
-fn on_warning(body: &[u8]) -> Replacement {
+pub(super) fn on_warning(body: &[u8]) -> Replacement {
     match ErrorFields::decode(body) {
         Ok(fields)
             if matches!(

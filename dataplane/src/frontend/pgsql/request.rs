@@ -1,5 +1,6 @@
 //! A request: a Query, a FunctionCall or a batch of a PostgreSQL client. One server answers it.
 
+use std::num::NonZeroU32;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -75,6 +76,8 @@ pub(super) struct Request {
     pub(super) mirror: Option<Rc<MirrorPlan>>,
     /// `multiplex` of the latest statement's rules.
     pub(super) multiplex: Option<Multiplex>,
+    /// The executions from which the first statement reuses its plan; `None` if it must not.
+    pub(super) plan_reuse: Option<NonZeroU32>,
 
     /// The class and effects of all statements together.
     pub(super) class: StatementClass,
@@ -141,6 +144,7 @@ impl Request {
     /// Adopts the plan of the first statement. The caller must set `binds` first.
     #[inline]
     pub(super) fn follow(&mut self, run: &mut Run, facts: &StatementFacts, variables: &Variables) {
+        self.plan_reuse = run.plan_reuse(variables);
         self.route = Route::planned(run);
         self.attempts = Attempts::planned(run, variables, !self.only_prepares());
         self.admission = Admission::planned(run);

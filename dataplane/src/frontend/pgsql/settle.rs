@@ -86,6 +86,7 @@ impl PgsqlSession {
             | OnSuccess::DefineAgain
             | OnSuccess::Hold { .. }
             | OnSuccess::Forget(_)
+            | OnSuccess::Attempt(_)
             | OnSuccess::Describe { .. }
             | OnSuccess::Compare { .. } => {}
             OnSuccess::Check(Some(findings)) => server.on_checked(&self.core, findings),
@@ -309,7 +310,8 @@ impl AttachedServer {
             .conn
             .due
             .head()
-            .is_some_and(|head| head.expects == Expects::OwnCommands);
+            .is_some_and(|head| head.expects == Expects::OwnCommands)
+            && !self.conn.due.is_attempt_next();
         let changes = !self.transaction.local.is_empty()
             || !self.transaction.changed.is_empty()
             || !self.unread.names.is_empty()

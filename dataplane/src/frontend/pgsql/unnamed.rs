@@ -18,7 +18,7 @@ use super::messages::MessageStep;
 use super::request::Binds;
 use super::{AttachedServer, PgsqlSession, Portal};
 
-const SYNC: &[u8] = b"S\0\0\0\x04";
+pub(super) const SYNC: &[u8] = b"S\0\0\0\x04";
 
 /// The executions of `text` at the start of `input`. Only a plain read or write has any.
 pub(super) fn executions(

@@ -184,7 +184,7 @@ SELECT * FROM stats_mysql_query_digest
 
 SELECT * FROM stats_pgsql_query_digest
 ----
-[hostgroup | database | username | client_address | digest | digest_text | count_star | first_seen | last_seen | sum_time | min_time | max_time | sum_rows_affected | sum_rows_sent | p50_time | p95_time | p99_time | workload_class]
+[hostgroup | database | username | client_address | digest | digest_text | count_star | first_seen | last_seen | sum_time | min_time | max_time | sum_rows_affected | sum_rows_sent | p50_time | p95_time | p99_time | workload_class | plan_reuses]
 
 SELECT * FROM stats_mysql_query_digest_reset
 ----
@@ -192,7 +192,7 @@ SELECT * FROM stats_mysql_query_digest_reset
 
 SELECT * FROM stats_pgsql_query_digest_reset
 ----
-[hostgroup | database | username | client_address | digest | digest_text | count_star | first_seen | last_seen | sum_time | min_time | max_time | sum_rows_affected | sum_rows_sent | p50_time | p95_time | p99_time | workload_class]
+[hostgroup | database | username | client_address | digest | digest_text | count_star | first_seen | last_seen | sum_time | min_time | max_time | sum_rows_affected | sum_rows_sent | p50_time | p95_time | p99_time | workload_class | plan_reuses]
 
 SELECT * FROM stats_mysql_gtid_executed
 ----

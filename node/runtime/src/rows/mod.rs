@@ -198,6 +198,7 @@ pub(crate) fn rules(
             multiplex: row.optional_number("multiplex")?,
             actions: RuleActions {
                 workload_class: workload_class(&attributes),
+                plan_reuse: rule_attributes::plan_reuse(&attributes),
                 ..rule_actions(&row, &mut warnings)
             },
             read_consistency: read_consistency(&attributes),

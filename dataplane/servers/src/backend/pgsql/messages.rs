@@ -154,15 +154,24 @@ impl PgBackend {
         Ok(state)
     }
 
-    /// Asks which machine the connection has reached, and whether commits there wait for a standby.
+    /// Asks which machine the connection has reached, whether directly, and whether commits there wait
+    /// for a standby.
     pub(super) async fn note_server(&mut self) -> Result<(), BackendError> {
         const IS_SYNCHRONOUS: &str = "pg_catalog.pg_is_in_recovery() OR \
             pg_catalog.current_setting('synchronous_standby_names') OPERATOR(pg_catalog.<>) ''";
-        let sql = format!("{}, {IS_SYNCHRONOUS}", machine::PGSQL_QUERY);
+        /// No system has process ids this large, but poolers make them up. Another node would pin
+        /// the connection for the question.
+        const MADE_UP: u32 = 1 << 24;
+        let pid = (self.state.key.as_ref().map(|key| key.pid)).filter(|pid| *pid < MADE_UP);
+        let is_direct = pid.map_or("false".into(), |pid| {
+            format!("pg_catalog.pg_backend_pid() OPERATOR(pg_catalog.=) {pid}")
+        });
+        let sql = format!("{}, {is_direct}, {IS_SYNCHRONOUS}", machine::PGSQL_QUERY);
         let row = self.select_row(&sql).await?;
         let mut values = backend::decode_data_row(&row).unwrap_or_default();
         // A server that rejects the question may have synchronous standbys.
         let is_synchronous = values.pop().flatten() != Some(b"f");
+        self.state.is_direct = values.pop().flatten() == Some(b"t");
         self.state.machine = Machine::of_row(&values);
         if let Some(key) = &mut self.state.key {
             key.is_synchronous = is_synchronous;

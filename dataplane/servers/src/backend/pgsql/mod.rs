@@ -3,6 +3,7 @@
 //! A [`PgBackend`] is one connection. [`pending`] lists the responses that it owes, [`settings`]
 //! and [`names`] track its parameters, [`prepared`] tracks its prepared statements, and
 //! [`messages`] runs the proxy's internal commands. [`check`] asks what state the connection has.
+//! [`reuse`] keeps the plans of frequent reads.
 
 mod cancel;
 pub mod check;
@@ -14,6 +15,7 @@ pub mod names;
 pub mod pending;
 pub mod prepared;
 mod read_only;
+pub mod reuse;
 pub mod settings;
 
 use std::fmt;
@@ -110,6 +112,8 @@ pub struct ConnectionState {
     pub login_encoding: Option<ClientEncoding>,
     /// The machine that the connection has reached; `None` if the server did not say.
     machine: Option<Machine>,
+    /// The process that has greeted also runs the statements, so no pooler is in between.
+    pub is_direct: bool,
     /// The key for cancel requests; `None` if the server sent none.
     pub key: Option<CancelKey>,
     /// Tells listening sessions which session sent a notification from this connection.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use quorumsql_config::intern::Interner;
 use quorumsql_wire::pgsql::frontend;
 use quorumsql_wire::sql::{SessionChange, SettingValue};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The only start-up parameter that is aligned instead of being part of the pool key. Clients often
 /// put their host and process into it, and it does not affect statements.
@@ -102,6 +103,12 @@ impl Settings {
             parameters: known.intern(Arc::unwrap_or_clone(self.parameters)),
             ..self
         }
+    }
+
+    /// All parameters but `application_name`.
+    #[inline]
+    pub fn parameters(&self) -> &Arc<Parameters> {
+        &self.parameters
     }
 
     /// The parameters that can affect how a statement is parsed: all but custom settings, which
@@ -275,6 +282,14 @@ impl Settings {
 }
 
 impl Parameters {
+    /// A hash of all names and values.
+    #[inline]
+    pub fn hash_with(&self, seed: u64) -> u64 {
+        self.iter().fold(seed, |hash, (name, value)| {
+            xxh3_64_with_seed(value.as_bytes(), xxh3_64_with_seed(name.as_bytes(), hash))
+        })
+    }
+
     /// The changes, in order, that turn a connection's parameters `have` into `self`. A parameter
     /// that only `have` contains was set after the connection was opened, and is reset.
     pub(crate) fn align<'s>(&'s self, have: &'s Self) -> Vec<ParameterChange<'s>> {

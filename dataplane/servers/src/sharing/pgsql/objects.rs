@@ -4,7 +4,7 @@
 //! only the objects that it means. Casts, domains and most operators have no name in either. They
 //! stand behind the *carriers* of their types: the types and tables that can yield such a value.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{
@@ -44,12 +44,14 @@ pub(super) fn catalog(rows: &Rows, carriers: &Rows, pairs: &Rows, account: Strin
     let carriers = parse_carriers(carriers);
     let mut objects = Vec::new();
     let mut has_cached_sequence = false;
+    let mut planned = Vec::new();
     for row in rows.iter().filter_map(|row| Row::parse(row)) {
         if row.kind == "cache" {
             has_cached_sequence = true;
             continue;
         }
         let object = row.object(&carriers);
+        planned.extend(row.is_planned_code().then(|| own_key(&object)));
         objects.extend((row.kind == "view").then(|| object.written_through()));
         if row.kind == "field" || row.language == "c" && row.looks_built_in() {
             objects.push(row.signature());
@@ -60,6 +62,11 @@ pub(super) fn catalog(rows: &Rows, carriers: &Rows, pairs: &Rows, account: Strin
     let mut catalog = Catalog::new(Protocol::Pgsql, &objects, schemas);
     (catalog.account, catalog.has_cached_sequence) = (account, has_cached_sequence);
     catalog.dependents = dependents(&objects, pairs);
+    catalog.planned_code = if planned.is_empty() {
+        Some(HashSet::new())
+    } else {
+        catalog.dependents.reaching(planned)
+    };
     catalog
 }
 
@@ -67,6 +74,11 @@ pub(super) fn catalog(rows: &Rows, carriers: &Rows, pairs: &Rows, account: Strin
 pub(super) fn references(rows: &Rows) -> BTreeSet<u32> {
     let rows = rows.iter().filter_map(|row| Row::parse(row));
     rows.flat_map(|row| oids(row.references)).collect()
+}
+
+/// The name by which [`Dependents`] knows an object.
+fn own_key(object: &Object) -> NameKey {
+    NameKey::of(object.key.as_deref().unwrap_or(&object.label).as_bytes())
 }
 
 /// Joins the ways through `objects` with the rows of `dependents.sql`.
@@ -85,7 +97,7 @@ fn dependents(objects: &[Object], pairs: &Rows) -> Dependents {
         }
     }
     for object in objects {
-        let own = key(object.key.as_deref().unwrap_or(&object.label));
+        let own = own_key(object);
         let ids = object.oids.iter().copied().map(NameKey::of_oid);
         for user in ids.chain(object.behind.iter().copied()) {
             dependents.add(user, Some(own));
@@ -212,6 +224,16 @@ impl<'r> Row<'r> {
             behind: self.words(),
             code,
             ..Object::default()
+        }
+    }
+
+    /// See [`Catalog::may_plan_with_code`]. The IMMUTABLE of a C function is taken to be true.
+    fn is_planned_code(&self) -> bool {
+        match self.language {
+            "" => self.label.starts_with("policy "),
+            "sql" => true,
+            "c" | "internal" => false,
+            _ => self.volatility == "i",
         }
     }
 

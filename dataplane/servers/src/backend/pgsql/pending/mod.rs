@@ -24,6 +24,7 @@ use quorumsql_wire::sql::SessionChange;
 
 use super::check::Findings;
 use super::prepared::{Names, PreparedStatement};
+use super::reuse::Attempt;
 use super::settings::{Settings, changes_literals};
 use crate::pins::PinSet;
 
@@ -136,6 +137,9 @@ pub enum OnSuccess {
         /// The row shape that the client knows.
         rows: u64,
     },
+    /// A read is about to run as a named statement. The [`Attempt`] takes its own messages, and ends
+    /// before the ReadyForQuery.
+    Attempt(Box<Attempt>),
     /// The client's statement of this name is closed.
     Forget(Box<[u8]>),
     /// A statement has run that may change the session's state.
@@ -183,6 +187,8 @@ pub struct StatementTimer {
     pub started: u64,
     /// The rows counted so far.
     pub rows: RowCounts,
+    /// The statement runs with the plan of an earlier execution.
+    pub reuses_plan: bool,
 }
 
 /// The tag of a server message that fits no outstanding response.
@@ -348,6 +354,40 @@ impl PendingResponses {
     pub fn is_own_next(&self) -> bool {
         self.head()
             .is_some_and(|head| head.audience == Audience::Proxy)
+    }
+
+    /// Whether the next response belongs to an [`Attempt`].
+    #[inline]
+    pub fn is_attempt_next(&self) -> bool {
+        (self.head()).is_some_and(|head| matches!(head.on_success, OnSuccess::Attempt(_)))
+    }
+
+    pub(super) fn attempt_mut(&mut self) -> Option<&mut Attempt> {
+        match &mut self.head_mut()?.on_success {
+            OnSuccess::Attempt(attempt) => Some(attempt),
+            _ => None,
+        }
+    }
+
+    /// Removes the next response if it is an attempt.
+    pub(super) fn take_attempt(&mut self) -> Option<Box<Attempt>> {
+        self.attempt_mut()?;
+        match self.due.pop_front()?.on_success {
+            OnSuccess::Attempt(attempt) => Some(attempt),
+            _ => None,
+        }
+    }
+
+    /// Puts a response in the place of an attempt that was taken.
+    pub(super) fn push_front(&mut self, response: PendingResponse) {
+        self.due.push_front(response);
+    }
+
+    /// Marks the oldest timed statement as one that reuses a plan.
+    pub(super) fn note_reused_plan(&mut self) {
+        if let Some(timer) = self.due.iter_mut().find_map(|due| due.timer.as_mut()) {
+            timer.reuses_plan = true;
+        }
     }
 
     /// Whether rows for the client may come next.

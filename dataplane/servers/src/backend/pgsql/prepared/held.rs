@@ -4,6 +4,8 @@ use std::collections::HashSet;
 
 use quorumsql_config::intern::HashedMap;
 
+use crate::backend::pgsql::reuse::Plans;
+
 /// The most statements that a connection holds when a client's unit begins. Beyond that, all are
 /// closed and parsed again on demand.
 const LIMIT: usize = 200;
@@ -16,7 +18,9 @@ pub struct HeldStatements {
     /// The numbers by [`super::PreparedStatement::key`].
     held: HashedMap<u64>,
     /// The numbers of retired statements that are not closed yet.
-    retired: Vec<u64>,
+    pub(in crate::backend::pgsql) retired: Vec<u64>,
+    /// The statements of frequent reads.
+    pub(in crate::backend::pgsql) plans: Plans,
     /// The id of the unnamed statement; 0 if none is known.
     pub unnamed: u64,
 }
@@ -63,9 +67,10 @@ impl HeldStatements {
     /// some.
     pub fn verify_count(&mut self, on_server: usize) {
         // The statement with the key 0 was parsed for one use, which may be its DEALLOCATE.
-        if on_server < self.keys().filter(|key| *key != 0).count() {
+        if on_server < self.keys().filter(|key| *key != 0).count() + self.plans.count() {
             self.retired
                 .extend(self.held.drain().map(|(_, number)| number));
+            self.retired.extend(self.plans.take_all());
         }
     }
 
@@ -81,12 +86,14 @@ impl HeldStatements {
     pub fn clear(&mut self) {
         self.held.clear();
         self.retired.clear();
+        self.plans = Plans::default();
     }
 
     /// Removes and returns the numbers of all statements except those with the `kept` keys.
     pub fn take_others(&mut self, kept: &HashSet<u64>) -> Vec<u64> {
         let others = self.held.extract_if(|key, _| !kept.contains(key));
         self.retired.extend(others.map(|(_, number)| number));
+        self.retired.extend(self.plans.take_all());
         std::mem::take(&mut self.retired)
     }
 

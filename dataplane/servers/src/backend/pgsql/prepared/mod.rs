@@ -30,6 +30,9 @@ pub use map::{ChangedRows, ClientParse, Location, Original, StatementMap, may_be
 pub use name::{ServerName, is_ours, renamed};
 pub use registry::Registry;
 
+/// The words that a server turns into constants when it parses a literal of a time.
+pub(super) const TIME_LITERALS: [&str; 4] = ["now", "today", "tomorrow", "yesterday"];
+
 /// Ids are unique in the process, because a connection may go to another worker with its
 /// statements.
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
@@ -119,12 +122,11 @@ impl StatementText {
     /// Whether the meaning may depend on the time of parsing: a server turns literals such as
     /// `'now'` into constants when it parses them.
     fn may_have_time_literal(&self) -> bool {
-        const TIME_LITERALS: [&[u8]; 4] = [b"now", b"today", b"tomorrow", b"yesterday"];
         let is_call = |rest: &[u8]| rest.trim_ascii_start().starts_with(b"(");
         let begins = |rest: &[u8]| {
-            let named = |moment: &&&[u8]| {
+            let named = |moment: &&&str| {
                 rest.get(..moment.len())
-                    .is_some_and(|word| word.eq_ignore_ascii_case(moment))
+                    .is_some_and(|word| word.eq_ignore_ascii_case(moment.as_bytes()))
             };
             TIME_LITERALS
                 .iter()

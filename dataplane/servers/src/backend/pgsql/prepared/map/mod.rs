@@ -18,8 +18,8 @@ use crate::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse, Pendin
 /// The statements of one connection, and the responses that will change them.
 #[derive(Debug)]
 pub struct StatementMap<'a> {
-    held: &'a mut HeldStatements,
-    due: &'a mut PendingResponses,
+    pub(in crate::backend::pgsql) held: &'a mut HeldStatements,
+    pub(in crate::backend::pgsql) due: &'a mut PendingResponses,
 }
 
 /// Where a connection has a client's statement once everything is answered.

@@ -11,6 +11,8 @@ use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 
 /// A text that fails when it is parsed.
 pub(super) const MALFORMED: &[u8] = b"malformed";
+/// A text that causes a notice when it is parsed.
+pub(super) const NOISY: &[u8] = b"noisy";
 /// A text that fails when it is executed.
 pub(super) const FAILING: &[u8] = b"failing";
 
@@ -22,6 +24,10 @@ pub(super) struct Server {
     pub(super) statements: HashMap<Vec<u8>, Vec<u8>>,
     portals: HashMap<Vec<u8>, Vec<u8>>,
     skips_to_sync: bool,
+    /// The next Bind fails, as after a change of the statement's table.
+    pub(super) has_stale_plan: bool,
+    /// The check of the search path returns a row.
+    pub(super) has_second_schema: bool,
     /// The messages that nobody has read yet.
     pub(super) answers: VecDeque<Answer>,
 }
@@ -66,6 +72,9 @@ impl Server {
                 self.statements.insert(parse.name.into(), parse.sql.into());
                 self.answer(tag::PARSE_COMPLETE, b"");
             }
+            FrontendMessage::Bind(_) if std::mem::take(&mut self.has_stale_plan) => {
+                return Err("0A000");
+            }
             FrontendMessage::Bind(bind) => {
                 let sql = self.statements.get(bind.statement).ok_or("26000")?.clone();
                 self.portals.insert(bind.portal.into(), sql);
@@ -94,7 +103,10 @@ impl Server {
         Ok(())
     }
 
-    fn analyze(&self, sql: &[u8]) -> Result<(), &'static str> {
+    fn analyze(&mut self, sql: &[u8]) -> Result<(), &'static str> {
+        if sql == NOISY {
+            self.answer(tag::NOTICE, sql);
+        }
         if sql == MALFORMED {
             Err("42601")
         } else {
@@ -111,7 +123,9 @@ impl Server {
         if sql == FAILING {
             return Err("22012");
         }
-        self.answer(tag::DATA_ROW, sql);
+        if self.has_second_schema || !sql.starts_with(b"SELECT WHERE") {
+            self.answer(tag::DATA_ROW, sql);
+        }
         self.answer(tag::COMMAND_COMPLETE, b"SELECT 1\0");
         Ok(())
     }

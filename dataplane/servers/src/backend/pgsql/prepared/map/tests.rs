@@ -7,10 +7,11 @@ use quorumsql_basics::random::SeededRandom;
 use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::frontend::FrontendMessage;
 
-use super::model::{Answer, FAILING, MALFORMED, Server};
+use super::model::{Answer, FAILING, MALFORMED, NOISY, Server};
 use super::*;
 use crate::backend::pgsql::pending::Audience;
 use crate::backend::pgsql::prepared::{Registry, StatementText};
+use crate::backend::pgsql::reuse::{Availability, FrequentRead};
 
 const NAMES: &[&[u8]] = &[b"", b"", b"a", b"a", b"b"];
 const TEXTS: &[&[u8]] = &[b"one", b"one", b"two", b"two", b"three", MALFORMED, FAILING];
@@ -157,6 +158,57 @@ impl Request<'_> {
         None
     }
 
+    /// Sends a whole read as a named statement, if the connection has a plan or room for one.
+    fn attempt(&mut self, sql: &[u8], messages: &[Vec<u8>], now: u64, is_stale: bool) -> bool {
+        let read = FrequentRead {
+            // Some texts share a hash.
+            hash: sql.len() as u64,
+            sql,
+            settings: &Default::default(),
+            version: Default::default(),
+        };
+        match self.connection.map(|map, _| map.find_plan(&read, now)) {
+            Availability::Occupied => return false,
+            Availability::Planned(_) => self.connection.server.has_stale_plan = is_stale,
+            Availability::Free => {}
+        }
+        (self.connection).map(|mut map, out| map.attempt(out, &read, now, None, messages.concat()));
+        for (at, message) in messages.iter().enumerate() {
+            match decode(message) {
+                FrontendMessage::Describe(..) => {
+                    (self.connection).map(|mut map, _| map.expect_rows_of_unnamed());
+                }
+                message => {
+                    let original = self.map(message, messages.get(at + 1).map(|next| decode(next)));
+                    assert_eq!(original, Some(Original::Forward));
+                }
+            }
+        }
+        true
+    }
+
+    fn on_attempt_answer(&mut self, message: u8, body: &[u8]) {
+        if message == tag::ERROR {
+            self.connection.map(|mut map, out| map.fall_back(out));
+            return;
+        }
+        let whole = encode(|out| frame::encode(out, message, |out| out.extend(body)));
+        let Connection { held, due, .. } = &mut *self.connection;
+        let mut map = StatementMap::new(held, due);
+        let Some(confirmed) = map.on_attempt_message(message, Some(&whole)) else {
+            return;
+        };
+        let mut answer = confirmed.notices;
+        while let Some(done) = map.answer_skipped(&mut answer) {
+            map.on_success(self.names, done.expects, done.on_success);
+        }
+        let mut rest = &answer[..];
+        while let Some(frame) = frame::decode(rest, usize::MAX).unwrap() {
+            self.read.push((frame.tag, frame.body.into()));
+            rest = &rest[frame.size()..];
+        }
+    }
+
     fn take_answers(&mut self, count: usize) {
         for _ in 0..count {
             let Some((message, body)) = self.connection.server.answers.pop_front() else {
@@ -167,6 +219,12 @@ impl Request<'_> {
     }
 
     fn on_answer(&mut self, message: u8, mut body: Vec<u8>) {
+        if self.connection.due.is_attempt_next() {
+            return self.on_attempt_answer(message, &body);
+        }
+        if message == tag::NOTICE {
+            return self.read.push((message, body));
+        }
         let Connection { held, due, .. } = &mut *self.connection;
         if message == tag::ERROR {
             let failed = due.fail().expect("a response is due");
@@ -211,8 +269,18 @@ fn encode(message: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     out
 }
 
-fn random_query(dice: &mut SeededRandom) -> Vec<Vec<u8>> {
-    vec![encode(|out| frontend::query(out, dice.of(TEXTS)))]
+/// A Query, or a batch that does the same.
+fn read_of(sql: &[u8], is_query: bool) -> Vec<Vec<u8>> {
+    if is_query {
+        return vec![encode(|out| frontend::query(out, sql))];
+    }
+    vec![
+        encode(|out| frontend::parse(out, b"", sql, b"")),
+        encode(|out| frontend::bind(out, b"", b"", NO_VALUES)),
+        encode(|out| frontend::describe(out, Target::Portal, b"")),
+        encode(|out| frontend::execute(out, b"", 0)),
+        encode(frontend::sync),
+    ]
 }
 
 fn random_batch(dice: &mut SeededRandom) -> Vec<Vec<u8>> {
@@ -248,12 +316,20 @@ fn play(seed: u64) {
         let client = &mut clients[dice.below(3)];
         // An unnamed statement that was bound at once does not follow its client elsewhere.
         let unnamed = client.names.get(&b""[..]);
-        let messages = if unnamed.is_some_and(|it| it.parsed.is_none()) || dice.once_in(8) {
-            random_query(dice)
+        let is_query = unnamed.is_some_and(|it| it.parsed.is_none()) || dice.once_in(6);
+        let sql = if dice.once_in(10) {
+            NOISY
+        } else {
+            dice.of(TEXTS)
+        };
+        let is_read = is_query || dice.once_in(5);
+        let messages = if is_read {
+            read_of(sql, is_query)
         } else {
             random_batch(dice)
         };
         let connection = &mut connections[dice.below(2)];
+        connection.server.has_second_schema = dice.once_in(10);
         let old = connection.held.take_old();
         if !old.is_empty() {
             connection.map(|mut map, out| map.close_own(out, &old));
@@ -266,7 +342,11 @@ fn play(seed: u64) {
             has_failed: false,
             read: Vec::new(),
         };
-        for (at, message) in messages.iter().enumerate() {
+        // A plan lasts for 50 steps.
+        let now = step * 100_000;
+        let is_attempt =
+            is_read && dice.percent(80) && request.attempt(sql, &messages, now, dice.once_in(8));
+        for (at, message) in messages.iter().enumerate().filter(|_| !is_attempt) {
             request.send(message, messages.get(at + 1).map(|next| decode(next)));
             request.take_answers(dice.of(&[0, 0, 0, 1, 2, usize::MAX]));
         }

@@ -1,0 +1,404 @@
+//! Plan reuse: whatever changes, a frequent read gets the bytes that it gets on a direct connection.
+
+use quorumsql_basics::random::SeededRandom;
+use quorumsql_config::rules::{RuleActions, RuleRow};
+use quorumsql_config::{Protocol, Variables};
+use quorumsql_harness::depth;
+use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::{equal, eventually};
+use quorumsql_harness::wire::pgsql::{
+    Connection, Message, Target, bind_with_formats, describe, execute, parse, query, run_prepared,
+    sync,
+};
+
+use crate::support::{POLLING, Plane, Setup, directly, quick, raw_client_at};
+
+const OBJECTS: &str = "
+    CREATE ROLE member; CREATE ROLE auditor; GRANT member, auditor TO demo;
+    CREATE TABLE items AS SELECT 1 AS id, 'a'::varchar AS name, timestamptz '2024-01-01 00:00+00' AS at;
+    CREATE TABLE notes AS SELECT 'a' AS tenant UNION SELECT 'b';
+    ALTER TABLE notes ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+    CREATE POLICY own ON notes USING (tenant = current_setting('app.tenant', true));
+    CREATE POLICY every ON notes TO auditor USING (true);
+    CREATE FUNCTION last_id() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN max(id) FROM public.items; END';
+    CREATE VIEW newest AS SELECT last_id();
+    GRANT SELECT ON notes, newest, items TO member;
+    ALTER TABLE items OWNER TO demo;
+    ALTER ROLE demo NOSUPERUSER";
+
+#[derive(Clone, Copy, Debug)]
+enum Form {
+    Query,
+    Unnamed,
+    /// An unnamed statement with binary results.
+    Binary,
+}
+
+const FORMS: [Form; 3] = [Form::Query, Form::Unnamed, Form::Binary];
+
+struct Lab {
+    server: Postgres,
+    plane: Plane,
+}
+
+/// The same client, through the plane and directly.
+struct Twins {
+    through: Connection,
+    direct: Connection,
+}
+
+impl Form {
+    fn messages(self, sql: &str) -> Vec<Vec<u8>> {
+        let formats: &[u16] = match self {
+            Self::Query => return vec![query(sql)],
+            Self::Unnamed => &[],
+            Self::Binary => &[1],
+        };
+        vec![
+            parse("", sql),
+            bind_with_formats("", "", &[], formats),
+            describe(Target::Portal, ""),
+            execute("", 0),
+            sync(),
+        ]
+    }
+}
+
+fn readable(messages: &[Message]) -> Vec<String> {
+    let show = |(tag, body): &Message| format!("{} {}", char::from(*tag), body.escape_ascii());
+    messages.iter().map(show).collect()
+}
+
+impl Twins {
+    /// Sends the same messages on both connections, and returns the tags of their equal answers.
+    async fn compare(&mut self, messages: &[Vec<u8>], what: &str) -> String {
+        self.through.send(messages).await;
+        self.direct.send(messages).await;
+        let expected = self.direct.messages().await;
+        let seen = self.through.messages().await;
+        assert_eq!(readable(&seen), readable(&expected), "{what}");
+        seen.iter().map(|(tag, _)| char::from(*tag)).collect()
+    }
+
+    async fn ask(&mut self, sql: &str) -> String {
+        self.compare(&[query(sql)], sql).await
+    }
+
+    async fn ask_in_all_forms(&mut self, sql: &str) {
+        for form in FORMS {
+            self.compare(&form.messages(sql), sql).await;
+        }
+    }
+}
+
+impl Lab {
+    async fn twins(&self) -> Twins {
+        Twins {
+            through: self.plane.raw_client().await,
+            direct: raw_client_at(self.server.port).await,
+        }
+    }
+
+    /// The executions that have reused a plan since the last call.
+    async fn reuses(&self) -> u64 {
+        let digests = self.plane.plane.digests(Protocol::Pgsql, true).await;
+        digests.iter().map(|row| row.plan_reuses).sum()
+    }
+
+    /// Repeats a read until all its forms reuse a plan.
+    async fn warm_up(&self, twins: &mut Twins, sql: &str) {
+        eventually("reused plans", POLLING, async || {
+            close_plans(twins).await;
+            twins.ask(sql).await;
+            self.reuses().await;
+            twins.ask_in_all_forms(sql).await;
+            equal(self.reuses().await, 3)
+        })
+        .await;
+    }
+
+    /// Repeats a read that must not reuse a plan, beside one that does.
+    async fn repeat_in_vain(&self, twins: &mut Twins, sql: &str) {
+        self.warm_up(twins, "SELECT 'control' FROM items").await;
+        twins.ask_in_all_forms(sql).await;
+        assert_eq!(self.reuses().await, 0, "{sql}");
+    }
+}
+
+/// A client that lists its prepared statements sees none of the node's, so the connection has room
+/// for new plans afterwards.
+async fn close_plans(twins: &mut Twins) {
+    let list = "SELECT name FROM pg_prepared_statements";
+    assert_eq!(twins.ask(list).await, "TCZ");
+}
+
+#[test]
+async fn frequent_reads_reuse_their_plans_unnoticed() {
+    let server = Postgres::start(&[]);
+    directly(&server, OBJECTS);
+    let variables = Variables {
+        plan_reuse_threshold: 1,
+        ..quick()
+    };
+    let exception = RuleRow {
+        rule_id: 1,
+        match_digest: Some("AS excepted".into()),
+        actions: RuleActions {
+            plan_reuse: Some(false),
+            ..RuleActions::default()
+        },
+        ..RuleRow::default()
+    };
+    let setup = Setup::writer(&server, 1).variables(variables);
+    let plane = setup.rule(exception).start();
+    let lab = Lab { server, plane };
+    step!(a_changed_table_causes_no_error(&lab).await);
+    step!(a_new_table_hides_the_old_one_at_once(&lab).await);
+    step!(ddl_through_the_node_ends_all_plans(&lab).await);
+    step!(a_plan_serves_only_its_settings(&lab).await);
+    step!(nothing_is_frozen_into_a_plan(&lab).await);
+    step!(notices_and_errors_come_each_time(&lab).await);
+    step!(a_client_keeps_its_unnamed_statement(&lab).await);
+    step!(an_interrupted_read_does_not_run_again(&lab).await);
+    step!(plans_are_bounded_and_displace_no_statement(&lab).await);
+    step!(a_rule_and_a_transaction_prevent_reuse(&lab).await);
+    step!(random_changes_go_unnoticed(&lab).await);
+}
+
+async fn a_changed_table_causes_no_error(lab: &Lab) {
+    let twins = &mut lab.twins().await;
+    for (index, form) in FORMS.into_iter().enumerate() {
+        let sql = format!("SELECT * FROM items AS changed_{index}");
+        lab.warm_up(twins, &sql).await;
+        directly(&lab.server, "ALTER TABLE items ADD added int");
+        let tags = twins.compare(&form.messages(&sql), &sql).await;
+        assert!(tags.ends_with("TDCZ"), "{tags}");
+        directly(&lab.server, "ALTER TABLE items DROP added");
+    }
+}
+
+async fn a_new_table_hides_the_old_one_at_once(lab: &Lab) {
+    const SQL: &str = "SELECT id FROM items AS hidden";
+    let twins = &mut lab.twins().await;
+    lab.warm_up(twins, SQL).await;
+    for ddl in [
+        "CREATE SCHEMA AUTHORIZATION demo",
+        "CREATE TABLE demo.items AS SELECT 2 AS id; GRANT SELECT ON demo.items TO demo",
+        "DROP SCHEMA demo CASCADE",
+    ] {
+        directly(&lab.server, ddl);
+        twins.ask_in_all_forms(SQL).await;
+    }
+}
+
+async fn ddl_through_the_node_ends_all_plans(lab: &Lab) {
+    const SQL: &str = "SELECT 'sad'::mood FROM items";
+    let twins = &mut lab.twins().await;
+    let mut other = lab.plane.raw_client().await;
+    assert_eq!(other.ask("CREATE TYPE mood AS ENUM ('sad')").await, "CZI");
+    lab.warm_up(twins, SQL).await;
+    let rename = "ALTER TYPE mood RENAME VALUE 'sad' TO 'glad'";
+    assert_eq!(other.ask(rename).await, "CZI");
+    assert_eq!(twins.ask(SQL).await, "EZ");
+}
+
+async fn a_plan_serves_only_its_settings(lab: &Lab) {
+    const SQL: &str = "SELECT id FROM items WHERE at >= '2024-01-01 00:00'";
+    let twins = &mut lab.twins().await;
+    for (zone, tags) in [("Asia/Tokyo", "TDCZ"), ("America/New_York", "TCZ")] {
+        twins.ask(&format!("SET timezone = '{zone}'")).await;
+        assert_eq!(twins.ask(SQL).await, tags);
+        lab.warm_up(twins, SQL).await;
+    }
+}
+
+async fn nothing_is_frozen_into_a_plan(lab: &Lab) {
+    let twins = &mut lab.twins().await;
+    directly(&lab.server, "GRANT auditor TO member");
+    twins.ask("SET ROLE member").await;
+    for (sql, change) in [
+        (
+            "SELECT id FROM items WHERE at <= 'now'",
+            "UPDATE items SET at = now()",
+        ),
+        ("SELECT * FROM newest", "UPDATE items SET id = id + 1"),
+        ("SELECT count(*) FROM notes", "REVOKE auditor FROM member"),
+    ] {
+        lab.repeat_in_vain(twins, sql).await;
+        directly(&lab.server, change);
+        twins.ask_in_all_forms(sql).await;
+    }
+}
+
+async fn notices_and_errors_come_each_time(lab: &Lab) {
+    let twins = &mut lab.twins().await;
+    let long_name = "a".repeat(70);
+    for sql in [
+        &format!("SELECT id AS {long_name} FROM items"),
+        &format!("SELECT {long_name} FROM items"),
+        "SELECT id FROM items WHERE",
+        "SELECT 1 / 0 FROM items",
+        "SELECT $1 FROM items",
+    ] {
+        // Each form is the first once, since the first failure excludes the text.
+        for (index, form) in FORMS.into_iter().enumerate() {
+            let sql = format!("{sql} -- {index}");
+            lab.warm_up(twins, "SELECT 'control' FROM items").await;
+            twins.compare(&form.messages(&sql), &sql).await;
+            twins.ask_in_all_forms(&sql).await;
+        }
+    }
+    let fails_late = "SELECT id / (id - id) FROM items";
+    lab.warm_up(twins, "SELECT 'control' FROM items").await;
+    twins.ask_in_all_forms(fails_late).await;
+    assert_eq!(twins.ask(fails_late).await, "TEZ");
+}
+
+async fn a_client_keeps_its_unnamed_statement(lab: &Lab) {
+    const SQL: &str = "SELECT name FROM items AS unnamed";
+    let twins = &mut lab.twins().await;
+    let again = [run_prepared("", &[]), sync()];
+    lab.warm_up(twins, SQL).await;
+    twins
+        .compare(&[parse("", "SELECT 'older'"), sync()], "")
+        .await;
+    twins.compare(&Form::Unnamed.messages(SQL), SQL).await;
+    assert_eq!(twins.compare(&again, SQL).await, "2DCZ");
+    twins.ask(SQL).await;
+    twins.through.send(&again).await;
+    assert_eq!(twins.through.tags().await, "EZI");
+}
+
+async fn an_interrupted_read_does_not_run_again(lab: &Lab) {
+    const WAITERS: &str = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+    let twins = &mut lab.twins().await;
+    let mut locker = raw_client_at(lab.server.port).await;
+    for (index, form) in FORMS.into_iter().enumerate() {
+        let sql = format!("SELECT id FROM items AS locked_{index}");
+        lab.warm_up(twins, &sql).await;
+        assert_eq!(locker.ask("BEGIN; LOCK items").await, "CCZT");
+        twins.through.send(&form.messages(&sql)).await;
+        let waits = async || equal(directly(&lab.server, WAITERS), "1");
+        eventually("the read's wait", POLLING, waits).await;
+        twins.through.cancel().await;
+        assert_eq!(twins.through.tags().await, "EZI");
+        assert_eq!(locker.ask("COMMIT").await, "CZI");
+        twins.ask_in_all_forms(&sql).await;
+    }
+}
+
+async fn plans_are_bounded_and_displace_no_statement(lab: &Lab) {
+    let twins = &mut lab.twins().await;
+    // The node does not see what the function reads, and so closes nothing for it.
+    let count = "CREATE FUNCTION held(pattern text) RETURNS bigint STABLE LANGUAGE plpgsql
+        AS 'BEGIN RETURN count(*) FROM pg_prepared_statements WHERE statement LIKE pattern; END'";
+    assert_eq!(twins.through.ask(count).await, "CZI");
+    lab.warm_up(twins, "SELECT 'control' FROM items").await;
+    twins
+        .compare(&[parse("own", "SELECT 'own'"), sync()], "")
+        .await;
+    for number in 0..250 {
+        twins.ask(&format!("SELECT {number} FROM items")).await;
+    }
+    let check =
+        "SELECT WHERE held('% FROM items') BETWEEN 1 AND 200 AND held('SELECT ''own''') = 1";
+    assert_eq!(twins.through.ask(check).await, "TDCZI");
+}
+
+async fn a_rule_and_a_transaction_prevent_reuse(lab: &Lab) {
+    const SQL: &str = "SELECT id FROM items AS inside";
+    let twins = &mut lab.twins().await;
+    lab.repeat_in_vain(twins, "SELECT id AS excepted FROM items")
+        .await;
+    lab.warm_up(twins, SQL).await;
+    twins.ask("BEGIN").await;
+    twins.ask_in_all_forms(SQL).await;
+    twins.ask("COMMIT").await;
+    assert_eq!(lab.reuses().await, 0);
+}
+
+const READS: &[&str] = &[
+    "SELECT * FROM dice ORDER BY id",
+    "SELECT id FROM dice WHERE at >= '01/02/2024 00:00' ORDER BY id",
+    "SELECT at, name, 1 / (id - 2) FROM dice ORDER BY id",
+    "SELECT count(*), current_user FROM dice WHERE name = NULL OR name = 'A'",
+    "SELECT id FROM dice WHERE name = 'a' ORDER BY 1",
+];
+const SETTINGS: &[&str] = &[
+    "SET timezone = 'Asia/Tokyo'",
+    "SET timezone = 'America/New_York'",
+    "SET datestyle = 'German, DMY'",
+    "SET datestyle = 'SQL, MDY'",
+    "SET transform_null_equals = on",
+    "SET search_path = other, public",
+    "SET search_path = other",
+    "SET search_path = public",
+    "SET ROLE member",
+    "RESET ROLE",
+    "SET row_security = off",
+    "SET app.tenant = 'a'",
+    "SET app.tenant = 'b'",
+];
+/// Made directly on the server, so the node does not know of them. Many fail, which does no harm.
+const CHANGES: &[&str] = &[
+    "ALTER TABLE public.dice ADD extra int DEFAULT 7",
+    "ALTER TABLE public.dice DROP extra",
+    "ALTER TABLE public.dice ALTER name TYPE text",
+    "ALTER TABLE public.dice ALTER name TYPE char(3)",
+    "ALTER TABLE public.dice ALTER at TYPE timestamp",
+    "ALTER TABLE public.dice RENAME name TO title",
+    "ALTER TABLE public.dice RENAME title TO name",
+    "INSERT INTO public.dice VALUES (2, 'b', '2024-01-15')",
+    "DELETE FROM public.dice WHERE id = 2",
+    "CREATE SCHEMA other AUTHORIZATION demo",
+    "CREATE SCHEMA AUTHORIZATION demo",
+    "CREATE TABLE other.dice AS SELECT 8 AS id, 'a' AS name, date '2025-01-01' AS at",
+    "CREATE TABLE demo.dice AS SELECT 9 AS id, 'a' AS name, date '2025-01-01' AS at",
+    "DROP SCHEMA other CASCADE",
+    "DROP SCHEMA demo CASCADE",
+    "REVOKE SELECT ON public.dice FROM member",
+    "GRANT SELECT ON public.dice TO member",
+    "ALTER TABLE public.dice ENABLE ROW LEVEL SECURITY",
+    "ALTER TABLE public.dice DISABLE ROW LEVEL SECURITY",
+    "CREATE POLICY own ON public.dice USING (name = current_setting('app.tenant', true))",
+    "DROP POLICY own ON public.dice",
+];
+
+async fn random_changes_go_unnoticed(lab: &Lab) {
+    let chosen = std::env::var("QUORUMSQL_SEED").ok();
+    let seeds = match chosen.and_then(|seed| seed.parse().ok()) {
+        Some(seed) => seed..seed + 1,
+        None => 0..depth(10, 300),
+    };
+    let mut owner = raw_client_at(lab.server.port).await;
+    let mut reuses = 0;
+    for seed in seeds {
+        let dice = &mut SeededRandom(seed);
+        let table = format!("dice_{seed}");
+        let start = "DROP SCHEMA IF EXISTS other, demo CASCADE;
+            CREATE TABLE dice AS SELECT 1 AS id, 'a'::varchar AS name, timestamptz '2024-01-02 00:00+00' AS at;
+            GRANT SELECT ON dice TO member";
+        assert_eq!(owner.ask(&start.replace("dice", &table)).await, "CCCZI");
+        let mut clients = [lab.twins().await, lab.twins().await];
+        lab.warm_up(&mut clients[0], "SELECT 'control' FROM items")
+            .await;
+        for twins in &mut clients {
+            twins.ask("SET app.tenant = 'a'").await;
+        }
+        for step in 0..150 {
+            let twins = &mut clients[dice.below(2)];
+            match dice.below(12) {
+                0 => drop(twins.ask(dice.of(SETTINGS)).await),
+                1 => drop(owner.ask(&dice.of(CHANGES).replace("dice", &table)).await),
+                _ => {
+                    let sql = dice.of(READS).replace("dice", &table);
+                    let what = format!("seed {seed}, step {step}: {sql}");
+                    twins.compare(&dice.of(&FORMS).messages(&sql), &what).await;
+                }
+            }
+        }
+        reuses += lab.reuses().await;
+    }
+    eprintln!("{reuses} reads have reused a plan");
+    assert!(reuses > 0);
+}
