@@ -1,12 +1,13 @@
 //! Findings about the executor's account, and about what a server lacks for a promotion.
 
 use quorumsql_config::Protocol;
+use quorumsql_readiness::login::Cause;
 use quorumsql_servers::advice::MYSQL_PREAMBLE;
 
 use crate::checks::findings::{ADD_THE_LINE, Check, Finding, RUN_THE_SQL, Severity, passwordless};
 use crate::checks::statements::pg_hba_line;
 use crate::facts::account::Account;
-use crate::facts::answer::{Cause, Refusal};
+use crate::facts::answer::Refusal;
 use crate::facts::lack::LackReport;
 use crate::facts::own_accounts::EXECUTOR_DATABASE;
 use crate::facts::product::Product;

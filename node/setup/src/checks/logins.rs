@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use quorumsql_config::Protocol;
+use quorumsql_readiness::login::Cause;
 use quorumsql_servers::advice::MYSQL_PREAMBLE;
 use quorumsql_wire::sql::quote::mysql_identifier;
 
@@ -15,7 +16,7 @@ use crate::checks::findings::{
 use crate::checks::replication::Layout;
 use crate::checks::statements::{CATALOG_PRIVILEGES, pg_hba_line};
 use crate::facts::account::Account;
-use crate::facts::answer::{Access, Cause, Defect, Refusal, Visit};
+use crate::facts::answer::{Access, Defect, Refusal, Visit};
 use crate::facts::group::{Group, Kind};
 use crate::facts::product::Product;
 use crate::facts::survey::Visits;

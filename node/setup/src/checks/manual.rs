@@ -1,10 +1,11 @@
 //! Tests that docs/configure/accounts.md has the SQL that `ctl setup` prints for a missing account.
 
+use quorumsql_readiness::login::Cause;
 use quorumsql_servers::advice::MYSQL_PREAMBLE;
 
 use crate::checks::executor::Executor;
 use crate::facts::account::{Account, Origin};
-use crate::facts::answer::{Cause, Refusal};
+use crate::facts::answer::Refusal;
 use crate::facts::product::Product;
 
 const PAGE: &str = include_str!("../../../../docs/configure/accounts.md");

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use quorumsql_readiness::login::{Cause, LoginFailure};
 use quorumsql_topology::ServerFacts;
 use quorumsql_topology::proof::Report;
 use serde::{Deserialize, Serialize};
@@ -129,22 +130,18 @@ pub(crate) struct Refusal {
     pub(crate) is_port_closed: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Cause {
-    Unreachable,
-    /// The server offers no TLS, or its certificate is refused.
-    Tls,
-    /// No line of `pg_hba.conf` admits this address of the node.
-    Hba(Option<IpAddr>),
-    /// The server takes only encrypted connections.
-    NeedsTls,
-    /// The password is wrong, or the account is missing.
-    Password,
-    /// The role has `NOLOGIN`.
-    NoLogin,
-    NoDatabase,
-    DatabaseDenied,
-    Other,
+impl Refusal {
+    pub(crate) fn new(failure: LoginFailure, database: &str) -> Self {
+        Self {
+            cause: failure.cause,
+            text: failure.text,
+            database: database.into(),
+            account_exists: None,
+            passwordless_host: None,
+            host: None,
+            is_port_closed: failure.is_port_closed,
+        }
+    }
 }
 
 /// The state that a server reports.

@@ -1,6 +1,8 @@
 //! The answers of all members about some groups of servers.
 
-use crate::facts::answer::{Answer, Cause, Refusal, State, Visit};
+use quorumsql_readiness::login::Cause;
+
+use crate::facts::answer::{Answer, Refusal, State, Visit};
 use crate::facts::group::{Group, Server};
 
 pub(crate) struct Survey {

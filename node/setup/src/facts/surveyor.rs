@@ -9,6 +9,7 @@ use quorumsql_config::Protocol;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_host::config::ListenSection;
 use quorumsql_raft::{Consensus, MemberStatus};
+use quorumsql_readiness::login::Cause;
 use quorumsql_runtime::{Effective, Runtime};
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_servers::versions::ServerVersions;
@@ -17,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use crate::facts::answer::{Answer, Cause, Listeners, Refusal, Visit};
+use crate::facts::answer::{Answer, Listeners, Refusal, Visit};
 use crate::facts::group::{Group, Server};
 use crate::facts::probe::probed;
 use crate::facts::route::Router;

@@ -1,21 +1,18 @@
 //! Logs in to one server with each account of its group, as the monitor and the pools will, and
 //! reads the server's state and the accounts' privileges.
 
-use std::io::ErrorKind;
 use std::time::Duration;
 
 use quorumsql_config::{Password, ProbeAccount, Protocol};
-use quorumsql_errors::ServerErrorKind;
+use quorumsql_readiness::login::{self, Cause, LoginFailure};
 use quorumsql_replication::setting_lacks;
-use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 use quorumsql_servers::sharing::Grants;
 use quorumsql_servers::versions::ServerVersions;
 use quorumsql_wire::sql::quote::mysql_identifier;
-use tokio::time::timeout;
 
 use crate::facts::account::Account;
-use crate::facts::answer::{Access, Cause, Defect, Login, Refusal, State, Visit};
+use crate::facts::answer::{Access, Defect, Login, Refusal, State, Visit};
 use crate::facts::bypass::Bypass;
 use crate::facts::group::{Group, Kind};
 use crate::facts::lack::LackReport;
@@ -247,10 +244,14 @@ impl Visitor<'_> {
 
     /// Logs in as `account`. Only PostgreSQL uses `database`.
     async fn log_in(&self, account: &Account, database: &str) -> Result<Session, Refusal> {
-        let connection = match self.connect(&probe_account(account, database)).await {
+        let selected = match self.group.protocol {
+            Protocol::Mysql => "",
+            Protocol::Pgsql => database,
+        };
+        let connection = match self.connect(&probe_account(account, selected)).await {
             Ok(connection) => connection,
-            Err(error) => {
-                let mut refusal = refusal(self.group.protocol, &error, database);
+            Err(failure) => {
+                let mut refusal = Refusal::new(failure, database);
                 if (self.group.protocol, refusal.cause) == (Protocol::Mysql, Cause::Password) {
                     refusal.passwordless_host = self.passwordless_host(account).await;
                 }
@@ -266,9 +267,9 @@ impl Visitor<'_> {
             session.access.database = database.into();
             return Ok(session);
         }
-        // An account with an expired password logs in, and fails at its first statement.
         let current = session.connection.query("SELECT CURRENT_USER()").await;
-        let current = current.map_err(|error| refusal(Protocol::Mysql, &error, ""))?;
+        let current = current
+            .map_err(|error| Refusal::new(LoginFailure::new(Protocol::Mysql, &error), ""))?;
         let current = column(Ok(current)).concat();
         session.access.host = current.rsplit('@').next().unwrap_or_default().into();
         let grants = column(session.connection.query("SHOW GRANTS").await);
@@ -278,9 +279,8 @@ impl Visitor<'_> {
         Ok(session)
     }
 
-    async fn connect(&self, account: &ProbeAccount) -> Result<ProbeConnection, ConnectError> {
-        let login = timeout(LOGIN_TIME, self.connector.connect(&self.server, account)).await;
-        login.unwrap_or(Err(ConnectError::Timeout))
+    async fn connect(&self, account: &ProbeAccount) -> Result<ProbeConnection, LoginFailure> {
+        login::log_in(self.connector, &self.server, account, LOGIN_TIME).await
     }
 
     /// The host part of the MySQL account, if the account has no password. The SQL for a missing
@@ -339,7 +339,9 @@ async fn check_schemas(
         let selected = connection
             .query(&format!("USE {}", mysql_identifier(&user.database)))
             .await;
-        selected.map_err(|error| refusal(Protocol::Mysql, &error, &user.database))?;
+        selected.map_err(|error| {
+            Refusal::new(LoginFailure::new(Protocol::Mysql, &error), &user.database)
+        })?;
         access.database.clone_from(&user.database);
     } else if schemas.contains(&user.name) {
         access.database.clone_from(&user.name);
@@ -367,91 +369,4 @@ async fn check_schemas(
         }
     }
     Ok(())
-}
-
-fn refusal(protocol: Protocol, error: &ConnectError, database: &str) -> Refusal {
-    let cause = match error {
-        ConnectError::Io(_) | ConnectError::Timeout | ConnectError::Protocol(_) => {
-            Cause::Unreachable
-        }
-        ConnectError::Server { error, .. } => cause(error.kind(), &error.message),
-        ConnectError::Tls(_) => Cause::Tls,
-        // For an account that does not exist, MySQL 9 requests a randomly chosen plugin.
-        ConnectError::Unusable(_) | ConnectError::UnfitPassword(_)
-            if protocol == Protocol::Mysql =>
-        {
-            Cause::Password
-        }
-        _ => Cause::Other,
-    };
-    Refusal {
-        cause,
-        text: error.to_string().chars().take(MAX_TEXT).collect(),
-        database: database.into(),
-        account_exists: None,
-        passwordless_host: None,
-        host: None,
-        is_port_closed: matches!(error, ConnectError::Io(error) if error.kind() == ErrorKind::ConnectionRefused),
-    }
-}
-
-/// Classifies a server's login error. PostgreSQL has one SQLSTATE for several causes.
-fn cause(kind: ServerErrorKind, message: &str) -> Cause {
-    use ServerErrorKind::*;
-    match kind {
-        LoginRejected if message.contains("pg_hba.conf") => {
-            // The message holds the node's address as the server sees it, even behind NAT. The
-            // surrounding words depend on the server's language.
-            let is_separator =
-                |sign: char| !(sign.is_ascii_alphanumeric() || sign == '.' || sign == ':');
-            Cause::Hba(
-                message
-                    .split(is_separator)
-                    .find_map(|word| word.parse().ok()),
-            )
-        }
-        LoginRejected if message.ends_with("is not permitted to log in") => Cause::NoLogin,
-        LoginRejected if message.ends_with("does not exist") => Cause::Password,
-        WrongPassword | HostNotAllowed => Cause::Password,
-        // MySQL hides an unknown account behind a random plugin, which 8.4 may not have loaded.
-        PluginNotLoaded => Cause::Password,
-        UnknownDatabase => Cause::NoDatabase,
-        InsufficientPrivilege | DatabaseDenied => Cause::DatabaseDenied,
-        TlsRequired => Cause::NeedsTls,
-        _ => Cause::Other,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_missing_plugin_may_mean_a_missing_account() {
-        let message = "Plugin 'mysql_native_password' is not loaded";
-        assert!(cause(ServerErrorKind::of_mysql(1524), message) == Cause::Password);
-    }
-
-    #[test]
-    fn the_address_that_pg_hba_lacks_is_read_in_any_language() {
-        for (message, address) in [
-            (
-                r#"no pg_hba.conf entry for host "10.0.0.7", user "1.2.3.4", database "a""#,
-                "10.0.0.7",
-            ),
-            (
-                r#"pg_hba.conf rejects connection for host "fd00::7", user "app""#,
-                "fd00::7",
-            ),
-            (
-                "kein pg_hba.conf-Eintrag für Host »10.0.0.7«, Benutzer »app«",
-                "10.0.0.7",
-            ),
-        ] {
-            assert_eq!(
-                cause(ServerErrorKind::of_pgsql(b"28000"), message),
-                Cause::Hba(address.parse().ok())
-            );
-        }
-    }
 }
