@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorumsql_topology::parse_lsn;
 use quorumsql_topology::promotion::KeptWal;
 
 use crate::connection::{Connection, Row};
@@ -39,14 +40,9 @@ fn forks(history: &str) -> BTreeMap<u32, u64> {
     let fork = |line: &str| {
         let mut fields = line.split_whitespace();
         let timeline = fields.next()?.parse().ok()?;
-        let (high, low) = fields.next()?.split_once('/')?;
-        Some((timeline, hex(high)? << 32 | hex(low)?))
+        Some((timeline, parse_lsn(fields.next()?)?))
     };
     history.lines().filter_map(fork).collect()
-}
-
-fn hex(text: &str) -> Option<u64> {
-    u32::from_str_radix(text, 16).ok().map(u64::from)
 }
 
 #[cfg(test)]
