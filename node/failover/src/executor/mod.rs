@@ -235,8 +235,8 @@ impl<S: Server> Executor<'_, S> {
         (inspections, request)
     }
 
-    /// Whether a freeze would reject the entry that notes a position. Until the upgrade is
-    /// finalized, only the leader's memory then has the position.
+    /// Whether a freeze would reject the entry that notes a position, as in a cluster that has yet to
+    /// raise its level. Every rejection would be recorded, so only the leader's memory has the position.
     fn is_frozen_out(&self, view: &DomainView, work: &Work) -> bool {
         let is_note = (work.entry.as_ref()).is_some_and(|it| it.action == Action::NotePosition);
         is_note
