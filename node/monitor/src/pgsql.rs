@@ -205,7 +205,8 @@ fn facts(row: ProbeRow<'_>) -> Result<PgsqlFacts, Failure> {
     let timeline = if in_recovery {
         row.number("received_tli")
     } else {
-        row.text("wal_file").and_then(|name| hex(name.get(..8)?))
+        row.text("wal_file")
+            .and_then(|name| u32::from_str_radix(name.get(..8)?, 16).ok())
     };
     Ok(PgsqlFacts {
         in_recovery,

@@ -83,7 +83,7 @@ pub fn run(statistics: Arc<Statistics>, runtime: Arc<Runtime>) -> BoxFuture<'sta
             next_beat(Duration::from_secs(1)).await;
             let effective = runtime.effective();
             let is_due = |(variable, _): &Job| {
-                let interval = effective.committed.variables.get(*variable);
+                let interval = effective.committed.variables.get(variable);
                 second.is_multiple_of(interval.and_then(|value| value.parse().ok()).unwrap_or(0))
             };
             let mut due: Vec<Job> = SAMPLINGS.into_iter().chain(MOVES).filter(is_due).collect();

@@ -1,1 +1,1 @@
-../../../../failover/src/executor/cutover/checks/sql/collated.sql
+../../../../cutover/src/checks/sql/collated.sql
