@@ -80,6 +80,7 @@ impl<'a> Sides<'a> {
             self.sessions.forget_failures();
             return Inspections::new();
         };
+        self.sessions.begin_round();
         let patience = Patience {
             limit: timeout,
             is_urgent: record.holds_clients(),

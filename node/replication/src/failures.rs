@@ -19,6 +19,11 @@ const URGENT_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Failures(RefCell<BTreeMap<ServerAddress, (String, Instant)>>);
 
 impl Failures {
+    /// Allows the next attempt on the servers whose pause is over.
+    pub(crate) fn forget_expired(&self) {
+        (self.0.borrow_mut()).retain(|_, (_, until)| *until > Instant::now());
+    }
+
     /// Allows the next attempt on every server.
     pub(crate) fn clear(&self) {
         self.0.borrow_mut().clear();
@@ -32,7 +37,6 @@ impl Failures {
         is_urgent: bool,
         inspection: impl Future<Output = Result<T, ExecutorError>>,
     ) -> Result<T, String> {
-        (self.0.borrow_mut()).retain(|_, (_, until)| *until > Instant::now());
         if let Some((error, _)) = self.0.borrow().get(server) {
             return Err(error.clone());
         }

@@ -1,6 +1,7 @@
 //! The sessions that may change a server, for promotions and cutovers alike.
 //!
-//! **No statement of a former leader takes effect on a server after its successor's inspection.**
+//! **No statement of a former leader takes effect on a server after its successor's inspection
+//! with a session of the same kind.**
 //!
 //! A database server knows no fencing token, so the sessions stand in for one:
 //!
@@ -101,6 +102,12 @@ impl<'a, S: Session> FencedSessions<'a, S> {
     /// Closes the sessions for which `keep` returns false.
     pub fn retain(&self, keep: impl FnMut(&ServerAddress, &mut S) -> bool) {
         self.idle.borrow_mut().retain(keep);
+    }
+
+    /// Ends the pauses that are over. None ends within a round, or two silent servers would each be
+    /// asked again while the round waits for the other.
+    pub fn begin_round(&self) {
+        self.failures.forget_expired();
     }
 
     /// Ends the pauses of the servers that have failed.

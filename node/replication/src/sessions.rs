@@ -78,6 +78,7 @@ impl<'a, S: Server> Sessions<'a, S> {
             let login = self.sessions.lock().login(server);
             known.contains(server) && login.is_ok_and(|login| login == session.login)
         });
+        self.sessions.begin_round();
         let monitor = monitor.map(|account| Monitor {
             connector: self.connector,
             account,
