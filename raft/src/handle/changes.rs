@@ -15,6 +15,14 @@ const ROWS_PER_SECOND: u64 = 5_000;
 const BYTES_PER_SECOND: u64 = 128 << 10;
 
 impl Consensus {
+    /// Refuses what only this build knows, while members of much older builds may remain.
+    ///
+    /// # Errors
+    /// The cluster has not raised its outdated level yet.
+    pub fn refuse_if_outdated(&self) -> Result<(), Rejection> {
+        upgrade::refuse_if_outdated(&self.inner.core)
+    }
+
     /// Starts a transaction on a private copy of this node's tables. Blocks during the copy.
     ///
     /// # Errors

@@ -116,13 +116,13 @@ impl Operator {
         })
     }
 
-    /// Refuses a cutover of MySQL servers.
+    /// Refuses a cutover of MySQL servers, and one whose record a member might be unable to read.
     pub(super) fn check_cutover(&self, domain: &Domain) -> Result<(), CommandError> {
         if domain.id.protocol != Protocol::Pgsql {
             let text = "a cutover moves only PostgreSQL domains; upgrade MySQL and MariaDB with FAILOVER SWITCHOVER";
             return Err(Failure::new(Cause::Setup, text).into());
         }
-        Ok(())
+        self.consensus.refuse_if_outdated().map_err(rejected)
     }
 
     /// The domain's following side; empty unless the leader knows one.
