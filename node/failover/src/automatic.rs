@@ -55,7 +55,7 @@ pub(super) async fn run(holder: Arc<Holder>, id: DomainId, held: Arc<HeldDomain>
             Ok(Ok(Next::Change)) => held.wake.notified().await,
             Ok(Ok(Next::Fence(view))) => tokio::select! {
                 () = held.wake.notified() => {}
-                () = holder.fence_passed(&view) => {}
+                () = holder.leases_ended(&view) => {}
             },
             Ok(Err(error)) => {
                 tracing::debug!(domain = %id, %error, "no automatic decision");

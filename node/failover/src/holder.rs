@@ -304,7 +304,7 @@ impl Holder {
     }
 
     /// Returns when every node routes without the writer that was closed last, or has lost its lease.
-    pub(super) async fn fence_passed(&self, view: &DomainView) {
+    pub(super) async fn leases_ended(&self, view: &DomainView) {
         let mut grants = self.grants.subscribe();
         while let Some(end) = self.outstanding_lease(view) {
             drop(tokio::time::timeout_at(end.into(), grants.changed()).await);

@@ -38,10 +38,10 @@
 //!
 //! | Party | Fence | Where |
 //! |---|---|---|
-//! | The old writer | No synchronous replica receives from it, so it can acknowledge nothing | Step `revoke` of `quorumsql_topology::promotion` |
+//! | The old writer | It waits for a synchronous replica, and none receives from it, so it can acknowledge nothing | Step `revoke` of `quorumsql_topology::promotion` |
 //! | A node that missed the close | The new writer opens after that node's lease and the servers' testimony have ended | `lease`, `writer_proof`, `executor/promotion.rs` |
 //! | A former leader | The log rejects its token, and its successor ends its sessions on the servers | `turn`, `executor/lock.rs`, [`quorumsql_replication::FencedSessions`] |
-//! | Another cluster | A session on each server shows who manages it, and the other cluster opens none | `executor/watcher.rs`, `management` |
+//! | Another cluster | A session on each server shows who manages it, and the other cluster opens none. Its open sessions end when its watcher commits a yield | `executor/watcher.rs`, `management`, [`quorumsql_replication::FencedSessions`] |
 //!
 //! # The modules
 //!

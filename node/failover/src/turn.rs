@@ -182,7 +182,7 @@ impl DecisionTurn<'_> {
                 .clone()
                 .ok_or_else(|| CommitError::Refused(plan.summary.clone()))?;
             if self.must_wait(&decision) {
-                self.holder.fence_passed(&self.view).await;
+                self.holder.leases_ended(&self.view).await;
             } else if decision.phase == Phase::Moving
                 && self.view.state.phase != Phase::Moving
                 && opens

@@ -5,7 +5,7 @@
 //! | Part | Job |
 //! |---|---|
 //! | [`Server`] | The inspection and the operations, with the SQL of [`mysql`] and of [`pgsql`] |
-//! | [`FencedSessions`] | The only way to change a server, which needs the [`DomainLock`] |
+//! | [`FencedSessions`] | The sessions in which the executor changes servers, which need the [`DomainLock`] |
 //! | [`Sessions`] | The fenced sessions of promotions, with their deadlines |
 //! | [`MarkedSession`] | Shows other clusters that this cluster manages a server |
 //! | [`lacks`], [`grants()`] | The grants and settings that the executor needs |

@@ -73,14 +73,16 @@ impl<S: Server> Executor<'_, S> {
     }
 
     /// Waits until no node can take the old writer for the writer: every node has obeyed, or has lost
-    /// both its lease and the servers' testimony.
+    /// both its lease and the servers' testimony. Testimony stands in for a lease: the replicas tell
+    /// a node's monitor that they still follow the writer.
     async fn await_nodes(&self, view: &DomainView, testimony_ends: Instant) {
         tracing::debug!(domain = %self.id, "the opening waits until no node uses the old writer");
+        // The turn is taken only to date the wait, for `fence_wait_ms`.
         let mut progress = self.held.turn.lock().await;
         progress.waiting_since.get_or_insert_with(Instant::now);
         drop(progress);
         self.holder.all_obeyed(view, testimony_ends).await;
-        self.holder.fence_passed(view).await;
+        self.holder.leases_ended(view).await;
     }
 
     /// Runs `stages`, and tells the rules each result.
