@@ -43,7 +43,11 @@ pub(super) fn step(
     if let Some(obstacle) = Obstacle::find(sql, facts, catalog.as_deref()) {
         return skipped(&obstacle.to_string());
     }
-    let detail = "outside a transaction, if the search_path has one schema and no pooler is in front of the server";
-    let effect = format!("the plan is reused after {threshold} executions of this very text");
+    let detail = "if the search_path has one schema and no pooler is in front of the server; \
+        in a transaction, only if planning takes long";
+    let effect = format!(
+        "the plan is reused after {threshold} executions of this very text, \
+         and for other values if each selects a row by a unique index"
+    );
     ExplainStep::new("plan", "eligible", detail, effect)
 }

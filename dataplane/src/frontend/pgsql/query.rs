@@ -11,6 +11,7 @@ use quorumsql_policy::pipeline::{Action, Plan, Text};
 use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::pending::{Expects, PendingResponse};
 use quorumsql_servers::backend::pgsql::prepared::Original;
+use quorumsql_servers::backend::pgsql::reuse::SentRead;
 use quorumsql_servers::backend::pgsql::settings::APPLICATION_NAME;
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pool::KeyParts;
@@ -27,7 +28,6 @@ use super::messages::{Handled, MessageStep, decode, drop_message, forward, viola
 use super::plan::{SentAs, run_or_error};
 use super::quoting::escaped_quote;
 use super::request::{Executed, Request, only_sets};
-use super::reuse::Form;
 use super::run::{Progress, Source};
 use super::{PgsqlIdentity, PgsqlSession};
 use crate::session::parts::{ServerAccount, retry_after};
@@ -109,7 +109,7 @@ impl PgsqlSession {
         }
         let is_logged = server.log_sent(&entry.log, EventKind::Query);
         let mut attached = self.attached()?;
-        let original = attached.reuse_plan(config, sent, &text, Form::Query);
+        let original = attached.reuse_plan(config, SentRead::query(sent), &text, None);
         let server = attached.server;
         server.conn.due.push(PendingResponse {
             on_success,

@@ -248,6 +248,12 @@ impl PgsqlSession {
                     self.fail(&ErrorFields::error(NodeError::StalePlan));
                 }
             }
+            // Only a Query that has reused a plan gets this message, for a portal that it lacks.
+            tag::CLOSE_COMPLETE
+                if (server.conn.due.head()).is_some_and(|head| head.expects == Expects::Query) =>
+            {
+                return Ok(Some(Vec::new()));
+            }
             tag::COPY_IN => {
                 server.exchange = Exchange::Copying {
                     has_early_sync: false,

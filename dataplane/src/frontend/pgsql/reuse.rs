@@ -3,6 +3,7 @@
 
 use std::ops::ControlFlow::{self, Continue};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use quorumsql_errors::{NodeError, ServerErrorKind, SqlstateClass};
 use quorumsql_io::ticker::micros;
@@ -11,7 +12,8 @@ use quorumsql_servers::backend::pgsql::ends_connection;
 use quorumsql_servers::backend::pgsql::pending::Expects;
 use quorumsql_servers::backend::pgsql::prepared::{ClientParse, Original, StatementText};
 use quorumsql_servers::backend::pgsql::reuse::{
-    Availability, Frequency, FrequentRead, Obstacle, may_qualify,
+    AttemptError, AttemptOutcome, Availability, FrequentRead, Obstacle, Occasion, Proof, Replaced,
+    SentRead, may_qualify,
 };
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
@@ -19,7 +21,6 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
 use quorumsql_wire::sql::StatementFacts;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::attached::Attached;
 use super::messages::{LONGEST, MessageStep, decode};
@@ -28,54 +29,61 @@ use super::request::Binds;
 use super::unnamed::{SYNC, executions};
 use super::{AttachedServer, PgsqlSession};
 
-/// The form in which a client has sent a read.
-#[derive(Clone, Copy)]
-pub(super) enum Form<'a> {
-    Query,
-    /// A whole batch that runs an unnamed statement. `arguments` are the rest of its Bind.
-    Unnamed {
-        messages: &'a [u8],
-        arguments: &'a [u8],
-    },
-}
-
 impl AttachedServer {
     /// Whether the request in flight is a lone read without effects, of a session without state.
     #[inline]
     fn may_reuse_plan(&self) -> bool {
         let request = &self.request;
-        let is_alone = self.conn.status == TransactionStatus::Idle && !self.conn.due.awaits_sync();
+        let is_safe_here = match self.conn.status {
+            TransactionStatus::Idle => !request.writes,
+            TransactionStatus::InTransaction => self.may_take_savepoint(),
+            TransactionStatus::Failed => false,
+        };
         // A connection that is reserved for its session may have state that no pin shows.
         let is_stateless = self.pins.is_empty() && !self.conn.is_reserved();
-        let has_effects = request.writes
-            || !request.effects.is_empty()
+        let has_effects = !request.effects.is_empty()
             || request.verdict.may_leave_state()
             || request.verdict.needs_reset;
         // A mirror and an early read follow the answer themselves.
         let is_followed = request.mirror.is_some() || self.early.is_some();
         request.plan_reuse.is_some()
-            && is_alone
+            && is_safe_here
+            && !self.conn.due.awaits_sync()
             && is_stateless
             && !has_effects
             && !is_followed
             && self.conn.state.is_direct
     }
+
+    /// Whether the open transaction sees the schema and settings that others see.
+    fn may_take_savepoint(&self) -> bool {
+        let transaction = &self.transaction;
+        let has_ddl = transaction.has_ddl || transaction.ddl.is_some();
+        let has_settings = transaction.has_local_settings || !transaction.changed.is_empty();
+        // What stored code has left is not checked before the transaction ends.
+        let may_have_state = self.conn.state.residue.exists() || !self.unread.names.is_empty();
+        // Within a savepoint, a recovery conflict ends the connection instead of the statement.
+        let is_primary = self.conn.state.reported("in_hot_standby") == Some("off");
+        !has_ddl && !has_settings && !may_have_state && is_primary
+    }
 }
 
 impl Attached<'_> {
-    /// Sends the request's only read as a named statement, if it qualifies. The caller then queues
-    /// the responses to the client's messages, whichever way the read runs.
+    /// Sends the request's only read as a named statement, if it qualifies. `batch` has the client's
+    /// messages, unless it has sent a Query. The caller then queues the responses to the client's
+    /// messages, whichever way the read runs.
     #[inline]
     pub(super) fn reuse_plan(
         &mut self,
         config: &Snapshot,
-        sql: &[u8],
+        sent: SentRead<'_>,
         facts: &StatementFacts,
-        form: Form<'_>,
+        batch: Option<&[u8]>,
     ) -> Original {
-        let may_reuse =
-            may_qualify(sql, facts) && self.server.may_reuse_plan() && !self.core.hold.is_active();
-        let attempt = may_reuse.then(|| self.attempt(config, sql, facts, form));
+        let may_reuse = may_qualify(sent.sql, facts)
+            && self.server.may_reuse_plan()
+            && !self.core.hold.is_active();
+        let attempt = may_reuse.then(|| self.attempt(config, sent, facts, batch));
         attempt
             .flatten()
             .map_or(Original::Forward, |()| Original::Drop)
@@ -85,58 +93,60 @@ impl Attached<'_> {
     fn attempt(
         &mut self,
         config: &Snapshot,
-        sql: &[u8],
+        sent: SentRead<'_>,
         facts: &StatementFacts,
-        form: Form<'_>,
+        batch: Option<&[u8]>,
     ) -> Option<()> {
         let server = &mut *self.server;
-        let threshold = server.request.plan_reuse?.get();
-        let seed =
-            (server.conn.state.settings.parameters()).hash_with(self.core.account.key.hash());
-        let hash = xxh3_64_with_seed(sql, seed);
-        let now = micros();
+        let parameters = server.conn.state.settings.parameters();
+        let on = Occasion {
+            seed: parameters.hash_with(self.core.account.key.hash()),
+            threshold: server.request.plan_reuse?.get(),
+            now: micros(),
+            is_in_transaction: server.conn.status != TransactionStatus::Idle,
+        };
         let mut frequencies = self.identity.worker.frequencies.borrow_mut();
-        if frequencies.count(hash, threshold, now) != Frequency::Frequent {
-            return None;
-        }
+        let choice = frequencies.choose(sent, facts.digest, on)?;
         let view = self.core.view(&config.pgsql, server.conn.hostgroup())?;
-        let settings = std::sync::Arc::clone(server.conn.state.settings.parameters());
         let read = FrequentRead {
-            hash,
-            sql,
-            settings: &settings,
+            hash: choice.hash,
+            template: &choice.template,
+            settings: &Arc::clone(parameters),
             version: view.schema_version(server.request.verdict.basis)?,
         };
-        match server.conn.statements().find_plan(&read, now) {
+        match server.conn.statements().find_plan(&read, on.now) {
             Availability::Planned(_) => {}
             Availability::Occupied => return None,
-            Availability::Free => match Obstacle::find(sql, facts, Some(&view.catalog())) {
-                None => {}
-                Some(Obstacle::UnreadCatalog) => return None,
-                Some(_) => {
-                    frequencies.exclude(hash, now);
-                    return None;
+            Availability::Free => {
+                match Obstacle::find(&read.template.sql, facts, Some(&view.catalog())) {
+                    None => {}
+                    Some(Obstacle::UnreadCatalog) => return None,
+                    Some(_) => {
+                        frequencies.judge(read.hash, None, on.now);
+                        return None;
+                    }
                 }
-            },
-        }
-        let (original, arguments) = match form {
-            Form::Query => {
-                let mut query = Vec::with_capacity(HEADER_LENGTH + sql.len() + 1);
-                frontend::query(&mut query, sql);
-                (query, None)
             }
-            Form::Unnamed {
-                messages,
-                arguments,
-            } => (messages.to_vec(), Some(arguments)),
+        }
+        let mut messages = batch.unwrap_or_default().to_vec();
+        if batch.is_none() {
+            frontend::query(&mut messages, sent.sql);
+        }
+        let replaced = Replaced {
+            messages,
+            is_in_transaction: on.is_in_transaction,
         };
-        server.map(|mut map, out| map.attempt(out, &read, now, arguments, original));
+        if choice.needs_proof {
+            server.map(|mut map, out| map.explain(out, &read, replaced));
+        } else {
+            server.map(|mut map, out| map.attempt(out, &read, on.now, replaced));
+        }
         Some(())
     }
 }
 
 /// The batch at the start of `input` with its Bind, if it is complete and does what a Query of
-/// `text` would do: it has no values, asks for the row format, and takes all rows.
+/// `text` would do: it asks for the row format, and takes all rows.
 fn whole_read<'a>(text: &StatementText, input: &'a [u8]) -> Option<(&'a [u8], Bind<'a>)> {
     let execution = executions(text, input).next()?;
     let (messages, rest) = input.split_at(execution.size);
@@ -149,8 +159,7 @@ fn whole_read<'a>(text: &StatementText, input: &'a [u8]) -> Option<(&'a [u8], Bi
     let FrontendMessage::Bind(bind) = decode(header, after_parse).continue_value()? else {
         return None;
     };
-    let has_values = !bind.arguments().ok()?.values.is_empty();
-    (!has_values).then_some((&input[..execution.size + SYNC.len()], bind))
+    Some((&input[..execution.size + SYNC.len()], bind))
 }
 
 impl PgsqlSession {
@@ -164,17 +173,20 @@ impl PgsqlSession {
         input: &[u8],
     ) -> ControlFlow<MessageStep, Option<usize>> {
         let mut attached = self.attached()?;
-        let may_reuse = text.types.is_empty()
-            && may_qualify(&text.sql, &text.scanned)
-            && attached.server.may_reuse_plan();
+        let may_reuse = may_qualify(&text.sql, &text.scanned) && attached.server.may_reuse_plan();
         let Some((messages, bind)) = may_reuse.then(|| whole_read(text, input)).flatten() else {
             return Continue(None);
         };
-        let form = Form::Unnamed {
-            messages,
-            arguments: bind.rest,
+        let Ok(arguments) = bind.arguments() else {
+            return Continue(None);
         };
-        if attached.reuse_plan(config, &text.sql, &text.scanned, form) == Original::Forward {
+        let sent = SentRead {
+            sql: &text.sql,
+            types: &text.types,
+            arguments: bind.rest,
+            values: arguments.values.len(),
+        };
+        if attached.reuse_plan(config, sent, &text.scanned, Some(messages)) == Original::Forward {
             return Continue(None);
         }
         let server = &mut *attached.server;
@@ -189,7 +201,7 @@ impl PgsqlSession {
         server.note_portal(attached.state, attached.entry, Some(Rc::clone(text)), &bind);
         server.request.binds = Binds::Sent;
         attached.expect(Expects::Bind);
-        attached.server.conn.statements().expect_rows_of_unnamed();
+        (attached.server.conn.statements()).expect_rows_of_unnamed(&text.types);
         attached.expect_execute(config, b"");
         attached.expect(Expects::Sync);
         Continue(Some(messages.len()))
@@ -204,61 +216,88 @@ impl PgsqlSession {
         raw: &[u8],
     ) -> Replacement {
         match message {
-            tag::ERROR => return self.on_failed_attempt(body, raw),
+            tag::ERROR => return self.on_attempt_error(body, raw),
             tag::NOTICE => drop(on_warning(body)?),
             _ => {}
         }
         let server = self.server.as_mut().ok_or(NO_CONNECTION)?;
         let whole = (server.conn.scanner.pending() == 0).then_some(raw);
-        let Some(confirmed) = server.conn.statements().on_attempt_message(message, whole) else {
-            return Ok(Some(Vec::new()));
-        };
-        self.exclude(confirmed.unfit);
-        let mut answer = confirmed.notices;
-        while let Some(server) = &mut self.server
-            && let Some(done) = server.conn.statements().answer_skipped(&mut answer)
-        {
-            self.on_success(done);
+        match server.conn.statements().on_attempt_message(message, whole) {
+            None => Ok(Some(Vec::new())),
+            Some(AttemptOutcome::Explained { hash, proof }) => {
+                self.judge_read(hash, proof);
+                self.run_original()
+            }
+            Some(AttemptOutcome::Bound { notices, unfit }) => {
+                if let Some(hash) = unfit {
+                    self.judge_read(hash, None);
+                }
+                let mut answer = notices;
+                while let Some(server) = &mut self.server
+                    && let Some(done) = server.conn.statements().answer_skipped(&mut answer)
+                {
+                    self.on_success(done);
+                }
+                Ok(Some(answer))
+            }
         }
-        Ok(Some(answer))
     }
 
     /// Runs the client's own messages, unless they would have been interrupted too.
     #[cold]
-    fn on_failed_attempt(&mut self, body: &[u8], raw: &[u8]) -> Replacement {
+    fn on_attempt_error(&mut self, body: &[u8], raw: &[u8]) -> Replacement {
         let fields = ErrorFields::decode(body)?;
-        let server = self.server.as_mut().ok_or(NO_CONNECTION)?;
-        if is_interruption(&fields) {
-            server.conn.statements().abandon_attempt();
+        if ends_connection(fields.severity) {
             return self.on_error(body, raw);
         }
-        if server.cancellation.is_some() {
-            // The error may be one that only the named form gets, and the cancel request may be
-            // used up before the original begins.
-            server.conn.statements().abandon_attempt();
-            let cancelled = ErrorFields::error(NodeError::Canceled).to_bytes();
-            let replaced = self.on_error(&cancelled[HEADER_LENGTH..], &cancelled)?;
-            return Ok(replaced.or(Some(cancelled)));
+        let server = self.server.as_mut().ok_or(NO_CONNECTION)?;
+        match server.conn.statements().on_attempt_error() {
+            AttemptError::Failed(_) if is_interruption(&fields) => self.fail_attempt(raw.into()),
+            AttemptError::Failed(hash) => {
+                self.judge_read(hash, None);
+                self.run_original()
+            }
+            AttemptError::Deferred(error) => self.relay_error(error),
+            AttemptError::Unrecoverable => Err(fields.message.into()),
         }
-        let failed = server.map(|mut map, out| map.fall_back(out));
-        self.exclude(failed);
+    }
+
+    #[cold]
+    fn run_original(&mut self) -> Replacement {
+        let server = self.server.as_mut().ok_or(NO_CONNECTION)?;
+        if server.cancellation.is_some() {
+            // The cancel request may be used up before the original begins.
+            return self.fail_attempt(ErrorFields::error(NodeError::Canceled).to_bytes());
+        }
+        server.map(|mut map, out| map.fall_back(out));
         Ok(Some(Vec::new()))
     }
 
-    fn exclude(&self, read: Option<u64>) {
-        if let Some(hash) = read {
-            (self.identity.worker.frequencies.borrow_mut()).exclude(hash, micros());
+    fn fail_attempt(&mut self, error: Vec<u8>) -> Replacement {
+        let server = self.server.as_mut().ok_or(NO_CONNECTION)?;
+        match server.map(|mut map, out| map.fail_attempt(out, error)) {
+            Some(error) => self.relay_error(error),
+            None => Ok(Some(Vec::new())),
         }
+    }
+
+    /// Handles `error` as the server's answer to the client's first message.
+    fn relay_error(&mut self, error: Vec<u8>) -> Replacement {
+        let replaced = self.on_error(&error[HEADER_LENGTH..], &error)?;
+        Ok(replaced.or(Some(error)))
+    }
+
+    fn judge_read(&self, hash: u64, proof: Option<Proof>) {
+        (self.identity.worker.frequencies.borrow_mut()).judge(hash, proof, micros());
     }
 }
 
 const NO_CONNECTION: &str = "the attempt has no server connection";
 
-/// Whether an error is about the session or its waits, and not about the statement: a shutdown, a
+/// Whether an error is about the session or its waits, and not about the statement: a
 /// cancel, a timeout, a deadlock or a standby's recovery conflict.
 fn is_interruption(fields: &ErrorFields) -> bool {
-    ends_connection(fields.severity)
-        || fields.kind() == ServerErrorKind::LockNotAvailable
+    fields.kind() == ServerErrorKind::LockNotAvailable
         || matches!(
             fields.sqlstate_class(),
             SqlstateClass::Intervention | SqlstateClass::Rollback

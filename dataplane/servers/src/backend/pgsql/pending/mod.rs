@@ -378,11 +378,6 @@ impl PendingResponses {
         }
     }
 
-    /// Puts a response in the place of an attempt that was taken.
-    pub(super) fn push_front(&mut self, response: PendingResponse) {
-        self.due.push_front(response);
-    }
-
     /// Marks the oldest timed statement as one that reuses a plan.
     pub(super) fn note_reused_plan(&mut self) {
         if let Some(timer) = self.due.iter_mut().find_map(|due| due.timer.as_mut()) {

@@ -1,16 +1,21 @@
-//! One execution of a read as a named statement.
+//! One execution of a read as a named statement, or the `EXPLAIN` that must come before the first.
 //!
 //! ```text
-//! [Parse] Bind ─► Bind and Execute of the path check ─► Describe ─► Execute ─► Sync
-//! └───────────── the attempt: hidden ─────────────┘     └── the client's answer ──┘
+//! [SAVEPOINT] [Parse] [type check] Bind ─► path check [RELEASE] ─► Describe ─► Execute ─► Sync
+//! └──────────────────── the attempt: hidden ──────────────────┘    └── the client's answer ──┘
 //! ```
 //! The queue has one entry for the attempt, followed by the entries of the client's own messages.
 //! Those fit both the named form and the original, so an attempt that fails needs only the
-//! original's bytes to be sent. The read has not begun to run by then.
+//! original's bytes to be sent. The read has not begun to run by then. In a transaction, a
+//! savepoint takes the failure back. An `EXPLAIN` always ends in that way.
 
 use quorumsql_wire::pgsql::backend::tag;
+use quorumsql_wire::pgsql::frame::HEADER_LENGTH;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 
+use super::explanation::{self, Explanation, Proof};
+use super::plans::Numbers;
+use super::template::NO_VALUES;
 use super::{Availability, FrequentRead};
 use crate::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::backend::pgsql::prepared::{ServerName, StatementMap, next_id};
@@ -21,21 +26,48 @@ use crate::backend::pgsql::prepared::{ServerName, StatementMap, next_id};
 /// the path have changed (`RevalidateCachedQuery` in `plancache.c`). So the execution that first
 /// meets a second schema is still right, and its plan is dropped afterwards.
 const PATH_CHECK: &[u8] = b"SELECT WHERE (pg_catalog.current_schemas(false))[2] IS NOT NULL";
-/// The rest of a Bind without values, whose results are text.
-const NO_VALUES: &[u8] = &[0; 6];
+const SAVEPOINT: &[u8] = b"SAVEPOINT __qsql_plan";
+const RELEASE: &[u8] = b"RELEASE __qsql_plan";
+const UNDO: &[u8] = b"ROLLBACK TO __qsql_plan; RELEASE __qsql_plan";
+/// Fails the transaction itself, which then releases its locks as it would without the savepoint.
+const FAIL: &[u8] = b"ROLLBACK TO __qsql_plan; RELEASE __qsql_plan; EXECUTE __qsql_poison";
+/// The portal of the node's own statements, while the unnamed one holds the read.
+const OWN_PORTAL: &[u8] = b"__qsql_plan";
 /// The most bytes of notices that are kept until the attempt has succeeded.
 const MAX_NOTICES: usize = 64 * 1024;
 
-/// The hidden start of a read that runs as a named statement.
+/// A client's request, whose place an attempt takes.
+#[derive(Debug)]
+pub struct Replaced {
+    /// The messages that run the read without a plan.
+    pub messages: Vec<u8>,
+    /// The request is part of a transaction block.
+    pub is_in_transaction: bool,
+}
+
+/// The hidden start of a read.
 #[derive(Debug)]
 pub struct Attempt {
     hash: u64,
-    /// The messages that run the read without a plan.
-    original: Vec<u8>,
-    /// The original would send the notices again, so the client gets none before the attempt has
-    /// succeeded.
-    notices: Vec<u8>,
-    plan: PlanState,
+    replaced: Replaced,
+    /// How many commands of the stage the server has still to answer.
+    due: u8,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Binding {
+        plan: PlanState,
+        /// The original would send the notices again, so the client gets none before the attempt
+        /// has succeeded.
+        notices: Vec<u8>,
+    },
+    Explaining(Explanation),
+    /// The original has been sent, behind what takes the attempt back.
+    Undoing,
+    /// The client gets this error once the transaction has failed.
+    Failing(Vec<u8>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,13 +78,56 @@ enum PlanState {
     Unfit,
 }
 
-/// An attempt that has succeeded. The server's next messages are the client's.
+/// What the server's messages have made of an attempt.
 #[derive(Debug)]
-pub struct Confirmed {
-    /// The notices that the client gets first.
-    pub notices: Vec<u8>,
-    /// The hash of the read, if its plan has been dropped.
-    pub unfit: Option<u64>,
+pub enum AttemptOutcome {
+    /// The server's next messages are the client's.
+    Bound {
+        /// The notices that the client gets first.
+        notices: Vec<u8>,
+        /// The hash of the read, if its plan has been dropped.
+        unfit: Option<u64>,
+    },
+    /// The plan has been judged. The caller must now fall back, or fail the attempt.
+    Explained {
+        /// The hash of the read.
+        hash: u64,
+        /// `None` if the plan does not suit all values.
+        proof: Option<Proof>,
+    },
+}
+
+/// What a server's error means for an attempt.
+#[derive(Debug)]
+pub enum AttemptError {
+    /// The read with this hash has failed. The caller must now fall back, or fail the attempt.
+    Failed(u64),
+    /// The attempt has ended, and the client gets this error of [`StatementMap::fail_attempt`].
+    Deferred(Vec<u8>),
+    /// The attempt could not be taken back, and the original is on its way.
+    Unrecoverable,
+}
+
+impl Replaced {
+    fn is_query(&self) -> bool {
+        self.messages.first() == Some(&b'Q')
+    }
+}
+
+/// Runs the prepared `statement`. In a transaction, its portal would outlast the Sync.
+fn run_own(out: &mut Vec<u8>, statement: &[u8], is_in_transaction: bool) {
+    frontend::bind(out, OWN_PORTAL, statement, NO_VALUES);
+    frontend::execute(out, OWN_PORTAL, 0);
+    if is_in_transaction {
+        frontend::close(out, Target::Portal, OWN_PORTAL);
+    }
+}
+
+/// Runs a command on the savepoint. It is parsed each time: if a prepared one had been deallocated,
+/// its error would fail the client's transaction.
+fn run_on_savepoint(out: &mut Vec<u8>, command: &[u8]) {
+    frontend::parse(out, b"", command, b"");
+    run_own(out, b"", true);
 }
 
 impl StatementMap<'_> {
@@ -62,108 +137,194 @@ impl StatementMap<'_> {
         self.held.plans.find(read, now)
     }
 
-    /// Sends `read` as a named statement, in place of the `original` messages. `arguments` are the
-    /// rest of the client's Bind, if it has sent one. The caller then queues the original's
-    /// responses. [`Self::find_plan`] must not have found the connection occupied.
+    /// Sends `read` as a named statement. The caller then queues the responses to the `replaced`
+    /// request. [`Self::find_plan`] must not have found the connection occupied.
     pub fn attempt(
         &mut self,
         out: &mut Vec<u8>,
         read: &FrequentRead<'_>,
         now: u64,
-        arguments: Option<&[u8]>,
-        original: Vec<u8>,
+        replaced: Replaced,
     ) {
-        let held = &mut *self.held;
-        // New statements count as held at once. A failure retires them, and closing a name that
-        // does not exist is no error.
-        let (number, plan) = match held.plans.find(read, now) {
-            Availability::Planned(number) => (number, PlanState::Reused),
-            _ => (held.plans.add(read, now, &mut held.retired), PlanState::New),
-        };
-        let name = ServerName::of(number);
-        out.reserve(128);
-        if plan == PlanState::New {
-            frontend::parse(out, &name, read.sql, b"");
+        let is_in_transaction = replaced.is_in_transaction;
+        out.reserve(256);
+        if is_in_transaction {
+            run_on_savepoint(out, SAVEPOINT);
         }
-        frontend::bind(out, b"", &name, arguments.unwrap_or(NO_VALUES));
-        let check = ServerName::of(*held.plans.path_check.get_or_insert_with(|| {
+        let (numbers, plan) = match self.held.plans.find(read, now) {
+            Availability::Planned(numbers) => (numbers, PlanState::Reused),
+            _ => (self.add_plan(out, read, now), PlanState::New),
+        };
+        if let Some(check) = numbers.type_check {
+            frontend::describe(out, Target::Statement, &ServerName::of(check));
+        }
+        let name = ServerName::of(numbers.read);
+        frontend::bind(out, b"", &name, &read.template.arguments);
+        let path_check = *self.held.plans.path_check.get_or_insert_with(|| {
             let number = next_id();
             frontend::parse(out, &ServerName::of(number), PATH_CHECK, b"");
             number
-        }));
-        frontend::bind(out, &check, &check, NO_VALUES);
-        frontend::execute(out, &check, 0);
+        });
+        run_own(out, &ServerName::of(path_check), is_in_transaction);
+        if is_in_transaction {
+            run_on_savepoint(out, RELEASE);
+        }
         frontend::describe(out, Target::Portal, b"");
         frontend::execute(out, b"", 0);
+        // A Query leaves no portal, which would hold its snapshot and keep DDL from its tables.
+        if is_in_transaction && replaced.is_query() {
+            frontend::close(out, Target::Portal, b"");
+        }
         frontend::sync(out);
-        let attempt = OnSuccess::Attempt(Box::new(Attempt {
+        let notices = Vec::new();
+        self.push_attempt(Attempt {
             hash: read.hash,
-            original,
-            notices: Vec::new(),
-            plan,
-        }));
+            replaced,
+            due: 1 + 2 * u8::from(is_in_transaction),
+            stage: Stage::Binding { plan, notices },
+        });
+    }
+
+    /// Parses the statements of a new plan. They count as held at once: a failure retires them, and
+    /// closing a name that does not exist is no error.
+    fn add_plan(&mut self, out: &mut Vec<u8>, read: &FrequentRead<'_>, now: u64) -> Numbers {
+        let mut parse = |sql: &[u8], types: &[u8]| {
+            let number = next_id();
+            frontend::parse(out, &ServerName::of(number), sql, types);
+            number
+        };
+        let template = read.template;
+        let numbers = Numbers {
+            read: parse(&template.sql, &template.types),
+            type_check: (template.type_check()).map(|sql| parse(sql.as_bytes(), b"")),
+        };
+        (self.held.plans).add(read, numbers, now, &mut self.held.retired);
+        numbers
+    }
+
+    /// Asks for the plan of `read`. The caller then queues the responses to the `replaced` request.
+    pub fn explain(&mut self, out: &mut Vec<u8>, read: &FrequentRead<'_>, replaced: Replaced) {
+        if replaced.is_in_transaction {
+            run_on_savepoint(out, SAVEPOINT);
+        }
+        // The statement keeps the plan that it was explained with, so it never runs.
+        let number = next_id();
+        self.held.retired.push(number);
+        let name = ServerName::of(number);
+        frontend::parse(out, &name, &read.template.sql, &read.template.types);
+        let explanation = Explanation::request(out, read.template, &name);
+        frontend::sync(out);
+        self.push_attempt(Attempt {
+            hash: read.hash,
+            due: explanation::STATEMENTS + u8::from(replaced.is_in_transaction),
+            replaced,
+            stage: Stage::Explaining(explanation),
+        });
+    }
+
+    fn push_attempt(&mut self, attempt: Attempt) {
+        let attempt = OnSuccess::Attempt(Box::new(attempt));
         (self.due).push(PendingResponse::own(Expects::OwnCommands, attempt));
     }
 
     /// Takes a message of the attempt that is due next, other than an error. `whole` is the message,
-    /// unless only its start has arrived. Returns `Some` for the attempt's last message.
+    /// unless only its start has arrived.
     #[inline]
-    pub fn on_attempt_message(&mut self, message: u8, whole: Option<&[u8]>) -> Option<Confirmed> {
+    pub fn on_attempt_message(
+        &mut self,
+        message: u8,
+        whole: Option<&[u8]>,
+    ) -> Option<AttemptOutcome> {
         let attempt = self.due.attempt_mut()?;
-        match message {
-            tag::PARSE_COMPLETE | tag::BIND_COMPLETE => return None,
-            tag::COMMAND_COMPLETE => {}
-            _ => {
-                attempt.plan = PlanState::Unfit;
-                if message == tag::NOTICE && attempt.notices.len() < MAX_NOTICES {
-                    attempt.notices.extend_from_slice(whole.unwrap_or_default());
+        let last = match (&mut attempt.stage, message) {
+            (Stage::Binding { plan, notices }, tag::NOTICE | tag::DATA_ROW) => {
+                *plan = PlanState::Unfit;
+                if message == tag::NOTICE && notices.len() < MAX_NOTICES {
+                    notices.extend_from_slice(whole.unwrap_or_default());
                 }
                 return None;
             }
+            (Stage::Explaining(explanation), tag::NOTICE | tag::DATA_ROW) => {
+                let row = whole.filter(|_| message == tag::DATA_ROW);
+                explanation.add_row(row.map(|row| &row[HEADER_LENGTH..]));
+                return None;
+            }
+            // In a transaction, each statement of the node ends with the Close of its portal.
+            (Stage::Binding { .. }, _) if attempt.replaced.is_in_transaction => tag::CLOSE_COMPLETE,
+            (Stage::Binding { .. } | Stage::Explaining(_), _) => tag::COMMAND_COMPLETE,
+            (Stage::Undoing, _) => tag::READY,
+            (Stage::Failing(_), _) => return None,
+        };
+        attempt.due -= u8::from(message == last);
+        if attempt.due > 0 {
+            return None;
+        }
+        if let Stage::Explaining(explanation) = &attempt.stage {
+            let (hash, proof) = (attempt.hash, explanation.judge());
+            return Some(AttemptOutcome::Explained { hash, proof });
         }
         let attempt = self.due.take_attempt()?;
-        match attempt.plan {
+        let Stage::Binding { plan, notices } = attempt.stage else {
+            return None;
+        };
+        match plan {
             PlanState::New => {}
             PlanState::Reused => self.due.note_reused_plan(),
-            PlanState::Unfit => self
-                .held
-                .retired
-                .extend(self.held.plans.remove(attempt.hash)),
+            PlanState::Unfit => (self.held.plans).remove(attempt.hash, &mut self.held.retired),
         }
-        Some(Confirmed {
-            unfit: (attempt.plan == PlanState::Unfit).then_some(attempt.hash),
-            notices: attempt.notices,
-        })
+        let unfit = (plan == PlanState::Unfit).then_some(attempt.hash);
+        Some(AttemptOutcome::Bound { notices, unfit })
     }
 
-    /// Ends the attempt that has failed, and sends the original. Returns the hash of the read.
+    /// Takes an error while an attempt is due next.
     #[cold]
-    pub fn fall_back(&mut self, out: &mut Vec<u8>) -> Option<u64> {
-        let attempt = self.end_failed_attempt()?;
-        out.extend_from_slice(&attempt.original);
-        // The server skips the rest of the named form, and answers its Sync.
-        let skipped = PendingResponse::own(Expects::OwnCommands, OnSuccess::Nothing);
-        self.due.push_front(skipped);
-        Some(attempt.hash)
+    pub fn on_attempt_error(&mut self) -> AttemptError {
+        let attempt = self.due.attempt_mut().expect("an attempt is due");
+        match &mut attempt.stage {
+            Stage::Binding { .. } | Stage::Explaining(_) => {
+                let (plans, retired) = (&mut self.held.plans, &mut self.held.retired);
+                plans.remove(attempt.hash, retired);
+                retired.extend(plans.path_check.take());
+                AttemptError::Failed(attempt.hash)
+            }
+            Stage::Failing(error) => {
+                let error = std::mem::take(error);
+                self.due.take_attempt();
+                AttemptError::Deferred(error)
+            }
+            Stage::Undoing => AttemptError::Unrecoverable,
+        }
     }
 
-    /// Ends the attempt that has failed, so that its error counts as that of the client's first
-    /// message.
+    /// Takes back the attempt that has failed or been explained, and sends the original.
     #[cold]
-    pub fn abandon_attempt(&mut self) {
-        self.end_failed_attempt();
+    pub fn fall_back(&mut self, out: &mut Vec<u8>) {
+        let attempt = self.due.attempt_mut().expect("an attempt is due");
+        // The server skips the rest of the attempt, and answers its Sync.
+        (attempt.stage, attempt.due) = (Stage::Undoing, 1);
+        if attempt.replaced.is_in_transaction {
+            frontend::query(out, UNDO);
+            attempt.due += 1;
+        }
+        out.extend_from_slice(&attempt.replaced.messages);
     }
 
-    fn end_failed_attempt(&mut self) -> Option<Box<Attempt>> {
-        let attempt = self.due.take_attempt()?;
-        let plans = &mut self.held.plans;
-        let doubtful = plans.remove(attempt.hash).into_iter();
-        (self.held.retired).extend(doubtful.chain(plans.path_check.take()));
-        Some(attempt)
+    /// Makes `error` the answer to the client's first message, after the attempt has failed or been
+    /// explained. Returns the error if the client can get it at once.
+    #[cold]
+    pub fn fail_attempt(&mut self, out: &mut Vec<u8>, error: Vec<u8>) -> Option<Vec<u8>> {
+        let attempt = self.due.attempt_mut().expect("an attempt is due");
+        if attempt.replaced.is_in_transaction {
+            frontend::query(out, FAIL);
+            attempt.stage = Stage::Failing(error);
+            return None;
+        }
+        self.due.take_attempt();
+        Some(error)
     }
 
-    /// After a confirmed attempt, completes the response to the client's Parse or Bind if that is
-    /// due next. Appends the answer to `to_client`. The caller applies the response, and calls again.
+    /// After a bound attempt, completes the response to the client's Parse or Bind if that is due
+    /// next. Appends the answer to `to_client`. The caller applies the response, and calls again.
     #[inline]
     pub fn answer_skipped(&mut self, to_client: &mut Vec<u8>) -> Option<PendingResponse> {
         let message = match self.due.head()?.expects {
@@ -179,14 +340,15 @@ impl StatementMap<'_> {
         self.due.take(message).ok()?
     }
 
-    /// Queues the response to the Describe of an attempt's unnamed portal. The rows are recorded as
-    /// those of the client's unnamed statement, so that a later Bind can parse its text.
+    /// Queues the response to the Describe of an attempt's unnamed portal. The rows and the declared
+    /// `types` are recorded as those of the client's unnamed statement, so that a later Bind can
+    /// parse its text.
     #[inline]
-    pub fn expect_rows_of_unnamed(&mut self) {
+    pub fn expect_rows_of_unnamed(&mut self, types: &[u8]) {
         self.due.push(PendingResponse {
             on_success: OnSuccess::Describe {
                 name: Box::default(),
-                types: Box::default(),
+                types: types.into(),
             },
             ..PendingResponse::new(Expects::Describe)
         });

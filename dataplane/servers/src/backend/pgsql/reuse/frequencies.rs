@@ -1,11 +1,15 @@
-//! Counts how often a worker sees each read, in a table of fixed size.
+//! Counts how often a worker sees each read, in a table of fixed size, and chooses its template.
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{Proof, SentRead, Template};
 
 /// The number of counters.
 const SLOTS: usize = 4096;
 /// The longest gap, in microseconds, between two executions that count together.
 const MAX_GAP: u64 = super::plans::LIFETIME;
-/// How long a read that has proved unfit is left alone, in microseconds.
-const EXCLUSION: u64 = 60_000_000;
+/// How long it holds that a read is proved or unfit, in microseconds.
+const VERDICT_LIFETIME: u64 = 60_000_000;
 
 /// The execution counts of one worker. The table is allocated at the first use.
 #[derive(Debug, Default)]
@@ -17,26 +21,93 @@ struct Slot {
     /// The time from which the slot is free.
     until: u64,
     count: u32,
-    is_excluded: bool,
+    verdict: Verdict,
 }
 
-/// How a read is treated.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Frequency {
-    /// The read is not worth a new plan.
-    Rare,
-    /// The read has reached the threshold.
-    Frequent,
-    /// The read has proved unfit a short time ago.
-    Excluded,
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Verdict {
+    #[default]
+    Unproved,
+    Proved(Proof),
+    Unfit,
+}
+
+/// The circumstances of one execution.
+#[derive(Clone, Copy, Debug)]
+pub struct Occasion {
+    /// The hash of the pool key and the settings.
+    pub seed: u64,
+    /// The executions from which a read is frequent.
+    pub threshold: u32,
+    /// The time, in microseconds.
+    pub now: u64,
+    /// The read is part of a transaction block.
+    pub is_in_transaction: bool,
+}
+
+/// How a frequent read is to run.
+#[derive(Debug)]
+pub struct Choice<'a> {
+    /// The hash of the template and the occasion's seed.
+    pub hash: u64,
+    /// The statement that stands for the read.
+    pub template: Template<'a>,
+    /// The server must explain the statement first.
+    pub needs_proof: bool,
 }
 
 impl Frequencies {
-    /// Counts an execution of the read with this `hash`.
+    /// Counts an execution of `read`. A template for all values of its keys is preferred, because
+    /// many identical texts would fill a connection with plans that are rarely used.
     #[inline]
-    pub fn count(&mut self, hash: u64, threshold: u32, now: u64) -> Frequency {
+    pub fn choose<'a>(
+        &mut self,
+        read: SentRead<'a>,
+        digest: u64,
+        on: Occasion,
+    ) -> Option<Choice<'a>> {
+        // The digest is counted first, so that a rare text is not read again.
+        let family = xxh3_64_with_seed(&digest.to_le_bytes(), on.seed ^ read.values as u64);
+        if self.count(family, on) == Some(Verdict::Unproved)
+            && let Some((hash, template, verdict)) = self.count_by_keys(read, family, on)
+        {
+            return Choice::new(hash, template, verdict, on);
+        }
+        if read.values > 0 || !read.types.is_empty() {
+            return None;
+        }
+        let hash = xxh3_64_with_seed(read.sql, on.seed);
+        let verdict = self.count(hash, on)?;
+        Choice::new(hash, Template::identical(read), verdict, on)
+    }
+
+    /// The template for all values of the read's keys, if it is frequent and not unfit.
+    #[inline(never)]
+    fn count_by_keys<'a>(
+        &mut self,
+        read: SentRead<'a>,
+        family: u64,
+        on: Occasion,
+    ) -> Option<(u64, Template<'a>, Verdict)> {
+        let Some(template) = Template::by_keys(read) else {
+            self.judge(family, None, on.now);
+            return None;
+        };
+        // The seed differs from that of identical texts, since a Query may have a template's text.
+        let hash = xxh3_64_with_seed(&template.sql, xxh3_64_with_seed(&template.types, !on.seed));
+        let verdict = self.count(hash, on)?;
+        if verdict == Verdict::Unfit {
+            self.judge(family, None, on.now);
+            return None;
+        }
+        Some((hash, template, verdict))
+    }
+
+    /// Counts an execution of the read with this `hash`. `None` if the read is rare.
+    #[inline]
+    fn count(&mut self, hash: u64, on: Occasion) -> Option<Verdict> {
         let slot = self.slot(hash);
-        if now >= slot.until || slot.hash != hash && slot.count <= 1 {
+        if on.now >= slot.until || slot.hash != hash && slot.count <= 1 {
             *slot = Slot {
                 hash,
                 ..Slot::default()
@@ -44,29 +115,22 @@ impl Frequencies {
         } else if slot.hash != hash {
             // Texts that never repeat wear a frequent one down, and do not displace it at once.
             slot.count -= 1;
-            return Frequency::Rare;
+            return None;
         }
-        slot.count = slot
-            .count
-            .saturating_add(1)
-            .min(threshold.saturating_mul(4));
-        if slot.is_excluded {
-            return Frequency::Excluded;
+        slot.count = (slot.count + 1).min(on.threshold.saturating_mul(4));
+        if slot.verdict == Verdict::Unproved {
+            slot.until = on.now + MAX_GAP;
         }
-        slot.until = now + MAX_GAP;
-        if slot.count >= threshold {
-            Frequency::Frequent
-        } else {
-            Frequency::Rare
-        }
+        (slot.count >= on.threshold).then_some(slot.verdict)
     }
 
-    /// Leaves a read alone for a while, so that a text which always fails does not run twice each
-    /// time.
+    /// Records for a while that a read is proved, or without a `proof` that it is unfit. So a text
+    /// which always fails does not run twice each time.
     #[cold]
-    pub fn exclude(&mut self, hash: u64, now: u64) {
+    pub fn judge(&mut self, hash: u64, proof: Option<Proof>, now: u64) {
         let slot = self.slot(hash);
-        (slot.hash, slot.until, slot.is_excluded) = (hash, now + EXCLUSION, true);
+        slot.verdict = proof.map_or(Verdict::Unfit, Verdict::Proved);
+        (slot.hash, slot.until) = (hash, now + VERDICT_LIFETIME);
     }
 
     #[inline]
@@ -78,35 +142,84 @@ impl Frequencies {
     }
 }
 
+impl<'a> Choice<'a> {
+    fn new(hash: u64, template: Template<'a>, verdict: Verdict, on: Occasion) -> Option<Self> {
+        let needs_proof = match verdict {
+            Verdict::Unfit => return None,
+            Verdict::Proved(proof) if on.is_in_transaction && !proof.is_dear => return None,
+            Verdict::Proved(_) => false,
+            Verdict::Unproved => on.is_in_transaction || template.parameters.count > 0,
+        };
+        Some(Self {
+            hash,
+            template,
+            needs_proof,
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::Frequency::{Excluded, Frequent, Rare};
+    use super::Verdict::{Unfit, Unproved};
     use super::*;
+
+    fn at(now: u64, threshold: u32) -> Occasion {
+        Occasion {
+            seed: 0,
+            threshold,
+            now,
+            is_in_transaction: false,
+        }
+    }
 
     #[test]
     fn a_read_is_frequent_until_it_pauses() {
         let mut all = Frequencies::default();
-        let seen = [0, 1, 2, MAX_GAP, 2 * MAX_GAP].map(|now| all.count(7, 3, now));
-        assert_eq!(seen, [Rare, Rare, Frequent, Frequent, Rare]);
+        let seen = [0, 1, 2, MAX_GAP, 2 * MAX_GAP].map(|now| all.count(7, at(now, 3)).is_some());
+        assert_eq!(seen, [false, false, true, true, false]);
     }
 
     #[test]
     fn a_text_that_never_repeats_does_not_displace_a_frequent_one() {
         let mut all = Frequencies::default();
         for _ in 0..5 {
-            all.count(7, 3, 0);
+            all.count(7, at(0, 3));
         }
         for other in 1..100 {
-            assert_eq!(all.count(7 + other * SLOTS as u64, 3, 0), Rare);
-            assert_eq!(all.count(7, 3, 0), Frequent);
+            assert_eq!(all.count(7 + other * SLOTS as u64, at(0, 3)), None);
+            assert_eq!(all.count(7, at(0, 3)), Some(Unproved));
         }
     }
 
     #[test]
-    fn an_exclusion_ends_although_the_read_goes_on() {
+    fn a_verdict_ends_although_the_read_goes_on() {
         let mut all = Frequencies::default();
-        all.exclude(7, 0);
-        let seen = [1, EXCLUSION - 1, EXCLUSION].map(|now| all.count(7, 1, now));
-        assert_eq!(seen, [Excluded, Excluded, Frequent]);
+        all.judge(7, None, 0);
+        let times = [1, VERDICT_LIFETIME - 1, VERDICT_LIFETIME];
+        let seen = times.map(|now| all.count(7, at(now, 1)).unwrap());
+        assert_eq!(seen, [Unfit, Unfit, Unproved]);
+    }
+
+    #[test]
+    fn keys_and_transactions_need_a_proof() {
+        let read = SentRead::query(b"SELECT 1 FROM t WHERE a = 1");
+        let outside = at(0, 1);
+        let inside = Occasion {
+            is_in_transaction: true,
+            ..outside
+        };
+        let mut all = Frequencies::default();
+        let hash = all.choose(read, 1, outside).unwrap().hash;
+        let mut choose = |proof, on| {
+            all.judge(hash, proof, 0);
+            let choice = all.choose(read, 1, on)?;
+            Some((choice.hash == hash, choice.needs_proof))
+        };
+        let [cheap, dear] = [false, true].map(|is_dear| Some(Proof { is_dear }));
+        assert_eq!(choose(cheap, outside), Some((true, false)));
+        assert_eq!(choose(cheap, inside), None);
+        assert_eq!(choose(dear, inside), Some((true, false)));
+        assert_eq!(choose(None, outside), Some((false, false)));
+        assert_eq!(choose(None, inside), Some((false, true)));
     }
 }

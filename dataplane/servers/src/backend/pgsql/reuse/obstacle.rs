@@ -2,6 +2,7 @@
 
 use quorumsql_wire::sql::{Dialect, LexemeKind, StatementClass, StatementFacts, lexemes};
 
+use super::template::has_only_keys;
 use crate::backend::pgsql::prepared::TIME_LITERALS;
 use crate::sharing::Catalog;
 
@@ -11,7 +12,8 @@ const MAX_TEXT: usize = 16 * 1024;
 /// The words, besides those that begin with `pg_`, whose meaning differs in a named statement.
 /// Literals of the `reg` types become OIDs when they are parsed, and each message of the extended
 /// protocol sets the statement's time anew.
-const VOLATILE_WORDS: [&str; 12] = [
+const VOLATILE_WORDS: [&str; 13] = [
+    "current_query",
     "regclass",
     "regcollation",
     "regconfig",
@@ -33,7 +35,7 @@ pub enum Obstacle {
     #[error("it is not one plain read of a table, of up to 16 kB and with built-in functions only")]
     NoPlainRead,
     /// One plan for all values may be much worse than a value's own.
-    #[error("it has parameters")]
+    #[error("it has a parameter that is neither compared with a column by = or IN, nor a LIMIT")]
     Parameters,
     /// The server turns such a literal into a constant when it parses the text.
     #[error("a string may stand for the present time, as 'now' does")]
@@ -87,15 +89,16 @@ impl Obstacle {
             return Some(Self::UnreadString);
         };
         let mut before = None;
+        let mut has_parameters = false;
         for lexeme in lexemes(Dialect::Pgsql, sql) {
             let text = sql.get(lexeme.span).unwrap_or(sql).to_ascii_lowercase();
             let is_query = ["select", "with", "table", "("].contains(&&*text);
             let names_moment = |moment: &&str| text.contains(*moment);
             // A string goes on after a line break, and `U&` brings its own escapes.
             let is_disguised = text.starts_with("u&") || text.contains(['\n', '\r']);
+            has_parameters |= lexeme.kind == LexemeKind::Symbol(b'$');
             match lexeme.kind {
                 _ if before.is_none() && !is_query => return Some(Self::NoPlainRead),
-                LexemeKind::Symbol(b'$') => return Some(Self::Parameters),
                 LexemeKind::String | LexemeKind::Quoted if is_disguised => {
                     return Some(Self::UnreadString);
                 }
@@ -111,7 +114,7 @@ impl Obstacle {
                 kind => before = Some(kind),
             }
         }
-        None
+        (has_parameters && !has_only_keys(sql)).then_some(Self::Parameters)
     }
 }
 
@@ -137,6 +140,7 @@ mod tests {
                 "WITH a AS (TABLE t)\nSELECT pg_catalog.count(*) FROM a",
                 UnreadCatalog,
             ),
+            ("SELECT * FROM t WHERE a = $1", UnreadCatalog),
             ("SELECT 1", NoPlainRead),
             ("TABLE t; TABLE t", NoPlainRead),
             ("SELECT * FROM t FOR UPDATE", NoPlainRead),
@@ -148,7 +152,7 @@ mod tests {
             ("COPY (SELECT * FROM t) TO STDOUT", NoPlainRead),
             ("FETCH 1 FROM c", NoPlainRead),
             (&long, NoPlainRead),
-            ("SELECT * FROM t WHERE a = $1", Parameters),
+            ("SELECT * FROM t WHERE a > $1", Parameters),
             ("SELECT * FROM t WHERE a < 'NOW()'", TimeLiteral),
             ("SELECT * FROM t WHERE a <@ $$[today,)$$", TimeLiteral),
             ("SELECT * FROM t WHERE a < E'n\\157w'", UnreadString),

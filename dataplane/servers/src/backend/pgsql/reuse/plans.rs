@@ -9,7 +9,6 @@ use std::sync::Arc;
 use quorumsql_config::intern::HashedMap;
 
 use super::FrequentRead;
-use crate::backend::pgsql::prepared::next_id;
 use crate::backend::pgsql::settings::Parameters;
 use crate::sharing::SchemaVersion;
 
@@ -28,19 +27,33 @@ pub(in crate::backend::pgsql) struct Plans {
 
 #[derive(Debug)]
 struct Plan {
-    /// The number in the statement's server-side name.
-    number: u64,
+    numbers: Numbers,
     sql: Box<[u8]>,
+    types: Box<[u8]>,
     settings: Arc<Parameters>,
     version: SchemaVersion,
     expires: u64,
 }
 
+/// The numbers in the server-side names of a plan's statements.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Numbers {
+    pub(super) read: u64,
+    /// See [`Template::type_check`](super::Template::type_check).
+    pub(super) type_check: Option<u64>,
+}
+
+impl Numbers {
+    fn all(self) -> impl Iterator<Item = u64> {
+        std::iter::once(self.read).chain(self.type_check)
+    }
+}
+
 /// What a connection can do for a read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Availability {
-    /// The statement with this number has the read's plan.
-    Planned(u64),
+    /// These statements have the read's plan.
+    Planned(Numbers),
     /// The connection has room for a new plan.
     Free,
     /// The read must run as its client has sent it.
@@ -53,7 +66,7 @@ impl Plans {
         let is_expired = |plan: &Plan| now >= plan.expires;
         match self.by_hash.get(&read.hash) {
             Some(plan) if is_expired(plan) => Availability::Free,
-            Some(plan) if plan.serves(read) => Availability::Planned(plan.number),
+            Some(plan) if plan.serves(read) => Availability::Planned(plan.numbers),
             Some(_) => Availability::Occupied,
             None if self.by_hash.len() < LIMIT => Availability::Free,
             None if self.by_hash.values().any(is_expired) => Availability::Free,
@@ -61,37 +74,48 @@ impl Plans {
         }
     }
 
-    /// Adds a plan where [`Self::find`] has found room, and returns its number. The numbers of
-    /// expired plans go to `retired`.
-    pub(super) fn add(&mut self, read: &FrequentRead<'_>, now: u64, retired: &mut Vec<u64>) -> u64 {
+    /// Adds a plan where [`Self::find`] has found room. The statements of expired plans go to
+    /// `retired`.
+    pub(super) fn add(
+        &mut self,
+        read: &FrequentRead<'_>,
+        numbers: Numbers,
+        now: u64,
+        retired: &mut Vec<u64>,
+    ) {
         let expired = self.by_hash.extract_if(|_, plan| now >= plan.expires);
-        retired.extend(expired.map(|(_, plan)| plan.number));
-        let number = next_id();
+        retired.extend(expired.flat_map(|(_, plan)| plan.numbers.all()));
         let plan = Plan {
-            number,
-            sql: read.sql.into(),
+            numbers,
+            sql: (*read.template.sql).into(),
+            types: (*read.template.types).into(),
             settings: Arc::clone(read.settings),
             version: read.version,
             expires: now + LIFETIME,
         };
         let displaced = self.by_hash.insert(read.hash, plan);
         debug_assert!(displaced.is_none() && self.by_hash.len() <= LIMIT);
-        number
     }
 
-    /// Removes the plan of a read, and returns its number.
-    pub(super) fn remove(&mut self, hash: u64) -> Option<u64> {
-        self.by_hash.remove(&hash).map(|plan| plan.number)
+    /// Removes the plan of a read. Its statements go to `retired`.
+    pub(super) fn remove(&mut self, hash: u64, retired: &mut Vec<u64>) {
+        if let Some(plan) = self.by_hash.remove(&hash) {
+            retired.extend(plan.numbers.all());
+        }
     }
 
     /// The number of statements that the server has for these plans.
     pub(in crate::backend::pgsql) fn count(&self) -> usize {
-        self.by_hash.len() + usize::from(self.path_check.is_some())
+        let of_plans = self.by_hash.values().flat_map(|plan| plan.numbers.all());
+        of_plans.chain(self.path_check).count()
     }
 
     /// Removes all statements, and returns their numbers.
     pub(in crate::backend::pgsql) fn take_all(&mut self) -> impl Iterator<Item = u64> {
-        let plans = self.by_hash.drain().map(|(_, plan)| plan.number);
+        let plans = self
+            .by_hash
+            .drain()
+            .flat_map(|(_, plan)| plan.numbers.all());
         plans.chain(self.path_check.take())
     }
 }
@@ -99,20 +123,33 @@ impl Plans {
 impl Plan {
     #[inline]
     fn serves(&self, read: &FrequentRead<'_>) -> bool {
-        self.version == read.version && self.settings == *read.settings && *self.sql == *read.sql
+        self.version == read.version
+            && self.settings == *read.settings
+            && *self.sql == *read.template.sql
+            && *self.types == *read.template.types
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+
     use super::Availability::{Free, Occupied, Planned};
     use super::*;
+    use crate::backend::pgsql::reuse::{SentRead, Template};
     use crate::backend::pgsql::settings::Settings;
+
+    const NUMBERS: Numbers = Numbers {
+        read: 1,
+        type_check: None,
+    };
+    static TEMPLATE: LazyLock<Template<'static>> =
+        LazyLock::new(|| Template::identical(SentRead::query(b"TABLE t")));
 
     fn read(hash: u64, settings: &Settings) -> FrequentRead<'_> {
         FrequentRead {
             hash,
-            sql: b"TABLE t",
+            template: &TEMPLATE,
             settings: settings.parameters(),
             version: SchemaVersion::default(),
         }
@@ -124,16 +161,16 @@ mod tests {
         let tenant = Settings::from_startup(vec![("app.tenant".into(), "a".into())]);
         let own = read(1, &settings);
         let mut plans = Plans::default();
-        let number = plans.add(&own, 0, &mut Vec::new());
-        assert_eq!(plans.find(&own, LIFETIME - 1), Planned(number));
+        plans.add(&own, NUMBERS, 0, &mut Vec::new());
+        assert_eq!(plans.find(&own, LIFETIME - 1), Planned(NUMBERS));
         assert_eq!(plans.find(&own, LIFETIME), Free);
-        let sql = b"TABLE u";
+        let template = &Template::identical(SentRead::query(b"TABLE u"));
         let version = SchemaVersion {
             ddl_count: 1,
             ..own.version
         };
         for other in [
-            FrequentRead { sql, ..own },
+            FrequentRead { template, ..own },
             FrequentRead { version, ..own },
             read(1, &tenant),
         ] {
@@ -147,12 +184,12 @@ mod tests {
         let mut plans = Plans::default();
         let mut retired = Vec::new();
         for hash in 0..LIMIT as u64 {
-            plans.add(&read(hash, &settings), hash, &mut retired);
+            plans.add(&read(hash, &settings), NUMBERS, hash, &mut retired);
         }
         let another = read(LIMIT as u64, &settings);
         assert_eq!(plans.find(&another, LIFETIME - 1), Occupied);
         assert_eq!(plans.find(&another, LIFETIME + 1), Free);
-        plans.add(&another, LIFETIME + 1, &mut retired);
+        plans.add(&another, NUMBERS, LIFETIME + 1, &mut retired);
         assert_eq!((plans.count(), retired.len()), (LIMIT - 1, 2));
     }
 }

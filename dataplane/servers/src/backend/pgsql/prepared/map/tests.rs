@@ -11,7 +11,9 @@ use super::model::{Answer, FAILING, MALFORMED, NOISY, Server};
 use super::*;
 use crate::backend::pgsql::pending::Audience;
 use crate::backend::pgsql::prepared::{Registry, StatementText};
-use crate::backend::pgsql::reuse::{Availability, FrequentRead};
+use crate::backend::pgsql::reuse::{
+    AttemptOutcome, Availability, FrequentRead, Replaced, SentRead, Template,
+};
 
 const NAMES: &[&[u8]] = &[b"", b"", b"a", b"a", b"b"];
 const TEXTS: &[&[u8]] = &[b"one", b"one", b"two", b"two", b"three", MALFORMED, FAILING];
@@ -163,7 +165,7 @@ impl Request<'_> {
         let read = FrequentRead {
             // Some texts share a hash.
             hash: sql.len() as u64,
-            sql,
+            template: &Template::identical(SentRead::query(sql)),
             settings: &Default::default(),
             version: Default::default(),
         };
@@ -172,11 +174,15 @@ impl Request<'_> {
             Availability::Planned(_) => self.connection.server.has_stale_plan = is_stale,
             Availability::Free => {}
         }
-        (self.connection).map(|mut map, out| map.attempt(out, &read, now, None, messages.concat()));
+        let replaced = Replaced {
+            messages: messages.concat(),
+            is_in_transaction: false,
+        };
+        (self.connection).map(|mut map, out| map.attempt(out, &read, now, replaced));
         for (at, message) in messages.iter().enumerate() {
             match decode(message) {
                 FrontendMessage::Describe(..) => {
-                    (self.connection).map(|mut map, _| map.expect_rows_of_unnamed());
+                    (self.connection).map(|mut map, _| map.expect_rows_of_unnamed(b""));
                 }
                 message => {
                     let original = self.map(message, messages.get(at + 1).map(|next| decode(next)));
@@ -189,16 +195,21 @@ impl Request<'_> {
 
     fn on_attempt_answer(&mut self, message: u8, body: &[u8]) {
         if message == tag::ERROR {
-            self.connection.map(|mut map, out| map.fall_back(out));
+            self.connection.map(|mut map, out| {
+                map.on_attempt_error();
+                map.fall_back(out);
+            });
             return;
         }
         let whole = encode(|out| frame::encode(out, message, |out| out.extend(body)));
         let Connection { held, due, .. } = &mut *self.connection;
         let mut map = StatementMap::new(held, due);
-        let Some(confirmed) = map.on_attempt_message(message, Some(&whole)) else {
+        let Some(AttemptOutcome::Bound { notices, .. }) =
+            map.on_attempt_message(message, Some(&whole))
+        else {
             return;
         };
-        let mut answer = confirmed.notices;
+        let mut answer = notices;
         while let Some(done) = map.answer_skipped(&mut answer) {
             map.on_success(self.names, done.expects, done.on_success);
         }
