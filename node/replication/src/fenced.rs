@@ -31,7 +31,7 @@ use crate::server::Login;
 /// The right to change the servers of one domain.
 pub trait DomainLock {
     /// The id of this cluster.
-    fn cluster(&self) -> &str;
+    fn cluster(&self) -> String;
 
     /// Whether this cluster has yet to manage the domain, and so yields to any account's claim.
     fn is_newcomer(&self) -> bool;
@@ -191,7 +191,7 @@ async fn check_unclaimed(
     connection: &mut Connection,
 ) -> Result<(), ExecutorError> {
     let search = Search {
-        cluster: lock.cluster(),
+        cluster: &lock.cluster(),
     };
     let is_newcomer = lock.is_newcomer();
     let is_claim = |mark| mark == Mark::Claims || mark == Mark::Stranger && is_newcomer;

@@ -33,8 +33,8 @@ impl Lock<'_> {
 }
 
 impl DomainLock for Lock<'_> {
-    fn cluster(&self) -> &str {
-        &self.holder.node.consensus.identity().cluster_id
+    fn cluster(&self) -> String {
+        self.holder.node.consensus.identity().cluster_id
     }
 
     fn is_newcomer(&self) -> bool {
