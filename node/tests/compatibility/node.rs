@@ -35,7 +35,8 @@ impl Node {
     /// A node in front of a PostgreSQL server.
     pub(crate) fn pgsql(server: &str, version: &str) -> Self {
         let node = Self::start("pgsql", 6133, server);
-        node.set(&[("server_version", version)]);
+        // Few reads of a driver's tests repeat.
+        node.set(&[("server_version", version), ("plan_reuse_threshold", "1")]);
         node
     }
 

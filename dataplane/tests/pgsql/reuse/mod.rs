@@ -1,5 +1,8 @@
 //! Plan reuse: whatever changes, a frequent read gets the bytes that it gets on a direct connection.
 
+mod keys;
+mod transactions;
+
 use quorumsql_basics::random::SeededRandom;
 use quorumsql_config::rules::{RuleActions, RuleRow};
 use quorumsql_config::{Protocol, Variables};
@@ -135,6 +138,7 @@ async fn close_plans(twins: &mut Twins) {
 #[test]
 async fn frequent_reads_reuse_their_plans_unnoticed() {
     let server = Postgres::start(&[]);
+    directly(&server, keys::OBJECTS);
     directly(&server, OBJECTS);
     let variables = Variables {
         plan_reuse_threshold: 1,
@@ -161,7 +165,16 @@ async fn frequent_reads_reuse_their_plans_unnoticed() {
     step!(a_client_keeps_its_unnamed_statement(&lab).await);
     step!(an_interrupted_read_does_not_run_again(&lab).await);
     step!(plans_are_bounded_and_displace_no_statement(&lab).await);
-    step!(a_rule_and_a_transaction_prevent_reuse(&lab).await);
+    step!(a_rule_prevents_reuse(&lab).await);
+    step!(keys::a_unique_key_shares_one_plan(&lab).await);
+    step!(keys::other_values_are_planned_each_time(&lab).await);
+    step!(keys::a_parameter_follows_the_type_of_its_column(&lab).await);
+    step!(keys::an_unnamed_statement_takes_other_values(&lab).await);
+    step!(transactions::a_failed_plan_leaves_its_transaction_whole(&lab).await);
+    step!(transactions::a_read_sees_its_transactions_writes(&lab).await);
+    step!(transactions::a_query_leaves_no_portal(&lab).await);
+    step!(transactions::ddl_and_settings_of_a_transaction_end_the_reuse(&lab).await);
+    step!(transactions::a_cancelled_read_fails_its_transaction(&lab).await);
     step!(random_changes_go_unnoticed(&lab).await);
 }
 
@@ -305,16 +318,10 @@ async fn plans_are_bounded_and_displace_no_statement(lab: &Lab) {
     assert_eq!(twins.through.ask(check).await, "TDCZI");
 }
 
-async fn a_rule_and_a_transaction_prevent_reuse(lab: &Lab) {
-    const SQL: &str = "SELECT id FROM items AS inside";
+async fn a_rule_prevents_reuse(lab: &Lab) {
     let twins = &mut lab.twins().await;
     lab.repeat_in_vain(twins, "SELECT id AS excepted FROM items")
         .await;
-    lab.warm_up(twins, SQL).await;
-    twins.ask("BEGIN").await;
-    twins.ask_in_all_forms(SQL).await;
-    twins.ask("COMMIT").await;
-    assert_eq!(lab.reuses().await, 0);
 }
 
 const READS: &[&str] = &[
@@ -323,6 +330,19 @@ const READS: &[&str] = &[
     "SELECT at, name, 1 / (id - 2) FROM dice ORDER BY id",
     "SELECT count(*), current_user FROM dice WHERE name = NULL OR name = 'A'",
     "SELECT id FROM dice WHERE name = 'a' ORDER BY 1",
+];
+/// Each with the literals that may stand for `$1`.
+const LOOKUPS: &[(&str, &[&str])] = &[
+    ("SELECT * FROM dice WHERE id = $1", &["1", "2", "8", "'1'"]),
+    (
+        "SELECT id FROM dice WHERE name = $1",
+        &["'a'", "'A'", "'a '"],
+    ),
+    (
+        "SELECT a.id, e.name FROM dice a, dice b, dice c, dice d, dice e
+         WHERE a.at = $1 AND (b.id, c.id, d.id, e.id) = (a.id, a.id, a.id, a.id)",
+        &["'2024-01-02'", "'01/02/2024 09:00+09'"],
+    ),
 ];
 const SETTINGS: &[&str] = &[
     "SET timezone = 'Asia/Tokyo'",
@@ -345,6 +365,8 @@ const CHANGES: &[&str] = &[
     "ALTER TABLE public.dice DROP extra",
     "ALTER TABLE public.dice ALTER name TYPE text",
     "ALTER TABLE public.dice ALTER name TYPE char(3)",
+    "ALTER TABLE public.dice ALTER name TYPE public.citext",
+    "ALTER TABLE public.dice ALTER at TYPE date",
     "ALTER TABLE public.dice ALTER at TYPE timestamp",
     "ALTER TABLE public.dice RENAME name TO title",
     "ALTER TABLE public.dice RENAME title TO name",
@@ -377,8 +399,9 @@ async fn random_changes_go_unnoticed(lab: &Lab) {
         let table = format!("dice_{seed}");
         let start = "DROP SCHEMA IF EXISTS other, demo CASCADE;
             CREATE TABLE dice AS SELECT 1 AS id, 'a'::varchar AS name, timestamptz '2024-01-02 00:00+00' AS at;
+            ALTER TABLE dice ADD UNIQUE (id), ADD UNIQUE (name), ADD UNIQUE (at);
             GRANT SELECT ON dice TO member";
-        assert_eq!(owner.ask(&start.replace("dice", &table)).await, "CCCZI");
+        assert_eq!(owner.ask(&start.replace("dice", &table)).await, "CCCCZI");
         let mut clients = [lab.twins().await, lab.twins().await];
         lab.warm_up(&mut clients[0], "SELECT 'control' FROM items")
             .await;
@@ -390,6 +413,17 @@ async fn random_changes_go_unnoticed(lab: &Lab) {
             match dice.below(12) {
                 0 => drop(twins.ask(dice.of(SETTINGS)).await),
                 1 => drop(owner.ask(&dice.of(CHANGES).replace("dice", &table)).await),
+                2..=4 => {
+                    let (sql, literals) = dice.of(LOOKUPS);
+                    let is_in_transaction = dice.once_in(3);
+                    if is_in_transaction {
+                        twins.ask("BEGIN").await;
+                    }
+                    (twins.look_up(&sql.replace("dice", &table), dice.of(literals))).await;
+                    if is_in_transaction {
+                        twins.ask("COMMIT").await;
+                    }
+                }
                 _ => {
                     let sql = dice.of(READS).replace("dice", &table);
                     let what = format!("seed {seed}, step {step}: {sql}");
