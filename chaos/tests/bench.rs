@@ -92,6 +92,12 @@ fn the_servers_costs_are_counted_for_each_way() {
 }
 
 #[test]
+fn plan_reuse_is_measured_for_each_way() {
+    let output = run_patiently("bench plans --seconds 0.2 --rounds 2");
+    assert_eq!(figures(&output, &[], "Server's CPU, µs").len(), 3 * 3 * 4);
+}
+
+#[test]
 fn a_crowd_stays_through_loads_a_promotion_and_restarts() {
     let arguments = "bench idle-crowd --nodes 3 --node-clients 200 --seconds 0.1 --patience 120";
     let printed = run_patiently(arguments);

@@ -86,6 +86,8 @@ enum Part {
     ColdCrowd,
     /// PostgreSQL's processor time, statements and logins for TPC-B, an ORM, audit triggers, and Django's migrations and tests: directly, through PgBouncer and through a node.
     ServerCosts,
+    /// Django's reads by random keys, with and without plan reuse: PostgreSQL's processor time, the latency and the throughput, beside PgBouncer and direct connections.
+    Plans,
     /// Writes of many tenants during a migration and a restart, and their cost to the server: with and without the catalog check, through PgBouncer and directly. Fails if a client gets an error.
     Tenants,
     /// Point selects of 1,000 and 10,000 clients on 40 connections.
@@ -323,8 +325,9 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::FullPool => traffic(&[traffic::FULL_POOL], BOTH),
             Part::ColdCrowd if !generator(Protocol::Pgsql) => Vec::new(),
             Part::ColdCrowd => vec![cold_crowd::run(field, limits)],
-            Part::ServerCosts if !generator(Protocol::Pgsql) => Vec::new(),
+            Part::ServerCosts | Part::Plans if !generator(Protocol::Pgsql) => Vec::new(),
             Part::ServerCosts => vec![server_costs::run(&args.costs, limits.rounds)],
+            Part::Plans => vec![server_costs::plans::run(limits)],
             Part::Tenants => args.for_protocols(|protocol| {
                 let migration = Duration::from_secs(args.migration.into());
                 runtime.block_on(tenants::run(protocol, &args.tenants, migration))

@@ -59,7 +59,8 @@ impl Meter {
     }
 }
 
-fn seconds(server: &Server) -> anyhow::Result<f64> {
+/// The processor time of all of the server's processes so far.
+pub(super) fn seconds(server: &Server) -> anyhow::Result<f64> {
     let pid = match server {
         Server::MariaDb(server) => server.process.pid(),
         Server::Mysql9(server) => server.process.pid(),

@@ -5,6 +5,7 @@
 //! the first logins and the node's first read of the catalog, and no other proxy runs meanwhile.
 
 pub(crate) mod meter;
+pub(crate) mod plans;
 
 use std::path::Path;
 use std::process::Command;
@@ -169,7 +170,12 @@ impl Work {
 impl Site {
     fn start(transactions: u32) -> anyhow::Result<Self> {
         let server = Server::Postgres(Postgres::start(&POSTGRES_SETTINGS));
-        server.root("ALTER ROLE demo NOSUPERUSER CREATEDB; CREATE EXTENSION pg_stat_statements");
+        server.root("CREATE EXTENSION pg_stat_statements");
+        Self::at(server, transactions)
+    }
+
+    fn at(server: Server, transactions: u32) -> anyhow::Result<Self> {
+        server.root("ALTER ROLE demo NOSUPERUSER CREATEDB");
         let directory = tempfile::tempdir()?;
         std::fs::write(directory.path().join("write.sql"), AUDITED_WRITE)?;
         std::fs::write(directory.path().join("shop.py"), include_str!("shop.py"))?;
@@ -184,6 +190,25 @@ impl Site {
         Address {
             host: "127.0.0.1".into(),
             port: self.server.port(),
+        }
+    }
+
+    /// A node without rules, with a pool of so many `connections`.
+    fn start_node(&self, connections: u32) -> Demo {
+        let server = format!("127.0.0.1:{}", self.server.port());
+        let node = Demo::bare(1, &[("pgsql", &server)], &[]);
+        let pool = format!(
+            "DELETE FROM pgsql_query_rules; LOAD PGSQL QUERY RULES TO RUNTIME FORCE; \
+             UPDATE pgsql_servers SET max_connections = {connections}; LOAD PGSQL SERVERS TO RUNTIME"
+        );
+        node.admin(1, &pool);
+        node
+    }
+
+    fn address_of(&self, node: &Demo) -> Address {
+        Address {
+            host: node.host(1),
+            port: self.server.protocol().node_port(),
         }
     }
 
@@ -233,18 +258,8 @@ impl Site {
                 )
             }
             NODE => {
-                let server = format!("127.0.0.1:{}", self.server.port());
-                let node = Demo::bare(1, &[("pgsql", &server)], &[]);
-                let pool = format!(
-                    "DELETE FROM pgsql_query_rules; LOAD PGSQL QUERY RULES TO RUNTIME FORCE; \
-                     UPDATE pgsql_servers SET max_connections = {POOL}; LOAD PGSQL SERVERS TO RUNTIME"
-                );
-                node.admin(1, &pool);
-                let address = Address {
-                    host: node.host(1),
-                    port: self.server.protocol().node_port(),
-                };
-                self.measure_at(work, &address)
+                let node = self.start_node(POOL);
+                self.measure_at(work, &self.address_of(&node))
             }
             _ => self.measure_at(work, &self.direct()),
         }
@@ -289,6 +304,11 @@ fn pgbench() -> Command {
 impl Address {
     /// Runs a client of libpq to its end.
     fn run(&self, client: &mut Command) -> anyhow::Result<()> {
+        self.output_of(client).map(drop)
+    }
+
+    /// Like [`Self::run`], and returns what the client has printed.
+    fn output_of(&self, client: &mut Command) -> anyhow::Result<String> {
         client.envs([
             ("PGHOST", &*self.host),
             ("PGPORT", &self.port.to_string()),
@@ -297,7 +317,6 @@ impl Address {
             ("PGDATABASE", DATABASE),
             ("PGSSLMODE", "disable"),
         ]);
-        try_output(client).map_err(|error| anyhow!("a client has failed: {error}"))?;
-        Ok(())
+        try_output(client).map_err(|error| anyhow!("a client has failed: {error}"))
     }
 }

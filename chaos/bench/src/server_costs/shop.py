@@ -1,11 +1,13 @@
 """A Django application on Django's own apps. libpq's variables name the database.
 
-Usage: shop.py prepare | transactions | tests  COUNT  THREADS
+Usage: shop.py prepare | scripts | transactions | tests  COUNT  THREADS
 """
 
 import os
 import sys
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import django
 from django.apps import apps
@@ -14,6 +16,7 @@ from django.core.management import call_command
 from django.db import connection, transaction
 from django.test import TestCase, TransactionTestCase
 from django.test.runner import DiscoverRunner
+from django.test.utils import CaptureQueriesContext
 
 VERB, COUNT, THREADS = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
 DATABASE = os.environ["PGDATABASE"]
@@ -36,6 +39,19 @@ settings.configure(
 django.setup()
 User = apps.get_model("auth", "User")
 Group = apps.get_model("auth", "Group")
+LogEntry = apps.get_model("admin", "LogEntry")
+Site = apps.get_model("sites", "Site")
+# The key with which Django makes a script's statements. pgbench puts a random one in its place.
+KEY = 54321
+ROWS = f"""
+    INSERT INTO auth_user
+    SELECT n, '', now(), false, 'user' || n, '', '', '', false, true, now()
+    FROM generate_series(1, {COUNT}) n;
+    INSERT INTO django_admin_log
+        (id, action_time, object_repr, action_flag, change_message, content_type_id, user_id)
+    SELECT n, now(), 'entry', 1, '', 1 + n % 5, 1 + n * 7 % {COUNT}
+    FROM generate_series(1, {COUNT}) n;
+    ANALYZE"""
 
 
 def sign_up(number):
@@ -72,8 +88,41 @@ def run_tests():
     return runner.run_tests(["__main__.RolledBack", "__main__.Flushed"])
 
 
+def show_page() -> None:
+    """A text that never changes, a row by its key, and a join by a key."""
+    Site.objects.get(pk=1)
+    User.objects.get(pk=KEY)
+    LogEntry.objects.select_related("user", "content_type").get(pk=KEY)
+
+
+def show_list() -> None:
+    """No unique key selects these rows, so each read is planned."""
+    list(LogEntry.objects.select_related("content_type").filter(user=KEY)[:10])
+
+
+def edit_entry() -> None:
+    with transaction.atomic():
+        LogEntry.objects.select_related("user", "content_type").get(pk=KEY)
+        LogEntry.objects.filter(pk=KEY).update(action_flag=2)
+
+
+def write_script(name: str, request: Callable[[], None]) -> None:
+    """Writes the statements of a request beside this file, as a script of pgbench."""
+    with CaptureQueriesContext(connection) as captured:
+        request()
+    statements = [query["sql"].replace(str(KEY), ":key") + ";" for query in captured]
+    lines = [f"\\set key random(1, {COUNT})", *statements]
+    Path(__file__).with_name(name).write_text("\n".join(lines), encoding="utf-8")
+
+
 if VERB == "prepare":
     call_command("migrate", verbosity=0, skip_checks=True)
+elif VERB == "scripts":
+    call_command("migrate", verbosity=0, skip_checks=True)
+    connection.cursor().execute(ROWS)
+    write_script("page", show_page)
+    write_script("list", show_list)
+    write_script("transaction", edit_entry)
 elif VERB == "transactions":
     with ThreadPoolExecutor(THREADS) as threads:
         list(threads.map(serve, range(THREADS)))
