@@ -55,10 +55,11 @@ version_tests() {
 }
 
 # With --long, the newest PostgreSQL and MariaDB also get all tests of their protocol, and the drivers.
+# PostgreSQL gets its own regression tests too.
 version_filter() {
     version_tests "$1" | awk '{ printf "binary(%s) & test(/^%s/) | ", $1, $2 }'
     case "${QUORUMSQL_LONG:+$1}" in
-        postgresql-18) echo '(binary(pgsql) | binary(isolation) | binary(compatibility)) - test(/mysql|mariadb/)' ;;
+        postgresql-18) echo '(binary(pgsql) | binary(isolation) | binary(compatibility) | binary(server_suites)) - test(/mysql|mariadb/)' ;;
         mariadb-11.8) echo '(binary(mysql) | binary(isolation) | binary(compatibility)) - test(/mysql_?9|pgsql|postgres/)' ;;
         *) echo 'none()' ;;
     esac
@@ -82,7 +83,9 @@ promote_on() {
 
 install_chosen_version() {
     install_version "$QUORUMSQL_SERVER"
-    [ -z "${QUORUMSQL_LONG:-}" ] || install_all_tiers
+    [ -n "${QUORUMSQL_LONG:-}" ] || return 0
+    install_all_tiers
+    [ "$QUORUMSQL_SERVER" != postgresql-18 ] || install_postgres_18_suite
 }
 
 # on_version NAME [ARG...]: ARGs go to nextest, and leave the promotion out.

@@ -12,6 +12,7 @@ use std::process::Command;
 
 use quorumsql_harness::installed::postgres_programs;
 use quorumsql_harness::own_file;
+use quorumsql_harness::process::try_output;
 use quorumsql_harness::servers::Postgres;
 use tempfile::TempDir;
 
@@ -56,8 +57,8 @@ impl Run {
         eprint!("{}", String::from_utf8_lossy(&printed.stderr));
         let passed = String::from_utf8_lossy(&printed.stdout)
             .lines()
-            .filter_map(|line| line.strip_prefix("test ")?.split_once(" ... ok"))
-            .map(|(test, _)| test.trim().to_owned())
+            .filter_map(passed_test)
+            .map(str::to_owned)
             .collect();
         let diffs = own_file::read(output.path().join("regression.diffs")).unwrap_or_default();
         let diffs = String::from_utf8_lossy(&diffs).into_owned();
@@ -75,8 +76,22 @@ impl Run {
     }
 }
 
+/// The test that a line of `pg_regress` reports as passed. From version 16 on, the lines are TAP.
+fn passed_test(line: &str) -> Option<&str> {
+    match line.split_whitespace().collect::<Vec<_>>()[..] {
+        ["test", test, "...", "ok", ..] | ["ok", _, "-", test, ..] => Some(test),
+        _ => None,
+    }
+}
+
+/// The folder with the tests of the server's major version.
 fn suite() -> String {
-    env::var("QUORUMSQL_POSTGRES_SUITE").expect("deploy/test --long installs the suite")
+    let all = env::var("QUORUMSQL_POSTGRES_SUITE").expect("deploy/test --long installs the suite");
+    let program = format!("{}/postgres", postgres_programs());
+    let banner = try_output(Command::new(program).arg("--version")).expect("a server");
+    let mut numbers = banner.split(|letter: char| !letter.is_ascii_digit());
+    let major = numbers.find(|number| !number.is_empty());
+    format!("{all}/{}", major.expect("a version"))
 }
 
 /// The tests in order. Every test needs `test_setup`.
