@@ -116,8 +116,9 @@ mod tests {
         let stage =
             |numbers: &[u8]| Vec::from_iter(numbers.iter().map(|number| (server.clone(), *number)));
         let mut done = Vec::new();
+        let stages = [stage(&[1]), stage(&[2, 3]), stage(&[4])];
         let result = run_stages(
-            &[stage(&[1]), stage(&[2, 3]), stage(&[4])],
+            &stages,
             async |_, number: &u8| if *number == 2 { Err(()) } else { Ok(()) },
             |_, number, result| done.push((*number, result.is_ok())),
         );
