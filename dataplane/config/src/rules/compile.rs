@@ -1,5 +1,6 @@
 //! Compiles rule rows into a [`RuleSet`], which also holds the rules' hit counters.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -41,7 +42,12 @@ pub struct RuleSet {
     pub(super) rules: Vec<Rule>,
     /// `None` if there are no fast routes.
     pub(super) fast_routes: Option<Arc<FastRoutes>>,
+    /// The index of the `match_pattern`s.
     pub(super) index: Option<PatternIndex>,
+    /// The index of the `match_digest`s, for the combinations that no cache has.
+    pub(super) digest_index: Option<PatternIndex>,
+    /// The positions of the rules that `digest_index` lacks.
+    pub(super) unindexed_digests: Box<[u32]>,
     /// A unique number by which caches detect a new rule set; 0 for the default, empty set.
     pub(super) stamp: u64,
     /// How often an evaluation may return to the first rule.
@@ -117,6 +123,8 @@ impl RuleSet {
             rules: Vec::with_capacity(rows.len()),
             fast_routes: Some(Arc::clone(&options.fast_routes)).filter(|all| !all.is_empty()),
             index: None,
+            digest_index: None,
+            unindexed_digests: Box::default(),
             stamp: STAMPS.fetch_add(1, Ordering::Relaxed),
             restarts: options.iterations.min(MAX_RESTARTS),
             is_linear: options.iterations == 0 && !has_entry,
@@ -135,6 +143,7 @@ impl RuleSet {
         }
         warnings.extend(of_rows);
         set.make_index();
+        set.make_digest_index();
         Ok((set, warnings))
     }
 
@@ -165,9 +174,28 @@ impl RuleSet {
             self.rules[position as usize].is_indexed = true;
         }
     }
+
+    fn make_digest_index(&mut self) {
+        let literals = self.rules.iter().zip(0..).filter_map(|(rule, position)| {
+            let pattern = rule.match_digest().filter(|_| !rule.negate)?;
+            Some((position, pattern.literals()))
+        });
+        self.digest_index = PatternIndex::new(literals);
+        let indexed =
+            HashSet::<_>::from_iter(self.digest_index.iter().flat_map(PatternIndex::positions));
+        let all = 0..self.rules.len() as u32;
+        self.unindexed_digests = all.filter(|position| !indexed.contains(position)).collect();
+    }
 }
 
 impl Rule {
+    fn match_digest(&self) -> Option<&Pattern> {
+        self.criteria.iter().find_map(|criterion| match criterion {
+            Criterion::MatchDigest(pattern) => Some(pattern),
+            _ => None,
+        })
+    }
+
     pub(super) fn match_pattern(&self) -> Option<&Pattern> {
         match self.criteria.last()? {
             Criterion::MatchPattern(pattern) => Some(pattern),

@@ -298,8 +298,11 @@ impl RuleSet {
     /// Finds the rules whose static criteria match.
     #[cold]
     fn candidates(&self, input: &RuleInput<'_>) -> Candidates {
-        let (mut positions, undecided) =
-            self.select(input, 0..self.rules.len() as u32, Criterion::is_static);
+        let others = &self.unindexed_digests;
+        let merged =
+            (self.digest_index.as_ref()).and_then(|index| index.merge(input.digest_text, others));
+        let open = merged.as_deref().unwrap_or(others).iter().copied();
+        let (mut positions, undecided) = self.select(input, open, Criterion::is_static);
         positions.retain(|position| !self.rules[*position as usize].is_indexed);
         let fast_route = self.fast_route(input.origin, 0);
         Candidates {

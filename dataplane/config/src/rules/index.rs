@@ -1,5 +1,5 @@
-//! An index of `match_pattern`s, so that thousands of rules cost one pass over a statement instead
-//! of one pass each. Only rules without static criteria are indexed.
+//! An index of `match_pattern`s or of `match_digest`s, so that thousands of rules cost one pass over
+//! a text instead of one pass each.
 //!
 //! A rule's key is a sequence of four bytes that every match of its pattern contains. Of those
 //! sequences, the index takes the one that the fewest other rules share. A rule is tried only on

@@ -6,7 +6,7 @@
 //! A criterion is *static* if the digest, user, schema and listener decide it. Static criteria,
 //! `match_digest` among them, are tested once for each combination of these four, and the worker's
 //! [`RuleCache`] keeps the rules that pass. `client_addr`, `match_pattern` and flags are tested for
-//! each statement; an index picks the `match_pattern`s that may match. Each cached statement text
+//! each statement; indexes pick the patterns that may match. Each cached statement text
 //! also keeps its last [`CandidateRules`], so the usual path hashes nothing. Caching does not
 //! change the hit counters.
 //!

@@ -560,6 +560,32 @@ fn the_index_finds_every_rule_that_matches() {
 }
 
 #[test]
+fn the_index_of_digests_finds_every_rule_that_matches() {
+    let row = |rule_id| RuleRow {
+        match_digest: Some(format!("^SELECT .* FROM table_{rule_id}$")),
+        ..rule(rule_id)
+    };
+    let mut rows: Vec<_> = (0..200).map(row).collect();
+    rows[3].negate_match_pattern = true;
+    rows[5].match_digest = Some("^S".into());
+    rows[18].username = Some("another".into());
+    let rules = compile(rows);
+    assert_eq!(*rules.unindexed_digests, [3, 5]);
+    for (sql, expected) in [
+        ("select a from TABLE_17", vec![3, 5, 17]),
+        (
+            "SET STATEMENT a = ? FOR SELECT a FROM table_7",
+            vec![3, 5, 7],
+        ),
+        ("SELECT a FROM table_18", vec![3, 5]),
+        ("SELECT a FROM table_3", vec![5]),
+    ] {
+        let (_, hits) = evaluate(&rules, &mut RuleCache::default(), &input(sql));
+        assert_eq!(hits, expected, "{sql}");
+    }
+}
+
+#[test]
 fn a_flag_leads_back_only_as_often_as_allowed() {
     let step = |rule_id, flag_in, flag_out| RuleRow {
         flag_in,
