@@ -37,6 +37,7 @@ mod operator;
 mod pages;
 mod partitions;
 mod pgsql;
+mod plans;
 mod platforms;
 mod restored;
 #[path = "../cluster/sandbox.rs"]

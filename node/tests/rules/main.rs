@@ -20,6 +20,7 @@ mod hints;
 mod lab;
 mod logs;
 mod mirror;
+mod plans;
 mod relay;
 mod replicas;
 mod rewrite;
@@ -42,6 +43,9 @@ async fn features(server: Server) {
     steps!(replicas::check(lab).await);
     steps!(mirror::check(lab).await);
     steps!(switches::check(lab).await);
+    if lab.is_pgsql() {
+        steps!(plans::check(lab).await);
+    }
 }
 
 /// The features in which nodes work together.

@@ -7,6 +7,7 @@ use tokio_postgres::Client;
 
 use super::lab::{Lab, command};
 use crate::ledger::Ledger;
+use crate::plans::await_reuse;
 
 const ABORT: &str = "FAILOVER ABORT PGSQL HOSTGROUP 10";
 
@@ -157,11 +158,13 @@ async fn a_lasting_obstacle_is_named(lab: &Lab) {
 async fn the_next_cutover_moves_every_row(lab: &Lab, ledger: Ledger) {
     let old = &lab.old;
     let new = &lab.new;
+    await_reuse(&lab.cluster, "SELECT count(*) FROM late", "7").await;
     let (answer, client) =
         cutover_with(lab, direct(old, "demo", "demo", "BEGIN; DELETE FROM late")).await;
     assert_eq!(answer.await.expect("no panic"), Ok(()));
     assert!(client.batch_execute("COMMIT").await.is_err());
     assert_eq!(new.query("SELECT count(*) FROM late"), "8");
+    await_reuse(&lab.cluster, "SELECT count(*) FROM late", "8").await;
     lab.check(ledger, new).await;
 }
 

@@ -1,5 +1,5 @@
-//! Other features that depend on the writer: lookups of users, tunnels, the query cache and
-//! retrieval.
+//! Other features that depend on the writer: lookups of users, tunnels, the query cache, plan
+//! reuse and retrieval.
 
 use quorumsql_harness::process::Process;
 use quorumsql_harness::servers::Product;
@@ -7,6 +7,7 @@ use tempfile::TempDir;
 
 use super::lab::{Client, Lab};
 use super::{returns, switchovers};
+use crate::plans::await_reuse;
 use crate::support::{LIMIT, MYSQL, eventually};
 
 const CACHED: &str = "SELECT note FROM notes";
@@ -19,6 +20,7 @@ pub(super) async fn features_go_on_after_a_switchover(lab: &mut Lab) {
     author.query("CREATE TABLE notes (note VARCHAR(9))").await;
     author.query("INSERT INTO notes VALUES ('before')").await;
     assert_eq!(author.query(CACHED).await, "before");
+    reuse_plan(lab, "before").await;
     create_user(lab, "erin");
     assert_eq!(logins(lab, "erin").await, 3);
     let tunnel = Tunnel::open(lab).await;
@@ -45,7 +47,14 @@ pub(super) async fn features_go_on_after_a_switchover(lab: &mut Lab) {
     let before = lab.cluster.ask_node(2, &hits).await;
     assert_eq!(other.query(CACHED).await, "after");
     assert_ne!(lab.cluster.ask_node(2, &hits).await, before);
+    reuse_plan(lab, "after").await;
     lab.rejoin_after_switchover(old).await;
+}
+
+async fn reuse_plan(lab: &Lab, note: &str) {
+    if lab.product == Product::Postgres {
+        await_reuse(&lab.cluster, "SELECT max(note) FROM notes", note).await;
+    }
 }
 
 async fn configure(lab: &Lab) {
