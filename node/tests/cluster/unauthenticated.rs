@@ -157,7 +157,7 @@ async fn shake_hands(demo: &Demo) -> tokio_rustls::client::TlsStream<TcpStream> 
         .lines()
         .find_map(|line| line.strip_prefix("cluster_id = "))
         .expect("a cluster id");
-    let name = ServerName::try_from(format!("peer.{cluster}.quorumsql.internal")).expect("a name");
+    let name = ServerName::try_from(format!("n1.{cluster}.quorumsql.internal")).expect("a name");
     let socket = TcpStream::connect((demo.host(1), PEER))
         .await
         .expect("the port takes connections");
