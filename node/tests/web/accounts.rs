@@ -1,6 +1,7 @@
 //! Logins, and the protection against requests from other sites.
 
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::wait::{PATIENCE, wait_for};
 use serde_json::json;
 
 use crate::client::{Answer, JSON, api, curl};
@@ -11,6 +12,7 @@ const CHANGE: &str = r#"{"sql": "UPDATE mysql_servers SET weight = weight"}"#;
 pub(crate) fn check(demo: &Demo) {
     step!(a_change_needs_a_live_session_of_this_site(demo));
     step!(pages_have_a_content_policy(demo));
+    step!(a_stats_account_does_not_fill_the_log(demo));
     step!(a_guesser_is_locked_out(demo));
 }
 
@@ -70,6 +72,22 @@ fn pages_have_a_content_policy(demo: &Demo) {
             .contains("content-security-policy: default-src 'none'"),
         "{page:?}"
     );
+}
+
+fn a_stats_account_does_not_fill_the_log(demo: &Demo) {
+    // No other client has this address.
+    let host = demo.host(8);
+    for account in ["stats:stats", "stats:stats", "admin:admin"] {
+        call(demo, "/cluster", &["--interface", &host, "-u", account], "").ok();
+    }
+    let logins = |user: &str| {
+        let line = format!(r#"admin login user="{user}" client="{host}""#);
+        demo.logs(1).matches(line.as_str()).count()
+    };
+    wait_for("the last login in the log", PATIENCE, || {
+        logins("admin") > 0
+    });
+    assert_eq!(logins("stats"), 1);
 }
 
 fn a_guesser_is_locked_out(demo: &Demo) {

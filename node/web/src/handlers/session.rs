@@ -97,7 +97,8 @@ fn check_password(port: &Port, address: SocketAddr, basic: &str) -> Result<Calle
         client_addr: ip.to_string(),
     };
     let (event, result) = match &caller {
-        Ok(_) => (AuditEvent::Login, ""),
+        Ok(caller) if caller.is_admin => (AuditEvent::Login, ""),
+        Ok(_) => (AuditEvent::StatsLogin, ""),
         Err(error) => (AuditEvent::LoginRefused, error.message.as_str()),
     };
     port.web.services.audit.record(event, &origin, "", result);
