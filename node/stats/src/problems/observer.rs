@@ -390,7 +390,10 @@ impl Observer {
         let errors = &window.now.errors[at];
         let last_error = |tally: &Tally<StatementError>| match &tally.last {
             Some((_, error)) if error.message.is_empty() => format!("error {}", error.code),
-            Some((_, error)) => format!("error {}: {}", error.code, mask_quoted(&error.message)),
+            Some((_, error)) => {
+                let message = mask_quoted(&error.message);
+                format!("error {}: {}", error.code, message.trim_end_matches('.'))
+            }
             None => String::new(),
         };
         let refused = errors.logins.last.as_ref().map(|(_, login)| login);
