@@ -138,6 +138,8 @@ export function overviewPage(context) {
   const span = select(SPANS, "60000");
   let isSpanChosen = false;
   span.ariaLabel = "Time range";
+  // A range ends at the node's time, which its first answer brings.
+  span.disabled = true;
   /** @type {Chart<Figures>[]} */
   const charts = [
     new Chart("Statements per second", (figures) => figures.queries_per_s, count),
@@ -191,6 +193,7 @@ export function overviewPage(context) {
   let pools;
   const draw = () => {
     const overview = context.overview();
+    span.disabled = false;
     drawCharts();
     nodes.show(nodeRows(overview));
     writers.show(closedFirst(overview.failover.domains));
