@@ -41,10 +41,13 @@ pub(crate) async fn await_raise(host: &str, level: u32) {
         authors.flatten().any(|author| author == "upgrade")
     })
     .await;
-    let status = said(&ctl(host, &["upgrade", "status"]));
     let expected =
         format!("the cluster has feature level {level}\n`quorumsql ctl upgrade finalize` brings");
-    assert!(status.starts_with(&expected), "{status}");
+    // After a restart, a satellite that is gone counts for a while.
+    eventually("a cluster that can be finalized", PATIENCE, async || {
+        said(&ctl(host, &["upgrade", "status"])).starts_with(&expected)
+    })
+    .await;
 }
 
 pub(crate) fn said(output: &Output) -> String {
