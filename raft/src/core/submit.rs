@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use openraft::async_runtime::WatchReceiver;
 use quorumsql_basics::backoff::Backoff;
 use quorumsql_proto::peer as pb;
-use quorumsql_store::command::{Committed, Op, Outcome, Rejection, Request, RequestId, Value};
+use quorumsql_store::command::{
+    Committed, Op, Outcome, ReadLevel, Rejection, Request, RequestId, Value,
+};
 use quorumsql_store::state_machine::known_result;
 
 use super::{Core, left};
@@ -84,10 +86,14 @@ impl Core {
                 return Outcome::Rejected(Rejection::long_statement(bytes, MAX_STATEMENT_BYTES));
             }
         }
+        let started = Instant::now();
+        if membership::upgrade::check(self, &request).is_err() {
+            // A new member replays the log from level 1, so only a current state tells the level.
+            let _is_checked_below = self.barrier(ReadLevel::Linearizable, request.timeout).await;
+        }
         if let Err(rejection) = membership::upgrade::check(self, &request) {
             return Outcome::Rejected(rejection);
         }
-        let started = Instant::now();
         let deadline = started + request.timeout;
         // `ask`: whether to ask for the request's outcome before sending the request again.
         let mut known = RequestHistory::default();
