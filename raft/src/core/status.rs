@@ -235,9 +235,10 @@ impl Core {
     }
 }
 
-/// The value of a member's bootstrap file, if the cluster has recorded another.
+/// The value of a member's bootstrap file, if the cluster has recorded another. A member that
+/// has not reported yet has no values.
 fn ignored(configured: &str, recorded: &str) -> Option<String> {
-    (configured != recorded).then(|| configured.to_owned())
+    (!configured.is_empty() && configured != recorded).then(|| configured.to_owned())
 }
 
 /// Whether a write is worth trying. A leader that reaches a quorum ignores `silent`: on a busy machine, or before a new
