@@ -99,7 +99,7 @@ pub(crate) fn locate_setting(file: &ServedFile, error: anyhow::Error) -> anyhow:
 pub(crate) fn explain_refusal(file: &ServedFile, message: &str) -> String {
     let message = message.replacen(Rejection::ADMIN_PREFIX, "", 1).replace(
         CONFIRM_WITH_FORCE,
-        "first make that change with SQL and LOAD … FORCE",
+        "first make that change with SQL, and add FORCE to its LOAD",
     );
     file.locate(&message)
 }

@@ -272,7 +272,7 @@ fn check_emptied(emptied: &[&str], allowed: &[String], is_served: bool) -> Resul
     match emptied.iter().find(|table| !is_allowed(table)) {
         Some(table) if is_served => Err(handler_error(format!(
             "the file would remove all rows of {table}; if that is meant, first delete them with \
-             SQL and LOAD … FORCE"
+             SQL, and add FORCE to its LOAD"
         ))
         .into()),
         Some(table) => Err(handler_error(format!(
