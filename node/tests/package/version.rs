@@ -4,7 +4,7 @@ use quorumsql_harness::cluster::binary;
 use quorumsql_harness::process::run;
 use quorumsql_store::tables::newest_level;
 
-use crate::pages::{NODES_PAGE, Page, repository};
+use crate::pages::repository;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -32,10 +32,7 @@ fn the_version_is_that_of_the_feature_level_and_of_the_charts_image() {
     let version = format!("version: {VERSION}");
     assert!(described.lines().any(|line| line == version), "{described}");
 
-    let newest = format!("\n| {} | ", newest_level());
-    let manual = Page::read(NODES_PAGE).text;
-    assert!(
-        manual.contains(&newest),
-        "the table of levels lacks{newest}"
-    );
+    let heading = format!("\n## {VERSION}, feature level {}", newest_level());
+    let changelog = include_str!("../../../CHANGELOG.md");
+    assert!(changelog.contains(&heading), "the changelog lacks{heading}");
 }

@@ -187,7 +187,7 @@ async fn passwords_are_left_out(lab: &Lab, client: &mut Client) {
         "CREATE ROLE x PASSWORD = 'hunter2'",
     );
     client.query(sql).await.unwrap_err();
-    let expected = format!("{} -", sql.replace("'hunter2'", "?"));
+    let expected = format!("{} -", sql.replace("'hunter2'", lab.pick("...", "?")));
     let found = events(lab, &["query", "error"]).await.concat();
     assert_eq!(
         found.to_lowercase().replace(' ', ""),
