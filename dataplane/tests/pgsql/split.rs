@@ -166,6 +166,7 @@ async fn questions_go_to_the_primary(pair: &Pair, plane: &Plane) {
         ("SELECT * FROM health", "f"),
         ("SELECT is_standby()", "f"),
         ("SELECT * FROM next_ticket", "1"),
+        ("SELECT * FROM position", "t"),
         ("SELECT current_setting('server_encoding')", "UTF8"),
         ("SELECT current_setting('transaction_read_only')", "off"),
         (
@@ -192,7 +193,6 @@ async fn refused_reads_run_on_the_primary(plane: &Plane) {
     let client = plane.client().await;
     for (sql, answers) in [
         ("SELECT * FROM cache", ["7", "7"]),
-        ("SELECT * FROM position", ["t", "t"]),
         ("SELECT * FROM numbers", ["2", "2"]),
         ("SELECT 1; SELECT * FROM cache", ["1", "1"]),
     ] {

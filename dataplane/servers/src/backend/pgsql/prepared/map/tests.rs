@@ -234,7 +234,8 @@ impl Request<'_> {
             return self.on_attempt_answer(message, &body);
         }
         if message == tag::NOTICE {
-            return self.read.push((message, body));
+            let is_own = self.connection.due.is_own_next();
+            return self.read.extend((!is_own).then_some((message, body)));
         }
         let Connection { held, due, .. } = &mut *self.connection;
         if message == tag::ERROR {
