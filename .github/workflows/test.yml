@@ -46,7 +46,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests make namespaces, mounts and cgroups, and keep their data in /dev/shm.
       options: --privileged --init --tmpfs /dev/shm:exec,size=8g
       volumes:

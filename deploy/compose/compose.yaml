@@ -121,7 +121,7 @@ services:
   toxiproxy:
     build:
       dockerfile_inline: |
-        FROM golang:1.24 AS build
+        FROM golang:1.27 AS build
         RUN CGO_ENABLED=0 go install github.com/Shopify/toxiproxy/v2/cmd/server@v2.12.0
         FROM debian:12-slim
         COPY --from=build /go/bin/server /usr/local/bin/toxiproxy

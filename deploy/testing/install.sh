@@ -12,6 +12,8 @@ programs=$PWD/target/deploy
 . deploy/testing/programs/apt.sh
 # shellcheck source=deploy/testing/programs/toolchain.sh
 . deploy/testing/programs/toolchain.sh
+# shellcheck source=deploy/testing/programs/languages.sh
+. deploy/testing/programs/languages.sh
 
 # MySQL 9 exists in Debian sid only: a chroot keeps it away from the host. `testing` on a day when sid cannot be installed.
 mysql9() {
@@ -29,8 +31,8 @@ mysql9() {
 pip_install() {
     local python=$1; shift
     if [ ! -x "${python%/*}/pip" ]; then
-        python3 -c 'import ensurepip' 2>/dev/null || packages python3 python3-venv
-        python3 -m venv "${python%/bin/python}" || die "python3 -m venv failed"
+        install_python
+        "$(python_program)" -m venv "${python%/bin/python}" || die "python3 -m venv failed"
     fi
     fetch_from PyPI "$*" "$python" -m pip -q --disable-pip-version-check install "$@"
 }
@@ -39,7 +41,7 @@ pip_install() {
 npm_install() {
     local what=$1 source=$2 own=$3
     cmp -s "$source/package-lock.json" "$own/installed" && return
-    command -v npm >/dev/null || packages nodejs npm
+    install_node
     say "installing $what"
     mkdir -p "$own" && cp "$source"/package*.json "$own/" || die "cannot write to $own"
     fetch_from npm "$what" env -C "$own" npm ci --loglevel=error --no-audit --no-fund "${@:4}"
@@ -51,7 +53,7 @@ python_clients() {
     "$QUORUMSQL_PYTHON" -c 'import pymysql, psycopg, cryptography, mysql.connector, asyncpg' 2>/dev/null && return
     say "installing PyMySQL, mysql-connector-python, psycopg 3 and asyncpg"
     pip_install "$QUORUMSQL_PYTHON" --no-compile \
-        pymysql==1.2.4 mysql-connector-python==26.10.0 'psycopg[binary]==3.3.9' asyncpg==0.32.0 cryptography==50.0.2
+        pymysql==1.2.4 mysql-connector-python==26.10.0 'psycopg[binary]==3.3.11' asyncpg==0.32.0 cryptography==51.0.1
 }
 
 # Ansible's modules for ProxySQL, beside the Python clients. Of the large package `ansible` only that collection is unpacked.
@@ -59,10 +61,10 @@ ansible_modules() {
     "$QUORUMSQL_PYTHON" -c 'import ansible_collections.community.proxysql.plugins.modules.proxysql_scheduler' 2>/dev/null && return
     packages unzip
     say "installing ansible-core and community.proxysql"
-    local wheel=target/deploy/ansible-12.3.0-py3-none-any.whl site
+    local wheel=target/deploy/ansible-15.1.0-py3-none-any.whl site
     site=$("$QUORUMSQL_PYTHON" -c 'import site; print(site.getsitepackages()[0])')
-    pip_install "$QUORUMSQL_PYTHON" --no-compile ansible-core==2.19.15
-    fetch_from PyPI ansible==12.3.0 "$QUORUMSQL_PYTHON" -m pip -q download --no-deps -d target/deploy ansible==12.3.0
+    pip_install "$QUORUMSQL_PYTHON" --no-compile ansible-core==2.22.1
+    fetch_from PyPI ansible==15.1.0 "$QUORUMSQL_PYTHON" -m pip -q download --no-deps -d target/deploy ansible==15.1.0
     unzip -q -o "$wheel" 'ansible_collections/community/proxysql/*' -d "$site" && rm "$wheel" || die "cannot unpack $wheel"
 }
 
@@ -119,7 +121,7 @@ node_clients() {
 java_clients() {
     local source=node/tests/compatibility/drivers/java own=target/deploy/java
     cmp -s "$source/pom.xml" "$own/pom.xml" && cmp -s "$source/Corpus.java" "$own/Corpus.java" && return
-    command -v javac >/dev/null || packages default-jdk-headless
+    install_jdk
     command -v mvn >/dev/null || packages maven
     say "installing pgjdbc"
     rm -rf "$own" && mkdir -p "$own" || die "cannot write to $own"

@@ -90,7 +90,7 @@ cargo_program() {
     fi
 }
 
-install_nextest() { cargo_program cargo-nextest 0.9.100; }
+install_nextest() { cargo_program cargo-nextest 0.9.132; }
 
 # Checks licences, sources and banned crates (deny.toml).
 install_cargo_deny() { cargo_program cargo-deny 0.19.0; }
@@ -150,9 +150,9 @@ install_patroni() {
     server_packages etcd-server
     packages python3 python3-venv
     [ -x "$QUORUMSQL_PATRONI/bin/patroni" ] && return
-    say "installing Patroni 4.1.5"
+    say "installing Patroni 4.1.6"
     /usr/bin/python3 -m venv "$QUORUMSQL_PATRONI" || die "python3 -m venv failed"
-    pip_install "$QUORUMSQL_PATRONI/bin/python" 'patroni[etcd3,psycopg3]==4.1.5' 'psycopg[binary]==3.3.9'
+    pip_install "$QUORUMSQL_PATRONI/bin/python" 'patroni[etcd3,psycopg3]==4.1.6' 'psycopg[binary]==3.3.11'
 }
 
 # shellcheck source=deploy/testing/programs/observe.sh
@@ -161,8 +161,8 @@ install_patroni() {
 # Django, beside the Python clients.
 install_django() {
     "$QUORUMSQL_PYTHON" -c 'import django' 2>/dev/null && return
-    say "installing Django 5.2.20"
-    pip_install "$QUORUMSQL_PYTHON" --no-compile django==5.2.20
+    say "installing Django 6.1.4"
+    pip_install "$QUORUMSQL_PYTHON" --no-compile django==6.1.4
 }
 
 # The official MCP SDKs for Python, beside the other clients, and for TypeScript.
@@ -180,7 +180,7 @@ install_embedding_model() {
     if ! "$QUORUMSQL_PYTHON" -c 'import onnxruntime, tokenizers' 2>/dev/null; then
         say "installing ONNX Runtime"
         pip_install "$QUORUMSQL_PYTHON" --no-compile \
-            onnxruntime==1.32.0 tokenizers==0.23.3 numpy==2.4.6 huggingface_hub==2.8.0
+            onnxruntime==1.32.0 tokenizers==1.0.1 numpy==2.6.0 huggingface_hub==2.10.0
     fi
     [ -e "$QUORUMSQL_MODEL/model.onnx" ] && [ -e "$QUORUMSQL_MODEL/tokenizer.json" ] && return
     say "downloading the model $model"
@@ -216,10 +216,9 @@ install_unigram_tokenizer() { multilingual_model small; }
 # 470 MB, for --long.
 install_multilingual_model() { multilingual_model whole; }
 
-# The official conformance suite of MCP, for --long. It needs a newer Node.js than Debian 12 has.
+# The official conformance suite of MCP, for --long.
 install_mcp_conformance() {
-    has_micromamba || die "--long needs micromamba, for Node.js 22"
-    conda_forge mcp/nodejs nodejs=22
+    install_node
     [ -x "$QUORUMSQL_MCP/conformance/node_modules/.bin/conformance" ] && return
     say "installing the conformance suite of MCP"
     fetch_from npm "the conformance suite of MCP" npm install --prefix "$QUORUMSQL_MCP/conformance" \

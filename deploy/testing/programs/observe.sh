@@ -8,5 +8,5 @@ install_observers() {
     "$QUORUMSQL_OTLP_PYTHON" -c 'import grpc, opentelemetry.proto' 2>/dev/null && return
     say "installing grpcio and opentelemetry-proto"
     pip_install "$QUORUMSQL_OTLP_PYTHON" --no-compile \
-        grpcio==1.85.1 opentelemetry-proto==1.45.2 protobuf==7.37.1
+        grpcio==1.86.1 opentelemetry-proto==1.46.2 protobuf==7.37.1
 }

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Sourced by deploy/testing/install.sh: Rust and a C compiler.
 
-oldest_rust=1.90
+oldest_rust=1.100
 
 # is_at_least VERSION OLDEST
 is_at_least() { printf '%s\n' "$2" "$1" | sort -Vc 2>/dev/null; }

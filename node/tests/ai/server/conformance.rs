@@ -42,7 +42,7 @@ pub(crate) fn check(lab: &mut Lab) {
     let results = tempfile::tempdir().expect("a directory");
     with_variables(lab, &variables, || {
         for scenario in SCENARIOS {
-            let mut node = Command::new(format!("{programs}/nodejs/bin/node"));
+            let mut node = Command::new("node");
             node.args([
                 "-e",
                 FORWARDER,

@@ -2,7 +2,7 @@
 # deploy/demo as `nobody`. The build of the tests stands in for the one that cargo would make.
 mkdir -p bin target/demo
 cp "${program:?}" target/demo/quorumsql
-printf '#!/bin/sh\necho cargo 1.90.0\n' >bin/cargo
+printf '#!/bin/sh\necho cargo 1.100.0\n' >bin/cargo
 chmod +x bin/cargo
 chown -R nobody .
 as_user=(setpriv --reuid nobody --regid nogroup --clear-groups env "HOME=$PWD" "TMPDIR=$PWD" "PATH=$PWD/bin:/usr/bin")
