@@ -19,8 +19,8 @@ QUORUMSQL_DRAIN__INITIAL_WAIT=0s
 END
 systemctl start quorumsql
 echo 'pgsql_variables: {max_connections: 900}' >>/etc/quorumsql/pool.yaml
-quorumsql ctl status >status
-grep '^drift' status
+quorumsql ctl status >printed
+grep '^drift' printed
 systemctl reload quorumsql
 await quorumsql ctl config diff --to file --exit-code
 systemctl stop quorumsql
