@@ -59,7 +59,6 @@ pub fn command_line() -> clap::Command {
 }
 
 /// Runs the command that the process's arguments name.
-#[must_use]
 pub fn main() -> ExitCode {
     #[cfg(feature = "jemalloc")]
     quorumsql_host::allocator::register(&jemalloc::Jemalloc);

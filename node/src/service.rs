@@ -1,6 +1,5 @@
 //! The main loop of a started node, which pauses, resumes, restarts and stops on command.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -199,12 +198,12 @@ pub(crate) async fn recover_from_full_disk(consensus: Consensus, life: Arc<Lifec
 /// Reports readiness, and then feeds the watchdog for as long as every worker answers. Quorum, disk
 /// and databases do not count: a restart would not fix them, and would cut the sessions that still
 /// work.
-async fn report_to_systemd(life: &Lifecycle, dataplane: DataPlane) -> Infallible {
+async fn report_to_systemd(life: &Lifecycle, dataplane: DataPlane) -> ! {
     Notice::Status("catching up with the cluster and checking the servers").send();
     life.started().await;
     Notice::Ready.send();
     let Some(timeout) = systemd::watchdog_timeout() else {
-        return std::future::pending().await;
+        std::future::pending().await
     };
     loop {
         dataplane.ping_workers().await;

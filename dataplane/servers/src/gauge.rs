@@ -10,7 +10,7 @@ impl Gauge {
     /// Increments the count unless it has reached `max`. Returns whether it did.
     pub fn try_take(&self, max: u32) -> bool {
         self.0
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |held| {
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |held| {
                 (held < max).then_some(held + 1)
             })
             .is_ok()

@@ -17,7 +17,6 @@
 //! `#[cold]`, which keeps the common path short and contiguous.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::ops::ControlFlow;
 use std::rc::Rc;
@@ -78,9 +77,9 @@ pub(crate) enum Next {
     End,
 }
 
-impl From<ControlFlow<Next, Infallible>> for Next {
+impl From<ControlFlow<Next, !>> for Next {
     #[inline]
-    fn from(ControlFlow::Break(next): ControlFlow<Next, Infallible>) -> Self {
+    fn from(ControlFlow::Break(next): ControlFlow<Next, !>) -> Self {
         next
     }
 }

@@ -307,7 +307,7 @@ fn what_pgsql_clients_may_not_send_around_tls() {
     socket.write_all(SSL_REQUEST).unwrap();
     let mut answer = [0];
     socket.read_exact(&mut answer).unwrap();
-    assert_eq!(answer, [b'S']);
+    assert_eq!(answer, *b"S");
     socket.write_all(startup).unwrap();
     let mut told = Vec::new();
     let _ = socket.read_to_end(&mut told);

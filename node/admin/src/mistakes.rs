@@ -141,7 +141,7 @@ fn nearest(sql: &str) -> Option<String> {
     let words = tokens(sql);
     let typed: Vec<u8> = words
         .iter()
-        .flat_map(|word| word.text.bytes().chain([b' ']))
+        .flat_map(|word| word.text.bytes().chain(*b" "))
         .take(COMPARED)
         .map(|byte| byte.to_ascii_uppercase())
         .collect();

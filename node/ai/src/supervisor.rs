@@ -308,7 +308,7 @@ impl Supervisor {
     fn show_states(&self, targets: &[Resolved]) {
         let mut checks = self.shared.checks.lock();
         checks.retain(|id, _| targets.iter().any(|one| one.public.id == *id));
-        let checks = Some(&*checks).filter(|_| self.mcp.needs_worker());
+        let checks = self.mcp.needs_worker().then_some(&*checks);
         let shown = &mut self.shared.statistics.mcp.state().targets;
         let before = std::mem::take(shown);
         for target in targets {

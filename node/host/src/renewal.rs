@@ -66,7 +66,7 @@ impl<T: Clone> Renewable<T> {
 
     /// Like [`Self::load`], for a value that can stand for unusable files too.
     pub fn new(paths: Vec<PathBuf>, load: impl FnOnce() -> T) -> Self {
-        let Ok(new) = Self::load(paths, || Ok::<_, std::convert::Infallible>(load()));
+        let Ok(new) = Self::load(paths, || Ok::<_, !>(load()));
         new
     }
 

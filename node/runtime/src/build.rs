@@ -48,7 +48,7 @@ fn side(
     let variables = variables::dataplane(&from, protocol);
     // Admit no user while the variables are unreadable: a default could switch a protection off.
     let module = format!("{} VARIABLES", prefix(protocol).to_ascii_uppercase());
-    let users = Some(side.users.as_ref()).filter(|_| !committed.is_out_of_service(&module));
+    let users = (!committed.is_out_of_service(&module)).then(|| side.users.as_ref());
     let config = ProtocolConfig {
         users: users.cloned().unwrap_or_default(),
         accounts: Arc::new(super::accounts::with_settings(&side.accounts, &from)),

@@ -79,7 +79,7 @@ pub fn run(statistics: Arc<Statistics>, runtime: Arc<Runtime>) -> BoxFuture<'sta
         let mut is_failing = false;
         // The activity at each sampling's last write, by the sampling's variable.
         let mut sampled = BTreeMap::new();
-        for second in 1_u64.. {
+        for second in 1..=u64::MAX {
             next_beat(Duration::from_secs(1)).await;
             let effective = runtime.effective();
             let is_due = |(variable, _): &Job| {

@@ -39,7 +39,7 @@ impl Cutter {
         answer.windows(6).any(|part| part == b"cut me")
             && self
                 .left
-                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, take)
+                .try_update(Ordering::SeqCst, Ordering::SeqCst, take)
                 .is_ok()
     }
 }

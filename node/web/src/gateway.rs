@@ -60,7 +60,7 @@ impl Call {
             async move {
                 let json = async { to_json(output, message?).await }.await;
                 let line = json.unwrap_or_else(|error| error.to_json().to_string());
-                Ok::<_, std::convert::Infallible>(line + "\n")
+                Ok::<_, !>(line + "\n")
             }
         });
         Ok((

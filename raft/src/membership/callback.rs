@@ -4,7 +4,7 @@
 //! The joining node has no certificate yet, and so answers in plain text with the random bytes of
 //! its request. The bytes prove only that the address leads to that node, and grant nothing.
 
-use std::{convert::Infallible, io, time::Duration};
+use std::{io, time::Duration};
 
 use quorumsql_descriptors::Position;
 use quorumsql_tasks::boxed;
@@ -29,7 +29,7 @@ const CONNECTIONS: usize = 128;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers the leader's callback on the joining node.
-pub(super) async fn answer(listener: &TcpListener, nonce: Nonce) -> Infallible {
+pub(super) async fn answer(listener: &TcpListener, nonce: Nonce) -> ! {
     let mut tasks = JoinSet::new();
     let pending = PendingLogins::new(CONNECTIONS);
     loop {

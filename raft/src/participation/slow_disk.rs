@@ -1,6 +1,6 @@
 //! Suspends the node while a flush takes too long. Silence is no evidence of damage, so nothing ends here.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use super::Participation;
 
@@ -9,11 +9,7 @@ const TICK: Duration = Duration::from_millis(500);
 
 impl Participation {
     /// Runs until dropped. `busy_for` gives the duration of the longest flush that is under way.
-    pub(crate) async fn watch_disk(
-        &self,
-        limit: Duration,
-        busy_for: impl Fn() -> Duration,
-    ) -> Infallible {
+    pub(crate) async fn watch_disk(&self, limit: Duration, busy_for: impl Fn() -> Duration) -> ! {
         let mut waited = Duration::ZERO;
         loop {
             // A flush that begins during the longer pause cannot reach the limit before the next check.

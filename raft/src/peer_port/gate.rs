@@ -5,7 +5,6 @@
 //! the other members about the caller.
 
 use std::{
-    convert::Infallible,
     sync::Arc,
     task::{Context, Poll},
     time::Instant,
@@ -76,14 +75,14 @@ impl<S: NamedService> NamedService for Gate<S> {
 
 impl<S> Service<http::Request<Body>> for Gate<S>
 where
-    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
+    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = !>,
     S::Future: Send + 'static,
 {
     type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<http::Response<Body>, Infallible>;
+    type Error = !;
+    type Future = BoxFuture<http::Response<Body>, !>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         // The wrapped services are always ready: tonic's generated servers hold no capacity.
         Poll::Ready(Ok(()))
     }

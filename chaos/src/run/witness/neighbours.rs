@@ -1,7 +1,6 @@
 //! Other programs that use the same servers and nodes, and behave badly. Each runs until it is dropped,
 //! and returns only if it could not do its harm.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use tokio::time::sleep;
 use super::clients::connect;
 use crate::site::{Host, Product};
 
-pub(super) type Endless = anyhow::Result<Infallible>;
+pub(super) type Endless = anyhow::Result<!>;
 
 const APPLICATION: (&str, &str) = ("demo", "demo");
 const PAUSE: Duration = Duration::from_millis(50);

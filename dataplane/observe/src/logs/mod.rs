@@ -156,6 +156,6 @@ fn within_rate(counter: &AtomicU64, second: u64, rate: u32) -> bool {
         (state & u64::from(u32::MAX) < u64::from(rate)).then_some(state + 1)
     };
     counter
-        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_one)
+        .try_update(Ordering::Relaxed, Ordering::Relaxed, count_one)
         .is_ok()
 }

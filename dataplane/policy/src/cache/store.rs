@@ -204,7 +204,7 @@ impl QueryCache {
     fn reserve(&self, size: usize, limit: usize) -> bool {
         let fits = |bytes: usize| Some(bytes + size).filter(|all| *all <= limit);
         let mut empty_shards = 0;
-        while self.bytes.fetch_update(Relaxed, Relaxed, fits).is_err() {
+        while self.bytes.try_update(Relaxed, Relaxed, fits).is_err() {
             if size > limit || empty_shards == SHARDS {
                 return false;
             }

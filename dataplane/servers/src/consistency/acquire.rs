@@ -137,7 +137,7 @@ impl Readers {
         if is_late
             && !behind.is_reserved()
             && replaced
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim)
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, claim)
                 .is_ok()
         {
             behind.close(CloseReason::Replaced);

@@ -1,7 +1,6 @@
 //! The sequence of steps for a MySQL statement. [`crate::session::parts`] describes the steps and
 //! their parts.
 
-use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break};
 use std::pin::pin;
 
@@ -41,7 +40,7 @@ impl MysqlSession {
     /// Advances a statement as far as possible without waiting. Each step either continues, or
     /// breaks with the session's [`Next`]. After a wait the request starts again from the top and
     /// skips the steps that are done.
-    pub(super) fn run(&mut self, progress: Progress) -> ControlFlow<Next, Infallible> {
+    pub(super) fn run(&mut self, progress: Progress) -> ControlFlow<Next, !> {
         match progress {
             Progress::Request(source) => {
                 let mut request = match source {

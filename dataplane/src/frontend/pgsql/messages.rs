@@ -1,6 +1,5 @@
 //! The client's messages: framing, size limits, and dispatch to their handlers.
 
-use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_config::Protocol;
@@ -43,7 +42,7 @@ pub(super) enum MessageStep {
 
 /// The result of a message's handler. Each check either continues, or breaks with the step for the
 /// message. The handler itself always breaks.
-pub(super) type Handled = ControlFlow<MessageStep, Infallible>;
+pub(super) type Handled = ControlFlow<MessageStep, !>;
 
 /// The client's input that is not handled yet.
 #[derive(Default)]

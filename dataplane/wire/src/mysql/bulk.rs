@@ -37,9 +37,9 @@ impl<'a> BulkBody<'a> {
     pub fn check_rows(&self, types: &[u8]) -> Result<(), WireError> {
         let mut reader = Reader::new(self.rows);
         loop {
-            for pair in types.chunks_exact(2) {
+            for &[kind, flags] in types.as_chunks().0 {
                 match reader.u8("indicator")? {
-                    0 => _ = Value::decode(pair[0], pair[1] & 0x80 != 0, &mut reader)?,
+                    0 => _ = Value::decode(kind, flags & 0x80 != 0, &mut reader)?,
                     // NULL, DEFAULT, IGNORE.
                     1..=3 => {}
                     _ => return Err(WireError::Malformed("unknown indicator")),

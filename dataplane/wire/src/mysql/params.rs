@@ -60,7 +60,7 @@ impl<'a> ExecuteBody<'a> {
     ) -> Result<Vec<Value<'a>>, WireError> {
         let mut reader = Reader::new(self.values);
         let mut values = Vec::with_capacity(types.len() / 2);
-        for (index, pair) in types.chunks_exact(2).enumerate() {
+        for (index, pair) in types.as_chunks::<2>().0.iter().enumerate() {
             let value = match long_data(index) {
                 Some(data) => Value::Bytes(data),
                 None if self.is_null(index) => Value::Null,
@@ -81,7 +81,7 @@ impl<'a> ExecuteBody<'a> {
     ) -> Result<(), WireError> {
         let mut reader = Reader::new(self.values);
         kinds.clear();
-        for (index, pair) in types.chunks_exact(2).enumerate() {
+        for (index, pair) in types.as_chunks::<2>().0.iter().enumerate() {
             let unsigned = pair[1] & 0x80 != 0;
             let value = match long_data(index) {
                 Some(data) => Value::Bytes(data),

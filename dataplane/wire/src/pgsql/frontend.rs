@@ -73,9 +73,8 @@ pub struct Parse<'a> {
 impl<'a> Parse<'a> {
     /// The parameter types as numbers.
     pub fn oids(&self) -> impl ExactSizeIterator<Item = u32> + 'a {
-        self.parameter_types
-            .chunks_exact(4)
-            .map(|raw| u32::from_be_bytes([raw[0], raw[1], raw[2], raw[3]]))
+        let (oids, _) = self.parameter_types.as_chunks();
+        oids.iter().copied().map(u32::from_be_bytes)
     }
 }
 

@@ -142,7 +142,7 @@ pub(crate) fn hex_end(text: &[u8], from: usize) -> usize {
 #[inline]
 pub(crate) fn comment_end(text: &[u8], from: usize) -> (usize, bool) {
     let mut at = from;
-    while let Some(star) = find_any(text, at, [b'*']) {
+    while let Some(star) = find_any(text, at, *b"*") {
         at = star + 1;
         if text.get(at) == Some(&b'/') {
             return (at + 1, true);

@@ -117,10 +117,7 @@ impl Collapse<'_> {
                 }
                 continue;
             }
-            let pairs = text[read..]
-                .chunks_exact(2)
-                .take_while(|pair| *pair == b"?,")
-                .count();
+            let pairs = leading_placeholders(&text[read..]);
             let end = read + 2 * pairs;
             let closed = text.get(end + 1) == Some(&b')');
             let elements = pairs + usize::from(closed);
@@ -231,17 +228,21 @@ fn is_cut_tuple(text: &[u8], limit: usize) -> bool {
     };
     rest.len() >= 2 * limit + 4
         && rest[2 * limit..].starts_with(b"...)")
-        && rest.chunks_exact(2).take(limit).all(|pair| pair == b"?,")
+        && leading_placeholders(&rest[..2 * limit]) == limit
 }
 
 fn ends_with_cut_list(text: &[u8], limit: usize) -> bool {
     let Some(rest) = text.strip_suffix(b"...") else {
         return false;
     };
-    rest.len() >= 2 * limit
-        && rest[rest.len() - 2 * limit..]
-            .chunks_exact(2)
-            .all(|pair| pair == b"?,")
+    rest.len() >= 2 * limit && leading_placeholders(&rest[rest.len() - 2 * limit..]) == limit
+}
+
+/// How often `?,` stands at the start of `text`.
+#[inline]
+fn leading_placeholders(text: &[u8]) -> usize {
+    let (pairs, _) = text.as_chunks::<2>();
+    pairs.iter().take_while(|pair| *pair == b"?,").count()
 }
 
 /// Skips the values that follow a list that is already cut.

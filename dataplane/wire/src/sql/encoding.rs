@@ -97,22 +97,24 @@ impl Encoding {
     /// The length of the first character of `text`, whose first byte is 0x80 or above. An invalid
     /// character is one byte to MySQL, and an error to PostgreSQL.
     fn width(self, text: &[u8]) -> usize {
-        let is = |index: usize, ranges: &[std::ops::RangeInclusive<u8>]| {
-            text.get(index)
-                .is_some_and(|byte| ranges.iter().any(|range| range.contains(byte)))
-        };
         let is_two = match self {
             Self::Plain | Self::Blank(_) => false,
-            Self::Sjis => is(0, &[0x81..=0x9f, 0xe0..=0xfc]) && is(1, &[0x40..=0x7e, 0x80..=0xfc]),
-            Self::Big5 => is(0, &[0xa1..=0xf9]) && is(1, &[0x40..=0x7e, 0xa1..=0xfe]),
+            Self::Sjis => matches!(
+                text,
+                [0x81..=0x9f | 0xe0..=0xfc, 0x40..=0x7e | 0x80..=0xfc, ..]
+            ),
+            Self::Big5 => matches!(text, [0xa1..=0xf9, 0x40..=0x7e | 0xa1..=0xfe, ..]),
             Self::Gbk | Self::Gb18030 => {
-                is(0, &[0x81..=0xfe]) && is(1, &[0x40..=0x7e, 0x80..=0xfe])
+                matches!(text, [0x81..=0xfe, 0x40..=0x7e | 0x80..=0xfe, ..])
             }
-            Self::Johab => is(1, &[0x31..=0x7e, 0x91..=0xfe]),
+            Self::Johab => matches!(text, [_, 0x31..=0x7e | 0x91..=0xfe, ..]),
         };
         let is_four = || {
-            let pair = |index| is(index, &[0x81..=0xfe]) && is(index + 1, &[0x30..=0x39]);
-            self == Self::Gb18030 && pair(0) && pair(2)
+            self == Self::Gb18030
+                && matches!(
+                    text,
+                    [0x81..=0xfe, 0x30..=0x39, 0x81..=0xfe, 0x30..=0x39, ..]
+                )
         };
         if is_two {
             2

@@ -28,15 +28,15 @@ fn word(bytes: &[u8]) -> u64 {
 
 fn short(message: &[u8]) -> u64 {
     let mut h = [0, 0, SC, SC];
-    let mut chunks = message.chunks_exact(32);
-    for chunk in &mut chunks {
+    let (chunks, remainder) = message.as_chunks::<32>();
+    for chunk in chunks {
         h[2] = h[2].wrapping_add(word(&chunk[..8]));
         h[3] = h[3].wrapping_add(word(&chunk[8..16]));
         short_mix(&mut h);
         h[0] = h[0].wrapping_add(word(&chunk[16..24]));
         h[1] = h[1].wrapping_add(word(&chunk[24..]));
     }
-    let mut rest = chunks.remainder();
+    let mut rest = remainder;
     if rest.len() >= 16 {
         h[2] = h[2].wrapping_add(word(&rest[..8]));
         h[3] = h[3].wrapping_add(word(&rest[8..16]));
@@ -83,15 +83,14 @@ fn short_end(h: &mut [u64; 4]) {
 
 fn long(message: &[u8]) -> u64 {
     let mut h = [0, 0, SC, 0, 0, SC, 0, 0, SC, 0, 0, SC];
-    let mut blocks = message.chunks_exact(BLOCK);
-    for block in &mut blocks {
+    let (blocks, rest) = message.as_chunks::<BLOCK>();
+    for block in blocks {
         mix(&mut h, block);
     }
-    let rest = blocks.remainder();
     let mut last = [0; BLOCK];
     last[..rest.len()].copy_from_slice(rest);
     last[BLOCK - 1] = rest.len() as u8;
-    for (h, bytes) in h.iter_mut().zip(last.chunks_exact(8)) {
+    for (h, bytes) in h.iter_mut().zip(last.as_chunks::<8>().0) {
         *h = h.wrapping_add(word(bytes));
     }
     for _ in 0..3 {

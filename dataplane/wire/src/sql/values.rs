@@ -51,7 +51,7 @@ pub(super) fn take(sql: &[u8], mut at: usize, mut takes: impl FnMut(Value) -> bo
         {
             offer(window, at, (Kind::Integer, end), &mut takes)
         } else if let Some(window @ [b'\'', inner @ ..]) = window
-            && let Some(last) = bytes::find_near(inner, [b'\''])
+            && let Some(last) = bytes::find_near(inner, *b"'")
             && window[last] != b'\\'
         {
             offer(window, at, (Kind::String, last + 2), &mut takes)
@@ -133,7 +133,7 @@ fn literal(text: &[u8]) -> Option<(Kind, usize)> {
             })
         }
         [b'\'', ..] => {
-            let close = bytes::find_any(text, 1, [b'\''])?;
+            let close = bytes::find_any(text, 1, *b"'")?;
             (text[close - 1] != b'\\').then_some((Kind::String, close + 1))
         }
         _ => text.starts_with(b"NULL").then_some((Kind::Null, 4)),

@@ -1,6 +1,5 @@
 //! `quorumsql.admin.v1.Sql`.
 
-use std::convert::Infallible;
 use std::task::{Context, Poll};
 
 use prost::Message as _;
@@ -28,10 +27,10 @@ impl NamedService for SqlService {
 /// Serves each call under the limit of its account, which the interceptor has noted.
 impl Service<http::Request<Body>> for SqlService {
     type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<Self::Response, Infallible>;
+    type Error = !;
+    type Future = BoxFuture<Self::Response, !>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

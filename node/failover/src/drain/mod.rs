@@ -15,7 +15,6 @@
 
 mod waves;
 
-use std::convert::Infallible;
 use std::time::Instant;
 
 use quorumsql_config::ReplicationPair;
@@ -84,11 +83,7 @@ impl LocalNode {
 
     /// Ends each first phase when its time is up, or when no leader has `guided` this node for too
     /// long. Runs beside a report, which may hang.
-    pub(super) async fn end_late_holds(
-        &self,
-        effective: &Effective,
-        guided: Instant,
-    ) -> Infallible {
+    pub(super) async fn end_late_holds(&self, effective: &Effective, guided: Instant) -> ! {
         let end_of = |(domain, began): (&Domain, Instant)| {
             // An early end fails a drain that a second connection needs, so a long drain waits longer.
             let patience = PATIENCE.max(domain.policy.drain / 5);

@@ -46,7 +46,7 @@ mod tests {
 
     fn logged<F>(format: F) -> String
     where
-        F: for<'a> FormatEvent<
+        F: FormatEvent<
                 tracing_subscriber::Registry,
                 tracing_subscriber::fmt::format::DefaultFields,
             > + Send

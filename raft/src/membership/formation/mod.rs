@@ -187,11 +187,7 @@ async fn seek_invitation(
 }
 
 /// Tells every caller with the secret that this node is empty.
-async fn answer_as_empty(
-    listener: &TcpListener,
-    seeds: &Seeds,
-    instance: &str,
-) -> std::convert::Infallible {
+async fn answer_as_empty(listener: &TcpListener, seeds: &Seeds, instance: &str) -> ! {
     let mut tasks = JoinSet::new();
     let pending = PendingLogins::new(CONNECTIONS);
     loop {

@@ -71,7 +71,7 @@ impl Hold {
     fn call(&self, place: Place) -> bool {
         self.calls.send_modify(|calls| calls[place as usize] += 1);
         self.releases
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |releases| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |releases| {
                 releases.checked_sub(1)
             })
             .is_ok()

@@ -1,7 +1,6 @@
 //! Waiting at a connection limit, and passing connections to waiters on this or another
 //! worker. [`super::queue`] decides which waiter is served.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 use std::time::Duration;
@@ -203,11 +202,7 @@ impl<D: Dialect> Pool<D> {
 
     /// After `reserve_pool_timeout`, tries at each tick to give the limit's first waiter a permit of
     /// the reserve pool.
-    async fn draw_on_reserve(
-        &self,
-        limit: &Arc<Limit>,
-        request: &ConnectionRequest<'_, D>,
-    ) -> Infallible {
+    async fn draw_on_reserve(&self, limit: &Arc<Limit>, request: &ConnectionRequest<'_, D>) -> ! {
         let ticker = self.worker.ticker();
         let hostgroup = request.hostgroup;
         let timeout = (self.worker.candidates().of(D::PROTOCOL, hostgroup).first())

@@ -18,7 +18,7 @@ pub(super) fn line_comment_end(sql: &[u8], at: usize) -> usize {
 pub(crate) fn block_comment_end(sql: &[u8], at: usize) -> usize {
     let mut depth = 0_usize;
     let mut at = at;
-    while let Some(found) = bytes::find_any(sql, at, [b'/', b'*']) {
+    while let Some(found) = bytes::find_any(sql, at, *b"/*") {
         at = found;
         match (sql[at], sql.get(at + 1)) {
             (b'/', Some(b'*')) => {

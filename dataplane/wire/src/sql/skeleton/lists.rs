@@ -20,7 +20,7 @@ pub(super) fn cut(skeleton: &mut [u8], options: &ScanOptions) -> usize {
     let mut at = 0;
     let mut read = 0;
     let mut write = 0;
-    while let Some(open) = bytes::find_any(skeleton, at, [b'(']) {
+    while let Some(open) = bytes::find_any(skeleton, at, *b"(") {
         let surplus = surplus(&skeleton[open..], options);
         at = open + surplus.end;
         if !surplus.is_empty() {

@@ -130,7 +130,7 @@ impl Pass<'_> {
     fn string(&self, at: usize) -> Found {
         let mut end = at;
         loop {
-            let quote = bytes::find_any(self.sql, end + 1, [b'\'']).ok_or(NeedsScan)?;
+            let quote = bytes::find_any(self.sql, end + 1, *b"'").ok_or(NeedsScan)?;
             if self.sql[quote - 1] == b'\\' {
                 end = self.escaped_string_end(at)?;
                 break;

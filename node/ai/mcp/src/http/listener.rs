@@ -1,6 +1,5 @@
 //! Accepts connections: their cap, TLS, and their idle timeouts.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,7 +136,7 @@ async fn requests(
     let client = client.clone();
     let service = service_fn(move |request| {
         let answer = super::answer(server.clone(), client.clone(), request);
-        async { Ok::<_, Infallible>(answer.await) }
+        async { Ok::<_, !>(answer.await) }
     });
     builder
         .serve_connection(TokioIo::new(stream), service)

@@ -45,6 +45,7 @@ fn key(term: &Term) -> u64 {
 }
 
 /// The keys that decide a test.
+#[expect(clippy::single_range_in_vec_init, reason = "the elements are ranges")]
 fn key_ranges(test: &Test) -> Vec<RangeInclusive<u64>> {
     match test {
         Test::AnyOf(terms) => terms.iter().map(key).map(|key| key..=key).collect(),

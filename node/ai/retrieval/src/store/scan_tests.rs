@@ -154,8 +154,8 @@ fn random_document(dice: &mut SeededRandom) -> Document {
     });
     let body = "disk\n".repeat(dice.below(300));
     Document {
-        metadata: Some(metadata.to_string())
-            .filter(|_| dice.below(5) > 0)
+        metadata: (dice.below(5) > 0)
+            .then(|| metadata.to_string())
             .unwrap_or_default(),
         ..document(&dice.below(60).to_string(), "", &body)
     }

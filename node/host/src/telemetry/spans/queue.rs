@@ -47,7 +47,7 @@ impl Queue {
         let take = |held: usize| Some(held + count).filter(|held| *held <= self.capacity);
         let taken = self
             .held
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, take);
+            .try_update(Ordering::AcqRel, Ordering::Acquire, take);
         if taken.is_ok() {
             spans.into_iter().for_each(|span| self.batches.on_end(span));
         } else {
