@@ -1,13 +1,12 @@
 //! Parts of `quorumsql-chaos bench`, on real servers. All but the test of the scripted fleet run only
 //! with `--long`.
 
-use quorumsql_harness::cluster::SLOW_TIMINGS;
+use quorumsql_harness::cluster::{SLOW_TIMINGS, built};
 use quorumsql_harness::process::run;
 
-/// Cargo tells tests of no example. `deploy/test` builds it, beside the directory of this test.
+/// Cargo tells tests of no example.
 fn program() -> String {
-    let test = std::env::current_exe().expect("the test binary");
-    let program = test.with_file_name("../examples/quorumsql-chaos");
+    let program = built("examples/quorumsql-chaos").expect("deploy/test builds the program");
     program.display().to_string()
 }
 

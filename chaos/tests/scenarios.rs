@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use quorumsql_harness::cluster::binary;
+use quorumsql_harness::cluster::{binary, built};
 use quorumsql_harness::process::{Process, Signal, run};
 use quorumsql_harness::wait::wait_for;
 use quorumsql_harness::{admin, depth, own_file};
@@ -44,10 +44,9 @@ const ON_FIVE_NODES: &str = "split bridge kill-majority";
 /// each other. nextest gives each test a process, and has the group `chaos` instead.
 static TURN: Mutex<()> = Mutex::new(());
 
-/// Cargo tells tests of no example. `deploy/test` builds it, beside the directory of this test.
+/// Cargo tells tests of no example.
 fn program() -> String {
-    let test = std::env::current_exe().expect("the test binary");
-    let program = test.with_file_name("../examples/quorumsql-chaos");
+    let program = built("examples/quorumsql-chaos").expect("deploy/test builds the program");
     program.display().to_string()
 }
 

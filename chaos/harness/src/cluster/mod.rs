@@ -46,7 +46,7 @@ pub const SLOW_TIMINGS: [(&str, &str); 3] = [
 pub fn binary() -> PathBuf {
     let path = std::env::var_os("QUORUMSQL_BIN")
         .map(PathBuf::from)
-        .or_else(beside);
+        .or_else(|| built("quorumsql"));
     let path = path.expect("QUORUMSQL_BIN names the binary under test; deploy/test sets it");
     assert!(
         path.exists(),
@@ -71,10 +71,13 @@ pub fn build_binary() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Finds `quorumsql` in the directory above this program, which is cargo's layout for tests and
-/// examples.
-fn beside() -> Option<PathBuf> {
-    Some(std::env::current_exe().ok()?.with_file_name("../quorumsql")).filter(|path| path.exists())
+/// Finds a `program` that cargo has built in the profile of this one, such as
+/// `examples/quorumsql-chaos`. Tests and examples lie at different depths below the profile's folder.
+#[must_use]
+pub fn built(program: &str) -> Option<PathBuf> {
+    let own = std::env::current_exe().ok()?;
+    let mut candidates = own.ancestors().map(|folder| folder.join(program));
+    candidates.find(|path| path.is_file())
 }
 
 /// An address prefix `127.A.B` that no other cluster of this machine uses: tests run side by side on standard ports.

@@ -154,9 +154,10 @@ fn random_document(dice: &mut SeededRandom) -> Document {
     });
     let body = "disk\n".repeat(dice.below(300));
     Document {
-        metadata: (dice.below(5) > 0)
-            .then(|| metadata.to_string())
-            .unwrap_or_default(),
+        metadata: match dice.below(5) {
+            0 => String::new(),
+            _ => metadata.to_string(),
+        },
         ..document(&dice.below(60).to_string(), "", &body)
     }
 }
