@@ -20,6 +20,8 @@ fn main() {
         format!("{version}+{commit}")
     };
     println!("cargo::rustc-env=QUORUMSQL_BUILD={build}");
+    // Packages find their debug symbols by this id, which not every C compiler asks for by itself.
+    println!("cargo::rustc-link-arg-bins=-Wl,--build-id");
     link_malloc_conf();
 }
 
