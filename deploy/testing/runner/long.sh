@@ -59,7 +59,7 @@ passed_tests() {
     local file name
     for file in "$record"/*.log; do
         name=${file%.log}
-        sed -nE "s/^ *(PASS|LEAK) \[ *[0-9.]+s\]/${name##*.}/p" "$file"
+        sed -nE "s/^ *(PASS|LEAK) \[ *[0-9.]+s\] \([^)]*\)/${name##*.}/p" "$file"
     done
 }
 

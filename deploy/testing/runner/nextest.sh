@@ -22,9 +22,7 @@ nextest() {
 }
 
 # Prints `BINARY TEST` for each selected test.
-list_tests() {
-    nextest list "$@" | awk '/^[^ ]+:$/ { sub(/:$/, ""); binary = $0; next } NF == 1 { print binary, $1 }'
-}
+list_tests() { nextest list --message-format oneline "$@"; }
 
 # Whether each line of the lists selects a test. A renamed test would leave its list unnoticed.
 lists_are_current() {
@@ -48,7 +46,7 @@ run_tests() {
     local status=${PIPESTATUS[0]} ran good
     read -r ran good < <(sed -nE 's|^ *Summary \[.*\] ([0-9]+)(/[0-9]+)? tests? run: ([0-9]+) passed.*|\1 \3|p' "$log" | tail -1)
     count_results "$status" "${good:-0}" $((${ran:-0} - ${good:-0}))
-    durations+=$(sed -nE 's/^ *(PASS|LEAK|FAIL|TIMEOUT|SIG[A-Z]+) \[ *([0-9.]+)s\]/\2/p' "$log")$'\n'
+    durations+=$(sed -nE 's/^ *(PASS|LEAK|FAIL|TIMEOUT|SIG[A-Z]+) \[ *([0-9.]+)s\] \([^)]*\)/\2/p' "$log")$'\n'
 }
 
 # The tests of consensus, while openraft validates its state at each access. The node is not built again.
