@@ -66,8 +66,8 @@ async fn only_a_file_that_fails_gives_way_to_the_password(lab: &mut Lab) {
     let ledger = lab.start_ledger().await;
     lab.command(lab.switchover_to(1)).await;
     lab.wait_writer(&[1]).await;
-    lab.rejoin_after_switchover(0).await;
     lab.check(ledger).await;
+    lab.rejoin_after_switchover(0).await;
     assert!(conninfo(lab, 0).contains("passfile='quorumsql.pgpass'"));
     assert!(conninfo(lab, 2).contains("passfile='../own'"));
     assert!(!(0..3).any(|server| has_logged_password(lab, server)));
