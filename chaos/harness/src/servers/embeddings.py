@@ -29,16 +29,15 @@ tls.load_cert_chain(directory / "server.pem")
 options = onnxruntime.SessionOptions()
 options.intra_op_num_threads = 1
 model = onnxruntime.InferenceSession(folder / "model.onnx", options)
-tokenizer = tokenizers.Tokenizer.from_file(str(folder / "tokenizer.json"))
-tokenizer.no_padding()
-tokenizer.enable_truncation(max_tokens)
+tokenizer = tokenizers.Tokenizer.from_file(folder / "tokenizer.json").compile()
+truncation = tokenizers.Truncation(max_tokens)
 lock = threading.Lock()
 
 
 @cache
 def embed(text: str) -> np.ndarray:
     """Returns the pooled vectors of the tokens, scaled to length 1."""
-    ids = np.array([tokenizer.encode(text).ids])
+    ids = np.array([tokenizer.encode(text, padding=None, truncation=truncation).ids])
     inputs = {
         "input_ids": ids,
         "attention_mask": np.ones_like(ids),
