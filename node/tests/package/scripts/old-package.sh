@@ -12,7 +12,8 @@ fi
 binary=${QUORUMSQL_OLD_BIN:-$source/target/demo/quorumsql}
 if [ -z "${QUORUMSQL_OLD_BIN:-}" ]; then
     env -C "$source" -u RUSTC_WORKSPACE_WRAPPER QUORUMSQL_COMMIT=$commit \
-        cargo build --locked --profile demo --package quorumsql-node --target-dir target
+        cargo rustc --locked --profile demo --package quorumsql-node --bin quorumsql --target-dir target \
+        -- -Clink-arg=-Wl,--build-id
 fi
 rm -rf "$1/packages"
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct $commit) "$source/deploy/debian/build" --quick --binary "$binary" --output "$1/packages"
