@@ -38,7 +38,12 @@ impl Run {
         for folder in [output.path(), &results] {
             fs::set_permissions(folder, Permissions::from_mode(0o777)).expect("it is ours");
         }
+        let mut options = Vec::new();
         if let Some(earlier) = earlier {
+            // Before version 16, `pg_regress` looks in the output folder by itself.
+            if major_version() >= 16 {
+                options.push(format!("--expecteddir={}", output.path().display()));
+            }
             let expected = output.path().join("expected");
             symlink(earlier.output.path().join("results"), expected).expect("it is ours");
         }
@@ -50,6 +55,7 @@ impl Run {
             .arg(output.path())
             .args(["--host", host, "--port", &port.to_string()])
             .args(["--user", "demo", "--launcher", "timeout 600"])
+            .args(options)
             .args(tests)
             .env("PGPASSWORD", "demo")
             .output()
@@ -87,11 +93,15 @@ fn passed_test(line: &str) -> Option<&str> {
 /// The folder with the tests of the server's major version.
 fn suite() -> String {
     let all = env::var("QUORUMSQL_POSTGRES_SUITE").expect("deploy/test --long installs the suite");
+    format!("{all}/{}", major_version())
+}
+
+fn major_version() -> u32 {
     let program = format!("{}/postgres", postgres_programs());
     let banner = try_output(Command::new(program).arg("--version")).expect("a server");
     let mut numbers = banner.split(|letter: char| !letter.is_ascii_digit());
-    let major = numbers.find(|number| !number.is_empty());
-    format!("{all}/{}", major.expect("a version"))
+    let major = numbers.find_map(|number| number.parse().ok());
+    major.expect("a version")
 }
 
 /// The tests in order. Every test needs `test_setup`.
