@@ -60,7 +60,7 @@ fn is_divergence(problem: &Problem) -> bool {
 /// member's row by id or name never selects a problem.
 pub(crate) fn text(problems: &[Problem], time_ms: u64) -> String {
     if problems.is_empty() {
-        return "alerts     none\n\n".into();
+        return "problems   none\n\n".into();
     }
     let mut text = String::new();
     for (number, problem) in (1..).zip(problems) {
@@ -74,7 +74,7 @@ pub(crate) fn text(problems: &[Problem], time_ms: u64) -> String {
         ];
         lines.extend(problem.consequences.iter().map(effect));
         for (label, value) in lines {
-            text += &line(&format!("alert {number:<4} {label:<9} {value}"));
+            text += &line(&format!("problem {number:<2} {label:<9} {value}"));
         }
         text.push('\n');
     }

@@ -172,7 +172,7 @@ async fn shortages(lab: &Lab) {
 
     let text = ctl(lab, 1, &["status"]);
     assert!(
-        text.contains("\nalert 1    warning ") && !text.contains('`'),
+        text.contains("\nproblem 1  warning ") && !text.contains('`'),
         "{text}"
     );
     eventually("the findings of doctor", POLLING, async || {

@@ -432,7 +432,7 @@ async fn dead_primaries(lab: &Lab, servers: &mut Servers) {
     assert!(
         text.starts_with("protocol  hostgroups  server ")
             && text.contains(" down ")
-            && text.contains("\nalert 1    critical  Writes to hostgroup 1")
+            && text.contains("\nproblem 1  critical  Writes to hostgroup 1")
             && text.contains("MySQL hostgroup 10 has no writer")
             && !text.contains("hash"),
         "{text}"
