@@ -57,7 +57,8 @@ pub(super) fn fences(effective: &Effective, renewal: Option<Renewal>) -> Vec<Fen
         .collect()
 }
 
-/// The fence of one domain; `None` if the domain's policy is to serve without a lease.
+/// The fence of one domain; `None` if the domain's policy is to serve without a lease. Under the
+/// default, `serve_last_known`, it is `writer_proof` that holds back writes after the lease.
 fn fence(domain: &Domain, renewal: Option<Renewal>) -> Option<Fence> {
     let scope = match domain.policy.minority {
         MinorityPolicy::ServeLastKnown | MinorityPolicy::ServeUnproven => return None,

@@ -1,7 +1,12 @@
 //! Carries out the work of `quorumsql_topology::promotion`: one step of a promotion, or upkeep.
 //!
+//! A failover begins in a round: the rules find the writer lost, from the nodes' verdicts and the
+//! inspections (`loss` in `quorumsql_topology::promotion`). A switchover or a forced promotion begins
+//! with the entry that an operator's command commits (`DecisionTurn::carry_out`).
+//!
 //! A promotion takes several rounds. Each entry names the next step, so a new leader repeats the
-//! step that the log has.
+//! step that the log has. The entry that takes the writer's role away is the *close*, and a node has
+//! *obeyed* once it routes by that entry.
 //!
 //! | Step | The entry that begins it | The work in it |
 //! |---|---|---|
@@ -55,6 +60,8 @@ impl<S: Server> Executor<'_, S> {
         timeout: Duration,
     ) {
         let view = watchdog.seen;
+        // Only the entry that ends step `promote` has this time. `commit` waits for no node, so
+        // this wait is the whole fence against a node that has missed the close.
         if let Some(testimony_ends) = entry.testimony_ends {
             let waiting = self.await_nodes(view, testimony_ends);
             let Ok(()) = watchdog.run(Basis::All, waiting).await else {

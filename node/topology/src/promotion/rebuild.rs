@@ -107,7 +107,7 @@ pub struct Past {
     pub is_replaced: bool,
     /// MySQL or MariaDB has committed something while it was out of use.
     pub has_written: bool,
-    /// `None` on MySQL and MariaDB, and from a node of an earlier build.
+    /// `None` on MySQL and MariaDB.
     pub history: Option<StandbyHistory>,
 }
 
