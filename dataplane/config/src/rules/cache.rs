@@ -41,7 +41,9 @@ pub struct CandidateRules {
 pub(super) struct Candidates {
     /// The positions of the rules that passed, in ascending order, without the indexed rules.
     pub(super) positions: Box<[u32]>,
-    /// Those of `positions` whose pattern has given up.
+    /// The rules that passed, and are tried only if the conditional index returns them for a text.
+    pub(super) conditional: Box<[u32]>,
+    /// The rules of both lists whose pattern has given up.
     pub(super) undecided: Box<[u32]>,
     /// The destination of the fast route for flag 0.
     pub(super) fast_route: Option<HostgroupId>,
@@ -130,8 +132,8 @@ impl RuleCache {
         self.known.get(hash, is_for).unwrap_or_else(|| {
             let text = Box::from(digest_text);
             let candidates = find();
-            let bytes =
-                size_of::<CandidateRules>() + digest_text.len() + 4 * candidates.positions.len();
+            let rules = candidates.positions.len() + candidates.conditional.len();
+            let bytes = size_of::<CandidateRules>() + digest_text.len() + 4 * rules;
             let found = Rc::new(CandidateRules {
                 stamp,
                 digest,

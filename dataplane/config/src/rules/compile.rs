@@ -42,8 +42,11 @@ pub struct RuleSet {
     pub(super) rules: Vec<Rule>,
     /// `None` if there are no fast routes.
     pub(super) fast_routes: Option<Arc<FastRoutes>>,
-    /// The index of the `match_pattern`s.
+    /// The index of the `match_pattern`s of rules without a static criterion.
     pub(super) index: Option<PatternIndex>,
+    /// The index of the other `match_pattern`s. It serves only the combinations that pass the static
+    /// criteria of many such rules.
+    pub(super) conditional_index: Option<PatternIndex>,
     /// The index of the `match_digest`s, for the combinations that no cache has.
     pub(super) digest_index: Option<PatternIndex>,
     /// The positions of the rules that `digest_index` lacks.
@@ -86,6 +89,8 @@ pub(super) struct Rule {
     pub(super) is_static: bool,
     /// The rule is tried only on statements for which the [`PatternIndex`] returns it.
     pub(super) is_indexed: bool,
+    /// The rule is in [`RuleSet::conditional_index`].
+    pub(super) is_conditionally_indexed: bool,
     /// The rule has a message, a replacement, `flag_outs` or `actions`, which take the cold path.
     pub(super) has_rare_columns: bool,
     pub(super) negate: bool,
@@ -123,6 +128,7 @@ impl RuleSet {
             rules: Vec::with_capacity(rows.len()),
             fast_routes: Some(Arc::clone(&options.fast_routes)).filter(|all| !all.is_empty()),
             index: None,
+            conditional_index: None,
             digest_index: None,
             unindexed_digests: Box::default(),
             stamp: STAMPS.fetch_add(1, Ordering::Relaxed),
@@ -159,17 +165,28 @@ impl RuleSet {
         })
     }
 
-    /// Indexes the `match_pattern`s. Rules with a static criterion stay out of the index, because
-    /// the rule cache already excludes them at no cost per statement.
+    /// Indexes the `match_pattern`s. Rules with a static criterion have an index of their own, because
+    /// the rule cache often excludes them at no cost per statement.
     fn make_index(&mut self) {
-        let literals = self.rules.iter().zip(0..).filter_map(|(rule, position)| {
-            let is_free = !rule.negate && !rule.criteria.iter().any(Criterion::is_static);
-            Some((
-                position,
-                rule.match_pattern().filter(|_| is_free)?.literals(),
-            ))
-        });
-        self.index = PatternIndex::new(literals);
+        let index_of = |with_static: bool| {
+            PatternIndex::new(self.rules.iter().zip(0..).filter_map(|(rule, position)| {
+                let has_static = rule.criteria.iter().any(Criterion::is_static);
+                let belongs = !rule.negate && has_static == with_static;
+                Some((
+                    position,
+                    rule.match_pattern().filter(|_| belongs)?.literals(),
+                ))
+            }))
+        };
+        self.index = index_of(false);
+        self.conditional_index = index_of(true);
+        for position in self
+            .conditional_index
+            .iter()
+            .flat_map(PatternIndex::positions)
+        {
+            self.rules[position as usize].is_conditionally_indexed = true;
+        }
         for position in self.index.iter().flat_map(PatternIndex::positions) {
             self.rules[position as usize].is_indexed = true;
         }
@@ -275,6 +292,7 @@ fn compile_row(row: RuleRow, warnings: &mut Vec<String>) -> Result<Rule, RuleErr
         flag_in: row.flag_in,
         is_static: criteria.iter().all(Criterion::is_static),
         is_indexed: false,
+        is_conditionally_indexed: false,
         has_rare_columns: has_message
             || replacement.is_some()
             || actions.is_some()

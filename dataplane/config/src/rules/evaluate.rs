@@ -10,6 +10,7 @@ use super::cache::{CandidateRules, Candidates, RuleCache};
 use super::compile::{Rule, RuleSet};
 use super::criterion::{Criterion, Match};
 use super::fast_routing::FastRoute;
+use super::index::MIN_RULES;
 use super::rewrite::{MAX_GROWTH, RewriteError};
 use super::{Multiplex, RuleActions, flags};
 use crate::consistency::ReadConsistency;
@@ -189,8 +190,7 @@ impl RuleSet {
     pub fn match_text(&self, input: &RuleInput<'_>) -> Option<CandidateRules> {
         let input = &RuleInput { flag: 0, ..*input };
         let of_digest = self.candidates(input);
-        let index = self.index.as_ref();
-        let merged = index.and_then(|index| index.merge(input.sql, &of_digest.positions));
+        let merged = self.with_indexed(input.sql, &of_digest);
         let open = merged.unwrap_or_else(|| of_digest.positions.into());
         let (positions, undecided) =
             self.select(input, open, |criterion| !criterion.is_of_client());
@@ -200,11 +200,28 @@ impl RuleSet {
         }
         let candidates = Candidates {
             positions: positions.into(),
+            conditional: Box::default(),
             undecided: undecided.into(),
             fast_route: of_digest.fast_route,
             match_text: true,
         };
         Some(CandidateRules::of_statement(self.stamp, input, candidates))
+    }
+
+    /// The positions of the `candidates`, with those of the indexed rules that may match `sql`.
+    /// `None` if the indexes add no rule.
+    #[inline]
+    fn with_indexed(&self, sql: &[u8], candidates: &Candidates) -> Option<Vec<u32>> {
+        let index = self.index.as_ref().filter(|_| !candidates.match_text);
+        let merged = index.and_then(|index| index.merge(sql, &candidates.positions));
+        if candidates.conditional.is_empty() {
+            return merged;
+        }
+        let others = merged.as_deref().unwrap_or(&candidates.positions);
+        let index = self.conditional_index.as_ref();
+        index
+            .and_then(|index| index.merge_among(sql, &candidates.conditional, others))
+            .or(merged)
     }
 
     /// Tries the `candidates`, whose static criteria hold, and the rules that the index finds.
@@ -214,13 +231,11 @@ impl RuleSet {
         candidates: &Candidates,
         mut hit: impl FnMut(usize),
     ) -> RuleOutcome {
-        let index = self.index.as_ref().filter(|_| !candidates.match_text);
-        let with_indexed = |sql: &[u8]| index?.merge(sql, &candidates.positions);
         let is_open = |criterion: &Criterion| {
             criterion.is_of_client() || !criterion.is_static() && !candidates.match_text
         };
         let mut state = Evaluation::new(input);
-        let mut merged = with_indexed(input.sql);
+        let mut merged = self.with_indexed(input.sql, candidates);
         let mut at = 0;
         while let Some(&position) = merged.as_deref().unwrap_or(&candidates.positions).get(at) {
             let rule = &self.rules[position as usize];
@@ -248,7 +263,7 @@ impl RuleSet {
                 Next::End => return state.outcome,
             };
             if rule.replacement.is_some() {
-                merged = with_indexed(state.current(input).sql);
+                merged = self.with_indexed(state.current(input).sql, candidates);
             }
             let positions = merged.as_deref().unwrap_or(&candidates.positions);
             at = positions.partition_point(|other| *other < first_open);
@@ -297,16 +312,22 @@ impl RuleSet {
 
     /// Finds the rules whose static criteria match.
     #[cold]
-    fn candidates(&self, input: &RuleInput<'_>) -> Candidates {
+    pub(super) fn candidates(&self, input: &RuleInput<'_>) -> Candidates {
         let others = &self.unindexed_digests;
         let merged =
             (self.digest_index.as_ref()).and_then(|index| index.merge(input.digest_text, others));
         let open = merged.as_deref().unwrap_or(others).iter().copied();
         let (mut positions, undecided) = self.select(input, open, Criterion::is_static);
         positions.retain(|position| !self.rules[*position as usize].is_indexed);
+        let is_conditional = |position: u32| self.rules[position as usize].is_conditionally_indexed;
+        let count = positions.iter().filter(|at| is_conditional(**at)).count();
+        let conditional = positions
+            .extract_if(.., |at| count >= MIN_RULES && is_conditional(*at))
+            .collect();
         let fast_route = self.fast_route(input.origin, 0);
         Candidates {
             positions: positions.into(),
+            conditional,
             undecided: undecided.into(),
             fast_route: fast_route.map(|route| route.destination),
             match_text: false,

@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 /// With fewer indexable rules, trying them all is as fast as the index.
-const MIN_RULES: usize = 8;
+pub(super) const MIN_RULES: usize = 8;
 /// Filter bits per rule. About one in this many positions of a text is a false positive.
 const BITS_PER_RULE: usize = 128;
 const MAX_BITS: usize = 1 << 24;
@@ -67,6 +67,35 @@ impl PatternIndex {
     /// order. Returns `None` if no indexed rule may match.
     #[inline(never)]
     pub(super) fn merge(&self, sql: &[u8], others: &[u32]) -> Option<Vec<u32>> {
+        let found = self.find(sql).flatten().map(|(_, position)| *position);
+        merge(found.collect(), others)
+    }
+
+    /// Like [`Self::merge`], for the indexed rules at the ascending positions `among`. Many users
+    /// may have the same pattern, so the shorter list is searched for in the longer.
+    #[inline(never)]
+    pub(super) fn merge_among(
+        &self,
+        sql: &[u8],
+        among: &[u32],
+        others: &[u32],
+    ) -> Option<Vec<u32>> {
+        let mut found = Vec::new();
+        for filed in self.find(sql) {
+            if filed.len() <= among.len() {
+                let positions = filed.iter().map(|(_, position)| position);
+                found.extend(positions.filter(|position| among.binary_search(position).is_ok()));
+            } else {
+                let is_filed =
+                    |position: &&u32| filed.binary_search(&(filed[0].0, **position)).is_ok();
+                found.extend(among.iter().filter(is_filed));
+            }
+        }
+        merge(found, others)
+    }
+
+    /// The entries of each key that `sql` contains.
+    fn find(&self, sql: &[u8]) -> impl Iterator<Item = &[(Key, u32)]> {
         let mut firsts = BTreeSet::new();
         for key in keys(sql) {
             let (word, bit) = filter_bit(key, self.filter.len());
@@ -76,15 +105,19 @@ impl PatternIndex {
                 firsts.extend(is_known.then_some(first));
             }
         }
-        firsts.first()?;
-        let mut positions = others.to_vec();
-        for filed in firsts.into_iter().map(|first| &self.entries[first..]) {
-            let equal = filed.iter().take_while(|(key, _)| *key == filed[0].0);
-            positions.extend(equal.map(|(_, position)| *position));
-        }
-        positions.sort_unstable();
-        Some(positions)
+        firsts.into_iter().map(|first| {
+            let rest = &self.entries[first..];
+            &rest[..rest.partition_point(|(key, _)| *key == rest[0].0)]
+        })
     }
+}
+
+/// Both lists in ascending order, or `None` if nothing was `found`.
+fn merge(mut found: Vec<u32>, others: &[u32]) -> Option<Vec<u32>> {
+    found.first()?;
+    found.extend_from_slice(others);
+    found.sort_unstable();
+    Some(found)
 }
 
 /// All keys of `text`. Setting bit 0x20 in every byte folds ASCII case. It also makes a few other

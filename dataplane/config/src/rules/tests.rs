@@ -560,6 +560,43 @@ fn the_index_finds_every_rule_that_matches() {
 }
 
 #[test]
+fn the_patterns_of_a_user_with_many_rules_are_indexed() {
+    let row = |user: &str, table: &str| RuleRow {
+        username: Some(user.into()),
+        match_pattern: Some(format!("FROM {table}$")),
+        ..rule(0)
+    };
+    let of_app = (0..20).map(|number| row("app", &format!("table_{number}")));
+    // More rules share this key than `app` has.
+    let of_others = (0..100).map(|number| row(&format!("user{number}"), "table_3"));
+    let mut rows = Vec::from_iter(of_app.chain(of_others));
+    for (row, rule_id) in rows.iter_mut().zip(0..) {
+        row.rule_id = rule_id;
+    }
+    rows[1].replace_pattern = Some("FROM table_17".into());
+    rows[2].negate_match_pattern = true;
+    rows[18].username = Some("another".into());
+    let rules = compile(rows);
+    assert_eq!(*rules.candidates(&input("SELECT 1")).positions, [2]);
+    for (user, sql, expected) in [
+        ("app", "select a from TABLE_2", vec![]),
+        ("app", "SELECT a FROM table_1", vec![1, 2, 17]),
+        ("app", "SELECT a FROM table_3", vec![2, 3]),
+        ("app", "SELECT a FROM table_18", vec![2]),
+        ("another", "SELECT a FROM table_18", vec![18]),
+        ("user5", "SELECT a FROM table_3", vec![25]),
+    ] {
+        let origin = &Arc::new(origin(user, "shop", "10.1.2.3", 6033));
+        let input = RuleInput {
+            origin,
+            ..input(sql)
+        };
+        let (_, hits) = evaluate(&rules, &mut RuleCache::default(), &input);
+        assert_eq!(hits, expected, "{user}: {sql}");
+    }
+}
+
+#[test]
 fn the_index_of_digests_finds_every_rule_that_matches() {
     let row = |rule_id| RuleRow {
         match_digest: Some(format!("^SELECT .* FROM table_{rule_id}$")),
