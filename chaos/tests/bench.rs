@@ -97,6 +97,16 @@ fn plan_reuse_is_measured_for_each_way() {
 }
 
 #[test]
+fn pipelining_is_measured_in_each_cell() {
+    let output = run_patiently("bench pipelining --seconds 0.2 --rounds 2");
+    assert_eq!(figures(&output, &["node"], "Pipelined, %").len(), 2 * 6);
+    assert_eq!(
+        figures(&output, &["node, off"], "Pipelined, %"),
+        [0.0; 2 * 6]
+    );
+}
+
+#[test]
 fn a_crowd_stays_through_loads_a_promotion_and_restarts() {
     let arguments = "bench idle-crowd --nodes 3 --node-clients 200 --seconds 0.1 --patience 120";
     let printed = run_patiently(arguments);

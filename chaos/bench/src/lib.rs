@@ -24,6 +24,7 @@ mod memory;
 mod monitor;
 mod pass;
 mod perf;
+mod pipelining;
 mod promotion;
 mod ratio;
 mod replicas;
@@ -82,6 +83,8 @@ enum Part {
     Logins,
     /// Point selects of 128 clients on 40 connections.
     FullPool,
+    /// Point selects of 64 clients with and without pipelining, beside PgBouncer or HAProxy: on a saturated server, at lower loads, over a network, and on an imitated server with 64 cores.
+    Pipelining,
     /// The first queries of 256 new PostgreSQL clients, with empty pools, beside HAProxy.
     ColdCrowd,
     /// PostgreSQL's processor time, statements and logins for TPC-B, an ORM, audit triggers, and Django's migrations and tests: directly, through PgBouncer and through a node.
@@ -175,6 +178,8 @@ pub struct BenchArgs {
     migration: u16,
     #[command(flatten)]
     costs: server_costs::CostArgs,
+    #[command(flatten)]
+    pipelining: pipelining::PipeliningArgs,
     /// Users in the snapshot.
     #[arg(long, default_value_t = 100_000)]
     users: usize,
@@ -323,6 +328,9 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::Tls => traffic(&traffic::TLS, BOTH),
             Part::Logins => traffic(&traffic::LOGINS, BOTH),
             Part::FullPool => traffic(&[traffic::FULL_POOL], BOTH),
+            Part::Pipelining => args.for_protocols(|protocol| {
+                pipelining::run(protocol, &args.pipelining, field, limits)
+            }),
             Part::ColdCrowd if !generator(Protocol::Pgsql) => Vec::new(),
             Part::ColdCrowd => vec![cold_crowd::run(field, limits)],
             Part::ServerCosts | Part::Plans if !generator(Protocol::Pgsql) => Vec::new(),

@@ -108,11 +108,19 @@ impl Load {
 
     /// Starts the clients, and returns when all have logged in and send queries.
     pub(crate) fn start(&self, way: &Way) -> anyhow::Result<Generator> {
+        self.start_at(way, None)
+    }
+
+    /// Like [`Self::start`]. With a `rate`, the clients together send so many queries a second.
+    pub(crate) fn start_at(&self, way: &Way, rate: Option<f64>) -> anyhow::Result<Generator> {
         let directory = TempDir::with_prefix("quorumsql-load-")?;
         let (mut command, stop) = match self.protocol {
             Protocol::Mysql => (self.sysbench(way, directory.path())?, Stop::File),
             Protocol::Pgsql => (self.pgbench(way, directory.path())?, Stop::Alarm),
         };
+        if let Some(rate) = rate {
+            pace(&mut command, self.protocol, self.clients, rate);
+        }
         // The generator reaches this limit only if the benchmark is killed.
         let longest = (2 * PATIENCE).as_secs() + self.seconds as u64;
         command.arg(format!("--time={longest}"));
@@ -186,6 +194,15 @@ impl Load {
             .arg(directory.join(LOG_PREFIX));
         Ok(command)
     }
+}
+
+/// Lets the `clients` of sysbench or pgbench together send `rate` requests a second, at random
+/// times. A latency then counts from the time at which the request was due.
+pub(crate) fn pace(command: &mut Command, protocol: Protocol, clients: usize, rate: f64) {
+    match protocol {
+        Protocol::Mysql => command.env("BENCH_INTERVAL", (1e6 * clients as f64 / rate).to_string()),
+        Protocol::Pgsql => command.arg(format!("--rate={rate}")),
+    };
 }
 
 /// Makes the tables that the loads read, and the function that they call; `way` must lead straight to the server.

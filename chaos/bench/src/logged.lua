@@ -1,7 +1,8 @@
 
 -- Follows a sysbench test. Logs each of the test's events in the format of `pgbench --log`, and
 -- ends the run once the file `stop` exists. An event may return the number of its script.
--- With BENCH_INTERVAL, a thread's events are due every so many microseconds, and are timed from then.
+-- With BENCH_INTERVAL, a thread's events are due at random times, as with `pgbench --rate`, and are
+-- timed from then. The variable has the mean interval in microseconds.
 local ffi = require("ffi")
 ffi.cdef([[
   typedef struct { long seconds; long nanos; } logged_time;
@@ -28,7 +29,7 @@ end
 function event(thread)
   local sent = now_micros()
   if interval then
-    due = due and due + interval or sent + math.floor(interval * thread / sysbench.opt.threads)
+    due = (due or sent) + math.floor(-interval * math.log(1 - sysbench.rand.uniform_double()))
     ffi.C.usleep(math.max(due - sent, 0))
     sent = due
   end

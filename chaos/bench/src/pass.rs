@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use super::generator::{Done, Log, now};
+use super::generator::{Done, Generator, Log, now};
 use super::load::Load;
 use super::perf::{self, Count};
 use super::rig::Way;
@@ -14,17 +14,20 @@ use super::usage::{Cpu, Switches, family_seconds};
 pub(crate) enum Measure {
     Cpu,
     Throughput,
+    P50,
     P99,
     ServerCpu,
 }
 
 impl Measure {
+    /// The measures that every comparison prints, and whose intervals end it.
     pub(crate) const ALL: [Self; 4] = [Self::Cpu, Self::Throughput, Self::P99, Self::ServerCpu];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Cpu => "CPU",
             Self::Throughput => "q/s",
+            Self::P50 => "p50",
             Self::P99 => "p99",
             Self::ServerCpu => "server CPU",
         }
@@ -76,6 +79,7 @@ impl Pass {
         match measure {
             Measure::Cpu => self.user + self.system,
             Measure::Throughput => self.done.per_second,
+            Measure::P50 => self.done.p50_ms,
             Measure::P99 => self.done.p99_ms,
             Measure::ServerCpu => self.server,
         }
@@ -118,7 +122,16 @@ impl Reading {
 /// A way's first run of a load waits for pools to fill. It also counts system calls, after the
 /// timed stretch, because tracing makes each call slower.
 pub(crate) fn measure(load: &Load, way: &Way, is_first: bool) -> anyhow::Result<Pass> {
-    let generator = load.start(way)?;
+    time(load.start(way)?, load, way, is_first)
+}
+
+/// Like [`measure`], with clients that have started.
+pub(crate) fn time(
+    generator: Generator,
+    load: &Load,
+    way: &Way,
+    is_first: bool,
+) -> anyhow::Result<Pass> {
     thread::sleep(lead_in(load.clients, is_first));
     let before = Reading::of(way)?;
     thread::sleep(Duration::from_secs_f64(load.seconds));

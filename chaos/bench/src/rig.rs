@@ -140,15 +140,17 @@ fn assignment(text: &str) -> Result<(String, String), &'static str> {
 impl Field {
     /// Chooses a single node on the default driver, for parts that compare settings of the node.
     pub(crate) fn without_peers() -> Self {
-        let field = Self {
-            has_default_driver: true,
-            ..Self::default()
-        };
+        let field = Self::default().with_default_driver();
         field.without(&[HAPROXY, PGBOUNCER, ODYSSEY, ROUTER])
     }
 
     pub(crate) fn without(mut self, names: &[&str]) -> Self {
         self.without.extend(names.iter().map(|&name| name.into()));
+        self
+    }
+
+    pub(crate) fn with_default_driver(mut self) -> Self {
+        self.has_default_driver = true;
         self
     }
 
@@ -202,6 +204,7 @@ pub(crate) struct Rig {
     _server: Box<dyn Any>,
     /// The certificate that all processes share, under the file names that sysbench expects.
     files: Files,
+    certified: Certified,
 }
 
 /// The server's port and process id, and the server.
@@ -289,13 +292,20 @@ impl Rig {
             peers: Vec::new(),
             _server: server,
             files,
+            certified,
         };
-        rig.start_peers(field, duty, &certified);
-        for driver in field.drivers() {
-            rig.start_nodes(field, driver, duty);
-        }
-        anyhow::ensure!(rig.nodes().count() > 0, "no node takes part");
+        rig.start_proxies(field, duty)?;
         Ok(rig)
+    }
+
+    /// Starts the peers and the nodes, in front of the direct way's port.
+    pub(crate) fn start_proxies(&mut self, field: &Field, duty: Duty) -> anyhow::Result<()> {
+        self.start_peers(field, duty, &self.certified.clone());
+        for driver in field.drivers() {
+            self.start_nodes(field, driver, duty);
+        }
+        anyhow::ensure!(self.nodes().count() > 0, "no node takes part");
+        Ok(())
     }
 
     /// Starts this build's node and the baseline nodes on one driver.

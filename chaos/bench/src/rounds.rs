@@ -69,7 +69,7 @@ impl Entrant {
         let ratio = self.ratio(other, measure).map_or(1.0, |ratio| ratio.mean);
         match measure {
             Measure::Throughput => ratio,
-            Measure::Cpu | Measure::P99 | Measure::ServerCpu => 1.0 / ratio,
+            Measure::Cpu | Measure::P50 | Measure::P99 | Measure::ServerCpu => 1.0 / ratio,
         }
     }
 }

@@ -23,7 +23,7 @@ pub(crate) struct Selection {
     /// Only loads with this kind of statements, in the parts from mysql to full-pool.
     #[arg(long)]
     statements: Option<Statements>,
-    /// Only loads of this protocol, in the parts from shapes to full-pool.
+    /// Only loads of this protocol, in the parts from shapes to pipelining.
     #[arg(long, value_parser = protocol_named())]
     protocol: Option<Protocol>,
 }

@@ -23,7 +23,7 @@ pub(crate) struct Sender {
     pub(crate) shape: Shape,
     pub(crate) clients: usize,
     /// The requests of all clients in a second. A latency then counts from the time at which the
-    /// request was due. With `None`, and with psql, each request follows the last answer.
+    /// request was due. With `None`, each request follows the last answer. psql takes no rate.
     pub(crate) rate: Option<usize>,
 }
 
@@ -66,16 +66,17 @@ impl Sender {
                 (self.pgbench(way, requests), Stop::Alarm)
             }
         };
+        if let Some(rate) = self.rate {
+            load::pace(&mut command, self.protocol, self.clients, rate as f64);
+        }
         command.current_dir(directory);
         Ok((command, stop))
     }
 
     fn sysbench(&self, way: &Way, requests: Option<usize>) -> Command {
-        let interval = |rate: usize| (1_000_000 * self.clients / rate).to_string();
         let mut command = load::sysbench(way);
         command
             .env("BENCH_DIRECTORY", ".")
-            .envs(self.rate.map(|rate| ("BENCH_INTERVAL", interval(rate))))
             .arg(format!("--threads={}", self.clients))
             .args(requests.map(|count| format!("--events={}", count * self.clients)))
             .args([TIME_LIMIT, "./shape.lua", "run"]);
@@ -117,7 +118,6 @@ impl Sender {
             .args((self.shape == Shape::Login).then_some("--connect"))
             .arg(format!("--client={}", self.clients))
             .arg(format!("--jobs={}", self.clients.min(2)))
-            .args(self.rate.map(|rate| format!("--rate={rate}")))
             .arg(requests.map_or(TIME_LIMIT.into(), |count| format!("-t{count}")));
         command
     }
