@@ -46,6 +46,9 @@ const SCHEMA: &str = r#"
     CREATE FUNCTION visits() RETURNS void LANGUAGE sql AS $$ INSERT INTO visits DEFAULT VALUES $$;
     CREATE FUNCTION counts() RETURNS bigint LANGUAGE sql AS $$ SELECT count(*) FROM shops $$;
     CREATE FUNCTION badge(kinds) RETURNS int LANGUAGE sql AS $$ SELECT mark() $$;
+    CREATE FUNCTION stamp(anyelement) RETURNS int LANGUAGE sql AS $$ SELECT mark() $$;
+    CREATE FUNCTION weight(int) RETURNS int LANGUAGE sql AS $$ SELECT mark() $$;
+    CREATE FUNCTION weighs(int) RETURNS int LANGUAGE sql AS $$ SELECT $1.weight $$;
     CREATE SCHEMA other; CREATE TABLE other.shops (v int); CREATE VIEW branches AS TABLE other.shops;
     CREATE FUNCTION mark(int) RETURNS int RETURN 1; CREATE VIEW unmarked AS SELECT mark(1);
     CREATE TYPE mood AS ENUM ('glad'); CREATE FUNCTION rate(mood) RETURNS int RETURN mark();
@@ -100,6 +103,9 @@ const REACHING: &[&str] = &[
     "SELECT NOT id <!> 2 FROM kinds",
     "SELECT compares()",
     "SELECT k.badge FROM kinds k",
+    "SELECT k.stamp FROM kinds k",
+    "SELECT (id).weight FROM kinds",
+    "SELECT weighs(1)",
     "WITH w AS (INSERT INTO shops DEFAULT VALUES RETURNING 1) TABLE w",
     "BEGIN; SELECT 1; INSERT INTO shops DEFAULT VALUES; COMMIT",
     "DO $$ BEGIN INSERT INTO shops DEFAULT VALUES; END $$",
@@ -112,6 +118,7 @@ const SHARING: &[&str] = &[
     "INSERT INTO part2 VALUES (2)",
     "INSERT INTO roots VALUES (1)",
     "SELECT visits(), counts()",
+    "SELECT (k).id, k.id AS weight FROM kinds k",
     "BEGIN; SET LOCAL work_mem = '5MB'; SELECT visits(); COMMIT",
     "DO $$ BEGIN DELETE FROM visits; END $$",
     "INSERT INTO branches TABLE unmarked",

@@ -74,6 +74,8 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
         &["A SELECT takes()", "B SELECT pg_try_advisory_xact_lock(3), to_regclass('mine')", "A SELECT pg_advisory_unlock(3)", "A SELECT drops()"],
         0,
     ),
+    // A field that its value lacks is a call.
+    ("", "shared", &["A SELECT (4::bigint).pg_advisory_lock", "B SELECT pg_advisory_unlock(4)", "A SELECT pg_advisory_unlock(4)"], 0),
     // No other connection would take this value from the client.
     (
         "CREATE FUNCTION loads() RETURNS void LANGUAGE sql SECURITY DEFINER AS 'SET session_replication_role = replica'",

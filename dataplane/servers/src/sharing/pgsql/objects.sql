@@ -97,7 +97,7 @@ WITH expression (id) AS (
   SELECT label, 'link', NULL, relname::text, relation, NULL, false, '', '', '', '', false, other::text, NULL
   FROM link JOIN pg_class c ON c.oid = relation WHERE relpersistence <> 't' AND relkind NOT IN ('i', 'I')
   UNION ALL
-  -- A function of one row can be called like a column, and one of a domain like a field: (1).f.
+  -- A function of one row, or of any type, can be called like a column, and one of a domain like a field.
   SELECT concat('function ', nspname, '.', proname),
     CASE WHEN t.oid IS NULL THEN NULL
       WHEN typtype = 'd' THEN CASE WHEN pronargs - pronargdefaults <= 1 AND p.oid NOT IN (TABLE postgis) THEN 'field' END
@@ -112,7 +112,8 @@ WITH expression (id) AS (
          ' opno ', aggsortop, ' type ', aggtranstype)
        FROM pg_aggregate WHERE aggfnoid::oid = p.oid)), '')
   FROM pg_proc p JOIN pg_language l ON l.oid = prolang JOIN pg_namespace n ON n.oid = pronamespace
-    LEFT JOIN pg_type t ON t.oid = proargtypes[0] AND typtype IN ('c', 'd')
+    LEFT JOIN pg_type t ON t.oid = proargtypes[0] AND (typtype IN ('c', 'd') OR typtype = 'p'
+      AND typname ~ '^(record|any|anyelement|anycompatible|any.*nonarray)$' AND p.oid NOT IN (TABLE postgis))
   WHERE p.oid >= 16384 AND nspname !~ '^pg_temp_'
   UNION ALL
   -- Not an object: this row says that a sequence has a cache.

@@ -1,5 +1,6 @@
 //! Bodies in SQL and PL/pgSQL.
 
+use super::fields::Selection;
 use super::lexer::Lexer;
 use super::questions::{asks_role, is_role_parameter};
 use super::{SessionChange, composed, functions, plain};
@@ -94,7 +95,14 @@ fn read(body: &[u8], source: Source, code: &mut Code) {
     if lexer.has_escaped_names() {
         code.keep(Lifelong::Unreadable);
     }
+    let mut selection = Selection::default();
     for here in Cursor::all(&words) {
+        // Between literals, `$` stands for a computed part, which before a dot is a schema.
+        selection = if source != Source::Body && here.is(0, b'$') {
+            Selection::Outside
+        } else {
+            selection.after(here.token(0))
+        };
         code.needs_reset |= plain::begins_state(here);
         if source != Source::Body && is_composed_call(here) {
             code.suspects
@@ -108,7 +116,7 @@ fn read(body: &[u8], source: Source, code: &mut Code) {
         }
         let setting = here.string(2).filter(|_| name == "current_setting");
         code.writes |= asks_role(name) || setting.is_some_and(is_role_parameter);
-        if here.is(1, b'(') {
+        if here.is(1, b'(') || selection == Selection::Field {
             call(here, name, source, code);
         } else if name == "set_config" && source != Source::Body {
             code.keep(Lifelong::Setting);

@@ -7,6 +7,7 @@ mod composed;
 mod database;
 mod definition;
 pub(super) mod digest;
+mod fields;
 mod functions;
 mod kill;
 pub(super) mod lexer;

@@ -31,7 +31,7 @@ impl<'a> Statement<'a> {
         }
     }
 
-    /// Handles a parenthesis after a name whose effects are not known.
+    /// Handles a possible call of a name whose effects are not known.
     fn on_unknown_call(&mut self, name: &'a [u8]) {
         let is_call = !self.is_relation
             && !matches!(
@@ -79,9 +79,13 @@ impl<'a> Statement<'a> {
         // The parentheses of COPY itself hold a query, columns or options.
         let is_of_copy = matches!(self.lead, Lead::Copy | Lead::CopyOptions)
             || self.is_copied && self.depth == 1;
-        let Some(name) = self.name.filter(|_| !is_of_copy) else {
-            return;
-        };
+        if let Some(name) = self.name.filter(|_| !is_of_copy) {
+            self.on_call(name);
+        }
+    }
+
+    /// Handles a name that may be a called function.
+    pub(super) fn on_call(&mut self, name: &'a [u8]) {
         let Some(call) = functions::lookup(name) else {
             return self.on_unknown_call(name);
         };

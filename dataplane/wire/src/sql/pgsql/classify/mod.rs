@@ -4,6 +4,7 @@ mod calls;
 mod words;
 
 use super::body::Body;
+use super::fields::Selection;
 use super::lexer::Lexer;
 use super::names;
 use super::questions::Questions;
@@ -156,6 +157,7 @@ struct Statement<'a> {
     before: Option<&'a [u8]>,
     /// The name is the right side of a comparison, so a read does not show its value to the client.
     is_compared: bool,
+    selection: Selection,
     depth: u32,
     /// The statement creates a temporary object that outlives the transaction.
     temporary: bool,
@@ -219,6 +221,10 @@ impl<'a> Statement<'a> {
             }
             Token::String(body) if self.lead == Lead::Do => self.hidden(body),
             _ => {}
+        }
+        self.selection = self.selection.after(token);
+        if let (Selection::Field, Some(field)) = (self.selection, name) {
+            self.on_call(field);
         }
         if self.lead == Lead::Start && !matches!(token, Token::Symbol(b'(')) {
             self.decide(StatementClass::Other, Lead::Rest);

@@ -513,6 +513,11 @@ fn functions_of_which_nothing_is_known_are_named() {
             &["mine", "own"][..],
         ),
         ("CALL count(1)", &["count"]),
+        (
+            "SELECT (1).a.b, $1.c, v[1].\"D\", (v).lower, (t).*, t.e FROM s.t",
+            &["a", "b", "c", "d"],
+        ),
+        ("DO $$begin perform t.v, (1).mine from t; end$$", &["mine"]),
         ("SELECT dblink_exec('x')", &["dblink_exec"]),
         ("DO $$begin perform lower('x'), mine(1); end$$", &["mine"]),
         (
