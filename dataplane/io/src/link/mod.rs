@@ -20,6 +20,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use quorumsql_descriptors::Share;
@@ -31,7 +32,7 @@ use super::driver::Driven;
 use super::tls::{TlsRole, TlsSession};
 pub use layers::Codec;
 use layers::{Coded, Layers};
-use unsent::Unsent;
+use unsent::{Buffer, Unsent};
 
 /// A connected socket of this worker.
 pub struct Link {
@@ -259,8 +260,8 @@ impl Link {
                 Poll::Ready(Ok(count)) => bytes = &bytes[count..],
                 Poll::Ready(Err(error)) => self.unsent = Some(Box::new(Err(error))),
                 Poll::Pending => {
-                    let rest = Unsent::new(Rc::new(self.chunks.copy_of(bytes)), 0);
-                    self.unsent = Some(Box::new(Ok(rest)));
+                    let rest = Buffer::Chunk(Rc::new(self.chunks.copy_of(bytes)));
+                    self.unsent = Some(Box::new(Ok(Unsent::new(rest, 0))));
                 }
             }
         }
@@ -271,16 +272,28 @@ impl Link {
     /// written now, so the caller must go on with [`Link::poll_sent`].
     #[cold]
     pub fn send_in_slices(&mut self, chunk: Rc<Chunk>) {
-        if self.unsent.is_some() {
-            self.send_bytes(&chunk);
+        self.send_buffer(Buffer::Chunk(chunk));
+    }
+
+    /// Like [`Self::send_in_slices`], for bytes that belong to no worker.
+    #[cold]
+    pub fn send_shared(&mut self, bytes: Arc<Vec<u8>>) {
+        self.send_buffer(Buffer::Shared(bytes));
+    }
+
+    fn send_buffer(&mut self, buffer: Buffer) {
+        if let Some(unsent) = self.unsent.as_deref_mut() {
+            if let Ok(unsent) = unsent {
+                unsent.push(buffer);
+            }
             return;
         }
-        let sent = match self.poll_write(None, &chunk) {
-            Poll::Ready(Ok(count)) if count == chunk.len() => return,
+        let sent = match self.poll_write(None, &buffer) {
+            Poll::Ready(Ok(count)) if count == buffer.len() => return,
             Poll::Ready(sent) => sent,
             Poll::Pending => Ok(0),
         };
-        self.unsent = Some(Box::new(sent.map(|count| Unsent::new(chunk, count))));
+        self.unsent = Some(Box::new(sent.map(|count| Unsent::new(buffer, count))));
     }
 
     /// Sends a message whose answer the caller reads next. Waits only if the socket has no room, so
@@ -429,8 +442,8 @@ impl Link {
             return self.socket.poll_flush(cx.waker());
         };
         let mut unsent = (*unsent)?;
-        while !unsent.is_empty() {
-            let Poll::Ready(count) = self.poll_write(Some(cx.waker()), &unsent) else {
+        while !unsent.front().is_empty() {
+            let Poll::Ready(count) = self.poll_write(Some(cx.waker()), unsent.front()) else {
                 self.unsent = Some(Box::new(Ok(unsent)));
                 return Poll::Pending;
             };

@@ -235,12 +235,15 @@ fn a_message_in_slices_is_not_copied_or_changed_and_keeps_its_place() {
         a.send_bytes(b"first");
         a.send_in_slices(Rc::clone(&long));
         assert!(a.unsent() >= 2 * SLICE);
-        assert_eq!(pool.lent(), 0);
         a.send_in_slices(Rc::clone(&long));
+        a.send_shared(Arc::new(bytes.clone()));
+        assert!(a.unsent() >= 8 * SLICE);
+        assert_eq!(pool.lent(), 0);
+        a.send_bytes(b"the ");
         crate::driver::spawn(async move { a.send_bytes(b"last").await.unwrap() });
         let mut all = pool.take();
         while b.recv_more(&mut all).await.unwrap() > 0 {}
-        assert!(all[..] == [&b"first"[..], &bytes, &bytes, b"last"].concat());
+        assert!(all[..] == [&b"first"[..], &bytes, &bytes, &bytes, b"the last"].concat());
         assert!(long[..] == bytes);
     });
 }

@@ -16,6 +16,7 @@ use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::bulk::{self, BulkBody};
 use quorumsql_wire::mysql::column::kind;
 use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::packet::Header;
 use quorumsql_wire::mysql::params::{ExecuteBody, Value};
 use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter, WireError};
@@ -27,12 +28,11 @@ use super::request::ServerCommand;
 use super::{MysqlCore, MysqlSession};
 use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
-use crate::session::mysql::statements::{ClientStatement, LongData};
+use crate::session::mysql::statements::{ClientStatement, LongData, LongValue};
 use crate::worker::session::SessionEntry;
 
-/// The most bytes of long data in one packet to a server. A packet above the server's
-/// `max_allowed_packet` would end the connection.
-const LONG_DATA_PIECE: usize = 512 << 10;
+/// A shorter piece of long data is copied, so that it shares a write with the packets around it.
+const MIN_SHARED_PIECE: usize = 16 << 10;
 
 impl MysqlSession {
     /// Handles COM_STMT_PREPARE in the hostgroup that the rules choose. The client gets a statement
@@ -199,14 +199,22 @@ pub(super) fn send_execute_copy(
 ) -> u8 {
     let mut bytes = Vec::with_capacity(payload.len() + statement.types.len() + 16);
     for (parameter, data) in long_data.of(statement.bound.id) {
-        let pieces = data.chunks(LONG_DATA_PIECE);
-        for piece in pieces.chain(data.is_empty().then_some(&[][..])) {
-            PacketWriter::new(&mut bytes, 0).packet(|out| {
-                out.push(byte::STMT_SEND_LONG_DATA);
-                out.extend_from_slice(&server_id.to_le_bytes());
-                out.extend_from_slice(&parameter.to_le_bytes());
-                out.extend_from_slice(piece);
-            });
+        for piece in data.pieces() {
+            let header = Header {
+                length: 1 + size_of_val(&server_id) + size_of_val(&parameter) + piece.len(),
+                sequence: 0,
+            };
+            bytes.extend_from_slice(&header.bytes());
+            bytes.push(byte::STMT_SEND_LONG_DATA);
+            bytes.extend_from_slice(&server_id.to_le_bytes());
+            bytes.extend_from_slice(&parameter.to_le_bytes());
+            if piece.len() < MIN_SHARED_PIECE {
+                bytes.extend_from_slice(piece);
+            } else {
+                server.link.send_bytes(&bytes);
+                server.link.send_shared(Arc::clone(piece));
+                bytes.clear();
+            }
         }
     }
     if !bytes.is_empty() {
@@ -282,7 +290,8 @@ fn check_execute(
     let id = statement.bound.id;
     body.check_values(
         &statement.types,
-        |index| long_data.get(id, index),
+        // A value that is a number up to the end of its first piece counts as one.
+        |index| long_data.get(id, index).map(LongValue::start),
         &mut statement.bound.kinds,
     )
     .ok()?;
@@ -371,8 +380,8 @@ impl SessionState {
         };
         let statement = self.statements.get(id)?;
         let body = ExecuteBody::decode(body, statement.parameters).ok()?;
-        body.decode_values(&statement.types, |index| self.long_data.get(id, index))
-            .ok()
+        let long_data = |index| self.long_data.get(id, index).map(LongValue::whole);
+        body.decode_values(&statement.types, long_data).ok()
     }
 }
 

@@ -186,13 +186,29 @@ impl Statements {
 #[derive(Debug, Default)]
 pub(crate) struct LongData {
     /// By the client's id of the statement, and the parameter's number.
-    parameters: BTreeMap<(u32, u16), Vec<u8>>,
+    parameters: BTreeMap<(u32, u16), LongValue>,
     /// The bytes that count against the limit, including [`PLACE`] for each parameter.
     size: usize,
 }
 
+/// The data of one parameter, in pieces that go to a server without a copy. The new pages of a
+/// buffer of megabytes would cost more than receiving and sending its bytes.
+#[derive(Debug, Default)]
+pub(crate) struct LongValue {
+    /// Each piece but the last has [`PIECE`] bytes.
+    pieces: Vec<Arc<Vec<u8>>>,
+    /// Several pieces together, made only if the node itself reads the value.
+    joined: OnceCell<Vec<u8>>,
+}
+
+/// The most bytes of long data in one packet to a server. A packet above the server's
+/// `max_allowed_packet` would end the connection.
+const PIECE: usize = 512 << 10;
 /// The overhead of keeping one parameter, in bytes.
-const PLACE: usize = 64;
+const PLACE: usize = 192;
+/// A parameter may be longer than a packet by so many bytes. The server then refuses it, which does
+/// not end the session.
+const EXCESS: usize = 4 << 20;
 /// A session's long data may fill this many of the largest packets. Drivers send long data because
 /// the values do not fit into one packet, and a server limits only each parameter.
 const MAX_PACKETS: usize = 16;
@@ -214,32 +230,31 @@ impl LongData {
             .entry((statement, parameter))
             .or_insert_with(|| {
                 self.size += PLACE;
-                Vec::new()
+                LongValue::default()
             });
         self.size += data.len();
-        // The slack covers the overhead of 65,535 parameters. It also lets the server refuse a
-        // parameter that is only a little too long, which does not end the session.
+        // The slack covers the overhead of 65,535 parameters.
         let slack = PLACE << 16;
         let of_session = max_packet.saturating_mul(MAX_PACKETS).min(MAX_LONG_DATA);
-        let fits = kept.len() + data.len() <= max_packet + slack && self.size <= of_session + slack;
+        let fits =
+            kept.len() + data.len() <= max_packet + EXCESS && self.size <= of_session + slack;
         if fits {
-            kept.extend_from_slice(data);
+            kept.append(data);
         }
         fits
     }
 
     /// The data received for a statement, by parameter.
-    pub(crate) fn of(&self, statement: u32) -> impl Iterator<Item = (u16, &[u8])> {
+    pub(crate) fn of(&self, statement: u32) -> impl Iterator<Item = (u16, &LongValue)> {
         self.parameters
             .range((statement, 0)..=(statement, u16::MAX))
-            .map(|((_, parameter), data)| (*parameter, data.as_slice()))
+            .map(|((_, parameter), data)| (*parameter, data))
     }
 
     /// The data received for one parameter.
-    pub(crate) fn get(&self, statement: u32, index: usize) -> Option<&[u8]> {
+    pub(crate) fn get(&self, statement: u32, index: usize) -> Option<&LongValue> {
         self.parameters
             .get(&(statement, u16::try_from(index).ok()?))
-            .map(Vec::as_slice)
     }
 
     /// Drops a statement's data after its execution, reset or close.
@@ -252,12 +267,78 @@ impl LongData {
     }
 }
 
+impl LongValue {
+    /// Afterwards the value has at least one piece, which may be empty.
+    fn append(&mut self, mut data: &[u8]) {
+        self.joined.take();
+        loop {
+            if let Some(last) = self.pieces.last_mut().filter(|last| last.len() < PIECE) {
+                let (part, rest) = data.split_at(data.len().min(PIECE - last.len()));
+                Arc::make_mut(last).extend_from_slice(part);
+                data = rest;
+            }
+            if data.is_empty() && !self.pieces.is_empty() {
+                return;
+            }
+            // Only a value that has filled a piece gets room in advance.
+            let room = if self.pieces.is_empty() { 0 } else { PIECE };
+            self.pieces.push(Arc::new(Vec::with_capacity(room)));
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        let last = self.pieces.last().map_or(0, |last| last.len());
+        self.pieces.len().saturating_sub(1) * PIECE + last
+    }
+
+    /// The payloads of the value's packets to a server.
+    pub(crate) fn pieces(&self) -> &[Arc<Vec<u8>>] {
+        &self.pieces
+    }
+
+    /// The first piece.
+    pub(crate) fn start(&self) -> &[u8] {
+        self.pieces.first().map_or(&[], |first| first)
+    }
+
+    /// All bytes. The first call copies a value of several pieces.
+    pub(crate) fn whole(&self) -> &[u8] {
+        if self.pieces.len() <= 1 {
+            return self.start();
+        }
+        let pieces = self.pieces.iter().map(|piece| piece.as_slice());
+        self.joined.get_or_init(|| Vec::from_iter(pieces).concat())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn statement(id: u32) -> ClientStatement {
         ClientStatement::new(id, StatementText::of(b"x"), Rc::default(), 0)
+    }
+
+    fn whole(long: &LongData, statement: u32, index: usize) -> Option<&[u8]> {
+        long.get(statement, index).map(LongValue::whole)
+    }
+
+    #[test]
+    fn a_long_value_is_cut_into_whole_pieces() {
+        let bytes = Vec::from_iter((0..3 * PIECE + 5).map(|at| (at % 251) as u8));
+        let mut value = LongValue::default();
+        for (end, pieces) in [
+            (0, 1),
+            (7, 1),
+            (PIECE, 1),
+            (PIECE, 1),
+            (2 * PIECE + 1, 3),
+            (bytes.len(), 4),
+        ] {
+            value.append(&bytes[value.len()..end]);
+            assert_eq!((value.len(), value.pieces().len()), (end, pieces));
+            assert!(value.whole() == &bytes[..end]);
+        }
     }
 
     #[test]
@@ -293,16 +374,17 @@ mod tests {
                 && long.add(2, 1, b"x", limit)
         );
         assert_eq!(
-            (long.get(1, 0), long.get(1, 1), long.of(1).count()),
+            (whole(&long, 1, 0), whole(&long, 1, 1), long.of(1).count()),
             (Some(&b"abcd"[..]), None, 1)
         );
         long.forget(1);
         assert_eq!(
-            (long.size, long.of(1).count(), long.get(2, 1)),
+            (long.size, long.of(1).count(), whole(&long, 2, 1)),
             (PLACE + 1, 0, Some(&b"x"[..]))
         );
-        let slack = vec![0; PLACE << 16];
-        assert!(long.add(3, 0, &slack, limit) && long.add(3, 1, &[0; 500], limit));
+        let excess = vec![0; EXCESS];
+        assert!((0..3).all(|parameter| long.add(3, parameter, &excess, limit)));
+        assert!(long.add(3, 3, &[0; 300], limit));
         assert!(!long.add(3, 0, &[0; 101], limit), "a parameter is bounded");
         assert!(
             !long.add(4, 0, &[0; 1000], limit),
@@ -319,6 +401,6 @@ mod tests {
                 assert!(long.add(1, parameter, b"x", usize::MAX / 8));
             }
         }
-        assert!((0..usize::from(u16::MAX)).all(|index| long.get(1, index) == Some(b"xxxx")));
+        assert!((0..usize::from(u16::MAX)).all(|index| whole(&long, 1, index) == Some(b"xxxx")));
     }
 }
