@@ -1,6 +1,7 @@
 //! Plan reuse: whatever changes, a frequent read gets the bytes that it gets on a direct connection.
 
 mod keys;
+mod split;
 mod transactions;
 
 use quorumsql_basics::random::SeededRandom;
