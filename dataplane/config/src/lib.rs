@@ -47,5 +47,5 @@ pub use runtime::{ProtocolConfig, RuntimeConfig, RuntimeState};
 pub use user::{Isolation, UnsetSettings, User, UserOptions, UserSharing};
 pub use variables::{
     CacheSettings, FALLBACK_VERSION, GuardMode, HintOrder, MAX_PACKET, MysqlProtocol,
-    OptionVariables, Paused, StatsSettings, Variables, VersionSource,
+    OptionVariables, Paused, Pipelining, StatsSettings, Variables, VersionSource,
 };

@@ -17,6 +17,18 @@ pub const FALLBACK_VERSION: &str = "8.0.11";
 /// The default of `max_allowed_packet`.
 pub const MAX_PACKET: u32 = 64 << 20;
 
+/// When the short reads of several sessions share a server connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Pipelining {
+    /// Never.
+    Off,
+    /// While they would wait anyway.
+    WhenWaiting,
+    /// Whatever the load and their earlier runs, so that tests do not depend on times. No variable
+    /// has this value.
+    Always,
+}
+
 /// The global variables of one protocol. The prefix (`mysql-` or `pgsql-`) decides which instance a
 /// variable fills. A field that does not exist for a protocol keeps its default.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,6 +65,8 @@ pub struct Variables {
     pub ping_after_silence_micros: u64,
     /// `pgsql-plan_reuse_threshold`: the executions from which a read reuses its plan; 0 = never.
     pub plan_reuse_threshold: u32,
+    /// `pipeline_reads`.
+    pub pipelining: Pipelining,
     /// `log_unhealthy_connections`: log each server connection that a session loses.
     pub log_unhealthy_connections: bool,
     /// The databases that `PAUSE` has paused (PostgreSQL).
@@ -234,6 +248,7 @@ impl Default for Variables {
             ping_timeout_server: Duration::from_millis(200),
             ping_after_silence_micros: 10_000,
             plan_reuse_threshold: 5,
+            pipelining: Pipelining::WhenWaiting,
             log_unhealthy_connections: true,
             paused: Paused::default(),
             shun_on_failures: 5,

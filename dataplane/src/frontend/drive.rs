@@ -25,6 +25,7 @@ use std::task::{Context, Poll};
 use quorumsql_config::Protocol;
 use quorumsql_io::{Chunk, Link, TICK};
 use quorumsql_observe::stats::ProtocolCells;
+use quorumsql_servers::pool::pipelining::QueuedRead;
 use quorumsql_servers::pool::{Dialect, PooledConnection};
 
 use super::pace::Pace;
@@ -96,6 +97,8 @@ pub(crate) struct Needs<'a, D: Dialect> {
     pub(crate) input: Input<'a>,
     /// The server connection to read from, and the buffer to which its bytes are appended.
     pub(crate) server: Option<(&'a mut PooledConnection<D>, &'a mut Option<Chunk>)>,
+    /// The session's read, while it waits in a pipeline.
+    pub(crate) queued: Option<&'a QueuedRead<D>>,
     /// Read from the server even while the client is slow. The query cache's size limit bounds the
     /// buffered bytes.
     pub(crate) reads_ahead: bool,
@@ -121,6 +124,8 @@ pub(crate) enum SessionEvent {
     Client,
     /// Bytes from the server were appended to the buffer of [`Needs::server`].
     Server,
+    /// The read of [`Needs::queued`] has its answer, or its pipeline has broken.
+    Pipeline,
     /// The client closed or its socket failed. Bytes already received remain in the buffer.
     ClientClosed,
     /// The server closed or its socket failed, for this reason.
@@ -216,6 +221,7 @@ pub(super) fn poll_event<D: Dialect>(
         client,
         input,
         server,
+        queued,
         reads_ahead,
         may_drain,
     } = needs;
@@ -252,6 +258,9 @@ pub(super) fn poll_event<D: Dialect>(
                 Err(error) => SessionEvent::ServerClosed(error.to_string()),
             });
         }
+    }
+    if queued.is_some_and(|queued| queued.poll(cx).is_ready()) {
+        return Poll::Ready(SessionEvent::Pipeline);
     }
     if let Some(signal) = entry.interrupt() {
         Pace::follow_turn(pace, entry);

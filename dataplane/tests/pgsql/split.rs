@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_config::{HostgroupId, Protocol, ReadConsistency, User, Variables};
 use quorumsql_harness::process::{Signal, signal_pid};
@@ -11,9 +12,10 @@ use quorumsql_harness::wire::pgsql::{Connection, run_unnamed, sync};
 use quorumsql_observe::stats::SessionStats;
 use tokio_postgres::Client;
 
+use crate::fixtures::pipeline_always;
 use crate::routing::to_reader;
 use crate::support::{
-    Plane, READER, Setup, WRITER, config_at, connect, one, quick, run, told, user,
+    POLLING, Plane, READER, Setup, WRITER, config_at, connect, one, quick, run, told, user,
 };
 
 const SCHEMA: &str = "CREATE TABLE t (a int); CREATE INDEX t_brin ON t USING brin (a);
@@ -356,8 +358,29 @@ async fn reads_see_what_their_consistency_promises() {
     step!(hints_bound_the_lag(&pair, &plane).await);
     step!(a_session_returns_when_the_standby_has_its_write(&pair, &plane).await);
     step!(an_early_answer_is_discarded_unless_the_standby_had_all_writes(&pair, &plane).await);
+    step!(a_pipelined_strong_read_sees_every_write(&pair, &other_node).await);
     step!(an_unflushed_commit_is_seen(&pair, &plane).await);
     step!(the_standby_of_a_copy_proves_nothing(&pair).await);
+}
+
+async fn a_pipelined_strong_read_sees_every_write(pair: &Pair, other_node: &Plane) {
+    const SQL: &str = "SELECT max(a) FROM t AS pipelined";
+    let plane = pair.setup(ReadConsistency::Strong).start();
+    plane.plane.watch_positions();
+    pipeline_always(&plane.plane, Protocol::Pgsql);
+    let readers = join_all((0..8).map(|_| plane.client())).await;
+    let writer = other_node.client().await;
+    let mut value = 1000;
+    eventually("pipelined reads on the standby", POLLING, async || {
+        value += 1;
+        run(&writer, &format!("INSERT INTO t VALUES ({value})")).await;
+        for seen in join_all(readers.iter().map(|reader| one(reader, SQL))).await {
+            assert_eq!(seen, value.to_string());
+        }
+        let digests = plane.plane.digests(Protocol::Pgsql, false).await;
+        (digests.iter()).any(|row| row.hostgroup == Some(READER) && row.pipelined >= 100)
+    })
+    .await;
 }
 
 async fn an_unflushed_commit_is_seen(pair: &Pair, plane: &Plane) {

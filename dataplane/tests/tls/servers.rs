@@ -1,11 +1,14 @@
 //! The five modes towards servers of each kind, and both sides encrypted.
 
+use futures::future::{join_all, try_join_all};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, OptsBuilder, SslOpts};
 use quorumsql_config::tls::ServerTls;
 use quorumsql_config::{Protocol, TlsMode};
 use quorumsql_harness::certificates::{Authority, Files, Validity};
+use quorumsql_harness::client::{self, Client, Form, pgsql_login};
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
+use quorumsql_harness::wait::{PATIENCE, Polling, eventually};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -13,7 +16,7 @@ use tokio_postgres::SimpleQueryMessage;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::support::{Plane, shown, start, towards};
-use crate::fixtures::{block_on, mysql_login};
+use crate::fixtures::{block_on, mysql_login, pipeline_always, pipelined};
 
 /// How a server is reached: encrypted, in plain text, or not at all.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,7 +27,6 @@ enum Reached {
 }
 use Reached::{Encrypted, Never, Plain};
 use TlsMode::{Disable, Prefer, Require, VerifyCa, VerifyFull};
-use quorumsql_harness::client::pgsql_login;
 
 /// Against a server whose certificate is for `localhost`: mode, whether its authority is the trusted one, host.
 const WITH_TLS: [(TlsMode, bool, &str, Reached); 10] = [
@@ -222,8 +224,32 @@ fn pattern(length: usize) -> Vec<u8> {
         .collect()
 }
 
+const NUMBERS: &str = "CREATE TABLE numbers AS SELECT 1 AS n";
+
+/// One record of TLS may hold the ends and beginnings of several clients' answers.
+async fn reads_are_pipelined(plane: &Plane, protocol: Protocol) {
+    pipeline_always(&plane.plane, protocol);
+    let dialect = client::Protocol::BOTH[protocol.index()];
+    let connect = |_| Client::connect(dialect, ("127.0.0.1", plane.port), ("demo", "demo"), "demo");
+    let mut clients = try_join_all((0..8).map(connect)).await.unwrap();
+    let read = async |(client, digit): (&mut Client, usize)| {
+        let length = 1500 * digit;
+        let sql = format!("SELECT repeat('{digit}', {length}) FROM numbers");
+        assert!(client.values(Form::Text, &sql).await == digit.to_string().repeat(length));
+    };
+    eventually(
+        "pipelined reads",
+        Polling::every_ms(0, PATIENCE),
+        async || {
+            join_all(clients.iter_mut().zip(1..).map(read)).await;
+            pipelined(&plane.plane, protocol, "numbers").await >= 50
+        },
+    )
+    .await;
+}
+
 #[test]
-fn ten_megabytes_there_and_back_with_tls_on_both_sides() {
+fn ten_megabytes_and_pipelined_reads_pass_tls() {
     let bytes = pattern(10 << 20);
     let authority = Authority::new("ca");
     let files = Files::default();
@@ -249,6 +275,8 @@ fn ten_megabytes_there_and_back_with_tls_on_both_sides() {
         assert!(back.as_ref() == Some(&bytes), "MySQL");
         let cipher: Option<(String, String)> = client.query_first(SERVER_CIPHER).await.unwrap();
         assert!(cipher.is_some_and(|(_, cipher)| !cipher.is_empty()));
+        let _made = mariadb.root(&format!("USE demo; {NUMBERS}"));
+        reads_are_pipelined(&plane, Protocol::Mysql).await;
 
         let plane = start(
             Protocol::Pgsql,
@@ -287,5 +315,7 @@ fn ten_megabytes_there_and_back_with_tls_on_both_sides() {
             plane.plane.stats().sessions(Protocol::Pgsql).tls_handshakes,
             1
         );
+        let _made = postgres.root("demo", NUMBERS);
+        reads_are_pipelined(&plane, Protocol::Pgsql).await;
     });
 }

@@ -8,8 +8,15 @@ pub(crate) const READ_CONSISTENCY: &str = "read_consistency";
 /// The key in a user's or rule's `attributes` that sets the workload class of statements.
 pub(crate) const WORKLOAD_CLASS: &str = "workload_class";
 const FLAG_OUTS: &str = "flagOUTs";
-const PLAN_REUSE: &str = "plan_reuse";
-const KNOWN: [&str; 4] = [READ_CONSISTENCY, WORKLOAD_CLASS, PLAN_REUSE, FLAG_OUTS];
+pub(crate) const PLAN_REUSE: &str = "plan_reuse";
+pub(crate) const PIPELINE_READS: &str = "pipeline_reads";
+const KNOWN: [&str; 5] = [
+    READ_CONSISTENCY,
+    WORKLOAD_CLASS,
+    PLAN_REUSE,
+    PIPELINE_READS,
+    FLAG_OUTS,
+];
 /// The most entries of `flagOUTs`. Each random choice scans all entries.
 const MAX_FLAGS: usize = 1000;
 
@@ -33,9 +40,9 @@ pub(crate) fn flag_outs(attributes: &Value) -> Option<Vec<WeightedFlag>> {
     entries.iter().map(entry).collect()
 }
 
-/// Whether the rule lets reads reuse their plans. Any value but `true` and 1 turns that off.
-pub(crate) fn plan_reuse(attributes: &Value) -> Option<bool> {
-    (attributes.get(PLAN_REUSE)).map(|value| *value == true || *value == 1)
+/// Whether the rule allows the feature with this `key`. Any value but `true` and 1 turns it off.
+pub(crate) fn allows(attributes: &Value, key: &str) -> Option<bool> {
+    (attributes.get(key)).map(|value| *value == true || *value == 1)
 }
 
 /// Warns if `attributes` is not an object or has an unknown key.
@@ -46,6 +53,6 @@ pub(crate) fn warning(attributes: &Value) -> Option<String> {
     let mut unknown = keys.filter(|key| !KNOWN.contains(&key.as_str()));
     let key = unknown.next()?;
     Some(format!(
-        "has the key {key:?}, which has no effect; known are {READ_CONSISTENCY}, {WORKLOAD_CLASS}, {PLAN_REUSE} and {FLAG_OUTS}"
+        "has the key {key:?}, which has no effect; known are {READ_CONSISTENCY}, {WORKLOAD_CLASS}, {PLAN_REUSE}, {PIPELINE_READS} and {FLAG_OUTS}"
     ))
 }

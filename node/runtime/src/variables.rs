@@ -6,7 +6,8 @@ use std::time::Duration;
 use quorumsql_config::origin::NO_SCHEMA;
 use quorumsql_config::tls::TlsVersions;
 use quorumsql_config::{
-    CacheSettings, GuardMode, HintOrder, MysqlProtocol, Paused, Protocol, TlsMode, Variables,
+    CacheSettings, GuardMode, HintOrder, MysqlProtocol, Paused, Pipelining, Protocol, TlsMode,
+    Variables,
 };
 use quorumsql_store::pauses;
 use quorumsql_wire::sql::ScanOptions;
@@ -63,8 +64,13 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         ping_after_silence_micros: from
             .number("ping_after_silence_ms", d.ping_after_silence_micros / 1000)
             .saturating_mul(1000),
-        // Before level 11 the variable does not exist, so nobody could turn the reuse off.
+        // Before level 11 these variables do not exist, so nobody could turn their features off.
         plan_reuse_threshold: from.number("plan_reuse_threshold", 0),
+        pipelining: if from.flag("pipeline_reads", false) {
+            Pipelining::WhenWaiting
+        } else {
+            Pipelining::Off
+        },
         log_unhealthy_connections: from
             .flag("log_unhealthy_connections", d.log_unhealthy_connections),
         paused: paused(from, protocol),

@@ -20,6 +20,7 @@ mod hints;
 mod lab;
 mod logs;
 mod mirror;
+mod pipelining;
 mod plans;
 mod relay;
 mod replicas;
@@ -43,6 +44,7 @@ async fn features(server: Server) {
     steps!(replicas::check(lab).await);
     steps!(mirror::check(lab).await);
     steps!(switches::check(lab).await);
+    steps!(pipelining::check(lab).await);
     if lab.is_pgsql() {
         steps!(plans::check(lab).await);
     }

@@ -40,6 +40,8 @@ pub struct RuleActions {
     pub workload_class: Option<Class>,
     /// `attributes.plan_reuse`.
     pub plan_reuse: Option<bool>,
+    /// `attributes.pipeline_reads`.
+    pub pipeline_reads: Option<bool>,
     /// The hint `workload_class`.
     pub hinted_class: Option<Class>,
     /// The hints `max_lag_ms` and `min_epoch_ms`: the replica lag that a read accepts, in
@@ -72,6 +74,7 @@ impl RuleActions {
             log: later.log.or(self.log),
             workload_class: later.workload_class.or(self.workload_class),
             plan_reuse: later.plan_reuse.or(self.plan_reuse),
+            pipeline_reads: later.pipeline_reads.or(self.pipeline_reads),
             hinted_class: later.hinted_class.or(self.hinted_class),
             max_lag: later.max_lag.or(self.max_lag),
             new_connection: later.new_connection.or(self.new_connection),
@@ -97,6 +100,7 @@ impl fmt::Display for RuleActions {
             ("gtid_from_hostgroup", hostgroup(self.gtid_from_hostgroup)),
             ("log", self.log.map(u64::from)),
             ("plan_reuse", self.plan_reuse.map(u64::from)),
+            ("pipeline_reads", self.pipeline_reads.map(u64::from)),
             ("max_lag_ms", self.max_lag),
             ("create_new_connection", self.new_connection.map(u64::from)),
         ];

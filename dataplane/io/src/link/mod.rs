@@ -47,6 +47,8 @@ pub struct Link {
     unsent: Option<Box<io::Result<Unsent>>>,
     /// The number of reads in a row that filled their buffer. From two on, reads use large buffers.
     fills: u8,
+    /// See [`Self::take_has_sent`].
+    has_sent: bool,
     /// The local and remote address. Boxed because they are rarely needed after the login.
     ends: Box<Ends>,
 }
@@ -73,6 +75,7 @@ impl DetachedLink {
             early: None,
             unsent: None,
             fills: 0,
+            has_sent: false,
             ends: Box::new(self.ends),
         })
     }
@@ -177,6 +180,7 @@ impl Link {
             early: None,
             unsent: None,
             fills: 0,
+            has_sent: false,
             ends: Box::new(ends),
         })
     }
@@ -252,6 +256,7 @@ impl Link {
 
     /// Like [`Self::send`]. Copies the bytes that the socket does not take at once.
     pub fn send_bytes(&mut self, mut bytes: &[u8]) -> Sent<'_> {
+        self.has_sent = true;
         if let Some(Ok(unsent)) = self.unsent.as_deref_mut() {
             unsent.append(bytes, &self.chunks);
         }
@@ -282,6 +287,7 @@ impl Link {
     }
 
     fn send_buffer(&mut self, buffer: Buffer) {
+        self.has_sent = true;
         if let Some(unsent) = self.unsent.as_deref_mut() {
             if let Ok(unsent) = unsent {
                 unsent.push(buffer);
@@ -315,6 +321,12 @@ impl Link {
         } else {
             0
         }
+    }
+
+    /// Whether anything was sent since the last call.
+    #[inline]
+    pub fn take_has_sent(&mut self) -> bool {
+        std::mem::take(&mut self.has_sent)
     }
 
     /// Takes the error of a failed send, if one is known yet. With `None`, the bytes may have

@@ -96,6 +96,8 @@ pub struct DigestEntry {
     pub workload: Counter,
     /// The executions that have reused a plan, each added after the execution was counted.
     pub plan_reuses: Counter,
+    /// The executions that were sent behind another session's read, added in the same way.
+    pub pipelined: Counter,
     first_tick: u64,
     /// Guards the counters below, so that a row never shows half an execution.
     lock: SeqLock,
@@ -123,6 +125,7 @@ impl DigestEntry {
             command: Counter::default(),
             workload: Counter::default(),
             plan_reuses: Counter::default(),
+            pipelined: Counter::default(),
             first_tick: tick,
             lock: SeqLock::default(),
             last_tick,
@@ -197,6 +200,7 @@ impl DigestEntry {
         );
         self.histogram.merge(&other.histogram);
         self.plan_reuses.add(other.plan_reuses.get());
+        self.pipelined.add(other.pipelined.get());
     }
 
     #[inline]
@@ -244,6 +248,7 @@ impl DigestEntry {
             percentiles,
             workload: Class::ALL[self.workload.get() as usize],
             plan_reuses: self.plan_reuses.get(),
+            pipelined: self.pipelined.get(),
         }
     }
 
@@ -432,6 +437,8 @@ pub struct DigestRow {
     pub workload: Class,
     /// PostgreSQL: the executions that have reused a plan.
     pub plan_reuses: u64,
+    /// The executions that were sent behind another session's read.
+    pub pipelined: u64,
 }
 
 /// Sums the entries of several workers into rows, sorted by key. Each worker's entries come with
@@ -473,6 +480,7 @@ impl DigestRow {
         }
         self.count += other.count;
         self.plan_reuses += other.plan_reuses;
+        self.pipelined += other.pipelined;
         self.first_seen_ago = self.first_seen_ago.max(other.first_seen_ago);
         self.last_seen_ago = self.last_seen_ago.min(other.last_seen_ago);
         self.sum_time += other.sum_time;

@@ -8,6 +8,7 @@ mod firewall;
 mod logs;
 mod mirror;
 mod pins;
+mod pipelining;
 mod reuse;
 mod steps;
 mod workload;
@@ -161,6 +162,7 @@ pub fn explain(
                 let sql = rewritten.as_deref().unwrap_or(query.sql.as_bytes());
                 steps.push(reuse::step(side, databases, &session, (sql, &facts), &run));
             }
+            steps.extend(reads_table.then(|| pipelining::step(side, &session, &facts, &run)));
             let (pins, hostgroup) = pins::explain(side, databases, &session, &facts, &run);
             steps.extend(pins);
             if let Some(ticket) = &run.ticket {

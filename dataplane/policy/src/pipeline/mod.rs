@@ -37,6 +37,7 @@ pub mod hints;
 pub mod long;
 pub mod masking;
 pub mod mirror;
+mod pipelining;
 mod private;
 pub mod reader;
 pub mod rewrite;

@@ -14,14 +14,11 @@
 //! A discarded answer is wasted work, so reads run early only while a [`Forecast`] expects the
 //! writer's position to stand still. A wrong forecast costs time, never correctness.
 
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use quorumsql_config::{HostgroupId, Protocol};
-use quorumsql_io::driver;
 use quorumsql_positions::proof::Report;
 
 use super::backlog::WriterSample;
@@ -30,8 +27,6 @@ use super::{ReaderChoice, Readers};
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{ConnectionRequest, Dialect, MachineProgress, Pool, PooledConnection};
 
-/// How long a read whose answer is discarded may go on before it is stopped.
-const DISCARD_LIMIT: Duration = Duration::from_secs(1);
 /// After a wrong forecast, this many samples must find the writer still before reads run early.
 const PENALTY: u32 = 16;
 /// The most samples that penalties add up to.
@@ -152,31 +147,6 @@ impl Readers {
             domains.signal(protocol, early.writer, Signals::note_discard);
         }
         is_confirmed
-    }
-
-    /// Takes the connection of an unconfirmed read from its session. In the background, `skip` reads
-    /// the answer and says whether the connection may return to the pool. If that takes longer than
-    /// `DISCARD_LIMIT`, `stop` ends the statement on the server.
-    pub fn discard<D: Dialect>(
-        &self,
-        mut connection: PooledConnection<D>,
-        skip: impl AsyncFnOnce(&mut PooledConnection<D>) -> bool + 'static,
-        stop: impl FnOnce(&PooledConnection<D>) + 'static,
-    ) {
-        tracing::debug!(server = %connection.address(), "read runs again: its replica may have lacked a commit");
-        connection.detach();
-        let ticker = self.worker.ticker().clone();
-        driver::spawn(async move {
-            let is_clean = {
-                let skipping = pin!(skip(&mut connection));
-                ticker.guard(DISCARD_LIMIT, skipping).await
-            };
-            match is_clean {
-                Ok(true) => connection.release(),
-                Ok(false) => {}
-                Err(_) => stop(&connection),
-            }
-        });
     }
 }
 

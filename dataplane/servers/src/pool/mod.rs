@@ -35,6 +35,7 @@
 //! | `logins` | Opens connections, paced and in order of arrival |
 //! | `limits` | Permits, slots, and the queues in which the sessions of all workers wait |
 //! | `connection` | A connection while a session holds it, and its release |
+//! | `pipelining` | Lets several sessions' short reads share a connection |
 //! | `closing` | Decides whether a connection stays, is renewed or closes, and why |
 //! | `idle` | One worker's idle connections, and their upkeep |
 //! | `renewal` | Opens the successor of a connection that must not close without one |
@@ -53,6 +54,7 @@ mod idle;
 mod key;
 mod limits;
 mod logins;
+pub mod pipelining;
 mod renewal;
 mod resources;
 mod rows;
@@ -74,6 +76,7 @@ use crate::named_server::NamedServer;
 use connection::ServerConnection;
 use idle::IdleLists;
 use key::HashedParts;
+use pipelining::{AnswerEnd, Pipelines};
 
 pub use crate::connect_error::{ConnectError, Fault, ServerError};
 pub use acquire::{ConnectionRequest, pick};
@@ -229,6 +232,23 @@ pub trait Dialect: Sized + 'static {
         async { Some(Vec::new()) }
     }
 
+    /// Whether several sessions' reads may be under way on the backend at once.
+    fn may_pipeline(_backend: &Self::Backend) -> bool {
+        false
+    }
+
+    /// Finds the end of the answer at the start of `input`. On PostgreSQL, an answer has as many
+    /// `parts` as ReadyForQuery messages.
+    fn find_answer(_backend: &Self::Backend, _input: &mut [u8], _parts: u8) -> AnswerEnd {
+        AnswerEnd::Malformed
+    }
+
+    /// Whether the server itself answers three queries from one write, each in its turn. `None`
+    /// closes the connection.
+    fn answers_in_order(_backend: &mut Self::Backend) -> impl Future<Output = Option<bool>> {
+        async { Some(false) }
+    }
+
     /// The message that is sent, without waiting, before a healthy connection is closed
     /// (`COM_QUIT`, `Terminate`).
     fn quit_message() -> &'static [u8];
@@ -249,6 +269,7 @@ pub struct Pool<D: Dialect> {
     /// `connection_max_age` in ticks, as of the last sweep; `u64::MAX` for no limit.
     max_age: Cell<u64>,
     claims: RefCell<idle::claims::Claims>,
+    pipelines: Pipelines<D>,
 }
 
 impl<D: Dialect> Pool<D> {
@@ -267,6 +288,7 @@ impl<D: Dialect> Pool<D> {
             borrowers: RefCell::default(),
             max_age: Cell::new(u64::MAX),
             claims: RefCell::default(),
+            pipelines: Pipelines::default(),
         }
     }
 

@@ -136,6 +136,7 @@ impl Session {
             avoid: None,
             since: 0,
             log: None,
+            follower: None,
         };
         let Ok(acquired) = session
             .watch(link, pin!(pool.acquire(&config, request)))

@@ -182,8 +182,10 @@ impl MysqlSession {
         let server = if request.on_held {
             self.held.take()
         } else if self.held.is_none() && may_take_idle(&request.route, &request.attempts) {
+            let is_ready = |server: &Backend| self.state.may_follow_on(server, &request.command);
             let wanted = pool::ConnectionRequest {
                 since: request.route.read().since,
+                follower: self.core.follower(request.read.as_ref(), &is_ready),
                 ..self
                     .core
                     .account
@@ -199,6 +201,9 @@ impl MysqlSession {
         let Some(mut server) = server else {
             return Acquired::Pending(None);
         };
+        if server.is_pipelined() {
+            return Acquired::Ready(server);
+        }
         // Only a held connection is checked for unexpected input; the pool has just checked an idle
         // one.
         let is_fit = if request.on_held {
@@ -278,7 +283,9 @@ impl MysqlSession {
                 && !server.state.residue.is_foreign_to(&self.core.owner)
                 && !request.may_need_index()
                 && !self.state.needs_ping(&server, &request);
-            if is_plain && self.state.is_ready(&server, &request) && server.is_quiet() {
+            if server.is_pipelined()
+                || is_plain && self.state.is_ready(&server, &request) && server.is_quiet()
+            {
                 return self.send(server, request);
             }
             // Close connections that cannot take the session's settings; the pool then opens a new
@@ -339,10 +346,12 @@ impl MysqlSession {
     ) -> Result<PooledConnection<Mysql>, NoConnection> {
         let hostgroup = request.route.hostgroup();
         let unfit = unfit.filter(|unfit| unfit.is_wanted() && unfit.hostgroup() == hostgroup);
+        let is_ready = |server: &Backend| self.state.may_follow_on(server, &request.command);
+        let follower = self.core.follower(request.read.as_ref(), &is_ready);
         let acquire = pin!(self.core.account.acquire(
             (&self.core.ctx, &self.entry),
             &request.config,
-            (&request.route, &request.attempts),
+            (&request.route, &request.attempts, follower),
             &mut request.admission,
             unfit,
         ));

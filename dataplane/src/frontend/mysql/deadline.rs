@@ -158,7 +158,7 @@ impl MysqlSession {
                 Next::Wait
             }
             Phase::Running(_) => self.on_loss(LossCause::out_of_service()),
-            Phase::Idle | Phase::Dialogue(_) => {
+            Phase::Idle | Phase::Queued(_) | Phase::Dialogue(_) => {
                 (self.review_fast_forward()).unwrap_or_else(|| self.lose_held())
             }
         }

@@ -76,7 +76,7 @@ impl MysqlSession {
             }
             Phase::Running(running) => (self.has_transaction() || self.may_begin(&running.request))
                 .then_some(OpenTransaction::Busy),
-            Phase::Idle | Phase::Dialogue(_) => {
+            Phase::Idle | Phase::Queued(_) | Phase::Dialogue(_) => {
                 self.has_transaction().then_some(OpenTransaction::Idle)
             }
         }

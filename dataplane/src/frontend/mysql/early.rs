@@ -8,6 +8,7 @@ use quorumsql_config::Protocol;
 use quorumsql_servers::backend::mysql::{Backend, Mysql, SessionChanges};
 use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_wire::mysql::ResponseScanner;
 
 use super::acquire::Acquired;
@@ -16,6 +17,7 @@ use super::relay::RunningRequest;
 use super::request::Request;
 use super::{MysqlSession, Phase, Task};
 use crate::frontend::drive::Next;
+use crate::session::parts::EARLY_DISCARD_LIMIT;
 use crate::worker::inspect::Inspect as _;
 
 impl Request {
@@ -39,7 +41,9 @@ impl MysqlSession {
         // With autocommit off, a read begins a transaction.
         let is_free =
             self.held.is_none() && self.state.settings.autocommit && !self.entry.is_fast_forward();
-        if !is_free || !request.may_run_early() {
+        // An unconfirmed answer would hold up the reads behind it.
+        let may_be_pipelined = request.read.is_some() && self.core.account.pool.is_pipelining();
+        if !is_free || may_be_pipelined || !request.may_run_early() {
             return None;
         }
         let plan = (&request.route, &request.attempts);
@@ -61,14 +65,18 @@ impl MysqlSession {
     pub(super) fn send_early(
         &mut self,
         server: PooledConnection<Mysql>,
-        request: Request,
+        mut request: Request,
         early: EarlyRead,
     ) -> Next {
+        // The read is timed, but must not enter a pipeline.
+        let mut read = request.read.take();
+        read.iter_mut().for_each(PlainRead::note_sent);
         let next = self.send(server, request);
         let Phase::Running(running) = &mut self.phase else {
             return next;
         };
         running.early = Some(early);
+        running.request.read = read;
         (self.entry.view.ids_before_dialogue).replace(self.server_ids());
         Next::Dialogue
     }
@@ -95,7 +103,8 @@ impl MysqlSession {
         let skip = async move |server: &mut PooledConnection<Mysql>| {
             skip_answer(server, scanner).await.is_some()
         };
-        self.core.discard_early(server, request.basis, skip, stop);
+        let terms = (request.basis, EARLY_DISCARD_LIMIT);
+        self.core.discard_answers(server, terms, skip, stop);
         self.start_dialogue(Task::Acquire(request, None))
     }
 }

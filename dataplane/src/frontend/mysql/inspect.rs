@@ -9,12 +9,36 @@ use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::InsertId;
 use quorumsql_servers::pool::PooledConnection;
 
-use super::request::ServerCommand;
+use super::request::{Request, ServerCommand};
 use super::{MysqlSession, Phase, Task};
-use crate::session::parts::{HeldServer, Wait};
+use crate::session::parts::{Wait, describe_held};
 use crate::worker::inspect::{Inspect, OpenTransaction, ServerIds};
 
 impl Phase {
+    /// The request that a server is answering.
+    fn request(&self) -> Option<&Request> {
+        match self {
+            Self::Running(running) => Some(&running.request),
+            Self::Queued(queued) => Some(&queued.request),
+            Self::Idle | Self::Dialogue(_) => None,
+        }
+    }
+
+    /// The connection of the running request, or on which the next dialogue finishes one.
+    pub(super) fn connection(&self) -> Option<&PooledConnection<Mysql>> {
+        let Self::Dialogue(task) = self else {
+            return self.server();
+        };
+        match &**task {
+            Task::QuerySessionState(running, _)
+            | Task::Announce(running, _)
+            | Task::Upload(running, _)
+            | Task::Prove(running) => Some(&running.server),
+            Task::Check(server) | Task::GiveBack(server) => Some(server),
+            _ => None,
+        }
+    }
+
     /// The connection of the running request.
     fn server(&self) -> Option<&PooledConnection<Mysql>> {
         if let Self::Running(running) = self {
@@ -37,17 +61,20 @@ impl Inspect for MysqlSession {
                 .server()
                 .or(self.held.as_ref())
                 .map(PooledConnection::hostgroup)
+                .or(self
+                    .phase
+                    .request()
+                    .map(|request| request.route.hostgroup()))
         };
         let affinity = &self.state.affinity;
         let statements = self.state.statements.iter().len() as u32;
         SessionSummary {
             hostgroup,
-            running: match &self.phase {
-                Phase::Running(running) if running.request.command.runs() => {
-                    Some(running.request.admission.class())
-                }
-                _ => None,
-            },
+            running: (self
+                .phase
+                .request()
+                .filter(|request| request.command.runs()))
+            .map(|request| request.admission.class()),
             in_transaction: affinity.pins.in_transaction(),
             is_pinned: affinity.pins.has_state() || self.core.parking.is_used(),
             statements,
@@ -99,14 +126,16 @@ impl Inspect for MysqlSession {
     }
 
     fn describe(&self, row: &mut SessionRow) {
-        row.command = match &self.phase {
-            Phase::Running(running) => match running.request.command {
-                ServerCommand::Prepare { .. } => "Prepare",
-                ServerCommand::Execute { .. } => "Execute",
-                _ => "Query",
-            },
-            _ => "Sleep",
+        row.command = match self.phase.request().map(|request| &request.command) {
+            Some(ServerCommand::Prepare { .. }) => "Prepare",
+            Some(ServerCommand::Execute { .. }) => "Execute",
+            Some(_) => "Query",
+            None => "Sleep",
         };
+        if let Phase::Queued(queued) = &self.phase {
+            let tickets = &self.state.affinity.tickets;
+            (queued.place).with_connection(|server| describe_held(server, tickets, &[], row));
+        }
         if self.entry.is_fast_forward() {
             row.command = crate::frontend::tunnel::FAST_FORWARD;
         }
@@ -134,14 +163,7 @@ impl Inspect for MysqlSession {
             (affinity.pins.has(Pin::FoundRows), 0x200),
             (affinity.pins.has(Pin::Warnings), 0x1000),
         ];
-        HeldServer {
-            connection: server,
-            local: *server.link.local_addr(),
-            id: Some(server.state.thread_id),
-            pins: &affinity.tickets,
-            flags: &flags,
-        }
-        .describe(row);
+        describe_held(server, &affinity.tickets, &flags, row);
     }
 
     fn add_prepared(&self, handles: &mut PreparedHandles) {
@@ -178,18 +200,14 @@ impl MysqlSession {
         match &self.phase {
             Phase::Idle => self.held.as_ref(),
             Phase::Running(running) => Some(&running.server),
+            Phase::Queued(_) => None,
             Phase::Dialogue(task) => match &**task {
-                Task::QuerySessionState(running, _)
-                | Task::Announce(running, _)
-                | Task::Upload(running, _)
-                | Task::Prove(running) => Some(&running.server),
-                Task::Check(server) | Task::GiveBack(server) => Some(server),
                 Task::Acquire(request, server) => server.as_ref().filter(|_| request.on_held),
                 Task::ChangeUser(_) | Task::Replicate(_) => None,
-                _ => self
+                _ => (self.phase.connection()).or(self
                     .held
                     .as_ref()
-                    .filter(|_| self.state.affinity.pins.is_hard()),
+                    .filter(|_| self.state.affinity.pins.is_hard())),
             },
         }
     }

@@ -324,6 +324,7 @@ impl MysqlSession {
                 .attempts
                 .retry_elsewhere(server.avoid_lost(), is_attempt);
             request.on_held = false;
+            request.read = None;
             return self.start_dialogue(if ran && request.is_plain_read() && !server.is_cut() {
                 Task::RunUnlessKilled(request, server.server())
             } else {
@@ -378,6 +379,7 @@ impl MysqlSession {
             scanner,
             ..
         } = *running;
+        request.read = None;
         let error = scanner
             .answer()
             .error

@@ -43,6 +43,7 @@ mod nearest;
 mod packet;
 mod ping;
 mod pins;
+mod pipelining;
 mod plan;
 mod proof;
 mod quoting;
@@ -98,6 +99,7 @@ use greeting::VersionSummary;
 use lost::LossCause;
 use mirror::MysqlCopy;
 use packet::ClientInput;
+use pipelining::QueuedRequest;
 use relay::RunningRequest;
 use reply::Reply;
 use request::Request;
@@ -166,6 +168,8 @@ enum Phase {
     Idle,
     /// A server is answering the command.
     Running(Box<RunningRequest>),
+    /// The command waits for its answer in a pipeline.
+    Queued(Box<QueuedRequest>),
     /// The session is about to run a dialogue.
     Dialogue(Box<Task>),
 }
@@ -227,21 +231,24 @@ impl Session for MysqlSession {
         let may_drain = !self.state.is_in_transaction();
         let reads_ahead =
             matches!(&self.phase, Phase::Running(running) if running.request.cache.is_recording());
-        let (input, server) = match &mut self.phase {
+        let (input, server, queued) = match &mut self.phase {
             Phase::Running(running) => (
                 Input::Closing,
                 Some((&mut running.server, &mut running.rest)),
+                None,
             ),
-            Phase::Idle | Phase::Dialogue(_) => (Input::More(&mut self.input.bytes), None),
+            Phase::Queued(queued) => (Input::Closing, None, Some(&queued.place)),
+            Phase::Idle | Phase::Dialogue(_) => (Input::More(&mut self.input.bytes), None, None),
         };
         let stats = self.core.stats();
-        let may_drain = may_drain && server.is_none();
+        let may_drain = may_drain && server.is_none() && queued.is_none();
         Needs {
             entry: &self.entry,
             stats,
             client: &mut self.link,
             input,
             server,
+            queued,
             reads_ahead,
             may_drain,
         }
@@ -249,10 +256,11 @@ impl Session for MysqlSession {
 
     fn on_event(&mut self, event: SessionEvent) -> Next {
         let next = match event {
+            _ if matches!(self.phase, Phase::Queued(_)) => self.on_queued_event(&event),
             SessionEvent::Server if self.may_define() => self.announce_and_relay(),
             SessionEvent::Server => self.run(Progress::Answer).into(),
             SessionEvent::ServerClosed(cause) => self.on_loss(LossCause::Server(cause)),
-            SessionEvent::Client | SessionEvent::Sent => Next::Wait,
+            SessionEvent::Client | SessionEvent::Sent | SessionEvent::Pipeline => Next::Wait,
             SessionEvent::Signal(Signal::KillQuery) => self.cancel_statement(),
             SessionEvent::Signal(Signal::ServerGone) => self.on_server_gone(),
             SessionEvent::Signal(Signal::Stalled) => {

@@ -231,6 +231,25 @@ impl MysqlSession {
 }
 
 impl RunningRequest {
+    /// A request of whose answer nothing has arrived.
+    #[inline]
+    pub(super) fn new(
+        server: PooledConnection<Mysql>,
+        request: Request,
+        scanner: ResponseScanner,
+    ) -> Self {
+        Self {
+            server,
+            request,
+            scanner,
+            early: None,
+            rest: None,
+            commit: None,
+            is_overdue: false,
+            has_provisional_mark: false,
+        }
+    }
+
     /// Replaces the server's error at the end of `chunk` if the node knows the cause better. In a
     /// multi-statement text, the error follows results that the client must still receive.
     #[cold]

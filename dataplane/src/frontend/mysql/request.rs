@@ -10,6 +10,7 @@ use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::mysql::prepared::{BoundStatement, StatementText};
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::StatementTraits;
+use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::{Basis, CodeEffects};
 use quorumsql_wire::mysql::scanner::ResponseKind;
@@ -63,6 +64,8 @@ pub(super) struct Request {
     pub(super) admission: Admission,
     pub(super) cache: Cache,
     pub(super) mirrored: Option<Box<Mirrored>>,
+    /// Set as long as nothing keeps the request out of a pipeline.
+    pub(super) read: Option<PlainRead>,
 }
 
 impl Request {

@@ -5,6 +5,7 @@ use std::ops::ControlFlow::{self, Break};
 use std::pin::pin;
 
 use quorumsql_errors::NodeError;
+use quorumsql_servers::pool::pipelining::PlainRead;
 
 use super::acquire::Acquired;
 use super::plan::NewStatement;
@@ -74,10 +75,14 @@ impl MysqlSession {
                     request = self.admit(request)?;
                 }
                 self.skip_ignored_set(&request)?;
+                if request.read.is_some() {
+                    self.judge_for_pipeline(&mut request);
+                }
                 Break(match self.acquire(&request) {
                     Acquired::Ready(server) => self.send(server, request),
                     Acquired::Early(server, early) => self.send_early(server, request, early),
                     Acquired::Pending(server) => {
+                        request.read.iter_mut().for_each(PlainRead::note_wait);
                         self.start_dialogue(Task::Acquire(request, server))
                     }
                 })

@@ -7,6 +7,7 @@ use quorumsql_servers::fence;
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::{SelectCount, Writes};
 use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_wire::mysql::scanner::ResponseScanner;
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet};
 
@@ -16,7 +17,7 @@ use super::lost_transaction::only_ends;
 use super::nearest::{NearestSearch, SearchFailure, StandIn};
 use super::relay::RunningRequest;
 use super::request::{Request, ServerCommand};
-use super::{MysqlCore, MysqlSession, Phase};
+use super::{MysqlCore, MysqlSession};
 use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
 
@@ -27,7 +28,18 @@ const COUNTS_LOST: &str = "FOUND_ROWS(), ROW_COUNT() and @@last_gtid need the se
 
 impl MysqlSession {
     /// Sends a request on a connection that is ready for it.
-    pub(super) fn send(
+    #[inline]
+    pub(super) fn send(&mut self, server: PooledConnection<Mysql>, request: Request) -> Next {
+        let is_borrowed = server.is_pipelined();
+        let next = self.check_and_send(server, request);
+        if is_borrowed {
+            self.end_loan(next)
+        } else {
+            next
+        }
+    }
+
+    fn check_and_send(
         &mut self,
         mut server: PooledConnection<Mysql>,
         mut request: Request,
@@ -158,16 +170,11 @@ impl MysqlSession {
             server.begin_write(request.traits.class);
         }
         self.entry.timer.arm(request.time_limit());
-        self.phase = Phase::Running(Box::new(RunningRequest {
-            server,
-            request,
-            scanner,
-            early: None,
-            rest: None,
-            commit: None,
-            is_overdue: false,
+        request.read.iter_mut().for_each(PlainRead::note_sent);
+        self.await_answer(RunningRequest {
             has_provisional_mark,
-        }));
+            ..RunningRequest::new(server, request, scanner)
+        });
         Next::Wait
     }
 

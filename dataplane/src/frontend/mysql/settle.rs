@@ -17,6 +17,7 @@ use quorumsql_servers::backend::mysql::{
 use quorumsql_servers::pins::Pin;
 use quorumsql_servers::pins::mysql::{Failed, InsertId, StatementTraits, Writes};
 use quorumsql_servers::pool::Residue;
+use quorumsql_servers::pool::pipelining::MAX_ROWS;
 use quorumsql_wire::mysql::Status;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ServerResponse};
@@ -485,6 +486,10 @@ impl MysqlSession {
         };
         let ended = self.end_request(&running.request, rows);
         note_answer(&running.server, ended.unwrap_or_else(micros));
+        if let Some(read) = running.request.read.filter(|_| failed == Failed::No) {
+            let is_small = rows.sent <= MAX_ROWS && running.scanner.answer().warnings == 0;
+            running.server.note_read(&read, is_small);
+        }
         if enters_schema {
             let schema = &running.server.state.settings.schema;
             if self.identity.is_locked_out(&self.core.origin, schema) {

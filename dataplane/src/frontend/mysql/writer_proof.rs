@@ -92,7 +92,7 @@ impl MysqlSession {
     pub(super) fn hold_answer(&mut self) -> Next {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::Running(running) => self.start_dialogue(Task::Prove(running)),
-            Phase::Idle | Phase::Dialogue(_) => Next::End,
+            Phase::Idle | Phase::Queued(_) | Phase::Dialogue(_) => Next::End,
         }
     }
 

@@ -6,9 +6,9 @@ use std::pin::pin;
 
 use quorumsql_errors::{NodeError, Sender};
 use quorumsql_observe::logs;
-use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::backend::pgsql::settings::affects_literals;
+use quorumsql_servers::backend::pgsql::{PgBackend, Pgsql};
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{AcquireError, Dialect as _, PooledConnection};
@@ -20,8 +20,10 @@ use super::check::Check;
 use super::messages::MessageStep;
 use super::names::prefer_named;
 use super::request::Request;
+use super::run::Source;
 use super::{
-    AttachedServer, End, Exchange, PgsqlSession, Phase, SessionState, TransactionChanges, shutdown,
+    AttachedServer, End, Exchange, PgsqlCore, PgsqlSession, Phase, SessionState,
+    TransactionChanges, shutdown,
 };
 use crate::session::parts::may_take_idle;
 use crate::worker::session::{Interruption, NoConnection, Signal};
@@ -34,6 +36,7 @@ impl PgsqlSession {
         &mut self,
         config: &Snapshot,
         request: &mut Request,
+        source: Source<'_>,
     ) -> ControlFlow<MessageStep> {
         if self.is_in_batch() {
             return Continue(());
@@ -44,12 +47,23 @@ impl PgsqlSession {
         if request.has_pinged {
             self.resume_after_ping(request);
         }
+        let needed = self.prerequisite(request, source.bytes());
+        let is_ready = |server: &Box<PgBackend>| self.state.may_follow_on(server, needed);
+        // The connection may have been borrowed for a request that has failed, or was planned anew.
+        if let Some(unfit) =
+            (self.server).take_if(|server| server.conn.is_pipelined() && !is_ready(&server.conn))
+        {
+            unfit.conn.release();
+        }
         let account = &self.core.account;
         let route = &request.route;
         let attempts = &request.attempts;
+        let follower = (self.core).follower(needed.and(request.read.as_ref()), &is_ready);
         if self.server.is_none()
             && may_take_idle(route, attempts)
-            && let wanted = account.wanted(&self.entry, route, attempts)
+            && let wanted = account
+                .wanted(&self.entry, route, attempts)
+                .or_behind(follower)
             && let Some(mut conn) =
                 (self.core.hold.take(&wanted)).or_else(|| account.pool.acquire_now(config, &wanted))
         {
@@ -89,15 +103,19 @@ impl PgsqlSession {
     pub(super) async fn await_connection(&mut self) -> Result<(), End> {
         let config = self.config();
         let has_said_goodbye = self.input.has_said_goodbye();
+        let input = self.input.bytes.as_deref().unwrap_or_default();
+        let needed = (self.phase.waiting()).and_then(|request| self.prerequisite(request, input));
         let Phase::Waiting(request) = &mut self.phase else {
             return Ok(());
         };
         let effects = request.effects;
         let acquired = {
+            let is_ready = |server: &Box<PgBackend>| self.state.may_follow_on(server, needed);
+            let follower = (self.core).follower(needed.and(request.read.as_ref()), &is_ready);
             let acquire = pin!(self.core.account.acquire(
                 (&self.core.ctx, &self.entry),
                 &config,
-                (&request.route, &request.attempts),
+                (&request.route, &request.attempts, follower),
                 &mut request.admission,
                 None,
             ));
@@ -182,12 +200,20 @@ impl PgsqlSession {
             self.identity.is_welcome_guessed = true;
         }
         conn.traffic().assignments.add(1);
-        self.server = Some(Box::new(AttachedServer {
+        self.server = Some(Box::new(AttachedServer::new(conn, &self.core)));
+    }
+}
+
+impl AttachedServer {
+    /// A connection on which the session has done nothing yet.
+    #[inline]
+    pub(super) fn new(conn: PooledConnection<Pgsql>, core: &PgsqlCore) -> Self {
+        Self {
             conn,
             rest: None,
             hides_rest: false,
             output: None,
-            chunks: self.core.ctx.chunks().clone(),
+            chunks: core.ctx.chunks().clone(),
             request: Request::default(),
             exchange: Exchange::Plain,
             early: None,
@@ -203,11 +229,9 @@ impl PgsqlSession {
             listens: None,
             delivery: None,
             transaction: TransactionChanges::default(),
-        }));
+        }
     }
-}
 
-impl AttachedServer {
     /// Whether `request` can be sent without internal commands before it. A failed transaction
     /// counts as ready, because it runs neither the proxy's commands nor the client's.
     pub(super) fn is_ready(&self, state: &SessionState, request: &Request) -> bool {

@@ -54,21 +54,21 @@ pub(super) enum Unnamed {
 
 /// A batch of the form `[Parse] Bind [Describe] Execute Sync`.
 #[derive(PartialEq, Eq, Debug)]
-struct Execution<'a> {
+pub(super) struct Execution<'a> {
     /// The batch parses the unnamed statement.
-    parses: bool,
-    statement: &'a [u8],
+    pub(super) parses: bool,
+    pub(super) statement: &'a [u8],
     /// Formats, values and result formats.
     arguments: &'a [u8],
-    describes: bool,
+    describes: Option<Target>,
     /// The row limit of the Execute message.
     limit: &'a [u8],
-    length: usize,
+    pub(super) length: usize,
 }
 
 impl<'a> Execution<'a> {
     /// Returns `None` if the batch at the start of `input` has another form, or is incomplete.
-    fn read(input: &'a [u8]) -> Option<Self> {
+    pub(super) fn read(input: &'a [u8]) -> Option<Self> {
         let mut length = 0;
         let mut next = || {
             let header = Header::decode(&input[length..], LONGEST).ok()??;
@@ -85,8 +85,14 @@ impl<'a> Execution<'a> {
             return None;
         };
         message = next()?;
-        let describes = matches!(message.0, FrontendMessage::Describe(Target::Portal, name) if name == bind.portal);
-        if describes {
+        let describes = match message.0 {
+            FrontendMessage::Describe(Target::Portal, name) if name == bind.portal => {
+                Some(Target::Portal)
+            }
+            FrontendMessage::Describe(Target::Statement, []) if parses => Some(Target::Statement),
+            _ => None,
+        };
+        if describes.is_some() {
             message = next()?;
         }
         let (FrontendMessage::Execute { portal, .. }, execute) = message else {
@@ -175,7 +181,8 @@ impl Planner<'_> {
         input: &[u8],
     ) -> Option<Cache<CachedRequest>> {
         let Self { session, .. } = self;
-        let batch = Execution::read(input)?;
+        let batch =
+            Execution::read(input).filter(|batch| batch.describes != Some(Target::Statement))?;
         (text.sql.len() + batch.length <= CacheKey::MAX_STATEMENT).then_some(())?;
         // A statement that was parsed earlier keeps the settings and types of that time, so they
         // are part of the key.
@@ -187,7 +194,7 @@ impl Planner<'_> {
             let meaning = (&parsed.settings, &parsed.types, parsed.rows, text.mode());
             (Some(meaning), Unnamed::Keeps)
         };
-        let form = (batch.arguments, batch.describes, batch.limit);
+        let form = (batch.arguments, batch.describes.is_some(), batch.limit);
         let for_hit = CachedRequest {
             facts: Rc::clone(&text.scanned),
             length: batch.length,

@@ -100,7 +100,8 @@ impl PgsqlSession {
         let is_usable = server.conn.due.is_idle()
             && server.rest.is_none()
             && server.conn.link.unsent() == 0
-            && !server.conn.may_be_cancelled();
+            && !server.conn.may_be_cancelled()
+            && !server.conn.is_pipelined();
         // A reset may not clear hidden state, so the connection is closed.
         if !is_usable || server.conn.tainted || server.pins.has_hidden_state() {
             return;

@@ -162,7 +162,9 @@ impl PgsqlSession {
                     _ => OpenWork::Transaction,
                 })
             }
-            _ => None,
+            _ => (self.phase.queued())
+                .filter(|queued| domain.includes(queued.request.route.hostgroup()))
+                .map(|_| OpenWork::Statement),
         };
         DomainUse {
             work,

@@ -95,6 +95,7 @@ impl PgsqlSession {
                     idle => Deadline::Idle(idle),
                 }
             }
+            None if self.phase.queued().is_some() => Deadline::Query,
             None if self.begin.is_some() => Deadline::Idle(Idle::InTransaction),
             None => Deadline::Idle(Idle::Plain),
         };
@@ -109,6 +110,8 @@ impl PgsqlSession {
                 .due
                 .limit()
                 .unwrap_or_else(|| server.time_limit(&config)),
+            // A stalled pipeline breaks by itself, and the read's second run has the time limit.
+            (Deadline::Query, None) => Duration::ZERO,
             (Deadline::Idle(idle), _) => idle.limit(variables),
             (Deadline::Sequence, _) if variables.wait_timeout.is_zero() => SEQUENCE_LIMIT,
             (Deadline::Sequence, _) => SEQUENCE_LIMIT.min(variables.wait_timeout),

@@ -20,6 +20,7 @@ use quorumsql_wire::sql::StatementClass;
 use super::request::Request;
 use super::run::Source;
 use super::{AttachedServer, End, Exchange, PgsqlSession, SMALL_MESSAGE};
+use crate::session::parts::EARLY_DISCARD_LIMIT;
 
 impl Request {
     /// Whether the request can run twice and leaves nothing on its connection. The cache, mirrors
@@ -48,7 +49,10 @@ impl PgsqlSession {
         request: &Request,
         source: Source<'_>,
     ) {
-        if self.server.is_some() || self.begin.is_some() || !request.may_run_early(source) {
+        // An unconfirmed answer would hold up the reads behind it.
+        let may_be_pipelined = request.read.is_some() && self.core.account.pool.is_pipelining();
+        let is_free = self.server.is_none() && self.begin.is_none();
+        if !is_free || may_be_pipelined || !request.may_run_early(source) {
             return;
         }
         let plan = (&request.route, &request.attempts);
@@ -102,7 +106,8 @@ impl PgsqlSession {
                 }
             };
             let skip = async |conn: &mut PooledConnection<Pgsql>| skip_answer(conn).await.is_some();
-            (self.core).discard_early(conn, request.verdict.basis, skip, stop);
+            let terms = (request.verdict.basis, EARLY_DISCARD_LIMIT);
+            self.core.discard_answers(conn, terms, skip, stop);
         }
         request.has_run_early = true;
         self.phase.keep(request);

@@ -5,24 +5,25 @@ use quorumsql_observe::stats::inventory::{
     PreparedHandles, PreparedRow, SessionRow, SessionSummary, tls_version,
 };
 use quorumsql_observe::stats::recent::excerpt;
-use quorumsql_servers::pins::Pin;
+use quorumsql_servers::pins::{Pin, PinTickets};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 
+use super::request::Request;
 use super::{AttachedServer, PgsqlSession};
-use crate::session::parts::HeldServer;
+use crate::session::parts::describe_held;
 use crate::worker::inspect::{DomainUse, Inspect, OpenTransaction};
 
 impl Inspect for PgsqlSession {
     fn summary(&self) -> SessionSummary {
         let server = self.server.as_ref();
+        let queued = self.phase.queued().map(|queued| &queued.request);
+        let without_server = self.phase.waiting().or(queued);
+        let running = server.filter(|server| server.conn.due.running().is_some());
         SessionSummary {
-            hostgroup: server.map(|server| server.conn.hostgroup()).or(self
-                .phase
-                .waiting()
-                .map(|request| request.route.hostgroup())),
-            running: server
-                .filter(|server| server.conn.due.running().is_some())
-                .map(|server| server.request.admission.class()),
+            hostgroup: (server.map(|server| server.conn.hostgroup()))
+                .or(without_server.map(|request| request.route.hostgroup())),
+            running: (running.map(|server| &server.request).or(queued))
+                .map(|request| request.admission.class()),
             in_transaction: self.status() != TransactionStatus::Idle,
             is_pinned: server.is_some_and(|server| server.pins.names().next().is_some()),
             statements: self.state.statements.len() as u32,
@@ -30,12 +31,13 @@ impl Inspect for PgsqlSession {
     }
 
     fn has_work(&self) -> bool {
-        self.server.as_ref().is_some_and(|server| {
-            let may_ask_for_number = server.pins.has(Pin::Sequence)
-                && !self.is_held_by_cutover()
-                && self.entry.was_just_active(self.core.ctx.ticker());
-            !server.is_idle() && !server.is_pinging() || may_ask_for_number
-        })
+        self.phase.queued().is_some()
+            || self.server.as_ref().is_some_and(|server| {
+                let may_ask_for_number = server.pins.has(Pin::Sequence)
+                    && !self.is_held_by_cutover()
+                    && self.entry.was_just_active(self.core.ctx.ticker());
+                !server.is_idle() && !server.is_pinging() || may_ask_for_number
+            })
     }
 
     fn transaction(&self) -> Option<OpenTransaction> {
@@ -60,6 +62,13 @@ impl Inspect for PgsqlSession {
                 .unwrap_or_default()
                 .as_bytes(),
         );
+        if let Some(queued) = self.phase.queued() {
+            row.command = queued.request.command();
+            let facts = queued.request.verdict.texts().next();
+            row.statement = facts.map(|facts| excerpt(&facts.digest_text));
+            (queued.place)
+                .with_connection(|conn| describe_held(conn, &PinTickets::default(), &[], row));
+        }
         let Some(AttachedServer {
             conn,
             request,
@@ -75,11 +84,7 @@ impl Inspect for PgsqlSession {
             let last = request.verdict.texts().last();
             row.last_statement = last.map(|facts| excerpt(&facts.digest_text));
         } else {
-            row.command = if request.text.is_some() {
-                "Query"
-            } else {
-                "Execute"
-            };
+            row.command = request.command();
             row.statement = conn
                 .due
                 .running()
@@ -93,14 +98,7 @@ impl Inspect for PgsqlSession {
             (pins.has(Pin::AdvisoryLock), 0x40),
             (pins.names().next().is_some(), 0x80),
         ];
-        HeldServer {
-            connection: conn,
-            local: *conn.link.local_addr(),
-            id: conn.state.key.as_ref().map(|key| key.pid),
-            pins: tickets,
-            flags: &flags,
-        }
-        .describe(row);
+        describe_held(conn, tickets, &flags, row);
     }
 
     fn add_prepared(&self, handles: &mut PreparedHandles) {
@@ -122,5 +120,15 @@ impl Inspect for PgsqlSession {
                 .iter()
                 .flat_map(|server| server.conn.state.prepared.keys()),
         );
+    }
+}
+
+impl Request {
+    fn command(&self) -> &'static str {
+        if self.text.is_some() {
+            "Query"
+        } else {
+            "Execute"
+        }
     }
 }

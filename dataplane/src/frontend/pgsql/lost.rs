@@ -25,7 +25,7 @@ use super::cache::timeout_error;
 use super::local::LocalBatch;
 use super::messages::{Handled, MessageStep, Passing, decode, drop_message};
 use super::request::{Binds, Request};
-use super::retry::Refusal;
+use super::retry::{Refusal, Replay};
 use super::{AttachedServer, End, Exchange, PgsqlSession, Phase};
 use crate::session::parts::{
     DeferredBegin, EndCause, Loss, LossOutcome, LostRequest, Stake, note_loss,
@@ -377,12 +377,20 @@ impl PgsqlSession {
         let AttachedServer {
             conn,
             mut request,
-            exchange: Exchange::Repeatable(mut replay),
+            exchange: Exchange::Repeatable(replay),
             ..
         } = server
         else {
             return None;
         };
+        self.rewind_input(&mut request, replay);
+        Some((conn, request))
+    }
+
+    /// Puts the messages of `request` back into the input, and undoes what they have done to the
+    /// session.
+    #[cold]
+    pub(super) fn rewind_input(&mut self, request: &mut Request, mut replay: Replay) {
         replay
             .sent
             .extend_from_slice(self.input.bytes.as_deref().unwrap_or_default());
@@ -398,7 +406,6 @@ impl PgsqlSession {
         if request.binds == Binds::Sent {
             request.binds = Binds::Unsent;
         }
-        Some((conn, request))
     }
 
     /// Whether the request that a reader has refused can run on the writer instead.

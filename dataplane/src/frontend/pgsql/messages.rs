@@ -83,6 +83,7 @@ impl PgsqlSession {
             return Ok(Next::Dialogue);
         }
         self.keep_or_release();
+        let may_enqueue = self.may_enter_pipeline();
         let step = self.read_messages()?;
         self.keep_or_release();
         if let Some(server) = &mut self.server {
@@ -92,12 +93,17 @@ impl PgsqlSession {
         if self.entry.log.is_tracing() {
             self.log_rest();
         }
+        if may_enqueue && !self.enter_pipeline()? {
+            return self.advance();
+        }
         let is_quiet =
             |server: &AttachedServer| server.conn.due.is_empty() && server.conn.link.unsent() == 0;
         self.input.needed = match step {
             MessageStep::Dialogue => return Ok(Next::Dialogue),
             MessageStep::Leave
-                if self.link.unsent() == 0 && self.server.as_deref().is_none_or(is_quiet) =>
+                if self.link.unsent() == 0
+                    && self.server.as_deref().is_none_or(is_quiet)
+                    && self.phase.queued().is_none() =>
             {
                 return Err(End::Quiet);
             }

@@ -37,6 +37,7 @@ mod messages;
 mod mirror;
 mod names;
 mod ping;
+mod pipelining;
 mod plan;
 mod prepared;
 mod process_ids;
@@ -101,6 +102,7 @@ use local::LocalBatch;
 use log::log_close;
 use lost::LostTransaction;
 use messages::{ClientInput, Passing};
+use pipelining::QueuedRequest;
 use plan::StartFlags;
 use request::Request;
 use retry::Replay;
@@ -202,6 +204,8 @@ enum Phase {
     Serving,
     /// The message begins this request, which cannot be sent yet.
     Waiting(Box<Request>),
+    /// The message waits for the answer to this request, which is in a pipeline.
+    Queued(Box<QueuedRequest>),
     /// The message's batch has failed, so everything up to the Sync is dropped.
     SkipToSync,
     /// The proxy answers the message's batch without a server.
@@ -216,6 +220,16 @@ impl Phase {
     fn waiting(&self) -> Option<&Request> {
         if let Self::Waiting(request) = self {
             Some(request)
+        } else {
+            None
+        }
+    }
+
+    /// The request that waits in a pipeline.
+    #[inline]
+    fn queued(&self) -> Option<&QueuedRequest> {
+        if let Self::Queued(queued) = self {
+            Some(queued)
         } else {
             None
         }
@@ -375,7 +389,9 @@ impl Session for PgsqlSession {
         let is_idle = |server: &AttachedServer| {
             server.conn.due.is_idle() && server.conn.status == TransactionStatus::Idle
         };
+        let queued = self.phase.queued().map(|queued| &queued.place);
         let may_drain = self.input.bytes.is_none()
+            && queued.is_none()
             && self.begin.is_none()
             && self.server.as_deref().is_none_or(is_idle);
         let reads_ahead = self
@@ -400,12 +416,16 @@ impl Session for PgsqlSession {
             client: &mut self.link,
             input,
             server,
+            queued,
             reads_ahead,
             may_drain,
         }
     }
 
     fn on_event(&mut self, event: SessionEvent) -> Next {
+        if self.phase.queued().is_some() {
+            return self.on_queued_event(event);
+        }
         let outcome = match event {
             SessionEvent::Client
                 if !matches!(self.deadline, Deadline::Query | Deadline::Cancel) =>
@@ -414,7 +434,7 @@ impl Session for PgsqlSession {
                 Ok(())
             }
             SessionEvent::Server => self.on_server(),
-            SessionEvent::Client | SessionEvent::Sent => Ok(()),
+            SessionEvent::Client | SessionEvent::Sent | SessionEvent::Pipeline => Ok(()),
             // Messages before a Terminate still run, even if the client does not wait for them.
             SessionEvent::ClientClosed if self.input.has_said_goodbye() => {
                 self.input.has_closed = true;

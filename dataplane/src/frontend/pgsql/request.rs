@@ -14,6 +14,7 @@ use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::pgsql::prepared::StatementText;
 use quorumsql_servers::fence::UNSEEN_WRITES;
 use quorumsql_servers::pins::PinSet;
+use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::sql::{Effects, SessionChange, StatementClass, StatementFacts};
 
@@ -78,6 +79,8 @@ pub(super) struct Request {
     pub(super) multiplex: Option<Multiplex>,
     /// The executions from which the first statement reuses its plan; `None` if it must not.
     pub(super) plan_reuse: Option<NonZeroU32>,
+    /// Set as long as nothing keeps the request out of a pipeline.
+    pub(super) read: Option<PlainRead>,
 
     /// The class and effects of all statements together.
     pub(super) class: StatementClass,
@@ -145,6 +148,7 @@ impl Request {
     #[inline]
     pub(super) fn follow(&mut self, run: &mut Run, facts: &StatementFacts, variables: &Variables) {
         self.plan_reuse = run.plan_reuse(variables);
+        self.read = run.plain_read(facts, variables);
         self.route = Route::planned(run);
         self.attempts = Attempts::planned(run, variables, !self.only_prepares());
         self.admission = Admission::planned(run);

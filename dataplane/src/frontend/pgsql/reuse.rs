@@ -137,6 +137,10 @@ impl Attached<'_> {
             is_in_transaction: on.is_in_transaction,
         };
         if choice.needs_proof {
+            // The read follows only after the explanation, and so would lose its place in a pipeline.
+            if server.conn.is_pipelined() {
+                return None;
+            }
             server.map(|mut map, out| map.explain(out, &read, replaced));
         } else {
             server.map(|mut map, out| map.attempt(out, &read, on.now, replaced));
@@ -230,6 +234,8 @@ impl PgsqlSession {
             }
             Some(AttemptOutcome::Bound { notices, unfit }) => {
                 if let Some(hash) = unfit {
+                    // Reads behind this one may have been sent with the same plan.
+                    server.conn.end_pipeline();
                     self.judge_read(hash, None);
                 }
                 let mut answer = notices;

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use quorumsql_errors::NodeError;
+use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
@@ -35,6 +36,16 @@ pub(super) enum Source<'a> {
     Batch(&'a [u8]),
     /// A FunctionCall of the function with this OID.
     FunctionCall(u32),
+}
+
+impl<'a> Source<'a> {
+    /// The text of a Query, or the input from a batch's first message on.
+    pub(super) fn bytes(self) -> &'a [u8] {
+        match self {
+            Self::Query(bytes) | Self::Batch(bytes) => bytes,
+            Self::FunctionCall(_) => &[],
+        }
+    }
 }
 
 impl PgsqlSession {
@@ -81,10 +92,14 @@ impl PgsqlSession {
                     request = self.admit(config, request, header)?;
                 }
                 self.pass_fence(&mut request, header)?;
+                if request.read.is_some() {
+                    self.judge_for_pipeline(config, &mut request);
+                }
                 if request.route.read().must_wait {
                     self.acquire_early(config, &request, source);
                 }
-                if let Break(step) = self.acquire(config, &mut request) {
+                if let Break(step) = self.acquire(config, &mut request, source) {
+                    request.read.iter_mut().for_each(PlainRead::note_wait);
                     return Break(self.phase.wait(request, step));
                 }
                 if self.identity.is_welcome_guessed {

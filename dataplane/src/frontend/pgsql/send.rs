@@ -9,6 +9,7 @@ use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use quorumsql_servers::backend::pgsql::prepared::{ServerName, StatementMap, next_id};
 use quorumsql_servers::fence;
+use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -66,6 +67,7 @@ impl PgsqlSession {
         server.conn.traffic().queries.add(1);
         server.pins.follow_rule(request.multiplex);
         server.awaits_write = request.writes;
+        request.read.iter_mut().for_each(PlainRead::note_sent);
         server.request = request;
         server.show_warnings(config);
         server.begin_exchange();

@@ -12,7 +12,7 @@ use quorumsql_observe::statement::KnownStatement;
 use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::backend::pgsql::pending::{
-    Expects, OnSuccess, PendingResponse, TextEffects,
+    Audience, Expects, OnSuccess, PendingResponse, TextEffects,
 };
 use quorumsql_servers::backend::pgsql::prepared::{
     ChangedRows, ParsedStatement, PreparedStatement, StatementMap,
@@ -20,6 +20,7 @@ use quorumsql_servers::backend::pgsql::prepared::{
 use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, DATE_STYLE, changes_literals};
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::Owner;
+use quorumsql_servers::pool::pipelining::MAX_ROWS;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::{CatalogSource, CodeEffects, may_add_code};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
@@ -361,6 +362,10 @@ impl AttachedServer {
             return;
         }
         let rows = rows_of(tag);
+        let read = self
+            .request
+            .read
+            .take_if(|_| head.audience == Audience::Client);
         if head.is_logged {
             entry.log.with(|trace| trace.add_rows(rows));
         }
@@ -370,6 +375,9 @@ impl AttachedServer {
         }
         if let OnSuccess::Run(effects) = &mut head.on_success {
             effects.completed += 1;
+        }
+        if let Some(read) = read {
+            self.conn.note_read(&read, rows.sent <= MAX_ROWS);
         }
         match tag {
             b"DISCARD ALL\0" => {

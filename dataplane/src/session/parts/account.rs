@@ -6,9 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorumsql_config::{HostgroupId, Password};
-use quorumsql_io::driver;
+use quorumsql_io::{Endpoint, driver};
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::backend::pgsql::{Credentials, Pgsql};
+use quorumsql_servers::pool::pipelining::Follower;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{
     AcquireError, ConnectionRequest, Dialect, KeyParts, Pool, PoolKey, PoolShare, PooledConnection,
@@ -38,6 +39,9 @@ pub(crate) trait SessionDialect: Dialect {
 
     /// The lowest [`Dialect::born`] that the session accepts.
     fn oldest_accepted(login: &mut Self::Login) -> &mut u64;
+
+    /// The node's end of a server connection.
+    fn local_address(backend: &Self::Backend) -> Endpoint;
 }
 
 /// The pool that a session uses, and the identity of its connections there.
@@ -93,6 +97,7 @@ impl<D: Dialect> ServerAccount<D> {
             avoid: None,
             since: 0,
             log: None,
+            follower: None,
         }
     }
 
@@ -119,12 +124,12 @@ impl<D: Dialect> ServerAccount<D> {
         &self,
         (ctx, session): (&WorkerContext, &SessionEntry),
         config: &Snapshot,
-        (route, attempts): (&Route, &Attempts),
+        (route, attempts, follower): (&Route, &Attempts, Option<Follower<'_, D>>),
         admission: &mut Admission,
         unfit: Option<PooledConnection<D>>,
     ) -> Result<PooledConnection<D>, AcquireError> {
         let pool = &self.pool;
-        let wanted = self.wanted(session, route, attempts);
+        let wanted = self.wanted(session, route, attempts).or_behind(follower);
         let is_new = attempts.needs_new_connection();
         let mut acquire =
             pin!(
@@ -198,6 +203,10 @@ impl SessionDialect for Mysql {
     fn oldest_accepted(login: &mut Self::Login) -> &mut u64 {
         &mut login.born
     }
+
+    fn local_address(backend: &Self::Backend) -> Endpoint {
+        *backend.link.local_addr()
+    }
 }
 
 impl SessionDialect for Pgsql {
@@ -222,6 +231,10 @@ impl SessionDialect for Pgsql {
     #[inline]
     fn oldest_accepted(login: &mut Self::Login) -> &mut u64 {
         &mut login.born
+    }
+
+    fn local_address(backend: &Self::Backend) -> Endpoint {
+        *backend.link.local_addr()
     }
 }
 

@@ -1,5 +1,7 @@
 //! The conditions and the clean-up of an [`EarlyRead`] that both protocols share.
 
+use std::time::Duration;
+
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::pool::PooledConnection;
@@ -8,6 +10,9 @@ use quorumsql_servers::sharing::Basis;
 
 use super::{Attempts, Route, SessionCore, SessionDialect};
 use crate::worker::session::SessionEntry;
+
+/// How long an early read whose answer is discarded may go on before it is stopped.
+pub(crate) const EARLY_DISCARD_LIMIT: Duration = Duration::from_secs(1);
 
 impl<D: SessionDialect, P: 'static> SessionCore<D, P> {
     /// An idle connection on which a plain read that must wait for the writer's position can run
@@ -19,30 +24,42 @@ impl<D: SessionDialect, P: 'static> SessionCore<D, P> {
         (route, attempts): (&Route, &Attempts),
         basis: Basis,
     ) -> Option<(PooledConnection<D>, Option<EarlyRead>)> {
-        // Rules that forbid a retry also forbid running the read twice for this reason.
-        let may_repeat = attempts.is_first()
-            && attempts.has_retry(config.variables(D::PROTOCOL), Failure::Lost)
-            && !attempts.needs_new_connection();
-        let is_shareable = !self.hold.is_active() && self.lookup.outdated_view(basis).is_none();
-        let writer = route.read().writer.filter(|_| may_repeat && is_shareable)?;
+        let may_repeat = self.may_run_twice(config, attempts, basis);
+        let writer = route.read().writer.filter(|_| may_repeat)?;
         let wanted = self.account.wanted(session, route, attempts);
         (self.ctx.readers).acquire_early(&self.account.pool, config, wanted, writer)
     }
 
-    /// Discards the answer of an unconfirmed read in the background. `skip` reads the answer and
-    /// says whether the connection is clean; `stop` ends a read that takes too long.
-    pub(crate) fn discard_early(
+    /// Whether the answer of a plain read may be discarded, and the read be sent again. Rules that
+    /// forbid a retry also forbid this.
+    #[inline]
+    pub(super) fn may_run_twice(
+        &self,
+        config: &Snapshot,
+        attempts: &Attempts,
+        basis: Basis,
+    ) -> bool {
+        attempts.is_first()
+            && attempts.has_retry(config.variables(D::PROTOCOL), Failure::Lost)
+            && !attempts.needs_new_connection()
+            && !self.hold.is_active()
+            && self.lookup.outdated_view(basis).is_none()
+    }
+
+    /// Calls [`PooledConnection::discard_answers`] for reads that were plain on `basis`.
+    pub(crate) fn discard_answers(
         &self,
         connection: PooledConnection<D>,
-        basis: Basis,
+        (basis, limit): (Basis, Duration),
         skip: impl AsyncFnOnce(&mut PooledConnection<D>) -> bool + 'static,
         stop: impl FnOnce(&PooledConnection<D>) + 'static,
     ) {
-        // After DDL, the read may have run stored code that its verdict has not seen.
+        tracing::debug!(server = %connection.address(), "answers are discarded, and their reads run again");
+        // After DDL, a read may have run stored code that its verdict has not seen.
         let lookup = self.lookup.clone();
         let skip = async move |connection: &mut PooledConnection<D>| {
             skip(connection).await && lookup.outdated_view(basis).is_none()
         };
-        self.ctx.readers.discard(connection, skip, stop);
+        connection.discard_answers(limit, skip, stop);
     }
 }

@@ -19,6 +19,7 @@
 //! | [`Admission`] | the request | plan, admit, acquire; freed with the answer |
 //! | [`TransactionSlot`] | the transaction | admit |
 //! | [`ping`] | the request | acquire |
+//! | [`pipelining`] | the request | plan, acquire, send, relay |
 //! | [`ProofWait`] | the request | before the cache for a `strong` read, send for a write |
 //! | [`CommitWatch`] | the request | relay |
 //! | [`Loss`] | a lost connection | acquire, send, relay |
@@ -26,7 +27,7 @@
 //! | [`Held`] | the held connection | plan |
 //! | [`Mirror`] | the worker | plan or send, settle |
 //! | [`Log`] | the session | all |
-//! | [`HeldServer`] | process lists | none |
+//! | [`inspect`] | process lists | none |
 //!
 //! # The order of waits
 //!
@@ -40,6 +41,7 @@
 //! | admit | a slot under the workload limits | the same |
 //! | acquire | a connection of the pool | the same, and its slot for at most 250 ms |
 //! | acquire | the answer of a silent writer to a ping | the same, its slot and its connection |
+//! | relay | the answers to earlier reads in its pipeline, each for at most 30 ms | its slot |
 //! | relay | the writer's position, if it has been sent early | its connection, for at most 200 ms |
 //! | relay | the proof of the writer, if that has ended since the request was sent | its connection and its slot |
 //!
@@ -75,6 +77,7 @@ mod loss;
 mod mapping;
 mod mirror;
 mod ping;
+mod pipelining;
 mod reader;
 mod rejection;
 mod rules;
@@ -89,15 +92,17 @@ pub(crate) use admission::{Admission, TransactionSlot};
 pub(crate) use affinity::{Activity, Held};
 pub(crate) use begin::DeferredBegin;
 pub(crate) use cache::{Cache, CacheLookup};
+pub(crate) use early::EARLY_DISCARD_LIMIT;
 pub(crate) use failover::{
     CANCEL_LIMIT, CommitWatch, Commits, UNACKNOWLEDGED, doubt, must_leave, note_loss,
 };
-pub(crate) use inspect::HeldServer;
+pub(crate) use inspect::describe_held;
 pub(crate) use log::{Log, SESSION_ENDED};
 pub(crate) use loss::{EndCause, Loss, LossOutcome, LostRequest, Stake};
 pub(crate) use mapping::{CannotFollow, Followed};
 pub(crate) use mirror::Mirror;
 pub(crate) use ping::{is_silent_writer, note_answer};
+pub(crate) use pipelining::{PIPELINE_DISCARD_LIMIT, count_pipelined};
 pub(crate) use reader::Route;
 pub(crate) use rejection::{Rejection, RejectionOutcome};
 pub(crate) use rules::{Attempts, retry_after};

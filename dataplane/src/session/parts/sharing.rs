@@ -161,7 +161,7 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
     /// Returns a clean connection to the pool, unless it must wait for a verdict.
     #[inline]
     pub(crate) fn release(&mut self, connection: PooledConnection<D>) {
-        if !self.hold.is_active() {
+        if !self.hold.is_active() || connection.is_pipelined() {
             return connection.release();
         }
         let config = self.ctx.config();

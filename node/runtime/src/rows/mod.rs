@@ -198,7 +198,11 @@ pub(crate) fn rules(
             multiplex: row.optional_number("multiplex")?,
             actions: RuleActions {
                 workload_class: workload_class(&attributes),
-                plan_reuse: rule_attributes::plan_reuse(&attributes),
+                plan_reuse: rule_attributes::allows(&attributes, rule_attributes::PLAN_REUSE),
+                pipeline_reads: rule_attributes::allows(
+                    &attributes,
+                    rule_attributes::PIPELINE_READS,
+                ),
                 ..rule_actions(&row, &mut warnings)
             },
             read_consistency: read_consistency(&attributes),

@@ -11,14 +11,14 @@ use rusqlite::types::Value;
 use super::{IntoValue, NULL, RowsResult, TableReading, TableTemplate};
 use crate::unix_seconds;
 
-/// ProxySQL's columns, plus the percentiles, the class and the reused plans. The history lacks the
-/// last two.
+/// ProxySQL's columns, plus the percentiles, the class, the reused plans and the pipelined reads. The
+/// history lacks the last three.
 pub(super) const DIGEST_COLUMNS: &str = "hostgroup INT , {schemaname|database} VARCHAR NOT NULL , username VARCHAR NOT NULL , client_address VARCHAR NOT \
         NULL , digest VARCHAR NOT NULL , digest_text VARCHAR NOT NULL , count_star INTEGER NOT NULL , first_seen INTEGER \
         NOT NULL , last_seen INTEGER NOT NULL , sum_time INTEGER NOT NULL , min_time INTEGER NOT NULL , max_time INTEGER \
         NOT NULL , sum_rows_affected INTEGER NOT NULL , sum_rows_sent INTEGER NOT NULL , p50_time INTEGER NOT NULL , \
         p95_time INTEGER NOT NULL , p99_time INTEGER NOT NULL , workload_class VARCHAR NOT NULL , \
-        {|plan_reuses INTEGER NOT NULL , }PRIMARY KEY (hostgroup, \
+        {|plan_reuses INTEGER NOT NULL , }pipelined INTEGER NOT NULL , PRIMARY KEY (hostgroup, \
         {schemaname|database}, username, client_address, digest)";
 pub(super) const EVENT_COLUMNS: &str = "id INTEGER PRIMARY KEY AUTOINCREMENT , thread_id INTEGER , username TEXT , schemaname TEXT , start_time INTEGER , \
         end_time INTEGER , query_digest TEXT , query TEXT , server TEXT , client TEXT , event_type INTEGER , hid INTEGER , \
@@ -56,12 +56,13 @@ pub(super) static TABLES: &[TableTemplate] = &[
 
 fn digests(read: &mut TableReading<'_>) -> RowsResult {
     let digests = read.wait(read.of.dataplane.digests(read.protocol, read.resets));
-    let own_columns = |row: &DigestRow| (row.workload.name(), row.plan_reuses);
+    let own_columns = |row: &DigestRow| (row.workload.name(), row.plan_reuses, row.pipelined);
     let others: Vec<_> = digests.iter().map(own_columns).collect();
     let mut rows = digest_rows(digests);
-    for (row, (class, plan_reuses)) in rows.iter_mut().zip(others) {
+    for (row, (class, plan_reuses, pipelined)) in rows.iter_mut().zip(others) {
         row.push(class.value());
         row.extend((read.protocol == Protocol::Pgsql).then(|| plan_reuses.value()));
+        row.push(pipelined.value());
     }
     Ok(rows)
 }

@@ -11,6 +11,7 @@ mod compression;
 mod init;
 pub(crate) mod login;
 pub(crate) mod packets;
+mod pipelining;
 pub mod prepared;
 mod reset;
 pub mod rows;
@@ -36,6 +37,7 @@ use tokio::sync::oneshot;
 
 use crate::machine::Machine;
 use crate::named_server::NamedServer;
+use crate::pool::pipelining::AnswerEnd;
 use crate::pool::{
     ConnectError, Dialect, Evidence, PoolKey, ReportedTransaction, Residue, WorkerResources,
 };
@@ -354,6 +356,20 @@ impl Dialect for Mysql {
     #[inline]
     fn residue(backend: &Backend) -> Option<&Residue> {
         Some(&backend.state.residue)
+    }
+
+    #[inline]
+    fn may_pipeline(backend: &Backend) -> bool {
+        backend.may_pipeline()
+    }
+
+    #[inline]
+    fn find_answer(backend: &Backend, input: &mut [u8], _: u8) -> AnswerEnd {
+        pipelining::find_answer(backend.state.capabilities, input)
+    }
+
+    async fn answers_in_order(backend: &mut Backend) -> Option<bool> {
+        backend.answers_in_order().await.ok()
     }
 
     fn is_reset_as_new(backend: &Backend) -> bool {

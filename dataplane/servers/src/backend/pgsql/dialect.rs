@@ -18,6 +18,7 @@ use super::{BackendError, ConnectionState, Credentials, PgBackend};
 use crate::machine::Machine;
 use crate::named_server::NamedServer;
 use crate::pins::{Pin, PinSet};
+use crate::pool::pipelining::AnswerEnd;
 use crate::pool::{
     CLAIMED_DATABASES, ConnectError, DEDICATED, Dialect, Evidence, Fault, PoolKey,
     ReportedTransaction, Residue, ServerError, WorkerResources,
@@ -188,6 +189,20 @@ impl Dialect for Pgsql {
     #[inline]
     fn residue(backend: &Self::Backend) -> Option<&Residue> {
         Some(&backend.state.residue)
+    }
+
+    #[inline]
+    fn may_pipeline(backend: &Self::Backend) -> bool {
+        backend.state.is_direct && !backend.state.residue.exists() && backend.cancel.is_none()
+    }
+
+    #[inline]
+    fn find_answer(_: &Self::Backend, input: &mut [u8], parts: u8) -> AnswerEnd {
+        super::pipelining::find_answer(input, parts)
+    }
+
+    async fn answers_in_order(backend: &mut Self::Backend) -> Option<bool> {
+        backend.answers_in_order().await.ok()
     }
 
     fn born(backend: &Self::Backend) -> u64 {

@@ -13,6 +13,7 @@ pub mod login;
 pub mod messages;
 pub mod names;
 pub mod pending;
+mod pipelining;
 pub mod prepared;
 mod read_only;
 pub mod reuse;

@@ -17,6 +17,7 @@ use quorumsql_observe::logs::{Phase, SessionLog};
 use quorumsql_observe::stats::CloseReason;
 
 use super::error::{AcquireError, Cause};
+use super::pipelining::{Follower, Urgency};
 use super::snapshot::{Candidate, Snapshot};
 use super::{AvoidedServer, Dialect, Holder, Pool, PoolKey, PooledConnection};
 use offer::Offer;
@@ -41,9 +42,18 @@ pub struct ConnectionRequest<'a, D: Dialect> {
     pub since: u64,
     /// Records how much of the wait was queueing and how much connecting, for the slow log.
     pub log: Option<&'a SessionLog>,
+    /// Set if the statement may get the connection of a [pipeline](super::pipelining).
+    pub follower: Option<Follower<'a, D>>,
 }
 
-impl<D: Dialect> ConnectionRequest<'_, D> {
+impl<'a, D: Dialect> ConnectionRequest<'a, D> {
+    /// The same request, which a pipeline may serve too.
+    #[inline]
+    #[must_use]
+    pub fn or_behind(self, follower: Option<Follower<'a, D>>) -> Self {
+        Self { follower, ..self }
+    }
+
     /// Whether the candidate is open, is current enough, and is the named server if there is one.
     #[inline]
     pub(super) fn may_use(&self, candidate: &Candidate) -> bool {
@@ -80,6 +90,10 @@ impl<D: Dialect> Pool<D> {
         config: &Snapshot,
         request: &ConnectionRequest<'_, D>,
     ) -> Option<PooledConnection<D>> {
+        let may_follow = request.follower.is_some();
+        if may_follow && let Some(borrowed) = self.follow(request, Urgency::HasChoice) {
+            return Some(borrowed);
+        }
         match self.offer::<MAY_LAG>(config, request, request.avoid.as_slice()) {
             Offer::Connection(idle) => {
                 self.worker.stats(D::PROTOCOL).acquired_at_once.add(1);
@@ -89,6 +103,7 @@ impl<D: Dialect> Pool<D> {
                     idle,
                 ))
             }
+            _ if may_follow => self.follow(request, Urgency::NoIdleConnection),
             _ => None,
         }
     }
@@ -117,8 +132,24 @@ impl<D: Dialect> Pool<D> {
         if let Some(idle) = self.take_idle::<true>(config, &request) {
             return Ok(idle);
         }
+        if request.follower.is_some() {
+            return Box::pin(self.acquire_or_follow(config, request)).await;
+        }
         self.acquire_later(config, request, Event::Woken, Need::Any)
             .await
+    }
+
+    async fn acquire_or_follow(
+        self: &Rc<Self>,
+        config: &Snapshot,
+        request: ConnectionRequest<'_, D>,
+    ) -> Result<PooledConnection<D>, AcquireError> {
+        let own = ConnectionRequest { ..request };
+        tokio::select! {
+            biased;
+            found = self.acquire_later(config, own, Event::Woken, Need::Any) => found,
+            borrowed = self.await_pipeline(&request) => Ok(borrowed),
+        }
     }
 
     /// Like [`Self::acquire`], for a session that cannot use the connection that it was given.

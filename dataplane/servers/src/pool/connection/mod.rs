@@ -1,5 +1,6 @@
 //! A pooled server connection, the guard through which a session holds it, and its release.
 
+mod discard;
 pub(super) mod failover;
 pub(super) mod holder;
 mod hostgroups;
@@ -26,6 +27,7 @@ use super::closing::rules::{Decision, decide};
 use super::key::PoolKey;
 use super::limits::permits::Limit;
 use super::limits::slots::Slot;
+use super::pipelining::Destination;
 use super::rows::ledger::{Registration, TrafficCells};
 use super::rows::row::ServerRow;
 use super::rows::server::OpenPlace;
@@ -221,6 +223,7 @@ pub struct PooledConnection<D: Dialect> {
     pub(crate) pool: Rc<Pool<D>>,
     /// See [`super::ConnectionRequest::holder`].
     pub(crate) holder: Rc<Holder>,
+    pub(in crate::pool) destination: Destination<D>,
 }
 
 impl<D: Dialect> PooledConnection<D> {
@@ -239,6 +242,7 @@ impl<D: Dialect> PooledConnection<D> {
             connection: Some(connection),
             pool,
             holder,
+            destination: Destination::Pool,
         }
     }
 
@@ -361,7 +365,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// matches.
     pub fn prefer(&mut self, wanted: impl Fn(&D::Backend) -> bool) -> bool {
         let is_own = self.inner().is_reserved || self.inner().is_withheld;
-        if is_own || D::evidence(self).judge().is_err() {
+        if is_own || self.is_pipelined() || D::evidence(self).judge().is_err() {
             return false;
         }
         let pool = &self.pool;
@@ -408,6 +412,9 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     fn release_as(mut self, may_reserve: bool, last_used: Option<u64>) {
+        if !matches!(self.destination, Destination::Pool) {
+            return self.release_elsewhere();
+        }
         let Some(mut connection) = self.take() else {
             return;
         };
@@ -489,6 +496,7 @@ impl<D: Dialect> DerefMut for PooledConnection<D> {
 
 impl<D: Dialect> Drop for PooledConnection<D> {
     fn drop(&mut self) {
+        self.end_pipeline();
         if let Some(mut connection) = self.take() {
             let reason = connection.reason_for_drop();
             connection.abandon(reason);

@@ -215,6 +215,7 @@ impl User {
 
     fn request(&self, hostgroup: u32) -> ConnectionRequest<'_, Fake> {
         ConnectionRequest {
+            follower: None,
             holder: &self.session.holder,
             key: &self.key,
             login: &self.login,

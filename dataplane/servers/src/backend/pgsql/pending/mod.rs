@@ -349,6 +349,24 @@ impl PendingResponses {
         self.due.back()
     }
 
+    /// The number of ReadyForQuery messages that are due, if the request is whole, needs no further
+    /// message, and changes nothing on the connection but the unnamed statement and the plans.
+    pub fn plain_parts(&self) -> Option<u8> {
+        let mut parts = 0_u8;
+        for due in &self.due {
+            match &due.on_success {
+                OnSuccess::Attempt(attempt) if attempt.is_binding() => {}
+                OnSuccess::Nothing
+                | OnSuccess::Define { number: 0, .. }
+                | OnSuccess::Describe { .. } => {
+                    parts = parts.checked_add(due.expects.ends_unit().into())?;
+                }
+                _ => return None,
+            }
+        }
+        (parts > 0 && !self.awaits_sync && !self.is_cut).then_some(parts)
+    }
+
     /// Whether the next response answers a message of the proxy's own.
     #[inline]
     pub fn is_own_next(&self) -> bool {

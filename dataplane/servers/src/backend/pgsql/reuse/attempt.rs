@@ -108,6 +108,13 @@ pub enum AttemptError {
     Unrecoverable,
 }
 
+impl Attempt {
+    /// Whether the read itself follows, unless the attempt fails.
+    pub(in crate::backend::pgsql) fn is_binding(&self) -> bool {
+        matches!(self.stage, Stage::Binding { .. })
+    }
+}
+
 impl Replaced {
     fn is_query(&self) -> bool {
         self.messages.first() == Some(&b'Q')

@@ -1,9 +1,10 @@
 //! Decides which texts may keep a plan. Sessions and `EXPLAIN RULES` both ask here.
 
-use quorumsql_wire::sql::{Dialect, LexemeKind, StatementClass, StatementFacts, lexemes};
+use quorumsql_wire::sql::{Dialect, LexemeKind, StatementFacts, lexemes};
 
 use super::template::has_only_keys;
 use crate::backend::pgsql::prepared::TIME_LITERALS;
+use crate::pool::pipelining::is_lone_read;
 use crate::sharing::Catalog;
 
 /// The longest text that keeps a plan.
@@ -57,16 +58,10 @@ pub enum Obstacle {
     PlannedCode,
 }
 
-/// Whether a text is one read of a table without effects. Cheap enough for every statement.
+/// Whether a text is a lone read that is not too long. Cheap enough for every statement.
 #[inline]
 pub fn may_qualify(sql: &[u8], facts: &StatementFacts) -> bool {
-    facts.class == StatementClass::Read
-        && facts.effects.is_empty()
-        && facts.statements == 1
-        && facts.names_table
-        && !facts.writes
-        && !facts.is_uncertain
-        && sql.len() <= MAX_TEXT
+    is_lone_read(facts) && sql.len() <= MAX_TEXT
 }
 
 impl Obstacle {

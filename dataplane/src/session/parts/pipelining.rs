@@ -1,0 +1,51 @@
+//! The conditions of [pipelining](quorumsql_servers::pool::pipelining) that both protocols share.
+
+use std::time::Duration;
+
+use quorumsql_io::Link;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::pool::pipelining::{Follower, PlainRead};
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::sharing::Basis;
+
+use super::{Attempts, SessionCore, SessionDialect};
+
+/// How long the reads of a broken pipeline may go on before they are stopped. Until then they keep a
+/// connection for which their own second runs may wait.
+pub(crate) const PIPELINE_DISCARD_LIMIT: Duration = Duration::from_millis(100);
+
+impl<D: SessionDialect, P: 'static> SessionCore<D, P> {
+    /// Keeps `read` only if the catalog has judged it, on `basis`, and it may run twice. Answers must
+    /// not pile up for a `client` that does not read.
+    #[inline]
+    pub(crate) fn confirm_plain(
+        &self,
+        read: &mut Option<PlainRead>,
+        (config, attempts): (&Snapshot, &Attempts),
+        basis: Basis,
+        client: &Link,
+    ) {
+        let is_judged = basis != Basis::default() && !basis.is_provisional();
+        let may_repeat = is_judged && self.may_run_twice(config, attempts, basis);
+        match read {
+            Some(read) if may_repeat && client.unsent() == 0 => read.basis = basis,
+            _ => *read = None,
+        }
+    }
+
+    /// The pool's view of a request with this `read`, while any server needs pipelines.
+    #[inline]
+    pub(crate) fn follower<'a>(
+        &self,
+        read: Option<&'a PlainRead>,
+        is_ready: &'a dyn Fn(&D::Backend) -> bool,
+    ) -> Option<Follower<'a, D>> {
+        let read = read.filter(|_| self.account.pool.is_pipelining())?;
+        Some(Follower { read, is_ready })
+    }
+}
+
+/// Adds to the digest of a statement that has just been counted that it has followed another.
+pub(crate) fn count_pipelined(facts: &KnownStatement) {
+    (facts.counted).with_last(|counted| counted.entry.pipelined.add(1));
+}
