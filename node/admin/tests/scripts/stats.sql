@@ -180,19 +180,19 @@ SELECT * FROM stats_pgsql_query_rules
 
 SELECT * FROM stats_mysql_query_digest
 ----
-[hostgroup | schemaname | username | client_address | digest | digest_text | count_star | first_seen | last_seen | sum_time | min_time | max_time | sum_rows_affected | sum_rows_sent | p50_time | p95_time | p99_time | workload_class]
+[hostgroup | schemaname | username | client_address | digest | digest_text | count_star | first_seen | last_seen | sum_time | min_time | max_time | sum_rows_affected | sum_rows_sent | p50_time | p95_time | p99_time | workload_class | pipelined]
 
 SELECT * FROM stats_pgsql_query_digest
 ----
-[hostgroup | database | username | client_address | digest | digest_text | count_star | first_seen | last_seen | sum_time | min_time | max_time | sum_rows_affected | sum_rows_sent | p50_time | p95_time | p99_time | workload_class | plan_reuses]
+[hostgroup | database | username | client_address | digest | digest_text | count_star | first_seen | last_seen | sum_time | min_time | max_time | sum_rows_affected | sum_rows_sent | p50_time | p95_time | p99_time | workload_class | plan_reuses | pipelined]
 
 SELECT * FROM stats_mysql_query_digest_reset
 ----
-[hostgroup | schemaname | username | client_address | digest | digest_text | count_star | first_seen | last_seen | sum_time | min_time | max_time | sum_rows_affected | sum_rows_sent | p50_time | p95_time | p99_time | workload_class]
+[hostgroup | schemaname | username | client_address | digest | digest_text | count_star | first_seen | last_seen | sum_time | min_time | max_time | sum_rows_affected | sum_rows_sent | p50_time | p95_time | p99_time | workload_class | pipelined]
 
 SELECT * FROM stats_pgsql_query_digest_reset
 ----
-[hostgroup | database | username | client_address | digest | digest_text | count_star | first_seen | last_seen | sum_time | min_time | max_time | sum_rows_affected | sum_rows_sent | p50_time | p95_time | p99_time | workload_class | plan_reuses]
+[hostgroup | database | username | client_address | digest | digest_text | count_star | first_seen | last_seen | sum_time | min_time | max_time | sum_rows_affected | sum_rows_sent | p50_time | p95_time | p99_time | workload_class | plan_reuses | pipelined]
 
 SELECT * FROM stats_mysql_gtid_executed
 ----
