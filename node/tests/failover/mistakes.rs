@@ -128,7 +128,7 @@ async fn an_old_primary_that_cannot_replicate_serves_no_reads(pair: &Pair) {
         writer,
         replica,
     } = pair;
-    // Deleting the row forgets the operator's quarantine, and the monitor finds the new row
+    // The operator's quarantine outlasts the row. After a release, the monitor finds the server
     // writable.
     cluster
         .execute(&[
@@ -136,18 +136,19 @@ async fn an_old_primary_that_cannot_replicate_serves_no_reads(pair: &Pair) {
             &format!("{LOAD} FORCE"),
         ])
         .await;
-    cluster
-        .wait(
-            "SELECT COUNT(*) FROM failover_roles WHERE protocol = 'mysql'",
-            "1",
-        )
-        .await;
+    cluster.wait_rounds("read_only", writer.port, 2).await;
     let ledger = Ledger::start(cluster);
     let row = format!(
         "INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (10, '127.0.0.1', {})",
         replica.port
     );
     cluster.execute(&[&row, LOAD]).await;
+    let _demoted = replica.root("SET GLOBAL read_only = 1");
+    cluster.wait_rounds("read_only", replica.port, 3).await;
+    (cluster.wait_role(replica.port, "quarantined operator")).await;
+    let release = format!("FAILOVER RELEASE '{}'", replica.address());
+    cluster.execute(&[&release]).await;
+    let _writable = replica.root("SET GLOBAL read_only = 0");
     cluster
         .wait_role(replica.port, "quarantined two_writable")
         .await;

@@ -39,6 +39,7 @@ async fn no_change_brings_a_former_primary_back() {
     pair.wait_settled().await;
     let _writable = pair.replica.root("STOP SLAVE; SET GLOBAL read_only = 0");
     step!(only_force_changes_the_rows_of_the_writes(&pair));
+    step!(a_former_primary_keeps_its_quarantine_without_a_row(&pair).await);
     step!(a_backup_from_before_the_failover_opens_no_former_primary(&mut pair).await);
 }
 
@@ -66,6 +67,31 @@ fn only_force_changes_the_rows_of_the_writes(pair: &Pair) {
         demo.admin(1, &format!("{LOAD} FORCE DRY RUN"));
         demo.admin(1, "LOAD MYSQL SERVERS FROM DISK");
     }
+}
+
+async fn a_former_primary_keeps_its_quarantine_without_a_row(pair: &Pair) {
+    let Pair {
+        cluster,
+        writer,
+        replica: old,
+    } = pair;
+    let latch = format!(
+        "SELECT latched FROM failover_roles WHERE port = {}",
+        old.port
+    );
+    cluster.wait(&latch, "1").await;
+    let delete = format!("DELETE FROM mysql_servers WHERE port = {}", old.port);
+    cluster.execute(&[&delete, LOAD]).await;
+    cluster.wait_rounds("read_only", writer.port, 3).await;
+    assert_eq!(cluster.ask(&latch).await, "1");
+
+    let demo = &cluster.demo;
+    let without_domain =
+        "DELETE FROM mysql_replication_hostgroups; UPDATE mysql_servers SET hostgroup_id = 10";
+    demo.admin(1, without_domain);
+    let refusal = demo.try_admin(1, LOAD).expect_err("no FORCE").to_string();
+    assert!(refusal.contains("would forget the quarantine"), "{refusal}");
+    demo.admin(1, "LOAD MYSQL SERVERS FROM DISK");
 }
 
 async fn a_backup_from_before_the_failover_opens_no_former_primary(pair: &mut Pair) {

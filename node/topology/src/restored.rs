@@ -1,6 +1,9 @@
 //! Decides whether the writer of a backup may still be the primary. The former cluster may have
 //! failed over after the backup, and a former primary is often writable again.
 //!
+//! A replica that follows the writer proves little, because the two may have been cut off together.
+//! So every other server must answer too, and none may be writable or ahead.
+//!
 //! Each node applies this rule to its own observations before it sends a write, and the leader
 //! applies it before it opens the domain.
 
@@ -14,12 +17,15 @@ pub enum Objection<'a> {
     /// The server takes writes.
     #[error("{0} is writable too")]
     Writable(&'a ServerAddress),
-    /// The server has a history that the writer lacks, and no replica follows the writer.
+    /// The server has a history that the writer lacks.
     #[error("{0} has transactions that it lacks")]
     Ahead(&'a ServerAddress),
-    /// The server's state is unknown, and no replica follows the writer.
-    #[error("no replica follows it, and {0} does not answer")]
+    /// The server's state is unknown.
+    #[error("{0} does not answer")]
     Silent(&'a ServerAddress),
+    /// The present primary may be a server that the backup does not list.
+    #[error("no replica is seen to follow it")]
+    Alone,
 }
 
 /// Why `writer` must get no writes yet; `None` in every domain that is not freshly restored. `facts`
@@ -32,12 +38,14 @@ pub fn objection<'a, 'f>(
 ) -> Option<Objection<'a>> {
     // A group's own quorum keeps a former primary from writing.
     let has_one_primary = domain.kind.group().is_none() && !domain.has_independent_writers();
-    if state.phase != Phase::Closed || !has_one_primary {
+    let is_restored = state.phase == Phase::Closed && state.writers().next().is_some();
+    if !is_restored || !has_one_primary {
         return None;
     }
     let own = facts(writer);
     let mut objections = Vec::new();
-    let mut has_replica = false;
+    // A successor has been made writable since the backup, and may have no replica yet.
+    let mut needs_replica = state.writers().any(|former| former == writer);
     for member in domain.members.iter().filter(|it| it.address != *writer) {
         let server = &member.address;
         let is_given_up = state.roles.get(server) == Some(&Assignment::latched(Reason::Operator));
@@ -47,20 +55,22 @@ pub fn objection<'a, 'f>(
             continue;
         };
         let (identity, timeline) = state.lineage(domain);
-        if crate::fault(theirs, identity, timeline).is_some() {
+        let is_outdated =
+            matches!(theirs, ServerFacts::Pgsql(_)) && own.is_some_and(|own| is_ahead(own, theirs));
+        if is_outdated || crate::fault(theirs, identity, timeline).is_some() {
             continue;
         }
         if theirs.read_only() == Some(false) {
             return Some(Objection::Writable(server));
         }
         if own.is_some_and(|own| follows(theirs, writer, own)) {
-            has_replica = true;
+            needs_replica = false;
         } else if !is_given_up && own.is_some_and(|own| is_ahead(theirs, own)) {
             objections.insert(0, Objection::Ahead(server));
         }
     }
-    let is_vouched_for = has_replica || domain.shares_storage(own);
-    objections.first().copied().filter(|_| !is_vouched_for)
+    objections.extend(needs_replica.then_some(Objection::Alone));
+    (objections.first().copied()).filter(|_| !domain.shares_storage(own))
 }
 
 /// A standby may know its primary by another address, but streams only that primary's timeline.

@@ -45,6 +45,7 @@ pub fn alerts(view: &DomainView) -> Vec<Alert> {
         .state
         .roles
         .iter()
+        .filter(|(server, _)| view.domain.member(server).is_some())
         .filter(|(_, assignment)| **assignment == Assignment::latched(Reason::Operator));
     let by_hand = by_hand.map(|(server, _)| {
         alert(

@@ -165,7 +165,14 @@ fn the_servers_of_a_pair_are_where_their_roles_say() {
             "10b 20a 20b",
         ),
         ("10a 20b", "reader writer", "", "monitor off", "10b 20a"),
-        ("10a 20b", "writer reader", "rw ro", "restored", "10a 20b"),
+        // No replica is seen to follow.
+        (
+            "10a 20b",
+            "writer reader",
+            "rw ro",
+            "restored",
+            "20a:Shunned 20b",
+        ),
         (
             "10a 20b",
             "writer reader",

@@ -46,7 +46,8 @@ pub(crate) fn check(protocol: Protocol, change: &ModuleChange<'_>) -> Result<Vec
         let Some(state) = record.and_then(|record| states::parse(record).ok()) else {
             continue;
         };
-        if let Some(harm) = harm(domain, &state, &before, &after) {
+        let harm = harm(domain, &state, &before, &after);
+        if let Some(harm) = harm.or_else(|| lost_quarantine(domain, &state, &after)) {
             if !change.is_forced {
                 return Err(format!("{harm}, or {}", crate::CONFIRM_WITH_FORCE));
             }
@@ -75,6 +76,11 @@ impl Layout {
     fn domain(&self, id: DomainId) -> Option<&Domain> {
         let found = self.domains.binary_search_by_key(&id, |domain| domain.id);
         found.ok().map(|at| &self.domains[at])
+    }
+
+    /// The failover state is deleted with the domain's row, and when its kind changes.
+    fn keeps_state_of(&self, domain: &Domain) -> bool {
+        (self.domain(domain.id)).is_some_and(|next| next.kind.as_str() == domain.kind.as_str())
     }
 
     /// Whether `server` has a row with which it can be in the writer hostgroup of `id`: any row in a
@@ -108,8 +114,7 @@ fn serving(state: &DomainState) -> Vec<&ServerAddress> {
 fn harm(domain: &Domain, state: &DomainState, before: &Layout, after: &Layout) -> Option<String> {
     let id = domain.id;
     let next = after.domain(id);
-    // The failover state is deleted with the domain's row, and when its kind changes.
-    let keeps_state = next.is_some_and(|next| next.kind.as_str() == domain.kind.as_str());
+    let keeps_state = after.keeps_state_of(domain);
     if !keeps_state && state.cutover.is_some() {
         return Some(format!(
             "{id} would be removed during a cutover; wait for the end of the cutover"
@@ -148,6 +153,19 @@ fn harm(domain: &Domain, state: &DomainState, before: &Layout, after: &Layout) -
             None => format!("Give it a row in hostgroup {}", id.writer.0),
         };
         format!("{id} would lose its primary {primary}, and all writes would stop. {remedy}")
+    })
+}
+
+/// A quarantine outlasts its server's rows, but not the domain. A later change could then list the
+/// server, and nothing would tell that it is a former primary.
+fn lost_quarantine(domain: &Domain, state: &DomainState, after: &Layout) -> Option<String> {
+    let (server, _) = state.roles.iter().find(|(_, role)| role.latched)?;
+    (!after.keeps_state_of(domain)).then(|| {
+        format!(
+            "without {}, the cluster would forget the quarantine of {server}, and would send it \
+             writes if it were listed again. Keep the row until that server is a replica again",
+            row_name(domain)
+        )
     })
 }
 

@@ -73,6 +73,7 @@ fn only_force_removes_the_primary_or_brings_back_a_former_one() {
     let renumbered = PAIR.replace("=10", "=11");
     let renumbered = ("mysql_replication_hostgroups", renumbered.as_str());
     let removed = "would lose its primary new:3306";
+    let forgotten = "would forget the quarantine of old:3306";
     let misdirected = "could go to old:3306";
     for (after, harm) in [
         (pair("10 old"), removed),
@@ -85,6 +86,10 @@ fn only_force_removes_the_primary_or_brings_back_a_former_one() {
         (tables(ROWS, Some(galera)), misdirected),
         (tables(ROWS, Some(renumbered)), misdirected),
         (tables("10 third, 10 new", None), "could go to third:3306"),
+        (tables("10 new, 20 third", None), forgotten),
+        (tables("10 old OFFLINE_HARD, 10 new", None), forgotten),
+        (tables("20 new, 20 third", Some(galera)), forgotten),
+        (tables("", None), forgotten),
     ] {
         let state = failed_over("open");
         let refusal = load(&state, &after, false).unwrap_err();
@@ -96,12 +101,20 @@ fn only_force_removes_the_primary_or_brings_back_a_former_one() {
         pair("20 new"),
         pair("10 new, 20 old, 20 fourth"),
         pair("10 old OFFLINE_HARD, 20 new"),
+    ] {
+        assert_eq!(load(&failed_over("open"), &after, false), Ok(String::new()));
+    }
+    let mut without_quarantine = failed_over("open");
+    for record in without_quarantine.domains.values_mut() {
+        record.roles.retain(|_, role| !role.latched);
+    }
+    for after in [
         tables("10 new, 20 third", None),
         tables("10 old OFFLINE_HARD, 10 new", None),
         tables("20 new, 20 third", Some(galera)),
         tables("", None),
     ] {
-        assert_eq!(load(&failed_over("open"), &after, false), Ok(String::new()));
+        assert_eq!(load(&without_quarantine, &after, false), Ok(String::new()));
     }
 }
 

@@ -202,6 +202,7 @@ impl Group {
         let state = effective.states.of(domain);
         let writer = state.writers().next();
         let primaries = (state.roles.iter())
+            .filter(|(server, _)| domain.member(server).is_some())
             .filter(|(_, assignment)| assignment.latched || assignment.was_primary(None))
             .map(|(server, _)| server);
         let with_data = primaries.chain(&state.promotion.ackers);

@@ -87,7 +87,7 @@ impl<'a> Draft<'a> {
         self.state.is_managed(self.domain)
     }
 
-    /// Why the writer of a backup is not opened.
+    /// Why a restored cluster does not open this server.
     pub(super) fn objection_to_restored(&self, at: usize) -> Option<Objection<'a>> {
         let writer = &self.servers[at];
         let facts = |address: &ServerAddress| {
@@ -95,7 +95,7 @@ impl<'a> Draft<'a> {
             server.facts
         };
         restored::objection(self.domain, self.state, writer.address(), facts)
-            .filter(|_| writer.was_writer() && !self.is_forced)
+            .filter(|_| !self.is_forced)
     }
 
     /// Whether the executor is moving the writer role now.

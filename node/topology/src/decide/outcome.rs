@@ -243,19 +243,20 @@ fn entry(draft: &Draft<'_>) -> Option<Decision> {
     })
 }
 
-/// The servers whose roles are deleted with their rows. Discovery removes rows after a time, and
-/// that must not end a quarantine, because the server may be listed again.
+/// The servers whose roles are deleted with their rows. That must not end a quarantine, because the
+/// server may be listed again.
 fn forgotten<'a>(draft: &Draft<'a>) -> impl Iterator<Item = &'a ServerAddress> {
     let domain = draft.domain;
     let departed = draft.state.roles.iter();
     let departed = departed.filter(|(address, _)| domain.member(address).is_none());
     let mut kept = 0;
     departed.filter_map(move |(address, role)| {
-        let is_kept = domain.is_discovered
-            && identities::is_held(*role)
-            && !draft.moved.contains_key(address)
-            && role.reason != Reason::Operator
-            && kept < MAX_DEPARTED;
+        let is_held = if domain.is_discovered {
+            identities::is_held(*role) && role.reason != Reason::Operator
+        } else {
+            role.latched && role.reason != Reason::WrongCluster
+        };
+        let is_kept = is_held && !draft.moved.contains_key(address) && kept < MAX_DEPARTED;
         kept += usize::from(is_kept);
         (!is_kept).then_some(address)
     })

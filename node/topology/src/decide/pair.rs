@@ -41,8 +41,8 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
     replicas::assign(draft);
 }
 
-/// Whether the writer of a backup is writable, but may be a former primary. The other servers then
-/// keep their roles, because a quarantine could hit the real primary.
+/// Whether the writer of a backup, or its successor, is writable but may be a former primary. All
+/// servers then keep their roles, because a quarantine could hit the real primary.
 fn holds_restored_writer(draft: &mut Draft<'_>) -> bool {
     let Some(at) = draft.writer().filter(|at| draft.servers[*at].is_writable()) else {
         return false;
@@ -50,10 +50,22 @@ fn holds_restored_writer(draft: &mut Draft<'_>) -> bool {
     let Some(objection) = draft.objection_to_restored(at) else {
         return false;
     };
-    let name = draft.servers[at].address();
+    let server = draft.servers[at];
+    let claim = if server.was_writer() {
+        "was the primary when the backup was made"
+    } else if server.after.reason == Reason::FollowDatabase {
+        draft.revert();
+        draft.reason = None;
+        draft.highest_timeline = draft.state.lineage(draft.domain).1;
+        "may have become the primary since the backup was made"
+    } else {
+        // An operator's override has named the server.
+        return false;
+    };
+    let name = server.address();
     let text = format!(
-        "{name} was the primary when the backup was made, but {objection}. Writes wait. To do: stop a \
-         former primary or make it read-only, or run FAILOVER PROMOTE 'HOST:PORT' IN {} FORCE for the \
+        "{name} {claim}, but {objection}. Writes wait. To do: make a \
+         former primary read-only, or run FAILOVER PROMOTE 'HOST:PORT' IN {} FORCE for the \
          present one",
         draft.domain.id.in_sql()
     );

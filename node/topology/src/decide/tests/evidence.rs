@@ -174,8 +174,9 @@ fn stale_data_gives_both_positions() {
 #[test]
 fn a_restored_cluster_opens_no_writer_that_may_have_been_replaced() {
     let restored = |flavour, servers: &str| {
-        let script = format!("set restored new_holder, {servers} => !ambiguous_writer");
-        let mut stage = Stage::open(flavour).play(&script);
+        let mut stage = Stage::open(flavour);
+        let first = stage.step(&format!("set restored new_holder, {servers}"));
+        assert!(first.contains("!ambiguous_writer"), "{servers}: {first}");
         (0..5).for_each(|_| assert!(stage.step("").starts_with('!')));
         assert_eq!(stage.state.phase, Phase::Closed);
         stage
@@ -190,15 +191,50 @@ fn a_restored_cluster_opens_no_writer_that_may_have_been_replaced() {
     opens(both.clone(), "FORCE b", "b");
     opens(both.clone(), "FORCE a", "a");
     both.play("PROMOTE a => refused two_writable");
-    opens(restored(Flavour::Pgsql, "b rw timeline=2"), "a down", "b");
-    let silent = restored(Flavour::Mysql, "b down, c from=b");
-    opens(silent.clone(), "c from=a", "a");
+    let promoted = restored(Flavour::Pgsql, "b rw timeline=2");
+    opens(promoted, "c from=b timeline=2", "b");
+    // A replica may have been cut off together with a former primary.
+    restored(Flavour::Pgsql, "b down");
+    restored(Flavour::Mysql, "b from=- at=9");
+    // The backup's primary may be the present one again.
+    opens(
+        restored(Flavour::Mysql, "a down, b rw, c from=b"),
+        "FORCE b",
+        "b",
+    );
+    // The replicas may have left for a server that the backup does not list.
+    opens(
+        restored(Flavour::Mysql, "b from=-, c from=-"),
+        "FORCE a",
+        "a",
+    );
+    opens(
+        restored(Flavour::Mysql, "set delete=b delete=c"),
+        "FORCE a",
+        "a",
+    );
+    let silent = restored(Flavour::Mysql, "b down");
+    opens(silent.clone(), "b up", "a");
     let mut given_up = silent;
     given_up.step("QUARANTINE b");
     opens(given_up, "", "a");
     restored(Flavour::Mysql, "b from=- at=9, c from=b");
-    // One replica's word is enough.
-    opens(Stage::open(Flavour::Pgsql), "set restored, b down", "a");
+    opens(Stage::open(Flavour::Pgsql), "set restored", "a");
+}
+
+#[test]
+fn a_former_primary_that_is_listed_again_is_not_opened() {
+    for command in ["", "QUARANTINE a"] {
+        let mut stage = Stage::open(Flavour::Mysql).play(&format!("a down, b rw => {FAILED_OVER}"));
+        stage.step(command);
+        let members = stage.domain.members.clone();
+        stage.step("set delete=a");
+        stage.domain.members = members;
+        for change in ["a up, b down", "", "", "", ""] {
+            stage.step(change);
+            assert!(stage.state.roles[&address("a")].latched, "{command}");
+        }
+    }
 }
 
 #[test]
@@ -207,5 +243,7 @@ fn a_restored_cluster_is_closed_until_its_writer_answers() {
     assert_eq!(stage.state.phase, Phase::Closed);
     let confirmed = stage.clone().play("a up => place configured:");
     assert_eq!(confirmed.state.phase, Phase::Open);
-    stage.play(&format!("a down, b rw => {FAILED_OVER}"));
+    let mut replaced = stage;
+    replaced.step("a down, b rw");
+    assert_eq!(replaced.state.phase, Phase::Closed);
 }

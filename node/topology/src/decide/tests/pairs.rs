@@ -75,7 +75,7 @@ fn mysql_pairs() {
         "a down at=6, b rw replicated=5 => !no_writable_server !stale_data
          b at=9 => note 0-1-6 !no_writable_server !stale_data
          QUARANTINE a => close operator: a quarantined operator* !no_writable_server !stale_data
-         set delete=a new_holder => place configured: a deleted !no_writable_server !stale_data
+         set delete=a new_holder => !no_writable_server !stale_data
          b replicated=6 => open follow_database: b writer follow_database",
         // The check also outlasts a restart of the nodes that saw most, or of all nodes, even
         // before the promotion
