@@ -6,7 +6,7 @@ use quorumsql_config::Protocol;
 use quorumsql_harness::wait::{equal, eventually};
 use quorumsql_servers::pool::StallCause;
 
-use crate::client::{POLLING, answered};
+use crate::client::{Client, POLLING, answered};
 use crate::database::Database;
 use crate::moves::unknown;
 use crate::proxy::Proxy;
@@ -204,6 +204,88 @@ pub(crate) async fn a_cancelled_wait_is_noticed_although_warnings_are_off(server
         ));
         answered(client).await;
     }
+    server.require_acks(false);
+}
+
+/// Cancels each wait for a standby on the server, until `client` has the unknown outcome of `sql`.
+async fn cancel_every_wait(server: &Database, client: Client, sql: &'static str) {
+    let client = client.will_get(sql, unknown(server));
+    eventually(sql, POLLING, async || {
+        server.root(
+            "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'",
+        );
+        client.is_finished()
+    })
+    .await;
+    answered(client).await;
+}
+
+pub(crate) async fn a_request_that_turns_warnings_off_is_confirmed(server: &Database) {
+    server.root(
+        "CREATE TABLE hushed (id int); GRANT ALL ON hushed TO demo; \
+         CREATE FUNCTION hush() RETURNS int LANGUAGE plpgsql \
+             AS 'BEGIN SET LOCAL client_min_messages = error; RETURN 1; END'; \
+         CREATE FUNCTION hush_late() RETURNS trigger LANGUAGE plpgsql \
+             AS 'BEGIN PERFORM hush(); RETURN NULL; END'; \
+         CREATE CONSTRAINT TRIGGER late AFTER DELETE ON hushed INITIALLY DEFERRED \
+             FOR EACH ROW EXECUTE FUNCTION hush_late()",
+    );
+    const CALLS: &str = "INSERT INTO hushed VALUES (hush())";
+    let cases: [(&[&str], &str); 6] = [
+        (&[], CALLS),
+        (&["BEGIN", CALLS], "COMMIT"),
+        (
+            &[],
+            "SET client_min_messages = error; INSERT INTO hushed VALUES (2)",
+        ),
+        (
+            &[],
+            "INSERT INTO hushed SELECT length(set_config('client_min_messages', 'error', true))",
+        ),
+        (
+            &[],
+            "DO 'BEGIN INSERT INTO hushed VALUES (3); SET LOCAL client_min_messages = error; COMMIT; END'",
+        ),
+        (&["BEGIN", CALLS, "DELETE FROM hushed"], "COMMIT"),
+    ];
+    for (before, sql) in cases {
+        let proxy = Proxy::start(server);
+        let mut client = proxy.client(before).await;
+        client.run(&[sql]).await;
+        assert_eq!(client.execute(CALLS).await, "ok");
+        client.gets("SELECT 7", "ok 7").await;
+
+        server.require_acks(true);
+        cancel_every_wait(server, proxy.client(before).await, sql).await;
+        server.require_acks(false);
+    }
+
+    // The confirmation waits like a commit, and then the client learns of its success.
+    server.require_acks(true);
+    let proxy = Proxy::start(server);
+    let client = proxy.client(&[]).await.will_get(CALLS, "ok");
+    server.until_a_commit_waits().await;
+    server.root(&format!(
+        "SELECT pg_cancel_backend({})",
+        server.ack_waiters()
+    ));
+    eventually("the confirmation", POLLING, async || {
+        let waits = "SELECT query FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+        server.root(waits).contains("pg_logical_emit_message")
+    })
+    .await;
+    server.require_acks(false);
+    answered(client).await.gets("SELECT 7", "ok 7").await;
+    server.root("DROP TABLE hushed; DROP FUNCTION hush, hush_late");
+}
+
+pub(crate) async fn a_default_without_warnings_counts_on_an_older_connection(server: &Database) {
+    server.root("ALTER ROLE demo SET client_min_messages = error");
+    let proxy = Proxy::start(server);
+    let client = proxy.client(&["INSERT INTO t VALUES (760)"]).await;
+    server.root("ALTER ROLE demo RESET client_min_messages");
+    server.require_acks(true);
+    cancel_every_wait(server, client, "INSERT INTO t VALUES (761)").await;
     server.require_acks(false);
 }
 

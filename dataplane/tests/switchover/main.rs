@@ -66,6 +66,8 @@ async fn cases(flavour: Flavour) {
     step!(acks::a_commit_that_waits_for_its_replica_is_not_cancelled(&old).await);
     if flavour == Flavour::Postgres {
         step!(acks::a_cancelled_wait_is_noticed_although_warnings_are_off(&old).await);
+        step!(acks::a_request_that_turns_warnings_off_is_confirmed(&old).await);
+        step!(acks::a_default_without_warnings_counts_on_an_older_connection(&old).await);
         step!(acks::a_commit_is_not_cancelled_unless_it_is_known_not_to_wait(&old).await);
         step!(acks::a_server_that_does_not_say_counts_as_synchronous(&old).await);
     }

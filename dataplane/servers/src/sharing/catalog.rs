@@ -381,6 +381,7 @@ impl Catalog {
             reads_numbers: true,
             reads_settings: true,
             sets_locally: true,
+            hides_warnings: true,
             ..CodeEffects::default()
         };
         let sets = facts.sets.as_deref();

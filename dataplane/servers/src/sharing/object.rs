@@ -96,6 +96,8 @@ pub struct CodeEffects {
     pub names_settings: bool,
     /// The code may set a parameter for the rest of the transaction.
     pub sets_locally: bool,
+    /// PostgreSQL: the code may set `client_min_messages`.
+    pub hides_warnings: bool,
     /// MySQL: the code explains a server's report of a changed session.
     pub causes_report: bool,
 }
@@ -133,6 +135,7 @@ impl CodeEffects {
             earlier: code.earlier,
             names_settings: code.names_settings,
             sets_locally: code.sets_locally,
+            hides_warnings: code.hides_warnings,
             causes_report: code.causes_report,
             ..Self::default()
         }
@@ -175,6 +178,7 @@ impl CodeEffects {
         self.reads_numbers_implicitly |= other.reads_numbers_implicitly;
         self.names_settings |= other.names_settings;
         self.sets_locally |= other.sets_locally;
+        self.hides_warnings |= other.hides_warnings;
         self.causes_report |= other.causes_report;
         self
     }
@@ -228,6 +232,7 @@ impl CodeEffects {
             earlier: self.earlier,
             names_settings: self.names_settings,
             sets_locally: self.sets_locally,
+            hides_warnings: self.hides_warnings,
             causes_report: self.causes_report,
             ..Self::default()
         }

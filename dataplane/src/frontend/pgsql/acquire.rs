@@ -221,6 +221,8 @@ impl AttachedServer {
             awaits_write: false,
             lacks_proof: false,
             has_lowered_level: false,
+            hiding: super::warnings::Hiding::No,
+            is_confirming: false,
             pins: PinSet::default(),
             tickets: Default::default(),
             unread: Default::default(),

@@ -270,6 +270,9 @@ struct AttachedServer {
     lacks_proof: bool,
     /// The server has a lower `client_min_messages` than the session.
     has_lowered_level: bool,
+    hiding: warnings::Hiding,
+    /// The request has ended, and its ReadyForQuery waits for the answer to a confirmation.
+    is_confirming: bool,
     pins: PinSet,
     /// The statements that have caused `pins`.
     tickets: PinTickets,

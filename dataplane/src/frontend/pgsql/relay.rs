@@ -195,6 +195,11 @@ impl PgsqlSession {
         if server.awaits_write && matches!(message, tag::COMMAND_COMPLETE | tag::READY) {
             server.check_success()?;
         }
+        if (server.is_confirming || server.awaits_write && message == tag::READY)
+            && server.confirm_commit(&self.core, message, body)?
+        {
+            return Ok(Some(Vec::new()));
+        }
         if server.conn.due.is_attempt_next()
             && !matches!(message, tag::PARAMETER_STATUS | tag::NOTIFICATION)
         {

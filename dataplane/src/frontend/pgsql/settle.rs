@@ -141,6 +141,7 @@ impl PgsqlSession {
         server.request.evaluated = None;
         server.end_write(false);
         server.note_commits_of_unread();
+        server.settle_hiding();
         (server.exchange, server.cancellation) = (Exchange::Plain, None);
         if server.request.may_notify()
             && let Some(notifier) = &mut server.conn.state.notifier
@@ -504,6 +505,7 @@ impl AttachedServer {
         }
         let changes = bound.as_deref().unwrap_or(&text.changes);
         self.note_weak_changes(core, text, changes);
+        self.note_hiding(text, changes, &judgement);
         let is_local = |change: &SessionChange| matches!(change, SessionChange::Local(_));
         self.transaction.has_local_settings |= changes.iter().any(is_local);
         // Noted before the answer, because a change that fails or is rolled back counts too.

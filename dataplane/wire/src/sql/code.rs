@@ -45,6 +45,8 @@ pub struct Code {
     pub names_settings: bool,
     /// PostgreSQL: the code sets a parameter for the rest of the transaction.
     pub sets_locally: bool,
+    /// PostgreSQL: the code may set `client_min_messages`.
+    pub hides_warnings: bool,
     /// MySQL: the server may report a changed session although the code leaves nothing, as for the
     /// SET of a local variable or the first read of a user variable.
     pub causes_report: bool,
@@ -83,6 +85,7 @@ impl Code {
             || self.reads_numbers
             || self.names_settings
             || self.sets_locally
+            || self.hides_warnings
             || self.causes_report
             || self.stores_id
     }

@@ -154,8 +154,8 @@ impl PgBackend {
         Ok(state)
     }
 
-    /// Asks which machine the connection has reached, whether directly, and whether commits there wait
-    /// for a standby.
+    /// Asks which machine the connection has reached, whether directly, whether commits there wait
+    /// for a standby, and which messages the server sends.
     pub(super) async fn note_server(&mut self) -> Result<(), BackendError> {
         const IS_SYNCHRONOUS: &str = "pg_catalog.pg_is_in_recovery() OR \
             pg_catalog.current_setting('synchronous_standby_names') OPERATOR(pg_catalog.<>) ''";
@@ -166,9 +166,15 @@ impl PgBackend {
         let is_direct = pid.map_or("false".into(), |pid| {
             format!("pg_catalog.pg_backend_pid() OPERATOR(pg_catalog.=) {pid}")
         });
-        let sql = format!("{}, {is_direct}, {IS_SYNCHRONOUS}", machine::PGSQL_QUERY);
+        let sql = format!(
+            "{}, {is_direct}, {IS_SYNCHRONOUS}, pg_catalog.current_setting('{}')",
+            machine::PGSQL_QUERY,
+            super::MESSAGE_LEVEL
+        );
         let row = self.select_row(&sql).await?;
         let mut values = backend::decode_data_row(&row).unwrap_or_default();
+        let level = values.pop().flatten().unwrap_or_default();
+        self.state.default_message_level = String::from_utf8_lossy(level).into_owned();
         // A server that rejects the question may have synchronous standbys.
         let is_synchronous = values.pop().flatten() != Some(b"f");
         self.state.is_direct = values.pop().flatten() == Some(b"t");
@@ -179,10 +185,10 @@ impl PgBackend {
         Ok(())
     }
 
-    /// Asks for the default of `client_min_messages`, which a role, a database or `init_connect` may
-    /// have changed.
+    /// Asks for the default of `client_min_messages`, unless the answer of [`Self::note_server`] still
+    /// holds. The server may get synchronous standbys only later.
     pub(super) async fn note_message_level(&mut self) -> Result<(), BackendError> {
-        if !self.state.is_synchronous() {
+        if self.state.init_connect().is_none() && !self.state.default_message_level.is_empty() {
             return Ok(());
         }
         let sql = format!(

@@ -85,7 +85,7 @@ pub struct ConnectionState {
     pub(crate) setup: Option<Arc<ConnectionSetup>>,
     /// The connection's current settings.
     pub settings: Settings,
-    /// [`MESSAGE_LEVEL`] after the login. Empty unless [`Self::is_synchronous`].
+    /// [`MESSAGE_LEVEL`] after the login; empty if the server has not told it.
     default_message_level: String,
     /// The value of `Dialer::new_defaults` when the connection was opened.
     pub born: u64,
@@ -129,6 +129,12 @@ impl ConnectionState {
     #[inline]
     pub fn is_synchronous(&self) -> bool {
         self.key.as_ref().is_some_and(|key| key.is_synchronous)
+    }
+
+    /// The value that a RESET gives [`MESSAGE_LEVEL`]; empty if it is unknown.
+    #[must_use]
+    pub fn default_message_level(&self) -> &str {
+        &self.default_message_level
     }
 
     /// The value of [`MESSAGE_LEVEL`]; empty if it is unknown.

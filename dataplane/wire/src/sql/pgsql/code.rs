@@ -47,6 +47,9 @@ enum Source {
 pub fn read_pgsql_code(body: &[u8]) -> Code {
     let mut code = Code::default();
     read(body, Source::Body, &mut code);
+    let is_level = |word: &[u8]| word.eq_ignore_ascii_case(b"client_min_messages");
+    let mut words = body.split(|byte| !byte.is_ascii_alphabetic() && *byte != b'_');
+    code.hides_warnings |= words.any(is_level);
     code.names = super::names::of_body(body);
     if code.is_dynamic() {
         code.names.open();
@@ -173,6 +176,7 @@ fn set_config(here: Cursor<'_>, code: &mut Code) {
     let is_local = plain::is_local_set_config(here);
     // The last argument may be an expression that is true.
     code.sets_locally = true;
+    code.hides_warnings |= name.is_none();
     match name {
         _ if is_local => code.names_settings |= name.is_none_or(|name| name.contains('.')),
         // `format()` may complete the name.

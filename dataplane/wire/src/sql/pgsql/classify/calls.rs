@@ -113,6 +113,7 @@ impl<'a> Statement<'a> {
         self.suspects.join(&code.suspects);
         self.needs_reset |= code.needs_reset;
         self.names_settings |= code.names_settings;
+        self.hides_warnings |= code.hides_warnings;
         if code.reads_numbers {
             self.effects |= Effects::LAST_INSERT_ID;
         }

@@ -146,6 +146,8 @@ struct Statement<'a> {
     needs_reset: bool,
     /// A DO block sets a custom setting for its transaction.
     names_settings: bool,
+    /// A DO block may set `client_min_messages`.
+    hides_warnings: bool,
     /// The qualifier before the dot of `name`, or of the next name.
     qualifier: Option<&'a [u8]>,
     /// The name is a table, an alias or a type, so parentheses after it are not a call.
@@ -357,6 +359,10 @@ impl<'a> Statement<'a> {
         scan.needs_reset |= self.needs_reset;
         if self.suspects.has_dynamic_sql() {
             scan.names.open();
+        }
+        if self.hides_warnings {
+            scan.changes
+                .push(SessionChange::Local("client_min_messages".into()));
         }
         if self.names_settings {
             scan.changes.push(SessionChange::Local(String::new()));
