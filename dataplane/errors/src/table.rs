@@ -136,7 +136,9 @@ node_errors! {
              or reset since; connect again, and see stats_*_sharing";
         InsertIdLost: Rejected, (1105, "HY000"), -,
             "the statement has not run: it may read LAST_INSERT_ID(), whose value was lost with a \
-             server connection and is now 0";
+             server connection and is now 0"
+            | "the statement has not run: LAST_INSERT_ID() cannot be read together with the row \
+               count or the warnings of this INSERT; read the id alone";
         /// The session had to give its connection back. It keeps up to 64 warnings, for a plain
         /// `SHOW WARNINGS` only. Read them in a transaction.
         WarningsLost: Rejected, (1105, "HY000"), -,

@@ -20,7 +20,9 @@ use quorumsql_servers::pins::mysql::InsertId;
 use quorumsql_servers::pool::{self, Dialect as _, PooledConnection};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::ResponseKind;
-use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, ScanOptions, reads_earlier_insert_id};
+use quorumsql_wire::sql::{
+    Effects, MysqlCommand, MysqlSet, ScanOptions, StatementClass, reads_earlier_insert_id,
+};
 
 use super::connection::{number, reset};
 use super::execute::prepare_again;
@@ -66,7 +68,8 @@ impl SessionState {
         let needs_it = names_id
             || sent.effects.contains(Effects::EXECUTE_TEXT)
             || sent.is_opaque()
-            || sent.hides_insert_id();
+            || sent.hides_insert_id()
+            || self.reads_id_with_counts && sent.class == StatementClass::Write;
         let is_lost = id != 0 && request.command.runs() && !server.state.has_insert_id && needs_it;
         // Setting the id replaces the row count and the warnings. A request that asks for those
         // goes without the id, unless it names the id and the connection has none of its own.
@@ -103,15 +106,30 @@ impl SessionState {
         if !request.command.runs() || asks_about_last {
             return false;
         }
-        let text_reads_id = || {
-            let sql = request.text(self);
-            let mut options = ScanOptions::MYSQL;
-            let sql = self.text_mode(sql, &mut options).plain(sql);
-            reads_earlier_insert_id(&sql, &options)
-        };
         request.code.may_read_numbers()
             || effects.contains(Effects::EXECUTE_TEXT)
-            || effects.contains(Effects::LAST_INSERT_ID) && text_reads_id()
+            || effects.contains(Effects::LAST_INSERT_ID) && self.text_reads_id(request)
+    }
+
+    #[cold]
+    fn text_reads_id(&self, request: &Request) -> bool {
+        let sql = request.text(self);
+        let mut options = ScanOptions::MYSQL;
+        let sql = self.text_mode(sql, &mut options).plain(sql);
+        reads_earlier_insert_id(&sql, &options)
+    }
+
+    /// Whether `request` reads `LAST_INSERT_ID()` together with the row count or the warnings of the
+    /// INSERT before it. No internal command can precede such a request, because it would replace those.
+    #[inline]
+    pub(super) fn reads_id_and_counts(&self, request: &Request) -> bool {
+        let effects = request.traits.effects;
+        effects.contains(Effects::LAST_INSERT_ID)
+            && (request.facts.needs_row_count || effects.contains(Effects::SHOW_WARNINGS))
+            && request.on_held
+            && request.command.runs()
+            && self.affinity.insert_id != InsertId::Unchanged
+            && self.text_reads_id(request)
     }
 
     /// Whether a pooled connection can take the session's settings, perhaps after a swap for

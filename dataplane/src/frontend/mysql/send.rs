@@ -85,6 +85,17 @@ impl MysqlSession {
                 (client.reply()).error(sequence, NodeError::InsertIdLost)
             });
         }
+        if self.state.reads_id_and_counts(&request) {
+            self.state.reads_id_with_counts = true;
+            // If the INSERT gave its id explicitly, the connection has 0 instead of the earlier id.
+            if self.state.last_insert_id != 0 && !server.state.has_insert_id {
+                let text = "the statement has not run: LAST_INSERT_ID() cannot be read together with \
+                            the row count or the warnings of this INSERT; read the id alone";
+                return self.fail_on(server, request, |client, sequence| {
+                    (client.reply()).error(sequence, NodeError::InsertIdLost.with(text))
+                });
+            }
+        }
         if self.state.lacks_warnings(&request) {
             return self.fail_on(server, request, |client, sequence| {
                 (client.reply()).error(sequence, NodeError::WarningsLost)

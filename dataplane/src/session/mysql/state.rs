@@ -74,6 +74,8 @@ pub(crate) struct SessionState {
     /// A connection was lost with an id that only it knew, and the client has not been told. Counts
     /// only while `last_insert_id` is 0.
     pub(crate) has_lost_insert_id: bool,
+    /// The client has read the id together with a count, so each write gets the id first.
+    pub(crate) reads_id_with_counts: bool,
     /// `FOUND_ROWS()`; `None` if at most the held connection knows it.
     pub(crate) found_rows: Option<u64>,
     /// `ROW_COUNT()`, which follows from the last response to the client.
@@ -118,6 +120,7 @@ impl SessionState {
             has_ansi_default: false,
             last_insert_id: 0,
             has_lost_insert_id: false,
+            reads_id_with_counts: false,
             found_rows: Some(0),
             row_count: 0,
             flag: 0,
@@ -240,6 +243,7 @@ impl SessionState {
             has_ansi_default,
             last_insert_id,
             has_lost_insert_id,
+            reads_id_with_counts,
             found_rows,
             row_count,
             flag,
@@ -263,6 +267,7 @@ impl SessionState {
             has_ansi_default,
             last_insert_id,
             has_lost_insert_id,
+            reads_id_with_counts,
             found_rows,
             row_count,
             flag,

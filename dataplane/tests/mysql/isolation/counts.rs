@@ -106,6 +106,30 @@ pub(crate) async fn check(proxy: &Proxy) {
     close(b).await;
 }
 
+/// An explicit id leaves `LAST_INSERT_ID()` as it was, which the INSERT's connection may not know.
+pub(crate) async fn an_id_beside_a_count_is_right_or_refused(proxy: &Proxy) {
+    const BOTH: &str = "SELECT CONCAT(LAST_INSERT_ID(), ' ', ROW_COUNT())";
+    let mut a = proxy.client().await;
+    let mut b = proxy.client().await;
+    let table = "CREATE TABLE numbered (id INT PRIMARY KEY AUTO_INCREMENT)";
+    run(&mut a, &[table, "INSERT INTO numbered VALUES (NULL)"]).await;
+    run(&mut b, &["SELECT 1 FROM numbered"]).await;
+    run(&mut a, &["BEGIN", "INSERT INTO numbered VALUES (10)"]).await;
+    assert_eq!(error(&mut a, BOTH).await, 1105);
+    assert_eq!(text(&mut a, "SELECT LAST_INSERT_ID()").await, "1");
+    // From now on, the session's writes get the id first.
+    for (values, expected) in [("(20)", "1 1"), ("(NULL), (NULL)", "21 2")] {
+        run(&mut a, &["COMMIT"]).await;
+        run(&mut b, &["SELECT 1 FROM numbered"]).await;
+        let insert = format!("INSERT INTO numbered VALUES {values}");
+        run(&mut a, &["BEGIN", &insert]).await;
+        assert_eq!(text(&mut a, BOTH).await, expected);
+    }
+    run(&mut a, &["COMMIT"]).await;
+    close(a).await;
+    close(b).await;
+}
+
 /// The rows of the last result.
 async fn last_of(client: &mut Conn, sql: &str) -> Vec<String> {
     let mut results = client

@@ -53,6 +53,7 @@ fn any_product(server: u16, has_sequences: bool) {
         }
         create_ten_rows(server).await;
         step!(counts::check(&proxy).await);
+        step!(counts::an_id_beside_a_count_is_right_or_refused(&proxy).await);
     });
     block_on(async {
         step!(prepared::definitions_are_fresh(&proxy, server).await);
