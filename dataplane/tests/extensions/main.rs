@@ -36,7 +36,7 @@ const EXTENSIONS: &str = "CREATE EXTENSION postgis_topology CASCADE; CREATE EXTE
     CREATE VIEW outlines AS SELECT ST_Simplify(geom::geography::geometry, 1) FROM places;
     CREATE TABLE parcels (shape topology.topogeometry); INSERT INTO parcels VALUES (NULL);
     CREATE FUNCTION counts() RETURNS int LANGUAGE plpython3u AS $$GD['n'] = GD.get('n', 0) + 1; return GD['n']$$;
-    CREATE FUNCTION ask(q text, OUT n int) LANGUAGE plpgsql AS $$ BEGIN EXECUTE q INTO n; END $$";
+    CREATE FUNCTION ask(q text, OUT n int) LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT ' || q INTO n; END $$";
 
 const PLAIN: &[&str] = &[
     "SELECT inet_server_port(), o.geometry, o.geocode FROM orders o WHERE id = 1 AND geometry LIKE 'a%'",
@@ -137,7 +137,7 @@ async fn extensions_cost_only_the_statements_that_reach_them() {
 
     // No check shows Python's variables, so the connection stays with the client that may have some.
     for (client, count) in [(&a, "1"), (&a, "2"), (&b, "1"), (&a, "3")] {
-        assert_eq!(one(client, "SELECT ask('SELECT counts()')").await, count);
+        assert_eq!(one(client, "SELECT ask('counts()')").await, count);
     }
     run(&a, "DISCARD ALL").await;
     drop(b);

@@ -275,7 +275,7 @@ async fn a_connection_with_visible_state_stays(server: &Postgres) {
 
 async fn dynamic_sql_is_checked_after_the_first_verdict(server: &Postgres) {
     const FUNCTION: &str = "CREATE FUNCTION runs(sql text) RETURNS void LANGUAGE plpgsql
-        AS 'BEGIN EXECUTE sql; END'";
+        AS $$ BEGIN EXECUTE 'SELECT 1; ' || sql; END $$";
     const LOCKS: &str = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
     directly(server, FUNCTION);
     let blocker = block_reads(server, "demo").await;

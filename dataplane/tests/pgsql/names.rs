@@ -6,7 +6,7 @@ use quorumsql_harness::wire::pgsql::{
     sync,
 };
 
-use crate::support::{Plane, in_front_of_server, raw_client_at};
+use crate::support::{Plane, Setup, in_front_of_server, raw_client_at};
 
 /// Everything up to ReadyForQuery: tags, errors, rows and the status.
 async fn answer(raw: &mut Connection) -> Vec<String> {
@@ -189,18 +189,32 @@ async fn what_is_parsed_behind_a_discard_stays() {
 
 #[test]
 async fn the_view_of_prepared_statements_has_none_of_other_sessions() {
-    const LIST: &str = "SELECT statement FROM pg_prepared_statements";
-    let (_server, plane) = in_front_of_server(1);
+    let server = Postgres::start(&[]);
+    let _made = server.root(
+        "demo",
+        "CREATE VIEW listed AS SELECT statement FROM pg_prepared_statements;
+         CREATE FUNCTION lists() RETURNS SETOF text LANGUAGE sql AS 'SELECT statement FROM pg_prepared_statements'",
+    );
+    let plane = Setup::writer(&server, 1).start();
     let mut owner = plane.raw_client().await;
     let mut other = plane.raw_client().await;
     owner
         .send(&[encode(&Step::Parse("mine", "SELECT 'secret'::text"))])
         .await;
     assert_eq!(answer(&mut owner).await, ["1", "Z I"]);
-    for (client, is_shown) in [(&mut owner, true), (&mut other, false)] {
-        client.query(LIST).await;
-        let listed = answer(client).await.concat();
-        assert_eq!(listed.contains("secret"), is_shown, "{listed}");
+    for sql in [
+        "SELECT statement FROM pg_prepared_statements",
+        "SELECT pg_prepared_statement()",
+        "SELECT lists()",
+        "TABLE listed",
+    ] {
+        owner.send(&[encode(&Step::Run("mine"))]).await;
+        answer(&mut owner).await;
+        for (client, is_shown) in [(&mut owner, true), (&mut other, false)] {
+            client.query(sql).await;
+            let listed = answer(client).await.concat();
+            assert_eq!(listed.contains("secret"), is_shown, "{sql}: {listed}");
+        }
     }
 }
 
@@ -213,10 +227,8 @@ async fn nobody_reaches_the_statement_of_another_session() {
         .send(&[encode(&Step::Parse("mine", "SELECT 'secret'::text"))])
         .await;
     assert_eq!(answer(&mut owner).await, ["1", "Z I"]);
-    other
-        .query("SELECT name FROM pg_prepared_statement()")
-        .await;
-    let listed = answer(&mut other).await;
+    owner.query("SELECT name FROM pg_prepared_statements").await;
+    let listed = answer(&mut owner).await;
     let name = listed[1]
         .split_once("__qsql_")
         .map(|(_, id)| format!("__qsql_{id}"))

@@ -49,6 +49,8 @@ const SCHEMA: &str = r#"
     CREATE FUNCTION stamp(anyelement) RETURNS int LANGUAGE sql AS $$ SELECT mark() $$;
     CREATE FUNCTION weight(int) RETURNS int LANGUAGE sql AS $$ SELECT mark() $$;
     CREATE FUNCTION weighs(int) RETURNS int LANGUAGE sql AS $$ SELECT $1.weight $$;
+    CREATE FUNCTION weighs_named(v int) RETURNS int LANGUAGE sql AS $$ SELECT v.weight $$;
+    CREATE FUNCTION weighs_all() RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM g.weight FROM abs(1) g; END $$;
     CREATE SCHEMA other; CREATE TABLE other.shops (v int); CREATE VIEW branches AS TABLE other.shops;
     CREATE FUNCTION mark(int) RETURNS int RETURN 1; CREATE VIEW unmarked AS SELECT mark(1);
     CREATE TYPE mood AS ENUM ('glad'); CREATE FUNCTION rate(mood) RETURNS int RETURN mark();
@@ -106,6 +108,9 @@ const REACHING: &[&str] = &[
     "SELECT k.stamp FROM kinds k",
     "SELECT (id).weight FROM kinds",
     "SELECT weighs(1)",
+    "SELECT g.weight FROM generate_series(1, 1) g",
+    "SELECT weighs_named(1)",
+    "SELECT weighs_all()",
     "WITH w AS (INSERT INTO shops DEFAULT VALUES RETURNING 1) TABLE w",
     "BEGIN; SELECT 1; INSERT INTO shops DEFAULT VALUES; COMMIT",
     "DO $$ BEGIN INSERT INTO shops DEFAULT VALUES; END $$",
@@ -119,6 +124,7 @@ const SHARING: &[&str] = &[
     "INSERT INTO roots VALUES (1)",
     "SELECT visits(), counts()",
     "SELECT (k).id, k.id AS weight FROM kinds k",
+    "SELECT g.n, w.weight FROM generate_series(1, 1) g (n), (SELECT 1 AS weight) w",
     "BEGIN; SET LOCAL work_mem = '5MB'; SELECT visits(); COMMIT",
     "DO $$ BEGIN DELETE FROM visits; END $$",
     "INSERT INTO branches TABLE unmarked",

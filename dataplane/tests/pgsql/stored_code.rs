@@ -107,7 +107,7 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
     ),
     // Only an argument names the setting, or the function that makes it.
     (
-        "CREATE FUNCTION runs(command text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE command; END';
+        "CREATE FUNCTION runs(command text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT 1; ' || command; END $$;
          CREATE FUNCTION enter() RETURNS text LANGUAGE sql AS $$ SELECT set_config('app.last', 'mine', false) $$;
          CREATE FUNCTION calls(name text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('SELECT %I()', name); END $$",
         "shared",
@@ -119,12 +119,28 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
         ],
         0,
     ),
-    // No question follows a composed write, and DISCARD ALL ends its lock all the same.
+    // Only a table has the command, so no question can ask for its setting.
+    (
+        "CREATE FUNCTION runs(command text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE command; END';
+         CREATE TABLE jobs AS SELECT 'SET app.last = 1' AS command",
+        "shared",
+        &["A SELECT runs(command) FROM jobs", "B SELECT current_setting('app.last', true)", "A SELECT current_setting('app.last', true)"],
+        1,
+    ),
+    // The computed part of a write leaves state.
     (
         CLEARS,
         "shared",
-        &["A SELECT clears('pg_try_advisory_lock(9)')", "A DISCARD ALL", "A SELECT count(*) FROM pg_locks WHERE objid = 9"],
-        0,
+        &[
+            "A SELECT clears('pg_try_advisory_lock(9)')",
+            "B SELECT pg_try_advisory_xact_lock(9)",
+            "A DISCARD ALL",
+            "A SELECT count(*) FROM pg_locks WHERE objid = 9",
+            "A SELECT clears($$set_config('work_mem', '9MB', false) = ''$$)",
+            "B SHOW work_mem",
+            "A SHOW work_mem",
+        ],
+        1,
     ),
     ("CREATE VIEW last AS SELECT lastval()", "kept", &["A INSERT INTO docs DEFAULT VALUES", "B TABLE last", "A TABLE last"], 2),
     (
@@ -285,7 +301,7 @@ async fn clients_see_what_they_see_directly() {
 }
 
 #[test]
-async fn what_no_question_shows_ends_with_its_client() {
+async fn the_lock_of_a_composed_write_ends_with_its_client() {
     let server = start();
     let _made = server.root("demo", &format!("{ANEW}{CLEARS}"));
     let locks = "SELECT count(*) FROM pg_locks WHERE objid = 9";
@@ -294,11 +310,10 @@ async fn what_no_question_shows_ends_with_its_client() {
     let b = plane.client().await;
     run(&a, "SELECT clears('pg_try_advisory_lock(9)')").await;
     assert_eq!(one(&a, locks).await, "1");
-    assert_eq!(one(&b, locks).await, "0");
-    run(&a, "SELECT clears('pg_try_advisory_lock(9)')").await;
     drop(a);
     let is_free = async || server.root("demo", locks).trim() == "0";
     eventually("the end of the lock", POLLING, is_free).await;
+    assert_eq!(one(&b, locks).await, "0");
     assert_eq!(plane.opened(), 1);
 }
 

@@ -98,6 +98,8 @@ pub struct CodeEffects {
     pub sets_locally: bool,
     /// PostgreSQL: the code may set `client_min_messages`.
     pub hides_warnings: bool,
+    /// PostgreSQL: the code lists the connection's prepared statements.
+    pub lists_statements: bool,
     /// MySQL: the code explains a server's report of a changed session.
     pub causes_report: bool,
 }
@@ -136,6 +138,7 @@ impl CodeEffects {
             names_settings: code.names_settings,
             sets_locally: code.sets_locally,
             hides_warnings: code.hides_warnings,
+            lists_statements: code.lists_statements,
             causes_report: code.causes_report,
             ..Self::default()
         }
@@ -179,6 +182,7 @@ impl CodeEffects {
         self.names_settings |= other.names_settings;
         self.sets_locally |= other.sets_locally;
         self.hides_warnings |= other.hides_warnings;
+        self.lists_statements |= other.lists_statements;
         self.causes_report |= other.causes_report;
         self
     }
@@ -233,6 +237,7 @@ impl CodeEffects {
             names_settings: self.names_settings,
             sets_locally: self.sets_locally,
             hides_warnings: self.hides_warnings,
+            lists_statements: self.lists_statements,
             causes_report: self.causes_report,
             ..Self::default()
         }

@@ -56,7 +56,9 @@ impl AttachedServer {
             return;
         }
         let prepared = &mut self.conn.state.prepared;
-        let old = if request.verdict.texts().any(|text| lists_statements(text)) {
+        let verdict = &request.verdict;
+        let old = if verdict.lists_statements || verdict.texts().any(|text| lists_statements(text))
+        {
             let own = session.statements.iter();
             let keys = own.flat_map(|(_, statement)| [statement.key(), statement.private_key()]);
             prepared.take_others(&keys.collect())

@@ -47,6 +47,8 @@ pub struct Code {
     pub sets_locally: bool,
     /// PostgreSQL: the code may set `client_min_messages`.
     pub hides_warnings: bool,
+    /// PostgreSQL: the code lists the connection's prepared statements.
+    pub lists_statements: bool,
     /// MySQL: the server may report a changed session although the code leaves nothing, as for the
     /// SET of a local variable or the first read of a user variable.
     pub causes_report: bool,
@@ -86,6 +88,7 @@ impl Code {
             || self.names_settings
             || self.sets_locally
             || self.hides_warnings
+            || self.lists_statements
             || self.causes_report
             || self.stores_id
     }

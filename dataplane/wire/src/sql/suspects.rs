@@ -33,7 +33,8 @@ pub enum Suspect {
     },
     /// MySQL: a lock of `GET_LOCK()`, as an SQL string.
     Lock(Box<str>),
-    /// A write or DDL that is composed at run time. It needs no question.
+    /// A write or DDL that is composed at run time. It needs no question. PostgreSQL: all its computed
+    /// parts are quoted.
     Composed,
     /// PostgreSQL: a new object, which is temporary if `search_path` or a composed name says so.
     Created,
@@ -142,7 +143,7 @@ pub enum Lifelong {
     Setting,
     /// MySQL: the name of a lock, temporary table or variable is computed or unusual.
     Name,
-    /// MySQL: dynamic SQL other than a write or DDL.
+    /// MySQL: dynamic SQL other than a write or DDL. PostgreSQL: a command that no literal shows.
     DynamicSql,
     /// The variables of a library or of a language such as Python.
     Library,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{
     Code, FIRST_USER_OID, Lifelong, NameKey, Suspect, is_pgsql_builtin, note_pgsql_call,
-    read_pgsql_code, selects_into_table,
+    note_pgsql_fields, read_pgsql_code, selects_into_table,
 };
 
 use crate::sharing::accounts::Rows;
@@ -275,6 +275,13 @@ impl<'r> Row<'r> {
             "internal" => note_pgsql_call(self.source, &mut code),
             "c" => self.note_library(&mut code),
             _ => code.keep(Lifelong::Library),
+        }
+        if self.language == "sql" {
+            note_pgsql_fields(self.source.as_bytes(), &mut code);
+        }
+        // PostGIS composes its commands itself.
+        if self.is_postgis && code.keeps == Some(Lifelong::DynamicSql) {
+            code.keeps = None;
         }
         if self.language == "sql" && selects_into_table(self.source.as_bytes()) {
             code.needs_reset = true;

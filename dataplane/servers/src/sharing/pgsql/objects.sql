@@ -134,6 +134,7 @@ SELECT label, runs, id, word, relation, types, is_postgis, language, volatility,
        -- A view for administrators that leaves out its own process.
        AND NOT (proname = 'pg_backend_pid'
          AND tree ~ concat(':relid (', 'pg_stat_activity'::regclass::oid, '|', 'pg_locks'::regclass::oid, ') '))),
+    CASE WHEN strpos(tree, concat(':relid ', 'pg_prepared_statements'::regclass::oid, ' ')) > 0 THEN 'pg_prepared_statement' END,
     CASE WHEN tree LIKE '%SQLVALUEFUNCTION%' THEN 'current_user' END,
     CASE WHEN tree ~ ':resultRelation [1-9]' THEN 'txid_current' END),
   -- The OIDs of the functions, operators, relations and types that the object uses, among other words.

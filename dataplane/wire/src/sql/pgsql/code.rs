@@ -1,6 +1,6 @@
 //! Bodies in SQL and PL/pgSQL.
 
-use super::fields::Selection;
+use super::fields::{FunctionAliases, Selection};
 use super::lexer::Lexer;
 use super::questions::{asks_role, is_role_parameter};
 use super::{SessionChange, composed, functions, plain};
@@ -57,6 +57,19 @@ pub fn read_pgsql_code(body: &[u8]) -> Code {
     code.finished()
 }
 
+/// Notes each `x.f` in the body of an SQL function as a call, which it is if `x` is a parameter.
+pub fn note_pgsql_fields(body: &[u8], code: &mut Code) {
+    let mut lexer = Lexer::new(body, false);
+    let words = Word::all(body, || lexer.next_with_span());
+    let fields = Cursor::all(&words).filter(|here| here.is(-1, b'.') && !here.is(1, b'('));
+    for name in fields.filter_map(|here| here.name(0)) {
+        code.calls.push(name.into());
+        if plain::is_stateful(name) {
+            note_pgsql_call(name, code);
+        }
+    }
+}
+
 /// Notes the effects of the built-in function `name`, if there is one. The arguments are not known.
 pub fn note_pgsql_call(name: &str, code: &mut Code) {
     code.needs_reset |= plain::is_stateful(name);
@@ -70,6 +83,7 @@ pub fn note_pgsql_call(name: &str, code: &mut Code) {
     });
     code.reads_numbers |= effects.contains(Effects::LAST_INSERT_ID);
     code.stores_id |= name == "pg_backend_pid";
+    code.lists_statements |= lists_statements(name);
     code.writes |= asks_role(name);
     if name.starts_with("set_config") {
         code.keep(Lifelong::Setting);
@@ -98,6 +112,7 @@ fn read(body: &[u8], source: Source, code: &mut Code) {
     if lexer.has_escaped_names() {
         code.keep(Lifelong::Unreadable);
     }
+    let aliases = FunctionAliases::of(Cursor::all(&words));
     let mut selection = Selection::default();
     for here in Cursor::all(&words) {
         // Between literals, `$` stands for a computed part, which before a dot is a schema.
@@ -119,7 +134,8 @@ fn read(body: &[u8], source: Source, code: &mut Code) {
         }
         let setting = here.string(2).filter(|_| name == "current_setting");
         code.writes |= asks_role(name) || setting.is_some_and(is_role_parameter);
-        if here.is(1, b'(') || selection == Selection::Field {
+        code.lists_statements |= lists_statements(name);
+        if here.is(1, b'(') || selection == Selection::Field || aliases.may_be_call(here) {
             call(here, name, source, code);
         } else if name == "set_config" && source != Source::Body {
             code.keep(Lifelong::Setting);
@@ -138,7 +154,15 @@ fn read(body: &[u8], source: Source, code: &mut Code) {
             Source::Literals
         };
         texts.iter().for_each(|text| read(text, source, code));
+        // Such a command may set a custom setting that no server lists, or load a library.
+        if composed::runs_foreign_command(&words) {
+            code.keep(Lifelong::DynamicSql);
+        }
     }
+}
+
+fn lists_statements(name: &str) -> bool {
+    matches!(name, "pg_prepared_statement" | "pg_prepared_statements")
 }
 
 fn call(here: Cursor<'_>, name: &str, source: Source, code: &mut Code) {
@@ -318,7 +342,9 @@ fn keyword(here: Cursor<'_>, source: Source, code: &mut Code) {
         "execute" if matches!(next, "function" | "procedure" | "on") => {}
         "execute" => match constant_of_execute(here).filter(|_| source == Source::Body) {
             Some(text) => read(text, Source::Literals, code),
-            None if here.after(1).is_composed_write() => code.suspects.add(Suspect::Composed),
+            None if here.after(1).is_composed_write() && quotes_all_operands(here.after(1)) => {
+                code.suspects.add(Suspect::Composed)
+            }
             None => code.suspects.add(Suspect::Anything),
         },
         _ => {}
@@ -334,6 +360,36 @@ fn is_dropped_at_commit(here: Cursor<'_>) -> bool {
     statement.any(|here| [0, 1, 2].map(|offset| here.word(offset)) == ["on", "commit", "drop"])
 }
 
+/// Whether the expression at `operand` joins only literals, quoted names and quoted values. Any other
+/// part may be an expression that takes a lock or changes a setting.
+fn quotes_all_operands(mut operand: Cursor<'_>) -> bool {
+    loop {
+        let is_quoted = match operand.word(0) {
+            "quote_ident" | "quote_literal" | "quote_nullable" => true,
+            "format" => operand.is(3, b',') && operand.string(2).is_some_and(quotes_all_arguments),
+            _ => false,
+        };
+        let last = if is_quoted && operand.is(1, b'(') {
+            closing(operand.after(1))
+        } else {
+            operand.string(0).map(|_| operand)
+        };
+        let Some(last) = last else {
+            return false;
+        };
+        if !(last.is(1, b'|') && last.is(2, b'|')) {
+            return last.is(1, b';') || matches!(last.word(1), "using" | "into" | "loop");
+        }
+        operand = last.after(3);
+    }
+}
+
+/// Whether `format()` fills only names and values into this `text`.
+fn quotes_all_arguments(text: &[u8]) -> bool {
+    let mut parts = text.split(|byte| *byte == b'%').skip(1);
+    parts.all(|part| matches!(part.first(), Some(b'I' | b'L')))
+}
+
 /// The text of `EXECUTE 'text'`, or of `EXECUTE format('text', …)` where only names and values are
 /// filled in. `None` if the EXECUTE may run any statement.
 fn constant_of_execute(here: Cursor<'_>) -> Option<&[u8]> {
@@ -341,9 +397,7 @@ fn constant_of_execute(here: Cursor<'_>) -> Option<&[u8]> {
     let text = here.string(if is_format { 3 } else { 1 })?;
     let mut end = here.after(2);
     if is_format {
-        let mut parts = text.split(|byte| *byte == b'%').skip(1);
-        let is_quoted = parts.all(|part| matches!(part.first(), Some(b'I' | b'L')));
-        if !is_quoted || !(here.is(4, b',') || here.is(4, b')')) {
+        if !quotes_all_arguments(text) || !(here.is(4, b',') || here.is(4, b')')) {
             return None;
         }
         end = closing(end)?.after(1);
@@ -374,6 +428,8 @@ mod tests {
             "BEGIN EXECUTE 'SELECT setseed(' || v || ')'; END",
             "BEGIN EXECUTE 'DO $x$ BEGIN ' || v || ' END $x$'; END",
             "BEGIN EXECUTE 'LOAD ' || quote_literal(v); END",
+            "BEGIN EXECUTE q USING 'a'; END",
+            "BEGIN FOR r IN SELECT q FROM jobs WHERE state = 'new' LOOP EXECUTE r.q; END LOOP; END",
         ] {
             assert!(read_pgsql_code(body.as_bytes()).keeps.is_some(), "{body}");
         }
@@ -400,14 +456,22 @@ mod tests {
             ("CREATE TABLE pg_temp.t (i int)", "Temporary Created"),
             ("CREATE TABLE work AS TABLE t", "Created"),
             ("EXECUTE format('CREATE TABLE %I.%I ()', s, t)", "Created"),
-            ("EXECUTE 'CREATE TABLE ' || t || ' ()'", "Composed Created"),
+            ("EXECUTE 'CREATE TABLE ' || t || ' ()'", "Created Anything"),
             (
                 "EXECUTE 'INSERT INTO log_' || t || ' (a) VALUES (1)'",
-                "Composed",
+                "Anything",
             ),
             (
                 "EXECUTE 'INSERT INTO t SELECT ' || f || '()'",
-                "Composed ComposedCall Anything",
+                "ComposedCall Anything",
+            ),
+            (
+                "EXECUTE 'INSERT INTO ' || quote_ident(t) || ' SELECT ($1).*' USING new",
+                "Composed",
+            ),
+            (
+                "EXECUTE format('UPDATE %I SET a = 1', t) || ' WHERE c = ' || quote_literal(v)",
+                "Composed",
             ),
             ("SELECT 1 INTO TEMP t", "Temporary"),
             ("PERFORM pg_advisory_lock(1)", "AdvisoryLock"),
@@ -427,7 +491,10 @@ mod tests {
                 "EXECUTE E'SELECT 1;\\nSET a.b = ' || v",
                 r#"Setting("a.b") Anything"#,
             ),
-            ("EXECUTE q; LISTEN news", "Listen Anything"),
+            (
+                "a := 'TABLE '; q := a || t; EXECUTE q; LISTEN news",
+                "Listen Anything",
+            ),
             ("PERFORM * FROM crosstab(q)", "Anything"),
             ("EXECUTE format('SELECT %I(1)', q)", "ComposedCall Anything"),
             ("EXECUTE format('SELECT %L', q) || r", "Anything"),
@@ -437,42 +504,45 @@ mod tests {
                 "Anything",
             ),
             (
-                "EXECUTE q; RAISE NOTICE 'reset of % is done', t",
+                "EXECUTE 'TABLE ' || t; RAISE NOTICE 'reset of % is done', t",
                 "Anything",
             ),
-            ("IF action = 'load' THEN EXECUTE q; END IF", "Anything"),
+            (
+                "IF action = 'load' THEN EXECUTE 'TABLE ' || t; END IF",
+                "Anything",
+            ),
             (
                 "q := 'DELETE FROM t'; IF a THEN q := b; END IF; EXECUTE q",
                 "Anything",
             ),
             (
                 "EXECUTE 'UPDATE ' || quote_ident(t) || ' SET ' || c || ' = 1'",
-                "Composed",
+                "Anything",
             ),
             (
                 "EXECUTE format('UPDATE %I ' || 'SET a = $1', t)",
-                "Composed",
+                "Anything",
             ),
-            ("EXECUTE 'UPDATE t '\n 'SET a = ' || v", "Composed"),
+            ("EXECUTE 'UPDATE t '\n 'SET a = ' || v", "Anything"),
             (
                 "q := 'UPDATE ' || t; q := q || ' SET a = 1'; EXECUTE q",
-                "Composed",
+                "Anything",
             ),
             (
                 "c := 'SET a = 1'; EXECUTE concat('UPDATE ', t, c)",
-                "Composed",
+                "Anything",
             ),
             (
                 "EXECUTE 'ALTER ROLE ' || r || ' SET search_path = app'",
-                "Composed",
+                "Anything",
             ),
             (
                 "EXECUTE format('CREATE INDEX ON %I (%s)', t, c)",
-                "Composed",
+                "Anything",
             ),
             (
                 "EXECUTE 'CREATE TEMP TABLE ' || t || ' ()'",
-                "Temporary Composed",
+                "Temporary Anything",
             ),
         ] {
             let code = read_pgsql_code(format!("BEGIN {statements}; END").as_bytes());

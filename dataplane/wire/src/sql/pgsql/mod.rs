@@ -21,7 +21,7 @@ mod set_config;
 mod similarity;
 
 pub use classify::RESERVED_PREFIX;
-pub use code::{is_pgsql_builtin, note_pgsql_call, read_pgsql_code};
+pub use code::{is_pgsql_builtin, note_pgsql_call, note_pgsql_fields, read_pgsql_code};
 pub use database::exclusive_database;
 pub use definition::{DefinedRoutine, Definition};
 pub use functions::stateful_pgsql_builtins;

@@ -1,10 +1,13 @@
 //! Calls of functions in a statement, and in the body of a DO block.
 
 use super::{FOREIGN_NAME, Lead, MAX_DEPTH, Statement};
-use crate::sql::code::lower;
+use crate::sql::code::{Cursor, Word, lower};
 use crate::sql::keyword::Keyword;
 use crate::sql::pgsql::code::{is_pgsql_builtin, read_pgsql_code};
+use crate::sql::pgsql::fields::FunctionAliases;
 use crate::sql::pgsql::functions;
+use crate::sql::pgsql::lexer::Lexer;
+use crate::sql::token::Token;
 use crate::sql::{Effects, StatementClass};
 
 /// The most called functions whose names are reported.
@@ -32,7 +35,7 @@ impl<'a> Statement<'a> {
     }
 
     /// Handles a possible call of a name whose effects are not known.
-    fn on_unknown_call(&mut self, name: &'a [u8]) {
+    fn on_unknown_call(&mut self, name: &[u8]) {
         let is_call = !self.is_relation
             && !matches!(
                 self.lead,
@@ -84,9 +87,29 @@ impl<'a> Statement<'a> {
         }
     }
 
+    /// Takes `g.f` for a call if `g` may be a function in FROM. `sql` is the whole statement, because
+    /// the select list precedes the alias.
+    #[cold]
+    pub(super) fn note_fields_of_functions(&mut self, sql: &[u8], backslash: bool) {
+        let mut lexer = Lexer::new(sql, backslash);
+        let words = Word::all(sql, || lexer.next_with_span());
+        let aliases = FunctionAliases::of(Cursor::all(&words));
+        // These describe the statement's last token.
+        self.qualifier = None;
+        self.before = None;
+        self.is_relation = false;
+        self.is_compared = false;
+        for here in Cursor::all(&words).filter(|here| aliases.may_be_call(*here)) {
+            if let Token::Word(_, name) | Token::Quoted(name) = here.token(0) {
+                self.on_call(name);
+            }
+        }
+    }
+
     /// Handles a name that may be a called function.
-    pub(super) fn on_call(&mut self, name: &'a [u8]) {
+    pub(super) fn on_call(&mut self, name: &[u8]) {
         let Some(call) = functions::lookup(name) else {
+            self.lists_statements |= name.eq_ignore_ascii_case(b"pg_prepared_statement");
             return self.on_unknown_call(name);
         };
         if !call.writes && self.is_compared && self.class == StatementClass::Read {
@@ -114,6 +137,7 @@ impl<'a> Statement<'a> {
         self.needs_reset |= code.needs_reset;
         self.names_settings |= code.names_settings;
         self.hides_warnings |= code.hides_warnings;
+        self.lists_statements |= code.lists_statements;
         if code.reads_numbers {
             self.effects |= Effects::LAST_INSERT_ID;
         }

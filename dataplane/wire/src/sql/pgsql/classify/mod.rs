@@ -4,7 +4,7 @@ mod calls;
 mod words;
 
 use super::body::Body;
-use super::fields::Selection;
+use super::fields::{FromList, Selection};
 use super::lexer::Lexer;
 use super::names;
 use super::questions::Questions;
@@ -54,6 +54,9 @@ pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) -
         has_transaction_control |= matches!(statement.class, StatementClass::Transaction(_));
         if statement.changes_session() {
             SessionChange::read(&sql[start..lexer.position()], backslash, &mut scan.changes);
+        }
+        if statement.has_dot && statement.from_list == FromList::HasFunction {
+            statement.note_fields_of_functions(&sql[start..lexer.position()], backslash);
         }
         let class = statement.class;
         let earlier = scan.statements;
@@ -148,6 +151,8 @@ struct Statement<'a> {
     names_settings: bool,
     /// A DO block may set `client_min_messages`.
     hides_warnings: bool,
+    /// The statement calls the function behind `pg_prepared_statements`, or a DO block uses either.
+    lists_statements: bool,
     /// The qualifier before the dot of `name`, or of the next name.
     qualifier: Option<&'a [u8]>,
     /// The name is a table, an alias or a type, so parentheses after it are not a call.
@@ -160,6 +165,8 @@ struct Statement<'a> {
     /// The name is the right side of a comparison, so a read does not show its value to the client.
     is_compared: bool,
     selection: Selection,
+    from_list: FromList,
+    has_dot: bool,
     depth: u32,
     /// The statement creates a temporary object that outlives the transaction.
     temporary: bool,
@@ -225,6 +232,7 @@ impl<'a> Statement<'a> {
             _ => {}
         }
         self.selection = self.selection.after(token);
+        self.from_list = self.from_list.after(token);
         if let (Selection::Field, Some(field)) = (self.selection, name) {
             self.on_call(field);
         }
@@ -232,7 +240,10 @@ impl<'a> Statement<'a> {
             self.decide(StatementClass::Other, Lead::Rest);
         }
         match token {
-            Token::Symbol(b'.') => self.qualifier = self.name,
+            Token::Symbol(b'.') => {
+                self.qualifier = self.name;
+                self.has_dot = true;
+            }
             Token::Word(..) | Token::Quoted(_) => {}
             _ => (self.qualifier, self.is_relation) = (None, false),
         }
@@ -359,6 +370,10 @@ impl<'a> Statement<'a> {
         scan.needs_reset |= self.needs_reset;
         if self.suspects.has_dynamic_sql() {
             scan.names.open();
+        }
+        if self.lists_statements {
+            scan.names_table = true;
+            scan.names.add(b"pg_prepared_statements");
         }
         if self.hides_warnings {
             scan.changes

@@ -322,7 +322,11 @@ fn statements_with_effects() {
             Effects::HIDDEN,
         ),
         ("DO $$begin RESET ALL; end$$", Other, Effects::NONE),
-        ("DO $$begin execute q; end$$", Other, Effects::NONE),
+        (
+            "DO $$begin execute 'table ' || t; end$$",
+            Other,
+            Effects::NONE,
+        ),
         ("DO $$begin load 'x'; end$$", Other, Effects::HIDDEN),
         ("DO $$begin raise notice 'x'; end$$", Other, Effects::NONE),
         (
@@ -517,6 +521,19 @@ fn functions_of_which_nothing_is_known_are_named() {
             "SELECT (1).a.b, $1.c, v[1].\"D\", (v).lower, (t).*, t.e FROM s.t",
             &["a", "b", "c", "d"],
         ),
+        (
+            "SELECT g.a, t.b, unnest.c, s.d FROM t, s.x JOIN unnest(v) ON true, abs(1) AS g",
+            &["a", "c"],
+        ),
+        (
+            "SELECT g.a, u.b, s.c FROM ROWS FROM (abs(1)) g, current_user u, (TABLE t) s",
+            &["a", "b"],
+        ),
+        (
+            "SELECT v.a, s.b FROM (VALUES (1)) v, (SELECT * FROM abs(1)) s",
+            &[],
+        ),
+        ("DELETE FROM t USING abs(1) g WHERE t.a = g.b", &["b"]),
         ("DO $$begin perform t.v, (1).mine from t; end$$", &["mine"]),
         ("SELECT dblink_exec('x')", &["dblink_exec"]),
         ("DO $$begin perform lower('x'), mine(1); end$$", &["mine"]),
