@@ -105,13 +105,14 @@ fn stored_code(verb: &str, tokens: &[Token<'_>]) -> Option<Rows> {
 }
 
 /// Answers one of the [`MACHINE_QUERIES`], without which no position counts. A pooled PostgreSQL
-/// connection also asks whether it has reached a real server, and whether commits are synchronous.
+/// connection also asks whether it has reached a real server, whether commits are synchronous,
+/// and for the level of messages.
 fn machine(tokens: &[Token<'_>], server: &Server) -> Rows {
     let mut row = vec![Value::Text("0".into()), Value::Text(server.host_name())];
     if tokens.iter().any(|token| token.is("current_setting")) {
-        row.extend([Value::Text("f".into()), Value::Text("f".into())]);
+        row.extend(["f", "f", "notice"].map(|value| Value::Text(value.into())));
     }
-    let columns = ["run", "server", "is_direct", "is_synchronous"];
+    let columns = ["run", "server", "is_direct", "is_synchronous", "level"];
     Rows::text(&columns[..row.len()], vec![row])
 }
 
