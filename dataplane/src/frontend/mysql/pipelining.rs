@@ -5,7 +5,6 @@
 use std::rc::Rc;
 
 use quorumsql_errors::NodeError;
-use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_servers::backend::mysql::{Backend, Mysql};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::pool::pipelining::{Answer, MAX_REQUEST, PlainRead, QueuedRead};
@@ -122,10 +121,7 @@ impl MysqlSession {
         self.leave_pipeline(place);
         match event {
             SessionEvent::Signal(Signal::KillQuery) => self.fail(request, NodeError::Canceled),
-            SessionEvent::Signal(Signal::Kill) | SessionEvent::ClientClosed => {
-                self.end_request(&request, RowCounts::default());
-                Next::End
-            }
+            SessionEvent::Signal(Signal::Kill) | SessionEvent::ClientClosed => Next::End,
             _ => self.resume(request),
         }
     }

@@ -6,10 +6,11 @@ use std::pin::pin;
 
 use quorumsql_errors::{NodeError, Sender};
 use quorumsql_observe::logs;
+use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::backend::pgsql::settings::affects_literals;
-use quorumsql_servers::backend::pgsql::{PgBackend, Pgsql};
 use quorumsql_servers::pins::{Pin, PinSet};
+use quorumsql_servers::pool::pipelining::IsReady;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::pool::{AcquireError, Dialect as _, PooledConnection};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
@@ -48,7 +49,7 @@ impl PgsqlSession {
             self.resume_after_ping(request);
         }
         let needed = self.prerequisite(request, source.bytes());
-        let is_ready = |server: &Box<PgBackend>| self.state.may_follow_on(server, needed);
+        let is_ready: IsReady<'_, Pgsql> = &|server| self.state.may_follow_on(server, needed);
         // The connection may have been borrowed for a request that has failed, or was planned anew.
         if let Some(unfit) =
             (self.server).take_if(|server| server.conn.is_pipelined() && !is_ready(&server.conn))
@@ -58,7 +59,7 @@ impl PgsqlSession {
         let account = &self.core.account;
         let route = &request.route;
         let attempts = &request.attempts;
-        let follower = (self.core).follower(needed.and(request.read.as_ref()), &is_ready);
+        let follower = (self.core).follower(needed.and(request.read.as_ref()), is_ready);
         if self.server.is_none()
             && may_take_idle(route, attempts)
             && let wanted = account
@@ -110,8 +111,8 @@ impl PgsqlSession {
         };
         let effects = request.effects;
         let acquired = {
-            let is_ready = |server: &Box<PgBackend>| self.state.may_follow_on(server, needed);
-            let follower = (self.core).follower(needed.and(request.read.as_ref()), &is_ready);
+            let is_ready: IsReady<'_, Pgsql> = &|server| self.state.may_follow_on(server, needed);
+            let follower = (self.core).follower(needed.and(request.read.as_ref()), is_ready);
             let acquire = pin!(self.core.account.acquire(
                 (&self.core.ctx, &self.entry),
                 &config,

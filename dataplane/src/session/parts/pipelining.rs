@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorumsql_io::Link;
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_servers::pool::pipelining::{Follower, PlainRead};
+use quorumsql_servers::pool::pipelining::{Follower, IsReady, PlainRead};
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::Basis;
 
@@ -38,7 +38,7 @@ impl<D: SessionDialect, P: 'static> SessionCore<D, P> {
     pub(crate) fn follower<'a>(
         &self,
         read: Option<&'a PlainRead>,
-        is_ready: &'a dyn Fn(&D::Backend) -> bool,
+        is_ready: IsReady<'a, D>,
     ) -> Option<Follower<'a, D>> {
         let read = read.filter(|_| self.account.pool.is_pipelining())?;
         Some(Follower { read, is_ready })

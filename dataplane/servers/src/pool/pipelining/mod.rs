@@ -17,7 +17,7 @@
 //! | A server or a proxy before it drops a command, so answers shift. | The machine must pass a probe ([`Dialect::answers_in_order`]). |
 //! | A read stalls, fails, warns, is large, is cancelled or loses its connection. | The pipeline *breaks*: each unanswered read runs again alone, and its first answer is discarded. |
 //! | A cancel request hits the next client's read. | None is sent before the pipeline has broken. |
-//! | A client does not read. | An answer is handed over whole, and is at most 64 KiB. |
+//! | A client does not read. | An answer is handed over whole, and one that grows beyond 64 KiB breaks the pipeline. |
 //! | Sessions that need a connection of their own starve. | A connection that somebody waits for takes one round of reads, and any other takes reads for a tick. |
 //!
 //! So a read may run twice, and must be proven to have no effect.
@@ -120,9 +120,12 @@ impl PlainRead {
 pub struct Follower<'a, D: Dialect> {
     /// The read.
     pub read: &'a PlainRead,
-    /// Whether the read can be sent on a connection without any command before it.
-    pub is_ready: &'a dyn Fn(&D::Backend) -> bool,
+    /// Which connections it fits.
+    pub is_ready: IsReady<'a, D>,
 }
+
+/// Whether a read can be sent on a connection without any command before it.
+pub type IsReady<'a, D> = &'a dyn Fn(&<D as Dialect>::Backend) -> bool;
 
 impl<D: Dialect> Clone for Follower<'_, D> {
     fn clone(&self) -> Self {
