@@ -176,7 +176,10 @@ async fn a_batch_changes_no_mode_unseen(plane: &Plane) {
     assert_eq!(raw.tags().await, "1ZI");
     let mut other = plane.raw_client().await;
     let mut holders = Vec::new();
-    let holds = r"SELECT FROM pg_prepared_statement() WHERE statement LIKE '%AS secret%'";
+    // Under a computed name, the view shows the statements of all sessions.
+    let holds =
+        "SELECT WHERE query_to_xml('TABLE pg_prepared' || '_statements', false, true, '')::text
+        LIKE '%AS secret%'";
     while other.ask(&format!("BEGIN; {holds}")).await != "CTDCZT" {
         assert!(holders.len() < 3, "no connection has the statement");
         holders.push(std::mem::replace(&mut other, plane.raw_client().await));

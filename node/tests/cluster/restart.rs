@@ -224,9 +224,10 @@ async fn a_new_binary_that_fails_costs_no_session() {
         let refusal = refusal_of(&mut operator, "PROXYSQL RESTART").await;
         assert!(refusal.contains(why), "{refusal}");
     }
-    // This program accepts the offer, and ends when it should take over.
-    let broken =
-        r#"echo '{"build":"broken","level":99}' >&0; head -c1 >/dev/null; echo '{"Ok":null}' >&0"#;
+    // This program accepts the offer, and ends when it should take over. Its socket does not block.
+    let broken = r#"echo '{"build":"broken","level":99}' >&0
+        until head -c1 >/dev/null 2>&1; do :; done
+        echo '{"Ok":null}' >&0"#;
     install(&program, broken);
     fs::write(directory.join("quorumsql.toml"), "[of_a_later_build]").expect("the file is ours");
     demo.signal(1, Signal::USR2);

@@ -303,9 +303,10 @@ async fn an_interrupted_read_does_not_run_again(lab: &Lab) {
 
 async fn plans_are_bounded_and_displace_no_statement(lab: &Lab) {
     let twins = &mut lab.twins().await;
-    // The node does not see what the function reads, and so closes nothing for it.
-    let count = "CREATE FUNCTION held(pattern text) RETURNS bigint STABLE LANGUAGE plpgsql
-        AS 'BEGIN RETURN count(*) FROM pg_prepared_statements WHERE statement LIKE pattern; END'";
+    // The node does not see the computed name, and so closes nothing for the function.
+    let count = "CREATE FUNCTION held(pattern text, OUT n bigint) LANGUAGE plpgsql AS $$ BEGIN
+        EXECUTE 'SELECT count(*) FROM pg_prepared_' || lower('STATEMENTS') || ' WHERE statement LIKE $1'
+        INTO n USING pattern; END $$";
     assert_eq!(twins.through.ask(count).await, "CZI");
     lab.warm_up(twins, "SELECT 'control' FROM items").await;
     twins
