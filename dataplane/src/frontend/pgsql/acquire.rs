@@ -20,7 +20,7 @@ use quorumsql_wire::sql::{Effects, StatementClass};
 use super::check::Check;
 use super::messages::MessageStep;
 use super::names::prefer_named;
-use super::request::Request;
+use super::request::{Prelude, Request};
 use super::run::Source;
 use super::{
     AttachedServer, End, Exchange, PgsqlCore, PgsqlSession, Phase, SessionState,
@@ -45,7 +45,7 @@ impl PgsqlSession {
         if (self.server.as_ref()).is_some_and(|server| server.pins.has(Pin::Sequence)) {
             self.leave_former_writer(request);
         }
-        if request.has_pinged {
+        if request.prelude == Prelude::Pinged {
             self.resume_after_ping(request);
         }
         let needed = self.prerequisite(request, source.bytes());

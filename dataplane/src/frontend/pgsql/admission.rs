@@ -12,6 +12,7 @@ use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::FrontendMessage;
 use quorumsql_wire::sql::StatementClass;
 
+use super::attached::required;
 use super::lost::{LostTransaction, failed_context};
 use super::messages::{MessageStep, decode};
 use super::request::Request;
@@ -57,7 +58,7 @@ impl PgsqlSession {
     /// (pgjdbc sends both in one batch). The session continues, and runs nothing until ROLLBACK.
     pub(super) fn fail_transaction(&mut self, request: &Request, error: &ErrorFields) {
         let has_statement = !matches!(request.class, StatementClass::Transaction(_));
-        if request.begins
+        if request.begins()
             && has_statement
             && !self.is_in_batch()
             && self.status() == TransactionStatus::Idle
@@ -81,9 +82,8 @@ impl PgsqlSession {
         let waiting = self.phase.take_waiting().map(|request| *request);
         if let Some(search) = waiting.or_else(|| self.late_search(config, portal)) {
             let search = self.admit(config, search, header)?;
-            if let Some(server) = &mut self.server {
-                server.request.admission.continue_with(search.admission);
-            }
+            let batch = &mut self.attached().server.request;
+            batch.admission.continue_with(search.admission);
         }
         Continue(())
     }
@@ -91,7 +91,7 @@ impl PgsqlSession {
     /// A request for the slot of `portal`, if that is a search and its batch has none for it.
     fn late_search(&mut self, config: &Snapshot, portal: &[u8]) -> Option<Request> {
         let portal = self.state.portals.iter().find(|it| *it.name == *portal)?;
-        let server = self.server.as_deref_mut()?;
+        let server = required(self.server.as_deref_mut());
         let rows = config.pgsql.workload.as_ref()?;
         if !portal.workload.may_be_shed() {
             return None;

@@ -1,16 +1,29 @@
 //! A session that is known to hold a server connection.
-
-use std::ops::ControlFlow::{self, Break, Continue};
+//!
+//! A session has a connection in three stretches of code, which therefore use [`required`]:
+//!
+//! 1. From the end of the acquire step, or from any message of an open batch, until the client's
+//!    message is handled. A step that gives the connection up breaks.
+//! 2. While one message of the server is handled, and the request that it ends is settled. Only an
+//!    ErrorResponse drops the connection, and nothing of the answer is handled after that.
+//! 3. In a dialogue that the connection's state has asked for, until it handles a signal.
+//!
+//! Timers, signals and the end of a session come at any time, so their code takes both cases.
 
 use quorumsql_servers::backend::pgsql::pending::{Expects, PendingResponse};
 
 use super::deadline::Deadline;
-use super::lost::outcome_unknown;
-use super::messages::MessageStep;
 use super::{AttachedServer, PgsqlCore, PgsqlIdentity, PgsqlSession, SessionState};
 use crate::worker::session::SessionEntry;
 
-/// The parts of a session whose request is being sent.
+/// The session's connection, in code that cannot be reached without one.
+#[inline]
+#[track_caller]
+pub(super) fn required<T>(server: Option<T>) -> T {
+    server.expect("the session holds a server connection")
+}
+
+/// The parts of a session that holds a connection.
 pub(super) struct Attached<'a> {
     pub(super) server: &'a mut AttachedServer,
     pub(super) state: &'a mut SessionState,
@@ -21,21 +34,18 @@ pub(super) struct Attached<'a> {
 }
 
 impl PgsqlSession {
-    /// The session's parts, for a message of a request that has passed the send step. Without a
-    /// connection the session ends, because its client would wait for ever.
+    /// The session's parts, where its connection is [`required`].
     #[inline]
-    pub(super) fn attached(&mut self) -> ControlFlow<MessageStep, Attached<'_>> {
-        let Some(server) = self.server.as_deref_mut() else {
-            return Break(no_connection());
-        };
-        Continue(Attached {
-            server,
+    #[track_caller]
+    pub(super) fn attached(&mut self) -> Attached<'_> {
+        Attached {
+            server: required(self.server.as_deref_mut()),
             state: &mut self.state,
             core: &mut self.core,
             deadline: &mut self.deadline,
             identity: &self.identity,
             entry: &self.entry,
-        })
+        }
     }
 }
 
@@ -45,10 +55,4 @@ impl Attached<'_> {
     pub(super) fn expect(&mut self, expects: Expects) {
         self.server.conn.due.push(PendingResponse::new(expects));
     }
-}
-
-#[cold]
-fn no_connection() -> MessageStep {
-    let cause = "the request has no server connection";
-    MessageStep::End(outcome_unknown(cause.into()))
 }

@@ -24,7 +24,7 @@ use super::messages::{Handled, LONGEST, MessageStep, Passing, decode, drop_messa
 use super::names::LeadingNames;
 use super::plan::{Planner, SentAs, run_or_error};
 use super::quoting::escaped_quote;
-use super::request::{Binds, Request, only_sets};
+use super::request::{Binds, Opening, Request, Writes};
 use super::run::{Progress, Source};
 use super::sharing::with_types;
 use super::unnamed::executions;
@@ -192,7 +192,9 @@ impl PgsqlSession {
         if !leading.names.is_empty() && self.server.is_none() {
             self.core.account.login.upcoming = leading.names;
         }
-        request.begins = first.scanned.begins();
+        if first.scanned.begins() {
+            request.opening = Opening::Begin;
+        }
         request.sets_context = [&first]
             .into_iter()
             .chain(&others)
@@ -202,7 +204,9 @@ impl PgsqlSession {
             request.admission.exempt();
         }
         if others.is_empty() {
-            request.only_sets = request.class == first.scanned.class && only_sets(&first.scanned);
+            if request.class == first.scanned.class {
+                request.writes = Writes::planned(&first.scanned);
+            }
             request.place_set(&self.core.ctx, &self.state, &self.identity, &first.scanned);
             if let Some(policy) = &run.cache {
                 request.cache = self

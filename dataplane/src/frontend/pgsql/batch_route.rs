@@ -68,7 +68,7 @@ impl Planner<'_> {
     ) {
         let Self { session, config } = self;
         // A transaction runs where its BEGIN is routed, whether or not the BEGIN comes alone.
-        let is_tied = session.server.is_some() || session.begin.is_some() || request.begins;
+        let is_tied = session.server.is_some() || session.begin.is_some() || request.begins();
         if is_tied && request.route.read().writer.is_none() {
             return;
         }
@@ -131,6 +131,8 @@ impl Planner<'_> {
             let class = class(of_user, &text.scanned, &self.preview_rules(text));
             Ticket::new(rows, class, &text.scanned)
         });
-        request.admission.cover_batch(rows, request.begins, tickets);
+        request
+            .admission
+            .cover_batch(rows, request.begins(), tickets);
     }
 }

@@ -15,6 +15,7 @@ use quorumsql_servers::pool::Residue;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::{Suspect, Suspects};
 
+use super::attached::required;
 use super::{AttachedServer, PgsqlCore, PgsqlSession};
 use crate::session::parts::PinSource;
 
@@ -211,9 +212,7 @@ impl PgsqlSession {
     /// Handles a question that the server has not answered.
     #[cold]
     pub(super) fn on_failed_check(&mut self, fields: &ErrorFields) {
-        let Some(server) = &mut self.server else {
-            return;
-        };
+        let server = required(self.server.as_deref_mut());
         // A cancel request may have been meant for the statement before the check.
         let is_cancelled = fields.kind() == ServerErrorKind::QueryCanceled;
         if is_cancelled && !std::mem::replace(&mut server.check.was_cancelled, true) {

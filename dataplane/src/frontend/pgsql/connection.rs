@@ -59,6 +59,7 @@ impl PgsqlSession {
     /// code has left.
     pub(super) fn keep_or_release(&mut self) {
         let (Some(server), None) = (&mut self.server, self.phase.waiting()) else {
+            // The session has nothing to release, or its waiting request needs the connection.
             return;
         };
         if !server.conn.due.is_idle()
@@ -93,9 +94,12 @@ impl PgsqlSession {
             .pool
             .recycle_reserved_of(self.entry.holder());
         self.core.reset_marked();
-        let Some(mut server) = self.server.take() else {
-            return;
-        };
+        if let Some(server) = self.server.take() {
+            self.reset_or_close(*server);
+        }
+    }
+
+    fn reset_or_close(&mut self, mut server: AttachedServer) {
         server.end_reading();
         let is_usable = server.conn.due.is_idle()
             && server.rest.is_none()

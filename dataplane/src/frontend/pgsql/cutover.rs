@@ -15,7 +15,7 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::messages::MessageStep;
-use super::request::Request;
+use super::request::{Request, Waiting};
 use super::{AttachedServer, PgsqlSession};
 use crate::session::parts::CannotFollow;
 use crate::worker::inspect::{DomainUse, Inspect as _, OpenTransaction, OpenWork};
@@ -32,7 +32,9 @@ impl PgsqlSession {
 
     /// Whether a cutover holds the session's request.
     pub(super) fn is_held_by_cutover(&self) -> bool {
-        self.phase.waiting().is_some_and(|request| request.is_held)
+        self.phase
+            .waiting()
+            .is_some_and(|request| request.waiting == Waiting::Held)
     }
 
     /// Continues unless a cutover holds `request`, or ends the session. Open transactions finish.
@@ -53,10 +55,9 @@ impl PgsqlSession {
         }
         // Open transactions may need the request's workload slot.
         request.admission.withdraw();
-        request.is_held = true;
         self.keep_or_release();
         self.entry.log.enter(logs::Phase::Queue);
-        Break(self.phase.wait(std::mem::take(request), MessageStep::Hold))
+        Break(self.phase.hold(std::mem::take(request)))
     }
 
     /// Whether `request` must wait in the first phase of a drain.
@@ -83,7 +84,7 @@ impl PgsqlSession {
             Intent::End
         } else if is_open || has_locks {
             Intent::Continue
-        } else if request.begins || self.begin.is_some() {
+        } else if request.begins() || self.begin.is_some() {
             Intent::Begin
         } else {
             Intent::Autocommit
@@ -102,8 +103,8 @@ impl PgsqlSession {
         if is_open && (self.link.unsent() > 0 || server.is_some_and(AttachedServer::is_copying)) {
             return Some(OpenTransaction::Idle);
         }
-        let begins = running.is_some_and(|server| server.request.begins)
-            || waiting.is_some_and(|request| request.begins || self.begin.is_some());
+        let begins = running.is_some_and(|server| server.request.begins())
+            || waiting.is_some_and(|request| request.begins() || self.begin.is_some());
         (is_open || begins).then_some(OpenTransaction::Busy)
     }
 
@@ -113,7 +114,7 @@ impl PgsqlSession {
     fn may_fetch_number(&self, request: &Request) -> bool {
         let asks = request.effects.contains(Effects::LAST_INSERT_ID)
             && !request.effects.intersects(UNSEEN_WRITES);
-        let begins = request.begins || self.begin.is_some();
+        let begins = request.begins() || self.begin.is_some();
         let mut texts = request.verdict.texts();
         let only_selects = texts.all(|text| text.statements == 1 && text.verb() == "SELECT");
         asks && !begins && (only_selects || self.has_work())

@@ -141,6 +141,10 @@ impl PgsqlSession {
                 // Cancel again: a server ignores a cancel request that arrives before it has read
                 // the statement, and closing the connection does not stop the statement.
                 self.cancel_statement(timed_out)?;
+                if self.server.is_none() {
+                    // The connection is lost already, as after a commit that waited for a standby.
+                    return Ok(());
+                }
                 return self.lose("the server did not answer a cancel request".into());
             }
             Deadline::Idle(Idle::WithSlot) => {
@@ -212,12 +216,12 @@ impl PgsqlSession {
     pub(super) fn cancel_statement(&mut self, timeout: Option<TimeoutKind>) -> Result<(), End> {
         let running = self
             .server
-            .as_ref()
+            .as_deref_mut()
             .filter(|server| !server.conn.due.is_empty());
-        let Some(key) = running.and_then(|server| server.conn.state.key.clone()) else {
-            return Ok(());
-        };
-        let Some(server) = &mut self.server else {
+        let Some((key, server)) =
+            running.and_then(|server| Some((server.conn.state.key.clone()?, server)))
+        else {
+            // No statement runs, or its server accepts no cancel requests.
             return Ok(());
         };
         let asked = (self.core).ask_before_cancel(key.clone(), ack_wait_in_pool(&server.conn));

@@ -17,7 +17,7 @@ use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::sql::StatementClass;
 
-use super::request::Request;
+use super::request::{Prelude, Request};
 use super::run::Source;
 use super::{AttachedServer, End, Exchange, PgsqlSession, SMALL_MESSAGE};
 use crate::session::parts::EARLY_DISCARD_LIMIT;
@@ -35,7 +35,7 @@ impl Request {
         let may_pin = self.verdict.may_leave_state() || self.multiplex == Some(Multiplex::Pin);
         let is_observed =
             self.cache.is_used() || self.mirror.is_some() || self.admission.is_limited();
-        is_short && is_plain && !may_pin && !is_observed && !self.has_run_early
+        is_short && is_plain && !may_pin && !is_observed && self.prelude != Prelude::RanEarly
     }
 }
 
@@ -72,6 +72,7 @@ impl PgsqlSession {
         if let Some(server) = self.server.take_if(is_unfit) {
             server.conn.release();
         } else if let Some(server) = &mut self.server {
+            // `attach` may have declined the connection.
             server.early = early;
         }
     }
@@ -84,9 +85,12 @@ impl PgsqlSession {
 
     /// Waits until the answer of an early read may be relayed, or else starts the request again.
     pub(super) async fn confirm_early(&mut self) -> Result<(), End> {
-        let Some(early) = self.server.as_mut().and_then(|server| server.early.take()) else {
-            return Ok(());
-        };
+        let early = self
+            .attached()
+            .server
+            .early
+            .take()
+            .expect("the read is unconfirmed");
         if self.core.ctx.readers.confirm(Protocol::Pgsql, early).await {
             return Ok(());
         }
@@ -109,7 +113,7 @@ impl PgsqlSession {
             let terms = (request.verdict.basis, EARLY_DISCARD_LIMIT);
             self.core.discard_answers(conn, terms, skip, stop);
         }
-        request.has_run_early = true;
+        request.prelude = Prelude::RanEarly;
         self.phase.keep(request);
         Ok(())
     }

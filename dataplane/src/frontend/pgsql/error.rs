@@ -14,6 +14,7 @@ use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::SessionChange;
 
+use super::attached::required;
 use super::cache::timeout_error;
 use super::error_outcome::{ErrorOutcome, ServerError};
 use super::log::{count, log_failure};
@@ -33,9 +34,7 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn on_error(&mut self, body: &[u8], raw: &[u8]) -> Replacement {
         let fields = ErrorFields::decode(body)?;
-        let Some(server) = &self.server else {
-            return Ok(None);
-        };
+        let server = required(self.server.as_deref());
         self.log()
             .note_error(server.conn.row(), &fields.code, &fields.message);
         let refusal = server.refusal(&fields, body);
@@ -114,9 +113,7 @@ impl PgsqlSession {
         body: &[u8],
         error: ServerError,
     ) {
-        let Some(server) = &self.server else {
-            return;
-        };
+        let server = required(self.server.as_deref());
         self.entry
             .log
             .with(|trace| log_failure(trace, server.conn.row(), failed, fields));
@@ -139,9 +136,7 @@ impl PgsqlSession {
     /// Updates the session and its connection after an error that the client gets.
     fn settle_error(&mut self, failed: PendingResponse, fields: &ErrorFields) {
         let config = self.config();
-        let Some(server) = &mut self.server else {
-            return;
-        };
+        let server = required(self.server.as_deref_mut());
         let is_in_batch = !matches!(failed.expects, Expects::Query | Expects::Sync);
         if is_in_batch && !server.conn.due.has_client_sync() {
             self.phase = Phase::SkipToSync;
@@ -152,13 +147,11 @@ impl PgsqlSession {
         // longer exist.
         server.conn.tainted |= fields.sqlstate_class() == SqlstateClass::Internal;
         server.keep_partial_effects(&mut self.core, &mut self.state, failed.on_success);
-        self.fail_exchange();
+        server.fail_exchange(&mut self.phase);
         if let Some(timer) = &failed.timer {
             count(self.log(), self.server.as_deref(), &config, timer);
         }
-        let Some(server) = &mut self.server else {
-            return;
-        };
+        let server = required(self.server.as_deref_mut());
         if let Some(capture) = failed.mirrored {
             let worker = &self.identity.worker;
             server.end_mirror(&self.core, &self.state, worker, &config, *capture);
@@ -174,9 +167,7 @@ impl PgsqlSession {
     ) -> Result<(), Box<dyn Error>> {
         let is_meant_to_fail = self.begin.as_deref().is_some_and(DeferredBegin::has_failed)
             && fields.kind() == ServerErrorKind::UnknownStatement;
-        let Some(server) = &mut self.server else {
-            return Ok(());
-        };
+        let server = required(self.server.as_deref_mut());
         match command {
             // The previous client's settings may be the cause, so take another connection.
             OnSuccess::Align(_) if server.is_replaceable() => self.server = None,

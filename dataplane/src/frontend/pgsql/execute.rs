@@ -66,7 +66,7 @@ impl PgsqlSession {
         header: Header,
         input: &[u8],
     ) -> Handled {
-        if self.attached()?.server.conn.due.is_comparing() {
+        if self.attached().server.conn.due.is_comparing() {
             return Break(MessageStep::Hold);
         }
         let expects = match decode(header, input)? {
@@ -74,7 +74,7 @@ impl PgsqlSession {
             FrontendMessage::Bind(bind) => return self.send_bind(config, bind, header, input),
             FrontendMessage::Describe(Target::Statement, name) => {
                 let (location, _) = self.find_on_server(config, name, header)?;
-                let server = self.attached()?.server;
+                let server = self.attached().server;
                 return Break(
                     match server.map(|mut map, out| map.describe(out, name, location)) {
                         Original::Forward => forward(header),
@@ -83,13 +83,13 @@ impl PgsqlSession {
                 );
             }
             FrontendMessage::Close(Target::Statement, name) => {
-                let Attached { server, state, .. } = self.attached()?;
+                let Attached { server, state, .. } = self.attached();
                 server.map(|mut map, out| map.close(out, &state.statements, name));
                 return Break(drop_message(header));
             }
             FrontendMessage::Execute { portal, .. } => {
                 let current = self.config();
-                self.attached()?.expect_execute(&current, portal);
+                self.attached().expect_execute(&current, portal);
                 let repetitions = match (portal, &input[header.size()..]) {
                     ([], rest @ [b'P', ..]) => self.expect_repetitions(config, rest),
                     _ => 0,
@@ -106,7 +106,7 @@ impl PgsqlSession {
             }
             _ => return Break(violation("invalid message format")),
         };
-        self.attached()?.expect(expects);
+        self.attached().expect(expects);
         Break(forward(header))
     }
 
@@ -120,7 +120,7 @@ impl PgsqlSession {
     ) -> Handled {
         let text = self.planner(config).text(parse.sql, parse.parameter_types);
         self.evaluate_in_batch(config, &text, header)?;
-        if let Some(length) = self.reuse_plan_for_batch(config, &text, input)? {
+        if let Some(length) = self.reuse_plan_for_batch(config, &text, input) {
             return Break(MessageStep::Pass(Passing {
                 dropped: length,
                 forwarded: 0,
@@ -131,7 +131,9 @@ impl PgsqlSession {
         let lacks_room = is_named && self.state.has_too_many_statements(text.bytes(), config);
         if is_taken || lacks_room {
             // A server reports a syntax error first, so have it parse the text.
-            (self.attached()?.server).parse(0, &text.sql, parse.parameter_types);
+            self.attached()
+                .server
+                .parse(0, &text.sql, parse.parameter_types);
             let error = if is_taken {
                 let name = String::from_utf8_lossy(parse.name);
                 NodeError::DuplicateStatement
@@ -148,7 +150,7 @@ impl PgsqlSession {
             identity,
             entry,
             ..
-        } = self.attached()?;
+        } = self.attached();
         if text.has_escaped_quote {
             server.check_quoting(Quoting::of(text.mode()), &text.sql);
         }
@@ -170,7 +172,7 @@ impl PgsqlSession {
         if server.map(|mut map, out| map.parse(out, mapped)) == Original::Drop {
             return Break(drop_message(header));
         }
-        let whole = self.expect_whole_execution(config, text, input)?;
+        let whole = self.expect_whole_execution(config, text, input);
         Break(MessageStep::Pass(Passing {
             dropped: 0,
             forwarded: whole.unwrap_or(header.size()),
@@ -192,7 +194,7 @@ impl PgsqlSession {
             core,
             entry,
             ..
-        } = self.attached()?;
+        } = self.attached();
         if let Some(text) = &text {
             server.suspect_arguments(&text.sql);
         }
@@ -240,7 +242,7 @@ impl PgsqlSession {
         if has_reserved_name(facts) {
             return Break(self.refuse(&reserved_name_error(), header));
         }
-        let server = self.attached()?.server;
+        let server = self.attached().server;
         if server.request.has_evaluated(text) {
             server.separate_statements(config);
             return Continue(());
@@ -259,7 +261,7 @@ impl PgsqlSession {
         if !runs {
             late.exempt();
         }
-        let Attached { server, core, .. } = self.attached()?;
+        let Attached { server, core, .. } = self.attached();
         let admitted = server.admit_late(core.scope(), config, late);
         self.or_refuse(admitted, header)?;
         let Attached {
@@ -268,7 +270,7 @@ impl PgsqlSession {
             core,
             deadline,
             ..
-        } = self.attached()?;
+        } = self.attached();
         if server.conn.due.limit().is_none() {
             deadline.end_statement();
         }
@@ -298,7 +300,7 @@ impl PgsqlSession {
             return Break(self.refuse(&unknown_statement(name), header));
         };
         self.evaluate_in_batch(config, &statement.text, header)?;
-        let server = self.attached()?.server;
+        let server = self.attached().server;
         let key = server.key_for(&statement);
         let location = match server.conn.statements().locate(name, &statement, key) {
             Some(location) => location,
@@ -316,7 +318,7 @@ impl PgsqlSession {
         key: u64,
         header: Header,
     ) -> ControlFlow<MessageStep, ServerName> {
-        let server = self.attached()?.server;
+        let server = self.attached().server;
         // An unnamed statement that was executed at once has never been described.
         let Some(parsed) = &statement.parsed else {
             return Break(self.refuse(&unknown_statement(b""), header));

@@ -37,7 +37,7 @@ impl Request {
 
     /// Whether the request may commit something if it is sent in a session with this `status`.
     pub(super) fn may_commit_in(&self, status: TransactionStatus) -> bool {
-        (self.commits(false)).is_possible(status != TransactionStatus::Idle || self.begins)
+        (self.commits(false)).is_possible(status != TransactionStatus::Idle || self.begins())
     }
 }
 

@@ -77,6 +77,7 @@ impl Inspect for PgsqlSession {
             ..
         }) = self.server.as_deref()
         else {
+            // The remaining columns describe the connection, so they stay empty.
             return;
         };
         row.server_statements = conn.state.prepared.keys().count();

@@ -21,6 +21,7 @@ use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::FrontendMessage;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
+use super::attached::required;
 use super::cache::timeout_error;
 use super::local::LocalBatch;
 use super::messages::{Handled, MessageStep, Passing, decode, drop_message};
@@ -88,7 +89,7 @@ impl AttachedServer {
             // A repeatable request found nothing to lose, and its repeat makes the same pins.
             _ if may_repeat => Stake::Nothing,
             _ if self.pins.has_state() => Stake::State,
-            TransactionStatus::Idle if has_deferred_begin && self.request.begins => {
+            TransactionStatus::Idle if has_deferred_begin && self.request.begins() => {
                 Stake::NewTransaction
             }
             TransactionStatus::Idle if is_due && self.runs_in_new_transaction() => {
@@ -125,7 +126,7 @@ impl AttachedServer {
     /// The client's error for a lost request that has committed nothing.
     fn loss_error(&self, stake: Stake) -> ErrorFields {
         match &self.cancellation {
-            _ if stake != Stake::Nothing || self.request.begins => {
+            _ if stake != Stake::Nothing || self.request.begins() => {
                 ErrorFields::error(NodeError::RolledBack.with(self.conn.rollback_text()))
             }
             Some(cancelled) => {
@@ -140,9 +141,7 @@ impl PgsqlSession {
     /// Carries out the [`LossOutcome`] for a connection that has ended because of `cause`.
     #[cold]
     pub(super) fn lose(&mut self, cause: String) -> Result<(), End> {
-        let Some(mut server) = self.server.take() else {
-            return Ok(());
-        };
+        let mut server = required(self.server.take());
         let was_running = !server.conn.due.is_empty() && !server.is_pinging();
         note_loss(self.core.scope(), &server.conn, was_running);
         server.lose_unread();
@@ -410,10 +409,10 @@ impl PgsqlSession {
 
     /// Whether the request that a reader has refused can run on the writer instead.
     pub(super) fn may_run_on_writer(&self, refusal: Refusal) -> bool {
-        let (request, may_repeat) = match (&self.phase, &self.server) {
-            (_, None) => return false,
-            (Phase::Waiting(request), _) => (&**request, refusal != Refusal::Statement),
-            (_, Some(server)) => (
+        let server = required(self.server.as_deref());
+        let (request, may_repeat) = match &self.phase {
+            Phase::Waiting(request) => (&**request, refusal != Refusal::Statement),
+            _ => (
                 &server.request,
                 matches!(server.exchange, Exchange::Repeatable(_)),
             ),
@@ -427,9 +426,7 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn on_refusal(&mut self, refusal: Refusal) -> bool {
         let moves = self.may_run_on_writer(refusal);
-        let Some(server) = self.server.as_deref_mut() else {
-            return false;
-        };
+        let server = required(self.server.as_deref_mut());
         let running = server.conn.due.running().map(|facts| facts.digest);
         let (request, is_sent) = match &mut self.phase {
             Phase::Waiting(request) => (&mut **request, false),

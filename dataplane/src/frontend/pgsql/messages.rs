@@ -15,6 +15,7 @@ use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frame::{Frame, HEADER_LENGTH, Header, run_of};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
 
+use super::attached::required;
 use super::lost::{LostTransaction, failed_context};
 use super::request::Binds;
 use super::{AttachedServer, End, Exchange, PgsqlSession, Phase, SMALL_MESSAGE};
@@ -137,13 +138,11 @@ impl PgsqlSession {
                 self.input.pass(chunk, self.server.as_deref_mut());
                 continue;
             }
-            if self
-                .server
-                .as_ref()
-                .is_some_and(|server| server.conn.due.is_full())
+            if let Some(server) = &mut self.server
+                && server.conn.due.is_full()
             {
                 // The server may buffer its answers until it gets a Flush.
-                self.write_to_server(frontend::flush);
+                server.write(frontend::flush);
                 self.input.bytes = Some(chunk);
                 return Ok(MessageStep::Hold);
             }
@@ -198,7 +197,7 @@ impl PgsqlSession {
                 && running
                     .is_some_and(|server| matches!(server.exchange, Exchange::CopyExpected)) =>
             {
-                self.write_to_server(frontend::flush);
+                self.attached().server.write(frontend::flush);
                 Break(MessageStep::Hold)
             }
             b'S' => Break(self.on_sync(header)),
@@ -287,42 +286,25 @@ impl PgsqlSession {
     /// Fails the COPY, unless it has failed already, because the client has sent a message that is
     /// not COPY data. The message waits until the COPY has ended.
     fn interrupt_copy(&mut self, tag: u8) -> Handled {
+        let server = required(self.server.as_deref_mut());
         let has_sync = matches!(
-            self.server.as_deref(),
-            Some(AttachedServer {
-                exchange: Exchange::Copying {
-                    has_early_sync: true
-                },
-                ..
-            })
+            server.exchange,
+            Exchange::Copying {
+                has_early_sync: true
+            }
         );
         // The server would discard the message with the rest of the batch, and never answer it.
-        if matches!(tag, b'Q' | b'F') && self.is_in_batch() && !has_sync {
+        if matches!(tag, b'Q' | b'F') && server.conn.due.awaits_sync() && !has_sync {
             return Break(violation("a batch must be ended by Sync behind COPY"));
         }
-        self.write_to_server(|out| {
+        server.write(|out| {
             frontend::copy_fail(
                 out,
                 format!("unexpected message type 0x{tag:02X} during COPY from stdin").as_bytes(),
             )
         });
-        self.fail_exchange();
+        server.fail_exchange(&mut self.phase);
         Break(MessageStep::Hold)
-    }
-
-    /// Resets the exchange after a failure, and sends a Sync that was held back during COPY.
-    pub(super) fn fail_exchange(&mut self) {
-        if let Some(Exchange::Copying {
-            has_early_sync: true,
-        }) = self
-            .server
-            .as_mut()
-            .map(|server| std::mem::take(&mut server.exchange))
-        {
-            self.phase = Phase::Serving;
-            self.write_to_server(frontend::sync);
-            self.expect(PendingResponse::new(Expects::Sync));
-        }
     }
 
     /// Continues with the value of `result`, or refuses the client's next message with its error.
@@ -372,7 +354,7 @@ impl PgsqlSession {
             }
             // No statement has this name, so the server fails at the position of the client's
             // message.
-            self.write_to_server(|out| match ends_request {
+            server.write(|out| match ends_request {
                 true => frontend::query(out, b"EXECUTE __qsql_poison"),
                 false => frontend::describe(out, frontend::Target::Statement, b"__qsql_poison"),
             });
@@ -381,7 +363,7 @@ impl PgsqlSession {
             } else {
                 Expects::Describe
             };
-            self.expect(PendingResponse {
+            server.conn.due.push(PendingResponse {
                 audience: Audience::ClientRefused(Box::new(fields.clone())),
                 ..PendingResponse::new(expects)
             });
@@ -542,6 +524,18 @@ impl ClientInput {
 }
 
 impl AttachedServer {
+    /// Resets the exchange after a failure, and sends a Sync that was held back during COPY.
+    pub(super) fn fail_exchange(&mut self, phase: &mut Phase) {
+        if let Exchange::Copying {
+            has_early_sync: true,
+        } = std::mem::take(&mut self.exchange)
+        {
+            *phase = Phase::Serving;
+            self.write(frontend::sync);
+            self.conn.due.push(PendingResponse::new(Expects::Sync));
+        }
+    }
+
     /// Handles a Flush. A batch that has only parsed statements is ended with a Sync, so that the
     /// next request may go to another server. asyncpg prepares statements in this way.
     fn on_flush(&mut self, header: Header) -> MessageStep {

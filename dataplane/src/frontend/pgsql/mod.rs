@@ -75,7 +75,6 @@ use quorumsql_policy::cache::TimeoutKind;
 use quorumsql_servers::backend::pgsql::ClientEncoding;
 use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::names::SettingNames;
-use quorumsql_servers::backend::pgsql::pending::PendingResponse;
 use quorumsql_servers::backend::pgsql::prepared::{Names, StatementText};
 use quorumsql_servers::backend::pgsql::settings::Settings;
 use quorumsql_servers::consistency::EarlyRead;
@@ -665,20 +664,6 @@ impl PgsqlSession {
     fn write_ready(&mut self) {
         let status = self.status();
         self.encode_to_client(|out| backend::ready_for_query(out, status));
-    }
-
-    /// Appends the proxy's own messages for the server, if the session has one.
-    fn write_to_server(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
-        if let Some(server) = &mut self.server {
-            server.write(encode);
-        }
-    }
-
-    /// Queues the response that the server owes for the last message.
-    fn expect(&mut self, response: PendingResponse) {
-        if let Some(server) = &mut self.server {
-            server.conn.due.push(response);
-        }
     }
 }
 

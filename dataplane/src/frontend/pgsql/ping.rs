@@ -11,8 +11,9 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frontend;
 use quorumsql_wire::sql::Effects;
 
+use super::attached::required;
 use super::deadline::Deadline;
-use super::request::Request;
+use super::request::{Prelude, Request};
 use super::{AttachedServer, PgsqlSession};
 use crate::session::parts::is_silent_writer;
 
@@ -26,7 +27,7 @@ impl AttachedServer {
             self.conn.status != TransactionStatus::Idle || self.pins.has_state() || reads_sequence
         };
         request.retry_after != Some(Failure::Lost)
-            && !request.has_pinged
+            && request.prelude != Prelude::Pinged
             && !needs_this_connection()
             && is_silent_writer(&config.pgsql, &self.conn)
     }
@@ -42,10 +43,8 @@ impl PgsqlSession {
     /// Pings the session's connection for `request`.
     #[cold]
     pub(super) fn send_ping(&mut self, request: &mut Request) {
-        let Some(server) = &mut self.server else {
-            return;
-        };
-        request.has_pinged = true;
+        let server = required(self.server.as_deref_mut());
+        request.prelude = Prelude::Pinged;
         self.core.stats().pinged.add(1);
         // The session's timer takes its limit from the connection's request.
         (server.request.attempts).set_timeout(request.attempts.timeout());
@@ -63,7 +62,9 @@ impl PgsqlSession {
         if let Some(server) = self.server.take_if(must_move) {
             self.core.release(server.conn);
         }
-        request.has_pinged = self.server.is_some();
+        if self.server.is_none() {
+            request.prelude = Prelude::Nothing;
+        }
     }
 
     /// Whether the waiting request has sent a ping that is not answered yet.

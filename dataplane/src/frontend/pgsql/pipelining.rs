@@ -128,6 +128,7 @@ impl PgsqlSession {
     #[inline(never)]
     pub(super) fn enter_pipeline(&mut self) -> Result<bool, End> {
         let Some(server) = self.server.as_deref() else {
+            // The proxy has answered the messages itself, or their request still waits.
             return Ok(true);
         };
         let is_wanted = (server.request.read).is_some_and(|read| server.conn.may_enqueue(&read));

@@ -27,7 +27,7 @@ use super::local::{LocalAnswer, empty_tag, reserved_name_error};
 use super::messages::{Handled, MessageStep, decode, drop_message, forward, violation};
 use super::plan::{SentAs, run_or_error};
 use super::quoting::escaped_quote;
-use super::request::{Executed, Request, only_sets};
+use super::request::{Executed, Opening, Request, Writes};
 use super::run::{Progress, Source};
 use super::{PgsqlIdentity, PgsqlSession};
 use crate::session::parts::{ServerAccount, retry_after};
@@ -90,7 +90,7 @@ impl PgsqlSession {
             identity,
             entry,
             ..
-        } = self.attached()?;
+        } = self.attached();
         let Some(text) = server.request.text.clone() else {
             return Break(MessageStep::Hold);
         };
@@ -108,7 +108,7 @@ impl PgsqlSession {
             server.vacate_for(&core.ctx, entry.id(), sent);
         }
         let is_logged = server.log_sent(&entry.log, EventKind::Query);
-        let mut attached = self.attached()?;
+        let mut attached = self.attached();
         let original = attached.reuse_plan(config, SentRead::query(sent), &text, None);
         let server = attached.server;
         server.conn.due.push(PendingResponse {
@@ -182,19 +182,20 @@ impl PgsqlSession {
             }
         }
         let mut request = Request {
-            only_sets: only_sets(&facts),
+            writes: Writes::planned(&facts),
             class: facts.class,
             effects: facts.effects,
             ends: facts.ends,
+            sets_context: facts.sets_context(),
             rewritten: rewritten.map(Rc::new),
             ..Request::default()
         };
-        (request.begins, request.sets_context) = (facts.begins(), facts.sets_context());
-        request.executed = if request.begins {
-            Executed::FromBegin
+        if facts.begins() {
+            request.opening = Opening::Begin;
+            request.executed = Executed::FromBegin;
         } else {
-            Executed::Other
-        };
+            request.executed = Executed::Other;
+        }
         request.retry_after = retry_after(Protocol::Pgsql, request.class, request.effects);
         request.follow(&mut run, &facts, &config.pgsql.variables);
         request.place_set(&self.core.ctx, &self.state, &self.identity, &facts);
@@ -240,7 +241,7 @@ impl PgsqlSession {
             header,
             Source::FunctionCall(number),
         ))?;
-        let mut attached = self.attached()?;
+        let mut attached = self.attached();
         (attached.server.pins).add_if(Pin::Routine, !LARGE_OBJECTS.contains(&number));
         attached.expect(Expects::Query);
         Break(forward(header))

@@ -13,6 +13,7 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::sql::{StatementClass, Transaction};
 
+use super::attached::required;
 use super::error::ReadOnly;
 use super::failover::ends_ack_wait;
 use super::retry::{Refusal, RunOnWriter, describes_sequence};
@@ -42,7 +43,7 @@ impl PgsqlSession {
         if self.must_hold_answer() {
             return Ok(());
         }
-        let Some(chunk) = self.server.as_mut().and_then(|server| server.rest.take()) else {
+        let Some(chunk) = self.attached().server.rest.take() else {
             return Ok(());
         };
         let mut answer = Relay {
@@ -66,6 +67,7 @@ impl PgsqlSession {
         let mut at = answer.at;
         let mut is_answered = false;
         answer.lost = loop {
+            // An error may have dropped the connection, and with it the rest of the answer.
             let Some(server) = self.server.as_mut().filter(|server| !server.is_killing()) else {
                 break None;
             };
@@ -132,9 +134,8 @@ impl PgsqlSession {
         {
             match &lost {
                 Some(cause) if cause.is::<ReadOnly>() || cause.is::<RunOnWriter>() => {
-                    if let Some(server) = self.server.take() {
-                        self.run_again(*server, &cause.to_string());
-                    }
+                    let server = required(self.server.take());
+                    self.run_again(*server, &cause.to_string());
                     return Ok(());
                 }
                 Some(cause) if server.may_retry(Failure::Lost) => {
@@ -182,9 +183,7 @@ impl PgsqlSession {
         raw: &[u8],
         is_answered: &mut bool,
     ) -> Replacement {
-        let Some(server) = &mut self.server else {
-            return Ok(None);
-        };
+        let server = required(self.server.as_deref_mut());
         if message == tag::DATA_ROW && server.conn.due.relays_rows() {
             return Ok(if matches!(server.exchange, Exchange::Killed) {
                 server.confirm_kill(raw)
@@ -245,10 +244,10 @@ impl PgsqlSession {
                 if describes_sequence(body) && self.on_refusal(Refusal::Statement) {
                     return Err(RunOnWriter.into());
                 }
-                if let Some(server) = &mut self.server
-                    && server
-                        .on_description(&mut self.state, &self.identity, message, body)
-                        .is_err()
+                let server = required(self.server.as_deref_mut());
+                if server
+                    .on_description(&mut self.state, &self.identity, message, body)
+                    .is_err()
                 {
                     self.fail(&ErrorFields::error(NodeError::StalePlan));
                 }
@@ -295,9 +294,7 @@ impl PgsqlSession {
             }
             _ => {}
         }
-        let Some(server) = &mut self.server else {
-            return Ok(None);
-        };
+        let server = required(self.server.as_deref_mut());
         let is_hidden = server.conn.due.is_own_next();
         if let Some(done) = server.conn.due.take(message)? {
             let ends_request = message == tag::READY && done.expects != Expects::OwnCommands;
@@ -312,17 +309,13 @@ impl PgsqlSession {
 
     /// Asks the session's node, and goes on with the server's answer.
     pub(super) async fn kill(&mut self) -> Result<(), End> {
-        let exchange = self
-            .server
-            .as_mut()
-            .map(|server| std::mem::take(&mut server.exchange));
-        let Some(Exchange::Killing {
+        let Exchange::Killing {
             session,
             query_only,
             warning,
-        }) = exchange
+        } = std::mem::take(&mut self.attached().server.exchange)
         else {
-            return Ok(());
+            unreachable!("the request waits for a kill");
         };
         let authority = KillAuthority::User {
             protocol: Protocol::Pgsql,
@@ -336,17 +329,18 @@ impl PgsqlSession {
             .kill(KillRequest { session, authority })
             .await
         {
-            KillOutcome::Killed => self
-                .server
-                .iter_mut()
-                .for_each(|server| server.exchange = Exchange::Killed),
+            KillOutcome::Killed => self.attached().server.exchange = Exchange::Killed,
             KillOutcome::Denied | KillOutcome::NoSession => self.write_to_client(&warning),
         }
         // A session that has ended itself gets no row.
         self.entry
             .interrupt()
             .map_or(Ok(()), |signal| self.on_signal(signal))?;
-        self.on_server()
+        match self.server {
+            Some(_) => self.on_server(),
+            // The signal has cost the connection, and the client has been told.
+            None => Ok(()),
+        }
     }
 }
 

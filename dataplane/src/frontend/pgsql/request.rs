@@ -61,6 +61,72 @@ pub(super) enum Binds {
     Sent,
 }
 
+/// The place of a request in its transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Opening {
+    /// The first statement is no BEGIN.
+    #[default]
+    Nothing,
+    /// The request is a Query that ends a batch outside a transaction block, and begins no block.
+    EndsPipeline,
+    /// The first statement is a BEGIN.
+    Begin,
+    /// The request was sent as a BEGIN, in a transaction that had had nothing else.
+    EmptyTransaction,
+}
+
+/// What the route lease takes a request to write. The plan knows only `Settings`; the fence step
+/// decides the rest.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Writes {
+    #[default]
+    Nothing,
+    /// The request only calls `set_config`. It is fenced as a write, but commits no data.
+    Settings,
+    /// The request may write data, or its transaction has already written.
+    Data,
+}
+
+impl Writes {
+    /// The plan's value for a request of one text.
+    #[inline]
+    pub(super) fn planned(facts: &StatementFacts) -> Self {
+        let only_sets = facts.effects.contains(Effects::SET_CONFIG)
+            && facts.statements == 1
+            && !facts.writes
+            && !facts.effects.intersects(UNSEEN_WRITES);
+        if only_sets {
+            Self::Settings
+        } else {
+            Self::Nothing
+        }
+    }
+}
+
+/// The present wait of a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Waiting {
+    #[default]
+    No,
+    /// The wait began at this time, by [`micros`].
+    Since(u64),
+    /// The wait is for a turn in a drain, or for the end of a cutover. It is not timed, because
+    /// breakers would take it for a slow server.
+    Held,
+}
+
+/// A step before the real execution, which the request must not take again. Only a read that is
+/// retried after a loss runs early, and such a read never pings.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Prelude {
+    #[default]
+    Nothing,
+    /// The request has been sent early, and its answer was discarded.
+    RanEarly,
+    /// The request has sent a ping on the connection that its session holds.
+    Pinged,
+}
+
 /// The facts about a request's statements, and the request's state in each session part.
 #[derive(Default)]
 pub(super) struct Request {
@@ -93,38 +159,27 @@ pub(super) struct Request {
     pub(super) rewritten: Option<Rc<Vec<u8>>>,
     /// The texts that call functions or change settings.
     pub(super) texts: Vec<Rc<KnownStatement>>,
-    /// The request calls `set_config` and writes nothing.
-    pub(super) only_sets: bool,
-    /// The first statement begins a transaction.
-    pub(super) begins: bool,
-    /// What the server has been told to run. Unlike `begins`, this ignores a BEGIN that a batch only
-    /// prepares.
+    pub(super) opening: Opening,
+    /// What the server has been told to run. Unlike `opening`, this ignores a BEGIN that a batch
+    /// only prepares.
     pub(super) executed: Executed,
     /// A statement ends a transaction.
     pub(super) ends: bool,
     /// Later requests depend on this one, so the session must end if the proxy fails it.
     pub(super) sets_context: bool,
-    /// The route lease treats the request as a write, or its transaction has already written.
-    pub(super) writes: bool,
+    pub(super) writes: Writes,
 
     /// The batch's statement whose rules were evaluated last.
     pub(super) evaluated: Option<Rc<StatementText>>,
     /// The time limit of the last Execute, until the next statement is sent.
     pub(super) last_limit: Option<Duration>,
-    /// The request was sent as a BEGIN, in a transaction that had had nothing else.
-    pub(super) opens_empty_transaction: bool,
     /// `DISCARD SEQUENCES` has been sent within the batch.
     pub(super) has_discarded_sequences: bool,
     pub(super) binds: Binds,
-    /// The request is a Query that ends a batch outside a transaction block, and begins no block.
-    pub(super) ends_pipeline: bool,
 
-    /// When the present wait began, by [`micros`].
-    pub(super) wait_began: u64,
+    pub(super) waiting: Waiting,
     /// The microseconds of the request's past waits, which count for its first statement.
     pub(super) waited: u64,
-    /// The present wait is for a turn in a drain, or for the end of a cutover.
-    pub(super) is_held: bool,
     /// A drain has let the request begin its transaction.
     pub(super) has_passed: bool,
 
@@ -134,10 +189,7 @@ pub(super) struct Request {
     pub(super) wait: Option<Wait>,
     /// The failure after which the request may run again.
     pub(super) retry_after: Option<Failure>,
-    /// The request has sent a ping on the connection that its session holds.
-    pub(super) has_pinged: bool,
-    /// The request has been sent early, and its answer was discarded.
-    pub(super) has_run_early: bool,
+    pub(super) prelude: Prelude,
     /// Set if the server has terminated the request. The request is repeated only if the cause was
     /// a shutdown.
     pub(super) terminated: Option<Box<Terminated>>,
@@ -172,15 +224,22 @@ impl Request {
             .is_some_and(|last| Rc::ptr_eq(last, text))
     }
 
-    pub(super) fn begin_wait(&mut self) {
-        self.wait_began = micros();
+    /// Whether the first statement begins a transaction.
+    #[inline]
+    pub(super) fn begins(&self) -> bool {
+        matches!(self.opening, Opening::Begin | Opening::EmptyTransaction)
     }
 
-    /// Adds the wait that ends now to `waited`. A cutover's hold does not count, because breakers
-    /// would take it for a slow server.
+    /// Whether the request needs the route lease.
+    #[inline]
+    pub(super) fn is_write(&self) -> bool {
+        self.writes != Writes::Nothing
+    }
+
+    /// Adds the wait that ends now to `waited`.
     pub(super) fn end_wait(&mut self) {
-        if !std::mem::take(&mut self.is_held) {
-            self.waited += micros().saturating_sub(self.wait_began);
+        if let Waiting::Since(began) = std::mem::take(&mut self.waiting) {
+            self.waited += micros().saturating_sub(began);
         }
     }
 
@@ -194,7 +253,7 @@ impl Request {
     #[cold]
     pub(super) fn assume_implicit_write(&mut self) {
         self.effects |= Effects::WRITES_IMPLICITLY;
-        self.only_sets = false;
+        self.writes = Writes::Data;
         self.retry_after = self.retry_after.filter(|_| self.only_prepares());
         self.cache.leave();
     }
@@ -246,12 +305,4 @@ impl Request {
             self.route.use_stand_in(reader);
         }
     }
-}
-
-/// Whether a text calls `set_config` and writes nothing.
-pub(super) fn only_sets(facts: &StatementFacts) -> bool {
-    facts.effects.contains(Effects::SET_CONFIG)
-        && facts.statements == 1
-        && !facts.writes
-        && !facts.effects.intersects(UNSEEN_WRITES)
 }

@@ -144,7 +144,7 @@ impl AttachedServer {
     /// possible.
     #[cold]
     pub(super) fn note_fatal(&mut self, fields: &ErrorFields) {
-        if !self.may_retry(Failure::Lost) || self.request.begins {
+        if !self.may_retry(Failure::Lost) || self.request.begins() {
             return;
         }
         match fields.kind() {

@@ -1,7 +1,6 @@
 //! Runs a session's frequent reads as named statements.
 //! [`quorumsql_servers::backend::pgsql::reuse`] has the rules.
 
-use std::ops::ControlFlow::{self, Continue};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -23,7 +22,7 @@ use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
 use quorumsql_wire::sql::StatementFacts;
 
 use super::attached::Attached;
-use super::messages::{LONGEST, MessageStep, decode};
+use super::messages::{LONGEST, decode};
 use super::relay::{Replacement, on_warning};
 use super::request::Binds;
 use super::unnamed::{SYNC, executions};
@@ -35,7 +34,7 @@ impl AttachedServer {
     fn may_reuse_plan(&self) -> bool {
         let request = &self.request;
         let is_safe_here = match self.conn.status {
-            TransactionStatus::Idle => !request.writes,
+            TransactionStatus::Idle => !request.is_write(),
             TransactionStatus::InTransaction => self.may_take_savepoint(),
             TransactionStatus::Failed => false,
         };
@@ -175,15 +174,11 @@ impl PgsqlSession {
         config: &Snapshot,
         text: &Rc<StatementText>,
         input: &[u8],
-    ) -> ControlFlow<MessageStep, Option<usize>> {
-        let mut attached = self.attached()?;
+    ) -> Option<usize> {
+        let mut attached = self.attached();
         let may_reuse = may_qualify(&text.sql, &text.scanned) && attached.server.may_reuse_plan();
-        let Some((messages, bind)) = may_reuse.then(|| whole_read(text, input)).flatten() else {
-            return Continue(None);
-        };
-        let Ok(arguments) = bind.arguments() else {
-            return Continue(None);
-        };
+        let (messages, bind) = may_reuse.then(|| whole_read(text, input))??;
+        let arguments = bind.arguments().ok()?;
         let sent = SentRead {
             sql: &text.sql,
             types: &text.types,
@@ -191,7 +186,7 @@ impl PgsqlSession {
             values: arguments.values.len(),
         };
         if attached.reuse_plan(config, sent, &text.scanned, Some(messages)) == Original::Forward {
-            return Continue(None);
+            return None;
         }
         let server = &mut *attached.server;
         let parse = ClientParse {
@@ -208,7 +203,7 @@ impl PgsqlSession {
         (attached.server.conn.statements()).expect_rows_of_unnamed(&text.types);
         attached.expect_execute(config, b"");
         attached.expect(Expects::Sync);
-        Continue(Some(messages.len()))
+        Some(messages.len())
     }
 
     /// Handles a message of the attempt that is due next, of which `raw` has arrived.
@@ -224,7 +219,7 @@ impl PgsqlSession {
             tag::NOTICE => drop(on_warning(body)?),
             _ => {}
         }
-        let server = self.server.as_mut().ok_or(NO_CONNECTION)?;
+        let server = self.attached().server;
         let whole = (server.conn.scanner.pending() == 0).then_some(raw);
         match server.conn.statements().on_attempt_message(message, whole) {
             None => Ok(Some(Vec::new())),
@@ -239,8 +234,8 @@ impl PgsqlSession {
                     self.judge_read(hash, None);
                 }
                 let mut answer = notices;
-                while let Some(server) = &mut self.server
-                    && let Some(done) = server.conn.statements().answer_skipped(&mut answer)
+                while let Some(done) =
+                    (self.attached().server.conn.statements()).answer_skipped(&mut answer)
                 {
                     self.on_success(done);
                 }
@@ -256,7 +251,7 @@ impl PgsqlSession {
         if ends_connection(fields.severity) {
             return self.on_error(body, raw);
         }
-        let server = self.server.as_mut().ok_or(NO_CONNECTION)?;
+        let server = self.attached().server;
         match server.conn.statements().on_attempt_error() {
             AttemptError::Failed(_) if is_interruption(&fields) => self.fail_attempt(raw.into()),
             AttemptError::Failed(hash) => {
@@ -270,7 +265,7 @@ impl PgsqlSession {
 
     #[cold]
     fn run_original(&mut self) -> Replacement {
-        let server = self.server.as_mut().ok_or(NO_CONNECTION)?;
+        let server = self.attached().server;
         if server.cancellation.is_some() {
             // The cancel request may be used up before the original begins.
             return self.fail_attempt(ErrorFields::error(NodeError::Canceled).to_bytes());
@@ -280,7 +275,7 @@ impl PgsqlSession {
     }
 
     fn fail_attempt(&mut self, error: Vec<u8>) -> Replacement {
-        let server = self.server.as_mut().ok_or(NO_CONNECTION)?;
+        let server = self.attached().server;
         match server.map(|mut map, out| map.fail_attempt(out, error)) {
             Some(error) => self.relay_error(error),
             None => Ok(Some(Vec::new())),
@@ -297,8 +292,6 @@ impl PgsqlSession {
         (self.identity.worker.frequencies.borrow_mut()).judge(hash, proof, micros());
     }
 }
-
-const NO_CONNECTION: &str = "the attempt has no server connection";
 
 /// Whether an error is about the session or its waits, and not about the statement: a
 /// cancel, a timeout, a deadlock or a standby's recovery conflict.

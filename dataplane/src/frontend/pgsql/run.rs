@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use quorumsql_errors::NodeError;
+use quorumsql_io::ticker::micros;
 use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -14,7 +15,7 @@ use quorumsql_wire::pgsql::frame::Header;
 use super::admission::workload_error;
 use super::messages::MessageStep;
 use super::relay::Relay;
-use super::request::Request;
+use super::request::{Request, Waiting};
 use super::{End, PgsqlSession, Phase};
 use crate::session::parts::Wait;
 use crate::worker::session::{Interruption, Signal};
@@ -153,12 +154,14 @@ impl PgsqlSession {
                 return Ok(());
             }
         }
-        let Some(server) = &mut self.server else {
-            return self.await_connection().await;
-        };
-        // A cancel request that has not arrived yet would hit the next statement.
-        server.conn.await_cancel().await;
-        Ok(())
+        match &mut self.server {
+            None => self.await_connection().await,
+            Some(server) => {
+                // A cancel request that has not arrived yet would hit the next statement.
+                server.conn.await_cancel().await;
+                Ok(())
+            }
+        }
     }
 }
 
@@ -171,8 +174,15 @@ impl Phase {
 
     /// Keeps `request` until its message is handled again.
     pub(super) fn keep(&mut self, mut request: Request) {
-        request.begin_wait();
+        request.waiting = Waiting::Since(micros());
         *self = Self::Waiting(Box::new(request));
+    }
+
+    /// Keeps `request` while a drain or a cutover holds it.
+    pub(super) fn hold(&mut self, mut request: Request) -> MessageStep {
+        request.waiting = Waiting::Held;
+        *self = Self::Waiting(Box::new(request));
+        MessageStep::Hold
     }
 
     /// Keeps `request` until a dialogue has performed `wait`.

@@ -17,10 +17,11 @@ use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::sql::{StatementClass, Transaction};
 
+use super::attached::required;
 use super::deadline::Deadline;
 use super::lost::{failed_context, outcome_unknown};
 use super::messages::{MessageStep, Passing};
-use super::request::Request;
+use super::request::{Opening, Request, Writes};
 use super::{AttachedServer, PgsqlCore, PgsqlSession, Phase};
 use crate::session::parts::Route;
 
@@ -29,12 +30,12 @@ impl PgsqlSession {
     /// on.
     #[inline]
     pub(super) fn send(&mut self, config: &Snapshot, mut request: Request) {
-        match &mut self.server {
-            Some(server) if server.conn.due.awaits_sync() => {
-                server.continue_sequences_with_query(&mut self.state.sequences, &mut request);
-                server.end_batch_with(request)
-            }
-            _ => self.send_to_server(config, request),
+        let server = required(self.server.as_deref_mut());
+        if server.conn.due.awaits_sync() {
+            server.continue_sequences_with_query(&mut self.state.sequences, &mut request);
+            server.end_batch_with(request);
+        } else {
+            self.send_to_server(config, request);
         }
     }
 
@@ -42,7 +43,7 @@ impl PgsqlSession {
     #[inline]
     fn send_to_server(&mut self, config: &Snapshot, mut request: Request) {
         if self.identity.is_welcome_guessed
-            && let Some(server) = &self.server
+            && let server = required(self.server.as_deref())
             && server.conn.state.settings == self.state.settings
         {
             let corrections = self.identity.correct_welcome(&server.conn.state);
@@ -50,9 +51,7 @@ impl PgsqlSession {
         }
         self.deadline = Deadline::New;
         self.core.stats().forwarded.add(1);
-        let Some(server) = &mut self.server else {
-            return;
-        };
+        let server = required(self.server.as_deref_mut());
         server.mark_if(request.verdict.needs_reset, &self.core);
         server.begin_stored_code(self.entry.id(), &request.verdict);
         server.close_old_statements(&self.state, &request);
@@ -66,7 +65,7 @@ impl PgsqlSession {
         server.conn.cells().queries.add(1);
         server.conn.traffic().queries.add(1);
         server.pins.follow_rule(request.multiplex);
-        server.awaits_write = request.writes;
+        server.awaits_write = request.is_write();
         request.read.iter_mut().for_each(PlainRead::note_sent);
         server.request = request;
         server.show_warnings(config);
@@ -93,13 +92,17 @@ impl PgsqlSession {
         let open = self.server.as_ref().filter(|server| {
             server.conn.status != TransactionStatus::Idle || server.conn.due.awaits_sync()
         });
-        let has_written = open.is_some_and(|server| server.request.writes);
+        let has_written = open.is_some_and(|server| server.request.is_write());
         // Preparing a write is no write.
         let may_write =
-            (has_written || request.begins || request.retry_after != Some(Failure::Lost))
+            (has_written || request.begins() || request.retry_after != Some(Failure::Lost))
                 && fence::may_write(request.class, request.effects, has_written);
-        request.writes = may_write || has_written;
-        request.only_sets &= !has_written;
+        request.writes = match request.writes {
+            _ if has_written => Writes::Data,
+            _ if !may_write => Writes::Nothing,
+            Writes::Settings => Writes::Settings,
+            Writes::Nothing | Writes::Data => Writes::Data,
+        };
         let hostgroup = self
             .server
             .as_ref()
@@ -137,9 +140,7 @@ impl PgsqlSession {
     /// it would otherwise autocommit after a failed BEGIN.
     #[inline(never)]
     pub(super) fn send_begin(&mut self, config: &Snapshot, first: &Request) {
-        let Some(begin) = &self.begin else {
-            return;
-        };
+        let begin = self.begin.as_deref().expect("a BEGIN is deferred");
         let mut sql = begin.sql().to_string();
         let facts = Rc::clone(begin.facts());
         if begin.has_failed() {
@@ -152,17 +153,20 @@ impl PgsqlSession {
             route: Route::to(first.route.hostgroup()),
             class,
             effects: facts.effects,
-            begins: true,
-            writes: !class.is_plain_read(),
+            opening: Opening::Begin,
+            writes: if class.is_plain_read() {
+                Writes::Nothing
+            } else {
+                Writes::Data
+            },
             multiplex: begin.multiplex(),
             verdict: first.verdict.for_begin(),
             ..Request::default()
         };
         self.send_to_server(config, request);
-        if let Some(server) = &mut self.server {
-            server.note_local_settings(&facts, None);
-            server.send_question(OnSuccess::Begin, &sql);
-        }
+        let server = self.attached().server;
+        server.note_local_settings(&facts, None);
+        server.send_question(OnSuccess::Begin, &sql);
     }
 }
 
@@ -174,10 +178,16 @@ impl AttachedServer {
         request.effects |= self.request.effects;
         request.ends |= self.request.ends;
         request.executed = self.request.executed.then(request.executed);
-        request.ends_pipeline =
-            self.conn.status == TransactionStatus::Idle && !request.begins && !self.request.begins;
+        if !request.begins() {
+            let is_in_block = self.conn.status != TransactionStatus::Idle || self.request.begins();
+            request.opening = if is_in_block {
+                Opening::Nothing
+            } else {
+                Opening::EndsPipeline
+            };
+        }
         self.pins.follow_rule(request.multiplex);
-        self.awaits_write = request.writes;
+        self.awaits_write = request.is_write();
         self.request = request;
     }
 
@@ -246,7 +256,7 @@ impl AttachedServer {
         core: &PgsqlCore,
         phase: &Phase,
     ) -> ControlFlow<MessageStep> {
-        if !self.request.writes {
+        if !self.request.is_write() {
             return Continue(());
         }
         let rolls_back = self.request.class == StatementClass::Transaction(Transaction::Rollback)

@@ -27,7 +27,7 @@ use quorumsql_wire::sql::{Effects, StatementClass};
 use super::AttachedServer;
 use super::begin::plain_end;
 use super::mirror::raises_isolation;
-use super::request::Request;
+use super::request::{Opening, Request};
 
 const DISCARD: &str = "DISCARD SEQUENCES";
 
@@ -94,13 +94,13 @@ impl Sequences {
         has_deferred_begin: bool,
     ) -> bool {
         self.are_foreign(stamp)
-            && (has_deferred_begin || request.begins || request.uses_sequences())
+            && (has_deferred_begin || request.begins() || request.uses_sequences())
     }
 }
 
 impl Request {
     fn only_begins(&self) -> bool {
-        self.begins && matches!(self.class, StatementClass::Transaction(_))
+        self.begins() && matches!(self.class, StatementClass::Transaction(_))
     }
 
     fn only_ends(&self) -> bool {
@@ -167,9 +167,10 @@ impl AttachedServer {
     /// Whether the open transaction has had only BEGINs. A BEGIN within a transaction just gets a
     /// warning, so the last request alone does not tell.
     fn has_empty_transaction(&self) -> bool {
-        self.conn.status == TransactionStatus::InTransaction && self.request.opens_empty_transaction
-            // Further statements may have joined the BEGIN's batch.
- && self.request.only_begins()
+        // Further statements may have joined the BEGIN's batch.
+        let had_only_begins =
+            self.request.opening == Opening::EmptyTransaction && self.request.only_begins();
+        self.conn.status == TransactionStatus::InTransaction && had_only_begins
     }
 
     /// Whether `request` is a BEGIN after which the discard can still run. dbt sends each BEGIN twice.
@@ -217,12 +218,18 @@ impl AttachedServer {
         }
         let uses_sequences = request.uses_sequences();
         let is_empty = self.has_empty_transaction();
-        request.opens_empty_transaction =
-            request.only_begins() && (is_empty || self.conn.status == TransactionStatus::Idle);
+        if request.begins() {
+            let follows_nothing = is_empty || self.conn.status == TransactionStatus::Idle;
+            request.opening = if request.only_begins() && follows_nothing {
+                Opening::EmptyTransaction
+            } else {
+                Opening::Begin
+            };
+        }
         let is_first_work = is_empty && !request.only_ends() && !self.can_discard_after(request);
         match self.conn.status {
             _ if own.spares_cache(request) => {}
-            TransactionStatus::Idle if uses_sequences || request.begins => {
+            TransactionStatus::Idle if uses_sequences || request.begins() => {
                 // The client before may still ask for its number, so an empty transaction leaves
                 // it.
                 let can_wait = !has_deferred_begin && self.can_discard_after(request);

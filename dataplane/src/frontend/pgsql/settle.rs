@@ -27,9 +27,11 @@ use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass, Transaction};
 
+use super::attached::required;
 use super::log::count;
 use super::names::note_sent;
 use super::relay::Replacement;
+use super::request::{Opening, Writes};
 use super::{AttachedServer, Exchange, PgsqlCore, PgsqlIdentity, PgsqlSession, SessionState};
 use crate::session::parts::{PinSource, note_answer};
 use crate::worker::session::SessionEntry;
@@ -49,13 +51,12 @@ impl PgsqlSession {
         if done.is_logged {
             self.entry.log.with(|trace| trace.finish());
         }
+        let server = required(self.server.as_deref());
         if let Some(timer) = &done.timer {
-            let ended = count(self.log(), self.server.as_deref(), &self.config(), timer);
-            if let Some(server) = &self.server {
-                note_answer(&server.conn, ended);
-            }
+            let ended = count(self.log(), Some(server), &self.config(), timer);
+            note_answer(&server.conn, ended);
         }
-        if let (Some(capture), Some(server)) = (done.mirrored, &self.server) {
+        if let Some(capture) = done.mirrored {
             server.end_mirror(
                 &self.core,
                 &self.state,
@@ -64,9 +65,7 @@ impl PgsqlSession {
                 *capture,
             );
         }
-        let Some(server) = &mut self.server else {
-            return;
-        };
+        let server = required(self.server.as_deref_mut());
         server.note_for_replay(&done.on_success);
         let names = &mut self.state.statements;
         let effect = (server.conn.statements()).on_success(names, done.expects, done.on_success);
@@ -78,9 +77,7 @@ impl PgsqlSession {
     /// Applies an effect that does not concern prepared statements.
     #[inline(never)]
     fn take_effect(&mut self, effect: OnSuccess) {
-        let Some(server) = &mut self.server else {
-            return;
-        };
+        let server = required(self.server.as_deref_mut());
         match effect {
             OnSuccess::Nothing
             | OnSuccess::Define { .. }
@@ -119,16 +116,12 @@ impl PgsqlSession {
         const ENDS: Effects = Effects::MAY_UNPIN
             .with(Effects::UNLISTEN)
             .with(Effects::DISCARD_TEMP);
-        if let Some(server) = &self.server
-            && server.request.writes
-            && !server.request.only_sets
-        {
+        let server = required(self.server.as_deref());
+        if server.request.writes == Writes::Data {
             self.core
                 .note_write(&self.config().pgsql, server.conn.hostgroup());
         }
-        let Some(server) = &mut self.server else {
-            return;
-        };
+        let server = required(self.server.as_deref_mut());
         // The answer to a timed statement was noted when the statement was counted.
         if (server.request.config.as_ref()).is_some_and(|config| !config.pgsql.times_statements()) {
             note_answer(&server.conn, micros());
@@ -136,8 +129,8 @@ impl PgsqlSession {
         server.check.may_have_ended |= server.request.effects.intersects(ENDS);
         // PostgreSQL 18 leaves the pipeline's transaction open here. After a Sync that runs
         // nothing, it then reports no transaction, still has one, and fails the next statement.
-        server.conn.tainted |=
-            server.request.ends_pipeline && server.conn.status == TransactionStatus::InTransaction;
+        server.conn.tainted |= server.request.opening == Opening::EndsPipeline
+            && server.conn.status == TransactionStatus::InTransaction;
         server.request.evaluated = None;
         server.end_write(false);
         server.note_commits_of_unread();

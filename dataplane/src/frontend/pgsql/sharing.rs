@@ -303,12 +303,12 @@ impl PgsqlSession {
     fn judge_by(&mut self, request: &mut Request, view: &View, ticket: u64) {
         let catalog = view.catalog();
         self.core.follow_defaults(view);
+        let begins = request.begins() || self.begin.is_some();
         let verdict = &mut request.verdict;
         verdict.freezes_settings = catalog.may_freeze_settings();
         verdict.may_read_last_id = catalog.may_read_last_id();
         verdict.source = catalog.source;
-        verdict.needs_writer =
-            (request.begins || self.begin.is_some()) && catalog.reads_may_pin("");
+        verdict.needs_writer = begins && catalog.reads_may_pin("");
         if request.multiplex == Some(Multiplex::AssumeStateless) {
             return;
         }

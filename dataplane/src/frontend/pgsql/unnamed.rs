@@ -4,7 +4,6 @@
 //! other messages need only their responses queued. A batch of inserts repeats the same execution
 //! with other values, and these repetitions need no plan either.
 
-use std::ops::ControlFlow::{self, Continue};
 use std::rc::Rc;
 
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
@@ -14,9 +13,9 @@ use quorumsql_wire::pgsql::execution::Execution;
 use quorumsql_wire::pgsql::frontend::Bind;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
-use super::messages::MessageStep;
+use super::attached::required;
 use super::request::Binds;
-use super::{AttachedServer, PgsqlSession, Portal};
+use super::{PgsqlSession, Portal};
 
 pub(super) const SYNC: &[u8] = b"S\0\0\0\x04";
 
@@ -48,21 +47,18 @@ impl PgsqlSession {
         config: &Snapshot,
         text: Rc<StatementText>,
         input: &[u8],
-    ) -> ControlFlow<MessageStep, Option<usize>> {
-        let Some(execution) = executions(&text, input).next() else {
-            return Continue(None);
-        };
-        let is_fenced =
-            |server: &AttachedServer| server.pass_fence_again(&self.core, &self.phase).is_break();
+    ) -> Option<usize> {
+        let execution = executions(&text, input).next()?;
+        let server = required(self.server.as_deref());
         // With workload classes, each Execute is admitted on its own.
         if config.pgsql.workload.is_some()
             || self.needs_each_message(config, &text)
-            || self.server.as_deref().is_some_and(is_fenced)
+            || server.pass_fence_again(&self.core, &self.phase).is_break()
         {
-            return Continue(None);
+            return None;
         }
         let current = self.config();
-        let mut attached = self.attached()?;
+        let mut attached = self.attached();
         // Only a trace and a change of the session would read the values.
         let bind = Bind {
             portal: b"",
@@ -83,7 +79,7 @@ impl PgsqlSession {
         } else {
             self.expect_repetitions(config, rest)
         };
-        Continue(Some(execution.size + further))
+        Some(execution.size + further)
     }
 
     /// Queues the responses to the repetitions at the start of `input`, which follows an Execute of
@@ -95,9 +91,7 @@ impl PgsqlSession {
         };
         let text = Rc::clone(&portal.text);
         let workload = portal.workload;
-        let Some(server) = &mut self.server else {
-            return 0;
-        };
+        let server = self.attached().server;
         let timer = server.timer(config, &text.scanned, workload);
         let due = &mut server.conn.due;
         let limit = due.last().and_then(|execute| execute.limit);
@@ -127,7 +121,7 @@ impl PgsqlSession {
 
     /// The unnamed portal, if `input` repeats its statement and would leave the session as it is.
     fn repeated_portal(&self, config: &Snapshot, input: &[u8]) -> Option<&Portal> {
-        let server = self.server.as_deref()?;
+        let server = required(self.server.as_deref());
         let request = &server.request;
         let text = &server.conn.due.newly_unnamed()?.text;
         executions(text, input).next()?;
@@ -148,11 +142,11 @@ impl PgsqlSession {
     /// Whether something must be recorded, checked or sent between the messages that run `text`.
     #[inline]
     fn needs_each_message(&self, config: &Snapshot, text: &StatementText) -> bool {
+        let server = required(self.server.as_deref());
         self.entry.log.is_tracing()
             || self.core.hold.is_active()
             || text.has_escaped_quote
-            || (self.server.as_deref()).is_none_or(|server| {
-                server.request.mirror.is_some() || server.needs_separation(config)
-            })
+            || server.request.mirror.is_some()
+            || server.needs_separation(config)
     }
 }

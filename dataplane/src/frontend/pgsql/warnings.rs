@@ -24,6 +24,7 @@ use quorumsql_wire::sql::{
 };
 
 use super::failover::ends_ack_wait;
+use super::request::Writes;
 use super::{AttachedServer, PgsqlCore};
 
 /// Lowers a level that only the server knows, until the transaction ends.
@@ -131,7 +132,8 @@ impl AttachedServer {
         let due = &self.conn.due;
         let is_synchronous = self.conn.state.is_synchronous();
         let may_wait = is_synchronous || core.ctx.config().pgsql.is_writer(self.conn.hostgroup());
-        if !may_wait || due.is_own_next() || self.request.only_sets || !self.may_commit() {
+        let only_sets = self.request.writes == Writes::Settings;
+        if !may_wait || due.is_own_next() || only_sets || !self.may_commit() {
             return Ok(false);
         }
         let is_last =

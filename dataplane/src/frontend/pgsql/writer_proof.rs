@@ -9,6 +9,7 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 
+use super::attached::required;
 use super::messages::MessageStep;
 use super::request::Request;
 use super::{End, PgsqlSession};
@@ -64,9 +65,7 @@ impl PgsqlSession {
     /// Whether the server's bytes must stay unread until the writer is proven.
     #[inline]
     pub(super) fn must_hold_answer(&mut self) -> bool {
-        let Some(server) = &mut self.server else {
-            return false;
-        };
+        let server = required(self.server.as_deref_mut());
         if server.awaits_write && server.may_commit() && is_unproven(&self.core.ctx, &server.conn) {
             server.lacks_proof = true;
         }
@@ -80,9 +79,7 @@ impl PgsqlSession {
 
     /// Relays a held answer once the writer is proven. Otherwise the connection counts as lost.
     pub(super) async fn prove(&mut self) -> Result<(), End> {
-        let Some(server) = &mut self.server else {
-            return Ok(());
-        };
+        let server = required(self.server.as_deref_mut());
         // The server has answered, so this wait is no write stall.
         server.conn.end_write(false);
         let confirmed = {
