@@ -2,6 +2,8 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::patterns::Patterns;
+use super::template::Outline;
 use super::{Proof, SentRead, Template};
 
 /// The number of counters.
@@ -10,10 +12,18 @@ const SLOTS: usize = 4096;
 const MAX_GAP: u64 = super::plans::LIFETIME;
 /// How long it holds that a read is proved or unfit, in microseconds.
 const VERDICT_LIFETIME: u64 = 60_000_000;
+/// The rare templates in a row, as a multiple of the threshold, after which a digest counts as unfit.
+/// Its texts then differ in more than their keys, as by a trace id, and each would be lexed in vain.
+const PATIENCE: u32 = 64;
 
-/// The execution counts of one worker. The table is allocated at the first use.
+/// The execution counts of one worker.
 #[derive(Debug, Default)]
-pub struct Frequencies(Vec<Slot>);
+pub struct Frequencies {
+    /// Allocated at the first use.
+    slots: Vec<Slot>,
+    /// The texts of the frequent templates.
+    patterns: Patterns,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Slot {
@@ -21,6 +31,8 @@ struct Slot {
     /// The time from which the slot is free.
     until: u64,
     count: u32,
+    /// For a digest: its executions since the last one with a frequent template.
+    rare_templates: u32,
     verdict: Verdict,
 }
 
@@ -69,7 +81,7 @@ impl Frequencies {
         // The digest is counted first, so that a rare text is not read again.
         let family = xxh3_64_with_seed(&digest.to_le_bytes(), on.seed ^ read.values as u64);
         if self.count(family, on) == Some(Verdict::Unproved)
-            && let Some((hash, template, verdict)) = self.count_by_keys(read, family, on)
+            && let Some((hash, template, verdict)) = self.count_by_keys(read, digest, family, on)
         {
             return Choice::new(hash, template, verdict, on);
         }
@@ -86,21 +98,41 @@ impl Frequencies {
     fn count_by_keys<'a>(
         &mut self,
         read: SentRead<'a>,
+        digest: u64,
         family: u64,
         on: Occasion,
     ) -> Option<(u64, Template<'a>, Verdict)> {
-        let Some(template) = Template::by_keys(read) else {
+        let matched = self.patterns.find(digest, read.sql);
+        let has_pattern = matched.is_some();
+        let outline = matched.or_else(|| Outline::of(str::from_utf8(read.sql).ok()?));
+        let template = (outline.as_ref()).and_then(|outline| Template::by_keys(read, outline));
+        let (Some(outline), Some(template)) = (outline, template) else {
             self.judge(family, None, on.now);
             return None;
         };
         // The seed differs from that of identical texts, since a Query may have a template's text.
         let hash = xxh3_64_with_seed(&template.sql, xxh3_64_with_seed(&template.types, !on.seed));
-        let verdict = self.count(hash, on)?;
+        let Some(verdict) = self.count(hash, on) else {
+            self.note_rare_template(family, on);
+            return None;
+        };
         if verdict == Verdict::Unfit {
             self.judge(family, None, on.now);
             return None;
         }
+        self.slot(family).rare_templates = 0;
+        if !has_pattern {
+            self.patterns.add(digest, read.sql, &outline);
+        }
         Some((hash, template, verdict))
+    }
+
+    fn note_rare_template(&mut self, family: u64, on: Occasion) {
+        let slot = self.slot(family);
+        slot.rare_templates += 1;
+        if slot.rare_templates >= on.threshold.saturating_mul(PATIENCE) {
+            self.judge(family, None, on.now);
+        }
     }
 
     /// Counts an execution of the read with this `hash`. `None` if the read is rare.
@@ -135,10 +167,10 @@ impl Frequencies {
 
     #[inline]
     fn slot(&mut self, hash: u64) -> &mut Slot {
-        if self.0.is_empty() {
-            self.0 = vec![Slot::default(); SLOTS];
+        if self.slots.is_empty() {
+            self.slots = vec![Slot::default(); SLOTS];
         }
-        &mut self.0[hash as usize % SLOTS]
+        &mut self.slots[hash as usize % SLOTS]
     }
 }
 
@@ -198,6 +230,27 @@ mod tests {
         let times = [1, VERDICT_LIFETIME - 1, VERDICT_LIFETIME];
         let seen = times.map(|now| all.count(7, at(now, 1)).unwrap());
         assert_eq!(seen, [Unfit, Unfit, Unproved]);
+    }
+
+    #[test]
+    fn a_digest_whose_templates_never_repeat_is_left_alone_for_a_while() {
+        let mut all = Frequencies::default();
+        let mut has_keys = |id: u32, trace: u32, now| {
+            let sql = format!("SELECT 1 FROM t WHERE a = {id} /* {trace} */");
+            let choice = all.choose(SentRead::query(sql.as_bytes()), 1, at(now, 2));
+            choice.is_some_and(|choice| choice.template.parameters.count == 1)
+        };
+        // A frequent template among the rare ones keeps the digest fit.
+        for trace in 1..4 * PATIENCE {
+            assert!(!has_keys(0, trace, 0));
+            assert_eq!(has_keys(trace, 0, 0), trace > 1);
+        }
+        for trace in 1000..1000 + 2 * PATIENCE {
+            assert!(!has_keys(0, trace, 0));
+        }
+        assert!(!has_keys(0, 0, 0));
+        let later = [1, 2, 3].map(|id| has_keys(id, 0, VERDICT_LIFETIME));
+        assert_eq!(later, [false, false, true]);
     }
 
     #[test]

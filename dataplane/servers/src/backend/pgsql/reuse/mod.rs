@@ -23,6 +23,7 @@ mod attempt;
 mod explanation;
 mod frequencies;
 mod obstacle;
+mod patterns;
 mod plans;
 mod template;
 

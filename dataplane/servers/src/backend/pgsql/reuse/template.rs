@@ -3,8 +3,10 @@
 //! The text alone shows only which values may be keys. The server's plan must confirm that
 //! (`explanation`).
 
+use core::fmt::NumBuffer;
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
 use quorumsql_wire::sql::{Dialect, Lexeme, LexemeKind, lexemes};
 
@@ -41,7 +43,7 @@ pub struct Template<'a> {
     pub(super) arguments: Cow<'a, [u8]>,
     pub(super) parameters: Parameters,
     /// The tables and views as the text names them. Empty without parameters.
-    pub(super) tables: Vec<&'a str>,
+    pub(super) tables: Arc<[String]>,
 }
 
 /// The roles of a template's parameters.
@@ -74,14 +76,13 @@ impl<'a> Template<'a> {
             types: read.types.into(),
             arguments: read.arguments.into(),
             parameters: Parameters::default(),
-            tables: Vec::new(),
+            tables: Arc::default(),
         }
     }
 
     /// The template for all values of the read's keys. `None` if the read has no key, or a parameter
-    /// in another role.
-    pub fn by_keys(read: SentRead<'a>) -> Option<Self> {
-        let outline = Outline::of(str::from_utf8(read.sql).ok()?)?;
+    /// in another role. `outline` must be that of the read's text.
+    pub(super) fn by_keys(read: SentRead<'a>, outline: &Outline<'_>) -> Option<Self> {
         let parameters = outline.parameters;
         if parameters.count != read.values || read.types.len() > 4 * read.values {
             return None;
@@ -91,13 +92,13 @@ impl<'a> Template<'a> {
         }
         Some(Self {
             parameters,
-            tables: outline.tables,
+            tables: Arc::clone(&outline.tables),
             ..Self::identical(read)
         })
     }
 
     /// Turns the keys of a text without parameters into parameters.
-    fn from_literals(read: SentRead<'a>, outline: Outline<'a>) -> Option<Self> {
+    fn from_literals(read: SentRead<'a>, outline: &Outline<'_>) -> Option<Self> {
         let count = outline.literals.len();
         if !(1..=MAX_PARAMETERS).contains(&count) {
             return None;
@@ -108,13 +109,16 @@ impl<'a> Template<'a> {
         else {
             return None;
         };
-        let mut sql = Vec::with_capacity(read.sql.len() + count);
-        let mut types = Vec::new();
-        let mut arguments = vec![0, 0, 0, count as u8];
+        let mut sql = Vec::with_capacity(read.sql.len() + 2 * count);
+        let mut types = Vec::with_capacity(4 * count);
+        let values: usize = outline.literals.iter().map(|key| 4 + key.value.len()).sum();
+        let mut arguments = Vec::with_capacity(4 + values + result_formats.len());
+        arguments.extend_from_slice(&[0, 0, 0, count as u8]);
         let mut copied = 0;
-        for (index, literal) in outline.literals.into_iter().enumerate() {
+        for (number, literal) in (1_u8..).zip(&outline.literals) {
             sql.extend_from_slice(&read.sql[copied..literal.span.start]);
-            sql.extend_from_slice(format!("${}", index + 1).as_bytes());
+            sql.push(b'$');
+            sql.extend_from_slice(number.format_into(&mut NumBuffer::new()).as_bytes());
             copied = literal.span.end;
             types.extend_from_slice(&literal.oid.to_be_bytes());
             arguments.extend_from_slice(&(literal.value.len() as u32).to_be_bytes());
@@ -131,7 +135,7 @@ impl<'a> Template<'a> {
                 keys: u64::MAX >> (MAX_PARAMETERS - count),
                 has_limit: false,
             },
-            tables: outline.tables,
+            tables: Arc::clone(&outline.tables),
         })
     }
 
@@ -156,20 +160,42 @@ pub(super) fn has_only_keys(sql: &str) -> bool {
 }
 
 /// A literal that may be a key.
-#[derive(Debug)]
-struct Literal<'a> {
-    span: Range<usize>,
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct Literal<'a> {
+    pub(super) span: Range<usize>,
     /// The type that the server's parser gives the literal.
     oid: u32,
     value: &'a str,
 }
 
+impl<'a> Literal<'a> {
+    /// The `token` at the offset `start`, if it is an integer or a string without escapes.
+    pub(super) fn of(token: &'a str, start: usize) -> Option<Self> {
+        let (oid, value) = match token.parse::<i64>() {
+            Ok(number) if i32::try_from(number).is_ok() => (INT4, token),
+            Ok(_) => (INT8, token),
+            Err(_) => {
+                let inner = token.strip_prefix('\'')?.strip_suffix('\'')?;
+                if inner.contains(['\'', '\\']) {
+                    return None;
+                }
+                (INFERRED, inner)
+            }
+        };
+        Some(Self {
+            span: start..start + token.len(),
+            oid,
+            value,
+        })
+    }
+}
+
 /// The tables of a query, and the values that its conditions compare with columns.
-#[derive(Debug, Default)]
-struct Outline<'a> {
-    tables: Vec<&'a str>,
-    literals: Vec<Literal<'a>>,
-    parameters: Parameters,
+#[derive(PartialEq, Eq, Debug, Default)]
+pub(super) struct Outline<'a> {
+    pub(super) tables: Arc<[String]>,
+    pub(super) literals: Vec<Literal<'a>>,
+    pub(super) parameters: Parameters,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -248,12 +274,13 @@ impl Level {
 
 impl<'a> Outline<'a> {
     /// `None` if a parameter is neither a key nor a limit, or if a name may be no table's.
-    fn of(sql: &'a str) -> Option<Self> {
+    pub(super) fn of(sql: &'a str) -> Option<Self> {
         let text = Tokens {
             sql,
             all: lexemes(Dialect::Pgsql, sql).collect(),
         };
         let mut outline = Self::default();
+        let mut tables = Vec::new();
         let mut outer = Vec::new();
         let mut level = Level {
             clause: Clause::Other,
@@ -281,7 +308,7 @@ impl<'a> Outline<'a> {
                     (level.clause, level.has_clauses) = (Clause::Other, true);
                 }
                 LexemeKind::Word | LexemeKind::Quoted if level.clause == Clause::BeforeTable => {
-                    at = outline.add_table(&text, at, &mut level)?;
+                    at = Self::add_table(&mut tables, &text, at, &mut level)?;
                 }
                 LexemeKind::Word | LexemeKind::Symbol(b',' | b'=') => {
                     if let Some(values) = compares.then(|| text.compared_values(at)).flatten() {
@@ -296,19 +323,25 @@ impl<'a> Outline<'a> {
             }
             at += 1;
         }
+        outline.tables = tables.into();
         Some(outline)
     }
 
     /// Takes the name that begins `at`, and returns its last token.
-    fn add_table(&mut self, text: &Tokens<'a>, at: usize, level: &mut Level) -> Option<usize> {
+    fn add_table(
+        tables: &mut Vec<String>,
+        text: &Tokens<'a>,
+        at: usize,
+        level: &mut Level,
+    ) -> Option<usize> {
         if text.is(at, "only") || text.is(at, "lateral") {
             return Some(at);
         }
         let last = if text.is(at + 1, ".") { at + 2 } else { at };
         let name = &text.sql[text.all[at].span.start..text.all.get(last)?.span.end];
         let is_function = text.is(last + 1, "(");
-        if !is_function && !self.tables.contains(&name) {
-            self.tables.push(name);
+        if !is_function && !tables.iter().any(|known| known == name) {
+            tables.push(name.into());
         }
         level.clause = Clause::AfterTable;
         Some(last)
@@ -320,7 +353,8 @@ impl<'a> Outline<'a> {
             if text.all[at].kind == LexemeKind::Symbol(b'$') {
                 self.parameters.keys |= self.add_parameter(text.text(at))?;
             } else {
-                self.literals.extend(text.literal(at));
+                self.literals
+                    .extend(Literal::of(text.text(at), text.all[at].span.start));
             }
         }
         Some(())
@@ -391,27 +425,6 @@ impl<'a> Tokens<'a> {
             .find(|value| !self.is(value + 1, ","))?;
         self.is(last + 1, ")").then_some(at + 2..last + 1)
     }
-
-    /// The token as a parameter's value, if it is an integer or a string without escapes.
-    fn literal(&self, at: usize) -> Option<Literal<'a>> {
-        let token = self.text(at);
-        let (oid, value) = if token.parse::<i32>().is_ok() {
-            (INT4, token)
-        } else if token.parse::<i64>().is_ok() {
-            (INT8, token)
-        } else {
-            let inner = token.strip_prefix('\'')?.strip_suffix('\'')?;
-            if inner.contains(['\'', '\\']) {
-                return None;
-            }
-            (INFERRED, inner)
-        };
-        Some(Literal {
-            span: self.all[at].span.clone(),
-            oid,
-            value,
-        })
-    }
 }
 
 #[cfg(test)]
@@ -420,9 +433,13 @@ mod tests {
 
     use super::*;
 
+    fn by_keys(read: SentRead<'_>) -> Option<Template<'_>> {
+        Template::by_keys(read, &Outline::of(str::from_utf8(read.sql).unwrap())?)
+    }
+
     /// The template's text, its typed values and its tables.
     fn of_query(sql: &str) -> Option<String> {
-        let template = Template::by_keys(SentRead::query(sql.as_bytes()))?;
+        let template = by_keys(SentRead::query(sql.as_bytes()))?;
         let bind = Bind {
             portal: b"",
             statement: b"",
@@ -497,7 +514,7 @@ mod tests {
                 values,
                 ..SentRead::query(sql.as_bytes())
             };
-            let parameters = Template::by_keys(read)?.parameters;
+            let parameters = by_keys(read)?.parameters;
             Some((parameters.keys, parameters.has_limit))
         };
         let by_key = "SELECT * FROM t WHERE a = $2 AND b = 1 LIMIT $1";
@@ -510,7 +527,7 @@ mod tests {
 
     #[test]
     fn only_inferred_types_need_a_check() {
-        let check = |sql: &str| Template::by_keys(SentRead::query(sql.as_bytes()))?.type_check();
+        let check = |sql: &str| by_keys(SentRead::query(sql.as_bytes()))?.type_check();
         assert_eq!(check("SELECT 1 FROM t, u WHERE a = 1"), None);
         let of_string = check("SELECT 1 FROM t, u WHERE a = 1 AND b = 'c'");
         assert_eq!(of_string.as_deref(), Some("SELECT * FROM t t0, u t1"));
