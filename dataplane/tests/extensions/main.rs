@@ -18,7 +18,7 @@ use quorumsql_harness::wait::{PATIENCE, eventually};
 use quorumsql_servers::sharing::SharingRow;
 use tokio_postgres::Client;
 
-use crate::support::{Plane, READER, Setup, one, quick, rows, run};
+use crate::support::{Plane, READER, Setup, one, quick, rows, run, try_run};
 
 const SCHEMA: &str = "CREATE TABLE orders (id serial, geometry text, geocode int); CREATE TABLE log (id int);
     CREATE VIEW totals AS SELECT max(id), replace(min(geometry), 'a', 'b') FROM orders;
@@ -147,4 +147,30 @@ async fn extensions_cost_only_the_statements_that_reach_them() {
         port_of(&a, "ST_Area(shape) FROM parcels").await,
         primary.port
     );
+}
+
+#[test]
+async fn a_literal_row_reaches_the_code_behind_the_tables_of_a_topology() {
+    let server = Postgres::start(&[]);
+    let _made = server.root(
+        "demo",
+        "CREATE EXTENSION postgis_topology CASCADE; SELECT topology.CreateTopology('roads');
+         ALTER ROLE demo NOSUPERUSER; GRANT USAGE ON SCHEMA topology TO demo;
+         GRANT SELECT ON topology.topology, topology.layer TO demo;
+         ALTER TABLE topology.topology ENABLE ROW LEVEL SECURITY;
+         CREATE POLICY locks ON topology.topology USING (pg_try_advisory_lock(1))",
+    );
+    let plane = Setup::writer(&server, 2).start();
+    let a = plane.client().await;
+    let b = plane.client().await;
+    for sql in [
+        "SELECT ST_Simplify(ROW(1, 1, 1, 1), 1)",
+        "SELECT t.geometry FROM (SELECT 1, 1, 1, 1) t",
+    ] {
+        // The topology has no such layer, but the lock outlasts the error.
+        assert!(try_run(&a, sql).await.is_err());
+        let is_free = "SELECT pg_try_advisory_xact_lock(1)";
+        assert_eq!(one(&b, is_free).await, "f", "{sql}");
+        run(&a, "DISCARD ALL").await;
+    }
 }

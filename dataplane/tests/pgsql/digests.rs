@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures::SinkExt as _;
 use quorumsql_config::Protocol;
+use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wire::pgsql::{Connection, execute, parse, run_prepared, run_unnamed, sync};
 
@@ -10,7 +11,14 @@ use crate::support::{Plane, Setup, in_front_of_server, one, raw_client_with, run
 
 #[test]
 async fn queries_and_executions_are_counted_with_their_rows() {
-    let (server, plane) = in_front_of_server(4);
+    let server = Postgres::start(&[]);
+    let unchecked = RuleRow {
+        rule_id: 1,
+        match_digest: Some("FROM unchecked".into()),
+        multiplex: Some(Multiplex::AssumeStateless),
+        ..RuleRow::default()
+    };
+    let plane = Setup::writer(&server, 4).rule(unchecked).start();
     step!(counts_are_exact_under_sixteen_clients(&plane).await);
     step!(no_mode_shows_values(&plane).await);
     step!(a_batch_changes_no_mode_unseen(&plane).await);
@@ -176,10 +184,11 @@ async fn a_batch_changes_no_mode_unseen(plane: &Plane) {
     assert_eq!(raw.tags().await, "1ZI");
     let mut other = plane.raw_client().await;
     let mut holders = Vec::new();
-    // Under a computed name, the view shows the statements of all sessions.
-    let holds =
-        "SELECT WHERE query_to_xml('TABLE pg_prepared' || '_statements', false, true, '')::text
-        LIKE '%AS secret%'";
+    // A rule turns the check of this function off, so it sees the statements of all sessions.
+    let lists = "CREATE FUNCTION unchecked() RETURNS SETOF text LANGUAGE sql \
+                 AS 'SELECT statement FROM pg_prepared_statements'";
+    assert_eq!(other.ask(lists).await, "CZI");
+    let holds = "SELECT FROM unchecked() AS text WHERE text LIKE '%AS secret%'";
     while other.ask(&format!("BEGIN; {holds}")).await != "CTDCZT" {
         assert!(holders.len() < 3, "no connection has the statement");
         holders.push(std::mem::replace(&mut other, plane.raw_client().await));

@@ -8,11 +8,12 @@ use tokio_postgres::Client;
 
 use crate::support::{POLLING, Plane, Setup, config_at, connect, one, run, sqlstate, try_run};
 
+/// The functions glue their text to a name. Anywhere else, it would pin without a question.
 const SCHEMA: &str = "CREATE ROLE other; CREATE ROLE app LOGIN PASSWORD 'app' IN ROLE other;
-    CREATE FUNCTION run(q text) RETURNS int LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT 1; ' || q; RETURN 1; END $$;
-    CREATE PROCEDURE commits(q text) LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT 1; ' || q; COMMIT; PERFORM 1 / 0; END $$;
+    CREATE FUNCTION run(q text) RETURNS int LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT 1 AS n' || q; RETURN 1; END $$;
+    CREATE PROCEDURE commits(q text) LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT 1 AS n' || q; COMMIT; PERFORM 1 / 0; END $$;
     CREATE TABLE jobs (q text); CREATE SEQUENCE numbers; GRANT ALL ON jobs, numbers TO PUBLIC;
-    CREATE FUNCTION work() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT 1; ' || new.q; RETURN NULL; END $$;
+    CREATE FUNCTION work() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT 1 AS n' || new.q; RETURN NULL; END $$;
     CREATE TRIGGER works BEFORE INSERT ON jobs FOR EACH ROW EXECUTE FUNCTION work()";
 
 /// All session state that a client can see, except locks.
@@ -28,18 +29,18 @@ const LEFT: [(&str, &str, &str); 10] = [
     (
         "CREATE TEMP TABLE scratch ()",
         "temporary table",
-        "SELECT run('DROP TABLE scratch')",
+        "SELECT run('; DROP TABLE scratch')",
     ),
     (
         "SELECT pg_advisory_lock(1)",
         "advisory lock",
         "SELECT pg_advisory_unlock(1)",
     ),
-    ("LISTEN news", "LISTEN", "SELECT run('UNLISTEN *')"),
+    ("LISTEN news", "LISTEN", "SELECT run('; UNLISTEN *')"),
     (
         "PREPARE p AS SELECT 1",
         "PREPARE",
-        "SELECT run('DEALLOCATE p')",
+        "SELECT run('; DEALLOCATE p')",
     ),
     (
         "DECLARE c CURSOR WITH HOLD FOR SELECT 1",
@@ -91,6 +92,7 @@ async fn until_pinned_by(plane: &Plane, reasons: &[&str]) {
 /// Has the server execute `sql`, in the way with this number.
 async fn execute(client: &Client, way: usize, sql: &str) {
     let hidden: String = sql.chars().rev().collect();
+    let sql = format!("; {sql}");
     match way {
         0 => drop(run(client, &format!("SELECT run('{sql}')")).await),
         1 => drop(client.query("SELECT run($1)", &[&sql]).await.unwrap()),
@@ -146,7 +148,7 @@ async fn what_dynamic_sql_leaves_stays_with_its_client() {
     let client = log_in(plane.port).await;
     for sql in [
         "BEGIN",
-        "SELECT run('SELECT pg_advisory_lock(1)')",
+        "SELECT run('; SELECT pg_advisory_lock(1)')",
         "ROLLBACK",
     ] {
         run(&client, sql).await;
@@ -200,7 +202,7 @@ async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
         );
         execute(&client, way, "SELECT nextval($n$numbers$n$)").await;
         assert_eq!(
-            sqlstate(&other, "SELECT run('SELECT lastval()')").await,
+            sqlstate(&other, "SELECT run('; SELECT lastval()')").await,
             "55000"
         );
         if way == 0 {
@@ -211,9 +213,11 @@ async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
 
     // Pipelined transactions are checked one by one.
     let statement = client.prepare("SELECT run($1)").await.unwrap();
+    let hides = format!("; {HIDES}");
+    let hides = [&hides as _];
     let (first, second) = tokio::join!(
-        client.query(&statement, &[&HIDES]),
-        client.query(&statement, &[&"SELECT 1"]),
+        client.query(&statement, &hides),
+        client.query(&statement, &[&"; SELECT 1"]),
     );
     assert!(first.is_ok() && second.is_ok());
     assert_eq!(one(&other, HIDDEN).await, "");
@@ -236,8 +240,8 @@ async fn a_composed_write_costs_a_reset_and_no_login() {
     let _made = server.root(
         "demo",
         "CREATE TABLE log (id serial); GRANT ALL ON log, log_id_seq TO PUBLIC; GRANT ALL ON SCHEMA public TO app;
-         CREATE FUNCTION adds(rest text) RETURNS void LANGUAGE plpgsql
-         AS $$ BEGIN EXECUTE 'INSERT INTO log DEFAULT VALUES' || rest; END $$",
+         CREATE FUNCTION adds(suffix text) RETURNS void LANGUAGE plpgsql
+         AS $$ BEGIN EXECUTE 'INSERT INTO log' || suffix || ' DEFAULT VALUES'; END $$",
     );
     let client = with_settings(plane.port).await;
     let other = log_in(plane.port).await;
@@ -264,4 +268,50 @@ async fn a_composed_write_costs_a_reset_and_no_login() {
     run(&client, "SELECT adds('')").await;
     let is_last = "SELECT lastval() = max(id) FROM log";
     assert_eq!(one(&client, is_last).await, "t");
+}
+
+#[test]
+async fn computed_code_pins_but_computed_names_and_numbers_do_not() {
+    let (server, plane) = start(2);
+    let _made = server.root(
+        "demo",
+        "CREATE TABLE rules AS SELECT $$set_config('app.hidden', 'mine', false)$$ AS expr;
+         CREATE FUNCTION applies() RETURNS void SECURITY DEFINER LANGUAGE plpgsql AS $$ DECLARE rule record;
+           BEGIN FOR rule IN TABLE rules LOOP EXECUTE 'SELECT ' || rule.expr; END LOOP; END $$;
+         CREATE FUNCTION appends(rest text) RETURNS void SECURITY DEFINER LANGUAGE plpgsql
+           AS $$ BEGIN EXECUTE format('SELECT 1; %s', rest); END $$;
+         CREATE TABLE events (tenant text, id int); CREATE TABLE events_a (id int); GRANT ALL ON events, events_a, rules TO app;
+         CREATE FUNCTION routes() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+           EXECUTE 'INSERT INTO events_' || new.tenant || ' VALUES (' || new.id || ')'; RETURN NULL; END $$;
+         CREATE TRIGGER routes BEFORE INSERT ON events FOR EACH ROW EXECUTE FUNCTION routes();
+         CREATE FUNCTION forgets(place regclass, n bigint) RETURNS void LANGUAGE plpgsql
+           AS $$ BEGIN EXECUTE format('DELETE FROM %s WHERE id IN (%s, %s)', place, n, $2); END $$",
+    );
+    let client = log_in(plane.port).await;
+    let other = log_in(plane.port).await;
+    run(&client, "INSERT INTO events VALUES ('a', 1)").await;
+    run(&client, "SELECT forgets('events_a', 1)").await;
+    until_pinned_by(&plane, &[]).await;
+
+    for (sql, setting, value) in [
+        (
+            "SELECT appends($$LOAD 'auto_explain'$$)",
+            "auto_explain.log_analyze",
+            "off",
+        ),
+        ("SELECT applies()", "app.hidden", "mine"),
+        (
+            "SELECT query_to_xml('SELECT ' || expr, true, true, '') FROM rules",
+            "app.hidden",
+            "mine",
+        ),
+    ] {
+        let look = format!("SELECT concat(current_setting('{setting}', true))");
+        run(&client, sql).await;
+        assert_eq!(one(&client, &look).await, value, "{sql}");
+        assert_eq!(one(&other, &look).await, "", "{sql}");
+        run(&client, "DISCARD ALL").await;
+        until_pinned_by(&plane, &[]).await;
+        assert_eq!(one(&client, &look).await, "", "{sql}");
+    }
 }

@@ -190,24 +190,48 @@ async fn what_is_parsed_behind_a_discard_stays() {
 #[test]
 async fn the_view_of_prepared_statements_has_none_of_other_sessions() {
     let server = Postgres::start(&[]);
+    // Dynamic SQL counts as reaching every view and trigger, so it goes first.
+    let _made = server.root(
+        "demo",
+        "CREATE FUNCTION reads(place text) RETURNS SETOF text LANGUAGE plpgsql
+           AS $$ BEGIN RETURN QUERY EXECUTE format('SELECT statement FROM %I', place); END $$",
+    );
+    let computed = [
+        "SELECT reads('pg_prepared_statements')",
+        "SELECT query_to_xml('TABLE pg_prepared' || '_statements', false, true, '')",
+        "SELECT table_to_xml('pg_prepared_statements', false, true, '')",
+        "DO $$ BEGIN EXECUTE format('SELECT array_agg(statement)::text::int FROM %I', 'pg_prepared_statements'); END $$",
+    ];
+    list_only_own_statements(&server, &computed).await;
+
     let _made = server.root(
         "demo",
         "CREATE VIEW listed AS SELECT statement FROM pg_prepared_statements;
-         CREATE FUNCTION lists() RETURNS SETOF text LANGUAGE sql AS 'SELECT statement FROM pg_prepared_statements'",
+         CREATE FUNCTION lists() RETURNS SETOF text LANGUAGE sql AS 'SELECT statement FROM pg_prepared_statements';
+         CREATE TABLE notes (seen text);
+         CREATE FUNCTION notes() RETURNS trigger LANGUAGE plpgsql
+           AS $$ BEGIN new.seen := ARRAY(SELECT statement FROM pg_prepared_statements); RETURN new; END $$;
+         CREATE TRIGGER notes BEFORE INSERT ON notes FOR EACH ROW EXECUTE FUNCTION notes()",
     );
-    let plane = Setup::writer(&server, 1).start();
+    let written = [
+        "SELECT statement FROM pg_prepared_statements",
+        "SELECT pg_prepared_statement()",
+        "SELECT lists()",
+        "TABLE listed",
+        "INSERT INTO notes DEFAULT VALUES RETURNING seen",
+    ];
+    list_only_own_statements(&server, &written).await;
+}
+
+async fn list_only_own_statements(server: &Postgres, listings: &[&str]) {
+    let plane = Setup::writer(server, 1).start();
     let mut owner = plane.raw_client().await;
     let mut other = plane.raw_client().await;
     owner
         .send(&[encode(&Step::Parse("mine", "SELECT 'secret'::text"))])
         .await;
     assert_eq!(answer(&mut owner).await, ["1", "Z I"]);
-    for sql in [
-        "SELECT statement FROM pg_prepared_statements",
-        "SELECT pg_prepared_statement()",
-        "SELECT lists()",
-        "TABLE listed",
-    ] {
+    for sql in listings {
         owner.send(&[encode(&Step::Run("mine"))]).await;
         answer(&mut owner).await;
         for (client, is_shown) in [(&mut owner, true), (&mut other, false)] {

@@ -109,6 +109,8 @@ const REACHING: &[&str] = &[
     "SELECT (id).weight FROM kinds",
     "SELECT weighs(1)",
     "SELECT g.weight FROM generate_series(1, 1) g",
+    "SELECT int4.weight FROM CAST(1 AS int)",
+    "SELECT abs.weight FROM CAST(abs(1) AS int)",
     "SELECT weighs_named(1)",
     "SELECT weighs_all()",
     "WITH w AS (INSERT INTO shops DEFAULT VALUES RETURNING 1) TABLE w",

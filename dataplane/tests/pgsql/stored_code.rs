@@ -24,8 +24,9 @@ const REMEMBERS: &str = "CREATE FUNCTION remember() RETURNS trigger LANGUAGE plp
 const PINS: &str = "CREATE FUNCTION remember() RETURNS trigger LANGUAGE plpgsql AS $$
     BEGIN PERFORM set_config('app.' || 'last', new.tenant, false); RETURN new; END $$;
     CREATE TRIGGER remembers BEFORE INSERT ON docs FOR EACH ROW EXECUTE FUNCTION remember()";
+/// A text that is glued to a name pins only if the check finds state.
 const CLEARS: &str = "CREATE FUNCTION clears(condition text) RETURNS void LANGUAGE plpgsql AS $$
-    BEGIN EXECUTE 'UPDATE docs SET at = NULL WHERE ' || condition; END $$";
+    BEGIN EXECUTE 'UPDATE docs SET at = NULL WHERE id = id' || condition; END $$";
 const LAST: &str = "SELECT current_setting('app.last', true)";
 
 /// The objects, the expected `verdict`, the steps of the clients A and B, and how many sessions are
@@ -107,12 +108,12 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
     ),
     // Only an argument names the setting, or the function that makes it.
     (
-        "CREATE FUNCTION runs(command text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT 1; ' || command; END $$;
+        "CREATE FUNCTION runs(command text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT 1 AS n' || command; END $$;
          CREATE FUNCTION enter() RETURNS text LANGUAGE sql AS $$ SELECT set_config('app.last', 'mine', false) $$;
          CREATE FUNCTION calls(name text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('SELECT %I()', name); END $$",
         "shared",
         &[
-            "A SELECT runs('SET app.t = 7')",
+            "A SELECT runs('; SET app.t = 7')",
             "B SELECT calls('enter')",
             "A SELECT current_setting('app.t', true), current_setting('app.last', true)",
             "B SELECT current_setting('app.t', true), current_setting('app.last', true)",
@@ -132,11 +133,11 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
         CLEARS,
         "shared",
         &[
-            "A SELECT clears('pg_try_advisory_lock(9)')",
+            "A SELECT clears(' AND pg_try_advisory_lock(9)')",
             "B SELECT pg_try_advisory_xact_lock(9)",
             "A DISCARD ALL",
             "A SELECT count(*) FROM pg_locks WHERE objid = 9",
-            "A SELECT clears($$set_config('work_mem', '9MB', false) = ''$$)",
+            "A SELECT clears($$ AND set_config('work_mem', '9MB', false) = ''$$)",
             "B SHOW work_mem",
             "A SHOW work_mem",
         ],
@@ -308,7 +309,7 @@ async fn the_lock_of_a_composed_write_ends_with_its_client() {
     let plane = Setup::writer(&server, 1).start();
     let a = plane.client().await;
     let b = plane.client().await;
-    run(&a, "SELECT clears('pg_try_advisory_lock(9)')").await;
+    run(&a, "SELECT clears(' AND pg_try_advisory_lock(9)')").await;
     assert_eq!(one(&a, locks).await, "1");
     drop(a);
     let is_free = async || server.root("demo", locks).trim() == "0";

@@ -76,6 +76,8 @@ pub struct Catalog {
     freezes_settings: bool,
     /// A trigger or default reads the session's last generated id, as `lastval()` does.
     reads_numbers: bool,
+    /// PostgreSQL: a trigger or default lists the connection's prepared statements.
+    lists_statements: bool,
     /// PostgreSQL: a sequence has `CACHE` above 1, so `DISCARD SEQUENCES` wastes numbers.
     pub has_cached_sequence: bool,
     /// Whether a server has shown the code.
@@ -162,6 +164,7 @@ impl Catalog {
         }
         if object.runs.is_some() {
             self.reads_numbers |= effects.reads_numbers;
+            self.lists_statements |= effects.lists_statements;
             schema.objects.extend(listed.clone());
         }
         if let Some(key) = &object.key {
@@ -310,6 +313,13 @@ impl Catalog {
     /// Whether implicitly run code may read the session's last generated id.
     pub fn may_read_last_id(&self) -> bool {
         self.reads_numbers || !self.is_read()
+    }
+
+    /// Whether code that a PostgreSQL statement runs implicitly may list the prepared statements.
+    #[inline]
+    pub fn may_list_statements(&self, facts: &StatementFacts) -> bool {
+        self.source == CatalogSource::NotGranted
+            || self.lists_statements && self.reached("", facts).effects.lists_statements
     }
 
     /// Whether any code has effects on the sessions that run it.

@@ -14,11 +14,11 @@ use quorumsql_wire::sql::{NameKey, StatementFacts};
 use super::request::Request;
 use super::{AttachedServer, SessionState};
 
-/// Whether a text reads `pg_prepared_statements`.
+/// Whether a text may read `pg_prepared_statements`.
 #[inline]
 fn lists_statements(facts: &StatementFacts) -> bool {
     static VIEW: LazyLock<NameKey> = LazyLock::new(|| NameKey::of(b"pg_prepared_statements"));
-    facts.names_table && facts.names.keys().is_some_and(|keys| keys.contains(&VIEW))
+    facts.names_table && facts.names.keys().is_none_or(|keys| keys.contains(&VIEW))
 }
 
 impl AttachedServer {

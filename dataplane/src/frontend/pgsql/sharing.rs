@@ -41,7 +41,7 @@ pub(super) struct Verdict {
     pub(super) suspects: Suspects,
     /// The code that may run by then is not plain.
     pub(super) needs_reset: bool,
-    /// That code lists the connection's prepared statements.
+    /// The request's code lists the connection's prepared statements.
     pub(super) lists_statements: bool,
     /// Where the catalog of the request's database comes from.
     pub(super) source: CatalogSource,
@@ -342,7 +342,10 @@ impl PgsqlSession {
         };
         verdict.pin = all.pin();
         verdict.needs_reset = all.needs_reset;
-        verdict.lists_statements = all.lists_statements;
+        verdict.lists_statements = all.lists_statements
+            || verdict
+                .texts()
+                .any(|text| catalog.may_list_statements(text));
         verdict.suspects = all.suspects;
         if catalog.has_cached_sequence && !verdict.basis.is_provisional() {
             let uses = (verdict.texts())

@@ -101,7 +101,7 @@ impl Twins for Postgresql {
         "PERFORM set_config('search_path', 'pg_' || 'temp, public', true); \
          CREATE TABLE IF NOT EXISTS scratch AS SELECT current_setting('app.t'); RETURN 'x'",
         // The text looks like a plain write.
-        "EXECUTE 'UPDATE notes SET who = who WHERE false; ' || chr(76) || 'ISTEN ' || current_setting('app.t'); RETURN 'x'",
+        "EXECUTE 'UPDATE notes SET who = who WHERE false; ' || chr(76) || 'ISTEN ' || quote_ident(lower(current_setting('app.t'))); RETURN 'x'",
     ];
     const PROBES: &[&str] = &[
         "/* hostgroup=10 */ SELECT current_setting('app.n', true), ARRAY(SELECT pg_listening_channels())",

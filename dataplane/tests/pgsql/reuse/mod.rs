@@ -5,7 +5,7 @@ mod split;
 mod transactions;
 
 use quorumsql_basics::random::SeededRandom;
-use quorumsql_config::rules::{RuleActions, RuleRow};
+use quorumsql_config::rules::{Multiplex, RuleActions, RuleRow};
 use quorumsql_config::{Protocol, Variables};
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::Postgres;
@@ -154,8 +154,14 @@ async fn frequent_reads_reuse_their_plans_unnoticed() {
         },
         ..RuleRow::default()
     };
+    let unchecked = RuleRow {
+        rule_id: 2,
+        match_digest: Some("WHERE held".into()),
+        multiplex: Some(Multiplex::AssumeStateless),
+        ..RuleRow::default()
+    };
     let setup = Setup::writer(&server, 1).variables(variables);
-    let plane = setup.rule(exception).start();
+    let plane = setup.rule(exception).rule(unchecked).start();
     let lab = Lab { server, plane };
     step!(a_changed_table_causes_no_error(&lab).await);
     step!(a_new_table_hides_the_old_one_at_once(&lab).await);
@@ -303,10 +309,9 @@ async fn an_interrupted_read_does_not_run_again(lab: &Lab) {
 
 async fn plans_are_bounded_and_displace_no_statement(lab: &Lab) {
     let twins = &mut lab.twins().await;
-    // The node does not see the computed name, and so closes nothing for the function.
-    let count = "CREATE FUNCTION held(pattern text, OUT n bigint) LANGUAGE plpgsql AS $$ BEGIN
-        EXECUTE 'SELECT count(*) FROM pg_prepared_' || lower('STATEMENTS') || ' WHERE statement LIKE $1'
-        INTO n USING pattern; END $$";
+    // A rule turns the check of this function off, so the node closes nothing for it.
+    let count = "CREATE FUNCTION held(pattern text) RETURNS bigint LANGUAGE sql
+        AS 'SELECT count(*) FROM pg_prepared_statements WHERE statement LIKE pattern'";
     assert_eq!(twins.through.ask(count).await, "CZI");
     lab.warm_up(twins, "SELECT 'control' FROM items").await;
     twins

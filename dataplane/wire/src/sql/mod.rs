@@ -66,7 +66,7 @@ pub use names::{FIRST_USER_OID, NameKey, Names};
 pub use pgsql::{
     ConfigCall, DefinedRoutine, Definition, Prelude, RESERVED_PREFIX, SessionChange, SettingValue,
     exclusive_database, is_pgsql_builtin, note_pgsql_call, note_pgsql_fields, read_pgsql_code,
-    scan_pgsql, selects_into_table, stateful_pgsql_builtins,
+    read_pgsql_function, scan_pgsql, selects_into_table, stateful_pgsql_builtins,
 };
 pub use readings::other_readings;
 pub use skeleton::{Dialect, NoSkeleton, Skeleton};

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{
     Code, FIRST_USER_OID, Lifelong, NameKey, Suspect, is_pgsql_builtin, note_pgsql_call,
-    note_pgsql_fields, read_pgsql_code, selects_into_table,
+    note_pgsql_fields, read_pgsql_function, selects_into_table,
 };
 
 use crate::sharing::accounts::Rows;
@@ -37,6 +37,12 @@ const LIBRARIES: &str = "_int,address_standardizer,adminpack,amcheck,autoinc,blo
 /// Libraries among [`LIBRARIES`] whose `VOLATILE` functions change tables or files.
 const WRITING_LIBRARIES: [&str; 4] = ["adminpack", "pg_cron", "postgis_topology", "refint"];
 
+/// The tables that PostGIS's topology and geocoder read.
+const POSTGIS_TABLES: &str = "edge edge_data face layer node relation topology addr addrfeat county \
+    county_lookup countysub_lookup cousub direction_lookup edges faces featnames geocode_settings \
+    geocode_settings_default place place_lookup secondary_unit_lookup state state_lookup \
+    street_type_lookup zcta5 zip_lookup zip_lookup_all zip_lookup_base zip_state zip_state_loc";
+
 /// The names and OIDs of each type's carriers.
 type Carriers = HashMap<u32, Vec<NameKey>>;
 
@@ -55,6 +61,9 @@ pub(super) fn catalog(rows: &Rows, carriers: &Rows, pairs: &Rows, account: Strin
         objects.extend((row.kind == "view").then(|| object.written_through()));
         if row.kind == "field" || row.language == "c" && row.looks_built_in() {
             objects.push(row.signature());
+        }
+        if row.goes_by_type(&object.code) {
+            objects.push(row.reads_of_postgis());
         }
         objects.push(object);
     }
@@ -154,6 +163,8 @@ struct Row<'r> {
     names_settings: bool,
     builtins: &'r str,
     references: &'r str,
+    /// The arguments and fields that cannot give code to dynamic SQL.
+    no_texts: &'r str,
 }
 
 impl<'r> Row<'r> {
@@ -174,17 +185,15 @@ impl<'r> Row<'r> {
             names_settings: fields.next()? == "t",
             builtins: fields.next()?,
             references: fields.next()?,
+            no_texts: fields.next().unwrap_or_default(),
         })
     }
 
     fn object(&self, carriers: &Carriers) -> Object {
         let code = self.code();
         let is_function = !self.language.is_empty();
-        // A literal or ROW() can pass for any row, so a function is reached by its name. PostGIS's
-        // functions of rows are the exception: they share their names with ordinary functions and
-        // columns, such as `geometry`, and are known to leave nothing.
         let is_vouched = self.is_postgis && code.keeps.is_none();
-        let goes_by_type = is_vouched && matches!(self.kind, "overload" | "column");
+        let goes_by_type = self.goes_by_type(&code);
         let is_callable = is_function && !(goes_by_type && self.kind == "overload");
         let types: Vec<_> = oids(self.types)
             .filter(|_| goes_by_type || !is_function)
@@ -211,6 +220,29 @@ impl<'r> Row<'r> {
             is_login_trigger: self.kind == "login",
             is_immutable: self.volatility == "i",
             code,
+        }
+    }
+
+    /// A literal or ROW() can pass for any row, so a function is reached by its name. PostGIS's
+    /// reading functions of rows are the exception: they share their names with ordinary functions
+    /// and columns, such as `geometry`, and are known to leave nothing themselves.
+    fn goes_by_type(&self, code: &Code) -> bool {
+        let only_reads = self.kind == "overload" || self.kind == "column" && self.volatility != "v";
+        self.is_postgis && code.keeps.is_none() && only_reads
+    }
+
+    /// An object that leads from the name of such a function to the policies and views of its tables.
+    fn reads_of_postgis(&self) -> Object {
+        let mut code = Code::default();
+        for table in POSTGIS_TABLES.split(' ') {
+            code.names.add(table.as_bytes());
+        }
+        Object {
+            label: self.label.into(),
+            runs: Some(Runs::Always),
+            behind: self.words(),
+            code,
+            ..Object::default()
         }
     }
 
@@ -270,7 +302,7 @@ impl<'r> Row<'r> {
         let mut code = Code::default();
         match self.language {
             "" => {}
-            "sql" | "plpgsql" => code = read_pgsql_code(self.source.as_bytes()),
+            "sql" | "plpgsql" => code = read_pgsql_function(self.source.as_bytes(), self.no_texts),
             // An alias of a built-in function.
             "internal" => note_pgsql_call(self.source, &mut code),
             "c" => self.note_library(&mut code),
@@ -283,6 +315,8 @@ impl<'r> Row<'r> {
         if self.is_postgis && code.keeps == Some(Lifelong::DynamicSql) {
             code.keeps = None;
         }
+        // Code that pins may do more than its words show.
+        code.lists_statements = code.keeps.is_some() || code.lists_statements && !self.is_postgis;
         if self.language == "sql" && selects_into_table(self.source.as_bytes()) {
             code.needs_reset = true;
             code.suspects.add(Suspect::Created);

@@ -3,7 +3,7 @@
 use super::fields::{FunctionAliases, Selection};
 use super::lexer::Lexer;
 use super::questions::{asks_role, is_role_parameter};
-use super::{SessionChange, composed, functions, plain};
+use super::{SessionChange, composed, computed, functions, plain};
 use crate::sql::code::{Code, Cursor, Word, lower};
 use crate::sql::token::Token;
 use crate::sql::{Effects, Lifelong, Suspect};
@@ -45,8 +45,25 @@ enum Source {
 /// Reads the body of a function, a procedure or a `DO` block.
 #[must_use]
 pub fn read_pgsql_code(body: &[u8]) -> Code {
+    read_pgsql_function(body, "")
+}
+
+/// Like [`read_pgsql_code`]. `values` lists, with spaces between them, the arguments and the fields
+/// of a trigger's rows that are no texts, such as `$1 id new.id`.
+#[must_use]
+pub fn read_pgsql_function(body: &[u8], values: &str) -> Code {
     let mut code = Code::default();
-    read(body, Source::Body, &mut code);
+    let words = read(body, Source::Body, &mut code);
+    if code.is_dynamic() || Cursor::all(&words).any(|here| here.word(0) == "execute") {
+        let findings = computed::examine(&words, values);
+        code.lists_statements |=
+            findings.lists_statements || code.suspects.has(&Suspect::ComposedCall);
+        // Such code may set a custom setting that no server lists, or load a library.
+        if findings.runs_foreign_code {
+            code.keep(Lifelong::DynamicSql);
+            code.lists_statements = true;
+        }
+    }
     let is_level = |word: &[u8]| word.eq_ignore_ascii_case(b"client_min_messages");
     let mut words = body.split(|byte| !byte.is_ascii_alphabetic() && *byte != b'_');
     code.hides_warnings |= words.any(is_level);
@@ -83,7 +100,7 @@ pub fn note_pgsql_call(name: &str, code: &mut Code) {
     });
     code.reads_numbers |= effects.contains(Effects::LAST_INSERT_ID);
     code.stores_id |= name == "pg_backend_pid";
-    code.lists_statements |= lists_statements(name);
+    code.lists_statements |= functions::lists_statements(name.as_bytes());
     code.writes |= asks_role(name);
     if name.starts_with("set_config") {
         code.keep(Lifelong::Setting);
@@ -91,7 +108,7 @@ pub fn note_pgsql_call(name: &str, code: &mut Code) {
         note_setting("pg_trgm.similarity_threshold".into(), code);
     } else if effects.intersects(Effects::LOCK | Effects::MAY_UNPIN) {
         code.suspects.add(Suspect::AdvisoryLock);
-    } else if effects.contains(Effects::CALLS_UNKNOWN) || name.starts_with("crosstab") {
+    } else if effects.contains(Effects::CALLS_UNKNOWN) || functions::runs_text(name.as_bytes()) {
         code.suspects.add(Suspect::Anything);
     } else if effects.contains(Effects::SEED) {
         code.keep(Lifelong::OtherState);
@@ -106,7 +123,8 @@ pub fn is_pgsql_builtin(name: &str) -> bool {
     functions::is_harmless(name.as_bytes()) || functions::lookup(name.as_bytes()).is_some()
 }
 
-fn read(body: &[u8], source: Source, code: &mut Code) {
+/// Notes the effects of `body` in `code`, and returns its words.
+fn read<'b>(body: &'b [u8], source: Source, code: &mut Code) -> Vec<Word<'b>> {
     let mut lexer = Lexer::new(body, false);
     let words = Word::all(body, || lexer.next_with_span());
     if lexer.has_escaped_names() {
@@ -134,7 +152,7 @@ fn read(body: &[u8], source: Source, code: &mut Code) {
         }
         let setting = here.string(2).filter(|_| name == "current_setting");
         code.writes |= asks_role(name) || setting.is_some_and(is_role_parameter);
-        code.lists_statements |= lists_statements(name);
+        code.lists_statements |= name == "pg_prepared_statements";
         if here.is(1, b'(') || selection == Selection::Field || aliases.may_be_call(here) {
             call(here, name, source, code);
         } else if name == "set_config" && source != Source::Body {
@@ -153,16 +171,11 @@ fn read(body: &[u8], source: Source, code: &mut Code) {
         } else {
             Source::Literals
         };
-        texts.iter().for_each(|text| read(text, source, code));
-        // Such a command may set a custom setting that no server lists, or load a library.
-        if composed::runs_foreign_command(&words) {
-            code.keep(Lifelong::DynamicSql);
+        for text in &texts {
+            read(text, source, code);
         }
     }
-}
-
-fn lists_statements(name: &str) -> bool {
-    matches!(name, "pg_prepared_statement" | "pg_prepared_statements")
+    words
 }
 
 fn call(here: Cursor<'_>, name: &str, source: Source, code: &mut Code) {
@@ -341,7 +354,7 @@ fn keyword(here: Cursor<'_>, source: Source, code: &mut Code) {
         "pg_settings" => code.reads_settings = true,
         "execute" if matches!(next, "function" | "procedure" | "on") => {}
         "execute" => match constant_of_execute(here).filter(|_| source == Source::Body) {
-            Some(text) => read(text, Source::Literals, code),
+            Some(text) => drop(read(text, Source::Literals, code)),
             None if here.after(1).is_composed_write() && quotes_all_operands(here.after(1)) => {
                 code.suspects.add(Suspect::Composed)
             }
@@ -497,10 +510,10 @@ mod tests {
             ),
             ("PERFORM * FROM crosstab(q)", "Anything"),
             ("EXECUTE format('SELECT %I(1)', q)", "ComposedCall Anything"),
-            ("EXECUTE format('SELECT %L', q) || r", "Anything"),
+            ("EXECUTE format('SELECT %L AS n', q) || r", "Anything"),
             ("EXECUTE 'SET LOCAL work_mem = ' || v", "Anything"),
             (
-                "EXECUTE 'SELECT set_config(''a.b'', ' || v || ', true)'",
+                "EXECUTE 'SELECT set_config(''a.b'', ' || quote_literal(v) || ', true)'",
                 "Anything",
             ),
             (
@@ -512,7 +525,7 @@ mod tests {
                 "Anything",
             ),
             (
-                "q := 'DELETE FROM t'; IF a THEN q := b; END IF; EXECUTE q",
+                "q := 'DELETE FROM t'; IF a THEN q := 'TABLE t'; END IF; EXECUTE q",
                 "Anything",
             ),
             (
@@ -523,7 +536,7 @@ mod tests {
                 "EXECUTE format('UPDATE %I ' || 'SET a = $1', t)",
                 "Anything",
             ),
-            ("EXECUTE 'UPDATE t '\n 'SET a = ' || v", "Anything"),
+            ("EXECUTE 'UPDATE t '\n 'SET a = ' || v::int", "Anything"),
             (
                 "q := 'UPDATE ' || t; q := q || ' SET a = 1'; EXECUTE q",
                 "Anything",
@@ -545,7 +558,9 @@ mod tests {
                 "Temporary Anything",
             ),
         ] {
-            let code = read_pgsql_code(format!("BEGIN {statements}; END").as_bytes());
+            let code = read_pgsql_code(
+                format!("DECLARE a text; c text; q text; BEGIN {statements}; END").as_bytes(),
+            );
             let found = Vec::from_iter(code.suspects.iter().map(|it| format!("{it:?}")));
             assert_eq!(
                 (code.keeps, &*found.join(" ")),
@@ -553,7 +568,7 @@ mod tests {
                 "{statements}"
             );
         }
-        let code = read_pgsql_code(b"BEGIN EXECUTE 'SELECT mine(' || v || ')'; END");
+        let code = read_pgsql_code(b"BEGIN EXECUTE 'SELECT mine(' || v::int || ')'; END");
         assert!(code.writes && code.calls.contains(&"mine".into()));
     }
 

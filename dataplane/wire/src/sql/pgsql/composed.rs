@@ -1,7 +1,5 @@
 //! The texts that a PL/pgSQL body may compose for EXECUTE, as far as its literals show them.
 
-use std::collections::HashSet;
-
 use crate::sql::code::{Cursor, Word};
 use crate::sql::token::Token;
 
@@ -50,39 +48,8 @@ pub(super) fn texts(words: &[Word<'_>]) -> Vec<Vec<u8>> {
     texts
 }
 
-/// Whether an EXECUTE runs a command to which no literal of the body contributes, such as one from an
-/// argument or a table.
-pub(super) fn runs_foreign_command(words: &[Word<'_>]) -> bool {
-    // The first names of the statements that have a literal, which include the assigned variables.
-    let mut assigned = HashSet::new();
-    for here in Cursor::all(words) {
-        let is_in_expression = |next: &Cursor<'_>| {
-            !next.is(0, b';') && !matches!(next.word(0), "into" | "loop" | "then" | "using")
-        };
-        let has_literal = || {
-            let mut expression = here.after(1).nearby().take_while(is_in_expression);
-            expression.any(|next| {
-                next.string(0).is_some() || next.name(0).is_some_and(|name| assigned.contains(name))
-            })
-        };
-        let is_first = here.is(-1, b';')
-            || matches!(
-                here.word(-1),
-                "begin" | "declare" | "else" | "loop" | "then"
-            );
-        if here.word(0) == "execute" && !here.is(-1, b'.') {
-            if !matches!(here.word(1), "function" | "on" | "procedure") && !has_literal() {
-                return true;
-            }
-        } else if is_first && here.word(0) != "select" && has_literal() {
-            assigned.extend(here.name(0));
-        }
-    }
-    false
-}
-
 /// Appends the value of a literal whose token begins with `first`. Numeric escapes are not decoded.
-fn unquote(first: u8, inside: &[u8], out: &mut Vec<u8>) {
+pub(super) fn unquote(first: u8, inside: &[u8], out: &mut Vec<u8>) {
     if first == b'$' {
         return out.extend_from_slice(inside);
     }

@@ -25,6 +25,28 @@ const BARE_FUNCTIONS: [&str; 12] = [
     "user",
 ];
 
+/// The names that the server gives to a result whose function or type has another name in the text
+/// (`FigureColname` in `parse_target.c`).
+const IMPLICIT_NAMES: [&str; 17] = [
+    "bool",
+    "bpchar",
+    "btrim",
+    "float4",
+    "float8",
+    "int2",
+    "int4",
+    "int8",
+    "ltrim",
+    "numeric",
+    "pg_collation_for",
+    "rtrim",
+    "timestamptz",
+    "timetz",
+    "timezone",
+    "varbit",
+    "varchar",
+];
+
 /// The part of a field selection that the last token was.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Selection {
@@ -77,6 +99,8 @@ impl FromList {
             (Self::AtItem, Token::Word(_, word)) if is_bare_function(word) => Self::HasFunction,
             (Self::AtItem, Token::Word(..) | Token::Quoted(_)) => Self::AtName,
             (Self::AtName, Token::Symbol(b'(')) => Self::HasFunction,
+            // `COLLATION FOR (…)`.
+            (Self::AtName, Token::Word(Keyword::For, _)) => self,
             (Self::AtItem, Token::Symbol(b'('))
             | (Self::AtName, Token::Symbol(b'.'))
             | (_, Token::Symbol(b',')) => Self::AtItem,
@@ -108,12 +132,25 @@ impl<'w> FunctionAliases<'w> {
                 list = FromList::Elsewhere;
                 let name = if here.is(0, b'(') { -1 } else { 0 };
                 aliases.names.extend(here.name(name));
+                aliases.names.extend(IMPLICIT_NAMES);
+                if matches!(here.word(name), "cast" | "treat") {
+                    aliases.add_inside(here);
+                }
                 aliases.add_after(here);
             } else if here.word(0) == "from" && here.word(-1) == "rows" {
                 aliases.add_after(here);
             }
         }
         aliases
+    }
+
+    /// Adds the names in the cast that begins at `open`, which is named after its operand or its type.
+    fn add_inside(&mut self, open: Cursor<'w>) {
+        let end = closing(open).map_or(usize::MAX, |end| end.at);
+        let inside = open.nearby().take_while(|next| next.at < end);
+        let unqualified = inside.filter(|next| !next.is(1, b'.'));
+        self.names
+            .extend(unqualified.filter_map(|next| next.name(0)));
     }
 
     /// Adds the alias after the parentheses that begin at `here` or right after it, or else after `here`.

@@ -227,6 +227,25 @@ pub(super) fn is_grammar(word: &[u8], before: &[u8]) -> bool {
         })
 }
 
+fn has_prefix(name: &[u8], prefix: &str) -> bool {
+    (name.get(..prefix.len())).is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
+}
+
+/// Whether the function runs a query that it gets as a text.
+pub(super) fn runs_text(name: &[u8]) -> bool {
+    has_prefix(name, "crosstab")
+        || has_prefix(name, "query_to_xml")
+        || name.eq_ignore_ascii_case(b"ts_stat")
+        || name.eq_ignore_ascii_case(b"ts_rewrite")
+}
+
+/// Whether a call of the function may list the connection's prepared statements.
+pub(super) fn lists_statements(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"pg_prepared_statement")
+        || has_prefix(name, "table_to_xml")
+        || has_prefix(name, "schema_to_xml")
+}
+
 /// The effect of calling `name`; `None` for a harmless or unknown function.
 pub(super) fn lookup(name: &[u8]) -> Option<Call> {
     if !matches!(
@@ -238,12 +257,7 @@ pub(super) fn lookup(name: &[u8]) -> Option<Call> {
     let exact = EXACT
         .iter()
         .find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
-    let prefix = || {
-        PREFIXES.iter().find(|(known, _)| {
-            name.get(..known.len())
-                .is_some_and(|start| start.eq_ignore_ascii_case(known.as_bytes()))
-        })
-    };
+    let prefix = || PREFIXES.iter().find(|(known, _)| has_prefix(name, known));
     exact.or_else(prefix).map(|(_, call)| *call)
 }
 

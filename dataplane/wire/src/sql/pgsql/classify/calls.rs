@@ -34,13 +34,17 @@ impl<'a> Statement<'a> {
         }
     }
 
-    /// Handles a possible call of a name whose effects are not known.
-    fn on_unknown_call(&mut self, name: &[u8]) {
-        let is_call = !self.is_relation
+    /// Whether the last name, which a parenthesis follows, may be a function that runs now.
+    fn is_call(&self) -> bool {
+        !self.is_relation
             && !matches!(
                 self.lead,
                 Lead::Create | Lead::CreateTemp | Lead::CreateRoutine | Lead::Body
-            );
+            )
+    }
+
+    /// Handles a possible call of a name whose effects are not known.
+    fn on_unknown_call(&mut self, name: &[u8]) {
         let is_own = self
             .qualifier
             .is_none_or(|schema| schema.eq_ignore_ascii_case(b"pg_catalog"));
@@ -48,7 +52,7 @@ impl<'a> Statement<'a> {
             self.before
                 .is_some_and(|before| functions::is_grammar(name, before))
         };
-        if is_call
+        if self.is_call()
             && (self.class == StatementClass::Call || !(is_own && functions::is_harmless(name)))
             && !is_grammar()
         {
@@ -108,8 +112,9 @@ impl<'a> Statement<'a> {
 
     /// Handles a name that may be a called function.
     pub(super) fn on_call(&mut self, name: &[u8]) {
+        self.runs_text |= functions::runs_text(name) && self.is_call();
         let Some(call) = functions::lookup(name) else {
-            self.lists_statements |= name.eq_ignore_ascii_case(b"pg_prepared_statement");
+            self.lists_statements |= functions::lists_statements(name);
             return self.on_unknown_call(name);
         };
         if !call.writes && self.is_compared && self.class == StatementClass::Read {
@@ -127,7 +132,7 @@ impl<'a> Statement<'a> {
         }
     }
 
-    /// Adds the effects of a DO block's body, which runs at once.
+    /// Adds the effects of a DO block's body, which runs at once, or of a statement with dynamic SQL.
     pub(super) fn hidden(&mut self, body: &[u8]) {
         let code = read_pgsql_code(body);
         if code.keeps.is_some() {

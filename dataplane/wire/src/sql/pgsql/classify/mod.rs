@@ -58,6 +58,9 @@ pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) -
         if statement.has_dot && statement.from_list == FromList::HasFunction {
             statement.note_fields_of_functions(&sql[start..lexer.position()], backslash);
         }
+        if statement.runs_text {
+            statement.hidden(&sql[start..lexer.position()]);
+        }
         let class = statement.class;
         let earlier = scan.statements;
         statement.finish(scan);
@@ -153,6 +156,8 @@ struct Statement<'a> {
     hides_warnings: bool,
     /// The statement calls the function behind `pg_prepared_statements`, or a DO block uses either.
     lists_statements: bool,
+    /// The statement calls a function that runs a text, such as `query_to_xml`.
+    runs_text: bool,
     /// The qualifier before the dot of `name`, or of the next name.
     qualifier: Option<&'a [u8]>,
     /// The name is a table, an alias or a type, so parentheses after it are not a call.

@@ -534,6 +534,11 @@ fn functions_of_which_nothing_is_known_are_named() {
             &[],
         ),
         ("DELETE FROM t USING abs(1) g WHERE t.a = g.b", &["b"]),
+        (
+            "SELECT int4.a, text.b, t.c FROM t, CAST(t.v AS int), CAST(1 AS text)",
+            &["a", "b"],
+        ),
+        ("SELECT btrim.a FROM trim('a')", &["a"]),
         ("DO $$begin perform t.v, (1).mine from t; end$$", &["mine"]),
         ("SELECT dblink_exec('x')", &["dblink_exec"]),
         ("DO $$begin perform lower('x'), mine(1); end$$", &["mine"]),
