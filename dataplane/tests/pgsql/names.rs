@@ -2,8 +2,8 @@
 
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wire::pgsql::{
-    Connection, ErrorFields, Target, bind, close, describe, execute, parse, query, run_prepared,
-    sync,
+    Connection, ErrorFields, Target, bind, close, describe, execute, flush, parse, query,
+    run_prepared, run_unnamed, sync,
 };
 
 use crate::support::{Plane, Setup, in_front_of_server, raw_client_at};
@@ -239,6 +239,16 @@ async fn list_only_own_statements(server: &Postgres, listings: &[&str]) {
             let listed = answer(client).await.concat();
             assert_eq!(listed.contains("secret"), is_shown, "{sql}: {listed}");
         }
+
+        // The statement arrives after its batch has begun.
+        owner.send(&[encode(&Step::Run("mine"))]).await;
+        answer(&mut owner).await;
+        other.send(&[run_unnamed("SELECT 1"), flush()]).await;
+        while other.next().await.expect("an answer").0 != b'C' {}
+        other.send(&[run_unnamed(sql), sync()]).await;
+        let listed = answer(&mut other).await.concat();
+        assert!(listed.starts_with("12"), "{sql}: {listed}");
+        assert!(!listed.contains("secret"), "{sql}: {listed}");
     }
 }
 

@@ -282,6 +282,7 @@ impl PgsqlSession {
         server.continue_sequences(&mut state.sequences, facts);
         server.separate_statements(config);
         server.judge_late(core, config, facts);
+        server.close_others_in_batch(core, config, state, facts);
         Continue(())
     }
 

@@ -1,8 +1,11 @@
 //! Finds a client's prepared statements on its current connection, or parses them again under their
 //! original settings.
 
+use std::collections::HashSet;
 use std::sync::LazyLock;
 
+use quorumsql_config::RuntimeConfig;
+use quorumsql_config::rules::Multiplex;
 use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use quorumsql_servers::backend::pgsql::prepared::{PreparedStatement, ServerName, next_id};
 use quorumsql_servers::backend::pgsql::settings::{SET, affects_literals, encode_step};
@@ -12,13 +15,20 @@ use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::sql::{NameKey, StatementFacts};
 
 use super::request::Request;
-use super::{AttachedServer, SessionState};
+use super::{AttachedServer, PgsqlCore, SessionState};
 
 /// Whether a text may read `pg_prepared_statements`.
 #[inline]
 fn lists_statements(facts: &StatementFacts) -> bool {
     static VIEW: LazyLock<NameKey> = LazyLock::new(|| NameKey::of(b"pg_prepared_statements"));
     facts.names_table && facts.names.keys().is_none_or(|keys| keys.contains(&VIEW))
+}
+
+/// The keys under which a connection may hold the statements of `session`.
+fn own_keys(session: &SessionState) -> HashSet<u64> {
+    let own = session.statements.iter();
+    own.flat_map(|(_, statement)| [statement.key(), statement.private_key()])
+        .collect()
 }
 
 impl AttachedServer {
@@ -59,14 +69,39 @@ impl AttachedServer {
         let verdict = &request.verdict;
         let old = if verdict.lists_statements || verdict.texts().any(|text| lists_statements(text))
         {
-            let own = session.statements.iter();
-            let keys = own.flat_map(|(_, statement)| [statement.key(), statement.private_key()]);
-            prepared.take_others(&keys.collect())
+            prepared.take_others(&own_keys(session))
         } else {
             prepared.take_old()
         };
         if !old.is_empty() {
             self.map(|mut map, out| map.close_own(out, &old));
+        }
+    }
+
+    /// Closes the statements of other sessions before a later statement of a batch lists them. That
+    /// statement may have arrived after the request began.
+    pub(super) fn close_others_in_batch(
+        &mut self,
+        core: &PgsqlCore,
+        config: &RuntimeConfig,
+        session: &SessionState,
+        facts: &StatementFacts,
+    ) {
+        if self.request.verdict.lists_statements {
+            return;
+        }
+        let is_checked = self.request.multiplex != Some(Multiplex::AssumeStateless);
+        let code_lists = is_checked && self.judge_text(core, config, facts).lists_statements;
+        if !code_lists && !lists_statements(facts) {
+            return;
+        }
+        self.request.verdict.lists_statements = true;
+        // After an error, the server skips these messages, so the statements stay retired.
+        let prepared = &mut self.conn.state.prepared;
+        for number in prepared.retire_others(&own_keys(session)).to_vec() {
+            self.write(|out| frontend::close(out, Target::Statement, &ServerName::of(number)));
+            let closed = PendingResponse::own(Expects::Close, OnSuccess::Nothing);
+            self.conn.due.push(closed);
         }
     }
 

@@ -91,10 +91,16 @@ impl HeldStatements {
 
     /// Removes and returns the numbers of all statements except those with the `kept` keys.
     pub fn take_others(&mut self, kept: &HashSet<u64>) -> Vec<u64> {
+        self.retire_others(kept);
+        std::mem::take(&mut self.retired)
+    }
+
+    /// Like [`Self::take_others`], but the statements will be closed again later.
+    pub fn retire_others(&mut self, kept: &HashSet<u64>) -> &[u64] {
         let others = self.held.extract_if(|key, _| !kept.contains(key));
         self.retired.extend(others.map(|(_, number)| number));
         self.retired.extend(self.plans.take_all());
-        std::mem::take(&mut self.retired)
+        &self.retired
     }
 
     /// Removes and returns the numbers of the statements to close now.
