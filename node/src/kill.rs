@@ -2,6 +2,8 @@
 //! and statements (KILL, cancel requests), to close idle connections to a database that is being
 //! dropped, and to tell of changed stored code.
 
+use std::time::{Duration, Instant};
+
 use quorumsql_config::Protocol;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::worker::find::Found;
@@ -102,10 +104,12 @@ fn to_peer(KillRequest { session, authority }: KillRequest) -> pb::KillRequest {
             name,
             query_only,
             server_id,
+            listed_at,
         } => Authority::Holder(pb::KillHolder {
             name,
             query_only,
             server_id,
+            listed_micros_ago: listed_at.map(|at| at.elapsed().as_micros() as u64),
         }),
     };
     pb::KillRequest {
@@ -133,10 +137,13 @@ fn from_peer(pb::KillRequest { session, authority }: pb::KillRequest) -> Option<
             name,
             query_only,
             server_id,
+            listed_micros_ago,
         }) => KillAuthority::Holder {
             name,
             query_only,
             server_id,
+            listed_at: listed_micros_ago
+                .and_then(|ago| Instant::now().checked_sub(Duration::from_micros(ago))),
         },
         Authority::FindForUser(_) => return None,
     };

@@ -815,6 +815,9 @@ pub struct KillHolder {
     pub query_only: bool,
     #[prost(uint32, tag = "3")]
     pub server_id: u32,
+    /// How long ago the user's session last read the server's ids; absent if it never has.
+    #[prost(uint64, optional, tag = "4")]
+    pub listed_micros_ago: ::core::option::Option<u64>,
 }
 /// Idle connections to this PostgreSQL database are to be closed: a client drops, renames or copies it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

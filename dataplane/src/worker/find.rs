@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorumsql_config::Protocol;
@@ -94,6 +94,7 @@ impl SharedState {
         id: u32,
         user: &str,
         query_only: bool,
+        listed_at: Option<Instant>,
     ) -> Result<(u32, KillOutcome), AmbiguousId> {
         let Found {
             sessions,
@@ -118,6 +119,7 @@ impl SharedState {
                 name,
                 query_only,
                 server_id: id,
+                listed_at,
             }
         };
         Ok((session, self.kill(KillRequest { session, authority }).await))

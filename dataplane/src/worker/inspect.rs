@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Weak;
+use std::time::Instant;
 
 use quorumsql_config::ReplicationPair;
 use quorumsql_io::Endpoint;
@@ -72,6 +73,8 @@ pub(crate) struct ServerIds {
     /// The connection in use, perhaps for one statement only.
     pub(crate) in_hand: Option<u32>,
     pub(crate) parked: Vec<u32>,
+    /// When the latest of these connections came from another session; `None` if none has.
+    pub(crate) taken_over_at: Option<Instant>,
 }
 
 impl ServerIds {
@@ -93,6 +96,8 @@ pub(crate) struct SessionView {
     pub(crate) ids_before_dialogue: RefCell<ServerIds>,
     /// MySQL: the last id of a server connection that the client has been told as its own.
     pub(crate) told_id: Cell<Option<u32>>,
+    /// MySQL: when the client last sent a statement that can list the ids of server connections.
+    pub(crate) listed_at: Cell<Option<Instant>>,
     /// The session's dialogue only waits for the answer to a ping.
     pub(crate) awaits_ping: Cell<bool>,
 }
@@ -114,6 +119,15 @@ impl SessionView {
     pub(crate) fn server_ids(&self) -> ServerIds {
         self.inspect(|session| session.server_ids())
             .unwrap_or_else(|| self.ids_before_dialogue.borrow().clone())
+    }
+
+    /// Whether a client that has read the id of a server connection at `listed_at` means this
+    /// session by it, and not one that had the connection before.
+    pub(super) fn is_meant_by(&self, server_id: u32, listed_at: Option<Instant>) -> bool {
+        let ids = self.server_ids();
+        let was_its_own = (ids.taken_over_at)
+            .is_none_or(|taken_over| listed_at.is_some_and(|listed| taken_over <= listed));
+        ids.contains(server_id) && (was_its_own || self.told_id.get() == Some(server_id))
     }
 
     pub(crate) fn summary(&self) -> SessionSummary {

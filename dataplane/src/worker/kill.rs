@@ -4,6 +4,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::OnceLock;
+use std::time::Instant;
 
 use quorumsql_config::Protocol;
 use quorumsql_wire::pgsql::password;
@@ -51,6 +52,8 @@ pub enum KillAuthority {
         query_only: bool,
         /// The id of the connection on its server.
         server_id: u32,
+        /// When the client last read the ids of a server's connections, as in its process list.
+        listed_at: Option<Instant>,
     },
 }
 
@@ -146,9 +149,10 @@ impl SessionEntry {
                     name,
                     query_only,
                     server_id,
+                    listed_at,
                 },
                 Protocol::Mysql,
-            ) if self.view.server_ids().contains(*server_id) => {
+            ) if self.view.is_meant_by(*server_id, *listed_at) => {
                 (self.is_of(name), signal(*query_only))
             }
             _ => return KillOutcome::NoSession,

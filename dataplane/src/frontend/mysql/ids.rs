@@ -1,8 +1,13 @@
-//! The id that a client learns from `CONNECTION_ID()`.
+//! The id that a client learns from `CONNECTION_ID()`, and those that it reads from a server.
 //!
 //! In a transaction or with a lock, that is the server's id, because tools such as gh-ost compare it
 //! with `IS_USED_LOCK()`. A client may KILL that id at any later time, so no other client ever gets
 //! that connection.
+//!
+//! A server's process list has the ids of all connections, which go on changing clients. Such an id
+//! names a session only if that session already had the connection when the list was read.
+
+use std::time::Instant;
 
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pool::PooledConnection;
@@ -25,6 +30,15 @@ impl MysqlSession {
         id
     }
 
+    /// Notes whom the id of `server` names from now on, and whether `request` may list such ids.
+    #[inline]
+    pub(super) fn note_use(&self, server: &mut PooledConnection<Mysql>, request: &Request) {
+        server.state.tenure.pass_to(self.entry.id());
+        if request.facts.effects.contains(Effects::ASKS_STATE) && request.command.runs() {
+            self.entry.view.listed_at.set(Some(Instant::now()));
+        }
+    }
+
     /// Notes that `server` has told its id, if it has in its answer to `request`.
     #[inline]
     pub(super) fn note_connection_id(
@@ -32,6 +46,8 @@ impl MysqlSession {
         server: &mut PooledConnection<Mysql>,
         request: &Request,
     ) {
+        // In a pipeline, a connection passes to the next session with its answer.
+        server.state.tenure.pass_to(self.entry.id());
         if !request.facts.effects.contains(Effects::CONNECTION_ID) || !request.command.runs() {
             return;
         }

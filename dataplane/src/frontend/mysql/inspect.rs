@@ -122,6 +122,10 @@ impl Inspect for MysqlSession {
                 .iter()
                 .map(|parked| id(&parked.server))
                 .collect(),
+            taken_over_at: (self.core.parking.iter().map(|parked| &parked.server))
+                .chain(in_hand)
+                .filter_map(|server| server.state.tenure.taken_over_by(self.entry.id()))
+                .max(),
         }
     }
 

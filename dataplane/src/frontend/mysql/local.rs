@@ -206,7 +206,8 @@ impl MysqlSession {
     ) -> Next {
         let shared = self.core.ctx.shared();
         let user = &self.identity.user.name;
-        let (session, outcome) = match Box::pin(shared.kill_by_id(id, user, query_only)).await {
+        let kill = shared.kill_by_id(id, user, query_only, self.entry.view.listed_at.get());
+        let (session, outcome) = match Box::pin(kill).await {
             Ok(done) => done,
             Err(ambiguous) => {
                 return self.reply().error(
@@ -229,6 +230,14 @@ impl MysqlSession {
             KillOutcome::Denied => self.reply().error(
                 sequence,
                 NodeError::KillDenied.with(format!("You are not owner of thread {id}")),
+            ),
+            KillOutcome::NoSession if session != id => self.reply().error(
+                sequence,
+                NodeError::UnknownSession.with(format!(
+                    "Unknown thread id: {id}; that pooled connection may have changed clients \
+                     since you read its id. Read it again in this session, or kill the session \
+                     {session} if you mean that one"
+                )),
             ),
             KillOutcome::NoSession => self.reply().error(
                 sequence,

@@ -119,6 +119,7 @@ impl MysqlSession {
             });
         }
         self.state.confirm_autocommit(&server, &request);
+        self.note_use(&mut server, &request);
         (request.cache).on_sent(self.core.scope(), &request.config.mysql, &server);
         self.entry
             .log

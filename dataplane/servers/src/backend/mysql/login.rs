@@ -226,6 +226,7 @@ pub(super) async fn connect(
             row_count: 0,
             login: LoginState::default(),
             is_new: true,
+            tenure: Default::default(),
             is_dedicated: login.born == crate::pool::DEDICATED,
             accounts,
             born: worker.dialer.new_defaults.load(Ordering::Relaxed),

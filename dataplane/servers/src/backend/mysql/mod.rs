@@ -17,6 +17,7 @@ mod reset;
 pub mod rows;
 mod same_machine;
 pub mod settings;
+mod tenure;
 pub mod user_variables;
 
 use std::fmt;
@@ -48,6 +49,7 @@ use settings::Settings;
 
 pub use reset::DefaultAutocommit;
 pub use same_machine::SameMachine;
+pub use tenure::Tenure;
 
 /// Client capabilities that change a server's responses, and are therefore part of the pool key.
 pub const KEY_CAPABILITIES: Capabilities = Capabilities(
@@ -181,6 +183,8 @@ pub struct BackendState {
     /// The connection must never serve another session, even after a reset: for example, a client
     /// has learned its id, or it keeps statement texts.
     pub is_dedicated: bool,
+    /// The session that the connection's id stands for.
+    pub tenure: Tenure,
     /// The value of `Dialer::mysql_accounts` before the login.
     accounts: u64,
     /// The value of `Dialer::new_defaults` when the connection was opened, or reset between clients.
