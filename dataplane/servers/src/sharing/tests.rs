@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{
-    NameKey, Names, ScanOptions, StatementFacts, Suspect, read_mysql_code, scan_mysql,
+    NameKey, Names, ScanOptions, StatementFacts, read_mysql_code, scan_mysql,
 };
 
 use super::CodeEffects;
@@ -105,21 +105,6 @@ fn only_plain_code_spares_a_reset() {
         );
     }
     assert!(judge(&Catalog::default().without_proofs(), "shop", "TABLE t").needs_reset);
-}
-
-#[test]
-fn a_composed_write_may_call_any_function() {
-    let catalog = catalog(&[
-        object("shop", "next", None, "RETURN @n := @n + 1"),
-        object(
-            "shop",
-            "run",
-            None,
-            "EXECUTE IMMEDIATE CONCAT('UPDATE t SET a = ', f, '()')",
-        ),
-    ]);
-    let suspects = judge(&catalog, "shop", "CALL run()").suspects;
-    assert!(suspects.has(&Suspect::Variable("n".into())));
 }
 
 #[test]

@@ -93,17 +93,9 @@ impl SessionState {
 }
 
 impl MysqlSession {
-    /// Notes that `statement`, even if it has failed, may have left the `suspects` on `server`.
+    /// Notes that `statement`, even if it has failed, may have left the `suspects`.
     #[cold]
-    pub(super) fn suspect(
-        &mut self,
-        server: &mut Backend,
-        suspects: &Suspects,
-        statement: &Rc<KnownStatement>,
-    ) {
-        if suspects.has(&Suspect::Composed) {
-            server.state.leave(Leftovers::OfSession);
-        }
+    pub(super) fn suspect(&mut self, suspects: &Suspects, statement: &Rc<KnownStatement>) {
         let affinity = &mut self.state.affinity;
         for suspect in suspects.iter().filter(|suspect| suspect.is_explicit()) {
             affinity.suspects.add(suspect.clone());

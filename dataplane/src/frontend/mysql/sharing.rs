@@ -136,7 +136,7 @@ impl MysqlSession {
             self.state.affinity.tickets = tickets;
         }
         if !request.code.suspects.is_empty() {
-            self.suspect(server, &request.code.suspects, &request.facts);
+            self.suspect(&request.code.suspects, &request.facts);
         }
     }
 
@@ -308,7 +308,7 @@ impl MysqlSession {
                 self.core.hold.take_suspected(self.entry.holder())
         {
             connection.state.residue = Residue::of(&self.core.owner);
-            self.suspect(&mut connection, &finding.code.suspects, &finding.statement);
+            self.suspect(&finding.code.suspects, &finding.statement);
             let affinity = &mut self.state.affinity;
             if let Some(pin) = finding.code.pin() {
                 affinity.note_hidden_state(pin);

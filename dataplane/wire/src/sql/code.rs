@@ -249,7 +249,7 @@ impl<'w> Cursor<'w> {
         follows_end && !is_assigned
     }
 
-    /// Whether the expression here yields the text of a write or DDL. A variable does if each of its
+    /// PostgreSQL: whether the expression here yields the text of a write or DDL. A variable does if each of its
     /// assignments does, or appends to it.
     pub(super) fn is_composed_write(self) -> bool {
         let first = self.first_operand();

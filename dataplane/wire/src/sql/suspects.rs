@@ -143,7 +143,7 @@ pub enum Lifelong {
     Setting,
     /// MySQL: the name of a lock, temporary table or variable is computed or unusual.
     Name,
-    /// MySQL: dynamic SQL other than a write or DDL. PostgreSQL: code that no literal shows.
+    /// MySQL: any dynamic SQL. PostgreSQL: code that no literal shows.
     DynamicSql,
     /// The variables of a library or of a language such as Python.
     Library,

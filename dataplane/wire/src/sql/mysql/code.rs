@@ -17,19 +17,6 @@ pub fn read_mysql_code(body: &[u8], sql_mode: &str, parameters: &[&str]) -> Code
     (reader.locals).extend(parameters.iter().map(|name| name.to_lowercase()));
     let words = reader.read(body, sql_mode);
     plain::note_words(&words, &mut reader.code);
-    if reader.code.is_dynamic() {
-        reader.code.writes = true;
-        reader.code.names.open();
-        for text in Cursor::all(&words).filter_map(|here| here.string(0)) {
-            reader = Reader {
-                code: reader.code,
-                // A SET in a part of a write belongs to an UPDATE.
-                clause: Clause::Columns,
-                ..Reader::default()
-            };
-            reader.read(text, sql_mode);
-        }
-    }
     reader.code.writes |= Cursor::all(&words).any(|here| asks_role(here.token(0)));
     reader.code.schemas = named_schemas(&words);
     reader.code.finished()
@@ -95,8 +82,6 @@ struct Reader {
     counts: bool,
     /// No START TRANSACTION has followed a SET TRANSACTION yet.
     sets_next_transaction: bool,
-    /// No DEALLOCATE has followed a PREPARE yet.
-    has_open_statement: bool,
 }
 
 impl Reader {
@@ -110,9 +95,6 @@ impl Reader {
         Cursor::all(&words).for_each(|here| self.on_token(here));
         if self.sets_next_transaction {
             self.code.keep(Lifelong::Setting);
-        }
-        if self.has_open_statement {
-            self.code.keep(Lifelong::DynamicSql);
         }
         words
     }
@@ -199,16 +181,6 @@ impl Reader {
         match suspect {
             Some(suspect) => self.code.suspects.add(suspect),
             None => self.code.keep(Lifelong::Name),
-        }
-    }
-
-    /// Notes that the code runs the text of the expression at `text`.
-    fn dynamic_sql(&mut self, text: Cursor<'_>) {
-        if text.is_composed_write() {
-            self.code.causes_report = true;
-            self.code.suspects.add(Suspect::Composed);
-        } else {
-            self.code.keep(Lifelong::DynamicSql);
         }
     }
 
@@ -317,14 +289,9 @@ impl Reader {
                 self.code.causes_report = true;
                 self.suspect(temporary_table(here));
             }
-            "prepare" if matches!(before, "deallocate" | "drop") => self.has_open_statement = false,
-            "prepare" if here.word(2) == "from" => {
-                self.has_open_statement = true;
-                self.dynamic_sql(here.after(3));
-            }
-            "execute" if here.word(1) == "immediate" => self.dynamic_sql(here.after(2)),
-            // The statement is the client's, or that of another routine.
-            "execute" if begins_statement(here) && !self.code.is_dynamic() => {
+            // The computed part of a text can set any user variable, and no server lists those.
+            "prepare" if here.word(2) == "from" => self.code.keep(Lifelong::DynamicSql),
+            "execute" if begins_statement(here) || here.word(1) == "immediate" => {
                 self.code.keep(Lifelong::DynamicSql)
             }
             "handler" if here.word(2) == "open" || here.is(2, b'.') && here.word(4) == "open" => {
@@ -394,6 +361,7 @@ mod tests {
             "DO GET_LOCK(CONCAT('job', id), 0)",
             "EXECUTE IMMEDIATE q",
             "EXECUTE IMMEDIATE CONCAT('CREATE TEMPORARY TABLE ', t, ' (a INT)')",
+            "EXECUTE IMMEDIATE CONCAT('UPDATE t SET a = ', value)",
             "BEGIN PREPARE s FROM 'DELETE FROM t'; EXECUTE s; END",
             "HANDLER t OPEN",
             "DELETE FROM context WHERE id = connection_id()",
@@ -444,14 +412,6 @@ mod tests {
                 r#"Setting("time_zone")"#,
             ),
             ("DO GET_LOCK('Job', 0)", r#"Lock("'Job'")"#),
-            (
-                "EXECUTE IMMEDIATE CONCAT('UPDATE ', t, ' SET a = 1')",
-                "Composed",
-            ),
-            (
-                "BEGIN SET @s = CONCAT('DROP TABLE ', t); PREPARE s FROM @s; EXECUTE s; DROP PREPARE s; END",
-                r#"Variable("s") Composed"#,
-            ),
         ] {
             let code = read(body);
             let found = Vec::from_iter(code.suspects.iter().map(|it| format!("{it:?}")));
