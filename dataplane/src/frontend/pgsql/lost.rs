@@ -405,6 +405,7 @@ impl PgsqlSession {
         if request.binds == Binds::Sent {
             request.binds = Binds::Unsent;
         }
+        request.has_discarded_sequences = false;
     }
 
     /// Whether the request that a reader has refused can run on the writer instead.
