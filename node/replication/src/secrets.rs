@@ -30,6 +30,7 @@ pub(crate) struct Known {
     /// The primary from which the standby has streamed with `source`.
     pub(crate) proven_for: Option<ServerAddress>,
     pub(crate) last_trial: Option<Trial>,
+    pub(crate) deferred_trial: Option<DeferredTrial>,
     /// The server has had the password in a setting or a log.
     pub(crate) was_exposed: bool,
 }
@@ -40,6 +41,15 @@ pub(crate) struct Trial {
     pub(crate) at: Instant,
     /// One of the files was expected to work.
     pub(crate) was_expected: bool,
+}
+
+/// The trial of a password file on a delayed standby, which tries the file at its next connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum DeferredTrial {
+    /// The setting names the file, but the standby has not streamed with that file yet.
+    Running,
+    /// The password is back in the setting.
+    Failed,
 }
 
 impl Secrets {
@@ -59,5 +69,6 @@ impl Secrets {
         let mut known = self.0.lock();
         known.was_exposed = false;
         known.last_trial = None;
+        (known.deferred_trial).take_if(|trial| *trial == DeferredTrial::Failed);
     }
 }

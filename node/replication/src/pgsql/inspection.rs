@@ -14,6 +14,9 @@ use super::{Pgsql, kept_wal, wal};
 use crate::connection::Row;
 use crate::error::ExecutorError;
 
+/// The wait event of a startup process that `recovery_min_apply_delay` holds back.
+pub(super) const APPLY_DELAY: &str = "RecoveryApplyDelay";
+
 /// Reads the replication state. Both values of `conninfo` may hold a password.
 const STATE: &str = "SELECT pg_is_in_recovery() AS in_recovery, \
     current_setting('primary_conninfo') AS conninfo, \
@@ -117,7 +120,11 @@ impl Pgsql {
             kept_wal::read(&mut self.connection, state.number("timeline")?).await?
         };
         let exposure = self
-            .exposure(state.text("conninfo"), source.as_ref())
+            .exposure(
+                state.text("conninfo"),
+                state.text("receiver_conninfo"),
+                source.as_ref(),
+            )
             .await?;
         let hides_timeline = is_revoked || in_recovery && !is_receiving;
         Ok(Inspection {
@@ -214,7 +221,7 @@ fn replay_wait(event: &str) -> ReplayWait {
     match event {
         "RestoreCommand" => ReplayWait::Command("restore_command"),
         "RecoveryEndCommand" => ReplayWait::Command("recovery_end_command"),
-        "RecoveryApplyDelay" => ReplayWait::Delay,
+        APPLY_DELAY => ReplayWait::Delay,
         _ => ReplayWait::Other(event.into()),
     }
 }

@@ -13,7 +13,7 @@ use quorumsql_topology::promotion::{Exposure, FileTrial, Source, parse_conninfo,
 use super::operations::CONNINFO;
 use super::{Pgsql, connection_settings, settings};
 use crate::error::ExecutorError;
-use crate::secrets::{PasswordSource, Trial};
+use crate::secrets::{DeferredTrial, PasswordSource, Trial};
 
 /// The pause before a file that should work is tried again. Each trial interrupts replication.
 const TRIAL_PAUSE: Duration = Duration::from_secs(300);
@@ -155,6 +155,12 @@ impl Pgsql {
         }
         let has_agents_file = self.has_agents_file().await?;
         let known = self.secrets.of(&self.login.account);
+        if let (Some(DeferredTrial::Running), Some(file)) = (known.deferred_trial, &known.source) {
+            return Ok(Choice {
+                first: file.clone(),
+                fallback: Some(PasswordSource::Setting),
+            });
+        }
         let is_proven = known.proven_for.as_ref() == Some(primary);
         Ok(choose(known.source.clone(), is_proven, has_agents_file))
     }
@@ -186,9 +192,11 @@ impl Pgsql {
     }
 
     /// Remembers the password's source in an inspected `conninfo`, and judges that source.
+    /// `receiver_conninfo` has the settings of the present connection.
     pub(super) async fn exposure(
         &mut self,
         conninfo: &str,
+        receiver_conninfo: &str,
         link: Option<&Source>,
     ) -> Result<Option<Exposure>, ExecutorError> {
         let source = source_of(conninfo, &self.login.account);
@@ -204,21 +212,64 @@ impl Pgsql {
                 known.source = source;
                 known.proven_for = None;
             }
-            if let Some(link) = link.filter(|link| link.is_receiving && known.source.is_some()) {
+            let link = link.filter(|link| link.is_receiving);
+            let login = link.map(|_| Login::of(receiver_conninfo));
+            known.deferred_trial = follow_trial(known.deferred_trial, known.source.as_ref(), login);
+            if let Some(link) = link
+                && known.source.is_some()
+                && known.deferred_trial != Some(DeferredTrial::Running)
+            {
                 known.proven_for = Some(link.address.clone());
             }
         }
         Ok(if is_in_setting {
             let is_expected = has_agents_file || self.configured_file().is_some();
-            Some(Exposure::InSetting(due_trial(
-                known.last_trial,
-                is_expected,
-            )))
+            // A failure costs a delayed standby its connection for as long as the delay, so only an
+            // operator repeats that trial.
+            let may_try = known.deferred_trial != Some(DeferredTrial::Failed);
+            Some(Exposure::InSetting(
+                due_trial(known.last_trial, is_expected).filter(|_| may_try),
+            ))
         } else if uses_agents_file && !has_agents_file {
             Some(Exposure::StaleFile)
         } else {
             known.was_exposed.then_some(Exposure::InLog)
         })
+    }
+}
+
+/// How a WAL receiver that streams has logged in.
+#[derive(Clone, Copy, Debug)]
+enum Login {
+    WithPassword,
+    WithFile,
+}
+
+impl Login {
+    /// `pg_stat_wal_receiver` shows a password as asterisks, and omits one that came from a file
+    /// (`libpqrcv_get_conninfo`). The values are not quoted.
+    fn of(receiver_conninfo: &str) -> Self {
+        if (receiver_conninfo.split(' ')).any(|pair| pair.starts_with("password=*")) {
+            Self::WithPassword
+        } else {
+            Self::WithFile
+        }
+    }
+}
+
+/// The state of a deferred `trial` after an inspection, which has found `source` in the setting. A
+/// new leader learns of a running trial from the connection that is older than the setting.
+fn follow_trial(
+    trial: Option<DeferredTrial>,
+    source: Option<&PasswordSource>,
+    login: Option<Login>,
+) -> Option<DeferredTrial> {
+    match (source, login) {
+        (None, _) => None,
+        (Some(PasswordSource::Setting), _) => trial.map(|_| DeferredTrial::Failed),
+        (Some(_), Some(Login::WithPassword)) => Some(DeferredTrial::Running),
+        (Some(_), Some(Login::WithFile)) => None,
+        (Some(_), None) => trial,
     }
 }
 
@@ -277,6 +328,24 @@ mod tests {
         ] {
             let choice = choose(known, is_proven, has_agents_file);
             assert_eq!((choice.first, choice.fallback), (first, fallback));
+        }
+    }
+
+    #[test]
+    fn a_deferred_trial_runs_until_a_new_connection_or_the_passwords_return() {
+        use DeferredTrial::{Failed, Running};
+        let old = Some(Login::of("user=e password=******** host=a"));
+        let new = Some(Login::of("user=e passfile=quorumsql.pgpass host=a"));
+        for (trial, source, login, expected) in [
+            (None, agents_file(), old, Some(Running)),
+            (Some(Running), agents_file(), None, Some(Running)),
+            (Some(Running), agents_file(), new, None),
+            (Some(Running), Setting, None, Some(Failed)),
+            (Some(Failed), Setting, old, Some(Failed)),
+            (None, Setting, old, None),
+        ] {
+            let found = follow_trial(trial, Some(&source), login);
+            assert_eq!(found, expected, "{trial:?} {source:?} {login:?}");
         }
     }
 

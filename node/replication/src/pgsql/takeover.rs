@@ -5,21 +5,29 @@
 //!
 //! Each source of the password gets a trial. The old settings are not put in force between the
 //! trials, because the server would log the password that they may hold.
+//!
+//! A delayed standby keeps its connection until replay needs more WAL (`pendingWalRcvRestart` in
+//! `xlogrecovery.c`), so its trial is deferred: it only exchanges the password for a file that is
+//! expected to work. If its next login fails, the attachment that follows puts the password back.
 
 use std::time::{Duration, Instant};
 
 use quorumsql_config::ServerAddress;
 
+use super::inspection::APPLY_DELAY;
 use super::operations::{CONNINFO, STANDBY_NAMES};
+use super::passwords::has_password;
 use super::revocation::NO_SOURCE;
 use super::{Pgsql, settings};
 use crate::connection::{Row, pause};
 use crate::error::ExecutorError;
 use crate::grants::pg_hba_line;
-use crate::secrets::PasswordSource;
+use crate::secrets::{DeferredTrial, PasswordSource};
 use crate::server::TRIAL_TIME;
 
 const SLOT_NAME: &str = "primary_slot_name";
+
+const CONNECTS_LATE: &str = "a standby connects anew only when its replay has caught up";
 
 /// Until this time, the startup process may sleep because of an earlier failure.
 const TIME_TO_WAKE: Duration = Duration::from_millis(500);
@@ -49,6 +57,9 @@ impl Pgsql {
     pub(super) async fn take_over(&mut self, source: &ServerAddress) -> Result<(), ExecutorError> {
         let before = self.connection.row(RECEIVER).await?;
         let passwords = self.begin_trials(source).await?;
+        if before.text("wait_event") == APPLY_DELAY {
+            return self.defer_trial(source, &passwords).await;
+        }
         let mut plans = Vec::new();
         for password in &passwords {
             plans.push(self.plan_takeover(source, password).await?);
@@ -72,6 +83,27 @@ impl Pgsql {
         // The next replica's turn comes when this one works again.
         self.await_stream(Instant::now()).await?;
         Err(failure)
+    }
+
+    /// Gives a delayed standby the first of the `passwords` for its next connection.
+    async fn defer_trial(
+        &mut self,
+        source: &ServerAddress,
+        passwords: &[PasswordSource],
+    ) -> Result<(), ExecutorError> {
+        let before = self.setting(CONNINFO).await?;
+        let changes_only_password = has_password(&before, &self.login.account)
+            && settings::source_address(&before).as_ref() == Some(source);
+        // The password itself is among the sources if the files are mere guesses.
+        let is_expected = !passwords.contains(&PasswordSource::Setting);
+        let (true, true, [file, ..]) = (changes_only_password, is_expected, passwords) else {
+            return Err(ExecutorError::PutBack(CONNECTS_LATE.into()));
+        };
+        let conninfo = self.conninfo_for(source, &before, file)?;
+        self.set(&[(CONNINFO, &conninfo), (STANDBY_NAMES, settings::NOBODY)])
+            .await?;
+        self.secrets.of(&self.login.account).deferred_trial = Some(DeferredTrial::Running);
+        Ok(())
     }
 
     async fn plan_takeover(
@@ -113,8 +145,7 @@ impl Pgsql {
         if receiver.is_some() && !changes.is_empty() {
             while self.connection.row(RECEIVER).await?.get("pid") == receiver {
                 if began.elapsed() >= TRIAL_TIME {
-                    let why = "a standby connects anew only when its replay has caught up";
-                    return Err(ExecutorError::PutBack(why.into()));
+                    return Err(ExecutorError::PutBack(CONNECTS_LATE.into()));
                 }
                 pause().await;
             }

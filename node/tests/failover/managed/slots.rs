@@ -42,14 +42,14 @@ async fn consumers_of_failover_slots_get_exactly_the_writers_rows() {
 }
 
 impl Lab {
-    fn postgres(&self, server: usize) -> &Postgres {
+    pub(super) fn postgres(&self, server: usize) -> &Postgres {
         let ManagedServer::Postgres(server) = &self[server] else {
             panic!("only PostgreSQL has slots");
         };
         server
     }
 
-    fn set_everywhere(&self, name: &str, value: &str) {
+    pub(super) fn set_everywhere(&self, name: &str, value: &str) {
         (0..self.servers.len()).for_each(|server| self.postgres(server).set(name, value));
     }
 

@@ -93,7 +93,9 @@ impl Series {
     fn has_effect(&self, own: &Inspection, earlier: Option<&Inspection>, is_pgsql: bool) -> bool {
         match &self.operation {
             Operation::TakeOver(source) => {
-                own.receives_from(source) && (own.confirms || !is_pgsql && self.error.is_none())
+                // A delayed standby keeps its old connection, and so its old name, for a while.
+                let hides_effect = !is_pgsql || own.replay_wait == Some(super::ReplayWait::Delay);
+                own.receives_from(source) && (own.confirms || hides_effect && self.error.is_none())
             }
             Operation::Attach {
                 source, confirms, ..

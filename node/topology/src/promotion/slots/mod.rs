@@ -90,10 +90,31 @@ pub(super) fn usable<'a>(primary: &'a Inspection, member: &ServerAddress) -> Opt
     (primary.slots.of(member)).filter(|slot| !is_spent(primary, slot))
 }
 
+/// Whether a slot keeps the WAL for a `standby` that streams from `primary`, while that server
+/// replays its backlog without a connection. The primary is expected to write as much again in that
+/// time, and may write twice as much.
+pub(super) fn outlasts_replay(
+    primary: &Inspection,
+    member: &ServerAddress,
+    standby: &Inspection,
+) -> bool {
+    let uses_slot = match standby.slots.used {
+        UsedSlot::Own => usable(primary, member).is_some_and(|slot| slot.is_active),
+        UsedSlot::Other => true,
+        UsedSlot::None => false,
+    };
+    let backlog = (standby.received.progress()).saturating_sub(standby.applied.progress());
+    uses_slot && backlog <= wal_cap(primary) / 2
+}
+
+fn wal_cap(server: &Inspection) -> u64 {
+    server.slots.wal_limit.unwrap_or(WAL_CAP)
+}
+
 /// Whether a slot is invalid, or unused and behind by more than the cap.
 fn is_spent(server: &Inspection, slot: &Slot) -> bool {
     let behind = |restart| server.applied.progress().saturating_sub(restart);
-    let cap = server.slots.wal_limit.unwrap_or(WAL_CAP);
+    let cap = wal_cap(server);
     slot.is_lost || !slot.is_active && slot.restart.is_some_and(|restart| behind(restart) > cap)
 }
 

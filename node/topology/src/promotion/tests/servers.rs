@@ -66,6 +66,7 @@ pub(super) struct Server {
     /// Keeps MySQL from becoming read-only.
     pub(super) long_statements: Vec<crate::promotion::LongStatement>,
     pub(super) exposure: Option<crate::promotion::Exposure>,
+    pub(super) replay_wait: Option<crate::promotion::ReplayWait>,
     pub(super) fitness: crate::promotion::Fitness,
     /// No source admits the executor's account from this server.
     pub(super) is_refused: bool,
@@ -136,6 +137,7 @@ impl Servers {
             is_locked: false,
             long_statements: Vec::new(),
             exposure: None,
+            replay_wait: None,
             fitness: Default::default(),
             is_refused: false,
             is_taken_over: false,
@@ -407,7 +409,7 @@ impl Servers {
             origin: (!self.is_pgsql).then_some(at as u64),
             uuid: None,
             errant: None,
-            replay_wait: None,
+            replay_wait: server.replay_wait.clone(),
             fails_write_probe: server.is_full,
             backlog: if server.relay.is_empty() && !server.lingers {
                 Backlog::Applied

@@ -5,7 +5,7 @@ use quorumsql_types::Protocol::{Mysql, Pgsql};
 use super::cluster::Cluster;
 use super::protected;
 use crate::decide::AlertKind;
-use crate::promotion::{Exposure, FileTrial};
+use crate::promotion::{Exposure, FileTrial, ReplayWait};
 
 impl Cluster {
     /// The number of operations in the next `seconds`.
@@ -44,6 +44,23 @@ fn a_password_file_is_guessed_only_while_another_replica_confirms() {
         let alert = cluster.alert(AlertKind::PasswordExposed);
         assert_eq!(alert.contains("is in primary_conninfo"), !is_tried);
         assert!(cluster.state.promotion.protected);
+    }
+}
+
+#[test]
+fn a_delayed_standby_tries_only_an_expected_file_and_only_with_its_slot() {
+    for (trial, keeps_slots, is_tried) in [
+        (FileTrial::Expected, true, true),
+        (FileTrial::Expected, false, false),
+        (FileTrial::Guessed, true, false),
+    ] {
+        let mut cluster = Cluster::new(Pgsql, 3, 1);
+        cluster.servers.slots.is_granted = keeps_slots;
+        cluster.pass(10);
+        cluster.servers.all[2].replay_wait = Some(ReplayWait::Delay);
+        cluster.servers.all[2].exposure = Some(Exposure::InSetting(Some(trial)));
+        let operations = cluster.operations_in(5);
+        assert_eq!(operations, usize::from(is_tried), "{trial:?} {keeps_slots}");
     }
 }
 

@@ -10,6 +10,7 @@ use super::{Upkeep, keeps_up};
 use crate::promotion::memory::Topic;
 use crate::promotion::{
     Exposure, FileTrial, Inspection, Memory, Operation, ReplayWait, Situation, Work, bystanders,
+    slots,
 };
 
 /// How long a replica may be without a connection, and still count as working.
@@ -75,17 +76,20 @@ impl Upkeep<'_> {
             return None;
         }
         let is_due = |(server, standby): &(&ServerAddress, &Inspection)| {
+            let is_delayed = standby.replay_wait == Some(ReplayWait::Delay);
             let is_affordable = match standby.exposure {
-                Some(Exposure::InSetting(Some(FileTrial::Expected))) => true,
+                // A delayed standby connects anew only later, and then asks for WAL from its replay
+                // position. If the writer has removed that WAL, the standby first replays all that it
+                // has, and only its slot keeps the WAL that is written meanwhile.
+                Some(Exposure::InSetting(Some(FileTrial::Expected))) => {
+                    !is_delayed || slots::outlasts_replay(self.own, server, standby)
+                }
                 Some(Exposure::InSetting(Some(FileTrial::Guessed))) => {
-                    self.well().any(|(other, _)| other != *server)
+                    !is_delayed && self.well().any(|(other, _)| other != *server)
                 }
                 _ => false,
             };
-            // A standby connects anew only when its replay has caught up.
-            let is_current = standby.hold.is_none()
-                && standby.replay_wait != Some(ReplayWait::Delay)
-                && keeps_up(standby, self.writer, self.memory);
+            let is_current = standby.hold.is_none() && keeps_up(standby, self.writer, self.memory);
             is_affordable
                 && is_current
                 && standby.receives_from(self.writer)
