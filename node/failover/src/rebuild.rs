@@ -5,8 +5,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorumsql_config::ServerAddress;
-use quorumsql_proto::admin::Alert;
-use quorumsql_topology::decide::StatusAlert;
+use quorumsql_topology::decide::{Alert, StatusAlert};
 use quorumsql_topology::promotion::rebuild::{self, Change, Order, Past, Stage};
 use quorumsql_topology::{Assignment, Reason};
 
@@ -111,20 +110,19 @@ fn refusal(server: &ServerAddress, why: &str) -> CommandError {
 }
 
 /// One alert for each order: `rebuild`, unless the host needs an operator.
-pub(crate) fn alerts(view: &DomainView) -> impl Iterator<Item = Alert> {
+pub(crate) fn alerts(view: &DomainView) -> impl Iterator<Item = Alert<StatusAlert>> {
     view.state.rebuilds.iter().map(|(server, order)| {
         let (has_stopped, progress) = progress(view, server, order);
         Alert {
-            name: if has_stopped {
+            kind: if has_stopped {
                 StatusAlert::RebuildStopped
             } else if progress.starts_with(rebuild::KEEPS_OLD_DATA) {
                 StatusAlert::RebuildKeptData
             } else {
                 StatusAlert::Rebuild
-            }
-            .to_string(),
-            message: format!("{server}, stage {}: {progress}", order.stage),
-            server: server.to_string(),
+            },
+            text: format!("{server}, stage {}: {progress}", order.stage),
+            server: Some(server.clone()),
         }
     })
 }

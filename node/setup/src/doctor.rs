@@ -8,7 +8,7 @@ use quorumsql_runtime::Effective;
 use quorumsql_tasks::BoxFuture;
 
 use crate::checker::Checker;
-use crate::checks::findings::{Check, Finding, Findings, Severity};
+use crate::checks::findings::{Build as _, Check, Finding, Findings, Severity};
 use crate::checks::{
     capacity, conflicts, coverage, groups, long_reads, managers, promotion, routing, split,
     storage, stored_code, tls, traffic, versions, weak_commits,

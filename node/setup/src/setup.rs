@@ -6,7 +6,7 @@ use quorumsql_proto::admin::{SetupRequest, SetupResponse};
 use quorumsql_tasks::BoxFuture;
 
 use crate::checker::Checker;
-use crate::checks::findings::{Check, Finding, Findings, Severity};
+use crate::checks::findings::{Build as _, Check, Finding, Findings, Severity};
 use crate::checks::replication::{self, Layout};
 use crate::checks::{
     capacity, conflicts, coverage, groups, long_reads, routing, split, storage, stored_code, tls,

@@ -2,14 +2,15 @@
 //! most.
 
 use quorumsql_config::Placement;
-use quorumsql_proto::admin::{Alert, DomainLock, DomainStatus, Plan};
+use quorumsql_proto::admin::{DomainLock, DomainStatus, Plan};
 use quorumsql_tasks::BoxFuture;
-use quorumsql_topology::decide::StatusAlert;
+use quorumsql_topology::decide::{Alert, StatusAlert};
 use quorumsql_topology::{Domain, DomainId, DomainKind, MinorityPolicy, Phase};
 use rusqlite::{OptionalExtension as _, Row};
 
 use super::{Operator, Selector, number, servers};
 use crate::command::CommandError;
+use crate::reply::encode_alert;
 
 impl Operator {
     /// The committed state of each domain, the leader's alerts, and whether this node is fenced.
@@ -21,11 +22,8 @@ impl Operator {
             let effective = self.runtime.current().await;
             let domains = selector.select(&effective.committed.domains)?;
             let plans = self.evaluations(&domains).await.unwrap_or_else(|error| {
-                let alerts = vec![Alert {
-                    name: StatusAlert::NoHolder.to_string(),
-                    message: error.to_string(),
-                    ..Alert::default()
-                }];
+                let alert = Alert::of_domain(StatusAlert::NoHolder, error.to_string());
+                let alerts = vec![encode_alert(alert)];
                 vec![
                     Plan {
                         alerts,
@@ -69,15 +67,7 @@ impl Operator {
                  made from, and has not been seen writable since",
                 status.writers.join(", ")
             );
-            let name = StatusAlert::Undecided.to_string();
-            status.alerts.insert(
-                0,
-                Alert {
-                    name,
-                    message,
-                    ..Alert::default()
-                },
-            );
+            prepend_alert(&mut status, StatusAlert::Undecided, message);
         }
         let fences = self.dataplane.fences();
         let fence = fences
@@ -92,27 +82,13 @@ impl Operator {
             };
             let message =
                 format!("this node refuses {refused} until the leader renews its route lease");
-            status.alerts.insert(
-                0,
-                Alert {
-                    name: StatusAlert::Fenced.to_string(),
-                    message,
-                    ..Alert::default()
-                },
-            );
+            prepend_alert(&mut status, StatusAlert::Fenced, message);
         }
         if !fenced && self.failover.unproven_domains().contains(&domain.id) {
             let message = "this node holds back writes and strong reads, because neither a leader nor \
                 the servers confirm the primary. To do: send the clients to another node, and repair this node's network; \
                 if no node has a quorum, restore it or a replica";
-            status.alerts.insert(
-                0,
-                Alert {
-                    name: StatusAlert::WriterUnproven.to_string(),
-                    message: message.into(),
-                    ..Alert::default()
-                },
-            );
+            prepend_alert(&mut status, StatusAlert::WriterUnproven, message);
         }
         if let Some(local) = self
             .runtime
@@ -126,14 +102,7 @@ impl Operator {
                 local.change.value(),
                 local.author
             );
-            status.alerts.insert(
-                0,
-                Alert {
-                    name: StatusAlert::LocalOverride.to_string(),
-                    message,
-                    ..Alert::default()
-                },
-            );
+            prepend_alert(&mut status, StatusAlert::LocalOverride, message);
         }
         let mut risks = risks(domain, status.protected);
         risks.extend(self.failover.missing_confirmation(domain));
@@ -188,6 +157,11 @@ impl Operator {
         })
         .await
     }
+}
+
+fn prepend_alert(status: &mut DomainStatus, kind: StatusAlert, text: impl Into<String>) {
+    let alert = Alert::of_domain(kind, text);
+    status.alerts.insert(0, encode_alert(alert));
 }
 
 /// The phase as this node's clients experience it. A writer keeps its role until a successor

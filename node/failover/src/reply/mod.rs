@@ -16,8 +16,8 @@ use quorumsql_topology::DomainId;
 
 pub(crate) use self::change::{committed_plan, warnings};
 pub(crate) use self::cutover::{CHECK_TIME, await_tidy};
-pub(crate) use self::report::plan_header;
 pub use self::report::{alerts, follower_lag_bytes, rehearsal_result};
+pub(crate) use self::report::{encode_alert, plan_header};
 use super::command::{Action, CommandError, HolderRequest, Outcome, Reply};
 use super::holder::Holder;
 use super::management::changes_servers;

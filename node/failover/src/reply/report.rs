@@ -1,11 +1,13 @@
 //! Formats the leader's view of a domain for operators.
 
+use std::fmt::Display;
+
 use quorumsql_config::ServerAddress;
-use quorumsql_proto::admin::{Alert, NodeVote, Plan, ServerPlan, ServerProblem, ServerVerdict};
+use quorumsql_proto::admin::{self, NodeVote, Plan, ServerPlan, ServerProblem, ServerVerdict};
 use quorumsql_raft::ClusterStatus;
 use quorumsql_store::failover::Pause;
 use quorumsql_topology::cutover::Cutover;
-use quorumsql_topology::decide::{self, AlertKind, StatusAlert, WriterCandidate};
+use quorumsql_topology::decide::{self, Alert, AlertKind, StatusAlert, WriterCandidate};
 use quorumsql_topology::promotion::{Cause, Problem, Rehearsal};
 use quorumsql_topology::{Assignment, DomainId, Reason, Role};
 use quorumsql_wire::sql::quote::pgsql_identifier;
@@ -17,30 +19,19 @@ const MAX_LEFT_BEHIND: usize = 8 << 10;
 
 /// The leader's alerts, and reminders of the things that operators have switched off and might
 /// forget.
-pub fn alerts(view: &DomainView) -> Vec<Alert> {
-    let alert = |name: &str, message| Alert {
-        name: name.into(),
-        message,
-        ..Alert::default()
-    };
-    let found = view.alerts.iter().map(|found| {
-        let message = match &view.record.freeze {
-            Some(freeze) if found.kind == AlertKind::Frozen => {
-                format!("{}: {}", describe(freeze), found.text)
-            }
-            _ => found.text.clone(),
-        };
-        Alert {
-            server: found.server.iter().map(ToString::to_string).collect(),
-            ..alert(found.kind.as_str(), message)
+pub fn alerts(view: &DomainView) -> Vec<admin::Alert> {
+    let found = view.alerts.iter().cloned().map(|mut alert| {
+        if let (AlertKind::Frozen, Some(freeze)) = (alert.kind, &view.record.freeze) {
+            alert.text = format!("{}: {}", describe(freeze), alert.text);
         }
+        alert
     });
     let downtimes = view.record.downtimes.iter().map(|((host, port), pause)| {
-        alert(
-            StatusAlert::Downtime.as_str(),
-            format!("{host}:{port}, {}", describe(pause)),
-        )
+        let text = format!("{host}:{port}, {}", describe(pause));
+        Alert::of_domain(StatusAlert::Downtime, text)
     });
+    let abandoned =
+        abandoned_cutover(view).map(|text| Alert::of_domain(StatusAlert::CutoverAbandoned, text));
     let by_hand = view
         .state
         .roles
@@ -48,23 +39,31 @@ pub fn alerts(view: &DomainView) -> Vec<Alert> {
         .filter(|(server, _)| view.domain.member(server).is_some())
         .filter(|(_, assignment)| **assignment == Assignment::latched(Reason::Operator));
     let by_hand = by_hand.map(|(server, _)| {
-        alert(
-            StatusAlert::Quarantined.as_str(),
-            format!("by an operator, until FAILOVER RELEASE '{server}'"),
-        )
+        let text = format!("by an operator, until FAILOVER RELEASE '{server}'");
+        Alert::of_domain(StatusAlert::Quarantined, text)
     });
-    let inactive = (!view.domain.policy.active)
-        .then(|| alert(StatusAlert::Inactive.as_str(), "nothing is decided: see failover_domains.active, failover-enabled and *-monitor_enabled".into()));
-    found
-        .chain(downtimes)
+    let inactive = (!view.domain.policy.active).then(|| {
+        let text = "nothing is decided: see failover_domains.active, failover-enabled and \
+            *-monitor_enabled";
+        Alert::of_domain(StatusAlert::Inactive, text)
+    });
+    let reminders = downtimes
         .chain(crate::rebuild::alerts(view))
-        .chain(
-            abandoned_cutover(view)
-                .map(|message| alert(StatusAlert::CutoverAbandoned.as_str(), message)),
-        )
+        .chain(abandoned)
         .chain(by_hand)
-        .chain(inactive)
+        .chain(inactive);
+    (found.map(encode_alert))
+        .chain(reminders.map(encode_alert))
         .collect()
+}
+
+/// The message in which the APIs and other members get an alert.
+pub(crate) fn encode_alert(alert: Alert<impl Display>) -> admin::Alert {
+    admin::Alert {
+        name: alert.kind.to_string(),
+        message: alert.text,
+        server: alert.server.iter().map(ToString::to_string).collect(),
+    }
 }
 
 /// The work that a cutover of the former cluster may have left to the operator.

@@ -2,7 +2,7 @@
 
 use quorumsql_runtime::conflicts::{self, Conflict};
 
-use crate::checks::findings::{Check, Finding, Findings, Severity};
+use crate::checks::findings::{Build as _, Check, Finding, Findings, Severity};
 use crate::facts::tables::Tables;
 
 pub(crate) fn check(tables: Tables<'_>, findings: &mut Findings) {

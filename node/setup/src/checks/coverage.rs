@@ -3,7 +3,7 @@
 use quorumsql_documents::Row;
 use quorumsql_failover::operator::Operator;
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::checks::findings::{Build as _, Check, Finding, Findings};
 use crate::facts::account::Account;
 use crate::facts::group::{Group, Kind};
 use crate::facts::tables::Tables;

@@ -3,12 +3,15 @@
 use quorumsql_config::Protocol;
 use quorumsql_readiness::login::Cause;
 use quorumsql_servers::advice::MYSQL_PREAMBLE;
+use quorumsql_topology::promotion::{Lack, Remedy};
 
-use crate::checks::findings::{ADD_THE_LINE, Check, Finding, RUN_THE_SQL, Severity, passwordless};
+use crate::checks::findings::{
+    ADD_THE_LINE, Build as _, Check, Finding, RUN_THE_SQL, Severity, passwordless,
+};
 use crate::checks::statements::pg_hba_line;
 use crate::facts::account::Account;
 use crate::facts::answer::Refusal;
-use crate::facts::lack::LackReport;
+use crate::facts::lack::{Lacks, Step};
 use crate::facts::own_accounts::EXECUTOR_DATABASE;
 use crate::facts::product::Product;
 
@@ -67,14 +70,16 @@ impl<'a> Executor<'a> {
     }
 
     /// The findings of one member at one server.
-    pub(crate) fn judge(&self, outcome: &Result<Vec<LackReport>, Refusal>) -> Vec<Finding> {
+    pub(crate) fn judge(&self, outcome: &Result<Lacks, Refusal>) -> Vec<Finding> {
         match outcome {
-            Ok(lacks) => {
+            Ok(Lacks(lacks)) => {
                 let mut found: Vec<_> = lacks.iter().map(|lack| self.lack(lack)).collect();
                 // An optional grant is no finding, so it is printed only beside other SQL.
-                let last = found.iter_mut().rfind(|finding| !finding.sql.is_empty());
+                let last = found
+                    .iter_mut()
+                    .rfind(|finding| !finding.remedy.sql.is_empty());
                 if let Some(last) = last {
-                    last.sql.extend_from_slice(&self.optional);
+                    last.remedy.sql.extend_from_slice(&self.optional);
                 }
                 found
             }
@@ -82,19 +87,19 @@ impl<'a> Executor<'a> {
         }
     }
 
-    pub(crate) fn lack(&self, lack: &LackReport) -> Finding {
-        let severity = if lack.blocks {
+    pub(crate) fn lack(&self, lack: &Lack) -> Finding {
+        let severity = if lack.prevents_protection() {
             Severity::Error
         } else {
             Severity::Warning
         };
         let mut finding = Finding::new(severity, Check::Promotion, &lack.problem);
-        finding.step.clone_from(&lack.step);
-        if !lack.is_account_sql {
-            return finding.action(&lack.remedy);
-        }
+        finding.remedy.step = Step::of(&lack.remedy);
+        let Remedy::AccountSql(sql) = &lack.remedy else {
+            return finding.action(lack.remedy.to_string());
+        };
         // Every finding with SQL gets the preamble later, in a line of its own.
-        let statement = lack.remedy.trim_start_matches(MYSQL_PREAMBLE).trim_start();
+        let statement = sql.trim_start_matches(MYSQL_PREAMBLE).trim_start();
         let place = (self.product == Product::Postgresql).then(|| IN_DATABASE.to_owned());
         finding
             .action(RUN_THE_SQL)
@@ -117,6 +122,7 @@ impl<'a> Executor<'a> {
             (Cause::Hba(address), _) => {
                 let mut finding = error(Check::Hba, "is not allowed by pg_hba.conf");
                 finding
+                    .remedy
                     .pg_hba
                     .push(pg_hba_line(EXECUTOR_DATABASE, name, address));
                 finding.action(ADD_THE_LINE)
@@ -135,9 +141,9 @@ impl<'a> Executor<'a> {
         };
         let may_be_missing = refusal.cause == Cause::Password && refusal.account_exists.is_none();
         if may_be_missing || refusal.account_exists == Some(false) {
-            finding.sql.clone_from(&self.creation);
+            finding.remedy.sql.clone_from(&self.creation);
         }
-        finding.detail.clone_from(&refusal.text);
+        finding.cause.detail.clone_from(&refusal.text);
         finding
     }
 }

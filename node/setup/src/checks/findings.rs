@@ -37,165 +37,187 @@ pub(crate) enum Check {
     Configuration,
 }
 
+pub(crate) type Finding = quorumsql_topology::Finding<Class, Place, Advice>;
+
+/// The origin and the weight of a finding.
 #[derive(Clone, Debug)]
-pub(crate) struct Finding {
+pub(crate) struct Class {
     pub(crate) severity: Severity,
     pub(crate) check: Check,
-    pub(crate) protocol: Option<Protocol>,
-    pub(crate) server: String,
-    pub(crate) nodes: Vec<String>,
-    pub(crate) message: String,
     /// The server's own message. The message names the node, so it is ignored when findings are
     /// merged.
     pub(crate) detail: String,
+}
+
+/// Where a finding shows.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Place {
+    pub(crate) protocol: Option<Protocol>,
+    /// Empty if the finding is about no single server.
+    pub(crate) address: String,
+    /// Further servers that show the same cause.
+    others: Vec<String>,
+    pub(crate) nodes: Vec<String>,
     /// The clients that the cause affects.
     pub(crate) clients: Vec<String>,
-    /// Further servers that show the same cause.
-    pub(crate) other_servers: Vec<String>,
+}
+
+/// What the operator has to do about a finding.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Advice {
     pub(crate) action: String,
     pub(crate) sql: Vec<String>,
     /// The server on which to run `sql`. Empty if that server is the writer and the writer is
     /// unknown.
     pub(crate) sql_server: String,
     pub(crate) pg_hba: Vec<String>,
-    /// The action as a step in the script of `server`.
+    /// The action as a step in the script of the finding's server.
     pub(crate) step: Option<Step>,
 }
 
 #[derive(Default, Debug)]
 pub(crate) struct Findings(pub(crate) Vec<Finding>);
 
-impl Finding {
-    pub(crate) fn new(severity: Severity, check: Check, message: impl Into<String>) -> Self {
-        Self {
-            severity,
-            check,
-            protocol: None,
-            server: String::new(),
-            nodes: Vec::new(),
-            message: message.into(),
-            detail: String::new(),
-            clients: Vec::new(),
-            other_servers: Vec::new(),
-            action: String::new(),
-            sql: Vec::new(),
-            sql_server: String::new(),
-            pg_hba: Vec::new(),
-            step: None,
-        }
+/// Builds a [`Finding`].
+pub(crate) trait Build: Sized {
+    fn new(severity: Severity, check: Check, problem: impl Into<String>) -> Self;
+    fn of(self, protocol: Protocol) -> Self;
+    fn at(self, server: &impl ToString) -> Self;
+    fn client(self, name: impl Into<String>) -> Self;
+    fn action(self, action: impl Into<String>) -> Self;
+    fn sql(self, statements: impl IntoIterator<Item = String>) -> Self;
+
+    fn error(check: Check, problem: impl Into<String>) -> Self {
+        Self::new(Severity::Error, check, problem)
     }
 
-    pub(crate) fn error(check: Check, message: impl Into<String>) -> Self {
-        Self::new(Severity::Error, check, message)
-    }
-
-    pub(crate) fn warning(check: Check, message: impl Into<String>) -> Self {
-        Self::new(Severity::Warning, check, message)
-    }
-
-    pub(crate) fn of(mut self, protocol: Protocol) -> Self {
-        self.protocol = Some(protocol);
-        self
-    }
-
-    pub(crate) fn at(mut self, server: &impl ToString) -> Self {
-        self.server = server.to_string();
-        self
-    }
-
-    pub(crate) fn client(mut self, name: impl Into<String>) -> Self {
-        self.clients.push(name.into());
-        self
-    }
-
-    /// Whether one step mends both findings, as with an account, which replicates.
-    fn has_cause_of(&self, other: &Self) -> bool {
-        matches!(self.check, Check::Login | Check::Grant)
-            && (
-                self.protocol,
-                self.severity,
-                &self.message,
-                &self.action,
-                &self.sql,
-                &self.sql_server,
-            ) == (
-                other.protocol,
-                other.severity,
-                &other.message,
-                &other.action,
-                &other.sql,
-                &other.sql_server,
-            )
-            && (!self.sql.is_empty() || self.detail == other.detail)
-    }
-
-    /// Whether `other` is a rehearsal's remark about a server that this finding shows to be down.
-    fn explains(&self, other: &Self) -> bool {
-        (self.check, other.check) == (Check::Connection, Check::Promotion)
-            && other.severity == Severity::Warning
-            && !self.server.is_empty()
-            && (self.protocol, &self.server) == (other.protocol, &other.server)
-    }
-
-    pub(crate) fn action(mut self, action: impl Into<String>) -> Self {
-        self.action = action.into();
-        self
+    fn warning(check: Check, problem: impl Into<String>) -> Self {
+        Self::new(Severity::Warning, check, problem)
     }
 
     /// Sets the action to an [`admin_action`].
-    pub(crate) fn admin_action(self, prefix: &str, module: &str, statement: &str) -> Self {
+    fn admin_action(self, prefix: &str, module: &str, statement: &str) -> Self {
         self.action(admin_action(prefix, module, statement))
     }
+}
 
-    pub(crate) fn sql(mut self, statements: impl IntoIterator<Item = String>) -> Self {
-        self.sql.extend(statements);
+impl Build for Finding {
+    fn new(severity: Severity, check: Check, problem: impl Into<String>) -> Self {
+        Self {
+            server: Place::default(),
+            cause: Class {
+                severity,
+                check,
+                detail: String::new(),
+            },
+            problem: problem.into(),
+            remedy: Advice::default(),
+        }
+    }
+
+    fn of(mut self, protocol: Protocol) -> Self {
+        self.server.protocol = Some(protocol);
         self
     }
 
-    fn into_message(self) -> admin::Finding {
-        let severity = match self.severity {
-            Severity::Error => "error",
-            Severity::Warning => "warning",
-        };
-        let check = match self.check {
-            Check::Node => "node",
-            Check::Connection => "connection",
-            Check::Login => "login",
-            Check::Hba => "pg_hba",
-            Check::Grant => "grant",
-            Check::Replication => "replication",
-            Check::Capacity => "capacity",
-            Check::Routing => "routing",
-            Check::Traffic => "traffic",
-            Check::Pins => "pins",
-            Check::Promotion => "promotion",
-            Check::Handover => "handover",
-            Check::Configuration => "configuration",
-        };
-        let mut message = self.message;
-        if !self.detail.is_empty() {
-            message += &format!(" ({})", self.detail);
+    fn at(mut self, server: &impl ToString) -> Self {
+        self.server.address = server.to_string();
+        self
+    }
+
+    fn client(mut self, name: impl Into<String>) -> Self {
+        self.server.clients.push(name.into());
+        self
+    }
+
+    fn action(mut self, action: impl Into<String>) -> Self {
+        self.remedy.action = action.into();
+        self
+    }
+
+    fn sql(mut self, statements: impl IntoIterator<Item = String>) -> Self {
+        self.remedy.sql.extend(statements);
+        self
+    }
+}
+
+impl Place {
+    fn is_same_server(&self, other: &Self) -> bool {
+        self.protocol == other.protocol && self.address == other.address
+    }
+}
+
+/// Whether one step mends both findings, as with an account, which replicates.
+fn have_one_cause(known: &Finding, new: &Finding) -> bool {
+    let is_same_fault = known.server.protocol == new.server.protocol
+        && known.cause.severity == new.cause.severity
+        && known.problem == new.problem;
+    let is_same_remedy = known.remedy.action == new.remedy.action
+        && known.remedy.sql == new.remedy.sql
+        && known.remedy.sql_server == new.remedy.sql_server;
+    matches!(known.cause.check, Check::Login | Check::Grant)
+        && is_same_fault
+        && is_same_remedy
+        && (!known.remedy.sql.is_empty() || known.cause.detail == new.cause.detail)
+}
+
+/// Whether `remark` is a rehearsal's warning about a server that `outage` shows to be down.
+fn explains(outage: &Finding, remark: &Finding) -> bool {
+    outage.cause.check == Check::Connection
+        && remark.cause.check == Check::Promotion
+        && remark.cause.severity == Severity::Warning
+        && !outage.server.address.is_empty()
+        && outage.server.is_same_server(&remark.server)
+}
+
+fn into_message(finding: Finding) -> admin::Finding {
+    let Finding {
+        server,
+        cause,
+        problem: mut message,
+        remedy,
+    } = finding;
+    let severity = match cause.severity {
+        Severity::Error => "error",
+        Severity::Warning => "warning",
+    };
+    let check = match cause.check {
+        Check::Node => "node",
+        Check::Connection => "connection",
+        Check::Login => "login",
+        Check::Hba => "pg_hba",
+        Check::Grant => "grant",
+        Check::Replication => "replication",
+        Check::Capacity => "capacity",
+        Check::Routing => "routing",
+        Check::Traffic => "traffic",
+        Check::Pins => "pins",
+        Check::Promotion => "promotion",
+        Check::Handover => "handover",
+        Check::Configuration => "configuration",
+    };
+    if !cause.detail.is_empty() {
+        message += &format!(" ({})", cause.detail);
+    }
+    for (label, names) in [
+        ("this affects", &server.clients),
+        ("also on", &server.others),
+    ] {
+        if !names.is_empty() {
+            message += &format!("; {label} {}", list(names));
         }
-        for (label, names) in [
-            ("this affects", &self.clients),
-            ("also on", &self.other_servers),
-        ] {
-            if !names.is_empty() {
-                message += &format!("; {label} {}", list(names));
-            }
-        }
-        admin::Finding {
-            severity: severity.into(),
-            check: check.into(),
-            protocol: self.protocol.map_or("", prefix).into(),
-            server: self.server,
-            nodes: self.nodes,
-            message,
-            action: self.action,
-            sql: self.sql,
-            sql_server: self.sql_server,
-            pg_hba: self.pg_hba,
-        }
+    }
+    admin::Finding {
+        severity: severity.into(),
+        check: check.into(),
+        protocol: server.protocol.map_or("", prefix).into(),
+        server: server.address,
+        nodes: server.nodes,
+        message,
+        action: remedy.action,
+        sql: remedy.sql,
+        sql_server: remedy.sql_server,
+        pg_hba: remedy.pg_hba,
     }
 }
 
@@ -220,47 +242,46 @@ impl Findings {
     /// Adds `finding`, or merges it with an equal finding of another node.
     pub(crate) fn add(&mut self, finding: Finding) {
         let same = self.0.iter_mut().find(|known| {
-            (known.protocol, &known.server, &known.message)
-                == (finding.protocol, &finding.server, &finding.message)
+            known.server.is_same_server(&finding.server) && known.problem == finding.problem
         });
         let Some(same) = same else {
             return self.0.push(finding);
         };
-        extend_unique(&mut same.nodes, finding.nodes);
-        extend_unique(&mut same.clients, finding.clients);
-        extend_unique(&mut same.sql, finding.sql);
-        extend_unique(&mut same.pg_hba, finding.pg_hba);
+        extend_unique(&mut same.server.nodes, finding.server.nodes);
+        extend_unique(&mut same.server.clients, finding.server.clients);
+        extend_unique(&mut same.remedy.sql, finding.remedy.sql);
+        extend_unique(&mut same.remedy.pg_hba, finding.remedy.pg_hba);
     }
 
     pub(crate) fn has_errors(&self) -> bool {
         self.0
             .iter()
-            .any(|finding| finding.severity == Severity::Error)
+            .any(|finding| finding.cause.severity == Severity::Error)
     }
 
     /// All statements without duplicates, under comments that say where to run them.
     pub(crate) fn sql(&self) -> String {
         self.sections(|finding| {
-            let product = match finding.protocol {
+            let product = match finding.server.protocol {
                 Some(Protocol::Pgsql) => "PostgreSQL",
                 _ => "MySQL or MariaDB",
             };
-            let heading = match finding.sql_server.as_str() {
+            let heading = match finding.remedy.sql_server.as_str() {
                 "" => format!("-- On the {product} primary, as an administrator"),
                 server => format!("-- On {server}, as an administrator"),
             };
-            (heading, &finding.sql)
+            (heading, &finding.remedy.sql)
         })
     }
 
     /// All lines for `pg_hba.conf` without duplicates, under comments that name the server.
     pub(crate) fn pg_hba(&self) -> String {
         self.sections(|finding| {
-            let server = match finding.server.as_str() {
+            let server = match finding.server.address.as_str() {
                 "" => "every server",
                 server => server,
             };
-            (format!("# pg_hba.conf of {server}"), &finding.pg_hba)
+            (format!("# pg_hba.conf of {server}"), &finding.remedy.pg_hba)
         })
     }
 
@@ -285,18 +306,21 @@ impl Findings {
 
     /// One message for each cause, errors first.
     pub(crate) fn into_messages(mut self) -> Vec<admin::Finding> {
-        self.0.sort_by_key(|finding| finding.severity);
+        self.0.sort_by_key(|finding| finding.cause.severity);
         let mut causes: Vec<Finding> = Vec::new();
         for finding in self.0 {
-            if let Some(same) = causes.iter_mut().find(|cause| cause.has_cause_of(&finding)) {
-                extend_unique(&mut same.nodes, finding.nodes);
-                same.other_servers.push(finding.server);
-            } else if let Some(outage) = causes.iter_mut().find(|cause| cause.explains(&finding)) {
-                outage.action += &format!(" For a promotion: {}.", finding.message);
+            if let Some(same) = causes
+                .iter_mut()
+                .find(|cause| have_one_cause(cause, &finding))
+            {
+                extend_unique(&mut same.server.nodes, finding.server.nodes);
+                same.server.others.push(finding.server.address);
+            } else if let Some(outage) = causes.iter_mut().find(|cause| explains(cause, &finding)) {
+                outage.remedy.action += &format!(" For a promotion: {}.", finding.problem);
             } else {
                 causes.push(finding);
             }
         }
-        causes.into_iter().map(Finding::into_message).collect()
+        causes.into_iter().map(into_message).collect()
     }
 }

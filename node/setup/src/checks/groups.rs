@@ -2,7 +2,7 @@
 
 use quorumsql_proto::admin::Topology;
 
-use crate::checks::findings::{Check, Finding, Findings, Severity};
+use crate::checks::findings::{Build as _, Check, Finding, Findings, Severity};
 use crate::checks::logins;
 use crate::checks::replication::{self, Layout};
 use crate::facts::survey::Survey;

@@ -11,7 +11,7 @@ use quorumsql_wire::sql::quote::mysql_identifier;
 
 use crate::checks::executor::Executor;
 use crate::checks::findings::{
-    ADD_THE_LINE, Check, Finding, Findings, RUN_THE_SQL, Severity, passwordless,
+    ADD_THE_LINE, Build as _, Check, Finding, Findings, RUN_THE_SQL, Severity, passwordless,
 };
 use crate::checks::replication::Layout;
 use crate::checks::statements::{CATALOG_PRIVILEGES, pg_hba_line};
@@ -77,11 +77,11 @@ pub(crate) fn judge(
             let outcome = visit.and_then(|visit| visit.executor.as_ref());
             if let Some((executor, outcome)) = executor.as_ref().zip(outcome) {
                 found.extend(executor.judge(outcome));
-                let settings = visit.iter().flat_map(|visit| &visit.settings);
+                let settings = visit.iter().flat_map(|visit| &visit.settings.0);
                 found.extend(settings.map(|lack| executor.lack(lack)));
             }
             for mut finding in found {
-                finding.nodes.push((*node).into());
+                finding.server.nodes.push((*node).into());
                 own.add(finding.of(group.protocol).at(server));
             }
         }
@@ -180,28 +180,34 @@ fn place_sql(group: &Group, layout: &Layout, findings: &mut [Finding]) {
     });
     let of_writer = findings
         .iter()
-        .filter(|finding| Some(&finding.server) == writer.as_ref());
-    let of_writer: Vec<_> = of_writer.flat_map(|finding| finding.sql.clone()).collect();
+        .filter(|finding| Some(&finding.server.address) == writer.as_ref());
+    let of_writer: Vec<_> = of_writer
+        .flat_map(|finding| finding.remedy.sql.clone())
+        .collect();
     for finding in findings
         .iter_mut()
-        .filter(|finding| !finding.sql.is_empty())
+        .filter(|finding| !finding.remedy.sql.is_empty())
     {
         let is_own = layout.kind == Kind::Replication
             && group.protocol == Protocol::Mysql
             && writer.is_some()
             && !finding
+                .remedy
                 .sql
                 .iter()
                 .all(|statement| of_writer.contains(statement));
         if group.protocol == Protocol::Mysql {
-            finding.sql.insert(0, MYSQL_PREAMBLE.into());
+            finding.remedy.sql.insert(0, MYSQL_PREAMBLE.into());
         }
         if is_own {
             // A transaction in a replica's binary log would get in the way of a later failover.
-            finding.sql.insert(0, "SET SESSION sql_log_bin = 0;".into());
+            finding
+                .remedy
+                .sql
+                .insert(0, "SET SESSION sql_log_bin = 0;".into());
         }
-        finding.sql_server = if is_own || are_independent(group, layout) {
-            finding.server.clone()
+        finding.remedy.sql_server = if is_own || are_independent(group, layout) {
+            finding.server.address.clone()
         } else {
             writer.clone().unwrap_or_default()
         };
@@ -259,9 +265,9 @@ impl Subject<'_> {
                 let database = if self.is_monitor { "" } else { database };
                 let mut finding =
                     Finding::error(Check::Hba, format!("pg_hba.conf does not allow {who}"));
-                finding.pg_hba.push(pg_hba_line(database, name, address));
+                finding.remedy.pg_hba.push(pg_hba_line(database, name, address));
                 if refusal.account_exists == Some(false) {
-                    finding.sql = self.creation();
+                    finding.remedy.sql = self.creation();
                 }
                 let hint = if database.is_empty() && !self.is_monitor {
                     " If a line allows it for one database, name that with ctl setup --database."
@@ -304,7 +310,7 @@ impl Subject<'_> {
             .sql([self.grant_database(database, refusal.host.as_deref().unwrap_or("%"))]),
             Cause::Other => login(format!("{who} cannot log in")),
         };
-        finding.detail.clone_from(&refusal.text);
+        finding.cause.detail.clone_from(&refusal.text);
         finding
     }
 
@@ -405,8 +411,8 @@ impl Subject<'_> {
             }
             Defect::CatalogLogin(refusal) => {
                 let mut finding = monitor.refused(refusal);
-                finding.severity = Severity::Warning;
-                finding.message = format!(
+                finding.cause.severity = Severity::Warning;
+                finding.problem = format!(
                     "{} cannot connect to the database {}, so nodes read its catalog as a client's user",
                     monitor.name(),
                     refusal.database

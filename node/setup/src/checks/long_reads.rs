@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorumsql_config::Protocol;
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::checks::findings::{Build as _, Check, Finding, Findings};
 use crate::checks::replication::Layout;
 use crate::facts::advice::{Obstacle, list};
 use crate::facts::answer::State;

@@ -2,7 +2,7 @@
 
 use quorumsql_config::Protocol;
 
-use crate::checks::findings::{Check, Finding, Severity};
+use crate::checks::findings::{Build as _, Check, Finding, Severity};
 use crate::facts::managers::managers;
 use crate::facts::survey::Survey;
 use crate::facts::tables::Tables;

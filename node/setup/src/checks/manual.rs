@@ -80,7 +80,7 @@ fn the_manual_has_the_printed_sql_of_the_executor() {
         let findings = Executor::new(account, product, false).judge(&Err(missing));
         findings
             .into_iter()
-            .flat_map(|finding| finding.sql)
+            .flat_map(|finding| finding.remedy.sql)
             .collect()
     });
 }

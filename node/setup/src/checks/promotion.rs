@@ -3,7 +3,7 @@
 use quorumsql_proto::admin::ServerProblem;
 use quorumsql_topology::DomainId;
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::checks::findings::{Build as _, Check, Finding, Findings};
 use crate::checks::replication::Layout;
 use crate::facts::group::{Group, Kind};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::checks::findings::{Check, Finding, Findings, Severity};
+use crate::checks::findings::{Build as _, Check, Finding, Findings, Severity};
 use crate::checks::split;
 use crate::facts::advice::{self, Obstacle, admin_action};
 use crate::facts::answer::State;

@@ -7,7 +7,7 @@ use quorumsql_config::Protocol;
 use quorumsql_documents::Row;
 use quorumsql_runtime::conflicts::SPLIT_COMMENT;
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::checks::findings::{Build as _, Check, Finding, Findings};
 use crate::checks::replication::Layout;
 use crate::facts::group::Group;
 use crate::facts::tables::{self, Tables, text};

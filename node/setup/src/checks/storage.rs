@@ -3,7 +3,7 @@
 
 use quorumsql_config::Protocol;
 
-use crate::checks::findings::{Check, Finding, Findings, Severity};
+use crate::checks::findings::{Build as _, Check, Finding, Findings, Severity};
 use crate::checks::replication::{Layout, SHARED_STORAGE};
 use crate::facts::group::Group;
 use crate::facts::tables::{Tables, text};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use quorumsql_dataplane::DataPlane;
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::checks::findings::{Build as _, Check, Finding, Findings};
 use crate::facts::stored_code::{self, Found, TIME, Target};
 use crate::facts::tables::prefix;
 

@@ -2,7 +2,7 @@
 
 use quorumsql_wire::sql::quote;
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::checks::findings::{Build as _, Check, Finding, Findings};
 use crate::facts::advice::{admin_action, list};
 use crate::facts::group::{Group, Server};
 use crate::facts::survey::Survey;
@@ -94,7 +94,7 @@ mod tests {
             }
             let mut findings = Findings::default();
             check(&group, |index| servers[index].2, &mut findings);
-            Vec::from_iter(findings.0.into_iter().map(|finding| finding.server))
+            Vec::from_iter(findings.0.into_iter().map(|finding| finding.server.address))
         };
         let encrypted = (1, true, Some(true));
         assert_eq!(named(&[encrypted, (2, false, Some(false))]), ["db:2"]);

@@ -3,7 +3,7 @@
 use quorumsql_config::Protocol;
 use quorumsql_servers::versions::{ServerVersion, is_mariadb};
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::checks::findings::{Build as _, Check, Finding, Findings};
 use crate::facts::answer::State;
 use crate::facts::group::Group;
 

@@ -4,7 +4,7 @@
 use quorumsql_config::{ConnectionSetup, HostgroupId, Protocol, RuntimeConfig};
 use quorumsql_dataplane::weak_commits::{SYNCHRONOUS_COMMIT, is_weak};
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::checks::findings::{Build as _, Check, Finding, Findings};
 use crate::checks::replication::Layout;
 use crate::facts::answer::{Access, Setting};
 use crate::facts::survey::Survey;
@@ -36,7 +36,7 @@ pub(crate) fn check(
             "Remove that from init_connect in {name}_hostgroup_attributes, or from \
              {name}-init_connect."
         ));
-        finding.clients = group.users.iter().map(|user| user.name.clone()).collect();
+        finding.server.clients = group.users.iter().map(|user| user.name.clone()).collect();
         findings.add(finding.of(group.protocol));
     }
     let Some(writer) = layout.writer else {

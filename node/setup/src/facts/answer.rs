@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::facts::bypass::Bypass;
 use crate::facts::group::Kind;
-use crate::facts::lack::LackReport;
+use crate::facts::lack::Lacks;
 use crate::facts::product::Product;
 
 #[derive(Serialize, Deserialize)]
@@ -61,9 +61,9 @@ pub(crate) struct Visit {
     /// `None` if no account could log in.
     pub(crate) state: Option<State>,
     /// The server's unmet requirements for promotion; `None` if the executor's login was not tried.
-    pub(crate) executor: Option<Result<Vec<LackReport>, Refusal>>,
+    pub(crate) executor: Option<Result<Lacks, Refusal>>,
     /// If the executor cannot log in, the unmet requirements that another account has seen.
-    pub(crate) settings: Vec<LackReport>,
+    pub(crate) settings: Lacks,
 }
 
 pub(crate) type Login = Result<Access, Refusal>;

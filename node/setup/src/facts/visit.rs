@@ -15,7 +15,7 @@ use crate::facts::account::Account;
 use crate::facts::answer::{Access, Defect, Login, Refusal, State, Visit};
 use crate::facts::bypass::Bypass;
 use crate::facts::group::{Group, Kind};
-use crate::facts::lack::LackReport;
+use crate::facts::lack::Lacks;
 use crate::facts::probe::{PGSQL_HAS_ROLE, column, probe_account};
 use crate::facts::product::Product;
 use crate::facts::state::StateReader;
@@ -70,7 +70,7 @@ impl Visitor<'_> {
             users: Vec::new(),
             state: None,
             executor: None,
-            settings: Vec::new(),
+            settings: Lacks::default(),
         };
         // The first session that opens also answers the questions about the other accounts.
         let mut first = None;
@@ -124,14 +124,14 @@ impl Visitor<'_> {
             let account = probe_account(account, "");
             let server = self.server.clone();
             let lacks = setting_lacks(session.connection, server, account, self.domain).await;
-            visit.settings = lacks.into_iter().flatten().map(LackReport::from).collect();
+            visit.settings = Lacks(lacks.unwrap_or_default());
         }
         visit
     }
 
     /// Lists the server's unmet requirements for promotion. A running executor ends the other
     /// sessions of its account when it connects, so a broken session gets a second try.
-    async fn lacks(&self, executor: &Account) -> Result<Vec<LackReport>, Refusal> {
+    async fn lacks(&self, executor: &Account) -> Result<Lacks, Refusal> {
         match self.ask_for_lacks(executor).await {
             Err(refusal) if matches!(refusal.cause, Cause::Unreachable | Cause::Other) => {
                 self.ask_for_lacks(executor).await
@@ -140,7 +140,7 @@ impl Visitor<'_> {
         }
     }
 
-    async fn ask_for_lacks(&self, executor: &Account) -> Result<Vec<LackReport>, Refusal> {
+    async fn ask_for_lacks(&self, executor: &Account) -> Result<Lacks, Refusal> {
         let Session { connection, .. } = self.log_in(executor, &executor.database).await?;
         let account = probe_account(executor, &executor.database);
         let server = self.server.clone();
@@ -154,7 +154,7 @@ impl Visitor<'_> {
             host: None,
             is_port_closed: false,
         })?;
-        Ok(lacks.into_iter().map(LackReport::from).collect())
+        Ok(Lacks(lacks))
     }
 
     /// Logs in as `user`. With `has_monitor`, `first` is the monitor's session.

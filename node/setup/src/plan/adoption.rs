@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use quorumsql_documents::{Document, Row};
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::checks::findings::{Build as _, Check, Finding, Findings};
 use crate::checks::replication::Layout;
 use crate::facts::databases::ANY;
 use crate::facts::group::{Group, Kind};

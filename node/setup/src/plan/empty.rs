@@ -10,7 +10,7 @@ use quorumsql_proto::admin::{Topology, TopologyServer};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::checks::findings::{Build as _, Check, Finding, Findings};
 use crate::facts::group::{EmptyHost, Group, Kind, Server};
 use crate::facts::survey::Survey;
 use crate::facts::tables::{Tables, prefix, row};

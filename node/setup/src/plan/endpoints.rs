@@ -9,7 +9,7 @@ use quorumsql_host::config::is_loopback;
 use quorumsql_host::escape::shell_quoted;
 use quorumsql_proto::admin::SetupResponse;
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::checks::findings::{Build as _, Check, Finding, Findings};
 use crate::facts::survey::{Member, Survey};
 use crate::facts::tables::{Tables, prefix};
 use crate::plan::planner::WEB_ENABLED;

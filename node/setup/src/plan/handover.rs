@@ -10,7 +10,7 @@ use quorumsql_proto::admin::SetupResponse;
 use quorumsql_replication::pg_hba_line;
 use quorumsql_topology::DomainId;
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::checks::findings::{Build as _, Check, Finding, Findings};
 use crate::facts::survey::Survey;
 
 /// A domain that a plan hands to the executor.
@@ -70,7 +70,7 @@ impl Handover {
     }
 
     fn with_lines(&self, mut finding: Finding) -> Finding {
-        finding.pg_hba.clone_from(&self.pg_hba);
+        finding.remedy.pg_hba.clone_from(&self.pg_hba);
         finding.of(self.domain.protocol)
     }
 }

@@ -8,7 +8,7 @@ use quorumsql_documents::{Document, Row};
 use quorumsql_runtime::conflicts::SPLIT_COMMENT;
 use quorumsql_wire::sql::quote;
 
-use crate::checks::findings::{Check, Finding, Findings, Severity};
+use crate::checks::findings::{Build as _, Check, Finding, Findings, Severity};
 use crate::checks::replication::{Layout, SHARED_STORAGE};
 use crate::checks::split::CONSISTENCY;
 use crate::checks::{managers, promotion};

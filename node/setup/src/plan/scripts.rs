@@ -34,8 +34,8 @@ fn steps(host: &Host, findings: &[Finding]) -> Vec<String> {
     let settings = |needs_restart| {
         let own = findings
             .iter()
-            .filter(|finding| finding.server == host.server);
-        let steps = own.filter_map(|finding| finding.step.as_ref());
+            .filter(|finding| finding.server.address == host.server);
+        let steps = own.filter_map(|finding| finding.remedy.step.as_ref());
         let steps = steps.filter(move |step| step.needs_restart == needs_restart);
         steps.map(|step| step.text.clone())
     };
@@ -47,13 +47,18 @@ fn steps(host: &Host, findings: &[Finding]) -> Vec<String> {
     extend_unique(&mut lines, settings(false));
     for finding in findings
         .iter()
-        .filter(|finding| finding.sql_server == host.server)
+        .filter(|finding| finding.remedy.sql_server == host.server)
     {
-        let statements = finding.sql.iter().map(|sql| one_line(sql).into_owned());
+        let statements = finding
+            .remedy
+            .sql
+            .iter()
+            .map(|sql| one_line(sql).into_owned());
         extend_unique(&mut lines, statements);
     }
     let needs_pg_hba = |finding: &Finding| {
-        !finding.pg_hba.is_empty() && (finding.server.is_empty() || finding.server == host.server)
+        !finding.remedy.pg_hba.is_empty()
+            && (finding.server.address.is_empty() || finding.server.address == host.server)
     };
     if findings.iter().any(needs_pg_hba) {
         lines.push(
@@ -74,20 +79,20 @@ mod tests {
     use quorumsql_topology::promotion::Remedy;
 
     use super::*;
-    use crate::checks::findings::Check;
+    use crate::checks::findings::{Build as _, Check};
     use crate::facts::lack::Step;
 
     #[test]
     fn replicas_and_restarts_come_first() {
-        let at = |server: &str, remedy| Finding {
-            step: Step::of(remedy),
-            ..Finding::warning(Check::Promotion, "").at(&server)
+        let at = |server: &str, remedy| {
+            let mut finding = Finding::warning(Check::Promotion, "").at(&server);
+            finding.remedy.step = Step::of(&remedy);
+            finding
         };
+        let mut account = Finding::error(Check::Login, "").sql(["CREATE ROLE e;".into()]);
+        account.remedy.sql_server = "db1".into();
         let findings = Findings(vec![
-            Finding {
-                sql_server: "db1".into(),
-                ..Finding::error(Check::Login, "").sql(["CREATE ROLE e;".into()])
-            },
+            account,
             at("db1", Remedy::Setting("SET a".into())),
             at("db1", Remedy::SettingAtRestart("SET b".into())),
             at("db2", Remedy::Advice("look\nDROP".into())),

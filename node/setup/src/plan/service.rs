@@ -9,7 +9,7 @@ use quorumsql_host::own_file;
 use quorumsql_topology::promotion::password_file;
 pub(crate) use quorumsql_topology::rejoin::AGENT_ACCOUNT as ACCOUNT;
 
-use crate::checks::findings::{Check, Finding};
+use crate::checks::findings::{Build as _, Check, Finding};
 use crate::facts::account::Origin;
 use crate::facts::group::{Group, Server};
 use crate::facts::own_accounts::EXECUTOR;

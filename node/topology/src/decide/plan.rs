@@ -177,15 +177,27 @@ words! {
     }
 }
 
-/// A condition that needs an operator's attention.
+/// A condition that needs an operator's attention. `K` is [`StatusAlert`] for one that only the
+/// status shows.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Alert {
+pub struct Alert<K = AlertKind> {
     /// The alert's name.
-    pub kind: AlertKind,
+    pub kind: K,
     /// The affected server; `None` for the whole domain.
     pub server: Option<ServerAddress>,
     /// The fault and the remedy. The text does not change while the condition lasts.
     pub text: String,
+}
+
+impl<K> Alert<K> {
+    /// An alert about the whole domain.
+    pub fn of_domain(kind: K, text: impl Into<String>) -> Self {
+        Self {
+            kind,
+            server: None,
+            text: text.into(),
+        }
+    }
 }
 
 words! {

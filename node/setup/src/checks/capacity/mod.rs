@@ -7,7 +7,7 @@ use quorumsql_documents::Row;
 use quorumsql_wire::sql::quote;
 use serde_json::Value;
 
-use crate::checks::findings::{Check, Finding, Findings};
+use crate::checks::findings::{Build as _, Check, Finding, Findings};
 use crate::facts::answer::{Capacity, State};
 use crate::facts::group::{Group, Server};
 use crate::facts::tables::{Tables, number, prefix, text};

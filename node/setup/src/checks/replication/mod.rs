@@ -6,7 +6,7 @@ use quorumsql_proto::admin::{Topology, TopologyServer};
 use quorumsql_topology::proof::{self, Doubt};
 use quorumsql_topology::{MemberState, ReplicationSource, ServerFacts};
 
-use crate::checks::findings::{Check, Finding, Findings, Severity};
+use crate::checks::findings::{Build as _, Check, Finding, Findings, Severity};
 use crate::facts::answer::State;
 use crate::facts::group::{Group, Kind, Server};
 use crate::facts::tables::prefix;
@@ -249,8 +249,9 @@ impl<'a> Judge<'a> {
                     .or_else(|| proof::excess(writers, own).filter(is_sure))
             });
             // A lack of positions matters only to a split, which has a finding of its own.
-            let has_error =
-                |finding: &Finding| finding.server == name && finding.severity == Severity::Error;
+            let has_error = |finding: &Finding| {
+                finding.server.address == name && finding.cause.severity == Severity::Error
+            };
             if let Some(doubt) = doubt.as_ref().filter(|doubt| !doubt.lacks_position())
                 && !self.found.iter().any(has_error)
             {

@@ -125,7 +125,7 @@ fn the_writer_is_found_and_faults_are_named() {
         assert_eq!(layout.writer, writer, "case {number}");
         let is_expected = match (&findings.0[..], fault) {
             ([], None) => true,
-            ([only], Some(fault)) => only.message.contains(fault) && findings.has_errors(),
+            ([only], Some(fault)) => only.problem.contains(fault) && findings.has_errors(),
             _ => false,
         };
         assert!(is_expected, "case {number}: {findings:?}");
@@ -158,7 +158,7 @@ fn a_managed_domain_knows_which_of_two_primaries_is_the_former() {
     let servers: Vec<_> = findings
         .0
         .iter()
-        .map(|finding| finding.server.as_str())
+        .map(|finding| finding.server.address.as_str())
         .collect();
     assert_eq!(servers, ["old:3306"]);
 }
