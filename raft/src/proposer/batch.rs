@@ -353,7 +353,7 @@ impl Batch<'_> {
                 (Some(self.base), self.id, self.position);
         }
         // Only one lane sends parts, so the parts of two entries never interleave.
-        let divisible = based && meta.schema_version >= transaction::LEVEL;
+        let divisible = based && Schema::at(meta.schema_version).takes_transactions();
         let size = entry.encoded_len();
         let limit = if divisible {
             MAX_CHANGE_BYTES

@@ -79,7 +79,7 @@ impl Draft {
         );
         let tables = Speculation::copy_of(state, &uri).map_err(failed)?;
         let meta = Meta::read(tables.connection()).map_err(failed)?;
-        if meta.schema_version < transaction::LEVEL {
+        if !tables.schema().takes_transactions() {
             return Err(Rejection::admin(needs_upgrade(
                 "a change in several steps (transaction, ROLLBACK CONFIG, apply, import)",
             )));

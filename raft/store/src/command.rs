@@ -11,6 +11,9 @@ use crate::members::MemberRole;
 /// Largest change of one statement or transaction: its old and new rows, encoded.
 pub const MAX_CHANGE_BYTES: usize = 64 << 20;
 
+/// The feature level that introduced transactions, entries in parts, row versions and the audit.
+pub(crate) const TRANSACTION_LEVEL: u32 = 4;
+
 /// 16 random bytes that identify a client: an admin connection, a token or a `ctl` run.
 pub type ClientId = [u8; 16];
 

@@ -26,7 +26,7 @@ pub(crate) const REBUILD_LEVEL: u32 = 8;
 pub(crate) const CUTOVER_LEVEL: u32 = 8;
 
 /// The feature level from which a frozen domain takes the position that its next writer must have.
-pub const FROZEN_POSITION_LEVEL: u32 = 10;
+pub(crate) const FROZEN_POSITION_LEVEL: u32 = 10;
 
 /// The feature level that introduced the reason `collation` of a role.
 pub const COLLATION_LEVEL: u32 = 11;

@@ -25,7 +25,7 @@ use futures::FutureExt as _;
 use quorumsql_cutover::Sides;
 use quorumsql_replication::{Server, Sessions};
 use quorumsql_servers::probe::ProbeConnector;
-use quorumsql_store::failover::{COLLATION_LEVEL, FROZEN_POSITION_LEVEL};
+use quorumsql_store::failover::COLLATION_LEVEL;
 use quorumsql_topology::decide::{Action, Decision, Plan};
 use quorumsql_topology::promotion::{Inspections, Sightings, Step, Work};
 use quorumsql_topology::{self as rules, DomainId, Reason};
@@ -235,13 +235,13 @@ impl<S: Server> Executor<'_, S> {
         (inspections, request)
     }
 
-    /// Whether a freeze would reject the entry that notes a position, as in a cluster that has yet to
-    /// raise its level. Every rejection would be recorded, so only the leader's memory has the position.
+    /// Whether the store would reject the entry that notes a position, because of a freeze. Every
+    /// rejection would be recorded, so only the leader's memory has the position then.
     fn is_frozen_out(&self, view: &DomainView, work: &Work) -> bool {
-        let is_note = (work.entry.as_ref()).is_some_and(|it| it.action == Action::NotePosition);
-        is_note
-            && view.state.frozen
-            && self.holder.node.consensus.schema().version < FROZEN_POSITION_LEVEL
+        let is_note =
+            (work.entry.as_ref()).is_some_and(|entry| entry.action == Action::NotePosition);
+        let schema = self.holder.node.consensus.schema();
+        is_note && view.state.frozen && !schema.takes_position_while_frozen()
     }
 
     /// Whether the entry has a reason that a member of an earlier build could not read.

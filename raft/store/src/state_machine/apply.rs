@@ -17,6 +17,7 @@ use super::{
     ApplyOutcome, StorageError, audit, change, failover, feeds, layer_copy, mcp_tokens, nodes,
     parts, requests, row_versions, transaction, upgrade,
 };
+use crate::command::TRANSACTION_LEVEL;
 use crate::meta::Meta;
 use crate::tables::{Schema, newest_level};
 
@@ -98,7 +99,7 @@ pub fn level_of(op: &pb::log_entry::Op) -> u32 {
         {
             crate::discovery::LEVEL
         }
-        Op::Transaction(_) | Op::Part(_) => transaction::LEVEL,
+        Op::Transaction(_) | Op::Part(_) => TRANSACTION_LEVEL,
         Op::LayerCopy(op) if op.only.is_some() => crate::command::LayerCopy::LEVEL_OF_ONLY,
         Op::JoinToken(op) if op.satellite => crate::members::SATELLITE_LEVEL,
         Op::Change(_) | Op::LayerCopy(_) | Op::Tick(_) | Op::JoinToken(_) => 1,
@@ -178,7 +179,7 @@ pub fn apply_entry(
         }
         super::member_rows::sync_with_members(&mut context)?;
         context.finish()?;
-        if context.meta.schema_version >= transaction::LEVEL {
+        if context.meta.schema_version >= TRANSACTION_LEVEL {
             audit::record(&context, &result)?;
             row_versions::prune(&context)?;
             parts::drop_abandoned(&context)?;

@@ -8,8 +8,8 @@ use rusqlite::{Connection, OptionalExtension};
 use super::apply::Context;
 use super::change::layer_of;
 use super::result::ApplyResult;
-use super::{ApplyOutcome, StorageError, hash, row, transaction};
-use crate::command::{Layer, RejectionKind, Value};
+use super::{ApplyOutcome, StorageError, hash, row};
+use crate::command::{Layer, RejectionKind, TRANSACTION_LEVEL, Value};
 use crate::integer::{signed, unsigned};
 use crate::tables::{MCP_PROFILES, ModuleDescription, TableDescription};
 
@@ -118,7 +118,7 @@ pub(super) fn finish(
     };
     result.message = if to == Layer::Runtime && !report.changed.is_empty() {
         // Earlier feature levels list all modules of the LOAD, changed or not.
-        let only_changed = context.meta.schema_version >= transaction::LEVEL;
+        let only_changed = context.meta.schema_version >= TRANSACTION_LEVEL;
         let names = if only_changed {
             context
                 .changes

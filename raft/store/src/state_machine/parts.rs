@@ -12,7 +12,8 @@ use rusqlite::{Connection, OptionalExtension};
 use sha2::{Digest, Sha256};
 
 use super::apply::{Context, Effect, apply_entry, decode};
-use super::{ApplyOutcome, ApplyResult, StorageError, transaction};
+use super::{ApplyOutcome, ApplyResult, StorageError};
+use crate::command::TRANSACTION_LEVEL;
 use crate::integer::signed;
 use crate::meta::Meta;
 
@@ -26,7 +27,7 @@ pub fn split(entry: &pb::LogEntry) -> Vec<Bytes> {
     let count = u32::try_from(whole.len().div_ceil(PART_BYTES)).unwrap_or(u32::MAX);
     let envelope = pb::LogEntry {
         format: 1,
-        required_level: transaction::LEVEL,
+        required_level: TRANSACTION_LEVEL,
         expect: entry.expect.clone(),
         ..pb::LogEntry::default()
     };

@@ -4,8 +4,7 @@
 use rusqlite::{Connection, OptionalExtension};
 
 use super::apply::Context;
-use super::transaction;
-use crate::command::ClientId;
+use crate::command::{ClientId, TRANSACTION_LEVEL};
 use crate::integer::{signed, unsigned};
 use crate::tables::TableDescription;
 
@@ -31,7 +30,7 @@ pub(super) fn record(
     key: &[u8],
 ) -> rusqlite::Result<()> {
     let writer = &context.entry.client_id[..];
-    if context.meta.schema_version >= transaction::LEVEL && !writer.is_empty() {
+    if context.meta.schema_version >= TRANSACTION_LEVEL && !writer.is_empty() {
         let sql = "INSERT OR REPLACE INTO row_versions VALUES (?1, ?2, ?3, ?4)";
         context.connection.prepare_cached(sql)?.execute((
             table.name,

@@ -11,9 +11,6 @@ use super::{ApplyOutcome, ApplyResult, StorageError, change};
 use crate::command::Layer;
 use crate::meta::Meta;
 
-/// The feature level that introduced transactions, entries in parts, row versions and the audit.
-pub const LEVEL: u32 = 4;
-
 pub(super) fn apply(
     context: &mut Context<'_>,
     op: &pb::Transaction,

@@ -11,7 +11,7 @@ use rusqlite::Connection;
 use super::description::TableDescription;
 use super::variables::{VariableDescription, VariableKind, described};
 use super::{LEVEL, MODULES, ModuleDescription, TABLES};
-use crate::command::{TableRows, Value};
+use crate::command::{TRANSACTION_LEVEL, TableRows, Value};
 use crate::failover;
 use crate::sqlite_message::SqliteMessage;
 
@@ -140,6 +140,18 @@ impl Schema {
         } else {
             &[]
         }
+    }
+
+    /// Whether a frozen domain takes a decision that only notes the position for its next writer.
+    #[must_use]
+    pub fn takes_position_while_frozen(&self) -> bool {
+        self.version >= failover::FROZEN_POSITION_LEVEL
+    }
+
+    /// Whether the log takes a change of several steps, and an entry in parts.
+    #[must_use]
+    pub fn takes_transactions(&self) -> bool {
+        self.version >= TRANSACTION_LEVEL
     }
 
     /// The module with this name (`MYSQL SERVERS`, any case).

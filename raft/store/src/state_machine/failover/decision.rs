@@ -12,11 +12,12 @@ use quorumsql_proto::log::{self as pb, decision::Effect};
 use rusqlite::{OptionalExtension, ToSql, params, params_from_iter};
 
 use super::{cutover, promotion};
-use crate::failover::{self, DecisionResult, DomainRecord, FROZEN_POSITION_LEVEL, OF_DOMAIN};
+use crate::failover::{self, DecisionResult, DomainRecord, OF_DOMAIN};
 use crate::integer::signed;
 use crate::state_machine::apply::Context;
 use crate::state_machine::result::ApplyResult;
 use crate::state_machine::{StorageError, hash};
+use crate::tables::Schema;
 
 pub(crate) fn apply(
     context: &mut Context<'_>,
@@ -40,7 +41,7 @@ pub(crate) fn apply(
             op,
             &before,
             context.term,
-            context.meta.schema_version,
+            Schema::at(context.meta.schema_version),
             limit(context, "failover-openings_max")?,
         )
     };
@@ -80,7 +81,7 @@ fn check(
     op: &pb::Decision,
     domain: &DomainRecord,
     term: u64,
-    level: u32,
+    schema: &Schema,
     openings_max: u32,
 ) -> DecisionResult {
     if domain
@@ -95,7 +96,8 @@ fn check(
     match &op.effect {
         _ if op.by_operator => DecisionResult::Committed,
         Some(Effect::Roles(change))
-            if level >= FROZEN_POSITION_LEVEL && promotion::only_notes_position(change, domain) =>
+            if schema.takes_position_while_frozen()
+                && promotion::only_notes_position(change, domain) =>
         {
             DecisionResult::Committed
         }
