@@ -405,7 +405,15 @@ fn split(runtime: &Runtime, protocol: Protocol, args: &BenchArgs) -> anyhow::Res
         return Ok(());
     }
     let clients = args.selection.clients_or(&split::CLIENTS);
-    split::run(runtime, protocol, &args.delays, clients, args.limits())
+    let against = args.field.against.as_deref();
+    split::run(
+        runtime,
+        protocol,
+        &args.delays,
+        clients,
+        against,
+        args.limits(),
+    )
 }
 
 fn memory(

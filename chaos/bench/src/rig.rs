@@ -116,7 +116,7 @@ pub(crate) const BEFORE: &str = "before";
 /// Which ways take part, besides the node. The parts split and replicas have their own ways.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Field {
-    /// Another build of the node, which has its turns wherever peers have, except in the parts split and replicas.
+    /// Another build of the node, which has its turns wherever peers have, except in the part replicas. In the part split it takes the peer's place, with `strong` reads.
     #[arg(long, value_name = "BINARY")]
     pub(crate) against: Option<PathBuf>,
     /// The same for a node with this variable in its environment, such as QUORUMSQL_NODE__THREADS=1. May be repeated.

@@ -1,6 +1,6 @@
 //! A primary and its replicas, each in a control group, behind a node and Pgpool-II.
 
-use quorumsql_harness::cluster::own_net;
+use quorumsql_harness::cluster::{binary, own_net};
 use quorumsql_harness::process::Process;
 use quorumsql_harness::servers::{MariaDb, Pgpool, Postgres};
 
@@ -76,7 +76,7 @@ impl Site {
         probe::prepare(protocol, &direct)?;
         servers.catch_up();
         let host = format!("{}.1", own_net());
-        let node = Node::start(&host, protocol)?;
+        let node = Node::start(&binary(), &host, protocol)?;
         node.set_up(LOOPBACK, &ports)?;
         let peer = peer_clients.map(|clients| Pgpool::start(&ports, clients));
         let way = |name, host, port, process: &Process| Way {

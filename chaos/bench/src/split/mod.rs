@@ -7,6 +7,7 @@ mod table;
 mod writer;
 
 use std::iter::once;
+use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
@@ -40,6 +41,7 @@ pub(crate) fn run(
     protocol: Protocol,
     delays: &[u16],
     clients: &[u16],
+    against: Option<&Path>,
     limits: Limits,
 ) -> anyhow::Result<()> {
     let pair = Pair::start(protocol)?;
@@ -59,7 +61,7 @@ pub(crate) fn run(
     }));
     let outcome = delays.iter().try_for_each(|&micros| {
         let delay = Duration::from_micros(micros.into());
-        bench.measure_site(&Site::start(runtime, &pair, delay)?, &loads)
+        bench.measure_site(&Site::start(runtime, &pair, delay, against)?, &loads)
     });
     // Print the rows before a failure too, since measuring took minutes.
     println!("{}\n{}\n", bench.table, bench.notes.join(" "));

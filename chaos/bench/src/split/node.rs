@@ -1,12 +1,11 @@
 //! A node that `ctl setup` configures, as a user would.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
-use quorumsql_harness::cluster::binary;
 use quorumsql_harness::ports::Ports;
 use quorumsql_harness::process::{Process, try_output};
 use tempfile::TempDir;
@@ -29,12 +28,13 @@ const LISTENERS: [(&str, u16); 9] = [
 pub(crate) struct Node {
     protocol: Protocol,
     pub(crate) process: Process,
+    program: PathBuf,
     config: PathBuf,
     _directory: TempDir,
 }
 
 impl Node {
-    pub(crate) fn start(host: &str, protocol: Protocol) -> anyhow::Result<Self> {
+    pub(crate) fn start(program: &Path, host: &str, protocol: Protocol) -> anyhow::Result<Self> {
         let directory = TempDir::with_prefix("quorumsql-split-")?;
         let [config, data, log] =
             ["quorumsql.toml", "data", "log"].map(|name| directory.path().join(name));
@@ -46,17 +46,18 @@ impl Node {
         );
         fs::write(&config, text)?;
         output(
-            Command::new(binary())
+            Command::new(program)
                 .args(["init", "--config"])
                 .arg(&config),
         )?;
-        let [program, file] = [&binary(), &config].map(|path| path.display().to_string());
-        let argv = [program, "run".into(), "--config".into(), file];
+        let [command, file] = [program, &config].map(|path| path.display().to_string());
+        let argv = [command, "run".into(), "--config".into(), file];
         let mut process = Process::start("quorumsql run", None, &argv, &log);
         Ports::of(&config, &[]).wait_open(&mut process, &[]);
         let mut node = Self {
             protocol,
             process,
+            program: program.into(),
             config,
             _directory: directory,
         };
@@ -110,7 +111,7 @@ impl Node {
     }
 
     fn ctl_command(&self, words: &[&str]) -> Command {
-        let mut command = Command::new(binary());
+        let mut command = Command::new(&self.program);
         command.args(["ctl", "--config"]).arg(&self.config);
         command.args(words).envs([
             ("QUORUMSQL_APP_PASSWORD", "demo"),

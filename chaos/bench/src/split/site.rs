@@ -2,11 +2,12 @@
 
 use std::any::Any;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorumsql_harness::cluster::own_net;
+use quorumsql_harness::cluster::{binary, own_net};
 use quorumsql_harness::demo_client::DemoClient;
-use quorumsql_harness::process::free_port;
+use quorumsql_harness::process::{Process, free_port};
 use quorumsql_harness::servers::{HaProxy, MariaDb, PgBouncer, Postgres};
 use tokio::runtime::Runtime;
 
@@ -14,7 +15,7 @@ use super::node::Node;
 use crate::delay::DelayRelay;
 use crate::load;
 use crate::report::median;
-use crate::rig::{DIRECT, HAPROXY, NODE, PGBOUNCER, Protocol, Way};
+use crate::rig::{BEFORE, DIRECT, HAPROXY, NODE, PGBOUNCER, Protocol, Way};
 
 const LOOPBACK: &str = "127.0.0.1";
 /// The round trips whose median is a way's latency.
@@ -75,7 +76,13 @@ pub(super) struct Site {
 }
 
 impl Site {
-    pub(super) fn start(runtime: &Runtime, pair: &Pair, delay: Duration) -> anyhow::Result<Self> {
+    /// The peer is the build `against` with the same split, if that is given.
+    pub(super) fn start(
+        runtime: &Runtime,
+        pair: &Pair,
+        delay: Duration,
+        against: Option<&Path>,
+    ) -> anyhow::Result<Self> {
         let protocol = pair.protocol;
         let net = own_net();
         let (servers_host, peer_target, relay) = if delay.is_zero() {
@@ -86,30 +93,43 @@ impl Site {
             let relay = runtime.block_on(start_relay(pair, &host, port, delay))?;
             (host, port, Some(relay))
         };
-        let (name, port, pid, peer): (_, _, _, Box<dyn Any>) = match protocol {
-            Protocol::Mysql => {
-                let peer = HaProxy::start(&format!("{LOOPBACK}:{peer_target}"));
-                (HAPROXY, peer.port, peer.process.pid(), Box::new(peer))
-            }
-            Protocol::Pgsql => {
-                let peer = PgBouncer::start(peer_target);
-                (PGBOUNCER, peer.port, peer.process.pid(), Box::new(peer))
-            }
-        };
-        let way = |name, host, port, pid| Way {
-            pid: Some(pid),
+        let way = |name, host: &str, port, process: &Process| Way {
+            pid: Some(process.pid()),
             server_pid: Some(pair.primary_pid),
-            ..Way::plain(name, host, port)
+            ..Way::plain(name, host.into(), port)
         };
-        let host = format!("{net}.1");
-        let node = Node::start(&host, protocol)?;
-        node.set_up(&servers_host, &pair.ports)?;
+        let start_node = |name, program: &Path, host: String| {
+            let node = Node::start(program, &host, protocol)?;
+            node.set_up(&servers_host, &pair.ports)?;
+            anyhow::Ok((way(name, &host, protocol.node_port(), &node.process), node))
+        };
+        let (peer, peer_process): (_, Box<dyn Any>) = match (against, protocol) {
+            (Some(other), _) => {
+                let (way, node) = start_node(BEFORE, other, format!("{net}.3"))?;
+                (way, Box::new(node))
+            }
+            (None, Protocol::Mysql) => {
+                let peer = HaProxy::start(&format!("{LOOPBACK}:{peer_target}"));
+                (
+                    way(HAPROXY, LOOPBACK, peer.port, &peer.process),
+                    Box::new(peer),
+                )
+            }
+            (None, Protocol::Pgsql) => {
+                let peer = PgBouncer::start(peer_target);
+                (
+                    way(PGBOUNCER, LOOPBACK, peer.port, &peer.process),
+                    Box::new(peer),
+                )
+            }
+        };
+        let (node, process) = start_node(NODE, &binary(), format!("{net}.1"))?;
         Ok(Self {
-            node: way(NODE, host, protocol.node_port(), node.process.pid()),
-            peer: way(name, LOOPBACK.into(), port, pid),
+            node,
+            peer,
             delay,
-            process: node,
-            _peer: peer,
+            process,
+            _peer: peer_process,
             relay,
         })
     }
