@@ -237,19 +237,18 @@ impl<'r> Row<'r> {
         for table in POSTGIS_TABLES.split(' ') {
             code.names.add(table.as_bytes());
         }
-        Object {
-            label: self.label.into(),
-            runs: Some(Runs::Always),
-            behind: self.words(),
-            code,
-            ..Object::default()
-        }
+        self.link_to(code)
     }
 
     /// An object that leads from the function's name to the types of its arguments and result.
     fn signature(&self) -> Object {
         let mut code = Code::default();
         oids(self.references).for_each(|oid| code.names.add_oid(oid));
+        self.link_to(code)
+    }
+
+    /// An object through which each use of the function's name reaches the names in `code`.
+    fn link_to(&self, code: Code) -> Object {
         Object {
             label: self.label.into(),
             runs: Some(Runs::Always),
