@@ -27,11 +27,21 @@ pub(super) struct Schema {
     pub(super) lifelong: BTreeSet<LifelongPin>,
     /// Why the list of objects may be incomplete, and how to fix that.
     pub(super) problem: Option<String>,
+    /// MySQL: why a trigger may be hidden although the grants say otherwise, and how to fix that.
+    /// Writes then cost a reset, and nothing else changes.
+    pub(super) uncertain_grant: Option<String>,
     /// The state that a function may leave, and that no question shows without its name. Dynamic SQL
     /// may call any function.
     callable: Suspects,
     /// PostgreSQL: a function computes the name of a setting.
     has_unnamed_setting: bool,
+}
+
+impl Schema {
+    /// Why connections are reset for code that may not exist, with the GRANT that ends this.
+    pub(super) fn missing_grant(&self) -> Option<&str> {
+        self.problem.as_deref().or(self.uncertain_grant.as_deref())
+    }
 }
 
 /// Where a catalog comes from.
@@ -205,7 +215,7 @@ impl Catalog {
             Some(Runs::Always) => "kept",
             Some(Runs::OnWrite) => "kept after a write",
             _ if self.is_never_read() => "never read",
-            _ if !self.is_verified(schema) => "not verified",
+            _ if !self.is_verified(schema) || self.lacks_grant(schema) => "not verified",
             _ if self.freezes_settings => "plans discarded",
             Some(Runs::OnDdl) => "kept after DDL",
             None => "shared",
@@ -227,7 +237,11 @@ impl Catalog {
 
     /// Whether a MySQL schema is unverified that `older` has verified, or has not read.
     pub(super) fn sees_less_than(&self, older: &Self) -> bool {
-        (self.schemas.keys()).any(|key| self.has_problem(key) && !older.has_problem(key))
+        (self.schemas.keys()).any(|key| self.lacks_grant(key) && !older.lacks_grant(key))
+    }
+
+    fn lacks_grant(&self, schema: &str) -> bool {
+        (self.schemas.get(schema)).is_some_and(|schema| schema.missing_grant().is_some())
     }
 
     /// Whether the schema with this key has been read, and may have code that no account sees.
@@ -237,7 +251,7 @@ impl Catalog {
 
     /// The problem of the first MySQL schema that may have code which no account sees.
     pub(super) fn missing_grant(&self) -> Option<&str> {
-        (self.schemas.values()).find_map(|schema| schema.problem.as_deref())
+        (self.schemas.values()).find_map(Schema::missing_grant)
     }
 
     /// Whether dynamic SQL may call a routine whose state the server can neither show nor reset.

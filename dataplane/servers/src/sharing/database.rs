@@ -145,7 +145,9 @@ impl Database {
             lifelong: schema.lifelong.iter().cloned().collect(),
             account: catalog.account.clone(),
             age: state.answered.map(|answered| answered.elapsed()),
-            problem: state.explanation(now).or_else(|| schema.problem.clone()),
+            problem: state
+                .explanation(now)
+                .or_else(|| schema.missing_grant().map(Into::into)),
         };
         if catalog.is_read() || !catalog.schemas.is_empty() {
             let schemas = catalog.schemas.iter();

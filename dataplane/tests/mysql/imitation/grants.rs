@@ -1,16 +1,19 @@
 //! A schema is `shared` only if an account certainly sees the schema's stored code.
 
-use mysql_async::Conn;
+use std::time::Instant;
+
 use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, OptsBuilder};
 use quorumsql_config::Protocol;
 use quorumsql_harness::wait::{PATIENCE, wait_for};
 use quorumsql_servers::backend::mysql::Product;
 use quorumsql_servers::sharing::SharingRow;
 
 use crate::isolation::{close, direct};
-use crate::support::{Proxy, Setup, run};
+use crate::support::{Proxy, Setup, run, text};
 
-const ANEW: &str = "DROP USER IF EXISTS app, ''@'%'; DROP ROLE IF EXISTS clerk; \
+const ANEW: &str = "DROP USER IF EXISTS app, app@'127.%', app@'127._%', ''@'%'; \
+    DROP ROLE IF EXISTS clerk; \
     DROP DATABASE IF EXISTS shop; DROP DATABASE IF EXISTS vault; \
     CREATE USER app IDENTIFIED BY 'app'; CREATE ROLE clerk; \
     CREATE DATABASE shop; CREATE TABLE shop.t (a INT); CREATE DATABASE vault; CREATE TABLE vault.t (a INT)";
@@ -24,7 +27,7 @@ const CASES: [(Option<Product>, &str, bool); 14] = [
         true,
     ),
     (
-        None,
+        Some(Product::Mariadb),
         "GRANT ALL ON `s%`.* TO app; GRANT TRIGGER ON `sh_p`.* TO app",
         true,
     ),
@@ -125,6 +128,109 @@ pub(super) async fn check(server: u16, product: Product) {
     });
     close(client).await;
     close(admin).await;
+}
+
+/// The set-ups in which the server applies a grant with all but TRIGGER and EXECUTE, which SHOW GRANTS
+/// does not list.
+const OVERRIDDEN: [&str; 2] = [
+    "CREATE USER ''@'%'; GRANT ALL ON `sho_`.* TO app; GRANT {data} ON shop.* TO ''@'%'",
+    "CREATE USER app@'127.%' IDENTIFIED BY 'app', app@'127._%' IDENTIFIED BY 'app'; \
+     GRANT ALL ON `sho_`.* TO {own}; GRANT {data} ON shop.* TO {other}",
+];
+const DATA: &str = "SELECT, INSERT, UPDATE, DELETE, REFERENCES, SHOW VIEW";
+const REMEMBERS: &str =
+    "CREATE TRIGGER shop.g AFTER INSERT ON shop.t FOR EACH ROW SELECT NEW.a INTO @last";
+const TRIGGERS: &str = "SELECT count(*) FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = 'shop' AND ACTION_STATEMENT <> ''";
+
+pub(super) async fn an_overridden_grant_leaks_nothing(server: u16, product: Product) {
+    let mut admin = direct(server).await;
+    // MariaDB ranks hosts by their whole pattern.
+    for setup in &OVERRIDDEN[..1 + usize::from(product == Product::Mysql)] {
+        run(&mut admin, &Vec::from_iter(ANEW.split("; "))).await;
+        let (users, grants) = setup.split_once("; ").unwrap();
+        run(&mut admin, &[users, REMEMBERS]).await;
+        // The order of equal hosts is not defined.
+        let mut hosts = ["app@'127.%'", "app@'127._%'"];
+        if ask_as_app(server, "SELECT CURRENT_USER()")
+            .await
+            .contains('_')
+        {
+            hosts.reverse();
+        }
+        let grants = (grants.replace("{data}", DATA))
+            .replace("{own}", hosts[0])
+            .replace("{other}", hosts[1]);
+        run(&mut admin, &Vec::from_iter(grants.split("; "))).await;
+        assert_eq!(ask_as_app(server, TRIGGERS).await, "0", "{setup}");
+
+        let (proxy, mut writer) = client_of_shop(server).await;
+        let login = proxy.quiet_options("app").db_name(Some("shop"));
+        let mut other = Conn::new(login).await.unwrap();
+        run(&mut writer, &["INSERT INTO t VALUES (7)"]).await;
+        assert_eq!(text(&mut other, "SELECT @last").await, "NULL", "{setup}");
+
+        let problem = row(&proxy).unwrap().problem.unwrap();
+        let (_, cure) = problem.split_once(": ").unwrap();
+        run(&mut admin, &[cure]).await;
+        let limit = Instant::now() + PATIENCE;
+        while row(&proxy).unwrap().verdict != "kept after a write" {
+            assert!(Instant::now() < limit, "{:?}", row(&proxy));
+            writer.query_drop("SELECT 1").await.unwrap();
+        }
+        assert_eq!(row(&proxy).unwrap().problem, None);
+        let undo = cure.replace("GRANT", "REVOKE").replace(" TO ", " FROM ");
+        run(&mut admin, &[&undo]).await;
+        close(writer).await;
+        close(other).await;
+    }
+
+    // No other account overrides an exact name that is granted for any host.
+    let rivals = format!(
+        "{ANEW}; CREATE USER ''@'%'; GRANT ALL ON shop.* TO app; \
+         GRANT {DATA} ON shop.* TO ''@'%'; {REMEMBERS}"
+    );
+    run(&mut admin, &Vec::from_iter(rivals.split("; "))).await;
+    assert_eq!(ask_as_app(server, TRIGGERS).await, "1");
+    close(admin).await;
+}
+
+pub(super) async fn a_grant_that_may_be_overridden_pins_nobody(server: u16) {
+    let mut admin = direct(server).await;
+    run(&mut admin, &Vec::from_iter(ANEW.split("; "))).await;
+    let objects = [
+        "RENAME USER app TO app@'127.%'",
+        "GRANT ALL ON shop.* TO app@'127.%'",
+        "CREATE VIEW shop.v AS SELECT count(*) FROM shop.t",
+        "CREATE DEFINER = app@'127.%' PROCEDURE shop.adds(n INT) BEGIN DECLARE m INT; SET m = n; INSERT INTO t VALUES (m); END",
+        "CREATE TRIGGER shop.g BEFORE INSERT ON shop.t FOR EACH ROW SET NEW.a = abs(NEW.a)",
+    ];
+    run(&mut admin, &objects).await;
+    let (proxy, first) = client_of_shop(server).await;
+    let login = proxy.quiet_options("app").db_name(Some("shop"));
+    let mut clients = [first, Conn::new(login).await.unwrap()];
+    // The pool has one connection.
+    for turn in [0, 1, 0, 1] {
+        let statements = ["CALL adds(1)", "INSERT INTO t VALUES (2)"];
+        run(&mut clients[turn], &statements).await;
+    }
+    assert_eq!(text(&mut clients[0], "SELECT * FROM v").await, "8");
+    for client in clients {
+        close(client).await;
+    }
+    close(admin).await;
+}
+
+/// The answer on a direct connection.
+async fn ask_as_app(server: u16, sql: &str) -> String {
+    let login = (OptsBuilder::default().ip_or_hostname("127.0.0.1"))
+        .tcp_port(server)
+        .prefer_socket(false)
+        .user(Some("app"))
+        .pass(Some("app"));
+    let mut client = Conn::new(login).await.unwrap();
+    let answer = text(&mut client, sql).await;
+    close(client).await;
+    answer
 }
 
 /// A new data plane that has read the catalog for `app`.

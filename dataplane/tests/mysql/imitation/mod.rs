@@ -29,5 +29,9 @@ fn any_product(server: u16, product: Product) {
     step!(flags::check(server, product));
     block_on(async { steps!(owner::check(server).await) });
     block_on(async { steps!(autocommit::check(server).await) });
-    block_on(async { step!(grants::check(server, product).await) });
+    block_on(async {
+        step!(grants::an_overridden_grant_leaks_nothing(server, product).await);
+        step!(grants::a_grant_that_may_be_overridden_pins_nobody(server).await);
+        step!(grants::check(server, product).await);
+    });
 }

@@ -67,10 +67,8 @@ impl Grants {
     }
 
     fn allow_in(&self, privilege: &str, schema: &str) -> bool {
-        // With roles, MySQL ranks even a name whose wildcards are all escaped as a pattern.
-        let is_exact = self.is_literal || !schema.contains(['%', '_', '\\']);
         match self.granted.get(schema) {
-            Some(privileges) if is_exact => has(privileges, privilege),
+            Some(privileges) if self.is_exact(schema) => has(privileges, privilege),
             _ => {
                 let grants: Vec<_> = self.matching(schema).collect();
                 let applies = |name: &str| matches(name, schema, u8::eq);
@@ -78,6 +76,28 @@ impl Grants {
                     && grants.iter().all(|(_, granted)| has(granted, privilege))
             }
         }
+    }
+
+    /// Whether a grant with this name is no pattern. With roles, MySQL ranks even a name whose
+    /// wildcards are all escaped as a pattern.
+    pub(super) fn is_exact(&self, name: &str) -> bool {
+        self.is_literal || !name.contains(['%', '_', '\\'])
+    }
+
+    /// Whether the account has `privilege` by a grant on `*.*`.
+    pub(super) fn is_global(&self, privilege: &str) -> bool {
+        has(&self.global, privilege)
+    }
+
+    /// Whether a grant names `schema` with no wildcard but escaped ones.
+    pub(super) fn has_exact_name_for(&self, schema: &str) -> bool {
+        let mut name = schema.to_owned();
+        if !self.is_literal {
+            for special in ["\\", "%", "_"] {
+                name = name.replace(special, &format!("\\{special}"));
+            }
+        }
+        self.granted.contains_key(&name)
     }
 
     /// Whether a grant on `schema` would compete with one that is spelled differently.
@@ -151,6 +171,20 @@ mod tests {
         }
         assert!(grants.allow("SELECT", Some("hr")));
         assert!(!grants.allow("SELECT", Some("vault")) && !grants.allow("SELECT", None));
+    }
+
+    #[test]
+    fn a_name_is_exact_only_if_its_wildcards_are_escaped_or_literal() {
+        for (name, is_literal, expected) in [
+            (r"my\_db", false, true),
+            ("my_db", false, false),
+            ("my_db", true, true),
+            (r"my\_%", false, false),
+        ] {
+            let grants = Grants::parse([&*format!("GRANT TRIGGER ON `{name}`.* TO `app`")]);
+            let grants = grants.with_partial_revokes(is_literal);
+            assert_eq!(grants.has_exact_name_for("my_db"), expected, "{name}");
+        }
     }
 
     #[test]

@@ -132,7 +132,8 @@ pub(super) async fn missing_grant(accounts: &mut Accounts<'_>) -> Option<String>
         .iter()
         .find(|account| account.who == AccountKind::Client)?;
     let no_rows = Vec::from_iter(all.iter().map(|_| SchemaRows::default()));
-    (client.schemas.iter()).find_map(|name| SchemaCode::new(name.clone(), &all, &no_rows).problem)
+    (client.schemas.iter())
+        .find_map(|name| SchemaCode::new(name.clone(), &all, &no_rows).missing_grant())
 }
 
 /// Does the work that is due after the poll that was `asked` at this time.

@@ -17,7 +17,10 @@ use crate::sharing::object::{Object, Runs, routine_key};
 /// The code of one schema.
 pub(super) struct SchemaCode {
     name: String,
-    pub(super) problem: Option<String>,
+    /// See [`Schema::problem`].
+    problem: Option<String>,
+    /// See [`Schema::uncertain_grant`].
+    uncertain_grant: Option<String>,
     /// Some account certainly sees all routines.
     shows_routines: bool,
     objects: Vec<Object>,
@@ -31,13 +34,17 @@ impl SchemaCode {
     /// `rows` has what each of the `accounts` sees in the schema.
     pub(super) fn new(name: String, accounts: &[Account], rows: &[SchemaRows]) -> Self {
         let visible: Vec<_> = (accounts.iter().zip(rows))
-            .map(|(account, rows)| Visibility::new(&account.user, account.grants(), &rows.applied))
+            .map(|(account, rows)| Visibility::new(account, &rows.applied))
             .collect();
         let allow = |privilege, schema| visible.iter().any(|sight| sight.allow(privilege, schema));
+        let is_certain =
+            |privilege| (visible.iter()).any(|sight| sight.is_certain(privilege, &name));
         let mut is_verified = allow("TRIGGER", Some(&name));
+        let lists_triggers =
+            is_certain("TRIGGER") || accounts.iter().any(|account| account.lists_triggers);
         let mut objects = Vec::new();
         let mut hidden = Vec::new();
-        if !is_verified && !accounts.iter().any(|account| account.lists_triggers) {
+        if !lists_triggers {
             hidden.push(hidden_object(
                 ("trigger", name.as_str(), ""),
                 &Definition::default(),
@@ -64,7 +71,7 @@ impl SchemaCode {
         }
         objects.append(&mut hidden);
         let uses: BTreeSet<_> = objects.iter().flat_map(other_schemas).collect();
-        let shows_routines = allow("EXECUTE", Some(&name)) || allow("SELECT", None);
+        let shows_routines = is_certain("EXECUTE") || allow("SELECT", None);
         let is_plain = |Object { code, .. }: &Object| {
             !code.has_effects()
                 && !code.needs_reset
@@ -81,14 +88,24 @@ impl SchemaCode {
             let cure = visible[0].cure(&name);
             format!("no account is certain to see its triggers and views: {cure}")
         });
+        let uncertain_grant = (is_verified && !lists_triggers).then(|| {
+            let cure = visible[0].cure(&name);
+            format!("another account's grant may override the one that shows its triggers: {cure}")
+        });
         Self {
             name,
             problem,
+            uncertain_grant,
             shows_routines,
             objects,
             uses,
             is_inert,
         }
+    }
+
+    /// See [`Schema::missing_grant`].
+    pub(super) fn missing_grant(self) -> Option<String> {
+        self.problem.or(self.uncertain_grant)
     }
 }
 
@@ -115,10 +132,12 @@ pub(super) fn catalog(accounts: &[Account], read: &[Arc<SchemaCode>]) -> Catalog
         let schema = schemas.entry(code.name.to_lowercase().into()).or_default();
         schema.name.clone_from(&code.name);
         schema.problem = schema.problem.take().or_else(|| code.problem.clone());
+        schema.uncertain_grant =
+            (schema.uncertain_grant.take()).or_else(|| code.uncertain_grant.clone());
     }
     let no_rows = Rows::new();
     let visible: Vec<_> = (accounts.iter())
-        .map(|account| Visibility::new(&account.user, account.grants(), &no_rows))
+        .map(|account| Visibility::new(account, &no_rows))
         .collect();
     spread_problems(&mut schemas, &objects, &visible);
 

@@ -12,6 +12,7 @@ use quorumsql_wire::sql::quote::{mysql_identifier, mysql_string};
 use super::grants::Grants;
 use crate::sharing::accounts::{AccountKind, Accounts, Failure, Owner, Rows};
 
+const NAME: &str = "SELECT CURRENT_USER()";
 const SCHEMAS: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA \
     WHERE SCHEMA_NAME NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
 /// From MySQL 9.7, this variable lets a cascading foreign key fire triggers. No other server does.
@@ -45,7 +46,10 @@ pub(super) const GARBLED: &str = "garbled ";
 #[derive(PartialEq, Eq)]
 pub(super) struct Account {
     pub(super) who: AccountKind,
+    /// The name with which the node has logged in.
     pub(super) user: String,
+    /// The account whose privileges the server applies, as `user@host`.
+    pub(super) name: String,
     grants: Vec<String>,
     has_partial_revokes: bool,
     /// Cascading keys can fire triggers.
@@ -103,6 +107,7 @@ impl Account {
         Ok(Self {
             who,
             user: accounts.user(who).into(),
+            name: accounts.query(who, NAME).await?.concat().concat(),
             grants,
             has_partial_revokes: !partial_revokes.is_empty(),
             has_cascades: !accounts.query(who, CASCADES).await?.is_empty(),

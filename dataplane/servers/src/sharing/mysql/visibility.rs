@@ -1,15 +1,20 @@
 //! Decides in which MySQL schemas an account certainly sees the stored code.
 //!
 //! SHOW GRANTS is not the whole truth: a server may apply a schema grant of the anonymous user, or
-//! of the same user name with another host. No statement without side effects tells whether an
-//! account has TRIGGER. But the server lists the privileges that it applies to a column, and if
-//! one of the grant's is missing there, another grant is in force.
+//! of the same user name with another host. It ranks grants by host, then by schema, then by user
+//! (`acl_get` and `get_sort` in sql_auth_cache.cc), and accounts by host and user. So another grant
+//! can win if its host ranks as high as the account's, or if the account's grant is a pattern.
+//!
+//! No statement without side effects tells whether an account has TRIGGER or EXECUTE. But the server
+//! lists the privileges that it applies to a column, and if one of the grant's is missing there,
+//! another grant is in force.
 
 use std::collections::{BTreeMap, HashSet};
 
 use quorumsql_wire::sql::quote::mysql_identifier;
 
 use super::grants::Grants;
+use super::queries::Account;
 use crate::advice::mysql_grant;
 use crate::sharing::accounts::Rows;
 use crate::sharing::catalog::Schema;
@@ -29,9 +34,9 @@ const BUILT_IN: [&str; 7] = [
     "sys",
 ];
 
-/// The certain privileges of one account.
+/// The privileges of one account.
 pub(super) struct Visibility<'a> {
-    user: &'a str,
+    account: &'a Account,
     grants: Grants,
     /// The schemas in which the server applies a grant that `grants` lacks.
     overruled: HashSet<&'a str>,
@@ -39,7 +44,8 @@ pub(super) struct Visibility<'a> {
 
 impl<'a> Visibility<'a> {
     /// Each row of `applied` has a schema and the privileges on a column in it.
-    pub(super) fn new(user: &'a str, grants: Grants, applied: &'a Rows) -> Self {
+    pub(super) fn new(account: &'a Account, applied: &'a Rows) -> Self {
+        let grants = account.grants();
         let overruled = applied.iter().filter_map(|row| {
             let [schema, listed] = &row[..] else {
                 return None;
@@ -50,7 +56,7 @@ impl<'a> Visibility<'a> {
             OF_COLUMNS.iter().any(is_missing).then_some(schema.as_str())
         });
         Self {
-            user,
+            account,
             overruled: overruled.collect(),
             grants,
         }
@@ -62,16 +68,34 @@ impl<'a> Visibility<'a> {
         self.grants.allow(privilege, schema)
     }
 
+    /// Like [`Self::allow`], and no other account's grant can take the privilege away unnoticed.
+    pub(super) fn is_certain(&self, privilege: &str, schema: &str) -> bool {
+        self.allow(privilege, Some(schema))
+            && (self.grants.is_global(privilege)
+                || self.is_for_any_host() && self.grants.has_exact_name_for(schema))
+    }
+
+    /// No other host ranks like `%`, and a login prefers each account that ranks higher. A proxied
+    /// account is not the one that the login has chosen.
+    fn is_for_any_host(&self) -> bool {
+        self.account.name == format!("{}@%", self.account.user)
+    }
+
     /// The statement that lets the account see the code in `schema`. A grant on just that schema
     /// could lose against another matching grant, or displace that grant's privileges.
     pub(super) fn cure(&self, schema: &str) -> String {
-        let scope = if self.grants.has_pattern_for(schema) || self.overruled.contains(schema) {
+        let is_contested = !self.is_for_any_host()
+            || !self.grants.is_exact(schema)
+            || self.grants.has_pattern_for(schema)
+            || self.overruled.contains(schema);
+        let scope = if is_contested {
             "*".to_owned()
         } else {
             mysql_identifier(schema)
         };
         let privileges = format!("TRIGGER, SHOW VIEW, SELECT ON {scope}.*");
-        mysql_grant(&privileges, self.user, "%")
+        let (user, host) = self.account.name.rsplit_once('@').unwrap_or_default();
+        mysql_grant(&privileges, user, host)
     }
 }
 
