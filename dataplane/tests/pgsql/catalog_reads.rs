@@ -274,15 +274,15 @@ async fn a_connection_with_visible_state_stays(server: &Postgres) {
 }
 
 async fn dynamic_sql_is_checked_after_the_first_verdict(server: &Postgres) {
-    const FUNCTION: &str = "CREATE FUNCTION runs(sql text) RETURNS void LANGUAGE plpgsql
-        AS $$ BEGIN EXECUTE 'SELECT 1 AS n' || sql; END $$";
+    const FUNCTION: &str = "CREATE FUNCTION runs(n int) RETURNS void LANGUAGE plpgsql
+        AS $$ BEGIN EXECUTE 'SELECT ' || reverse('(kcol_yrosivda_gp') || '7) WHERE 0 < ' || n; END $$";
     const LOCKS: &str = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
     directly(server, FUNCTION);
     let blocker = block_reads(server, "demo").await;
     let plane = Setup::writer(server, 3).start();
     let (locker, clean, writer) = tokio::join!(plane.client(), plane.client(), plane.client());
-    run(&locker, "SELECT runs('; SELECT pg_advisory_lock(7)')").await;
-    run(&clean, "SELECT runs('; SELECT 1')").await;
+    run(&locker, "SELECT runs(1)").await;
+    run(&clean, "SELECT runs(0)").await;
     run(&writer, "INSERT INTO docs VALUES ('mine')").await;
     run(&writer, "DO $$ BEGIN EXECUTE 'SELECT ' || 1; END $$").await;
     assert_eq!(row(&plane).verdict, "never read");

@@ -3,17 +3,17 @@
 use quorumsql_config::Protocol;
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::Postgres;
-use quorumsql_harness::wait::eventually;
+use quorumsql_harness::wait::{equal, eventually};
 use tokio_postgres::Client;
 
 use crate::support::{POLLING, Plane, Setup, config_at, connect, one, run, sqlstate, try_run};
 
-/// The functions glue their text to a name. Anywhere else, it would pin without a question.
+/// The functions run one of the `{texts}`, by its number.
 const SCHEMA: &str = "CREATE ROLE other; CREATE ROLE app LOGIN PASSWORD 'app' IN ROLE other;
-    CREATE FUNCTION run(q text) RETURNS int LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT 1 AS n' || q; RETURN 1; END $$;
-    CREATE PROCEDURE commits(q text) LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT 1 AS n' || q; COMMIT; PERFORM 1 / 0; END $$;
-    CREATE TABLE jobs (q text); CREATE SEQUENCE numbers; GRANT ALL ON jobs, numbers TO PUBLIC;
-    CREATE FUNCTION work() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT 1 AS n' || new.q; RETURN NULL; END $$;
+    CREATE FUNCTION run(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN EXECUTE reverse(({texts})[n]); RETURN 1; END $$;
+    CREATE PROCEDURE commits(n int) LANGUAGE plpgsql AS $$ BEGIN PERFORM run(n); COMMIT; PERFORM 1 / 0; END $$;
+    CREATE TABLE jobs (n int); CREATE SEQUENCE numbers; GRANT ALL ON jobs, numbers TO PUBLIC;
+    CREATE FUNCTION work() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM run(new.n); RETURN NULL; END $$;
     CREATE TRIGGER works BEFORE INSERT ON jobs FOR EACH ROW EXECUTE FUNCTION work()";
 
 /// All session state that a client can see, except locks.
@@ -29,19 +29,15 @@ const LEFT: [(&str, &str, &str); 10] = [
     (
         "CREATE TEMP TABLE scratch ()",
         "temporary table",
-        "SELECT run('; DROP TABLE scratch')",
+        "DROP TABLE scratch",
     ),
     (
         "SELECT pg_advisory_lock(1)",
         "advisory lock",
         "SELECT pg_advisory_unlock(1)",
     ),
-    ("LISTEN news", "LISTEN", "SELECT run('; UNLISTEN *')"),
-    (
-        "PREPARE p AS SELECT 1",
-        "PREPARE",
-        "SELECT run('; DEALLOCATE p')",
-    ),
+    ("LISTEN news", "LISTEN", "UNLISTEN *"),
+    ("PREPARE p AS SELECT 1", "PREPARE", "DEALLOCATE p"),
     (
         "DECLARE c CURSOR WITH HOLD FOR SELECT 1",
         "WITH HOLD cursor",
@@ -58,9 +54,47 @@ const LEFT: [(&str, &str, &str); 10] = [
     ),
 ];
 
+const HIDES: &str = "SET app.hidden = mine";
+const HIDES_MORE: &str = "SET app.hidden = mine; SELECT setseed(0.5); DEALLOCATE ALL";
+const HIDES_AND_LOCKS: &str = "SET app.hidden = mine; SELECT pg_advisory_lock(1)";
+const DRAWS: &str = "SELECT nextval($n$numbers$n$)";
+
+/// The texts that the functions can run, besides those of [`LEFT`].
+const TEXTS: [&str; 9] = [
+    HIDES,
+    HIDES_MORE,
+    HIDES_AND_LOCKS,
+    DRAWS,
+    "SELECT lastval()",
+    "SELECT 1",
+    "DROP TABLE scratch",
+    "UNLISTEN *",
+    "DEALLOCATE p",
+];
+
+fn texts() -> impl Iterator<Item = &'static str> {
+    TEXTS.into_iter().chain(LEFT.map(|(sql, ..)| sql))
+}
+
+/// The number by which the functions know `sql`.
+fn number(sql: &str) -> Option<i32> {
+    (1..).zip(texts()).find(|it| it.1 == sql).map(|it| it.0)
+}
+
+/// A literal that no scan understands. A text from an argument or a table would pin without a question.
+fn reversed(sql: &str) -> String {
+    format!("'{}'", String::from_iter(sql.chars().rev()))
+}
+
+/// A statement that runs `sql` through a function, if the functions know it.
+fn through_function(sql: &str) -> String {
+    number(sql).map_or(sql.into(), |n| format!("SELECT run({n})"))
+}
+
 fn start(connections: u32) -> (Postgres, Plane) {
     let server = Postgres::start(&[]);
-    let _made = server.root("demo", SCHEMA);
+    let texts = format!("ARRAY[{}]", Vec::from_iter(texts().map(reversed)).join(","));
+    let _made = server.root("demo", &SCHEMA.replace("{texts}", &texts));
     let plane = Setup::writer(&server, connections)
         .user("app", "app")
         .start();
@@ -83,34 +117,30 @@ async fn until_pinned_by(plane: &Plane, reasons: &[&str]) {
     eventually(&format!("the pins are {reasons:?}"), POLLING, async || {
         let rows = plane.plane.pins(Protocol::Pgsql);
         let pins = rows.iter().filter(|row| row.sessions > 0);
-        pins.map(|row| row.reason).eq(reasons.iter().copied())
-            && plane.used() == reasons.len() as u64
+        let found = (Vec::from_iter(pins.map(|row| row.reason)), plane.used());
+        equal(found, (reasons.to_vec(), reasons.len() as u64))
     })
     .await;
 }
 
 /// Has the server execute `sql`, in the way with this number.
 async fn execute(client: &Client, way: usize, sql: &str) {
-    let hidden: String = sql.chars().rev().collect();
-    let sql = format!("; {sql}");
+    let n = number(sql).unwrap();
     match way {
-        0 => drop(run(client, &format!("SELECT run('{sql}')")).await),
-        1 => drop(client.query("SELECT run($1)", &[&sql]).await.unwrap()),
-        2 => drop(
-            run(
-                client,
-                &format!("DO $$ BEGIN EXECUTE reverse('{hidden}'); END $$"),
-            )
-            .await,
-        ),
+        0 => drop(run(client, &through_function(sql)).await),
+        1 => drop(client.query("SELECT run($1)", &[&n]).await.unwrap()),
+        2 => {
+            let block = format!("DO $$ BEGIN EXECUTE reverse({}); END $$", reversed(sql));
+            run(client, &block).await;
+        }
         3 => assert_eq!(
-            sqlstate(client, &format!("CALL commits('{sql}')")).await,
+            sqlstate(client, &format!("CALL commits({n})")).await,
             "22012"
         ),
         _ => {
             run(client, "BEGIN").await;
             client
-                .execute("INSERT INTO jobs VALUES ($1)", &[&sql])
+                .execute("INSERT INTO jobs VALUES ($1)", &[&n])
                 .await
                 .unwrap();
             run(client, "COMMIT").await;
@@ -124,6 +154,7 @@ async fn what_dynamic_sql_leaves_stays_with_its_client() {
     let other = log_in(plane.port).await;
     let untouched = one(&log_in(server.port).await, STATE).await;
     for (at, (sql, reason, end)) in LEFT.into_iter().enumerate() {
+        let end = &through_function(end);
         for way in (0..5).filter(|way| depth(*way == at % 5, true)) {
             let direct = with_settings(server.port).await;
             execute(&direct, way, sql).await;
@@ -148,13 +179,13 @@ async fn what_dynamic_sql_leaves_stays_with_its_client() {
     let client = log_in(plane.port).await;
     for sql in [
         "BEGIN",
-        "SELECT run('; SELECT pg_advisory_lock(1)')",
+        &through_function("SELECT pg_advisory_lock(1)"),
         "ROLLBACK",
     ] {
         run(&client, sql).await;
     }
     until_pinned_by(&plane, &["advisory lock"]).await;
-    execute(&client, 0, "SET app.hidden = mine").await;
+    execute(&client, 0, HIDES).await;
     assert_eq!(one(&client, "SHOW app.hidden").await, "mine");
     drop(client);
     until_pinned_by(&plane, &[]).await;
@@ -178,16 +209,9 @@ async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
     )
     .await;
     const HIDDEN: &str = "SELECT concat(current_setting('app.hidden', true))";
-    // The node would follow a setting whose name it can read in the argument.
-    const HIDES: &str = "SELECT set_config($n$app$n$ || $n$.hidden$n$, $n$mine$n$, false)";
     let mut opened = None;
     for way in 0..5 {
-        execute(
-            &client,
-            way,
-            &format!("{HIDES}; SELECT setseed(0.5); DEALLOCATE ALL"),
-        )
-        .await;
+        execute(&client, way, HIDES_MORE).await;
         assert_eq!(one(&client, STATE).await, own, "way {way}");
         assert_ne!(one(&other, "SELECT random()").await, seeded, "way {way}");
         assert_eq!(one(&other, HIDDEN).await, "", "way {way}");
@@ -200,9 +224,9 @@ async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
                 .get::<_, i32>(0),
             7
         );
-        execute(&client, way, "SELECT nextval($n$numbers$n$)").await;
+        execute(&client, way, DRAWS).await;
         assert_eq!(
-            sqlstate(&other, "SELECT run('; SELECT lastval()')").await,
+            sqlstate(&other, &through_function("SELECT lastval()")).await,
             "55000"
         );
         if way == 0 {
@@ -213,18 +237,18 @@ async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
 
     // Pipelined transactions are checked one by one.
     let statement = client.prepare("SELECT run($1)").await.unwrap();
-    let hides = format!("; {HIDES}");
-    let hides = [&hides as _];
+    let numbers = [HIDES, "SELECT 1"].map(number);
+    let [hides, selects] = numbers.each_ref().map(|n| [n as _]);
     let (first, second) = tokio::join!(
         client.query(&statement, &hides),
-        client.query(&statement, &[&"; SELECT 1"]),
+        client.query(&statement, &selects),
     );
     assert!(first.is_ok() && second.is_ok());
     assert_eq!(one(&other, HIDDEN).await, "");
 
     // The check fails, so the connection is closed with its lock, and both clients go on.
     let _revoked = server.root("demo", "REVOKE EXECUTE ON FUNCTION pg_cursor() FROM PUBLIC");
-    execute(&client, 0, &format!("{HIDES}; SELECT pg_advisory_lock(1)")).await;
+    execute(&client, 0, HIDES_AND_LOCKS).await;
     assert_eq!(one(&other, HIDDEN).await, "");
     assert_eq!(one(&client, "SHOW work_mem").await, "8MB");
     assert!(Some(plane.opened()) > opened);
@@ -241,7 +265,7 @@ async fn a_composed_write_costs_a_reset_and_no_login() {
         "demo",
         "CREATE TABLE log (id serial); GRANT ALL ON log, log_id_seq TO PUBLIC; GRANT ALL ON SCHEMA public TO app;
          CREATE FUNCTION adds(suffix text) RETURNS void LANGUAGE plpgsql
-         AS $$ BEGIN EXECUTE 'INSERT INTO log' || suffix || ' DEFAULT VALUES'; END $$",
+         AS $$ BEGIN EXECUTE 'INSERT INTO ' || quote_ident('log' || suffix) || ' DEFAULT VALUES'; END $$",
     );
     let client = with_settings(plane.port).await;
     let other = log_in(plane.port).await;
@@ -271,47 +295,100 @@ async fn a_composed_write_costs_a_reset_and_no_login() {
 }
 
 #[test]
-async fn computed_code_pins_but_computed_names_and_numbers_do_not() {
+async fn quoted_names_and_numbers_do_not_pin() {
+    let (server, plane) = start(1);
+    let _made = server.root(
+        "demo",
+        "CREATE TYPE region AS ENUM ('eu'); CREATE TABLE events (tenant text, region region, id int); CREATE TABLE events_eu (id int);
+         CREATE FUNCTION routes() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+           EXECUTE 'INSERT INTO ' || TG_ARGV[0] || new.region || ' VALUES (' || new.id || ')';
+           EXECUTE format('INSERT INTO %I (id) VALUES ($1)', 'events_' || new.tenant) USING new.id; RETURN NULL; END $$;
+         CREATE TRIGGER routes BEFORE INSERT ON events FOR EACH ROW EXECUTE FUNCTION routes('public.events_', 2);
+         CREATE FUNCTION forgets(place regclass, ids bigint[]) RETURNS void LANGUAGE plpgsql
+           AS $$ BEGIN EXECUTE format('DELETE FROM %s WHERE id IN (%s)', place, array_to_string(ids, ',')); END $$;
+         CREATE VIEW fixed AS SELECT query_to_xml('SELECT 1', true, true, '');
+         GRANT ALL ON ALL TABLES IN SCHEMA public TO app",
+    );
+    let client = log_in(plane.port).await;
+    run(&client, "INSERT INTO events VALUES ('eu', 'eu', 1)").await;
+    run(&client, "SELECT forgets('events_eu', '{1,2}')").await;
+    run(&client, "TABLE fixed").await;
+    until_pinned_by(&plane, &[]).await;
+}
+
+#[test]
+async fn unquoted_texts_and_computed_calls_pin() {
     let (server, plane) = start(2);
     let _made = server.root(
         "demo",
         "CREATE TABLE rules AS SELECT $$set_config('app.hidden', 'mine', false)$$ AS expr;
          CREATE FUNCTION applies() RETURNS void SECURITY DEFINER LANGUAGE plpgsql AS $$ DECLARE rule record;
            BEGIN FOR rule IN TABLE rules LOOP EXECUTE 'SELECT ' || rule.expr; END LOOP; END $$;
-         CREATE FUNCTION appends(rest text) RETURNS void SECURITY DEFINER LANGUAGE plpgsql
-           AS $$ BEGIN EXECUTE format('SELECT 1; %s', rest); END $$;
-         CREATE TABLE events (tenant text, id int); CREATE TABLE events_a (id int); GRANT ALL ON events, events_a, rules TO app;
-         CREATE FUNCTION routes() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
-           EXECUTE 'INSERT INTO events_' || new.tenant || ' VALUES (' || new.id || ')'; RETURN NULL; END $$;
-         CREATE TRIGGER routes BEFORE INSERT ON events FOR EACH ROW EXECUTE FUNCTION routes();
-         CREATE FUNCTION forgets(place regclass, n bigint) RETURNS void LANGUAGE plpgsql
-           AS $$ BEGIN EXECUTE format('DELETE FROM %s WHERE id IN (%s, %s)', place, n, $2); END $$",
+         CREATE FUNCTION reads(place name) RETURNS void SECURITY DEFINER LANGUAGE plpgsql
+           AS $$ BEGIN EXECUTE 'SELECT FROM ' || place; END $$;
+         CREATE FUNCTION lists(clause text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT FROM rules' || clause; END $$;
+         CREATE FUNCTION finds(v text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT ''' || v || ''''; END $$;
+         CREATE FUNCTION calls(f text, v text) RETURNS void SECURITY DEFINER LANGUAGE plpgsql
+           AS $$ BEGIN EXECUTE format('SELECT %I($1)', f) USING v; END $$;
+         SELECT pg_replication_origin_create('sync');
+         GRANT EXECUTE ON FUNCTION pg_replication_origin_session_is_setup() TO app;
+         GRANT ALL ON rules TO app; GRANT ALL ON SCHEMA public TO app",
     );
     let client = log_in(plane.port).await;
     let other = log_in(plane.port).await;
-    run(&client, "INSERT INTO events VALUES ('a', 1)").await;
-    run(&client, "SELECT forgets('events_a', 1)").await;
-    until_pinned_by(&plane, &[]).await;
 
-    for (sql, setting, value) in [
+    const HIDDEN: (&str, &str) = ("current_setting('app.hidden', true)", "mine");
+    // All dynamic SQL reaches a view or trigger that pins, so these exist only for their own case.
+    const VIEW: &str =
+        "CREATE VIEW results AS SELECT query_to_xml('SELECT ' || expr, true, true, '') FROM rules";
+    const TRIGGER: &str = "DROP VIEW results; CREATE TABLE audited ();
+        CREATE FUNCTION audits() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT ' || TG_ARGV[0]; RETURN NULL; END $$;
+        CREATE TRIGGER audits BEFORE INSERT ON audited EXECUTE FUNCTION audits($$set_config('app.hidden', 'mine', false)$$)";
+    for (ddl, sql, (state, value)) in [
         (
-            "SELECT appends($$LOAD 'auto_explain'$$)",
-            "auto_explain.log_analyze",
-            "off",
+            None,
+            "SELECT reads($$rules; LOAD 'auto_explain'$$)",
+            ("current_setting('auto_explain.log_analyze', true)", "off"),
         ),
-        ("SELECT applies()", "app.hidden", "mine"),
         (
+            None,
+            "SELECT calls('pg_replication_origin_session_setup', 'sync')",
+            (
+                "nullif(pg_replication_origin_session_is_setup(), false)",
+                "t",
+            ),
+        ),
+        (None, "SELECT applies()", HIDDEN),
+        (
+            None,
+            "SELECT lists(' WHERE ' || expr || ' IS NULL') FROM rules",
+            HIDDEN,
+        ),
+        (
+            None,
+            "SELECT finds($$', $$ || expr || $$, '$$) FROM rules",
+            HIDDEN,
+        ),
+        (
+            None,
             "SELECT query_to_xml('SELECT ' || expr, true, true, '') FROM rules",
-            "app.hidden",
-            "mine",
+            HIDDEN,
         ),
+        (Some(VIEW), "TABLE results", HIDDEN),
+        (Some(TRIGGER), "INSERT INTO audited DEFAULT VALUES", HIDDEN),
     ] {
-        let look = format!("SELECT concat(current_setting('{setting}', true))");
+        if let Some(ddl) = ddl {
+            run(&other, ddl).await;
+        }
+        let look = format!("SELECT concat({state})");
         run(&client, sql).await;
-        assert_eq!(one(&client, &look).await, value, "{sql}");
         assert_eq!(one(&other, &look).await, "", "{sql}");
+        assert_eq!(one(&client, &look).await, value, "{sql}");
         run(&client, "DISCARD ALL").await;
-        until_pinned_by(&plane, &[]).await;
         assert_eq!(one(&client, &look).await, "", "{sql}");
+        for client in [&client, &other] {
+            run(client, "DISCARD ALL").await;
+        }
+        until_pinned_by(&plane, &[]).await;
     }
 }

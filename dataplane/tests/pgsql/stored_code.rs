@@ -24,9 +24,6 @@ const REMEMBERS: &str = "CREATE FUNCTION remember() RETURNS trigger LANGUAGE plp
 const PINS: &str = "CREATE FUNCTION remember() RETURNS trigger LANGUAGE plpgsql AS $$
     BEGIN PERFORM set_config('app.' || 'last', new.tenant, false); RETURN new; END $$;
     CREATE TRIGGER remembers BEFORE INSERT ON docs FOR EACH ROW EXECUTE FUNCTION remember()";
-/// A text that is glued to a name pins only if the check finds state.
-const CLEARS: &str = "CREATE FUNCTION clears(condition text) RETURNS void LANGUAGE plpgsql AS $$
-    BEGIN EXECUTE 'UPDATE docs SET at = NULL WHERE id = id' || condition; END $$";
 const LAST: &str = "SELECT current_setting('app.last', true)";
 
 /// The objects, the expected `verdict`, the steps of the clients A and B, and how many sessions are
@@ -118,6 +115,14 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
             "A SELECT current_setting('app.t', true), current_setting('app.last', true)",
             "B SELECT current_setting('app.t', true), current_setting('app.last', true)",
         ],
+        2,
+    ),
+    // A literal names the function that makes the setting.
+    (
+        "CREATE FUNCTION enter() RETURNS text LANGUAGE sql AS $$ SELECT set_config('app.last', 'mine', false) $$;
+         CREATE FUNCTION calls() RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('SELECT %I()', 'enter'); END $$",
+        "shared",
+        &["A SELECT calls()", "B SELECT current_setting('app.last', true)", "A SELECT current_setting('app.last', true)"],
         0,
     ),
     // Only a table has the command, so no question can ask for its setting.
@@ -130,7 +135,8 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
     ),
     // The computed part of a write leaves state.
     (
-        CLEARS,
+        "CREATE FUNCTION clears(condition text) RETURNS void LANGUAGE plpgsql AS $$
+           BEGIN EXECUTE 'UPDATE docs SET at = NULL WHERE id = id' || condition; END $$",
         "shared",
         &[
             "A SELECT clears(' AND pg_try_advisory_lock(9)')",
@@ -303,13 +309,15 @@ async fn clients_see_what_they_see_directly() {
 
 #[test]
 async fn the_lock_of_a_composed_write_ends_with_its_client() {
+    const CLEARS: &str = "CREATE FUNCTION clears() RETURNS void LANGUAGE plpgsql AS $$
+        BEGIN EXECUTE 'UPDATE docs SET at = NULL WHERE ' || reverse(')9(kcol_yrosivda_yrt_gp'); END $$";
     let server = start();
     let _made = server.root("demo", &format!("{ANEW}{CLEARS}"));
     let locks = "SELECT count(*) FROM pg_locks WHERE objid = 9";
     let plane = Setup::writer(&server, 1).start();
     let a = plane.client().await;
     let b = plane.client().await;
-    run(&a, "SELECT clears(' AND pg_try_advisory_lock(9)')").await;
+    run(&a, "SELECT clears()").await;
     assert_eq!(one(&a, locks).await, "1");
     drop(a);
     let is_free = async || server.root("demo", locks).trim() == "0";

@@ -17,7 +17,8 @@
 //! 3. **Follow.** What is there is treated like the client's own: a setting follows the session, and a
 //!    lock or temporary table pins it until that is gone. If nothing is there, the connection is shared.
 //!
-//! Dynamic SQL is judged by its literal parts, and by where its computed parts stand. It may call any function. State that no question can show pins without one, and is listed as a [`LifelongPin`].
+//! Dynamic SQL is judged by its literal parts, if its other parts are quoted or are no texts. Any other
+//! dynamic SQL, and state that no question can show, pins without one and is listed as a [`LifelongPin`].
 //!
 //! Step 1 can be late. A statement has no verdict if the catalog is unread or too old
 //! (`state::Verdict`), lacks a routine that it calls, or is in doubt after DDL (`pgsql::ddl`,

@@ -91,15 +91,6 @@ impl AttachedServer {
         }
     }
 
-    /// Suspects the custom settings that the bytes of a message name, if dynamic SQL may run them:
-    /// `SELECT run('SET app.tenant = 7')`.
-    #[inline]
-    pub(super) fn suspect_arguments(&mut self, bytes: &[u8]) {
-        if self.check.suspected.has(Pin::DynamicSql) {
-            self.suspect(&named_settings(bytes), None);
-        }
-    }
-
     /// Marks the connection for a reset before another client, if the code that is sent `needs_reset`.
     #[inline]
     pub(super) fn mark_if(&mut self, needs_reset: bool, core: &PgsqlCore) {
@@ -184,28 +175,6 @@ impl AttachedServer {
             core.note_pins(pins, self.conn.hostgroup(), "", PinSource::Check(text));
         }
     }
-}
-
-/// The custom settings that follow a SET or `set_config` anywhere in `bytes`. The last byte of a
-/// parameter's length may look like a letter, so only the end of such a word counts.
-#[cold]
-fn named_settings(bytes: &[u8]) -> Suspects {
-    const BEFORE: [&[u8]; 4] = [b"set", b"session", b"local", b"set_config"];
-    let is_in_word = |byte: &u8| byte.is_ascii_alphanumeric() || b"_.".contains(byte);
-    let words = bytes
-        .split(|byte| !is_in_word(byte))
-        .filter(|word| !word.is_empty());
-    let mut settings = Suspects::default();
-    for (before, word) in words.clone().zip(words.skip(1)) {
-        let ends_with = |end: &&[u8]| {
-            before[before.len().saturating_sub(end.len())..].eq_ignore_ascii_case(end)
-        };
-        if word.contains(&b'.') && !word[0].is_ascii_digit() && BEFORE.iter().any(ends_with) {
-            let name = String::from_utf8_lossy(word).to_lowercase();
-            settings.add(Suspect::Setting(name.into()));
-        }
-    }
-    settings
 }
 
 impl PgsqlSession {

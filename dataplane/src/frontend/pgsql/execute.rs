@@ -195,10 +195,6 @@ impl PgsqlSession {
             entry,
             ..
         } = self.attached();
-        if let Some(text) = &text {
-            server.suspect_arguments(&text.sql);
-        }
-        server.suspect_arguments(bind.rest);
         server.note_portal(state, entry, text, &bind);
         if server.request.mirror.is_some() {
             server.capture_bind(core.scope(), state, &bind, input.len() >= header.size());

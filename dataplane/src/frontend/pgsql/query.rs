@@ -101,7 +101,6 @@ impl PgsqlSession {
             .then(|| server.capture_query(core.scope(), &text, sent))
             .flatten();
         let on_success = server.text_effects(core, identity, config, &text, None, multiplex);
-        server.suspect_arguments(sent);
         let timer = server.timer(config, &text, server.request.admission.class());
         server.conn.begin_write(text.class);
         if text.class == StatementClass::Ddl {

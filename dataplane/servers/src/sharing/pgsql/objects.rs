@@ -311,7 +311,7 @@ impl<'r> Row<'r> {
             note_pgsql_fields(self.source.as_bytes(), &mut code);
         }
         // PostGIS composes its commands itself.
-        if self.is_postgis && code.keeps == Some(Lifelong::DynamicSql) {
+        if self.is_postgis && code.keeps == Some(Lifelong::UnquotedSql) {
             code.keeps = None;
         }
         // Code that pins may do more than its words show.
@@ -325,6 +325,9 @@ impl<'r> Row<'r> {
         code.writes |= self.kind == "link";
         for name in self.builtins.split_whitespace() {
             note_pgsql_call(name, &mut code);
+            if name == "execute" {
+                code.keep(Lifelong::UnquotedSql);
+            }
             if READ_BY_STRING.contains(&name) {
                 code.names.add(name.as_bytes());
             }

@@ -13,8 +13,8 @@ WITH expression (id) AS (
   SELECT objid FROM pg_depend JOIN pg_extension e ON refclassid = e.tableoid AND refobjid = e.oid
   WHERE classid = 'pg_proc'::regclass AND extname IN ('postgis_topology', 'postgis_tiger_geocoder')
 ), value_type (id) AS (
-  -- Dynamic SQL cannot get code from a value of these types.
-  SELECT oid FROM pg_type WHERE typcategory IN ('B', 'D', 'N', 'T') OR oid IN ('name'::regtype, 'uuid'::regtype)
+  -- Dynamic SQL cannot get code from a value of these types: booleans, dates, enums, addresses, numbers, intervals.
+  SELECT unnest(ARRAY[oid, typarray]) FROM pg_type WHERE typcategory IN ('B', 'D', 'E', 'I', 'N', 'T') OR oid = 'uuid'::regtype
 ), own_type (id, root, is_strict, is_scalar) AS (
   -- The operands of which a statement has no value unless a name leads to the type `root`. Only a
   -- literal or ROW() can turn into a strict type unasked. For a scalar type, built-in operators win.
@@ -115,6 +115,7 @@ WITH expression (id) AS (
          ' opno ', aggsortop, ' type ', aggtranstype)
        FROM pg_aggregate WHERE aggfnoid::oid = p.oid)), ''),
     -- The arguments, and the columns of the tables that have the function as a trigger, that are no texts.
+    -- The triggers' arguments count too if they have only words, and so can neither call nor quote.
     CASE WHEN lanname = 'plpgsql' AND prosrc ~* 'execute' THEN array_to_string(ARRAY(
       SELECT concat('$', n, ' ', lower(name))
       FROM unnest(coalesce(proallargtypes, proargtypes::oid[]), proargnames) WITH ORDINALITY AS argument (type, name, n)
@@ -125,6 +126,10 @@ WITH expression (id) AS (
         JOIN pg_attribute ON attrelid = tgrelid AND attnum > 0
       WHERE refclassid = 'pg_proc'::regclass AND refobjid = p.oid AND strpos(lower(prosrc), lower(attname)) > 0
       GROUP BY lower(attname) HAVING bool_and(atttypid IN (TABLE value_type))
+      UNION
+      SELECT 'tg_argv' WHERE NOT EXISTS (
+        SELECT FROM pg_depend JOIN pg_trigger g ON classid = 'pg_trigger'::regclass AND objid = g.oid
+        WHERE refclassid = 'pg_proc'::regclass AND refobjid = p.oid AND encode(tgargs, 'escape') ~ $$[^[:alnum:]_ .,\\]$$)
       ORDER BY 1), ' ') END
   FROM pg_proc p JOIN pg_language l ON l.oid = prolang JOIN pg_namespace n ON n.oid = pronamespace
     LEFT JOIN pg_type t ON t.oid = proargtypes[0] AND (typtype IN ('c', 'd') OR typtype = 'p'
@@ -150,6 +155,10 @@ SELECT label, runs, id, word, relation, types, is_postgis, language, volatility,
        AND NOT (proname = 'pg_backend_pid'
          AND tree ~ concat(':relid (', 'pg_stat_activity'::regclass::oid, '|', 'pg_locks'::regclass::oid, ') '))),
     CASE WHEN strpos(tree, concat(':relid ', 'pg_prepared_statements'::regclass::oid, ' ')) > 0 THEN 'pg_prepared_statement' END,
+    -- A function that runs a query gets more than constants.
+    CASE WHEN tree ~ (
+      SELECT concat(':funcid (', string_agg(oid::text, '|'), ') [^{]*:args [(](?!([{]CONST [^}]*[}] ?)+[)])')
+      FROM pg_proc WHERE proname ~ '^(crosstab|query_to_xml|ts_stat$)') THEN 'execute' END,
     CASE WHEN tree LIKE '%SQLVALUEFUNCTION%' THEN 'current_user' END,
     CASE WHEN tree ~ ':resultRelation [1-9]' THEN 'txid_current' END),
   -- The OIDs of the functions, operators, relations and types that the object uses, among other words.

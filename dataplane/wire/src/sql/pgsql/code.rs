@@ -49,7 +49,7 @@ pub fn read_pgsql_code(body: &[u8]) -> Code {
 }
 
 /// Like [`read_pgsql_code`]. `values` lists, with spaces between them, the arguments and the fields
-/// of a trigger's rows that are no texts, such as `$1 id new.id`.
+/// of a trigger's rows that hold no code, such as `$1 id new.id tg_argv`.
 #[must_use]
 pub fn read_pgsql_function(body: &[u8], values: &str) -> Code {
     let mut code = Code::default();
@@ -60,7 +60,7 @@ pub fn read_pgsql_function(body: &[u8], values: &str) -> Code {
             findings.lists_statements || code.suspects.has(&Suspect::ComposedCall);
         // Such code may set a custom setting that no server lists, or load a library.
         if findings.runs_foreign_code {
-            code.keep(Lifelong::DynamicSql);
+            code.keep(Lifelong::UnquotedSql);
             code.lists_statements = true;
         }
     }
@@ -155,8 +155,9 @@ fn read<'b>(body: &'b [u8], source: Source, code: &mut Code) -> Vec<Word<'b>> {
         code.lists_statements |= name == "pg_prepared_statements";
         if here.is(1, b'(') || selection == Selection::Field || aliases.may_be_call(here) {
             call(here, name, source, code);
-        } else if name == "set_config" && source != Source::Body {
-            code.keep(Lifelong::Setting);
+        } else if source != Source::Body && plain::is_stateful(name) {
+            // Another literal may have the parentheses.
+            note_pgsql_call(name, code);
         }
         if !here.is(-1, b'.') {
             keyword(here, source, code);
@@ -187,6 +188,10 @@ fn call(here: Cursor<'_>, name: &str, source: Source, code: &mut Code) {
     }
     if source != Source::Body && here.is(-1, b'%') {
         return;
+    }
+    // No evaluation reaches the query of a query.
+    if source != Source::Body && functions::runs_text(name.as_bytes()) {
+        code.keep(Lifelong::UnquotedSql);
     }
     if name == "current_setting" {
         note_read_setting(here, code);
@@ -335,7 +340,9 @@ fn keyword(here: Cursor<'_>, source: Source, code: &mut Code) {
         "listen" | "unlisten" if begins => code.suspects.add(Suspect::Listen),
         "prepare" if begins => code.suspects.add(Suspect::Prepare),
         "load" if begins && (has_argument || has_operand) => code.keep(Lifelong::Library),
-        "do" if begins && (has_argument || next == "language") => code.keep(Lifelong::Unreadable),
+        "do" if begins && (has_argument || has_operand || next == "language") => {
+            code.keep(Lifelong::Unreadable)
+        }
         "do" if begins && !matches!(next, "nothing" | "update") => {
             code.suspects.add(Suspect::Anything)
         }
@@ -442,6 +449,9 @@ mod tests {
             "BEGIN EXECUTE 'DO $x$ BEGIN ' || v || ' END $x$'; END",
             "BEGIN EXECUTE 'LOAD ' || quote_literal(v); END",
             "BEGIN EXECUTE q USING 'a'; END",
+            "BEGIN EXECUTE format('DO %L', v); END",
+            "BEGIN EXECUTE 'SELECT query_to_xml($1, true, true, $2)' USING q, ''; END",
+            "BEGIN EXECUTE format('SELECT %I(%L)', 'pg_backup_start', v); END",
             "BEGIN FOR r IN SELECT q FROM jobs WHERE state = 'new' LOOP EXECUTE r.q; END LOOP; END",
         ] {
             assert!(read_pgsql_code(body.as_bytes()).keeps.is_some(), "{body}");
@@ -475,7 +485,7 @@ mod tests {
                 "Anything",
             ),
             (
-                "EXECUTE 'INSERT INTO t SELECT ' || f || '()'",
+                "c := 'f'; EXECUTE 'INSERT INTO t SELECT ' || c || '()'",
                 "ComposedCall Anything",
             ),
             (
@@ -558,9 +568,8 @@ mod tests {
                 "Temporary Anything",
             ),
         ] {
-            let code = read_pgsql_code(
-                format!("DECLARE a text; c text; q text; BEGIN {statements}; END").as_bytes(),
-            );
+            let body = format!("DECLARE a text; c text; q text; BEGIN {statements}; END");
+            let code = read_pgsql_function(body.as_bytes(), "r t v");
             let found = Vec::from_iter(code.suspects.iter().map(|it| format!("{it:?}")));
             assert_eq!(
                 (code.keeps, &*found.join(" ")),

@@ -1,8 +1,8 @@
-//! Finds out where the computed parts of dynamic SQL stand in its text.
+//! Finds the dynamic SQL whose computed parts can be code.
 //!
-//! The body's expressions are evaluated with marks in place of unknown values. A part that stands
-//! unquoted where code can stand may do what no question shows, such as LOAD. A part that stands in
-//! the place of a name is taken for a name.
+//! The body's expressions are evaluated with marks in place of unknown values. An unquoted text can
+//! end its statement and begin another, wherever it stands. It may then do what no question shows,
+//! such as LOAD, and so may a function whose name is computed.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,10 +12,13 @@ use super::lexer::Lexer;
 use crate::sql::code::{Cursor, Word};
 use crate::sql::token::Token;
 
-/// Marks any text from an argument or a table. The lexer reads both marks as letters.
-const ANY_TEXT: &str = "\u{e000}";
-/// Marks a number, a name or a trigger's argument.
-const NO_CODE: &str = "\u{e001}";
+/// Marks any text from an argument or a table. The lexer reads all marks as letters.
+const ANY_TEXT: char = '\u{e000}';
+/// Marks such a text that is quoted as a name.
+const ANY_NAME: char = '\u{e001}';
+/// Marks a number, a date or the name of an existing object.
+const NO_CODE: char = '\u{e002}';
+const MARKS: [char; 3] = [ANY_TEXT, ANY_NAME, NO_CODE];
 
 /// The most bytes that are copied for one body. A body that needs more counts as running any code.
 const BUDGET: usize = 4 << 20;
@@ -25,39 +28,35 @@ const TOKEN_COST: usize = 16;
 const MAX_DEPTH: usize = 32;
 
 /// The types whose values are no code.
-const VALUE_TYPES: &str = "bigint bool boolean date decimal double float float4 float8 int int2 \
-    int4 int8 integer interval name numeric oid real regclass regnamespace regproc regprocedure \
+const VALUE_TYPES: &str = "bigint bool boolean date decimal double float float4 float8 inet int \
+    int2 int4 int8 integer interval numeric oid real regclass regnamespace regproc regprocedure \
     regrole regtype smallint time timestamp timestamptz uuid";
 /// The functions whose results are no code, whatever their arguments.
-const VALUE_FUNCTIONS: &str = "array_length cardinality count current_database current_date \
-    current_schema current_timestamp current_user date_part date_trunc extract format_type length \
-    md5 nextval now pg_backend_pid pg_typeof session_user to_char to_regclass";
+const VALUE_FUNCTIONS: &str = "abs array_length ascii avg cardinality ceil char_length \
+    clock_timestamp count current_database current_date current_schema current_timestamp \
+    current_user date date_part date_trunc extract floor format_type gen_random_uuid hashtext length \
+    make_date md5 mod nextval now pg_backend_pid pg_typeof random round session_user strpos sum \
+    to_date to_hex to_number to_regclass to_timestamp trunc txid_current";
 /// The variables that describe a trigger's event, apart from `TG_ARGV`.
 const TRIGGER_VARIABLES: &str = "tg_event tg_level tg_name tg_nargs tg_op tg_relid tg_relname \
     tg_table_name tg_table_schema tg_tag tg_when";
 /// The words that end an expression.
 const AFTER_EXPRESSION: &str = "as else end for from into limit loop order then using when where";
-/// The verbs of the statements that take only names and constants.
-const WITHOUT_EXPRESSIONS: &str = "analyze close comment drop grant listen lock notify refresh \
-    reindex reset revoke set show truncate unlisten vacuum";
-/// The words that only a name or a number can follow.
-const BEFORE_NAME: &str = "collate column constraint copy database exists extension from function \
-    index into join like limit of offset only partition policy references role schema sequence \
-    table tablespace to trigger type update view";
-/// The words before a table that a list of its columns may follow.
-const BEFORE_COLUMNS: &str = "copy exists into references table";
+/// The words before a name that a list of columns or parameters may follow.
+const BEFORE_LIST: &str =
+    "analyze as copy exists function into of only procedure references table view with";
 
 /// What the dynamic SQL of a body may do beyond what its literals show.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Findings {
-    /// A computed part stands unquoted where code can stand.
+    /// A computed part is an unquoted text, or the name of a called function.
     pub(super) runs_foreign_code: bool,
     /// A computed name may be `pg_prepared_statements`.
     pub(super) lists_statements: bool,
 }
 
-/// Examines the dynamic SQL in `words`. `values` are the arguments and the fields, such as `$1` or
-/// `new.id`, that the catalog knows to be no texts.
+/// Examines the dynamic SQL in `words`. `values` are the arguments and the fields, such as `$1`,
+/// `new.id` or `tg_argv`, that the catalog knows to hold no code.
 pub(super) fn examine<'w>(words: &'w [Word<'w>], values: &str) -> Findings {
     let mut body = Body {
         values: values.split(' ').map(str::to_owned).collect(),
@@ -82,7 +81,7 @@ struct Text {
 }
 
 impl Text {
-    fn of(text: &str) -> Self {
+    fn of(text: impl Into<String>) -> Self {
         Self {
             main: text.into(),
             others: Vec::new(),
@@ -99,7 +98,7 @@ impl Text {
 
     /// Keeps another text, if it has a computed part or `format()` may give it one.
     fn keep(&mut self, text: String) {
-        let is_open = text.contains(ANY_TEXT) || text.contains(NO_CODE) || text.contains('%');
+        let is_open = text.contains(MARKS) || text.contains('%');
         if is_open && self.all().all(|known| *known != text) {
             self.others.push(text);
         }
@@ -115,11 +114,20 @@ impl Text {
         self
     }
 
-    /// The text as a quoted name.
+    /// Whether a part comes from an argument or a table.
+    fn is_foreign(&self) -> bool {
+        self.all().any(|text| text.contains([ANY_TEXT, ANY_NAME]))
+    }
+
+    /// The text as one name. Like `quote_ident()`, this leaves a simple name without quotes.
     fn quoted(&self) -> Self {
-        let is_constant = self.others.is_empty() && !self.main.contains('"');
-        let name = if is_constant { &self.main } else { NO_CODE };
-        Self::of(&format!("\"{}\"", name.replace(ANY_TEXT, NO_CODE)))
+        let is_in_name =
+            |next: char| next.is_alphanumeric() || next == '_' || MARKS.contains(&next);
+        if self.others.is_empty() && self.main.chars().all(is_in_name) {
+            Self::of(self.main.replace(ANY_TEXT, &ANY_NAME.to_string()))
+        } else {
+            Self::of(if self.is_foreign() { ANY_NAME } else { NO_CODE })
+        }
     }
 }
 
@@ -270,7 +278,7 @@ impl<'w> Body<'w> {
 
     fn variable(&mut self, name: &str) -> Option<Text> {
         let text = match self.variables.get(name) {
-            _ if self.values.contains(name) || name == "tg_argv" => Text::of(NO_CODE),
+            _ if self.values.contains(name) => Text::of(NO_CODE),
             Some(text) => text.clone(),
             None if is_among(name, VALUE_FUNCTIONS) => Text::of(NO_CODE),
             None if is_among(name, "false null true") => Text::default(),
@@ -345,7 +353,7 @@ impl<'w> Body<'w> {
             Token::String(inside) => {
                 let mut value = Vec::new();
                 super::composed::unquote(here.text()[0], inside, &mut value);
-                Text::of(&String::from_utf8_lossy(&value))
+                Text::of(String::from_utf8_lossy(&value))
             }
             Token::Number(_) => Text::of("0"),
             Token::Symbol(b'$') => self.variable(&String::from_utf8_lossy(here.text()))?,
@@ -411,6 +419,9 @@ impl<'w> Body<'w> {
         match name {
             "quote_literal" | "quote_nullable" => Some(Text::of("''")),
             "quote_ident" => Some(arguments[0].quoted()),
+            // The format's own text passes into the result.
+            "to_char" if !arguments.iter().skip(1).any(Text::is_foreign) => Some(Text::of(NO_CODE)),
+            "chr" if arguments[0].main.contains(MARKS) => Some(Text::of(ANY_TEXT)),
             "format" => {
                 let mut texts = Vec::new();
                 for template in arguments[0].all() {
@@ -474,15 +485,15 @@ impl<'w> Body<'w> {
 
     fn execute(&mut self, expression: Cursor<'w>) -> Option<()> {
         let text = self.expression(expression)?.0;
-        // No literal contributes to a command that a trigger's argument or GET DIAGNOSTICS gives.
-        let is_unseen = |text: &String| text.is_empty() || text == NO_CODE;
-        self.findings.runs_foreign_code |= text.all().any(is_unseen);
+        // No literal contributes to a command that GET DIAGNOSTICS gives.
+        self.findings.runs_foreign_code |= text.all().any(String::is_empty);
         self.judge(&text)
     }
 
     /// Looks at each computed part of a text that is run.
     fn judge(&mut self, text: &Text) -> Option<()> {
         self.spend(text.size())?;
+        self.findings.runs_foreign_code |= text.all().any(|text| text.contains(ANY_TEXT));
         for text in text.all().map(String::as_bytes) {
             let mut lexer = Lexer::new(text, false);
             let words = Word::all(text, || lexer.next_with_span());
@@ -517,56 +528,33 @@ fn with_suffixes(mut text: Text, mut here: Cursor<'_>) -> (Text, Cursor<'_>) {
 /// What precedes a word in its statement.
 #[derive(Default)]
 struct Clauses {
-    has_no_expressions: bool,
     has_from: bool,
     has_join: bool,
-    /// The last tokens are a table's name, after a word of [`BEFORE_COLUMNS`].
-    is_at_table: bool,
-    is_in_columns: bool,
+    /// The last tokens are a name after a word of [`BEFORE_LIST`], or after the ON of an index.
+    is_before_list: bool,
 }
 
 impl Clauses {
     fn follow(&mut self, here: Cursor<'_>) {
         if here.is(-1, b';') {
             *self = Self::default();
-            self.has_no_expressions = is_among(here.word(0), WITHOUT_EXPRESSIONS);
         }
         self.has_from |= here.word(0) == "from";
         self.has_join |= here.word(0) == "join";
-        if here.is(0, b'(') || here.is(0, b')') || here.word(0) == "select" {
-            self.is_in_columns = here.is(0, b'(') && self.is_at_table;
-        }
-        let begins_name = is_among(here.word(-1), BEFORE_COLUMNS) || self.follows_on(here);
-        let continues_name = self.is_at_table && (here.is(0, b'.') || here.is(-1, b'.'));
-        self.is_at_table = begins_name && here.name(0).is_some() || continues_name;
+        let begins_name =
+            is_among(here.word(-1), BEFORE_LIST) || here.word(-1) == "on" && !self.has_join;
+        let continues_name = self.is_before_list && (here.is(0, b'.') || here.is(-1, b'.'));
+        self.is_before_list = begins_name && here.name(0).is_some() || continues_name;
     }
 
-    /// Whether the word follows the ON of an index, a trigger or a policy.
-    fn follows_on(&self, here: Cursor<'_>) -> bool {
-        here.word(-1) == "on" && !self.has_join
-    }
-
+    /// Whether a name or a number acts as code here: as a command, or as the name of a function.
     fn is_foreign_code(&self, here: Cursor<'_>) -> bool {
-        let Some((start, end)) = here.word(0).split_once(ANY_TEXT) else {
-            return false;
-        };
-        if here.is(-1, b';') {
-            return true;
+        // The quotes of a name do not protect the apostrophes in it.
+        if let Some(inside) = here.string(0) {
+            return String::from_utf8_lossy(inside).contains(ANY_NAME);
         }
-        let is_glued = !start.is_empty() && !functions::is_grammar(start.as_bytes(), b"")
-            || end.starts_with('_');
-        let is_qualified = here.is(-1, b'.') || here.is(1, b'.');
-        let is_named_place = start.is_empty()
-            && (is_among(here.word(-1), BEFORE_NAME) && here.word(-2) != "distinct"
-                || self.follows_on(here)
-                || here.is(-1, b':'));
-        let has_operator = matches!(here.token(1), Token::Symbol(b'=' | b'<' | b'>'))
-            || is_among(here.word(1), "between ilike in is like");
-        let is_column =
-            has_operator && (here.is(-1, b',') || is_among(here.word(-1), "and or set where"));
-        let is_function = here.is(1, b'(');
-        let is_name = is_glued || is_qualified || is_named_place || is_column || is_function;
-        !is_name && !self.is_in_columns && !self.has_no_expressions
+        let is_called = here.is(1, b'(') && !self.is_before_list;
+        here.name(0).is_some_and(|name| name.contains(MARKS)) && (here.is(-1, b';') || is_called)
     }
 
     fn may_list_statements(&self, here: Cursor<'_>) -> bool {
@@ -574,10 +562,9 @@ impl Clauses {
         let Some(name) = here.name(0).filter(|_| !here.is(1, b'.')) else {
             return false;
         };
-        let name = name.replace(ANY_TEXT, NO_CODE);
-        let start = name.split(NO_CODE).next().unwrap_or_default();
-        let end = name.rsplit(NO_CODE).next().unwrap_or_default();
-        let fits = name.contains(NO_CODE) && VIEW.starts_with(start) && VIEW.ends_with(end);
+        let start = name.split(MARKS).next().unwrap_or_default();
+        let end = name.rsplit(MARKS).next().unwrap_or_default();
+        let fits = name.contains(MARKS) && VIEW.starts_with(start) && VIEW.ends_with(end);
         let before = if here.is(-1, b'.') { -3 } else { -1 };
         let is_read = match here.word(before) {
             "from" => here.word(before - 1) != "delete",
@@ -597,11 +584,11 @@ mod tests {
         let body = format!("DECLARE q text; n int := arg; parts text[]; BEGIN {statements}; END");
         let mut lexer = Lexer::new(body.as_bytes(), false);
         let words = Word::all(body.as_bytes(), || lexer.next_with_span());
-        examine(&words, "new.id $2")
+        examine(&words, "new.id $2 tg_argv")
     }
 
     #[test]
-    fn a_computed_expression_clause_or_statement_is_foreign_code() {
+    fn an_unquoted_text_or_a_computed_call_is_foreign_code() {
         for statements in [
             "EXECUTE arg",
             "EXECUTE TG_ARGV[0]",
@@ -625,6 +612,17 @@ mod tests {
             "parts := array_append(parts, arg); EXECUTE 'SELECT ' || array_to_string(parts, ',')",
             "FOR q IN SELECT expr FROM rules LOOP EXECUTE 'SELECT ' || q; END LOOP",
             "PERFORM * FROM crosstab(arg)",
+            "EXECUTE 'SELECT * FROM orders' || clause",
+            "EXECUTE 'INSERT INTO events_' || new.tenant || ' SELECT ($1).*' USING new",
+            "EXECUTE 'DELETE FROM t WHERE v = ''' || v || ''''",
+            "EXECUTE 'SELECT 1 /* ' || tag || ' */'",
+            "EXECUTE 'GRANT ALL ON t TO ' || who::name",
+            "EXECUTE 'TABLE log_' || to_char(now(), arg)",
+            "EXECUTE 'TABLE log' || chr(n)",
+            "EXECUTE format('SELECT nextval(''%I'')', arg)",
+            "EXECUTE format('SELECT %I(1)', arg)",
+            "EXECUTE format('SELECT * FROM %I.%I_start()', s, arg)",
+            "q := 'SELECT ' || TG_ARGV[0]; q := q || '(1)'; EXECUTE q",
             &format!("q := 'a'; {} EXECUTE q", "q := q || q;".repeat(64)),
             &format!("EXECUTE {}", "(".repeat(10_000)),
         ] {
@@ -637,17 +635,19 @@ mod tests {
         for statements in [
             "EXECUTE format('INSERT INTO %I.%I VALUES (%L, $1)', s, t, v) USING arg",
             "EXECUTE 'SELECT ' || quote_ident(c) || ', ' || pg_catalog.quote_nullable(v)",
-            "EXECUTE 'INSERT INTO events_' || new.tenant || ' SELECT ($1).*' USING new",
-            "EXECUTE 'INSERT INTO ' || s || '.' || t || ' (' || columns || ') VALUES (1)'",
-            "EXECUTE 'SELECT ($1).' || c || ', ' || TG_ARGV[n + 1] || ' FROM ' || TG_TABLE_NAME",
+            "EXECUTE format('INSERT INTO %I (a) SELECT 1', 'events_' || new.tenant)",
+            "q := 'INSERT INTO log_' || to_char(new.at, 'YYYY'); q := q || ' (a) TABLE t'; EXECUTE q",
+            "EXECUTE 'INSERT INTO log_' || abs(hashtext(new.tenant)) % 16 || ' SELECT ($1).*'",
+            "EXECUTE 'SELECT ($1).' || TG_ARGV[n + 1] || ' FROM ' || TG_TABLE_NAME",
             "EXECUTE 'DELETE FROM t WHERE id IN (' || new.id || ',' || n || ',' || $2 || ')'",
             "EXECUTE 'SELECT ' || r.id::int || ', ' || r.place::regclass::text",
-            "EXECUTE 'UPDATE t SET ' || c || ' = ''' || v || ''' WHERE ' || k || ' IS NULL'",
-            "EXECUTE format('CREATE INDEX %s_i ON %s (%s)', t, t, c)",
-            "EXECUTE 'GRANT ' || what || ' ON t TO ' || who",
+            "EXECUTE 'DELETE FROM t WHERE at < ''' || arg::date || ''''",
+            "EXECUTE format('CREATE INDEX %I ON %I.%I (%I)', t || ' i', s, t, c)",
+            "EXECUTE format('GRANT EXECUTE ON FUNCTION %I.%I() TO %I', s, f, who)",
+            "EXECUTE format('SELECT %I.total()', s)",
             "EXECUTE 'TABLE t ORDER BY v ' || CASE arg WHEN 'down' THEN 'DESC' ELSE 'ASC' END",
             "FOR i IN 1..9 LOOP EXECUTE 'SELECT ' || i; END LOOP",
-            "q := 'SELECT * '; q := q || 'FROM '; q := q || t; EXECUTE q",
+            "q := 'SELECT * '; q := q || 'FROM '; q := q || quote_ident(t); EXECUTE q",
             "arg := quote_literal(arg); EXECUTE 'SELECT ' || arg",
             "SELECT string_agg(quote_ident(attname), ',') INTO q FROM a; EXECUTE 'SELECT ' || q",
         ] {

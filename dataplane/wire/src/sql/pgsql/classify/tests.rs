@@ -323,7 +323,7 @@ fn statements_with_effects() {
         ),
         ("DO $$begin RESET ALL; end$$", Other, Effects::NONE),
         (
-            "DO $$begin execute 'table ' || t; end$$",
+            "DO $$begin execute 'table ' || quote_ident(t); end$$",
             Other,
             Effects::NONE,
         ),
