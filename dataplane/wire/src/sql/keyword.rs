@@ -124,6 +124,17 @@ impl Keyword {
     }
 }
 
+/// Whether `word` is one of `words`, in any case.
+pub(crate) fn is_one_of(word: &[u8], words: &[&str]) -> bool {
+    (words.iter()).any(|known| word.eq_ignore_ascii_case(known.as_bytes()))
+}
+
+/// Like [`is_one_of`], for a `list` with spaces between its words.
+pub(crate) fn is_among(word: impl AsRef<[u8]>, list: &str) -> bool {
+    let mut words = list.split_ascii_whitespace();
+    words.any(|known| word.as_ref().eq_ignore_ascii_case(known.as_bytes()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

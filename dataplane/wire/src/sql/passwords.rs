@@ -3,6 +3,8 @@
 
 use memchr::{memchr, memchr_iter};
 
+use super::keyword::is_one_of;
+
 /// The first and the second words of statements about accounts and their logins.
 const VERBS: &[&str] = &["alter", "change", "create", "set", "start"];
 #[rustfmt::skip]
@@ -102,14 +104,14 @@ impl<'a> Statement<'a> {
         let previous = std::mem::replace(&mut self.previous, token);
         self.count += 1;
         if self.expects_password {
-            self.expects_password = is_among(token, BETWEEN);
-            self.names_user = is_among(token, &["for"]);
-            return !self.expects_password && !is_among(token, CORRECT);
+            self.expects_password = is_one_of(token, BETWEEN);
+            self.names_user = is_one_of(token, &["for"]);
+            return !self.expects_password && !is_one_of(token, CORRECT);
         }
         self.is_about_login |=
-            self.count == 2 && is_among(previous, VERBS) && is_among(token, NOUNS);
-        if is_among(previous, &["identified"]) {
-            let names_method = is_among(token, &["by", "via", "with"]);
+            self.count == 2 && is_one_of(previous, VERBS) && is_one_of(token, NOUNS);
+        if is_one_of(previous, &["identified"]) {
+            let names_method = is_one_of(token, &["by", "via", "with"]);
             self.has_identified |= names_method;
             // `BY` is missing. The third token is the account's name, which may be any word.
             if self.is_about_login && self.count > 4 && !names_method {
@@ -117,16 +119,12 @@ impl<'a> Statement<'a> {
             }
         }
         // `RETAIN CURRENT PASSWORD` and the like name no password.
-        let is_option = is_among(previous, &["current", "old", "random"]);
-        self.expects_password = (self.is_about_login && is_among(token, BEFORE) && !is_option)
-            || (self.has_identified && is_among(token, AFTER_IDENTIFIED))
+        let is_option = is_one_of(previous, &["current", "old", "random"]);
+        self.expects_password = (self.is_about_login && is_one_of(token, BEFORE) && !is_option)
+            || (self.has_identified && is_one_of(token, AFTER_IDENTIFIED))
             || (self.names_user && token == b"=");
         false
     }
-}
-
-fn is_among(token: &[u8], words: &[&str]) -> bool {
-    (words.iter()).any(|word| token.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 #[cfg(test)]

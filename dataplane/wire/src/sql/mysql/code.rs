@@ -15,7 +15,15 @@ use crate::sql::{Lifelong, Suspect};
 pub fn read_mysql_code(body: &[u8], sql_mode: &str, parameters: &[&str]) -> Code {
     let mut reader = Reader::default();
     (reader.locals).extend(parameters.iter().map(|name| name.to_lowercase()));
-    let words = reader.read(body, sql_mode);
+    let mut lexer = lexer(body, sql_mode);
+    let words = Word::all(body, || (lexer.next(), lexer.span()));
+    if lexer.is_ambiguous() {
+        reader.code.keep(Lifelong::Unreadable);
+    }
+    Cursor::all(&words).for_each(|here| reader.on_token(here));
+    if reader.sets_next_transaction {
+        reader.code.keep(Lifelong::Setting);
+    }
     plain::note_words(&words, &mut reader.code);
     reader.code.writes |= Cursor::all(&words).any(|here| asks_role(here.token(0)));
     reader.code.schemas = named_schemas(&words);
@@ -85,20 +93,6 @@ struct Reader {
 }
 
 impl Reader {
-    /// Adds the effects of `body` to the code, and returns its words.
-    fn read<'a>(&mut self, body: &'a [u8], sql_mode: &str) -> Vec<Word<'a>> {
-        let mut lexer = lexer(body, sql_mode);
-        let words = Word::all(body, || (lexer.next(), lexer.span()));
-        if lexer.is_ambiguous() {
-            self.code.keep(Lifelong::Unreadable);
-        }
-        Cursor::all(&words).for_each(|here| self.on_token(here));
-        if self.sets_next_transaction {
-            self.code.keep(Lifelong::Setting);
-        }
-        words
-    }
-
     fn on_token(&mut self, here: Cursor<'_>) {
         self.code.names.add_token(here.token(0));
         let begins_item = self.depth == 0 && here.is(-1, b',');

@@ -2,7 +2,7 @@
 
 use super::lexer::Lexer;
 use crate::sql::ScanOptions;
-use crate::sql::keyword::Keyword;
+use crate::sql::keyword::{Keyword, is_among};
 use crate::sql::token::Token;
 
 /// The words that may stand between a verb and its subject.
@@ -193,10 +193,6 @@ impl<'a> Clauses<'a> {
             FoundRows::Returned
         }
     }
-}
-
-fn is_among(text: &[u8], words: &str) -> bool {
-    (words.split_ascii_whitespace()).any(|word| text.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 /// The offset of a query, as its text gives it.

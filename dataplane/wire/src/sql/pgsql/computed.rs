@@ -10,6 +10,7 @@ use super::code::closing;
 use super::functions;
 use super::lexer::Lexer;
 use crate::sql::code::{Cursor, Word};
+use crate::sql::keyword::is_among;
 use crate::sql::token::Token;
 
 /// Marks any text from an argument or a table. The lexer reads all marks as letters.
@@ -66,10 +67,6 @@ pub(super) fn examine<'w>(words: &'w [Word<'w>], values: &str) -> Findings {
     let is_complete = (0..2).all(|_| body.run(words).is_some());
     body.findings.runs_foreign_code |= !is_complete;
     body.findings
-}
-
-fn is_among(word: &str, list: &str) -> bool {
-    !word.is_empty() && list.split(' ').any(|known| known == word)
 }
 
 /// The texts that an expression may yield.

@@ -10,6 +10,7 @@ use super::code::read_pgsql_code;
 use super::composed;
 use super::lexer::Lexer;
 use crate::sql::code::{Code, Cursor, Word};
+use crate::sql::keyword::is_among;
 use crate::sql::token::Token;
 use crate::sql::{NameKey, Names, StatementClass, StatementFacts};
 
@@ -175,7 +176,7 @@ impl Definition {
         let texts = composed::texts(block);
         let has_word_of = |list| {
             let mut words = texts.iter().flat_map(|text| words_of(text));
-            words.any(|word| is_listed(word, list))
+            words.any(|word| is_among(word, list))
         };
         if !texts.iter().any(|text| shows_ddl(text)) {
             return;
@@ -317,12 +318,7 @@ fn words_of(text: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
 fn shows_ddl(text: &[u8]) -> bool {
     let kinds = words_of(text).skip(1).chain([&b""[..]]);
     (words_of(text).zip(kinds))
-        .any(|(verb, kind)| is_listed(verb, "alter create") && !is_listed(kind, WITHOUT_CODE))
-}
-
-/// Like [`is_among`], in any case.
-fn is_listed(word: &[u8], list: &str) -> bool {
-    (list.split(' ')).any(|listed| word.eq_ignore_ascii_case(listed.as_bytes()))
+        .any(|(verb, kind)| is_among(verb, "alter create") && !is_among(kind, WITHOUT_CODE))
 }
 
 /// Whether the statement has one of the words in `list`.
@@ -377,8 +373,4 @@ fn code_after(start: Cursor<'_>) -> Code {
         }
     }
     read_pgsql_code(&texts.join(&b' '))
-}
-
-fn is_among(word: &str, list: &str) -> bool {
-    list.split(' ').any(|listed| listed == word)
 }

@@ -4,6 +4,7 @@
 //! of vectors only where the statement shows a vector: by a cast, or by a literal such as `'[1,2]'`
 //! beside it.
 
+use crate::sql::keyword::is_one_of;
 use crate::sql::token::Token;
 use crate::sql::workload::TableFromQuery;
 use crate::sql::{StatementClass, WorkloadClass};
@@ -24,12 +25,6 @@ const UTILITIES: [&str; 6] = [
     "vector_dims",
     "vector_norm",
 ];
-
-fn is_among(name: &[u8], names: &[&str]) -> bool {
-    names
-        .iter()
-        .any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
-}
 
 /// Whether a string begins as a list of numbers in brackets does. A skeleton keeps this fact, and
 /// nothing else of a string.
@@ -81,7 +76,7 @@ impl<'a> Similarity<'a> {
                     self.on_operand(text);
                 }
                 // `vector '[1,2]'`.
-                self.has_vector |= is_among(self.name, &TYPES);
+                self.has_vector |= is_one_of(self.name, &TYPES);
                 self.string = Some(text);
             }
             _ => self.string = None,
@@ -101,11 +96,11 @@ impl<'a> Similarity<'a> {
 
     fn on_name(&mut self, name: &[u8]) {
         if self.is_in_cast {
-            self.has_vector |= is_among(name, &TYPES);
-            self.has_geometry |= is_among(name, &["geometry", "geography"]);
+            self.has_vector |= is_one_of(name, &TYPES);
+            self.has_geometry |= is_one_of(name, &["geometry", "geography"]);
         }
         self.has_index_method |=
-            self.name.eq_ignore_ascii_case(b"using") && is_among(name, &["hnsw", "ivfflat"]);
+            self.name.eq_ignore_ascii_case(b"using") && is_one_of(name, &["hnsw", "ivfflat"]);
     }
 
     fn on_symbol(&mut self, byte: u8) {
@@ -120,8 +115,8 @@ impl<'a> Similarity<'a> {
                 }
             }
             [_, _, b'('] => {
-                self.searches |= is_among(self.name, &DISTANCES);
-                self.has_vector |= is_among(self.name, &UTILITIES);
+                self.searches |= is_one_of(self.name, &DISTANCES);
+                self.has_vector |= is_one_of(self.name, &UTILITIES);
                 let start = self.name.get(..3);
                 self.has_geometry |= start.is_some_and(|start| start.eq_ignore_ascii_case(b"st_"));
             }
