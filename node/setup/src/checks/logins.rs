@@ -399,7 +399,7 @@ impl Subject<'_> {
                 let of_scope =
                     |scope: &String| to_monitor(&format!("{CATALOG_PRIVILEGES} ON {scope}.*"));
                 let message = format!(
-                    "no account sees the triggers and views of {}, so connections are reset between \
+                    "no account is certain to see the triggers and views of {}, so connections are reset between \
                      the clients of {who}, who can lose the session state that such code leaves",
                     schemas.join(", ")
                 );

@@ -78,8 +78,7 @@ pub(crate) struct Access {
     pub(crate) defects: Vec<Defect>,
     /// The cause of [`Defect::BypassesReadOnly`].
     pub(crate) bypass: Bypass,
-    /// The monitor has a grant whose pattern competes with a grant on one of the
-    /// [`Defect::HiddenSchemas`].
+    /// Another grant could compete with the monitor's on one of the [`Defect::HiddenSchemas`].
     pub(crate) has_competing_grant: bool,
     /// PostgreSQL, in a managed domain: the `synchronous_commit` with which the user's sessions
     /// begin.
@@ -102,7 +101,7 @@ pub(crate) enum Defect {
     GroupTables,
     /// The monitor lacks `PROCESS`.
     Process,
-    /// Neither the user nor the monitor sees the triggers and views of these schemas.
+    /// Neither the user nor the monitor certainly sees the triggers and views of these schemas.
     HiddenSchemas(Vec<String>),
     /// The monitor cannot connect to the user's database.
     CatalogLogin(Refusal),

@@ -275,7 +275,8 @@ impl Visitor<'_> {
         let grants = column(session.connection.query("SHOW GRANTS").await);
         let partial_revokes = column(session.connection.query(Grants::PARTIAL_REVOKES).await);
         session.grants = Grants::parse(grants.iter().map(String::as_str))
-            .with_partial_revokes(!partial_revokes.is_empty());
+            .with_partial_revokes(!partial_revokes.is_empty())
+            .with_account(&account.name, &current);
         Ok(session)
     }
 
@@ -355,15 +356,19 @@ async fn check_schemas(
         access.defects.push(Defect::BypassesReadOnly);
     }
     if let Some(monitor) = monitor {
+        let lists_triggers = !column(connection.query(Grants::LISTS_TRIGGERS).await).is_empty();
         let sees = |grants: &Grants, schema: &str| {
             let needed = ["TRIGGER", "SHOW VIEW", "SELECT"];
             needed
                 .iter()
                 .all(|privilege| grants.allow(privilege, Some(schema)))
+                && (lists_triggers || grants.is_certain("TRIGGER", schema))
         };
         schemas.retain(|schema| !sees(grants, schema) && !sees(monitor, schema));
         schemas.truncate(MAX_SCHEMAS);
-        access.has_competing_grant = schemas.iter().any(|schema| monitor.has_pattern_for(schema));
+        access.has_competing_grant = schemas
+            .iter()
+            .any(|schema| monitor.is_contested(schema, lists_triggers));
         if !schemas.is_empty() {
             access.defects.push(Defect::HiddenSchemas(schemas));
         }

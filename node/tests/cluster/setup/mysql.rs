@@ -162,5 +162,21 @@ fn mysql_9_is_served_through_the_printed_haproxy() {
         .says("(TLS)");
 
     step!(haproxy::serves_and_follows_the_name(&lab, &done.stdout));
+    step!(a_grant_that_another_account_may_override_is_named(
+        &lab, &server
+    ));
     step!(services::printed_sql_mends_mysql(&lab, &server));
+}
+
+fn a_grant_that_another_account_may_override_is_named(lab: &Lab, server: &Mysql9) {
+    const DOUBT: &str = "no account is certain to see the triggers and views of my_db";
+    let _made = server.root(
+        "CREATE DATABASE my_db; CREATE USER shop@'%' IDENTIFIED BY 's'; GRANT ALL ON my_db.* TO shop@'%'; \
+         REVOKE SELECT, SHOW VIEW, TRIGGER ON *.* FROM monitor@'%'",
+    );
+    let setup = format!("setup --mysql {} --user shop", server.address());
+    let warned = lab.ctl_with(&setup, "s").says(DOUBT);
+    let warned = warned.says("GRANT SELECT, SHOW VIEW, TRIGGER ON *.* TO 'monitor'@'%';");
+    let _done = server.root(&warned.statements().concat());
+    lab.ctl_with(&setup, "s").exits(0).does_not_say(DOUBT);
 }

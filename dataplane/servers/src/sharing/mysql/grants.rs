@@ -3,7 +3,12 @@
 //!
 //! A server does not add up the grants that match a schema: it applies one. A name without
 //! wildcards comes first. The order of patterns differs between products, versions, and accounts
-//! with and without roles, so a privilege is certain only if every matching pattern has it.
+//! with and without roles, so a privilege counts only if every matching pattern has it.
+//!
+//! A server may also apply a schema grant of the anonymous user, or of the same user name with another
+//! host, which SHOW GRANTS does not list. It ranks grants by host, schema and user (`acl_get` and
+//! `get_sort` in sql_auth_cache.cc), and accounts by host and user. So such a *rival* can win if its
+//! host ranks as high as the account's, or if the account's grant is a pattern.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +23,8 @@ pub struct Grants {
     revoked: BTreeMap<Option<String>, Privileges>,
     /// The server takes wildcards and escapes literally.
     is_literal: bool,
+    /// The account's host is `%`. No other host ranks alike, and a login prefers all that rank higher.
+    is_for_any_host: bool,
 }
 
 type Privileges = BTreeSet<String>;
@@ -30,6 +37,9 @@ impl Grants {
     /// A query that has a row if [`Self::with_partial_revokes`] applies to the server.
     pub const PARTIAL_REVOKES: &str =
         "SHOW GLOBAL VARIABLES WHERE Variable_name = 'partial_revokes' AND Value = 'ON'";
+    /// A query that has a row if the server lists, without their texts, the triggers of all tables that
+    /// the account may write to. MySQL lists none without TRIGGER, and neither do older releases of MariaDB.
+    pub const LISTS_TRIGGERS: &str = "SELECT 1 FROM DUAL WHERE 0 /*M!101100 OR 1 */";
 
     /// Skips the lines about tables, routines and roles.
     pub fn parse<'l>(lines: impl IntoIterator<Item = &'l str>) -> Self {
@@ -54,7 +64,15 @@ impl Grants {
         self
     }
 
-    /// Whether the account certainly has `privilege` in `schema`, or in every schema if that is
+    /// Notes the `CURRENT_USER()` of a login as `user`. A proxied account is not the one that the login
+    /// has chosen, so any host can be its rival.
+    #[must_use]
+    pub fn with_account(mut self, user: &str, current_user: &str) -> Self {
+        self.is_for_any_host = current_user.strip_suffix("@%") == Some(user);
+        self
+    }
+
+    /// Whether the account's own grants give it `privilege` in `schema`, or in every schema if that is
     /// `None`.
     pub fn allow(&self, privilege: &str, schema: Option<&str>) -> bool {
         let is_revoked = self.revoked.iter().any(|(name, privileges)| {
@@ -80,29 +98,27 @@ impl Grants {
 
     /// Whether a grant with this name is no pattern. With roles, MySQL ranks even a name whose
     /// wildcards are all escaped as a pattern.
-    pub(super) fn is_exact(&self, name: &str) -> bool {
+    fn is_exact(&self, name: &str) -> bool {
         self.is_literal || !name.contains(['%', '_', '\\'])
     }
 
-    /// Whether the account has `privilege` by a grant on `*.*`.
-    pub(super) fn is_global(&self, privilege: &str) -> bool {
-        has(&self.global, privilege)
-    }
-
-    /// Whether a grant names `schema` with no wildcard but escaped ones.
-    pub(super) fn has_exact_name_for(&self, schema: &str) -> bool {
+    /// Like [`Self::allow`], and no rival can take the privilege away.
+    pub fn is_certain(&self, privilege: &str, schema: &str) -> bool {
         let mut name = schema.to_owned();
         if !self.is_literal {
             for special in ["\\", "%", "_"] {
                 name = name.replace(special, &format!("\\{special}"));
             }
         }
-        self.granted.contains_key(&name)
+        let has_no_rival = self.is_for_any_host && self.granted.contains_key(&name);
+        self.allow(privilege, Some(schema)) && (has_no_rival || has(&self.global, privilege))
     }
 
-    /// Whether a grant on `schema` would compete with one that is spelled differently.
-    pub fn has_pattern_for(&self, schema: &str) -> bool {
-        self.matching(schema).any(|(name, _)| name != schema)
+    /// Whether a new grant on `schema` would compete with one that is spelled differently, or could lose
+    /// against a rival unnoticed. See [`Self::LISTS_TRIGGERS`].
+    pub fn is_contested(&self, schema: &str, lists_triggers: bool) -> bool {
+        let has_no_rival = self.is_for_any_host && self.is_exact(schema);
+        !(has_no_rival || lists_triggers) || self.matching(schema).any(|(name, _)| name != schema)
     }
 
     /// The grants that a server may apply to `schema`, whether or not it ignores case.
@@ -174,21 +190,27 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_exact_only_if_its_wildcards_are_escaped_or_literal() {
-        for (name, is_literal, expected) in [
-            (r"my\_db", false, true),
-            ("my_db", false, false),
-            ("my_db", true, true),
-            (r"my\_%", false, false),
+    fn only_a_global_grant_or_an_exact_name_for_any_host_has_no_rival() {
+        for (name, account, is_literal, expected) in [
+            (r"`my\_db`", "app@%", false, true),
+            (r"`my\_db`", "app@10.%", false, false),
+            (r"`my\_db`", "proxied@%", false, false),
+            ("`my_db`", "app@%", false, false),
+            ("`my_db`", "app@%", true, true),
+            (r"`my\_%`", "app@%", false, false),
+            ("*", "app@localhost", false, true),
         ] {
-            let grants = Grants::parse([&*format!("GRANT TRIGGER ON `{name}`.* TO `app`")]);
-            let grants = grants.with_partial_revokes(is_literal);
-            assert_eq!(grants.has_exact_name_for("my_db"), expected, "{name}");
+            let grants = Grants::parse([&*format!("GRANT TRIGGER ON {name}.* TO `app`")])
+                .with_partial_revokes(is_literal)
+                .with_account("app", account);
+            assert!(grants.allow("TRIGGER", Some("my_db")));
+            let is_certain = grants.is_certain("TRIGGER", "my_db");
+            assert_eq!(is_certain, expected, "{name} of {account}");
         }
     }
 
     #[test]
-    fn a_privilege_is_certain_only_if_each_grant_that_may_apply_has_it() {
+    fn a_privilege_counts_only_if_each_grant_that_may_apply_has_it() {
         // The names of the grants with and without the privilege.
         for (with, without, schema, is_literal, expected) in [
             ("`shop%`", "`shop`", "shop", false, false),

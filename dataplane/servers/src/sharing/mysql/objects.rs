@@ -34,7 +34,7 @@ impl SchemaCode {
     /// `rows` has what each of the `accounts` sees in the schema.
     pub(super) fn new(name: String, accounts: &[Account], rows: &[SchemaRows]) -> Self {
         let visible: Vec<_> = (accounts.iter().zip(rows))
-            .map(|(account, rows)| Visibility::new(account, &rows.applied))
+            .map(|(account, rows)| Visibility::new(account, accounts, &rows.applied))
             .collect();
         let allow = |privilege, schema| visible.iter().any(|sight| sight.allow(privilege, schema));
         let is_certain =
@@ -137,7 +137,7 @@ pub(super) fn catalog(accounts: &[Account], read: &[Arc<SchemaCode>]) -> Catalog
     }
     let no_rows = Rows::new();
     let visible: Vec<_> = (accounts.iter())
-        .map(|account| Visibility::new(account, &no_rows))
+        .map(|account| Visibility::new(account, accounts, &no_rows))
         .collect();
     spread_problems(&mut schemas, &objects, &visible);
 

@@ -18,9 +18,6 @@ const SCHEMAS: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA \
 /// From MySQL 9.7, this variable lets a cascading foreign key fire triggers. No other server does.
 const CASCADES: &str =
     "SHOW GLOBAL VARIABLES WHERE Variable_name = 'enable_cascade_triggers' AND Value = 'ON'";
-/// Has a row if the server lists, without their texts, the triggers of all tables that the account may
-/// write to. MySQL lists none without TRIGGER, and neither do older releases of MariaDB.
-const LISTS_TRIGGERS: &str = "SELECT 1 FROM DUAL WHERE 0 /*M!101100 OR 1 */";
 const APPLIED: &str = "SELECT DISTINCT CAST(TABLE_SCHEMA AS BINARY), PRIVILEGES FROM information_schema.COLUMNS \
     WHERE ORDINAL_POSITION = 1 AND TABLE_SCHEMA";
 
@@ -112,7 +109,10 @@ impl Account {
             has_partial_revokes: !partial_revokes.is_empty(),
             has_cascades: !accounts.query(who, CASCADES).await?.is_empty(),
             lists_triggers: who == AccountKind::Client
-                && !accounts.query(who, LISTS_TRIGGERS).await?.is_empty(),
+                && !accounts
+                    .query(who, Grants::LISTS_TRIGGERS)
+                    .await?
+                    .is_empty(),
             schemas: BTreeSet::from_iter(accounts.query(who, SCHEMAS).await?.concat()),
         })
     }
@@ -120,6 +120,7 @@ impl Account {
     pub(super) fn grants(&self) -> Grants {
         Grants::parse(self.grants.iter().map(String::as_str))
             .with_partial_revokes(self.has_partial_revokes)
+            .with_account(&self.user, &self.name)
     }
 
     fn sees_everything(&self) -> bool {

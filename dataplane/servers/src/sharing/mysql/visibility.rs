@@ -1,11 +1,7 @@
 //! Decides in which MySQL schemas an account certainly sees the stored code.
 //!
-//! SHOW GRANTS is not the whole truth: a server may apply a schema grant of the anonymous user, or
-//! of the same user name with another host. It ranks grants by host, then by schema, then by user
-//! (`acl_get` and `get_sort` in sql_auth_cache.cc), and accounts by host and user. So another grant
-//! can win if its host ranks as high as the account's, or if the account's grant is a pattern.
-//!
-//! No statement without side effects tells whether an account has TRIGGER or EXECUTE. But the server
+//! SHOW GRANTS is not the whole truth: a server may apply another account's grant (`grants`). No
+//! statement without side effects tells whether an account has TRIGGER or EXECUTE. But the server
 //! lists the privileges that it applies to a column, and if one of the grant's is missing there,
 //! another grant is in force.
 
@@ -38,13 +34,15 @@ const BUILT_IN: [&str; 7] = [
 pub(super) struct Visibility<'a> {
     account: &'a Account,
     grants: Grants,
+    /// See [`Account::lists_triggers`], of any account.
+    lists_triggers: bool,
     /// The schemas in which the server applies a grant that `grants` lacks.
     overruled: HashSet<&'a str>,
 }
 
 impl<'a> Visibility<'a> {
     /// Each row of `applied` has a schema and the privileges on a column in it.
-    pub(super) fn new(account: &'a Account, applied: &'a Rows) -> Self {
+    pub(super) fn new(account: &'a Account, all: &[Account], applied: &'a Rows) -> Self {
         let grants = account.grants();
         let overruled = applied.iter().filter_map(|row| {
             let [schema, listed] = &row[..] else {
@@ -57,6 +55,7 @@ impl<'a> Visibility<'a> {
         });
         Self {
             account,
+            lists_triggers: all.iter().any(|account| account.lists_triggers),
             overruled: overruled.collect(),
             grants,
         }
@@ -68,27 +67,16 @@ impl<'a> Visibility<'a> {
         self.grants.allow(privilege, schema)
     }
 
-    /// Like [`Self::allow`], and no other account's grant can take the privilege away unnoticed.
+    /// See [`Grants::is_certain`].
     pub(super) fn is_certain(&self, privilege: &str, schema: &str) -> bool {
-        self.allow(privilege, Some(schema))
-            && (self.grants.is_global(privilege)
-                || self.is_for_any_host() && self.grants.has_exact_name_for(schema))
-    }
-
-    /// No other host ranks like `%`, and a login prefers each account that ranks higher. A proxied
-    /// account is not the one that the login has chosen.
-    fn is_for_any_host(&self) -> bool {
-        self.account.name == format!("{}@%", self.account.user)
+        self.allow(privilege, Some(schema)) && self.grants.is_certain(privilege, schema)
     }
 
     /// The statement that lets the account see the code in `schema`. A grant on just that schema
     /// could lose against another matching grant, or displace that grant's privileges.
     pub(super) fn cure(&self, schema: &str) -> String {
-        let is_contested = !self.is_for_any_host()
-            || !self.grants.is_exact(schema)
-            || self.grants.has_pattern_for(schema)
-            || self.overruled.contains(schema);
-        let scope = if is_contested {
+        let is_contested = self.grants.is_contested(schema, self.lists_triggers);
+        let scope = if is_contested || self.overruled.contains(schema) {
             "*".to_owned()
         } else {
             mysql_identifier(schema)

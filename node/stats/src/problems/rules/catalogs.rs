@@ -21,7 +21,7 @@ fn missing_grant(UnreadCatalog { key, cause }: &UnreadCatalog) -> Finding {
     let subject = Subject::Hostgroup(key.protocol, key.hostgroup);
     Finding {
         summary: format!("Clients of {subject} can lose the session state that a trigger or view leaves."),
-        cause: "The node may not read all stored code, so it resets the connections that may have run some.".into(),
+        cause: "The node cannot be sure that it sees all stored code, so it resets the connections that may have run some.".into(),
         action: format!("Grant what is missing; {}; stats_{}_sharing has the exact statement for each database.", with_bare_schema(cause), prefix(key.protocol)),
         ..Finding::new(Kind::GrantMissing, Severity::Warning, subject)
     }
