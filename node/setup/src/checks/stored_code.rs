@@ -41,7 +41,10 @@ fn report(found: &Found, findings: &mut Findings) {
     for (remedy, mut objects) in by_remedy {
         if objects.len() > MAX_NAMED {
             let more = objects.split_off(MAX_NAMED).len();
-            objects.push(format!("and {more} more"));
+            let table = format!("stats_{}_sharing", prefix(protocol));
+            objects.push(format!(
+                "and {more} more, which {table} lists under traffic"
+            ));
         }
         let message = format!(
             "a session that runs these triggers, views or functions keeps its server connection until it ends: {}",

@@ -14,7 +14,9 @@ WITH expression (id) AS (
   WHERE classid = 'pg_proc'::regclass AND extname IN ('postgis_topology', 'postgis_tiger_geocoder')
 ), value_type (id) AS (
   -- Dynamic SQL cannot get code from a value of these types: booleans, dates, enums, addresses, numbers, intervals.
-  SELECT unnest(ARRAY[oid, typarray]) FROM pg_type WHERE typcategory IN ('B', 'D', 'E', 'I', 'N', 'T') OR oid = 'uuid'::regtype
+  -- A regprocedure reads like a call.
+  SELECT unnest(ARRAY[oid, typarray]) FROM pg_type
+  WHERE typcategory IN ('B', 'D', 'E', 'I', 'N', 'T') AND oid <> 'regprocedure'::regtype OR oid = 'uuid'::regtype
 ), own_type (id, root, is_strict, is_scalar) AS (
   -- The operands of which a statement has no value unless a name leads to the type `root`. Only a
   -- literal or ROW() can turn into a strict type unasked. For a scalar type, built-in operators win.
