@@ -28,7 +28,7 @@ pub(super) struct Schema {
     /// Why the list of objects may be incomplete, and how to fix that.
     pub(super) problem: Option<String>,
     /// MySQL: why a trigger may be hidden although the grants say otherwise, and how to fix that.
-    /// Writes then cost a reset, and nothing else changes.
+    /// Writes then cost a reset, but reads are trusted.
     pub(super) uncertain_grant: Option<String>,
     /// The state that a function may leave, and that no question shows without its name. Dynamic SQL
     /// may call any function.

@@ -81,7 +81,7 @@ impl<'w> Body<'w> {
         let mut is_declaring = false;
         // The list of the SELECT that begins the statement.
         let mut selected = None;
-        let mut is_call = false;
+        let mut has_outputs = false;
         let mut locals = HashMap::new();
         self.branches.clear();
         for here in Cursor::all(words) {
@@ -92,7 +92,7 @@ impl<'w> Body<'w> {
             match if here.is(-1, b'.') { "" } else { here.word(0) } {
                 "declare" => is_declaring = true,
                 "begin" => is_declaring = false,
-                "call" if is_first => is_call = true,
+                "call" | "get" if is_first => has_outputs = true,
                 "select" | "with" if is_first => selected = select_list(here),
                 "for" | "foreach" if is_first => locals = self.begin_loop(here.after(1))?,
                 kind @ ("case" | "if" | "loop") if here.word(-1) == "end" => {
@@ -117,13 +117,13 @@ impl<'w> Body<'w> {
                 "execute" => self.execute(here.after(1))?,
                 _ if here.is(0, b';') => {
                     selected = None;
-                    is_call = false;
+                    has_outputs = false;
                 }
                 _ if is_declaring && is_first && !is_among(here.word(-1), "else then") => {
                     self.declare(here)?
                 }
-                // A procedure may have OUT parameters.
-                _ if is_call => self.assign_all(here, None)?,
+                // A procedure's OUT parameters, or the variables of GET DIAGNOSTICS.
+                _ if has_outputs => self.assign_all(here, None)?,
                 _ if is_first => self.assign(here)?,
                 _ => {}
             }
@@ -262,7 +262,7 @@ impl<'w> Body<'w> {
 
     fn execute(&mut self, expression: Cursor<'w>) -> Option<()> {
         let text = self.expression(expression)?.0;
-        // No literal contributes to a command that GET DIAGNOSTICS gives.
+        // The command comes from an assignment that was not understood.
         self.findings.runs_foreign_code |= text.all().any(String::is_empty);
         self.judge(&text)
     }

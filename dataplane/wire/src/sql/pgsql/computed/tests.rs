@@ -40,6 +40,7 @@ fn an_unquoted_text_or_a_computed_call_is_foreign_code() {
         "EXECUTE 'GRANT ALL ON t TO ' || who::name",
         "EXECUTE 'TABLE log_' || to_char(now(), arg)",
         "EXECUTE 'TABLE log' || chr(n)",
+        "GET STACKED DIAGNOSTICS q = MESSAGE_TEXT; EXECUTE 'SELECT ' || q",
         "EXECUTE format('SELECT ''%L''', arg)",
         "EXECUTE format('SELECT $x$%L$x$', arg)",
         "EXECUTE format('SELECT 1 /* %L */', arg)",
