@@ -67,7 +67,7 @@ words! {
         /// Warning. For 10 s, the node could not read the triggers, views and functions of a
         /// running server. Connections are reset between clients, and writes may wait.
         CatalogUnread = "catalog_unread",
-        /// Warning. No account may read some triggers or views. Connections are reset between
+        /// Warning. No account is certain to see all triggers and views. Connections are reset between
         /// clients, and a client can lose what such code has left. Run the `GRANT` that it names.
         GrantMissing = "grant_missing",
         /// Warning. A server refuses a node's login. Critical at 3 refusals without a success.
