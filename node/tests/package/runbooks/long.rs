@@ -19,7 +19,7 @@ use crate::pages::{NODES_PAGE, UPGRADE, repository};
 use crate::sandbox::is_sandboxed;
 
 /// The level of the commit in `old-package.sh`.
-const OLD_LEVEL: u32 = 10;
+const OLD_LEVEL: u32 = 11;
 const CREATE: &str = "CREATE TABLE ledger (id BIGINT PRIMARY KEY)";
 
 /// The hosts of other tests share `/usr`, where one host's upgrade would replace the program of all.

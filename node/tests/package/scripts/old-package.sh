@@ -2,7 +2,7 @@
 # Builds the Debian package of the last closed feature level's commit into $1/packages, with that
 # commit's own scripts. QUORUMSQL_OLD_BIN names a build of the commit, which saves compiling it.
 set -o pipefail
-commit=ecb488f3
+commit=59b2a17a
 source=$1/$commit
 if [ ! -e "$source/unpacked" ]; then
     mkdir -p "$source"

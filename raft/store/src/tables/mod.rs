@@ -42,7 +42,7 @@ pub use variables::{
 /// The feature level of this build, which is also its newest schema version. The level rises with
 /// anything that a member must know to take part: tables, their values, and log operations
 /// (`state_machine::apply::level_of`).
-pub(crate) const LEVEL: u32 = 11;
+pub(crate) const LEVEL: u32 = 12;
 
 /// The module of the MCP server's targets, their accounts and their curated tools.
 pub const MCP_PROFILES: &str = "MCP PROFILES";
