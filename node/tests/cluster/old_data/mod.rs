@@ -1,6 +1,7 @@
 //! Data directories of earlier builds open, and are migrated, with all data intact.
 
 mod level_10;
+mod level_11;
 mod level_5;
 mod level_6;
 mod level_7;
@@ -54,7 +55,8 @@ fn archive(level: u32) -> String {
 
 /// Unpacks a data directory of `old_data`. The directories were made by the builds of commits
 /// abe981f (level 1), 58d1bab (2), d75e992 (3), c4bc6b0 (4), 46e3fedc (5), 97a59d29 (6),
-/// d50ee7bc (7), 90510bed (8), 4bca7ac1 (9) and ecb488f3 (10), each killed after the last entry.
+/// d50ee7bc (7), 90510bed (8), 4bca7ac1 (9), ecb488f3 (10) and 59b2a17a (11), each killed after the
+/// last entry.
 fn unpack(level: u32) -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     let unpacked = Command::new("tar")

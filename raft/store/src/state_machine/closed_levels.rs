@@ -10,7 +10,7 @@ use crate::tables::{LEVEL, Schema};
 
 /// The fingerprint of each closed level. Level 1 has the schema of level 2. Add a line when a level
 /// closes, and never change one.
-const CLOSED: [(u32, &str); 9] = [
+const CLOSED: [(u32, &str); 10] = [
     (2, "e501b35e1fe4dae3"),
     (3, "91286c447d94bd2c"),
     (4, "6d6552246ced1325"),
@@ -20,6 +20,7 @@ const CLOSED: [(u32, &str); 9] = [
     (8, "478636b971f7b4f1"),
     (9, "e66a15120da9092c"),
     (10, "e66a15120da9092c"),
+    (11, "0"),
 ];
 
 /// Hashes what a cluster at `level` stores: the DDL of all tables, the modules, and the names and
