@@ -21,6 +21,7 @@ pub mod consistency;
 pub mod dialer;
 pub mod dns;
 pub mod fence;
+pub mod findings;
 pub mod gauge;
 pub mod hashing;
 pub mod known_servers;

@@ -117,6 +117,16 @@ session_counters! {
     throttled,
     /// Statements that took longer than `long_query_time`.
     slow,
+    /// Reads that were sent behind another client's unanswered read.
+    pipelined,
+    /// PostgreSQL: reads that ran with the plan of an earlier execution.
+    plans_reused,
+    /// PostgreSQL: plans that were made for reuse.
+    plans_made,
+    /// PostgreSQL: times that a server was asked whether a plan may be kept.
+    plans_explained,
+    /// PostgreSQL: reads whose kept plan has failed, so that the client's own text ran.
+    plans_failed,
     /// Statements that were exported as spans.
     spanned,
     /// Sampled statements that got no span because of the rate limit.

@@ -13,7 +13,7 @@
 //! | Hazard | Rule |
 //! |---|---|
 //! | A queue behind one connection is slower than an idle server. | Pipelines exist only while reads wait, and only while that helps (`load`). |
-//! | A slow read holds up its followers. | Only digests with a record of short, small runs qualify (`history`). |
+//! | A slow read holds up its followers. | Only digests with a record of short, small runs that wait for no disk qualify (`history`). |
 //! | A server or a proxy before it drops a command, so answers shift. | The machine must pass a probe ([`Dialect::answers_in_order`]). |
 //! | A read stalls, fails, warns, is large, is cancelled or loses its connection. | The pipeline *breaks*: each unanswered read runs again alone, and its first answer is discarded. |
 //! | A cancel request hits the next client's read. | None is sent before the pipeline has broken. |
@@ -44,7 +44,8 @@ use super::snapshot::Candidate;
 use super::{ConnectionRequest, Dialect, Pool, PooledConnection};
 use crate::machine::Machine;
 use crate::sharing::Basis;
-use history::History;
+pub use history::{Fitness, Offence};
+use history::{History, Record};
 use load::Load;
 pub(super) use pipeline::Pipeline;
 pub use pipeline::{Answer, AnswerEnd, QueuedRead, Unanswered};
@@ -221,8 +222,9 @@ impl<D: Dialect> Pipelines<D> {
         if read.mode == Pipelining::Always {
             return Some((width, 0));
         }
-        let floor = self.history.borrow().floor(digest_on(row, key, read))?;
-        Some((width, floor.saturating_sub(server.fastest?)))
+        let history = self.history.borrow();
+        let record = history.find(digest_on(row, key, read))?;
+        Some((width, record.work(server.fastest?)?))
     }
 
     fn close(&self, pipeline: &Pipeline<D>) {
@@ -391,12 +393,12 @@ impl<D: Dialect> PooledConnection<D> {
     #[inline(never)]
     pub fn note_read(&mut self, read: &PlainRead, is_small: bool) {
         if !is_small {
-            return self.bar(read);
+            return self.bar(read, Offence::Answer);
         }
         let now = micros();
-        let digest = digest_on(self.row().id, self.inner().key.hash(), read);
-        let history = &self.pool.pipelines.history;
-        let floor = (history.borrow_mut()).note_alone(digest, now.saturating_sub(read.sent));
+        let floor = self.record(read, |record| {
+            record.note_alone(now.saturating_sub(read.sent))
+        });
         if let Some(floor) = floor.or((read.mode == Pipelining::Always).then_some(0))
             && self.note_load(read, floor, now)
         {
@@ -404,11 +406,32 @@ impl<D: Dialect> PooledConnection<D> {
         }
     }
 
-    /// Records a read that has been answered in a pipeline.
-    fn note_pipelined(&self, read: &PlainRead) {
-        let digest = digest_on(self.row().id, self.inner().key.hash(), read);
-        let floor = self.pool.pipelines.history.borrow().floor(digest);
+    /// Records a read that has been answered in a pipeline. A follower's answer has come this `delay`
+    /// after the previous one.
+    fn note_pipelined(&self, read: &PlainRead, delay: Option<u64>) {
+        let servers = self.pool.pipelines.servers.borrow();
+        let round_trip = servers
+            .get(&self.row().id)
+            .and_then(|server| server.fastest);
+        drop(servers);
+        let floor = self.record(read, |record| record.note_follower(delay?, round_trip?));
         self.note_load(read, floor.unwrap_or(0), micros());
+    }
+
+    /// Lets `note` change the record of the read's digest, and publishes its news. Returns the digest's
+    /// floor, if it may be pipelined.
+    #[inline]
+    fn record(
+        &self,
+        read: &PlainRead,
+        note: impl FnOnce(&mut Record) -> Option<Fitness>,
+    ) -> Option<u64> {
+        let mut history = self.pool.pipelines.history.borrow_mut();
+        let record = history.record(digest_on(self.row().id, self.inner().key.hash(), read));
+        if let Some(fitness) = note(record) {
+            (self.pool.worker.rows.pipeline_fitness).note((D::PROTOCOL, read.digest), fitness);
+        }
+        record.floor()
     }
 
     /// Adds a short read to the server's load, and returns whether that calls for pipelines.
@@ -439,9 +462,8 @@ impl<D: Dialect> PooledConnection<D> {
 
     /// Keeps the digest of `read` out of pipelines until it has a new record.
     #[cold]
-    fn bar(&self, read: &PlainRead) {
-        let digest = digest_on(self.row().id, self.inner().key.hash(), read);
-        self.pool.pipelines.history.borrow_mut().bar(digest);
+    fn bar(&self, read: &PlainRead, offence: Offence) {
+        self.record(read, |record| record.bar(offence));
     }
 
     fn probe_if_due(&mut self, now: u64) {

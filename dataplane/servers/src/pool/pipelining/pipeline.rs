@@ -14,14 +14,14 @@ use quorumsql_io::Chunk;
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::stats::CloseReason;
 
-use super::{Destination, MAX_REQUEST, PlainRead, Urgency};
+use super::{Destination, MAX_REQUEST, Offence, PlainRead, Urgency};
 use crate::pool::{Dialect, Holder, Pool, PooledConnection};
 use crate::sharing::Basis;
 
 /// The most unanswered reads of a pipeline.
 pub(super) const MAX_READS: usize = 8;
 /// The most microseconds of work that a read follows.
-const MAX_WORK: u64 = 500;
+pub(super) const MAX_WORK: u64 = 500;
 /// The longest answer that passes a pipeline.
 const MAX_ANSWER: usize = 64 * 1024;
 
@@ -72,6 +72,8 @@ struct State<D: Dialect> {
     answered: usize,
     /// The length of the oldest read's answer, once that is whole.
     answer_length: Option<usize>,
+    /// When the oldest read began to wait for its answer, by [`micros`]; `None` if it has not had to.
+    waiting_since: Option<u64>,
     /// The watchdog's checks since the last answer.
     checks: u8,
     is_broken: bool,
@@ -131,6 +133,7 @@ impl<D: Dialect> Pipeline<D> {
                 reads: VecDeque::with_capacity(MAX_READS),
                 answered: 0,
                 answer_length: None,
+                waiting_since: None,
                 checks: 0,
                 is_broken: false,
             }),
@@ -247,7 +250,11 @@ impl<D: Dialect> Pipeline<D> {
         if let (Some(connection), Some(oldest)) = (&state.connection, state.reads.front()) {
             let reads = state.reads.len();
             tracing::debug!(server = %connection.address(), ?trouble, reads, "pipelined reads run again alone");
-            connection.bar(&oldest.read);
+            let offence = match trouble {
+                Trouble::TooLong | Trouble::NotPlain => Offence::Answer,
+                Trouble::Lost | Trouble::Stalled => Offence::Stall,
+            };
+            connection.bar(&oldest.read, offence);
         }
         let lost = state.connection.take_if(|_| trouble == Trouble::Lost);
         drop(state);
@@ -334,6 +341,9 @@ impl<D: Dialect> QueuedRead<D> {
                 }
                 return Poll::Ready(());
             }
+            if self.has_followed {
+                state.waiting_since.get_or_insert_with(micros);
+            }
         }
         entry.waker.get_or_insert_with(|| cx.waker().clone());
         Poll::Pending
@@ -358,9 +368,18 @@ impl<D: Dialect> QueuedRead<D> {
         let entry = state.reads.pop_front()?;
         state.answered += 1;
         state.checks = 0;
+        let delay = (state.waiting_since.take()).map_or(0, |since| micros().saturating_sub(since));
         drop(state);
         let connection = self.pipeline.lend(&self.holder)?;
-        connection.note_pipelined(&entry.read);
+        connection.note_pipelined(&entry.read, self.has_followed.then_some(delay));
+        if self.has_followed {
+            self.pipeline
+                .pool
+                .worker
+                .stats(D::PROTOCOL)
+                .pipelined
+                .add(1);
+        }
         Some(Answer {
             connection,
             bytes,

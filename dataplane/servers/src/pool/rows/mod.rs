@@ -30,9 +30,11 @@ use tokio::sync::{Notify, broadcast};
 
 use super::limits::scopes::Limits;
 use super::logins::throttle::Throttle;
+use super::pipelining::Fitness;
 use super::{ConnectError, Fault};
 use crate::consistency::WriterProofs;
 use crate::fence::Fence;
+use crate::findings::Latest;
 use cutovers::Cutovers;
 use gate::Gate;
 use handover::Handover;
@@ -83,6 +85,8 @@ pub struct ServerRows {
     ledgers: [Arc<Ledger>; 2],
     pub(crate) limits: [Limits; 2],
     pub(crate) throttle: Mutex<Throttle>,
+    /// Whether each digest qualifies for pipelines.
+    pub pipeline_fitness: Latest<(Protocol, u64), Fitness>,
     /// This node's zone (`[node] zone`).
     pub zone: OnceLock<String>,
     /// The route leases of the failover domains that fence traffic.
@@ -111,6 +115,7 @@ impl ServerRows {
             ledgers: Default::default(),
             limits: Default::default(),
             throttle: Mutex::default(),
+            pipeline_fitness: Latest::default(),
             zone: OnceLock::new(),
             fences: Arc::default(),
             writer_proofs: Arc::default(),
