@@ -24,7 +24,7 @@ use quorumsql_config::{
 };
 use quorumsql_io::Listener;
 use quorumsql_observe::stats::Stats;
-use quorumsql_policy::explain::{self, ExplainQuery, ExplainStep};
+use quorumsql_policy::explain::{self, Experience, ExplainQuery, ExplainStep};
 use quorumsql_policy::vector::VectorIndex;
 use quorumsql_policy::workload::{BreakerInputs, Workload};
 use quorumsql_servers::consistency::UnprovenReplica;
@@ -504,11 +504,17 @@ impl DataPlane {
     /// Explains how a statement would be handled now, for `EXPLAIN RULES`.
     #[must_use]
     pub fn explain(&self, question: &ExplainQuery) -> Vec<ExplainStep> {
+        let shared = &self.plane.shared;
+        let experience = Experience {
+            refusals: &shared.refusals[question.protocol.index()],
+            databases: &shared.databases,
+            plans: &shared.plan_verdicts,
+            pipeline_fitness: &shared.rows.pipeline_fitness,
+        };
         explain::explain(
-            &self.plane.shared.state.load(),
-            &self.plane.shared.rows.stats(),
-            &self.plane.shared.refusals[question.protocol.index()],
-            &self.plane.shared.databases,
+            &shared.state.load(),
+            &shared.rows.stats(),
+            experience,
             question,
         )
     }

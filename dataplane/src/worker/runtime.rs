@@ -21,6 +21,7 @@ use quorumsql_policy::cache::QueryCache;
 use quorumsql_policy::pipeline::hints::IgnoredKeys;
 use quorumsql_policy::vector::VectorIndex;
 use quorumsql_policy::workload::Workload;
+use quorumsql_servers::backend::pgsql::reuse::PlanVerdicts;
 use quorumsql_servers::consistency::{Domains, Refusals};
 use quorumsql_servers::dialer::Dialer;
 use quorumsql_servers::notifiers::Notifiers;
@@ -97,6 +98,8 @@ pub(crate) struct SharedState {
     pub(crate) weak_committers: WeakCommitters,
     pub(crate) notifiers: Arc<Notifiers>,
     pub(crate) databases: Arc<Databases>,
+    /// Which digests keep their plans, for `EXPLAIN RULES`.
+    pub(crate) plan_verdicts: PlanVerdicts,
     pub(crate) pins: Arc<PinCauses>,
     pub(super) ignored_hints: Mutex<IgnoredKeys>,
     /// By protocol.
@@ -239,6 +242,7 @@ impl SharedState {
             weak_committers: WeakCommitters::default(),
             notifiers: Arc::default(),
             databases: Arc::default(),
+            plan_verdicts: PlanVerdicts::default(),
             pins: Arc::default(),
             ignored_hints: Mutex::default(),
             budgets: [(); 2].map(|()| Budgets {

@@ -14,6 +14,7 @@ pub(crate) async fn check(lab: &Lab) {
          ALTER TABLE planned ADD PRIMARY KEY (id), OWNER TO demo",
     );
     step!(explain_rules_names_what_prevents_reuse(lab).await);
+    step!(the_metrics_count_what_the_server_is_spared(lab).await);
     step!(a_rule_or_the_variable_turns_reuse_off(lab).await);
     step!(the_cache_keeps_the_answer_of_a_reused_plan(lab).await);
 }
@@ -35,14 +36,39 @@ async fn await_reuse(lab: &Lab, client: &mut Client) {
 
 async fn explain_rules_names_what_prevents_reuse(lab: &Lab) {
     lab.rules(&[]).await;
-    await_reuse(lab, &mut lab.client(1).await).await;
+    let client = &mut lab.client(1).await;
+    await_reuse(lab, client).await;
+    let is_explained = async || {
+        for n in 1..=20 {
+            let sql = format!("SELECT id FROM planned WHERE n = {n}");
+            client.values(Form::Text, &sql).await;
+        }
+        let steps = lab.explain("SELECT id FROM planned WHERE n = 1").await;
+        steps.contains("its values do not select rows by unique keys")
+    };
+    eventually("the server's verdict", PATIENCE, is_explained).await;
     for (sql, expected) in [
-        (LOOKUP, "the plan is reused after 5 executions"),
+        (LOOKUP, "all values reuse one plan"),
+        (
+            "SELECT id AS rare FROM planned",
+            "no connection of this node has run it",
+        ),
         ("SELECT n FROM planned WHERE id > $1", "it has a parameter"),
         ("SELECT 'now'::date FROM planned", "the present time"),
     ] {
         let steps = lab.explain(sql).await;
         assert!(steps.contains(expected), "{steps}");
+    }
+}
+
+async fn the_metrics_count_what_the_server_is_spared(lab: &Lab) {
+    lab.rules(&[]).await;
+    await_reuse(lab, &mut lab.client(1).await).await;
+    let (_, page) = lab.demo.http(1, "/metrics").unwrap();
+    for event in ["reused", "made", "explained"] {
+        let series = format!("quorumsql_plans_total{{protocol=\"pgsql\",event=\"{event}\"}} ");
+        let count = page.lines().find_map(|line| line.strip_prefix(&series));
+        assert!(count.is_some_and(|count| count != "0"), "{series}");
     }
 }
 

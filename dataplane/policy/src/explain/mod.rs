@@ -26,8 +26,11 @@ use quorumsql_config::{
 };
 use quorumsql_observe::statement::{KnownStatement, StatementCache};
 use quorumsql_observe::stats::PoolRow;
+use quorumsql_servers::backend::pgsql::reuse::PlanVerdicts;
 use quorumsql_servers::consistency::{ReaderChoice, Refusals};
+use quorumsql_servers::findings::Latest;
 use quorumsql_servers::pins::mysql::is_declared_stateless;
+use quorumsql_servers::pool::pipelining::Fitness;
 use quorumsql_servers::sharing::Databases;
 use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, StatementClass};
 
@@ -96,13 +99,25 @@ impl ExplainStep {
     }
 }
 
+/// What the node has learnt from the statements that have run.
+#[derive(Clone, Copy)]
+pub struct Experience<'a> {
+    /// The digests that readers have refused.
+    pub refusals: &'a Refusals,
+    /// The catalogs of stored code.
+    pub databases: &'a Databases,
+    /// Which digests keep their plans.
+    pub plans: &'a PlanVerdicts,
+    /// Which digests qualify for pipelines.
+    pub pipeline_fitness: &'a Latest<(Protocol, u64), Fitness>,
+}
+
 /// Explains how the statement would be handled under `state`. `pool` supplies the servers' current
 /// status and connection counts.
 pub fn explain(
     state: &RuntimeState,
     pool: &[PoolRow],
-    refusals: &Refusals,
-    databases: &Databases,
+    experience: Experience<'_>,
     query: &ExplainQuery,
 ) -> Vec<ExplainStep> {
     let side = state.config.side(query.protocol);
@@ -122,7 +137,7 @@ pub fn explain(
     }
     let recorder = Recorder {
         session: &session,
-        refusals,
+        refusals: experience.refusals,
         placement: &state.placement,
         pool,
         route: Cell::new(None),
@@ -160,10 +175,17 @@ pub fn explain(
             let reads_table = facts.class == StatementClass::Read && facts.names_table;
             if query.protocol == Protocol::Pgsql && reads_table {
                 let sql = rewritten.as_deref().unwrap_or(query.sql.as_bytes());
-                steps.push(reuse::step(side, databases, &session, (sql, &facts), &run));
+                steps.push(reuse::step(side, experience, &session, (sql, &facts), &run));
             }
-            steps.extend(reads_table.then(|| pipelining::step(side, &session, &facts, &run)));
-            let (pins, hostgroup) = pins::explain(side, databases, &session, &facts, &run);
+            if reads_table {
+                let latest = experience
+                    .pipeline_fitness
+                    .get(&(query.protocol, facts.digest));
+                let fitness = latest.map(|(fitness, _)| fitness);
+                steps.push(pipelining::step(side, &session, (&facts, fitness), &run));
+            }
+            let (pins, hostgroup) =
+                pins::explain(side, experience.databases, &session, &facts, &run);
             steps.extend(pins);
             if let Some(ticket) = &run.ticket {
                 steps.extend(workload::admission(

@@ -2,17 +2,17 @@
 
 use quorumsql_config::rules::Multiplex;
 use quorumsql_config::{ProtocolConfig, UserSharing};
-use quorumsql_servers::backend::pgsql::reuse::Obstacle;
-use quorumsql_servers::sharing::{Databases, Key};
+use quorumsql_servers::backend::pgsql::reuse::{MIN_USES, Obstacle, Proved};
+use quorumsql_servers::sharing::Key;
 use quorumsql_wire::sql::StatementFacts;
 
-use super::{ExplainStep, NewSession};
+use super::{Experience, ExplainStep, NewSession};
 use crate::pipeline::Run;
 
 /// The step for a read of a table. `sql` is the text after any rewrite.
 pub(super) fn step(
     side: &ProtocolConfig,
-    databases: &Databases,
+    experience: Experience<'_>,
     session: &NewSession<'_>,
     (sql, facts): (&[u8], &StatementFacts),
     run: &Run,
@@ -35,7 +35,7 @@ pub(super) fn step(
         return skipped("the user's attribute sharing");
     }
     let database = session.mapping.dbname.unwrap_or(&session.origin.schema);
-    let catalog = databases.catalog(&Key {
+    let catalog = experience.databases.catalog(&Key {
         protocol: session.query.protocol,
         hostgroup: side.writer_of(run.destination.hostgroup),
         scope: database.into(),
@@ -43,11 +43,35 @@ pub(super) fn step(
     if let Some(obstacle) = Obstacle::find(sql, facts, catalog.as_deref()) {
         return skipped(&obstacle.to_string());
     }
-    let detail = "if the search_path has one schema and no pooler is in front of the server; \
-        in a transaction, only if planning takes long";
-    let effect = format!(
-        "the plan is reused after {threshold} executions of this very text, \
-         and for other values if each selects a row by a unique index"
-    );
-    ExplainStep::new("plan", "eligible", detail, effect)
+    let uses = threshold.get().min(MIN_USES);
+    let eligible = |detail: String, what: &str, proved| {
+        let place = match proved {
+            Proved::Everywhere => "also in transactions",
+            Proved::OutsideTransactions => "outside transactions",
+        };
+        let effect =
+            format!("{what} on each connection that runs it {uses} times a second, {place}");
+        ExplainStep::new("plan", "eligible", detail, effect)
+    };
+    let of_text = "a text that repeats exactly reuses its plan";
+    match [true, false].map(|has_keys| experience.plans.of(facts.digest, has_keys)) {
+        [Some(Ok(proved)), _] => eligible(
+            "the server's plan selects rows by unique keys".into(),
+            "all values reuse one plan",
+            proved,
+        ),
+        [Some(Err(obstacle)), Some(Ok(proved))] => eligible(
+            format!("its values share no plan: {obstacle}"),
+            of_text,
+            proved,
+        ),
+        [None, Some(Ok(proved))] => {
+            eligible("the server's plan is safe to keep".into(), of_text, proved)
+        }
+        [Some(Err(obstacle)), _] | [None, Some(Err(obstacle))] => skipped(&obstacle.to_string()),
+        [None, None] => skipped(&format!(
+            "no connection of this node has run it {uses} times in a second lately; runs do not count \
+             in pinned sessions, or through another pooler"
+        )),
+    }
 }

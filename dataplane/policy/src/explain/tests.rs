@@ -96,8 +96,12 @@ fn explain_lines(mode: GuardMode, sql: &str, user: &str) -> Vec<String> {
     let steps = explain(
         &state(mode),
         &[],
-        &Refusals::default(),
-        &Default::default(),
+        Experience {
+            refusals: &Refusals::default(),
+            databases: &Databases::default(),
+            plans: &PlanVerdicts::default(),
+            pipeline_fitness: &Latest::default(),
+        },
         &query,
     );
     let line = |step: ExplainStep| {

@@ -179,6 +179,11 @@ pub trait Dialect: Sized + 'static {
         false
     }
 
+    /// Whether the server keeps something for an idle backend that only a [ping](Self::ping) frees.
+    fn needs_ping(_backend: &mut Self::Backend) -> bool {
+        false
+    }
+
     /// Checks an idle backend with `COM_PING` or an empty query. A failure closes the connection.
     fn ping(backend: &mut Self::Backend) -> impl Future<Output = io::Result<()>>;
 

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::Protocol;
 use quorumsql_errors::{NodeError, ServerErrorKind, SqlstateClass};
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::logs::EventKind;
@@ -11,8 +12,8 @@ use quorumsql_servers::backend::pgsql::ends_connection;
 use quorumsql_servers::backend::pgsql::pending::Expects;
 use quorumsql_servers::backend::pgsql::prepared::{ClientParse, Original, StatementText};
 use quorumsql_servers::backend::pgsql::reuse::{
-    AttemptError, AttemptOutcome, Availability, FrequentRead, Obstacle, Occasion, Proof, Replaced,
-    SentRead, may_qualify,
+    AttemptError, AttemptOutcome, Availability, FrequentRead, Obstacle, Occasion, PlanUse, Proof,
+    Replaced, SentRead, TemplateId, may_qualify,
 };
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
@@ -26,7 +27,9 @@ use super::messages::{LONGEST, decode};
 use super::relay::{Replacement, on_warning};
 use super::request::Binds;
 use super::unnamed::{SYNC, executions};
+use super::worker::PgsqlWorker;
 use super::{AttachedServer, PgsqlSession};
+use crate::worker::WorkerContext;
 
 impl AttachedServer {
     /// Whether the request in flight is a lone read without effects, of a session without state.
@@ -97,54 +100,81 @@ impl Attached<'_> {
         batch: Option<&[u8]>,
     ) -> Option<()> {
         let server = &mut *self.server;
+        let worker = &self.identity.worker;
         let parameters = server.conn.state.settings.parameters();
         let on = Occasion {
-            seed: parameters.hash_with(self.core.account.key.hash()),
+            // A proof names tables by their OIDs, which differ between servers.
+            seed: parameters
+                .hash_with(self.core.account.key.hash() ^ server.conn.row().server_id()),
             threshold: server.request.plan_reuse?.get(),
             now: micros(),
             is_in_transaction: server.conn.status != TransactionStatus::Idle,
         };
-        let mut frequencies = self.identity.worker.frequencies.borrow_mut();
-        let choice = frequencies.choose(sent, facts.digest, on)?;
+        let mut budget = worker.plan_budget.borrow_mut();
+        budget.note_read();
+        let choice = (worker.frequencies.borrow_mut()).choose(sent, facts.digest, on)?;
         let view = self.core.view(&config.pgsql, server.conn.hostgroup())?;
         let read = FrequentRead {
-            hash: choice.hash,
+            id: choice.id,
             template: &choice.template,
+            proof: choice.proof.as_deref(),
             settings: &Arc::clone(parameters),
             version: view.schema_version(server.request.verdict.basis)?,
         };
-        match server.conn.statements().find_plan(&read, on.now) {
-            Availability::Planned(_) => {}
-            Availability::Occupied => return None,
-            Availability::Free => {
-                match Obstacle::find(&read.template.sql, facts, Some(&view.catalog())) {
-                    None => {}
-                    Some(Obstacle::UnreadCatalog) => return None,
-                    Some(_) => {
-                        frequencies.judge(read.hash, None, on.now);
-                        return None;
-                    }
-                }
+        let replaced = || {
+            let mut messages = batch.unwrap_or_default().to_vec();
+            if batch.is_none() {
+                frontend::query(&mut messages, sent.sql);
             }
-        }
-        let mut messages = batch.unwrap_or_default().to_vec();
-        if batch.is_none() {
-            frontend::query(&mut messages, sent.sql);
-        }
-        let replaced = Replaced {
-            messages,
-            is_in_transaction: on.is_in_transaction,
+            Replaced {
+                messages,
+                is_in_transaction: on.is_in_transaction,
+            }
         };
-        if choice.needs_proof {
-            // The read follows only after the explanation, and so would lose its place in a pipeline.
-            if server.conn.is_pipelined() {
+        let needs_budget = match server.conn.statements().find_plan(&read, on) {
+            Availability::Planned(numbers) => {
+                budget.note_reuse();
+                server.map(|mut map, out| map.reuse_plan(out, &read, numbers, replaced()));
+                return Some(());
+            }
+            Availability::None => return None,
+            Availability::Renewable => false,
+            Availability::Free => on.threshold > 1,
+        };
+        // The read follows only after its proof, and so would lose its place in a pipeline.
+        if read.proof.is_none() && server.conn.is_pipelined()
+            || needs_budget && !budget.spend(read.proof.is_some())
+        {
+            return None;
+        }
+        let obstacle = Obstacle::find(&read.template.sql, facts, Some(&view.catalog()));
+        match (obstacle, read.proof) {
+            (Some(Obstacle::UnreadCatalog), _) => return None,
+            (Some(obstacle), _) => {
+                worker.judge_read(&self.core.ctx, read.id, Err(obstacle));
                 return None;
             }
-            server.map(|mut map, out| map.explain(out, &read, replaced));
-        } else {
-            server.map(|mut map, out| map.attempt(out, &read, on.now, replaced));
+            (None, Some(proof)) => {
+                server.map(|mut map, out| map.make_plan(out, (&read, proof), on.now, replaced()));
+            }
+            (None, None) => {
+                (worker.frequencies.borrow_mut()).begin_proof(read.id.hash, on.now);
+                server.map(|mut map, out| map.prove(out, &read, replaced()));
+            }
         }
         Some(())
+    }
+}
+
+impl PgsqlWorker {
+    /// Records the verdict on a template, for this worker's reads and for `EXPLAIN RULES`.
+    fn judge_read(&self, ctx: &WorkerContext, id: TemplateId, verdict: Result<Proof, Obstacle>) {
+        ctx.shared().plan_verdicts.note(id, verdict.as_ref());
+        (self.frequencies.borrow_mut()).judge(id.hash, verdict.ok(), micros());
+    }
+
+    fn forget_proof(&self, id: TemplateId) {
+        (self.frequencies.borrow_mut()).forget_proof(id.hash, micros());
     }
 }
 
@@ -221,18 +251,15 @@ impl PgsqlSession {
         }
         let server = self.attached().server;
         let whole = (server.conn.scanner.pending() == 0).then_some(raw);
-        match server.conn.statements().on_attempt_message(message, whole) {
+        match server.map(|mut map, out| map.on_attempt_message(out, message, whole)) {
             None => Ok(Some(Vec::new())),
-            Some(AttemptOutcome::Explained { hash, proof }) => {
-                self.judge_read(hash, proof);
+            Some(AttemptOutcome::Judged(id, verdict)) => {
+                self.core.ctx.stats(Protocol::Pgsql).plans_explained.add(1);
+                (self.identity.worker).judge_read(&self.core.ctx, id, verdict);
                 self.run_original()
             }
-            Some(AttemptOutcome::Bound { notices, unfit }) => {
-                if let Some(hash) = unfit {
-                    // Reads behind this one may have been sent with the same plan.
-                    server.conn.end_pipeline();
-                    self.judge_read(hash, None);
-                }
+            Some(AttemptOutcome::Bound { id, plan, notices }) => {
+                self.note_plan_use(id, plan);
                 let mut answer = notices;
                 while let Some(done) =
                     (self.attached().server.conn.statements()).answer_skipped(&mut answer)
@@ -244,6 +271,21 @@ impl PgsqlSession {
         }
     }
 
+    #[inline]
+    fn note_plan_use(&mut self, id: TemplateId, plan: PlanUse) {
+        let worker = &self.identity.worker;
+        let stats = self.core.ctx.stats(Protocol::Pgsql);
+        match plan {
+            PlanUse::Reused => return stats.plans_reused.add(1),
+            PlanUse::New => return stats.plans_made.add(1),
+            PlanUse::Replanned => {}
+            PlanUse::Unproved => worker.forget_proof(id),
+            PlanUse::WithNotices => worker.judge_read(&self.core.ctx, id, Err(Obstacle::Notice)),
+        }
+        // Reads behind this one may have been sent with the same plan.
+        self.attached().server.conn.end_pipeline();
+    }
+
     /// Runs the client's own messages, unless they would have been interrupted too.
     #[cold]
     fn on_attempt_error(&mut self, body: &[u8], raw: &[u8]) -> Replacement {
@@ -252,15 +294,19 @@ impl PgsqlSession {
             return self.on_error(body, raw);
         }
         let server = self.attached().server;
-        match server.conn.statements().on_attempt_error() {
-            AttemptError::Failed(_) if is_interruption(&fields) => self.fail_attempt(raw.into()),
-            AttemptError::Failed(hash) => {
-                self.judge_read(hash, None);
-                self.run_original()
+        match server.conn.statements().on_attempt_error(&fields.message) {
+            AttemptError::Failed(_) | AttemptError::Outdated(_) if is_interruption(&fields) => {
+                return self.fail_attempt(raw.into());
             }
-            AttemptError::Deferred(error) => self.relay_error(error),
-            AttemptError::Unrecoverable => Err(fields.message.into()),
+            AttemptError::Failed(id) => {
+                (self.identity.worker).judge_read(&self.core.ctx, id, Err(Obstacle::Failed));
+            }
+            AttemptError::Outdated(id) => self.identity.worker.forget_proof(id),
+            AttemptError::Deferred(error) => return self.relay_error(error),
+            AttemptError::Unrecoverable => return Err(fields.message.into()),
         }
+        self.core.ctx.stats(Protocol::Pgsql).plans_failed.add(1);
+        self.run_original()
     }
 
     #[cold]
@@ -286,10 +332,6 @@ impl PgsqlSession {
     fn relay_error(&mut self, error: Vec<u8>) -> Replacement {
         let replaced = self.on_error(&error[HEADER_LENGTH..], &error)?;
         Ok(replaced.or(Some(error)))
-    }
-
-    fn judge_read(&self, hash: u64, proof: Option<Proof>) {
-        (self.identity.worker.frequencies.borrow_mut()).judge(hash, proof, micros());
     }
 }
 

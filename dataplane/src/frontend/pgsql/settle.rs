@@ -55,9 +55,11 @@ impl PgsqlSession {
         if let Some(timer) = &done.timer {
             let ended = count(self.log(), Some(server), &self.config(), timer);
             note_answer(&server.conn, ended);
+            let prepared = &mut required(self.server.as_deref_mut()).conn.state.prepared;
+            prepared.note_time(ended - timer.started);
         }
         if let Some(capture) = done.mirrored {
-            server.end_mirror(
+            required(self.server.as_deref()).end_mirror(
                 &self.core,
                 &self.state,
                 &self.identity.worker,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use quorumsql_config::intern::Interner;
 use quorumsql_config::{HostgroupId, Protocol, User};
 use quorumsql_servers::backend::pgsql::prepared::Registry;
-use quorumsql_servers::backend::pgsql::reuse::Frequencies;
+use quorumsql_servers::backend::pgsql::reuse::{Budget, Frequencies};
 use quorumsql_servers::backend::pgsql::settings::{Parameters, Settings};
 use quorumsql_wire::pgsql::auth::Secrets;
 use quorumsql_wire::pgsql::scram::Verifier;
@@ -53,6 +53,7 @@ pub(in crate::frontend) struct PgsqlWorker {
     pub(super) registry: RefCell<Registry>,
     /// How often the worker sees each read.
     pub(super) frequencies: RefCell<Frequencies>,
+    pub(super) plan_budget: RefCell<Budget>,
     pub(super) names: NamesInUse,
     pub(super) mirror: Mirror<PgsqlCopy>,
 }

@@ -18,7 +18,7 @@ pub(super) const OBJECTS: &str = "CREATE EXTENSION citext; SET ROLE demo;
 /// The three forms with a literal, and the one with a parameter.
 const ALL_FORMS: u64 = 4;
 
-fn with_parameter(sql: &str, value: &str) -> [Vec<u8>; 5] {
+pub(super) fn with_parameter(sql: &str, value: &str) -> [Vec<u8>; 5] {
     [
         parse("", sql),
         bind("", "", &[value]),

@@ -1,13 +1,14 @@
 //! Plan reuse: whatever changes, a frequent read gets the bytes that it gets on a direct connection.
 
+mod dialogues;
 mod keys;
+mod proofs;
 mod split;
 mod transactions;
 
 use quorumsql_basics::random::SeededRandom;
 use quorumsql_config::rules::{Multiplex, RuleActions, RuleRow};
 use quorumsql_config::{Protocol, Variables};
-use quorumsql_harness::depth;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{equal, eventually};
 use quorumsql_harness::wire::pgsql::{
@@ -27,6 +28,8 @@ const OBJECTS: &str = "
     CREATE FUNCTION last_id() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN max(id) FROM public.items; END';
     CREATE VIEW newest AS SELECT last_id();
     GRANT SELECT ON notes, newest, items TO member;
+    CREATE FUNCTION held(pattern text) RETURNS bigint LANGUAGE sql
+        AS 'SELECT count(*) FROM pg_prepared_statements WHERE statement LIKE pattern';
     ALTER TABLE items OWNER TO demo;
     ALTER ROLE demo NOSUPERUSER";
 
@@ -124,6 +127,8 @@ impl Lab {
     /// Repeats a read that must not reuse a plan, beside one that does.
     async fn repeat_in_vain(&self, twins: &mut Twins, sql: &str) {
         self.warm_up(twins, "SELECT 'control' FROM items").await;
+        // A proof and a new plan take an execution each, and the text is tried after its keys.
+        twins.ask_in_all_forms(sql).await;
         twins.ask_in_all_forms(sql).await;
         assert_eq!(self.reuses().await, 0, "{sql}");
     }
@@ -138,8 +143,13 @@ async fn close_plans(twins: &mut Twins) {
 
 #[test]
 async fn frequent_reads_reuse_their_plans_unnoticed() {
-    let server = Postgres::start(&[]);
+    let server = Postgres::start(&[
+        "shared_preload_libraries=pg_stat_statements",
+        "autovacuum=off",
+    ]);
     directly(&server, keys::OBJECTS);
+    directly(&server, proofs::OBJECTS);
+    directly(&server, dialogues::OBJECTS);
     directly(&server, OBJECTS);
     let variables = Variables {
         plan_reuse_threshold: 1,
@@ -154,6 +164,7 @@ async fn frequent_reads_reuse_their_plans_unnoticed() {
         },
         ..RuleRow::default()
     };
+    // The node then closes no statement for this function, which lists them.
     let unchecked = RuleRow {
         rule_id: 2,
         match_digest: Some("WHERE held".into()),
@@ -173,6 +184,11 @@ async fn frequent_reads_reuse_their_plans_unnoticed() {
     step!(an_interrupted_read_does_not_run_again(&lab).await);
     step!(plans_are_bounded_and_displace_no_statement(&lab).await);
     step!(a_rule_prevents_reuse(&lab).await);
+    step!(proofs::only_what_is_known_to_be_safe_keeps_a_plan(&lab).await);
+    step!(proofs::a_revoked_role_holds_at_the_next_read(&lab).await);
+    step!(proofs::a_reload_of_the_server_holds_at_the_next_read(&lab).await);
+    step!(proofs::the_server_shows_a_lookup_that_waits_for_a_lock(&lab).await);
+    step!(proofs::an_idle_connection_closes_its_expired_plans(&lab).await);
     step!(keys::a_unique_key_shares_one_plan(&lab).await);
     step!(keys::other_values_are_planned_each_time(&lab).await);
     step!(keys::a_parameter_follows_the_type_of_its_column(&lab).await);
@@ -182,6 +198,7 @@ async fn frequent_reads_reuse_their_plans_unnoticed() {
     step!(transactions::a_query_leaves_no_portal(&lab).await);
     step!(transactions::ddl_and_settings_of_a_transaction_end_the_reuse(&lab).await);
     step!(transactions::a_cancelled_read_fails_its_transaction(&lab).await);
+    step!(dialogues::no_change_makes_a_kept_plan_wrong_or_worse(&lab).await);
     step!(random_changes_go_unnoticed(&lab).await);
 }
 
@@ -212,14 +229,13 @@ async fn a_new_table_hides_the_old_one_at_once(lab: &Lab) {
 }
 
 async fn ddl_through_the_node_ends_all_plans(lab: &Lab) {
-    const SQL: &str = "SELECT 'sad'::mood FROM items";
+    const SQL: &str = "SELECT initcap(name) FROM items";
     let twins = &mut lab.twins().await;
     let mut other = lab.plane.raw_client().await;
-    assert_eq!(other.ask("CREATE TYPE mood AS ENUM ('sad')").await, "CZI");
     lab.warm_up(twins, SQL).await;
-    let rename = "ALTER TYPE mood RENAME VALUE 'sad' TO 'glad'";
-    assert_eq!(other.ask(rename).await, "CZI");
-    assert_eq!(twins.ask(SQL).await, "EZ");
+    let hide = "CREATE FUNCTION initcap(varchar) RETURNS text STABLE RETURN 'hidden'";
+    assert_eq!(other.ask(hide).await, "CZI");
+    twins.ask_in_all_forms(SQL).await;
 }
 
 async fn a_plan_serves_only_its_settings(lab: &Lab) {
@@ -309,19 +325,17 @@ async fn an_interrupted_read_does_not_run_again(lab: &Lab) {
 
 async fn plans_are_bounded_and_displace_no_statement(lab: &Lab) {
     let twins = &mut lab.twins().await;
-    // A rule turns the check of this function off, so the node closes nothing for it.
-    let count = "CREATE FUNCTION held(pattern text) RETURNS bigint LANGUAGE sql
-        AS 'SELECT count(*) FROM pg_prepared_statements WHERE statement LIKE pattern'";
-    assert_eq!(twins.through.ask(count).await, "CZI");
     lab.warm_up(twins, "SELECT 'control' FROM items").await;
     twins
         .compare(&[parse("own", "SELECT 'own'"), sync()], "")
         .await;
     for number in 0..250 {
-        twins.ask(&format!("SELECT {number} FROM items")).await;
+        let sql = format!("SELECT {number} FROM items");
+        twins.ask(&sql).await;
+        twins.ask(&sql).await;
     }
     let check =
-        "SELECT WHERE held('% FROM items') BETWEEN 1 AND 200 AND held('SELECT ''own''') = 1";
+        "SELECT WHERE held('% FROM items') BETWEEN 1 AND 100 AND held('SELECT ''own''') = 1";
     assert_eq!(twins.through.ask(check).await, "TDCZI");
 }
 
@@ -394,14 +408,9 @@ const CHANGES: &[&str] = &[
 ];
 
 async fn random_changes_go_unnoticed(lab: &Lab) {
-    let chosen = std::env::var("QUORUMSQL_SEED").ok();
-    let seeds = match chosen.and_then(|seed| seed.parse().ok()) {
-        Some(seed) => seed..seed + 1,
-        None => 0..depth(10, 300),
-    };
     let mut owner = raw_client_at(lab.server.port).await;
     let mut reuses = 0;
-    for seed in seeds {
+    for seed in dialogues::seeds(10, 300) {
         let dice = &mut SeededRandom(seed);
         let table = format!("dice_{seed}");
         let start = "DROP SCHEMA IF EXISTS other, demo CASCADE;

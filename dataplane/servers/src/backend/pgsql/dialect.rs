@@ -5,15 +5,18 @@ use std::sync::Arc;
 
 use quorumsql_config::{Password, PasswordRef, Protocol, Server};
 use quorumsql_errors::{ServerErrorKind, SqlstateClass};
+use quorumsql_io::ticker::micros;
 use quorumsql_io::{Chunk, Link};
 use quorumsql_wire::pgsql::auth::ClientAuthError;
 use quorumsql_wire::pgsql::backend::{TransactionStatus, decode_data_row};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::pgsql::scram::ScramError;
 
 use super::check::Findings;
 use super::login::connect;
 use super::names::{self, SettingNames};
+use super::prepared::ServerName;
 use super::{BackendError, ConnectionState, Credentials, PgBackend};
 use crate::machine::Machine;
 use crate::named_server::NamedServer;
@@ -178,8 +181,25 @@ impl Dialect for Pgsql {
         backend.on_idle_bytes(bytes)
     }
 
+    fn needs_ping(backend: &mut Self::Backend) -> bool {
+        let plans = &mut backend.state.prepared.plans;
+        plans.end_stale(micros());
+        !plans.ended.is_empty()
+    }
+
     async fn ping(backend: &mut Self::Backend) -> io::Result<()> {
-        backend.query("").await.map_err(io::Error::other)
+        let mut request = Vec::new();
+        for number in backend.state.prepared.plans.ended.drain(..) {
+            frontend::close(&mut request, Target::Statement, &ServerName::of(number));
+        }
+        // An empty Query would replace the last statement in `pg_stat_activity`.
+        if request.is_empty() {
+            frontend::query(&mut request, b"");
+        } else {
+            frontend::sync(&mut request);
+        }
+        let answer = backend.run(&request).await;
+        answer.map(drop).map_err(io::Error::other)
     }
 
     async fn reset(backend: &mut Self::Backend) -> bool {

@@ -87,7 +87,7 @@ impl PgBackend {
     pub fn forget_discarded(&mut self) {
         let prepared = &mut self.state.prepared;
         prepared.unnamed = 0;
-        prepared.retired.extend(prepared.plans.take_all());
+        prepared.plans.end_all();
     }
 }
 

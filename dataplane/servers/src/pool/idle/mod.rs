@@ -353,11 +353,14 @@ impl<D: Dialect> Pool<D> {
         })
     }
 
-    /// Pings the connections that have been silent for `interval` ticks, each in its own task. A
-    /// connection counts as used during its ping, and is closed unless it answers.
+    /// Pings the connections that have been silent for `interval` ticks or that need it, each in its
+    /// own task. A connection counts as used during its ping, and is closed unless it answers.
     fn ping(self: Rc<Self>, interval: u64, timeout: Duration) {
         let now = self.worker.ticker().now();
-        for silent in self.take_all_idle(|idle| now - idle.last_heard >= interval) {
+        let is_due = |idle: &mut ServerConnection<D>| {
+            now - idle.last_heard >= interval || D::needs_ping(&mut idle.backend)
+        };
+        for silent in self.take_all_idle(is_due) {
             let pool = Rc::clone(&self);
             let ping = self.on_loan(silent).ping_or_close(timeout);
             driver::spawn(async move {

@@ -92,7 +92,7 @@ impl ServerRow {
 
     /// Identifies the server: equal for all rows with the same protocol and address.
     #[inline]
-    pub(crate) fn server_id(&self) -> u64 {
+    pub fn server_id(&self) -> u64 {
         Arc::as_ptr(&self.server).addr() as u64
     }
 

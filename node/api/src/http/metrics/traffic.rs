@@ -77,6 +77,28 @@ pub(super) fn sessions(out: &mut Exposition, stats: &Stats) {
             reads.sample(&[("protocol", protocol), ("reason", reason)], count);
         }
     }
+    let mut pipelined = out.family(
+        "quorumsql_pipelined_reads_total",
+        MetricKind::Counter,
+        "Reads that were sent behind another client's unanswered read, which spares the server a wake-up",
+    );
+    for (protocol, sessions) in protocols {
+        pipelined.sample(&[("protocol", protocol)], sessions.pipelined);
+    }
+    let mut plans = out.family(
+        "quorumsql_plans_total",
+        MetricKind::Counter,
+        "PostgreSQL's kept plans: reused, which spares the server parsing and planning; and made, explained or failed, which costs it",
+    );
+    let (protocol, sessions) = protocols[Protocol::Pgsql.index()];
+    for (event, count) in [
+        ("reused", sessions.plans_reused),
+        ("made", sessions.plans_made),
+        ("explained", sessions.plans_explained),
+        ("failed", sessions.plans_failed),
+    ] {
+        plans.sample(&[("protocol", protocol), ("event", event)], count);
+    }
     let mut bytes = out.family(
         "quorumsql_client_bytes_total",
         MetricKind::Counter,

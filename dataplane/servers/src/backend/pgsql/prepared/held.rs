@@ -70,7 +70,7 @@ impl HeldStatements {
         if on_server < self.keys().filter(|key| *key != 0).count() + self.plans.count() {
             self.retired
                 .extend(self.held.drain().map(|(_, number)| number));
-            self.retired.extend(self.plans.take_all());
+            self.plans.end_all();
         }
     }
 
@@ -80,6 +80,12 @@ impl HeldStatements {
             .iter()
             .find(|(_, held)| **held == number)
             .map(|(key, _)| *key)
+    }
+
+    /// Notes the microseconds of a statement that has ended, which may have run with a kept plan.
+    #[inline]
+    pub fn note_time(&mut self, time: u64) {
+        self.plans.note_time(time);
     }
 
     /// Forgets all statements, after DISCARD ALL or DEALLOCATE ALL.

@@ -1,40 +1,45 @@
-//! One execution of a read as a named statement, or the `EXPLAIN` that must come before the first.
+//! One execution of a read as a named statement, or the questions that must come before the first.
 //!
 //! ```text
-//! [SAVEPOINT] [Parse] [type check] Bind ─► path check [RELEASE] ─► Describe ─► Execute ─► Sync
-//! └──────────────────── the attempt: hidden ──────────────────┘    └── the client's answer ──┘
+//! new plan:  [SAVEPOINT] Parse ─► Bind ─► state of the tables [RELEASE] ─► Describe ─► Execute ─► Sync
+//! reuse:     [SAVEPOINT] Bind ─► [type check] ─► check        [RELEASE] ─► Describe ─► Execute ─► Sync
+//!            └─────────────────── the attempt: hidden ────────────────┘    └── the client's answer ──┘
+//! proof:     [SAVEPOINT] Parse ─► tables ─► Sync, and then [Parse ─► EXPLAIN] ─► Sync
 //! ```
 //! The queue has one entry for the attempt, followed by the entries of the client's own messages.
 //! Those fit both the named form and the original, so an attempt that fails needs only the
 //! original's bytes to be sent. The read has not begun to run by then. In a transaction, a
-//! savepoint takes the failure back. An `EXPLAIN` always ends in that way.
+//! savepoint takes the failure back. A proof always ends in that way.
+//!
+//! The read's own Parse or Bind comes first, because that message waits for the tables' locks. The
+//! server then shows the wait with the read's text, and no table changes between the checks and the
+//! execution.
 
-use quorumsql_wire::pgsql::backend::tag;
+use quorumsql_wire::pgsql::backend::{decode_data_row, tag};
 use quorumsql_wire::pgsql::frame::HEADER_LENGTH;
 use quorumsql_wire::pgsql::frontend::{self, Target};
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::explanation::{self, Explanation, Proof};
+use super::commands::{Commands, ends_command};
+use super::explanation::Explanation;
 use super::plans::Numbers;
+use super::tables::{OUTDATED, STATES, StateHash, Tables};
 use super::template::NO_VALUES;
-use super::{Availability, FrequentRead};
+use super::{Availability, FrequentRead, Obstacle, Occasion, Proof, Template, TemplateId};
 use crate::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
-use crate::backend::pgsql::prepared::{ServerName, StatementMap, next_id};
+use crate::backend::pgsql::prepared::{ServerName, StatementMap};
 
-/// Returns a row if a new table could hide one that a plan uses. The server would keep that plan.
-///
-/// The check may come after the Bind: a server analyzes a statement again whenever the schemas of
-/// the path have changed (`RevalidateCachedQuery` in `plancache.c`). So the execution that first
-/// meets a second schema is still right, and its plan is dropped afterwards.
-const PATH_CHECK: &[u8] = b"SELECT WHERE (pg_catalog.current_schemas(false))[2] IS NOT NULL";
+// The commands on the savepoint are parsed each time: if a prepared one had been deallocated, its
+// error would fail the client's transaction.
 const SAVEPOINT: &[u8] = b"SAVEPOINT __qsql_plan";
 const RELEASE: &[u8] = b"RELEASE __qsql_plan";
 const UNDO: &[u8] = b"ROLLBACK TO __qsql_plan; RELEASE __qsql_plan";
 /// Fails the transaction itself, which then releases its locks as it would without the savepoint.
 const FAIL: &[u8] = b"ROLLBACK TO __qsql_plan; RELEASE __qsql_plan; EXECUTE __qsql_poison";
-/// The portal of the node's own statements, while the unnamed one holds the read.
-const OWN_PORTAL: &[u8] = b"__qsql_plan";
 /// The most bytes of notices that are kept until the attempt has succeeded.
 const MAX_NOTICES: usize = 64 * 1024;
+/// The start of the body of a DataRow: the number of its columns, and the length of the first.
+const ROW_HEADER: usize = 2 + 4;
 
 /// A client's request, whose place an attempt takes.
 #[derive(Debug)]
@@ -48,34 +53,58 @@ pub struct Replaced {
 /// The hidden start of a read.
 #[derive(Debug)]
 pub struct Attempt {
-    hash: u64,
+    id: TemplateId,
     replaced: Replaced,
-    /// How many commands of the stage the server has still to answer.
-    due: u8,
+    /// How many of the messages that [`Stage::counts`] the server has still to send.
+    due: usize,
     stage: Stage,
 }
 
 #[derive(Debug)]
 enum Stage {
-    Binding {
-        plan: PlanState,
-        /// The original would send the notices again, so the client gets none before the attempt
-        /// has succeeded.
-        notices: Vec<u8>,
-    },
-    Explaining(Explanation),
+    Binding(Binding),
+    /// The first half of a proof, which reads the catalog.
+    Inspecting(Box<Inquiry>),
+    /// The second half, with the number of the statement that is explained.
+    Explaining(Box<Inquiry>, Explanation, u64),
     /// The original has been sent, behind what takes the attempt back.
     Undoing,
     /// The client gets this error once the transaction has failed.
     Failing(Vec<u8>),
 }
 
+#[derive(Debug)]
+struct Binding {
+    numbers: Numbers,
+    /// For a new plan: the state of its tables by the proof, and by the server's rows so far.
+    states: Option<(StateHash, StateHash)>,
+    /// A hash of the time at which the server has analyzed the plan's statements.
+    analyzed: u64,
+    /// The original would send the notices again, so the client gets none before the attempt has
+    /// succeeded.
+    notices: Option<Vec<u8>>,
+}
+
+#[derive(Debug)]
+struct Inquiry {
+    template: Template<'static>,
+    tables: Tables,
+    has_notice: bool,
+}
+
+/// How a read runs after its attempt. The plan is right for this execution in each case.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum PlanState {
+pub enum PlanUse {
+    /// The plan is new, and is kept.
     New,
+    /// The plan is that of an earlier execution.
     Reused,
-    /// The plan is right for this execution, but may not be for the next.
-    Unfit,
+    /// The server has planned the read again, after a change that the proof may not cover.
+    Replanned,
+    /// The tables have changed since the proof, so the new plan is not kept.
+    Unproved,
+    /// The server has sent notices about the text, which a kept plan would not repeat.
+    WithNotices,
 }
 
 /// What the server's messages have made of an attempt.
@@ -83,25 +112,25 @@ enum PlanState {
 pub enum AttemptOutcome {
     /// The server's next messages are the client's.
     Bound {
+        /// The read's template.
+        id: TemplateId,
+        /// What has become of its plan.
+        plan: PlanUse,
         /// The notices that the client gets first.
         notices: Vec<u8>,
-        /// The hash of the read, if its plan has been dropped.
-        unfit: Option<u64>,
     },
-    /// The plan has been judged. The caller must now fall back, or fail the attempt.
-    Explained {
-        /// The hash of the read.
-        hash: u64,
-        /// `None` if the plan does not suit all values.
-        proof: Option<Proof>,
-    },
+    /// The template has been judged. The caller must now fall back, or fail the attempt.
+    Judged(TemplateId, Result<Proof, Obstacle>),
 }
 
 /// What a server's error means for an attempt.
 #[derive(Debug)]
 pub enum AttemptError {
-    /// The read with this hash has failed. The caller must now fall back, or fail the attempt.
-    Failed(u64),
+    /// A plan that has worked before has failed, so its proof may be outdated. The caller must now
+    /// fall back, or fail the attempt.
+    Outdated(TemplateId),
+    /// A proof or a new plan has failed. The caller must do the same.
+    Failed(TemplateId),
     /// The attempt has ended, and the client gets this error of [`StatementMap::fail_attempt`].
     Deferred(Vec<u8>),
     /// The attempt could not be taken back, and the original is on its way.
@@ -111,7 +140,26 @@ pub enum AttemptError {
 impl Attempt {
     /// Whether the read itself follows, unless the attempt fails.
     pub(in crate::backend::pgsql) fn is_binding(&self) -> bool {
-        matches!(self.stage, Stage::Binding { .. })
+        matches!(self.stage, Stage::Binding(_))
+    }
+
+    /// Begins the second half of a proof, unless the tables rule the plan out: to explain a read of
+    /// many partitions would be dear, and would lock them all.
+    #[cold]
+    fn explain(&mut self, out: &mut Vec<u8>) -> Option<AttemptOutcome> {
+        let Stage::Inspecting(inquiry) = std::mem::replace(&mut self.stage, Stage::Undoing) else {
+            unreachable!("the tables have been inspected");
+        };
+        let obstacle = inquiry.obstacle();
+        if obstacle.is_none() {
+            let mut commands = Commands::new(out);
+            let (explanation, number) = Explanation::request(&mut commands, &inquiry.template);
+            self.due = commands.due;
+            self.stage = Stage::Explaining(inquiry, explanation, number);
+        }
+        // However an attempt ends, the server owes it one ReadyForQuery.
+        frontend::sync(out);
+        Some(AttemptOutcome::Judged(self.id, Err(obstacle?)))
     }
 }
 
@@ -121,111 +169,192 @@ impl Replaced {
     }
 }
 
-/// Runs the prepared `statement`. In a transaction, its portal would outlast the Sync.
-fn run_own(out: &mut Vec<u8>, statement: &[u8], is_in_transaction: bool) {
-    frontend::bind(out, OWN_PORTAL, statement, NO_VALUES);
-    frontend::execute(out, OWN_PORTAL, 0);
-    if is_in_transaction {
-        frontend::close(out, Target::Portal, OWN_PORTAL);
-    }
-}
-
-/// Runs a command on the savepoint. It is parsed each time: if a prepared one had been deallocated,
-/// its error would fail the client's transaction.
-fn run_on_savepoint(out: &mut Vec<u8>, command: &[u8]) {
-    frontend::parse(out, b"", command, b"");
-    run_own(out, b"", true);
-}
-
-impl StatementMap<'_> {
-    /// Whether the connection has a plan for `read`, or room for one.
+impl Stage {
+    /// Whether the stage ends after a number of such messages.
     #[inline]
-    pub fn find_plan(&self, read: &FrequentRead<'_>, now: u64) -> Availability {
-        self.held.plans.find(read, now)
+    fn counts(&self, message: u8) -> bool {
+        match self {
+            Self::Binding(_) | Self::Explaining(..) => ends_command(message),
+            Self::Inspecting(_) | Self::Undoing => message == tag::READY,
+            Self::Failing(_) => false,
+        }
     }
 
-    /// Sends `read` as a named statement. The caller then queues the responses to the `replaced`
-    /// request. [`Self::find_plan`] must not have found the connection occupied.
-    pub fn attempt(
+    /// Takes the body of a DataRow, which is empty if the row is too long.
+    #[inline]
+    fn add_row(&mut self, body: &[u8]) {
+        let values = || decode_data_row(body).unwrap_or_default();
+        match self {
+            Self::Binding(binding) => binding.add_row(body),
+            Self::Inspecting(inquiry) => inquiry.tables.add_row(&values()),
+            Self::Explaining(_, explanation, _) => explanation.add_row(&values()),
+            Self::Undoing | Self::Failing(_) => {}
+        }
+    }
+
+    #[cold]
+    fn add_notice(&mut self, notice: &[u8]) {
+        match self {
+            Self::Binding(binding) => {
+                let notices = binding.notices.get_or_insert_default();
+                if notices.len() < MAX_NOTICES {
+                    notices.extend_from_slice(notice);
+                }
+            }
+            Self::Inspecting(inquiry) | Self::Explaining(inquiry, ..) => inquiry.has_notice = true,
+            Self::Undoing | Self::Failing(_) => {}
+        }
+    }
+}
+
+impl Binding {
+    #[inline]
+    fn add_row(&mut self, body: &[u8]) {
+        let Some((_, state)) = &mut self.states else {
+            self.analyzed = xxh3_64(body.get(ROW_HEADER..).unwrap_or_default());
+            return;
+        };
+        if let Ok([Some(oid), Some(version), size, Some(now)]) = decode_data_row(body).as_deref() {
+            state.add(oid, version, *size);
+            self.analyzed = xxh3_64(now);
+        }
+    }
+}
+
+impl Inquiry {
+    fn obstacle(&self) -> Option<Obstacle> {
+        (self.has_notice.then_some(Obstacle::Notice)).or_else(|| self.tables.obstacle())
+    }
+
+    fn judge(&self, explanation: &Explanation) -> Result<Proof, Obstacle> {
+        match self.obstacle() {
+            Some(obstacle) => Err(obstacle),
+            None => Ok(Proof::new(&self.tables, explanation.judge(&self.tables)?)),
+        }
+    }
+}
+
+/// The caller of each method that sends an attempt then queues the responses to the `replaced` request.
+impl StatementMap<'_> {
+    /// Counts an execution of `read`, and finds its plan or room for one.
+    #[inline]
+    pub fn find_plan(&mut self, read: &FrequentRead<'_>, on: Occasion) -> Availability {
+        self.held.plans.find(read, on)
+    }
+
+    /// Runs `read` with the plan whose statements have these `numbers`.
+    #[inline]
+    pub fn reuse_plan(
         &mut self,
         out: &mut Vec<u8>,
         read: &FrequentRead<'_>,
+        numbers: Numbers,
+        replaced: Replaced,
+    ) {
+        let mut commands = self.begin_attempt(out, &replaced);
+        let name = ServerName::of(numbers.read);
+        frontend::bind(commands.out, b"", &name, &read.template.arguments);
+        if let Some(check) = numbers.type_check {
+            frontend::describe(commands.out, Target::Statement, &ServerName::of(check));
+        }
+        commands.run(&ServerName::of(numbers.check), NO_VALUES);
+        self.execute(commands, read.id, (numbers, None), replaced);
+    }
+
+    /// Runs `read` as a new named statement, for which [`Self::find_plan`] has found room. The
+    /// statements count as held at once: a failure ends them.
+    pub fn make_plan(
+        &mut self,
+        out: &mut Vec<u8>,
+        (read, proof): (&FrequentRead<'_>, &Proof),
         now: u64,
         replaced: Replaced,
     ) {
-        let is_in_transaction = replaced.is_in_transaction;
-        out.reserve(256);
-        if is_in_transaction {
-            run_on_savepoint(out, SAVEPOINT);
-        }
-        let (numbers, plan) = match self.held.plans.find(read, now) {
-            Availability::Planned(numbers) => (numbers, PlanState::Reused),
-            _ => (self.add_plan(out, read, now), PlanState::New),
+        self.held.plans.end(read.id.hash);
+        let mut commands = self.begin_attempt(out, &replaced);
+        let template = read.template;
+        let number = commands.prepare(&template.sql, &template.types);
+        frontend::bind(
+            commands.out,
+            b"",
+            &ServerName::of(number),
+            &template.arguments,
+        );
+        let numbers = Numbers {
+            read: number,
+            check: commands.prepare(proof.check.as_bytes(), b""),
+            type_check: (template.type_check()).map(|sql| commands.prepare(sql.as_bytes(), b"")),
         };
-        if let Some(check) = numbers.type_check {
-            frontend::describe(out, Target::Statement, &ServerName::of(check));
-        }
-        let name = ServerName::of(numbers.read);
-        frontend::bind(out, b"", &name, &read.template.arguments);
-        let path_check = *self.held.plans.path_check.get_or_insert_with(|| {
-            let number = next_id();
-            frontend::parse(out, &ServerName::of(number), PATH_CHECK, b"");
-            number
+        let plans = &mut self.held.plans;
+        let states = (plans.states).get_or_insert_with(|| commands.prepare(STATES.as_bytes(), b""));
+        commands.run(&ServerName::of(*states), &proof.state_arguments);
+        plans.add(read, proof, numbers, now);
+        self.execute(commands, read.id, (numbers, Some(proof.state)), replaced);
+    }
+
+    /// Asks whether the plan of `read` may be kept.
+    pub fn prove(&mut self, out: &mut Vec<u8>, read: &FrequentRead<'_>, replaced: Replaced) {
+        let mut commands = self.begin_attempt(out, &replaced);
+        frontend::parse(commands.out, b"", &read.template.sql, &read.template.types);
+        let inquiry = Inquiry {
+            template: read.template.to_owned_without_values(),
+            tables: Tables::request(&mut commands, read.template),
+            has_notice: false,
+        };
+        frontend::sync(out);
+        self.push_attempt(Attempt {
+            id: read.id,
+            replaced,
+            due: 1,
+            stage: Stage::Inspecting(Box::new(inquiry)),
         });
-        run_own(out, &ServerName::of(path_check), is_in_transaction);
-        if is_in_transaction {
-            run_on_savepoint(out, RELEASE);
+    }
+
+    /// Closes the statements of ended plans, and takes the savepoint of a transaction.
+    #[inline]
+    fn begin_attempt<'o>(&mut self, out: &'o mut Vec<u8>, replaced: &Replaced) -> Commands<'o> {
+        out.reserve(256);
+        let mut commands = Commands::new(out);
+        for number in self.held.plans.ended.drain(..) {
+            commands.close(number);
         }
+        if replaced.is_in_transaction {
+            commands.run_text(SAVEPOINT, NO_VALUES);
+        }
+        commands
+    }
+
+    /// Runs the bound read. A new plan comes with the state that its tables must have.
+    #[inline]
+    fn execute(
+        &mut self,
+        mut commands: Commands<'_>,
+        id: TemplateId,
+        (numbers, proved_state): (Numbers, Option<StateHash>),
+        replaced: Replaced,
+    ) {
+        if replaced.is_in_transaction {
+            commands.run_text(RELEASE, NO_VALUES);
+        }
+        let Commands { out, due } = commands;
         frontend::describe(out, Target::Portal, b"");
         frontend::execute(out, b"", 0);
         // A Query leaves no portal, which would hold its snapshot and keep DDL from its tables.
-        if is_in_transaction && replaced.is_query() {
+        if replaced.is_in_transaction && replaced.is_query() {
             frontend::close(out, Target::Portal, b"");
         }
         frontend::sync(out);
-        let notices = Vec::new();
-        self.push_attempt(Attempt {
-            hash: read.hash,
-            replaced,
-            due: 1 + 2 * u8::from(is_in_transaction),
-            stage: Stage::Binding { plan, notices },
+        let stage = Stage::Binding(Binding {
+            numbers,
+            states: proved_state.map(|state| (state, StateHash::default())),
+            analyzed: 0,
+            notices: None,
         });
-    }
-
-    /// Parses the statements of a new plan. They count as held at once: a failure retires them, and
-    /// closing a name that does not exist is no error.
-    fn add_plan(&mut self, out: &mut Vec<u8>, read: &FrequentRead<'_>, now: u64) -> Numbers {
-        let mut parse = |sql: &[u8], types: &[u8]| {
-            let number = next_id();
-            frontend::parse(out, &ServerName::of(number), sql, types);
-            number
-        };
-        let template = read.template;
-        let numbers = Numbers {
-            read: parse(&template.sql, &template.types),
-            type_check: (template.type_check()).map(|sql| parse(sql.as_bytes(), b"")),
-        };
-        (self.held.plans).add(read, numbers, now, &mut self.held.retired);
-        numbers
-    }
-
-    /// Asks for the plan of `read`. The caller then queues the responses to the `replaced` request.
-    pub fn explain(&mut self, out: &mut Vec<u8>, read: &FrequentRead<'_>, replaced: Replaced) {
-        if replaced.is_in_transaction {
-            run_on_savepoint(out, SAVEPOINT);
-        }
-        // The statement keeps the plan that it was explained with, so it never runs.
-        let number = next_id();
-        self.held.retired.push(number);
-        let name = ServerName::of(number);
-        frontend::parse(out, &name, &read.template.sql, &read.template.types);
-        let explanation = Explanation::request(out, read.template, &name);
-        frontend::sync(out);
         self.push_attempt(Attempt {
-            hash: read.hash,
-            due: explanation::STATEMENTS + u8::from(replaced.is_in_transaction),
+            id,
             replaced,
-            stage: Stage::Explaining(explanation),
+            due,
+            stage,
         });
     }
 
@@ -239,60 +368,81 @@ impl StatementMap<'_> {
     #[inline]
     pub fn on_attempt_message(
         &mut self,
+        out: &mut Vec<u8>,
         message: u8,
         whole: Option<&[u8]>,
     ) -> Option<AttemptOutcome> {
         let attempt = self.due.attempt_mut()?;
-        let last = match (&mut attempt.stage, message) {
-            (Stage::Binding { plan, notices }, tag::NOTICE | tag::DATA_ROW) => {
-                *plan = PlanState::Unfit;
-                if message == tag::NOTICE && notices.len() < MAX_NOTICES {
-                    notices.extend_from_slice(whole.unwrap_or_default());
-                }
-                return None;
+        match message {
+            tag::DATA_ROW => {
+                (attempt.stage).add_row(whole.map_or(&[], |row| &row[HEADER_LENGTH..]))
             }
-            (Stage::Explaining(explanation), tag::NOTICE | tag::DATA_ROW) => {
-                let row = whole.filter(|_| message == tag::DATA_ROW);
-                explanation.add_row(row.map(|row| &row[HEADER_LENGTH..]));
-                return None;
-            }
-            // In a transaction, each statement of the node ends with the Close of its portal.
-            (Stage::Binding { .. }, _) if attempt.replaced.is_in_transaction => tag::CLOSE_COMPLETE,
-            (Stage::Binding { .. } | Stage::Explaining(_), _) => tag::COMMAND_COMPLETE,
-            (Stage::Undoing, _) => tag::READY,
-            (Stage::Failing(_), _) => return None,
-        };
-        attempt.due -= u8::from(message == last);
+            tag::NOTICE => attempt.stage.add_notice(whole.unwrap_or_default()),
+            _ => attempt.due -= usize::from(attempt.stage.counts(message)),
+        }
         if attempt.due > 0 {
             return None;
         }
-        if let Stage::Explaining(explanation) = &attempt.stage {
-            let (hash, proof) = (attempt.hash, explanation.judge());
-            return Some(AttemptOutcome::Explained { hash, proof });
+        match &attempt.stage {
+            Stage::Inspecting(_) => attempt.explain(out),
+            Stage::Explaining(inquiry, explanation, _) => Some(AttemptOutcome::Judged(
+                attempt.id,
+                inquiry.judge(explanation),
+            )),
+            Stage::Failing(_) => None,
+            Stage::Binding(_) | Stage::Undoing => {
+                let attempt = self.due.take_attempt()?;
+                let Stage::Binding(binding) = attempt.stage else {
+                    return None;
+                };
+                Some(self.on_bound(attempt.id, binding))
+            }
         }
-        let attempt = self.due.take_attempt()?;
-        let Stage::Binding { plan, notices } = attempt.stage else {
-            return None;
-        };
-        match plan {
-            PlanState::New => {}
-            PlanState::Reused => self.due.note_reused_plan(),
-            PlanState::Unfit => (self.held.plans).remove(attempt.hash, &mut self.held.retired),
-        }
-        let unfit = (plan == PlanState::Unfit).then_some(attempt.hash);
-        Some(AttemptOutcome::Bound { notices, unfit })
     }
 
-    /// Takes an error while an attempt is due next.
+    #[inline]
+    fn on_bound(&mut self, id: TemplateId, binding: Binding) -> AttemptOutcome {
+        let plans = &mut self.held.plans;
+        let is_unchanged = plans.begin(id.hash, binding.numbers, binding.analyzed);
+        let plan = match binding.states {
+            _ if binding.notices.is_some() => PlanUse::WithNotices,
+            Some((proved, present)) if proved == present => PlanUse::New,
+            Some(_) => PlanUse::Unproved,
+            None if is_unchanged => PlanUse::Reused,
+            None => PlanUse::Replanned,
+        };
+        match plan {
+            PlanUse::New | PlanUse::Replanned => {}
+            PlanUse::Reused => self.due.note_reused_plan(),
+            PlanUse::Unproved | PlanUse::WithNotices => plans.end(id.hash),
+        }
+        let notices = binding.notices.unwrap_or_default();
+        AttemptOutcome::Bound { id, plan, notices }
+    }
+
+    /// Takes an error with this `message` while an attempt is due next.
     #[cold]
-    pub fn on_attempt_error(&mut self) -> AttemptError {
+    pub fn on_attempt_error(&mut self, message: &str) -> AttemptError {
         let attempt = self.due.attempt_mut().expect("an attempt is due");
+        let plans = &mut self.held.plans;
         match &mut attempt.stage {
-            Stage::Binding { .. } | Stage::Explaining(_) => {
-                let (plans, retired) = (&mut self.held.plans, &mut self.held.retired);
-                plans.remove(attempt.hash, retired);
-                retired.extend(plans.path_check.take());
-                AttemptError::Failed(attempt.hash)
+            Stage::Binding(Binding { states: None, .. }) => {
+                // A reload or a revoked right would fail the other plans too, each with a line in the log.
+                if message.contains(OUTDATED) {
+                    plans.end_all();
+                }
+                plans.end(attempt.id.hash);
+                AttemptError::Outdated(attempt.id)
+            }
+            Stage::Binding(_) => {
+                plans.end(attempt.id.hash);
+                plans.ended.extend(plans.states.take());
+                AttemptError::Failed(attempt.id)
+            }
+            Stage::Inspecting(_) => AttemptError::Failed(attempt.id),
+            Stage::Explaining(.., number) => {
+                plans.ended.push(*number);
+                AttemptError::Failed(attempt.id)
             }
             Stage::Failing(error) => {
                 let error = std::mem::take(error);
@@ -303,7 +453,7 @@ impl StatementMap<'_> {
         }
     }
 
-    /// Takes back the attempt that has failed or been explained, and sends the original.
+    /// Takes back the attempt that has failed or been judged, and sends the original.
     #[cold]
     pub fn fall_back(&mut self, out: &mut Vec<u8>) {
         let attempt = self.due.attempt_mut().expect("an attempt is due");
@@ -317,7 +467,7 @@ impl StatementMap<'_> {
     }
 
     /// Makes `error` the answer to the client's first message, after the attempt has failed or been
-    /// explained. Returns the error if the client can get it at once.
+    /// judged. Returns the error if the client can get it at once.
     #[cold]
     pub fn fail_attempt(&mut self, out: &mut Vec<u8>, error: Vec<u8>) -> Option<Vec<u8>> {
         let attempt = self.due.attempt_mut().expect("an attempt is due");

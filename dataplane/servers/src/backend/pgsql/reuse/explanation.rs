@@ -1,140 +1,251 @@
-//! Asks the server for a template's plan, and judges whether one plan suits all values.
+//! Asks the server for a template's plan, and judges whether the plan may be kept.
 //!
-//! It does if each value only selects a row by a unique key, because the planner then expects one
-//! row whatever the value. That the plan uses some index proves nothing: one large tenant may need
-//! another plan than all others.
+//! One plan suits all values of its parameters if unique keys bound the rows that depend on them. An
+//! estimate proves nothing, because it is an average: one tenant may need another plan than the rest.
 
-use quorumsql_wire::pgsql::backend::decode_data_row;
-use quorumsql_wire::pgsql::frontend;
 use quorumsql_wire::sql::{Dialect, LexemeKind, lexemes};
 
+use super::Obstacle;
+use super::commands::Commands;
+use super::tables::Tables;
 use super::template::{NO_VALUES, Parameters, Template, parameter_bit};
 use crate::backend::pgsql::prepared::ServerName;
 
-/// Asks for the plan that ignores the values. Without the other scans, a small table shows its
+/// Keeps the `EXPLAIN` from loading the compiler.
+const SETTINGS: &[u8] = b"SELECT WHERE pg_catalog.set_config('jit', 'off', true) IS NULL";
+/// Also asks for the plan that ignores the values. Without the other scans, a small table shows its
 /// index too.
-const SETTINGS: &[u8] =
+const SETTINGS_FOR_KEYS: &[u8] =
     b"SELECT WHERE pg_catalog.concat(pg_catalog.set_config('jit', 'off', true), \
     pg_catalog.set_config('plan_cache_mode', 'force_generic_plan', true), \
     pg_catalog.set_config('enable_seqscan', 'off', true), \
     pg_catalog.set_config('enable_bitmapscan', 'off', true)) IS NULL";
-/// The columns of the unique indexes of the tables in `$1`, quoted as `EXPLAIN` quotes them.
-const UNIQUE_KEYS: &[u8] =
-    b"SELECT pg_catalog.quote_ident(c.relname), pg_catalog.quote_ident(a.attname) \
-    FROM pg_catalog.pg_index i, pg_catalog.pg_class c, pg_catalog.pg_attribute a \
-    WHERE i.indrelid = ANY (pg_catalog.string_to_array($1, pg_catalog.chr(1))::pg_catalog.regclass[]) \
-    AND i.indisunique AND i.indexprs IS NULL AND c.oid = i.indexrelid \
-    AND a.attrelid = i.indrelid AND a.attnum = ANY (i.indkey[0:i.indnkeyatts - 1])";
-/// The statements that [`Explanation::request`] runs.
-pub(super) const STATEMENTS: u8 = 3;
-/// The most bytes of rows that are judged.
-const MAX_ANSWER: usize = 64 * 1024;
-/// The most rows that the planner may expect anywhere below a `LIMIT` with a parameter.
-const FEW_ROWS: u64 = 20;
+/// The beginnings of the steps that read a table.
+const SCANS: [&str; 4] = [
+    "Seq Scan",
+    "Index Scan",
+    "Index Only Scan",
+    "Bitmap Heap Scan",
+];
+/// The beginnings of the other steps that a plan may have. `Hash` also stands for `Hash Left Join`
+/// and `HashAggregate`, for example.
+const STEPS: [&str; 21] = [
+    "Aggregate",
+    "Append",
+    "Bitmap",
+    "CTE Scan",
+    "Gather",
+    "Group",
+    "Hash",
+    "Incremental Sort",
+    "Limit",
+    "Materialize",
+    "Memoize",
+    "Merge",
+    "MixedAggregate",
+    "Nested Loop",
+    "Result",
+    "SetOp",
+    "Sort",
+    "Subquery Scan",
+    "Unique",
+    "Values Scan",
+    "WindowAgg",
+];
+/// The most bytes of the server's memory for one plan, by [`Explanation::memory`].
+const MAX_MEMORY: usize = 1 << 20;
+/// The bytes of a table that the planner may read whole, where it would otherwise look a row up.
+const TINY_TABLE: u64 = 16 * 1024;
 /// The planning time, in milliseconds, from which reuse is worth a savepoint. A read of one table
 /// takes less, and a join of three more.
 const DEAR_PLANNING: f64 = 0.15;
 
-/// A template's plan suits all its values.
+/// The costs of a plan that may be kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Proof {
+pub(super) struct Costs {
     /// The server takes long to plan the statement.
-    pub is_dear: bool,
+    pub(super) is_dear: bool,
+    /// The estimated bytes of the server's memory.
+    pub(super) memory: usize,
 }
 
-/// The server's answers about one template.
-#[derive(Debug, Default)]
+/// The server's plan for one template.
+#[derive(Debug)]
 pub(super) struct Explanation {
     parameters: Parameters,
-    /// Each unique index with each of its columns.
-    keys: Vec<(String, String)>,
+    /// The bytes of the template.
+    length: usize,
     lines: Vec<String>,
+    /// The bytes of all lines that the server has sent.
     size: usize,
-    is_incomplete: bool,
+}
+
+/// One step of a plan.
+#[derive(Debug)]
+struct Step<'a> {
+    /// The bits of the parameters in its conditions.
+    parameters: u64,
+    scan: Option<Scan<'a>>,
+}
+
+#[derive(Debug)]
+struct Scan<'a> {
+    alias: &'a str,
+    is_tiny: bool,
+    /// The aliases of the rows that supply a whole unique key; empty if parameters and constants do.
+    /// `None` if the scan looks up no unique key.
+    key_from: Option<Vec<&'a str>>,
 }
 
 impl Explanation {
-    /// Sends the questions about `template`, which the server holds as `name`. Their settings last
-    /// until the end of the transaction or savepoint.
-    pub(super) fn request(out: &mut Vec<u8>, template: &Template<'_>, name: &ServerName) -> Self {
-        let tables = template.tables.join("\x01");
-        let length = (tables.len() as u32).to_be_bytes();
-        let one_value = [&[0, 0, 0, 1], &length, tables.as_bytes(), &[0, 0]].concat();
-        let nulls = match template.parameters.count {
-            0 => String::new(),
-            count => format!("({})", vec!["NULL"; count].join(", ")),
+    /// Sends the questions about `template`, and returns the number of the statement that they
+    /// prepare and close. Their settings last until the end of the transaction or savepoint.
+    pub(super) fn request(commands: &mut Commands<'_>, template: &Template<'_>) -> (Self, u64) {
+        // The statement keeps the plan that it was explained with, so it never runs.
+        let number = commands.prepare(&template.sql, &template.types);
+        let (settings, values) = match template.parameters.count {
+            0 => (SETTINGS, String::new()),
+            count => (
+                SETTINGS_FOR_KEYS,
+                format!("({})", vec!["NULL"; count].join(", ")),
+            ),
         };
-        let explain = [b"EXPLAIN (SUMMARY) EXECUTE ", &**name, nulls.as_bytes()].concat();
-        for (sql, arguments) in [
-            (UNIQUE_KEYS, &one_value[..]),
-            (SETTINGS, NO_VALUES),
-            (&explain, NO_VALUES),
-        ] {
-            frontend::parse(out, b"", sql, b"");
-            frontend::bind(out, b"", b"", arguments);
-            frontend::execute(out, b"", 0);
-        }
-        Self {
+        let name = ServerName::of(number);
+        let explain = [
+            b"EXPLAIN (VERBOSE, SUMMARY) EXECUTE ",
+            &*name,
+            values.as_bytes(),
+        ];
+        commands.run_text(settings, NO_VALUES);
+        commands.run_text(&explain.concat(), NO_VALUES);
+        commands.close(number);
+        let explanation = Self {
             parameters: template.parameters,
-            ..Self::default()
+            length: template.sql.len(),
+            lines: Vec::new(),
+            size: 0,
+        };
+        (explanation, number)
+    }
+
+    /// Takes a row of the answer.
+    pub(super) fn add_row(&mut self, values: &[Option<&[u8]>]) {
+        let [Some(line)] = values else {
+            self.size += MAX_MEMORY;
+            return;
+        };
+        self.size += line.len();
+        if self.memory() <= MAX_MEMORY {
+            self.lines.push(String::from_utf8_lossy(line).into_owned());
         }
     }
 
-    /// Takes the body of a DataRow. `None` stands for a row that is too long, or for a notice.
-    pub(super) fn add_row(&mut self, body: Option<&[u8]>) {
-        self.size += body.map_or(0, <[u8]>::len);
-        let values = (body.filter(|_| self.size <= MAX_ANSWER))
-            .and_then(|body| decode_data_row(body).ok())
-            .unwrap_or_default();
-        let text = |value| String::from_utf8_lossy(value).into_owned();
-        match values[..] {
-            [Some(index), Some(column)] => self.keys.push((text(index), text(column))),
-            [Some(line)] => self.lines.push(text(line)),
-            _ => self.is_incomplete = true,
-        }
+    /// The server's memory for the statement and its plan. On PostgreSQL 15, lookups, joins of 2 to 7
+    /// tables and long conditions took from half of this to all of it.
+    fn memory(&self) -> usize {
+        24 * 1024 + 30 * self.length + 50 * self.size
     }
 
-    /// `None` if some value may need another plan.
-    pub(super) fn judge(&self) -> Option<Proof> {
-        let (summary, plan) = self.lines.split_last().filter(|_| !self.is_incomplete)?;
-        let millis = summary.strip_prefix("Planning Time: ")?.strip_suffix(" ms");
-        let is_dear = millis?.parse::<f64>().ok()? >= DEAR_PLANNING;
-        if self.parameters.count > 0 {
-            let mut nodes = plan.chunk_by(|_, next| !next.trim_start().starts_with("->"));
-            let keys = nodes.try_fold(0, |keys, node| Some(keys | self.keys_of(node)?))?;
-            // A value that the plan does not show may have removed a part of it.
-            if keys != self.parameters.keys {
-                return None;
-            }
+    pub(super) fn judge(&self, tables: &Tables) -> Result<Costs, Obstacle> {
+        if self.memory() > MAX_MEMORY {
+            return Err(Obstacle::TooLarge);
         }
-        Some(Proof { is_dear })
+        let millis = |line: &String| {
+            let millis = line.strip_prefix("Planning Time: ")?.strip_suffix(" ms")?;
+            millis.parse::<f64>().ok()
+        };
+        let millis = (self.lines.iter().find_map(millis)).ok_or(Obstacle::UnknownStep)?;
+        let steps = (self.lines).chunk_by(|_, next| !next.trim_start().starts_with("->"));
+        let steps: Option<Vec<_>> = steps.map(|lines| Step::read(lines, tables)).collect();
+        let steps = steps.ok_or(Obstacle::UnknownStep)?;
+        if self.parameters.count > 0 && !suits_all_values(&steps, self.parameters) {
+            return Err(Obstacle::NoUniqueKey);
+        }
+        Ok(Costs {
+            is_dear: millis >= DEAR_PLANNING,
+            memory: self.memory(),
+        })
     }
+}
 
-    /// The parameters that the lines of one node mention. `None` if the node depends on their values.
-    fn keys_of(&self, node: &[String]) -> Option<u64> {
-        let (head, details) = node.split_first()?;
-        let head = head.trim_start_matches([' ', '-', '>']);
-        let detail = |name| (details.iter()).find_map(|line| line.trim_start().strip_prefix(name));
-        let rows = head.rsplit_once(" rows=")?.1.split(' ').next()?;
-        // Neither the pruning of partitions nor a remote condition shows its parameters.
-        let hides_parameters = detail("Subplans Removed").is_some()
-            || head.contains("Foreign Scan")
-            || head.contains("Custom Scan");
-        if hides_parameters || self.parameters.has_limit && rows.parse::<u64>().ok()? > FEW_ROWS {
-            return None;
-        }
-        let mentioned = (details.iter().flat_map(|line| tokens(line)))
+/// Whether the planner would choose these steps for any values of the `parameters`.
+fn suits_all_values(steps: &[Step<'_>], parameters: Parameters) -> bool {
+    // A value that the plan does not show may have removed a part of it.
+    if steps.iter().fold(0, |all, step| all | step.parameters) != parameters.keys {
+        return false;
+    }
+    let is_lookup = |step: &Step<'_>| {
+        (step.scan.as_ref().and_then(|scan| scan.key_from.as_ref())).is_some_and(Vec::is_empty)
+    };
+    let are_only_in_lookups = (steps.iter()).all(|step| step.parameters == 0 || is_lookup(step));
+    are_only_in_lookups && !parameters.has_limit || follows_only_keys(steps)
+}
+
+/// Whether the plan starts from lookups, and reaches each other table by a unique key. A tiny table
+/// may be read whole, if no value selects its rows.
+fn follows_only_keys(steps: &[Step<'_>]) -> bool {
+    let needs_key = |step: &&Step<'_>| {
+        (step.scan.as_ref())
+            .is_some_and(|scan| scan.key_from.is_some() || !scan.is_tiny || step.parameters != 0)
+    };
+    let scans = steps.iter().filter(needs_key);
+    let mut left: Vec<_> = scans.filter_map(|step| step.scan.as_ref()).collect();
+    let mut reached = Vec::new();
+    while let Some(next) = left.iter().position(|scan| {
+        (scan.key_from.as_ref()).is_some_and(|from| from.iter().all(|row| reached.contains(row)))
+    }) {
+        reached.push(left.swap_remove(next).alias);
+    }
+    left.is_empty() && !reached.is_empty()
+}
+
+impl<'a> Step<'a> {
+    /// `None` if the step is not listed, or reads another table than `tables`.
+    fn read(lines: &'a [String], tables: &Tables) -> Option<Self> {
+        let (head, details) = lines.split_first()?;
+        let (head, _costs) = head
+            .trim_start_matches([' ', '-', '>'])
+            .rsplit_once("  (cost=")?;
+        let head = ["Parallel ", "Partial ", "Finalize "]
+            .iter()
+            .fold(head, |head, prefix| head.trim_start_matches(prefix));
+        let details = details.iter().map(|line| line.trim_start());
+        let conditions = details.clone().filter(|line| !line.starts_with("Output: "));
+        let parameters = (conditions.flat_map(tokens))
             .filter_map(|(_, token)| parameter_bit(token))
             .fold(0, |all, bit| all | bit);
-        if mentioned == 0 {
-            return Some(0);
-        }
-        let (_, rest) = head.strip_prefix("Index ")?.split_once(" using ")?;
-        let (_, index) = tokens(rest).next()?;
-        let equated = equated_columns(detail("Index Cond: ")?);
-        let mut columns = (self.keys.iter().filter(|key| key.0 == index)).peekable();
-        columns.peek()?;
-        (columns.all(|key| equated.contains(&&*key.1))).then_some(mentioned)
+        let scan = if SCANS.iter().any(|scan| head.starts_with(scan)) {
+            let condition = details
+                .clone()
+                .find_map(|line| line.strip_prefix("Index Cond: "));
+            Some(Scan::read(head, condition.unwrap_or(""), tables)?)
+        } else {
+            STEPS.iter().find(|step| head.starts_with(*step))?;
+            None
+        };
+        Some(Self { parameters, scan })
+    }
+}
+
+impl<'a> Scan<'a> {
+    /// Reads a `head` such as `Index Scan using t_pkey on public.t alias`.
+    fn read(head: &'a str, condition: &'a str, tables: &Tables) -> Option<Self> {
+        let words: Vec<_> = tokens(head).map(|(_, token)| token).collect();
+        let (before, schema, name, alias) = match words[..] {
+            [ref before @ .., "on", schema, ".", name] => (before, schema, name, name),
+            [ref before @ .., "on", schema, ".", name, alias] => (before, schema, name, alias),
+            _ => return None,
+        };
+        let table = tables.find(&format!("{schema}.{name}"))?;
+        let key_from = match before {
+            [.., "using", index] => key_sources(condition, &format!("{schema}.{index}"), tables),
+            _ => None,
+        };
+        Some(Self {
+            alias,
+            is_tiny: table.limit.is_some_and(|limit| limit <= TINY_TABLE),
+            key_from,
+        })
     }
 }
 
@@ -142,81 +253,160 @@ fn tokens(line: &str) -> impl Iterator<Item = (LexemeKind, &str)> {
     lexemes(Dialect::Pgsql, line).map(|token| (token.kind, line.get(token.span).unwrap_or("")))
 }
 
-/// The columns on the left of `=` in a condition such as `(((a)::text = $1) AND (b > 2))`.
-fn equated_columns(condition: &str) -> Vec<&str> {
-    let is_operator = |kind| matches!(kind, LexemeKind::Symbol(byte) if !b"():.".contains(&byte));
-    let all: Vec<_> = tokens(condition).collect();
+/// See [`Scan::key_from`]. `condition` is like `(((t.a)::text = $1) AND (t.b = u.id) AND (t.c > 2))`.
+fn key_sources<'a>(condition: &'a str, index: &str, tables: &Tables) -> Option<Vec<&'a str>> {
+    let all = tokens(condition).filter(|(_, token)| !["(", ")"].contains(token));
+    let all: Vec<_> = all.collect();
     let terms = all.split(|(_, token)| *token == "AND");
-    let column = |term: &[(LexemeKind, _)]| {
-        let (_, column) = term.iter().find(|(_, token)| *token != "(")?;
-        let (_, operator) = term.iter().find(|(kind, _)| is_operator(*kind))?;
-        (*operator == "=").then_some(*column)
+    let equalities: Vec<_> = terms.filter_map(equality).collect();
+    let mut columns = tables.key_of(index).peekable();
+    columns.peek()?;
+    columns.try_fold(Vec::new(), |mut all, column| {
+        let (_, sources) = equalities.iter().find(|(equated, _)| *equated == column)?;
+        all.extend(sources);
+        Some(all)
+    })
+}
+
+/// The column that a `term` without parentheses compares by `=` with one value, or with a list that
+/// the text shows. Also returns the aliases in that value.
+fn equality<'a>(term: &[(LexemeKind, &'a str)]) -> Option<(&'a str, Vec<&'a str>)> {
+    let is_operator = |kind| matches!(kind, LexemeKind::Symbol(byte) if !b":.".contains(&byte));
+    let (left, right) = term.split_at(term.iter().position(|(kind, _)| is_operator(*kind))?);
+    let ([_, (_, "."), (_, column), ..], [(_, "="), value @ ..]) = (left, right) else {
+        return None;
     };
-    terms.filter_map(column).collect()
+    let is_bounded = match value {
+        [(_, "ANY"), (kind, list), ..] => *kind == LexemeKind::String || *list == "ARRAY",
+        _ => value.iter().all(|(_, token)| *token != "SubPlan"),
+    };
+    let aliases = value.windows(2).filter(|pair| pair[1].1 == ".");
+    is_bounded.then(|| (*column, aliases.map(|pair| pair[0].1).collect()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn judge(keys: u64, has_limit: bool, plan: &str, millis: &str) -> Option<Proof> {
-        let pair = |(index, column): (&str, &str)| (index.into(), column.into());
-        let summary = format!("Planning Time: {millis} ms");
-        let explanation = Explanation {
+    const BY_ID: &str = "-> Index Scan using t_pkey on s.t\n Index Cond: (t.id = $1)";
+    const ALL_OF_U: &str = "-> Seq Scan on s.u";
+    const U_OF_T: &str = "-> Index Scan using u_pkey on s.u x\n Index Cond: (x.id = t.u)";
+    const TINY: &str = "-> Index Scan using tiny_pkey on s.tiny";
+
+    fn judge(keys: u64, has_limit: bool, plan: &str, millis: &str) -> Result<Costs, Obstacle> {
+        let tables = Tables::of(
+            &[("t", None), ("u", Some("32768")), ("tiny", Some("8192"))],
+            &[
+                ("t_pkey", "id"),
+                ("u_pkey", "id"),
+                ("\"U\"", "a"),
+                ("\"U\"", "\"B\""),
+            ],
+        );
+        let mut explanation = Explanation {
             parameters: Parameters {
                 count: keys.count_ones() as usize + usize::from(has_limit),
                 keys,
                 has_limit,
             },
-            keys: [("t_pkey", "id"), ("\"U\"", "a"), ("\"U\"", "\"B\"")]
-                .map(pair)
-                .into(),
-            lines: plan.lines().map(String::from).chain([summary]).collect(),
-            ..Explanation::default()
+            length: 100,
+            lines: Vec::new(),
+            size: 0,
         };
-        explanation.judge()
+        for line in plan.lines() {
+            let costs = if line.contains("->") {
+                "  (cost=0.29..8.31 rows=1 width=4)"
+            } else {
+                ""
+            };
+            explanation.add_row(&[Some(format!("{line}{costs}").as_bytes())]);
+        }
+        explanation.add_row(&[Some(format!("Planning Time: {millis} ms").as_bytes())]);
+        explanation.judge(&tables)
     }
 
-    const BY_ID: &str = "Index Scan using t_pkey on t  (cost=0.29..8.31 rows=1 width=4)
-        Index Cond: (id = $1)";
-    const MANY: &str = "->  Seq Scan on u  (cost=0.00..8.31 rows=500 width=4)";
-
-    #[test]
-    fn each_value_must_select_a_row_by_a_unique_key() {
-        let of_pair = |condition| {
-            format!(
-                "Index Only Scan Backward using \"U\" on u  (cost=0.29..8.31 rows=1 width=4)
-                 Index Cond: {condition}"
-            )
-        };
-        for (keys, plan, is_proved) in [
-            (1, BY_ID.into(), true),
-            (3, format!("{BY_ID}\n Filter: (kind = $2)"), true),
-            (1, format!("{BY_ID}\n{MANY}\n Filter: (a = '$1')"), true),
-            (3, BY_ID.replace("$1", "ANY (ARRAY[$1, $2])"), true),
-            (3, of_pair("((a = $1) AND ((\"B\")::text = $2))"), true),
-            (1, of_pair("(a = $1)"), false),
-            (1, of_pair("((a = $1) AND (\"B\" >= 2))"), false),
-            (1, of_pair("((a = $1) AND (\"B\" IS NULL))"), false),
-            (1, BY_ID.replace("t_pkey", "t_id_idx"), false),
-            (1, format!("{BY_ID}\n{MANY}\n Filter: (a = $1)"), false),
-            (1, format!("{BY_ID}\n{MANY}\n Subplans Removed: 2"), false),
-            (3, BY_ID.into(), false),
-        ] {
-            let proof = judge(keys, false, &plan, "0.050");
-            assert_eq!(proof.is_some(), is_proved, "{plan}");
+    fn is_proved(keys: u64, has_limit: bool, plan: &str) -> bool {
+        match judge(keys, has_limit, plan, "0.050") {
+            Ok(_) => true,
+            Err(Obstacle::NoUniqueKey) => false,
+            Err(other) => panic!("{other:?}: {plan}"),
         }
     }
 
     #[test]
-    fn a_limit_may_be_a_parameter_above_few_rows() {
-        assert!(judge(1, true, BY_ID, "0.050").is_some());
-        assert!(judge(1, true, &format!("{BY_ID}\n{MANY}"), "0.050").is_none());
+    fn each_value_must_select_a_row_by_a_unique_key() {
+        let of_pair = |condition| {
+            format!("-> Index Only Scan Backward using \"U\" on s.u\n Index Cond: {condition}")
+        };
+        for (keys, plan, expected) in [
+            (1, BY_ID.into(), true),
+            (3, format!("{BY_ID}\n Filter: (t.kind = $2)"), true),
+            (
+                1,
+                format!("{BY_ID}\n{ALL_OF_U}\n Filter: (u.a = '$1')"),
+                true,
+            ),
+            (3, BY_ID.replace("$1", "ANY (ARRAY[$1, $2])"), true),
+            (3, of_pair("((u.a = $1) AND ((u.\"B\")::text = $2))"), true),
+            (1, of_pair("(u.a = $1)"), false),
+            (1, of_pair("((u.a = $1) AND (u.\"B\" >= 2))"), false),
+            (1, of_pair("((u.a = $1) AND (u.\"B\" IS NULL))"), false),
+            (1, of_pair("((u.a = $1) AND (u.\"B\" = ANY ($0)))"), false),
+            (1, BY_ID.replace("t_pkey", "t_id_idx"), false),
+            (
+                1,
+                format!("{BY_ID}\n{ALL_OF_U}\n Filter: (u.a = $1)"),
+                false,
+            ),
+            (3, BY_ID.into(), false),
+        ] {
+            assert_eq!(is_proved(keys, false, &plan), expected, "{plan}");
+        }
+    }
+
+    #[test]
+    fn a_value_may_filter_a_joined_row_only_if_the_join_starts_from_a_lookup() {
+        let filtered = format!("{U_OF_T}\n Filter: (x.tenant = $1)");
+        let by_id = BY_ID.replace("$1", "7");
+        for (outer, expected) in [
+            (by_id.clone(), true),
+            (format!("{by_id}\n{TINY}"), true),
+            ("-> Index Scan Backward using t_pkey on s.t".into(), false),
+            (format!("{by_id}\n{ALL_OF_U}"), false),
+            (format!("{by_id}\n{TINY}\n Filter: (tiny.a = $1)"), false),
+            (format!("{TINY} t"), false),
+        ] {
+            let plan = format!("-> Nested Loop\n{outer}\n{filtered}");
+            assert_eq!(is_proved(1, false, &plan), expected, "{plan}");
+        }
+    }
+
+    #[test]
+    fn a_limit_may_be_a_parameter_only_if_keys_bound_all_rows() {
+        assert!(is_proved(1, true, &format!("{BY_ID}\n{U_OF_T}\n{TINY}")));
+        assert!(!is_proved(1, true, &format!("{BY_ID}\n{ALL_OF_U}")));
+        assert!(!is_proved(0, true, TINY));
+    }
+
+    #[test]
+    fn a_plan_has_only_listed_steps_known_tables_and_a_bounded_size() {
+        let long = format!("{ALL_OF_U}\n Filter: {}", "(u.a = 1) OR ".repeat(2000));
+        for (plan, expected) in [
+            (
+                "-> Function Scan on pg_catalog.unnest",
+                Obstacle::UnknownStep,
+            ),
+            ("-> Foreign Scan on s.u", Obstacle::UnknownStep),
+            ("-> Seq Scan on other.u", Obstacle::UnknownStep),
+            (&long, Obstacle::TooLarge),
+        ] {
+            assert_eq!(judge(0, false, plan, "0.050"), Err(expected));
+        }
     }
 
     #[test]
     fn the_planning_time_tells_whether_a_plan_is_dear() {
-        let is_dear = |millis| judge(0, false, MANY, millis).map(|proof| proof.is_dear);
-        assert_eq!(["0.050", "0.400"].map(is_dear), [Some(false), Some(true)]);
+        let is_dear = |millis| judge(0, false, ALL_OF_U, millis).unwrap().is_dear;
+        assert_eq!(["0.050", "0.400"].map(is_dear), [false, true]);
     }
 }

@@ -1,10 +1,12 @@
 //! Counts how often a worker sees each read, in a table of fixed size, and chooses its template.
 
+use std::rc::Rc;
+
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::patterns::Patterns;
 use super::template::Outline;
-use super::{Proof, SentRead, Template};
+use super::{Proof, SentRead, Template, TemplateId};
 
 /// The number of counters.
 const SLOTS: usize = 4096;
@@ -12,6 +14,8 @@ const SLOTS: usize = 4096;
 const MAX_GAP: u64 = super::plans::LIFETIME;
 /// How long it holds that a read is proved or unfit, in microseconds.
 const VERDICT_LIFETIME: u64 = 60_000_000;
+/// How long other executions of a read wait for its proof without a plan, in microseconds.
+const PROOF_LIMIT: u64 = 1_000_000;
 /// The rare templates in a row, as a multiple of the threshold, after which a digest counts as unfit.
 /// Its texts then differ in more than their keys, as by a trace id, and each would be lexed in vain.
 const PATIENCE: u32 = 64;
@@ -25,7 +29,7 @@ pub struct Frequencies {
     patterns: Patterns,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Slot {
     hash: u64,
     /// The time from which the slot is free.
@@ -36,18 +40,20 @@ struct Slot {
     verdict: Verdict,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 enum Verdict {
     #[default]
     Unproved,
-    Proved(Proof),
+    /// An execution is asking the server.
+    Proving,
+    Proved(Rc<Proof>),
     Unfit,
 }
 
 /// The circumstances of one execution.
 #[derive(Clone, Copy, Debug)]
 pub struct Occasion {
-    /// The hash of the pool key and the settings.
+    /// The hash of the server, the pool key and the settings.
     pub seed: u64,
     /// The executions from which a read is frequent.
     pub threshold: u32,
@@ -60,12 +66,12 @@ pub struct Occasion {
 /// How a frequent read is to run.
 #[derive(Debug)]
 pub struct Choice<'a> {
-    /// The hash of the template and the occasion's seed.
-    pub hash: u64,
+    /// Identifies the template with the occasion's seed.
+    pub id: TemplateId,
     /// The statement that stands for the read.
     pub template: Template<'a>,
-    /// The server must explain the statement first.
-    pub needs_proof: bool,
+    /// `None` if the template has yet to be proved.
+    pub proof: Option<Rc<Proof>>,
 }
 
 impl Frequencies {
@@ -80,17 +86,17 @@ impl Frequencies {
     ) -> Option<Choice<'a>> {
         // The digest is counted first, so that a rare text is not read again.
         let family = xxh3_64_with_seed(&digest.to_le_bytes(), on.seed ^ read.values as u64);
-        if self.count(family, on) == Some(Verdict::Unproved)
+        if let Some(Verdict::Unproved) = self.count(family, on)
             && let Some((hash, template, verdict)) = self.count_by_keys(read, digest, family, on)
         {
-            return Choice::new(hash, template, verdict, on);
+            return Choice::new((hash, digest), template, verdict, on);
         }
         if read.values > 0 || !read.types.is_empty() {
             return None;
         }
         let hash = xxh3_64_with_seed(read.sql, on.seed);
         let verdict = self.count(hash, on)?;
-        Choice::new(hash, Template::identical(read), verdict, on)
+        Choice::new((hash, digest), Template::identical(read), verdict, on)
     }
 
     /// The template for all values of the read's keys, if it is frequent and not unfit.
@@ -116,7 +122,7 @@ impl Frequencies {
             self.note_rare_template(family, on);
             return None;
         };
-        if verdict == Verdict::Unfit {
+        if let Verdict::Unfit = verdict {
             self.judge(family, None, on.now);
             return None;
         }
@@ -150,19 +156,36 @@ impl Frequencies {
             return None;
         }
         slot.count = (slot.count + 1).min(on.threshold.saturating_mul(4));
-        if slot.verdict == Verdict::Unproved {
+        if let Verdict::Unproved = slot.verdict {
             slot.until = on.now + MAX_GAP;
         }
-        (slot.count >= on.threshold).then_some(slot.verdict)
+        (slot.count >= on.threshold).then(|| slot.verdict.clone())
     }
 
     /// Records for a while that a read is proved, or without a `proof` that it is unfit. So a text
     /// which always fails does not run twice each time.
     #[cold]
     pub fn judge(&mut self, hash: u64, proof: Option<Proof>, now: u64) {
+        let verdict = proof.map_or(Verdict::Unfit, |proof| Verdict::Proved(Rc::new(proof)));
+        self.set(hash, verdict, now + VERDICT_LIFETIME);
+    }
+
+    /// Records that an execution asks the server for a read's proof, so that no other does.
+    pub fn begin_proof(&mut self, hash: u64, now: u64) {
+        self.set(hash, Verdict::Proving, now + PROOF_LIMIT);
+    }
+
+    /// Forgets the proof of a read whose tables have changed.
+    #[cold]
+    pub fn forget_proof(&mut self, hash: u64, now: u64) {
+        self.set(hash, Verdict::Unproved, now + MAX_GAP);
+    }
+
+    fn set(&mut self, hash: u64, verdict: Verdict, until: u64) {
         let slot = self.slot(hash);
-        slot.verdict = proof.map_or(Verdict::Unfit, Verdict::Proved);
-        (slot.hash, slot.until) = (hash, now + VERDICT_LIFETIME);
+        slot.hash = hash;
+        slot.verdict = verdict;
+        slot.until = until;
     }
 
     #[inline]
@@ -175,17 +198,28 @@ impl Frequencies {
 }
 
 impl<'a> Choice<'a> {
-    fn new(hash: u64, template: Template<'a>, verdict: Verdict, on: Occasion) -> Option<Self> {
-        let needs_proof = match verdict {
-            Verdict::Unfit => return None,
-            Verdict::Proved(proof) if on.is_in_transaction && !proof.is_dear => return None,
-            Verdict::Proved(_) => false,
-            Verdict::Unproved => on.is_in_transaction || template.parameters.count > 0,
+    #[inline]
+    fn new(
+        (hash, digest): (u64, u64),
+        template: Template<'a>,
+        verdict: Verdict,
+        on: Occasion,
+    ) -> Option<Self> {
+        let proof = match verdict {
+            Verdict::Unfit | Verdict::Proving => return None,
+            Verdict::Proved(proof) if on.is_in_transaction && !proof.costs.is_dear => return None,
+            Verdict::Proved(proof) => Some(proof),
+            Verdict::Unproved => None,
+        };
+        let id = TemplateId {
+            hash,
+            digest,
+            has_keys: template.parameters.count > 0,
         };
         Some(Self {
-            hash,
+            id,
             template,
-            needs_proof,
+            proof,
         })
     }
 }
@@ -218,8 +252,8 @@ mod tests {
             all.count(7, at(0, 3));
         }
         for other in 1..100 {
-            assert_eq!(all.count(7 + other * SLOTS as u64, at(0, 3)), None);
-            assert_eq!(all.count(7, at(0, 3)), Some(Unproved));
+            assert!(all.count(7 + other * SLOTS as u64, at(0, 3)).is_none());
+            assert!(matches!(all.count(7, at(0, 3)), Some(Unproved)));
         }
     }
 
@@ -229,7 +263,7 @@ mod tests {
         all.judge(7, None, 0);
         let times = [1, VERDICT_LIFETIME - 1, VERDICT_LIFETIME];
         let seen = times.map(|now| all.count(7, at(now, 1)).unwrap());
-        assert_eq!(seen, [Unfit, Unfit, Unproved]);
+        assert!(matches!(seen, [Unfit, Unfit, Unproved]));
     }
 
     #[test]
@@ -254,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_transactions_need_a_proof() {
+    fn every_template_needs_a_proof_and_a_transaction_a_dear_one() {
         let read = SentRead::query(b"SELECT 1 FROM t WHERE a = 1");
         let outside = at(0, 1);
         let inside = Occasion {
@@ -262,17 +296,21 @@ mod tests {
             ..outside
         };
         let mut all = Frequencies::default();
-        let hash = all.choose(read, 1, outside).unwrap().hash;
-        let mut choose = |proof, on| {
-            all.judge(hash, proof, 0);
+        let hash = all.choose(read, 1, outside).unwrap().id.hash;
+        all.begin_proof(hash, 0);
+        assert!(all.choose(read, 1, outside).is_none());
+        let mut choose = |is_dear: Option<bool>, on| {
+            all.judge(
+                hash,
+                is_dear.map(|is_dear| Proof::with_costs(is_dear, 0)),
+                0,
+            );
             let choice = all.choose(read, 1, on)?;
-            Some((choice.hash == hash, choice.needs_proof))
+            Some((choice.id.has_keys, choice.proof.is_some()))
         };
-        let [cheap, dear] = [false, true].map(|is_dear| Some(Proof { is_dear }));
-        assert_eq!(choose(cheap, outside), Some((true, false)));
-        assert_eq!(choose(cheap, inside), None);
-        assert_eq!(choose(dear, inside), Some((true, false)));
+        assert_eq!(choose(Some(false), outside), Some((true, true)));
+        assert_eq!(choose(Some(false), inside), None);
+        assert_eq!(choose(Some(true), inside), Some((true, true)));
         assert_eq!(choose(None, outside), Some((false, false)));
-        assert_eq!(choose(None, inside), Some((false, true)));
     }
 }

@@ -2,29 +2,45 @@
 //! plans it again. The statement is the very text, or a [`Template`] with parameters for the read's
 //! unique keys.
 //!
-//! A client must notice nothing. Each way in which a kept plan could differ from a new one has a
-//! rule:
+//! A kept plan must be as good as a new one. So each needs a [`Proof`] that it uses only what is
+//! known to be safe:
 //!
-//! | Hazard | Rule |
+//! | A plan may have | Shown by | Otherwise |
+//! |---|---|---|
+//! | Built-in functions and casts from a list, and no literal such as `'now'` | The text, and that of its views ([`Obstacle`]) | The server freezes a result, or a row of its catalog, into the plan. |
+//! | Ordinary tables without row security, found through one schema | The catalog (`tables`) | A revoked role reads on; partitions take megabytes. |
+//! | Strings only if no column is of an enum or the like | The catalog (`tables`) | The plan keeps the old meaning of a label. |
+//! | Parameters only where unique keys bound the rows, and a bounded size | `EXPLAIN` (`explanation`) | One value needs another plan than the rest. |
+//!
+//! The proof then has to stay true ([`Attempt`]):
+//!
+//! | Change | Rule |
 //! |---|---|
-//! | A setting or role gives the text another meaning. | A plan serves only the settings that it was made under ([`FrequentRead`]). |
-//! | One plan is much worse for some value than its own. | `EXPLAIN` must show that each value selects a row by a unique key ([`Proof`]). |
+//! | A table changes between the proof and the plan. | A new plan's first execution reads the state of its tables, which must be that of the proof. |
+//! | A table, a view or the search path changes later. | The server analyzes the read again, so this execution is right. The plan's check notices that, and the plan ends. |
+//! | A schema's `USAGE` is revoked, a small table doubles, or the server reloads its configuration. | The server would keep the plan, so the check fails before the read runs. |
 //! | A parameter keeps its inferred type after its column has got another. | Each execution checks the columns of its tables ([`Template`]). |
-//! | A literal such as `'now'`, a function's result or a policy is frozen into the plan. | Such texts do not qualify ([`Obstacle`]). |
-//! | A new table hides one further down the `search_path`. | Each execution checks that the path has one schema ([`Attempt`]). |
-//! | A new function or type changes what a name means. | DDL through any node, and each change that the catalog's poll sees, ends all plans ([`SchemaVersion`](crate::sharing::SchemaVersion)). |
-//! | A table has grown, or any other change has gone unnoticed. | A plan lasts five seconds (`plans`). |
-//! | The named form fails where the text would not, as after `ADD COLUMN`. | The client's own messages run instead. In a transaction that takes a savepoint, which only a dear plan is worth ([`Attempt`]). |
-//! | The server's notices about a text come only when it is parsed. | Such a plan is not kept. |
+//! | A setting or role gives the text another meaning. | A plan serves only the settings that it was made under ([`FrequentRead`]). |
+//! | A new function or cast hides a built-in one. | DDL through any node, and each change that the catalog's poll sees, ends all plans ([`SchemaVersion`]). |
+//! | Anything else makes a plan worse. | A plan lasts five seconds, and ends at its first slow execution (`plans`). |
 //!
-//! [`Frequencies`] finds the frequent reads. Nothing here does I/O or reads a clock.
+//! If the named form fails, the client's own messages run instead. In a transaction that takes a
+//! savepoint, which only a dear plan is worth.
+//!
+//! [`Frequencies`] finds the frequent reads, and [`Budget`] keeps proofs and new plans from costing
+//! more than reuse saves. Nothing here does I/O or reads a clock.
 
 mod attempt;
+mod budget;
+mod built_in;
+mod commands;
 mod explanation;
 mod frequencies;
 mod obstacle;
 mod patterns;
 mod plans;
+mod proof;
+mod tables;
 mod template;
 
 use std::sync::Arc;
@@ -32,23 +48,37 @@ use std::sync::Arc;
 use super::settings::Parameters;
 use crate::sharing::SchemaVersion;
 
-pub use attempt::{Attempt, AttemptError, AttemptOutcome, Replaced};
-pub use explanation::Proof;
+pub use attempt::{Attempt, AttemptError, AttemptOutcome, PlanUse, Replaced};
+pub use budget::Budget;
 pub use frequencies::{Choice, Frequencies, Occasion};
 pub use obstacle::{Obstacle, may_qualify};
 pub(super) use plans::Plans;
-pub use plans::{Availability, Numbers};
+pub use plans::{Availability, MIN_USES, Numbers};
+pub use proof::{PlanVerdicts, Proof, Proved};
 pub use template::{SentRead, Template};
 
 /// A read, with everything that its plan depends on besides the connection's user and database.
 #[derive(Clone, Copy, Debug)]
 pub struct FrequentRead<'a> {
-    /// The hash of the text, the settings and the pool key. Equal hashes prove nothing.
-    pub hash: u64,
+    /// Identifies the template on its server and under its settings.
+    pub id: TemplateId,
     /// The statement that stands for the read.
     pub template: &'a Template<'a>,
+    /// The template's proof, if the worker has a current one.
+    pub proof: Option<&'a Proof>,
     /// The connection's settings.
     pub settings: &'a Arc<Parameters>,
     /// The state of the database's schema, as far as the node knows it.
     pub version: SchemaVersion,
+}
+
+/// The names of a [`Template`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct TemplateId {
+    /// The hash of the text, the settings, the pool key and the server. Equal hashes prove nothing.
+    pub hash: u64,
+    /// The digest of the client's text.
+    pub digest: u64,
+    /// The template serves all values of its keys, and not only one text.
+    pub has_keys: bool,
 }

@@ -1,7 +1,8 @@
-//! Decides which texts may keep a plan. Sessions and `EXPLAIN RULES` both ask here.
+//! The reasons against a kept plan, and the tests of a text. Sessions and `EXPLAIN RULES` both ask here.
 
 use quorumsql_wire::sql::{Dialect, LexemeKind, StatementFacts, lexemes};
 
+use super::built_in::uses_only_listed;
 use super::template::has_only_keys;
 use crate::backend::pgsql::prepared::TIME_LITERALS;
 use crate::pool::pipelining::is_lone_read;
@@ -56,6 +57,45 @@ pub enum Obstacle {
     /// See [`Catalog::may_plan_with_code`].
     #[error("it may reach a row security policy, an SQL function or an IMMUTABLE function")]
     PlannedCode,
+    /// The meaning of such a name may change without an end of the plan.
+    #[error(
+        "it has a function, cast, collation or field that is not known to be safe in a kept plan"
+    )]
+    NotListed,
+    /// The text of a view fails the same tests as a read's own.
+    #[error(
+        "one of its views has a function, cast or string that is not known to be safe in a kept plan"
+    )]
+    View,
+    /// A new table could hide one that the plan uses, and the server would keep that plan.
+    #[error("the search_path has more than one existing schema")]
+    SearchPath,
+    /// The server keeps a plan when its user stops to bypass the policies.
+    #[error("one of its tables has row security")]
+    RowSecurity,
+    /// The plans of partitions are large, and those of other relations do not show their conditions.
+    #[error(
+        "it reads a partitioned, inherited, foreign, temporary or system table, or a materialized view"
+    )]
+    SpecialTable,
+    /// The server turns a label into a constant, and keeps that when the label is renamed.
+    #[error("it has a string, and one of its tables has a column of an enum or a similar type")]
+    Label,
+    /// The server's plan has a step that is not listed, or a table that the text does not name.
+    #[error("its plan has a step that is not known to be safe, such as a function scan")]
+    UnknownStep,
+    /// One value may need another plan than the rest.
+    #[error("its values do not select rows by unique keys, so one plan may not suit them all")]
+    NoUniqueKey,
+    /// The plan would take too much of the server's memory.
+    #[error("its plan would take over 1 MB, or it reads more than 32 tables and views")]
+    TooLarge,
+    /// The server sends such a notice only when it parses the text.
+    #[error("the server sends a notice about its text")]
+    Notice,
+    /// The client's own text has run instead.
+    #[error("it has failed as a prepared statement")]
+    Failed,
 }
 
 /// Whether a text is a lone read that is not too long. Cheap enough for every statement.
@@ -79,14 +119,18 @@ impl Obstacle {
         })
     }
 
-    fn in_text(sql: &[u8]) -> Option<Self> {
+    pub(super) fn in_text(sql: &[u8]) -> Option<Self> {
         let Some(sql) = str::from_utf8(sql).ok().filter(|sql| !sql.contains('\\')) else {
             return Some(Self::UnreadString);
         };
         let mut before = None;
         let mut has_parameters = false;
-        for lexeme in lexemes(Dialect::Pgsql, sql) {
-            let text = sql.get(lexeme.span).unwrap_or(sql).to_ascii_lowercase();
+        let tokens: Vec<_> = lexemes(Dialect::Pgsql, sql).collect();
+        for lexeme in &tokens {
+            let text = sql
+                .get(lexeme.span.clone())
+                .unwrap_or(sql)
+                .to_ascii_lowercase();
             let is_query = ["select", "with", "table", "("].contains(&&*text);
             let names_moment = |moment: &&str| text.contains(*moment);
             // A string goes on after a line break, and `U&` brings its own escapes.
@@ -109,8 +153,15 @@ impl Obstacle {
                 kind => before = Some(kind),
             }
         }
-        (has_parameters && !has_only_keys(sql)).then_some(Self::Parameters)
+        if has_parameters && !has_only_keys(sql) {
+            return Some(Self::Parameters);
+        }
+        (!uses_only_listed(sql, &tokens)).then_some(Self::NotListed)
     }
+}
+
+pub(super) fn has_string(sql: &str) -> bool {
+    lexemes(Dialect::Pgsql, sql).any(|token| token.kind == LexemeKind::String)
 }
 
 fn asks_server(word: &str) -> bool {
@@ -148,6 +199,7 @@ mod tests {
             ("FETCH 1 FROM c", NoPlainRead),
             (&long, NoPlainRead),
             ("SELECT * FROM t WHERE a > $1", Parameters),
+            ("SELECT * FROM t WHERE a = 'sad'::mood", NotListed),
             ("SELECT * FROM t WHERE a < 'NOW()'", TimeLiteral),
             ("SELECT * FROM t WHERE a <@ $$[today,)$$", TimeLiteral),
             ("SELECT * FROM t WHERE a < E'n\\157w'", UnreadString),

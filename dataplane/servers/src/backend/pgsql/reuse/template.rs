@@ -139,6 +139,17 @@ impl<'a> Template<'a> {
         })
     }
 
+    /// A copy for the server's `EXPLAIN`, which outlives the client's message.
+    pub(super) fn to_owned_without_values(&self) -> Template<'static> {
+        Template {
+            sql: self.sql.to_vec().into(),
+            types: self.types.to_vec().into(),
+            arguments: NO_VALUES.into(),
+            parameters: self.parameters,
+            tables: Arc::clone(&self.tables),
+        }
+    }
+
     /// A statement whose description fails once a column of the tables has another type. `None` if
     /// no parameter's type is inferred.
     ///
@@ -275,6 +286,18 @@ impl Level {
 impl<'a> Outline<'a> {
     /// `None` if a parameter is neither a key nor a limit, or if a name may be no table's.
     pub(super) fn of(sql: &'a str) -> Option<Self> {
+        let (outline, has_with) = Self::read(sql)?;
+        (!has_with).then_some(outline)
+    }
+
+    /// The names of the tables and views in `sql`, among which may be those of its `WITH` queries.
+    pub(super) fn tables_of(sql: &'a str) -> Arc<[String]> {
+        Self::read(sql).map_or_else(Arc::default, |(outline, _)| outline.tables)
+    }
+
+    /// Also returns whether the text has a `WITH`.
+    fn read(sql: &'a str) -> Option<(Self, bool)> {
+        let mut has_with = false;
         let text = Tokens {
             sql,
             all: lexemes(Dialect::Pgsql, sql).collect(),
@@ -303,7 +326,10 @@ impl<'a> Outline<'a> {
                 }
                 LexemeKind::Symbol(b'$') => return None,
                 LexemeKind::Word if is_label => {}
-                LexemeKind::Word if text.is(at, "with") || text.is(at, "table") => return None,
+                LexemeKind::Word if text.is(at, "with") => has_with = true,
+                LexemeKind::Word if text.is(at, "table") => {
+                    (level.clause, level.has_clauses) = (Clause::BeforeTable, true);
+                }
                 LexemeKind::Word if text.is(at, "select") => {
                     (level.clause, level.has_clauses) = (Clause::Other, true);
                 }
@@ -324,7 +350,7 @@ impl<'a> Outline<'a> {
             at += 1;
         }
         outline.tables = tables.into();
-        Some(outline)
+        Some((outline, has_with))
     }
 
     /// Takes the name that begins `at`, and returns its last token.
@@ -523,6 +549,23 @@ mod tests {
         assert_eq!(roles("SELECT $1 FROM t WHERE a = $1", 1), None);
         assert_eq!(roles("SELECT * FROM t WHERE a > $1", 1), None);
         assert_eq!(roles("SELECT * FROM t WHERE a = $65", 65), None);
+    }
+
+    #[test]
+    fn the_tables_of_any_query_are_found() {
+        for (sql, expected) in [
+            ("TABLE t ORDER BY a, b", "t"),
+            (
+                "WITH a AS (TABLE s.t), b AS (SELECT FROM u) SELECT FROM a, v",
+                "s.t u a v",
+            ),
+            (
+                "SELECT (SELECT 1 FROM t) FROM u WHERE a IN (TABLE v) UNION TABLE w",
+                "t u v w",
+            ),
+        ] {
+            assert_eq!(Outline::tables_of(sql).join(" "), expected);
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! A model of a server's statements and portals (PostgreSQL manual, "Extended Query").
 //!
 //! A statement returns its own text, as its column's name and as its only row. An error's body is
-//! its SQLSTATE.
+//! its SQLSTATE. A plan's check returns the number of changes.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -26,8 +26,8 @@ pub(super) struct Server {
     skips_to_sync: bool,
     /// The next Bind fails, as after a change of the statement's table.
     pub(super) has_stale_plan: bool,
-    /// The check of the search path returns a row.
-    pub(super) has_second_schema: bool,
+    /// Counts the changes of the tables, each of which makes the server analyze its statements again.
+    pub(super) changes: u8,
     /// The messages that nobody has read yet.
     pub(super) answers: VecDeque<Answer>,
 }
@@ -97,6 +97,10 @@ impl Server {
                 self.statements.remove(name);
                 self.answer(tag::CLOSE_COMPLETE, b"");
             }
+            FrontendMessage::Close(Target::Portal, name) => {
+                self.portals.remove(name);
+                self.answer(tag::CLOSE_COMPLETE, b"");
+            }
             FrontendMessage::Sync | FrontendMessage::Flush => {}
             other => panic!("the model lacks {other:?}"),
         }
@@ -123,7 +127,9 @@ impl Server {
         if sql == FAILING {
             return Err("22012");
         }
-        if self.has_second_schema || !sql.starts_with(b"SELECT WHERE") {
+        if sql.starts_with(b"SELECT 'now'") {
+            self.answer(tag::DATA_ROW, &[0, 1, 0, 0, 0, 1, self.changes]);
+        } else {
             self.answer(tag::DATA_ROW, sql);
         }
         self.answer(tag::COMMAND_COMPLETE, b"SELECT 1\0");

@@ -12,7 +12,8 @@ use super::*;
 use crate::backend::pgsql::pending::Audience;
 use crate::backend::pgsql::prepared::{Registry, StatementText};
 use crate::backend::pgsql::reuse::{
-    AttemptOutcome, Availability, FrequentRead, Replaced, SentRead, Template,
+    AttemptOutcome, Availability, FrequentRead, Occasion, Proof, Replaced, SentRead, Template,
+    TemplateId,
 };
 
 const NAMES: &[&[u8]] = &[b"", b"", b"a", b"a", b"b"];
@@ -160,25 +161,52 @@ impl Request<'_> {
         None
     }
 
-    /// Sends a whole read as a named statement, if the connection has a plan or room for one.
-    fn attempt(&mut self, sql: &[u8], messages: &[Vec<u8>], now: u64, is_stale: bool) -> bool {
+    /// Sends a whole read as a named statement or asks for its proof, if the connection has a plan or
+    /// room for one.
+    fn attempt(
+        &mut self,
+        sql: &[u8],
+        messages: &[Vec<u8>],
+        now: u64,
+        dice: &mut SeededRandom,
+    ) -> bool {
+        let proof = Proof::with_costs(false, 0);
         let read = FrequentRead {
-            // Some texts share a hash.
-            hash: sql.len() as u64,
+            id: TemplateId {
+                // Some texts share a hash.
+                hash: sql.len() as u64,
+                ..TemplateId::default()
+            },
             template: &Template::identical(SentRead::query(sql)),
+            proof: (!dice.once_in(8)).then_some(&proof),
             settings: &Default::default(),
             version: Default::default(),
         };
-        match self.connection.map(|map, _| map.find_plan(&read, now)) {
-            Availability::Occupied => return false,
-            Availability::Planned(_) => self.connection.server.has_stale_plan = is_stale,
-            Availability::Free => {}
-        }
+        let on = Occasion {
+            seed: 0,
+            threshold: 1,
+            now,
+            is_in_transaction: false,
+        };
         let replaced = Replaced {
             messages: messages.concat(),
             is_in_transaction: false,
         };
-        (self.connection).map(|mut map, out| map.attempt(out, &read, now, replaced));
+        let connection = &mut *self.connection;
+        match (
+            connection.map(|mut map, _| map.find_plan(&read, on)),
+            read.proof,
+        ) {
+            (Availability::None, _) => return false,
+            (Availability::Planned(numbers), _) => {
+                connection.server.has_stale_plan = dice.once_in(8);
+                connection.map(|mut map, out| map.reuse_plan(out, &read, numbers, replaced));
+            }
+            (_, Some(proof)) => {
+                connection.map(|mut map, out| map.make_plan(out, (&read, proof), now, replaced));
+            }
+            (_, None) => connection.map(|mut map, out| map.prove(out, &read, replaced)),
+        }
         for (at, message) in messages.iter().enumerate() {
             match decode(message) {
                 FrontendMessage::Describe(..) => {
@@ -196,20 +224,23 @@ impl Request<'_> {
     fn on_attempt_answer(&mut self, message: u8, body: &[u8]) {
         if message == tag::ERROR {
             self.connection.map(|mut map, out| {
-                map.on_attempt_error();
+                map.on_attempt_error("");
                 map.fall_back(out);
             });
             return;
         }
         let whole = encode(|out| frame::encode(out, message, |out| out.extend(body)));
-        let Connection { held, due, .. } = &mut *self.connection;
-        let mut map = StatementMap::new(held, due);
-        let Some(AttemptOutcome::Bound { notices, .. }) =
-            map.on_attempt_message(message, Some(&whole))
-        else {
-            return;
+        let connection = &mut *self.connection;
+        let mut answer = match connection
+            .map(|mut map, out| map.on_attempt_message(out, message, Some(&whole)))
+        {
+            None => return,
+            Some(AttemptOutcome::Judged(..)) => {
+                return connection.map(|mut map, out| map.fall_back(out));
+            }
+            Some(AttemptOutcome::Bound { notices, .. }) => notices,
         };
-        let mut answer = notices;
+        let mut map = StatementMap::new(&mut connection.held, &mut connection.due);
         while let Some(done) = map.answer_skipped(&mut answer) {
             map.on_success(self.names, done.expects, done.on_success);
         }
@@ -341,7 +372,7 @@ fn play(seed: u64) {
             random_batch(dice)
         };
         let connection = &mut connections[dice.below(2)];
-        connection.server.has_second_schema = dice.once_in(10);
+        connection.server.changes += u8::from(dice.once_in(10));
         let old = connection.held.take_old();
         if !old.is_empty() {
             connection.map(|mut map, out| map.close_own(out, &old));
@@ -356,8 +387,7 @@ fn play(seed: u64) {
         };
         // A plan lasts for 50 steps.
         let now = step * 100_000;
-        let is_attempt =
-            is_read && dice.percent(80) && request.attempt(sql, &messages, now, dice.once_in(8));
+        let is_attempt = is_read && dice.percent(80) && request.attempt(sql, &messages, now, dice);
         for (at, message) in messages.iter().enumerate().filter(|_| !is_attempt) {
             request.send(message, messages.get(at + 1).map(|next| decode(next)));
             request.take_answers(dice.of(&[0, 0, 0, 1, 2, usize::MAX]));
