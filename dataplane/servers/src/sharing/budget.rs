@@ -12,11 +12,11 @@ const SHORT_FOR: Duration = Duration::from_secs(60);
 pub(super) enum Priority {
     /// The reader looks for changes.
     Routine,
-    /// Statements or connections wait for a new verdict.
-    Awaited,
-    /// A database or schema has come into use. Such a read happens at most once a minute for each,
-    /// and has no budget.
-    FirstUse,
+    /// A verdict is in doubt, but no statement waits for it yet.
+    Due,
+    /// A statement waits for the verdict, or a database or schema has come into use. Such a read has
+    /// no budget, because a later one would cost the server the same.
+    Needed,
 }
 
 impl Priority {
@@ -24,8 +24,8 @@ impl Priority {
     fn spacing(self) -> u32 {
         match self {
             Self::Routine => 20,
-            Self::Awaited => 10,
-            Self::FirstUse => 0,
+            Self::Due => 10,
+            Self::Needed => 0,
         }
     }
 }
@@ -84,8 +84,8 @@ mod tests {
     fn dear_rereads_take_their_share_and_cheap_ones_never_wait() {
         let second = Duration::from_secs(1);
         assert_eq!(spent(Priority::Routine, second), 3600 / 20 + 5);
-        assert_eq!(spent(Priority::Awaited, second), 3600 / 10 + 5);
+        assert_eq!(spent(Priority::Due, second), 3600 / 10 + 5);
         assert_eq!(spent(Priority::Routine, second / 10), 180);
-        assert_eq!(spent(Priority::FirstUse, second), 1800);
+        assert_eq!(spent(Priority::Needed, second), 1800);
     }
 }

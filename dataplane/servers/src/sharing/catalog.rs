@@ -341,11 +341,6 @@ impl Catalog {
         !self.has_no_hidden_code() || !self.functions.is_empty() || self.freezes_settings
     }
 
-    /// Whether any code pins sessions without a question.
-    pub(super) fn pins_for_life(&self) -> bool {
-        (self.schemas.values()).any(|schema| !schema.lifelong.is_empty())
-    }
-
     /// Whether a text with these `names` may run implicit code that has effects.
     pub(super) fn leads_to_effects(&self, schemas: (&str, &[Box<str>]), names: &Names) -> bool {
         self.reach.of(schemas, names, Runs::OnDdl).effects != CodeEffects::default()

@@ -29,8 +29,8 @@ pub(super) struct Requests {
     overdue: u64,
     /// The newest ticket that only some statements need: for a routine, a schema or DDL.
     partial: u64,
-    /// The newest ticket of [`Priority::FirstUse`].
-    pub(super) first_use: u64,
+    /// The newest ticket of [`Priority::Needed`].
+    needed: u64,
     /// A read takes long, and concerns mostly other tenants. Statements then wait only for polls.
     pub(super) is_large: bool,
     /// The last attempt could not reach its server.
@@ -50,7 +50,7 @@ impl Default for Requests {
             must_read: false,
             overdue: 0,
             partial: 0,
-            first_use: 1,
+            needed: 1,
             is_large: false,
             is_unreachable: false,
             waits_until: None,
@@ -88,11 +88,16 @@ impl Requests {
         self.partial
     }
 
+    /// Frees the read for `ticket` from the budget.
+    pub(super) fn need(&mut self, ticket: u64) {
+        self.needed = self.needed.max(ticket.min(self.issued));
+    }
+
     pub(super) fn priority(&self) -> Priority {
-        if self.first_use > self.cleared {
-            Priority::FirstUse
+        if self.needed > self.cleared {
+            Priority::Needed
         } else if self.is_urgent() {
-            Priority::Awaited
+            Priority::Due
         } else {
             Priority::Routine
         }
@@ -177,6 +182,19 @@ mod tests {
         assert_eq!(requests.wait(requests.issued, now), None);
         requests.note_attempt(requests.issued, true, now);
         assert!(!requests.is_in_doubt());
+    }
+
+    #[test]
+    fn a_read_has_a_budget_only_while_nobody_waits_for_it() {
+        let mut requests = Requests::default();
+        let now = Instant::now();
+        requests.note_attempt(requests.issued, true, now);
+        let ticket = requests.issue_partial(now);
+        assert_eq!(requests.priority(), Priority::Due);
+        requests.need(ticket);
+        assert_eq!(requests.priority(), Priority::Needed);
+        requests.note_attempt(ticket, true, now);
+        assert_eq!(requests.priority(), Priority::Routine);
     }
 
     #[test]

@@ -204,7 +204,7 @@ impl State {
         if age >= MAX_AGE {
             self.requests.note_outdated(now);
             if !was_in_use {
-                self.requests.first_use = self.requests.outdated;
+                self.requests.need(self.requests.outdated);
             }
         }
         age >= MAX_AGE
@@ -220,7 +220,7 @@ impl State {
 
     /// PostgreSQL: asks for a read if the unread DDL puts a statement in doubt, and returns whether so.
     pub(super) fn judge_ddl(&mut self, now: Instant) -> bool {
-        let is_in_doubt = self.ddl.judge(&self.catalog, self.requests.is_large);
+        let is_in_doubt = self.ddl.judge(&self.catalog);
         if is_in_doubt {
             self.ddl.ticket = self.requests.issue_partial(now);
             // A poll does not see the new name of a table whose code has no effects.

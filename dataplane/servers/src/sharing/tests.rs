@@ -77,7 +77,7 @@ fn a_statement_gets_only_the_suspects_that_it_reaches() {
         let suspects = format!("{:?}", Vec::from_iter(code.suspects.iter()));
         assert_eq!((code.pin(), &*suspects), (None, expected), "{sql}");
     }
-    assert!(!catalog.pins_for_life());
+    assert!((catalog.schemas.values()).all(|schema| schema.lifelong.is_empty()));
 }
 
 #[test]

@@ -138,6 +138,8 @@ impl CatalogWait {
     pub async fn finish(&self, catalogs: &Rc<Catalogs>) {
         let database = Arc::clone(&self.view.database.borrow());
         let mut attempts = database.attempts.subscribe();
+        database.state.lock().requests.need(self.ticket);
+        database.wake.notify_one();
         let wait = || {
             let state = &mut *database.state.lock();
             errand::look_in_pool(catalogs, &database, state);

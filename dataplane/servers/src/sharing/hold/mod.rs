@@ -211,8 +211,11 @@ impl<D: Dialect> Hold<D> {
     pub async fn await_verdict(&self, limit: Duration) {
         let began = Instant::now();
         while began.elapsed() < limit
-            && let Some(attempt) =
-                self.with(|held| Some(next_attempt(&held.catalogs, held.records.awaited()?)))
+            && let Some(attempt) = self.with(|held| {
+                let record = held.records.awaited()?;
+                record.database.state.lock().requests.need(record.ticket);
+                Some(next_attempt(&held.catalogs, record))
+            })
         {
             attempt.await;
         }

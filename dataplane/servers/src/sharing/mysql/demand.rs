@@ -60,7 +60,7 @@ impl Demand {
         let ticket = (known.ticket.filter(|_| known.is_recent()))
             .unwrap_or_else(|| self.want(name, requests));
         if is_listed && !known.is_recent() {
-            requests.first_use = ticket;
+            requests.need(ticket);
         }
         *self.entry(name) = Use {
             ticket: Some(ticket),

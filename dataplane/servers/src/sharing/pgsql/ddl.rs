@@ -46,12 +46,9 @@ impl UnreadDdl {
     }
 
     /// Decides which statements are in doubt under `catalog`, and returns whether any is.
-    ///
-    /// Dropped code matters only if it has pinned for life, and counts only where a read is cheap.
-    pub(in crate::sharing) fn judge(&mut self, catalog: &Catalog, is_large: bool) -> bool {
+    pub(in crate::sharing) fn judge(&mut self, catalog: &Catalog) -> bool {
         self.doubted = match &self.all {
             None => Doubted::None,
-            Some(all) if all.drops && !is_large && catalog.pins_for_life() => Doubted::All,
             Some(all) if catalog.outlasts(all) => Doubted::None,
             Some(all) => (all.targets.keys())
                 .filter(|_| catalog.is_read())
@@ -105,7 +102,7 @@ mod tests {
         scan(ddl)
             .definition
             .inspect(|definition| unread.add(definition));
-        unread.judge(&catalog, true);
+        unread.judge(&catalog);
         let mut tables = vec!["log", "logins", "orders", "visits"];
         tables.retain(|table| unread.concerns(&scan(&format!("DELETE FROM {table}"))));
         tables.join(" ")
@@ -141,6 +138,7 @@ mod tests {
             "DO $$ BEGIN EXECUTE 'CREATE TEMP TABLE ' || t || ' ()'; END $$",
             "DO 'BEGIN PERFORM ''a''; END'",
             "DO LANGUAGE plperl $$ return $$",
+            "DROP POLICY IF EXISTS p ON visits; DROP FUNCTION remember CASCADE",
             "LOCK TABLE logins; TRUNCATE logins; CREATE STATISTICS s ON a, b FROM logins",
         ] {
             assert_eq!(scan(sql).definition, None, "{sql}");
@@ -160,7 +158,7 @@ mod tests {
         ] {
             let mut unread = UnreadDdl::default();
             unread.add(&scan(ddl).definition.unwrap());
-            assert_eq!(unread.judge(&catalog, false), expected, "{ddl}");
+            assert_eq!(unread.judge(&catalog), expected, "{ddl}");
         }
     }
 

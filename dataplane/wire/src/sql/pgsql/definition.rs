@@ -53,8 +53,6 @@ pub struct Definition {
     pub may_have_effects: bool,
     /// The `targets` may now lead to any code that exists, as after a RENAME.
     pub may_reach_all: bool,
-    /// Code may have been dropped.
-    pub drops: bool,
     /// The database of a `DROP DATABASE … WITH (FORCE)`.
     pub forced_drop: Option<String>,
 }
@@ -125,7 +123,6 @@ impl Definition {
         self.routines.extend(other.routines.iter().cloned());
         self.may_have_effects |= other.may_have_effects;
         self.may_reach_all |= other.may_reach_all;
-        self.drops |= other.drops;
         if self.calls.len().max(self.routines.len()) > MAX_ROUTINES {
             *self = Self::unknown();
         }
@@ -209,8 +206,8 @@ impl Definition {
             ("drop", "database") if has(verb, "force") => {
                 self.forced_drop = super::exclusive_database(sql);
             }
-            ("drop", "database" | "index" | "role" | "sequence" | "table" | "user" | "view") => {}
-            ("drop", _) => self.drops = true,
+            // A DROP adds no code, and the next poll finds what it has removed.
+            ("drop", _) => {}
             (_, kind) if kind.is_empty() || is_among(kind, WITHOUT_CODE) => {}
             ("alter", "default" | "index") => {}
             // A sequence's cache changes how all connections are passed on.
