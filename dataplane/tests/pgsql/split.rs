@@ -20,6 +20,12 @@ use crate::support::{
 
 const SCHEMA: &str = "CREATE TABLE t (a int); CREATE INDEX t_brin ON t USING brin (a);
     CREATE UNLOGGED TABLE cache AS SELECT 7 AS a; CREATE UNLOGGED TABLE bound AS SELECT 8 AS a;
+    CREATE FUNCTION loud_cache() RETURNS bigint STABLE LANGUAGE plpgsql
+        AS $$ BEGIN RAISE NOTICE 'counting'; PERFORM pg_sleep(0.05); RETURN count(*) FROM cache; END $$;
+    CREATE FUNCTION loud_pg_am() RETURNS bigint STABLE LANGUAGE plpgsql
+        AS $$ BEGIN RAISE NOTICE 'counting'; PERFORM pg_sleep(0.05); RETURN count(*) FROM pg_am; END $$;
+    CREATE FUNCTION loud_absent() RETURNS bigint STABLE LANGUAGE plpgsql
+        AS $$ BEGIN RAISE NOTICE 'counting'; PERFORM pg_sleep(0.05); RETURN count(*) FROM absent; END $$;
     CREATE SEQUENCE numbers; SELECT nextval('numbers'), nextval('numbers');
     CREATE SEQUENCE tickets; CREATE VIEW next_ticket AS SELECT nextval('tickets');
     CREATE VIEW position AS SELECT pg_current_wal_lsn() IS NOT NULL;
@@ -143,6 +149,7 @@ async fn a_standby_gets_only_what_it_answers_as_the_primary_would() {
     let plane = setup.start();
     step!(questions_go_to_the_primary(&pair, &plane).await);
     step!(refused_reads_run_on_the_primary(&plane).await);
+    step!(a_notice_hides_no_refusal(&pair, &plane).await);
     step!(serializable_sessions_read(&pair, &plane).await);
     step!(a_batch_is_routed_by_all_its_statements(&pair, &plane).await);
     step!(each_statement_of_a_batch_has_its_rule(&pair, &plane).await);
@@ -215,6 +222,23 @@ async fn refused_reads_run_on_the_primary(plane: &Plane) {
     }
     let own = client.simple_query("SELECT 1 / 0").await.unwrap_err();
     assert_eq!(told(&own).0, "22012");
+    assert_eq!(counters(plane).refused_reads - before, 1);
+}
+
+async fn a_notice_hides_no_refusal(pair: &Pair, plane: &Plane) {
+    pair.until_on_standby(&plane.client().await).await;
+    let mut client = plane.raw_client().await;
+    let before = counters(plane).refused_reads;
+    for (table, answer) in [("cache", "TNDCZ"), ("pg_am", "TNDCZ"), ("absent", "TNEZ")] {
+        client.query(&format!("SELECT loud_{table}()")).await;
+        let tags: Vec<_> = client
+            .messages()
+            .await
+            .iter()
+            .map(|(tag, _)| *tag)
+            .collect();
+        assert_eq!(tags, answer.as_bytes(), "{table}");
+    }
     assert_eq!(counters(plane).refused_reads - before, 1);
 }
 

@@ -213,6 +213,7 @@ impl AttachedServer {
             conn,
             rest: None,
             hides_rest: false,
+            withheld: Vec::new(),
             output: None,
             chunks: core.ctx.chunks().clone(),
             request: Request::default(),

@@ -253,6 +253,8 @@ struct AttachedServer {
     rest: Option<Chunk>,
     /// The rest of a partly received message is hidden from the client.
     hides_rest: bool,
+    /// The start of a reader's answer, which the client gets only once the reader cannot refuse any more.
+    withheld: Vec<u8>,
     /// Bytes for the server.
     output: Option<Chunk>,
     /// The worker's buffers, for `output`.

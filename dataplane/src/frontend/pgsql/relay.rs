@@ -124,9 +124,14 @@ impl PgsqlSession {
             mut chunk,
             at,
             mut edited,
-            done,
+            mut done,
             lost,
         } = answer;
+        if let Some(server) = self.server.as_mut().filter(|_| lost.is_none())
+            && server.withhold_notices(&mut edited, &chunk[done..at])
+        {
+            done = at;
+        }
         if let Some(server) = self
             .server
             .as_mut()
@@ -163,7 +168,7 @@ impl PgsqlSession {
         {
             server.store_result(self.core.scope(), [&edited, &chunk[done..at]]);
         }
-        if done == 0 && self.output.is_none() {
+        if done == 0 && edited.is_empty() && self.output.is_none() {
             chunk.truncate(at);
             self.output = (!chunk.is_empty()).then_some(chunk);
         } else {

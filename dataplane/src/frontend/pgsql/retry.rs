@@ -5,7 +5,8 @@
 //!
 //! The client's messages are copied as they are sent, and put back in front of its input for the
 //! retry. A server buffers the messages that precede an error, such as ParseComplete, so they
-//! arrive in the same read as the error and are dropped with it.
+//! arrive in the same read as the error and are dropped with it. Only a notice flushes them, so the
+//! session withholds an answer that has not got beyond its notices.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -18,8 +19,9 @@ use quorumsql_servers::backend::pgsql::Pgsql;
 use quorumsql_servers::backend::pgsql::login::log_in;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::pool::{ConnectError, Dialect as _, Fault};
-use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::frame;
 
 use super::{AttachedServer, Exchange, PgsqlCore};
 
@@ -29,6 +31,9 @@ const LOGIN_LIMIT: Duration = Duration::from_secs(3);
 /// The most bytes of a request that are kept for a retry: the longest statement that the default of
 /// `max_allowed_packet` admits, and the messages that run it.
 const LIMIT: usize = MAX_PACKET as usize + (1 << 20);
+
+/// The most bytes of an answer that are withheld for its notices.
+const MAX_WITHHELD: usize = 64 * 1024;
 
 /// A server's error 57P01, which it sends both for `pg_terminate_backend` and at a shutdown.
 #[derive(Clone, Debug)]
@@ -120,6 +125,28 @@ impl AttachedServer {
             (OnSuccess::Forget(_), _) => self.end_replay(),
             _ => {}
         }
+    }
+
+    /// Withholds the bytes for the client, which are `edited` and then `rest`, if a reader has sent
+    /// notices and may yet refuse the request. Otherwise puts what was withheld in front of `edited`.
+    #[inline]
+    pub(super) fn withhold_notices(&mut self, edited: &mut Vec<u8>, rest: &[u8]) -> bool {
+        // Before its Sync, a client may wait for these very messages.
+        let may_be_refused = !self.conn.due.is_empty()
+            && !self.conn.due.awaits_sync()
+            && matches!(self.exchange, Exchange::Repeatable(_))
+            && self.request.route.read().may_rerun;
+        let size = self.withheld.len() + edited.len() + rest.len();
+        let withholds = may_be_refused
+            && size <= MAX_WITHHELD
+            && are_only_notices([&self.withheld, edited, rest]);
+        if withholds {
+            self.withheld.append(edited);
+            self.withheld.extend_from_slice(rest);
+        } else if !self.withheld.is_empty() {
+            edited.splice(..0, std::mem::take(&mut self.withheld));
+        }
+        withholds
     }
 
     /// Rules out a retry of the request in flight.
@@ -214,6 +241,29 @@ impl Refusal {
             _ => None,
         }
     }
+}
+
+/// Whether these `parts` of an answer have a notice, and otherwise only what comes before the rows.
+fn are_only_notices(parts: [&[u8]; 3]) -> bool {
+    let mut has_notice = false;
+    for mut rest in parts {
+        while !rest.is_empty() {
+            let Ok(Some(message)) = frame::decode(rest, MAX_WITHHELD) else {
+                return false;
+            };
+            match message.tag {
+                tag::NOTICE => has_notice = true,
+                tag::PARSE_COMPLETE
+                | tag::BIND_COMPLETE
+                | tag::PARAMETER_DESCRIPTION
+                | tag::ROW_DESCRIPTION
+                | tag::NO_DATA => {}
+                _ => return false,
+            }
+            rest = &rest[message.size()..];
+        }
+    }
+    has_notice
 }
 
 /// The name of the server's function that has raised the error in `body`.
