@@ -38,6 +38,8 @@ pub(crate) struct Warnings {
     pub(crate) place: WarningsPlace,
     /// The product of the server that has given them.
     pub(crate) product: Product,
+    /// Their number in the server's answer, which may exceed those that it lists. An error has none.
+    pub(crate) count: usize,
 }
 
 /// Where a session's warnings are.

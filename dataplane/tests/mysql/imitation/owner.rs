@@ -52,6 +52,7 @@ async fn warnings_outlast_a_full_pool(proxy: &Proxy, server: u16) {
     for statements in [
         &["INSERT IGNORE INTO owned (v) VALUES ('abcdef')"][..],
         &["SELECT missing FROM owned"],
+        &["USE absent"],
         // MariaDB keeps the warning through the second statement, and MySQL does not.
         &["SELECT CAST('x' AS SIGNED)", "SELECT 1"],
         &["SELECT CAST('x' AS SIGNED)", CROWD],
@@ -65,11 +66,24 @@ async fn warnings_outlast_a_full_pool(proxy: &Proxy, server: u16) {
         for sql in ["SHOW WARNINGS", "show /* again */ warnings;"] {
             assert_eq!(outcome(&mut own, sql).await, expected, "{statements:?}");
         }
+        for sql in [
+            "SHOW COUNT(*) WARNINGS",
+            "show count(*) errors",
+            "SELECT @@error_count, @@SESSION.warning_count",
+        ] {
+            let expected = outcome(&mut directly, sql).await;
+            assert_eq!(
+                outcome(&mut own, sql).await,
+                expected,
+                "{statements:?}: {sql}"
+            );
+        }
     }
     let many = format!("DO {}", ["CAST('x' AS SIGNED)"; 64].join(", "));
     run(&mut own, &[&many]).await;
     run(&mut other, &[CROWD]).await;
-    assert_eq!(error(&mut own, "SELECT @@warning_count").await, 1105);
+    assert_eq!(text(&mut own, "SELECT @@warning_count").await, "64");
+    assert_eq!(error(&mut own, "SELECT @@warning_count + 0").await, 1105);
     let rows = own.query::<mysql_async::Row, _>("SHOW WARNINGS").await;
     assert_eq!(rows.unwrap().len(), 64);
     run(&mut own, &[CROWD]).await;
