@@ -37,6 +37,26 @@ async fn a_sequence_is_read_where_it_was_used_last() {
 }
 
 #[test]
+async fn a_short_session_reads_its_last_id_on_a_full_pool() {
+    let (server, plane) = in_front_of_server(1);
+    directly(&server, "CREATE TABLE orders (id serial, request int)");
+    let insert = |request| format!("INSERT INTO orders (request) VALUES ({request})");
+    let first = plane.client().await;
+    run(&first, &insert(0)).await;
+    assert_eq!(one(&first, "SELECT lastval()").await, "1");
+    drop(first);
+    let request = async |request| {
+        let client = plane.client().await;
+        run(&client, &insert(request)).await;
+        format!("{}/{request}", one(&client, "SELECT lastval()").await)
+    };
+    let told = futures::future::join_all((1..=12).map(request)).await;
+    let stored =
+        "SELECT string_agg(id || '/' || request, ' ' ORDER BY request) FROM orders WHERE id > 1";
+    assert_eq!(told.join(" "), directly(&server, stored));
+}
+
+#[test]
 async fn a_writer_returns_to_its_idle_connection_and_leaves_the_numbers_of_others() {
     const INSERT: &str = "INSERT INTO t DEFAULT VALUES";
     let (_server, plane) = in_front_of_server(2);

@@ -82,6 +82,7 @@ pub use crate::connect_error::{ConnectError, Fault, ServerError};
 pub use acquire::{ConnectionRequest, pick};
 pub use closing::rules::{Evidence, ReportedTransaction};
 pub use connection::PooledConnection;
+pub use connection::brief::BriefClaim;
 pub use connection::failover::{AvoidedServer, ROLLED_BACK};
 pub use connection::holder::{CutServers, Holder};
 pub(crate) use connection::linger::await_close;

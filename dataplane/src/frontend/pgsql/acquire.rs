@@ -48,6 +48,7 @@ impl PgsqlSession {
         if request.prelude == Prelude::Pinged {
             self.resume_after_ping(request);
         }
+        self.end_wait_for_question(request);
         let needed = self.prerequisite(request, source.bytes());
         let is_ready: IsReady<'_, Pgsql> = &|server| self.state.may_follow_on(server, needed);
         // The connection may have been borrowed for a request that has failed, or was planned anew.
@@ -156,6 +157,19 @@ impl PgsqlSession {
             }
         }
         Ok(())
+    }
+
+    /// Takes back the connection that waits for a question about its sequences, if `request` is one.
+    /// Any other request releases it.
+    #[inline]
+    fn end_wait_for_question(&mut self, request: &Request) {
+        if self.server.is_some() || !request.effects.contains(Effects::LAST_INSERT_ID) {
+            return self.last_id.release();
+        }
+        let wanted = (self.core.account).wanted(&self.entry, &request.route, &request.attempts);
+        if let Some(conn) = self.last_id.take(&wanted) {
+            self.attach(conn, request.effects);
+        }
     }
 
     /// Swaps `conn` for the idle connection that has the session's sequence state, if there is one.

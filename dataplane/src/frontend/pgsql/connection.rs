@@ -14,6 +14,7 @@ use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::sql::{Effects, exclusive_database};
 
 use super::deadline::Deadline;
+use super::last_id::QUESTION_WAIT;
 use super::messages::{LONGEST, MessageStep};
 use super::request::Request;
 use super::{AttachedServer, Exchange, PgsqlCore, PgsqlSession, Phase};
@@ -78,6 +79,13 @@ impl PgsqlSession {
                 self.deadline = Deadline::New;
             }
         } else if let Some(server) = self.server.take().filter(|server| server.rest.is_none()) {
+            // A hold keeps the connection anyway, and stored code's residue needs its owner's end.
+            let is_plain = !self.core.hold.is_active()
+                && !server.conn.is_reserved()
+                && !server.conn.state.residue.exists();
+            if server.request.awaits_question && is_plain {
+                return self.last_id.keep(server.conn, QUESTION_WAIT);
+            }
             self.core.release(server.conn);
             (self.core.hold).wake_for_check(|| self.entry.signaller(Signal::Review));
         }
@@ -94,6 +102,7 @@ impl PgsqlSession {
             .pool
             .recycle_reserved_of(self.entry.holder());
         self.core.reset_marked();
+        self.last_id.release();
         if let Some(server) = self.server.take() {
             self.reset_or_close(*server);
         }

@@ -27,6 +27,7 @@ mod error_outcome;
 mod execute;
 mod failover;
 mod inspect;
+mod last_id;
 mod local;
 mod log;
 mod login;
@@ -80,6 +81,7 @@ use quorumsql_servers::backend::pgsql::settings::Settings;
 use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::notifiers::ListenStart;
 use quorumsql_servers::pins::{PinSet, PinTickets};
+use quorumsql_servers::pool::BriefClaim;
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -154,6 +156,8 @@ struct PgsqlSession {
     /// The BEGIN of a transaction that no server has opened yet.
     begin: Option<Box<DeferredBegin>>,
     lost_transaction: Option<Box<LostTransaction>>,
+    /// The connection with the session's last sequence values, while a question for them may come.
+    last_id: BriefClaim<Pgsql>,
     deadline: Deadline,
 }
 
@@ -516,6 +520,7 @@ impl Session for PgsqlSession {
             server: _,
             begin: _,
             lost_transaction: _,
+            last_id: _,
             deadline: _,
         } = self;
         let PgsqlIdentity {
@@ -573,6 +578,7 @@ impl PgsqlSession {
             server: None,
             begin: None,
             lost_transaction: None,
+            last_id: BriefClaim::default(),
             deadline: Deadline::New,
         }
     }

@@ -145,6 +145,8 @@ pub(super) struct Request {
     pub(super) multiplex: Option<Multiplex>,
     /// The executions from which the first statement reuses its plan; `None` if it must not.
     pub(super) plan_reuse: Option<NonZeroU32>,
+    /// The client may ask for a last sequence value next, so the connection waits a moment for that.
+    pub(super) awaits_question: bool,
     /// Set as long as nothing keeps the request out of a pipeline.
     pub(super) read: Option<PlainRead>,
 

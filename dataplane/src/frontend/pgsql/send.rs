@@ -58,6 +58,7 @@ impl PgsqlSession {
         server.begin_sequences(
             &mut self.state.sequences,
             config,
+            (&self.identity.worker.writes, self.core.account.key.hash()),
             &mut request,
             self.begin.is_some(),
         );

@@ -11,6 +11,7 @@
 //! one, the discard waits for a request that needs it ([`SequenceUse`]). Until then the connection
 //! is [`MIXED`].
 
+use std::cell::RefCell;
 use std::rc::Rc;
 
 use quorumsql_config::Protocol;
@@ -26,6 +27,7 @@ use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::AttachedServer;
 use super::begin::plain_end;
+use super::last_id::{Question, WriteId, Writes};
 use super::mirror::raises_isolation;
 use super::request::{Opening, Request};
 
@@ -46,7 +48,9 @@ pub(super) struct Sequences {
     /// statements after each write.
     are_read: bool,
     /// The number of further statements for which the session keeps that connection.
-    pinned_for: u32,
+    pinned_for: u16,
+    /// The session's last write outside a transaction that has not returned its numbers.
+    last_write: Option<WriteId>,
 }
 
 impl Sequences {
@@ -78,6 +82,16 @@ impl Sequences {
         let is_mixed = self.are_foreign(*stamp);
         self.latest += 1;
         *stamp = if is_mixed { MIXED } else { self.latest };
+    }
+
+    /// Teaches the worker of a request that `reads` a last value, or is a `write` that hides its
+    /// numbers. Returns whether a question for those will come.
+    fn learn(&mut self, writes: &mut Writes, reads: bool, write: Option<WriteId>) -> Question {
+        if let Some(asked) = self.last_write.take_if(|_| reads) {
+            writes.note_question(asked);
+        }
+        self.last_write = write.or(self.last_write);
+        write.map_or(Question::Unlikely, |write| writes.note_run(write))
     }
 
     /// Whether `request` may run beside foreign values, to save a sequence's cache.
@@ -207,6 +221,7 @@ impl AttachedServer {
         &mut self,
         own: &mut Sequences,
         config: &Snapshot,
+        (writes, key): (&RefCell<Writes>, u64),
         request: &mut Request,
         has_deferred_begin: bool,
     ) {
@@ -257,16 +272,24 @@ impl AttachedServer {
         let delay = config
             .variables(Protocol::Pgsql)
             .auto_increment_delay_multiplex;
-        let is_asked_for = own.are_read && !reads;
+        let is_alone =
+            self.conn.status == TransactionStatus::Idle && !request.begins() && !has_deferred_begin;
+        let write = (request.verdict.texts().filter(|text| text.hides_ids).last())
+            .filter(|_| is_alone && !request.only_prepares())
+            .map(|text| WriteId::of(key, text.digest));
+        let question = own.learn(&mut writes.borrow_mut(), reads, write);
+        let may_keep = delay > 0
+            && own.are_at(self.conn.state.sequences)
+            && request.multiplex != Some(Multiplex::AssumeStateless);
+        // A driver may prepare the question in a request of its own.
+        let is_question_due = question == Question::Possible || reads && request.only_prepares();
+        request.awaits_question = may_keep && is_alone && is_question_due;
+        let is_asked_for = own.are_read && !reads || question == Question::Likely;
         let is_named = request.effects.contains(Effects::NEXTVAL)
             && self.conn.status == TransactionStatus::Idle;
-        if (is_asked_for || is_named)
-            && delay > 0
-            && own.are_at(self.conn.state.sequences)
-            && request.multiplex != Some(Multiplex::AssumeStateless)
-        {
+        if (is_asked_for || is_named) && may_keep {
             self.pins.add(Pin::Sequence);
-            own.pinned_for = delay;
+            own.pinned_for = delay.try_into().unwrap_or(u16::MAX);
         }
     }
 

@@ -15,6 +15,7 @@ use quorumsql_wire::pgsql::auth::Secrets;
 use quorumsql_wire::pgsql::scram::Verifier;
 
 use super::SessionState;
+use super::last_id::Writes;
 use super::mirror::PgsqlCopy;
 use super::names::NamesInUse;
 use crate::logins::{Account, Secret};
@@ -54,6 +55,7 @@ pub(in crate::frontend) struct PgsqlWorker {
     /// How often the worker sees each read.
     pub(super) frequencies: RefCell<Frequencies>,
     pub(super) plan_budget: RefCell<Budget>,
+    pub(super) writes: RefCell<Writes>,
     pub(super) names: NamesInUse,
     pub(super) mirror: Mirror<PgsqlCopy>,
 }

@@ -1,5 +1,6 @@
 //! A pooled server connection, the guard through which a session holds it, and its release.
 
+pub(super) mod brief;
 mod discard;
 pub(super) mod failover;
 pub(super) mod holder;

@@ -1,0 +1,60 @@
+//! A connection that stays out of the pool for a moment, in case its last session needs it next.
+
+use std::cell::Cell;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use quorumsql_io::driver;
+
+use super::PooledConnection;
+use crate::pool::{ConnectionRequest, Dialect};
+
+/// A session's claim on such a connection. The connection returns to the pool in time, whatever
+/// becomes of the session.
+pub struct BriefClaim<D: Dialect>(Option<Weak<Cell<Option<PooledConnection<D>>>>>);
+
+impl<D: Dialect> Default for BriefClaim<D> {
+    fn default() -> Self {
+        Self(None)
+    }
+}
+
+impl<D: Dialect> BriefClaim<D> {
+    /// Keeps a `connection` that could be released, for at most `limit`.
+    pub fn keep(&mut self, mut connection: PooledConnection<D>, limit: Duration) {
+        self.release();
+        connection.detach();
+        let place = Rc::new(Cell::new(Some(connection)));
+        self.0 = Some(Rc::downgrade(&place));
+        driver::spawn(async move {
+            driver::sleep(limit).await;
+            place.take().into_iter().for_each(PooledConnection::release);
+        });
+    }
+
+    #[inline]
+    fn take_any(&mut self) -> Option<PooledConnection<D>> {
+        self.0.take()?.upgrade()?.take()
+    }
+
+    /// The connection, if it is still kept and can serve `request`. Otherwise it is released.
+    pub fn take(&mut self, request: &ConnectionRequest<'_, D>) -> Option<PooledConnection<D>> {
+        let mut connection = self.take_any()?;
+        if connection.is_alive()
+            && connection.serves(request)
+            && D::fits(&connection, request.login)
+        {
+            return Some(connection.attach(request.holder));
+        }
+        connection.release();
+        None
+    }
+
+    /// Releases the connection now.
+    #[inline]
+    pub fn release(&mut self) {
+        if let Some(connection) = self.take_any() {
+            connection.release();
+        }
+    }
+}
