@@ -71,10 +71,6 @@ impl Validator for NodeValidator {
         RowValidator.check_change(change)
     }
 
-    fn check_level(&self, level: u32, tables: &[TableRows]) -> Result<(), String> {
-        quorumsql_ai_retrieval::config::check_level(level, &mcp::rag(tables)?)
-    }
-
     fn check_references(
         &self,
         module: &str,

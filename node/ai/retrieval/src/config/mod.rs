@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use quorumsql_ai_sql::skip::SkipReason;
 use quorumsql_proto::ai;
-use serde_json::Value;
 
 pub use self::columns::{
     Chunking, DocMap, Embedding, IdPiece, Mode, Piece, Sink, SinkFormat, Unit, Watermark,
@@ -245,26 +244,6 @@ pub fn check(rag: &ai::Rag) -> Result<(), String> {
     let sources = sources.collect::<Result<Vec<_>, _>>()?;
     for row in &rag.vector_columns {
         VectorColumn::parse(row, &sources)?;
-    }
-    Ok(())
-}
-
-/// Refuses a setting while the cluster may have members that are too old to read it, and would drop
-/// its source.
-///
-/// # Errors
-/// A text that names the row and says what to do.
-pub fn check_level(level: u32, rag: &ai::Rag) -> Result<(), String> {
-    const SERVE_UNCHECKED: u32 = 11;
-    for row in &rag.sources {
-        let watermark: Value = serde_json::from_str(&row.watermark_json).unwrap_or_default();
-        if level < SERVE_UNCHECKED && watermark.get("serve_unchecked").is_some() {
-            return Err(format!(
-                "rag_sources ({}): serve_unchecked in watermark_json needs feature level \
-                 {SERVE_UNCHECKED}: upgrade all nodes, then run `quorumsql ctl upgrade finalize`",
-                row.id
-            ));
-        }
     }
     Ok(())
 }

@@ -153,18 +153,6 @@ fn a_mistake_is_refused_with_its_row_and_column() {
 }
 
 #[test]
-fn a_setting_waits_for_the_level_that_knows_it() {
-    let mut rag = ai::Rag::default();
-    rag.sources.push(ai::RagSource {
-        watermark_json: r#"{"serve_unchecked": false}"#.into(),
-        ..ai::RagSource::default()
-    });
-    let refusal = check_level(10, &rag).unwrap_err();
-    assert!(refusal.contains("needs feature level 11"), "{refusal}");
-    assert_eq!(check_level(11, &rag), Ok(()));
-}
-
-#[test]
 fn a_retired_key_is_refused_but_its_stored_source_is_served() {
     let mut rag = rag();
     rag.sources[0].watermark_json = r#"{"mode": "pk", "max_delete_fraction": 0.2}"#.into();
