@@ -15,10 +15,10 @@ use webpki::{
 use x509_parser::certificate::X509Certificate;
 use x509_parser::{parse_x509_certificate, parse_x509_crl};
 
+use crate::Trust;
+use crate::readable::{Copies, Role, readable};
 use crate::refusal::{Fault, Refusal};
 use crate::rules::{self, is_self_signed};
-use crate::version1::as_version_3;
-use crate::{Trust, algorithms};
 
 /// The role in which a certificate is shown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,7 +84,9 @@ impl Authorities {
         };
         all.lists.sort_by_key(|list| Reverse(list.this_update));
         for der in &trust.roots {
-            let (Ok(certificate), Ok(anchor)) = (parse(der), anchor_from_trusted_cert(der)) else {
+            let copy = readable(der, Role::Authority);
+            let (Ok(certificate), Ok(anchor)) = (parse(der), anchor_from_trusted_cert(&copy))
+            else {
                 continue;
             };
             let subject = certificate.subject().as_raw();
@@ -126,13 +128,16 @@ impl Authorities {
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<Verified, Refusal> {
-        // `openssl req -x509`, as in PostgreSQL's manual ("Creating Certificates"), marks a server's
-        // certificate as a CA, which webpki refuses. The operator has vouched for these very bytes.
+        // A self-signed certificate, as in PostgreSQL's manual ("Creating Certificates"), needs no
+        // path. The operator has vouched for these very bytes.
         if self.roots.iter().any(|root| root[..] == leaf[..]) {
-            return self.check_path(std::slice::from_ref(leaf), purpose, now);
+            return self.check_path(&[leaf], purpose, now);
         }
         let known = shown.iter().chain(&self.intermediates);
         let intermediates: Vec<_> = known.map(|der| CertificateDer::from(&der[..])).collect();
+        let copies = Copies::new(leaf, &intermediates);
+        let algorithms = copies.algorithms();
+        let algorithms: Vec<_> = algorithms.iter().map(|algorithm| algorithm as _).collect();
         let lists: Vec<_> = self.lists_at(now).map(|list| &list.entries).collect();
         // As in libpq and libmysqlclient: once there is any revocation list, an unexpired list must
         // cover every certificate of the chain.
@@ -147,17 +152,17 @@ impl Authorities {
         // After a refusal webpki tries other paths, as through a renewed root beside the expired one.
         let last_verdict = Cell::new(None);
         let check = |path: &VerifiedPath<'_>| {
-            let verdict = self.check_path(&self.certificates_of(path), purpose, now);
+            let originals = self.originals_of(path, &copies).ok_or(Refusal::Malformed);
+            let verdict = originals.and_then(|path| self.check_path(&path, purpose, now));
             let is_valid = verdict.is_ok();
             last_verdict.set(Some(verdict));
             is_valid.then_some(()).ok_or(webpki::Error::UnknownIssuer)
         };
-        let readable = as_version_3(leaf);
-        let searched = EndEntityCert::try_from(&readable).and_then(|leaf| {
+        let searched = EndEntityCert::try_from(copies.leaf()).and_then(|leaf| {
             let path = leaf.verify_for_usage(
-                algorithms::supported().all,
+                &algorithms,
                 &self.anchors,
-                &intermediates,
+                copies.intermediates(),
                 now,
                 usage,
                 revocation,
@@ -172,19 +177,25 @@ impl Authorities {
     }
 
     /// The certificates of `path`, from the leaf to the root.
-    fn certificates_of(&self, path: &VerifiedPath<'_>) -> Vec<CertificateDer<'static>> {
-        let mut all = vec![path.end_entity().der().into_owned()];
-        all.extend((path.intermediate_certificates()).map(|ca| ca.der().into_owned()));
+    fn originals_of<'a>(
+        &'a self,
+        path: &VerifiedPath<'_>,
+        copies: &Copies<'a>,
+    ) -> Option<Vec<&'a [u8]>> {
+        let mut all = vec![copies.original_of(&path.end_entity().der())?];
+        for authority in path.intermediate_certificates() {
+            all.push(copies.original_of(&authority.der())?);
+        }
         // By address, because a renewed root has an equal anchor.
         let mut roots = self.anchors.iter().zip(&self.roots);
-        let root = roots.find(|(anchor, _)| std::ptr::addr_eq(*anchor, path.anchor()));
-        all.push(root.expect("a path ends at one of its anchors").1.clone());
-        all
+        let (_, root) = roots.find(|(anchor, _)| std::ptr::addr_eq(*anchor, path.anchor()))?;
+        all.push(root);
+        Some(all)
     }
 
     fn check_path(
         &self,
-        path: &[CertificateDer<'_>],
+        path: &[&[u8]],
         purpose: Purpose,
         now: UnixTime,
     ) -> Result<Verified, Refusal> {

@@ -8,18 +8,21 @@
 //!
 //! - a certificate that is itself a configured root;
 //! - a host name that only libpq's rules find (`names`);
-//! - X.509 version 1 ([`version1`]).
+//! - the forms of certificates that the web does not use (`readable`);
+//! - the algorithms that `ring` lacks (`rust_crypto`).
 #![forbid(unsafe_code)]
 
 pub mod algorithms;
 mod chain;
+mod identity;
 mod names;
 mod provider;
+mod readable;
 mod refusal;
 mod rules;
+mod rust_crypto;
 #[cfg(test)]
 mod tests;
-pub mod version1;
 
 use std::sync::Arc;
 
@@ -32,9 +35,10 @@ use rustls::{
     SupportedProtocolVersion,
 };
 
-use version1::as_version_3;
+use readable::{Role, readable};
 
 pub use self::chain::{Authorities, Purpose, TrustError, Verified};
+pub use self::identity::identity;
 pub use self::provider::{client_builder, ring_provider, server_builder};
 pub use self::refusal::{Fault, Refusal, describe};
 
@@ -121,7 +125,8 @@ impl Checks {
         if self.host_name == HostName::Ignored || has_other_name() {
             return Ok(());
         }
-        verify_server_name(&ParsedCertificate::try_from(&as_version_3(leaf))?, name)
+        let leaf = readable(leaf, Role::Leaf);
+        verify_server_name(&ParsedCertificate::try_from(&leaf)?, name)
     }
 }
 

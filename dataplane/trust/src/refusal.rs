@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rustls::{AlertDescription, CertificateError, Error, OtherError};
+use rustls::{AlertDescription, CertificateError, Error, OtherError, PeerMisbehaved};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::time::ASN1Time;
 
@@ -51,8 +51,8 @@ pub enum Fault {
         "is no CA, and so vouches only for itself; a CA needs CA:TRUE, and keyCertSign if it has a key usage"
     )]
     NoAuthority,
-    #[error("is marked as a CA, and is not itself a root in the CA file")]
-    AuthorityAsLeaf,
+    #[error("is self-signed, and is not itself a root in the CA file")]
+    SelfSigned,
     #[error("allows fewer intermediate CAs than the chain has")]
     PathLength,
     #[error("may not sign for the Common Name of the chain's first certificate")]
@@ -71,7 +71,7 @@ pub enum Fault {
     MalformedExtension,
     #[error("has an unsupported key, {0}; use {KEYS}")]
     Key(String),
-    #[error("has an unsupported signature, {0}; sign with SHA-256 or SHA-384")]
+    #[error("has an unsupported signature, {0}; sign with SHA-256, SHA-384 or SHA-512")]
     Signature(String),
 }
 
@@ -85,13 +85,18 @@ impl Refusal {
         use webpki::Error as Search;
         let issuers = path.get(1..).unwrap_or_default();
         let signed = &path[..issuers.len()];
-        let unknown = || Some(Self::UnknownIssuer(shortened(path.last()?.issuer())));
+        let unknown = || match path {
+            [leaf] if leaf.is_ca() && rules::is_self_signed(leaf) => {
+                Some(Self::of(leaf, Fault::SelfSigned))
+            }
+            _ => Some(Self::UnknownIssuer(shortened(path.last()?.issuer()))),
+        };
         let explained = match &error {
             Search::CertRevoked => Some(Self::Revoked),
             Search::UnknownRevocationStatus => Some(Self::NoList),
             Search::CrlExpired { .. } => Some(Self::ExpiredList),
             Search::UnknownIssuer => unknown(),
-            Search::CaUsedAsEndEntity => Self::first(path, |_| Err(Fault::AuthorityAsLeaf)),
+            Search::UnsupportedCriticalExtension => Self::first(path, rules::check_critical),
             Search::EndEntityUsedAsCa => Self::first(issuers, |ca| {
                 ca.is_ca().then_some(()).ok_or(Fault::NoAuthority)
             }),
@@ -151,6 +156,9 @@ pub fn describe(error: &Error) -> String {
             "{error}; the peer needs a client certificate, or an unsupported algorithm: \
              it must offer ECDHE with AES-GCM or ChaCha20, and its key must be {KEYS}"
         ),
+        Error::PeerMisbehaved(PeerMisbehaved::SignedKxWithWrongAlgorithm) => {
+            format!("{error}; the peer speaks TLS 1.2, and its key must be {KEYS}")
+        }
         _ => error.to_string(),
     }
 }

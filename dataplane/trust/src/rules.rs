@@ -67,13 +67,18 @@ pub(crate) fn check_dates(certificate: &X509Certificate<'_>, now: i64) -> Result
     }
 }
 
-fn check_extensions(certificate: &X509Certificate<'_>, purpose: Purpose) -> Result<(), Fault> {
+pub(crate) fn check_critical(certificate: &X509Certificate<'_>) -> Result<(), Fault> {
     let is_unknown = |extension: &&X509Extension<'_>| {
         extension.critical && !may_be_critical(extension.parsed_extension())
     };
-    if let Some(unknown) = certificate.extensions().iter().find(is_unknown) {
-        return Err(Fault::CriticalExtension(unknown.oid.to_id_string()));
+    match certificate.extensions().iter().find(is_unknown) {
+        Some(unknown) => Err(Fault::CriticalExtension(unknown.oid.to_id_string())),
+        None => Ok(()),
     }
+}
+
+fn check_extensions(certificate: &X509Certificate<'_>, purpose: Purpose) -> Result<(), Fault> {
+    check_critical(certificate)?;
     let is_allowed = (certificate.extended_key_usage()?).is_none_or(|usage| match purpose {
         Purpose::Server => usage.value.server_auth,
         Purpose::Client => usage.value.client_auth,

@@ -170,3 +170,22 @@ fn a_renewed_root_counts_beside_the_expired_one() {
     trust.roots = roots.into();
     assert_eq!(verdict(trust, leaf.der(), Some("db")), "ok");
 }
+
+/// The basic constraints are not in the copy that webpki reads.
+#[test]
+fn a_signed_leaf_may_be_a_ca_but_nothing_in_it_may_be_changed() {
+    let key = KeyPair::generate().unwrap();
+    let authority = marked("authority", &[]);
+    let root = authority.self_signed(&key).unwrap().der().clone();
+    let leaf = marked("db", &["db"])
+        .signed_by(&KeyPair::generate().unwrap(), &Issuer::new(authority, key))
+        .unwrap();
+    assert_eq!(verdict(trusting(&root), leaf.der(), Some("db")), "ok");
+
+    const IS_CA: &[u8] = &[0x30, 3, 1, 1, 0xff];
+    let mut changed = leaf.der().to_vec();
+    let at = changed.windows(IS_CA.len()).position(|part| part == IS_CA);
+    changed[at.unwrap() + IS_CA.len() - 1] = 0;
+    let found = verdict(trusting(&root), &changed.into(), Some("db"));
+    assert!(found.contains("lacks the issuer"), "{found}");
+}

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Sourced by deploy/testing/programs.sh: the drivers of node/tests/protocol that no other test needs.
 
-mariadb_jdbc_version=3.5.6
+mariadb_jdbc_version=4.0.0
 
 locate_mysql_drivers() {
     export QUORUMSQL_MARIADB_JDBC="${programs:?}/mariadb-jdbc/mariadb-java-client-$mariadb_jdbc_version.jar"

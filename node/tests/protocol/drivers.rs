@@ -62,6 +62,15 @@ async fn rust_dialogue(target: &Target, file: &str) -> mysql_async::Result<Strin
     Ok(output)
 }
 
+/// MariaDB's drivers verify the node's certificate by the password.
+pub(crate) fn plain_url(lab: &Lab) {
+    let jar = std::env::var("QUORUMSQL_MARIADB_JDBC").expect("deploy/test sets it");
+    let java = ["java", "-XX:TieredStopAtLevel=1", "-cp", &jar];
+    for target in [lab.node(), lab.admin_port()] {
+        assert_eq!(target.script(&java, "PlainUrl.java", &[]), "42\n");
+    }
+}
+
 /// Connector/J and MariaDB Connector/J, in one process for both targets.
 pub(crate) fn java(lab: &Lab) {
     let variable = |name| std::env::var(name).expect("deploy/test sets it");

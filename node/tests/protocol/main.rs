@@ -41,6 +41,7 @@ fn check_programs(lab: &mut Lab) {
 fn programs_get_the_results_of_mariadb() {
     let mut lab = Lab::start(Server::MariaDb(MariaDb::start(1, &OPTIONS)));
     stages!(programs = check_programs(&mut lab));
+    step!(drivers::plain_url(&lab));
     step!(tools::flush_logs(&lab));
     step!(tools::admin_port(&lab));
     steps!(guards::check(&lab));

@@ -12,6 +12,9 @@ use std::io;
 use std::sync::Arc;
 
 use quorumsql_types::Protocol;
+use quorumsql_wire::mysql::auth::{CertificateDigest, native_stage1};
+use quorumsql_wire::mysql::handshake::Scramble;
+use quorumsql_wire::mysql::server_auth::Proof;
 use quorumsql_wire::pgsql::channel_binding::server_end_point;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
@@ -114,6 +117,7 @@ pub struct ClientTls {
     /// Like `config`, without the key exchange on P-384.
     cheap_config: Arc<ServerConfig>,
     end_point: Option<Box<[u8]>>,
+    digest: Option<CertificateDigest>,
     authorities: Option<Arc<ClientAuthorities>>,
 }
 
@@ -149,6 +153,7 @@ impl ClientTls {
         // Session tickets need no state in the proxy, so any number of clients can resume. The
         // ticket keys rotate every six hours and never leave this object.
         let ticketer = rustls::crypto::ring::Ticketer::new()?;
+        let certified = quorumsql_trust::identity(identity.chain.clone(), &identity.key)?;
         let build = |provider: Arc<CryptoProvider>| {
             let builder = ServerConfig::builder_with_provider(provider)
                 .with_safe_default_protocol_versions()?;
@@ -156,8 +161,7 @@ impl ClientTls {
                 Some(authorities) => builder.with_client_cert_verifier(authorities),
                 None => builder.with_no_client_auth(),
             };
-            let TlsIdentity { chain, key } = identity.clone();
-            let mut config = builder.with_single_cert(chain, key)?;
+            let mut config = builder.with_cert_resolver(certified.clone());
             config.key_log = Arc::clone(&key_log);
             config.ticketer = Arc::clone(&ticketer);
             // One ticket is enough, because each resumption issues the next.
@@ -173,6 +177,7 @@ impl ClientTls {
             config: build(provider())?,
             cheap_config: build(Arc::new(cheap))?,
             end_point,
+            digest: (identity.chain.first()).map(|leaf| CertificateDigest::of(leaf)),
             authorities,
         })
     }
@@ -212,6 +217,17 @@ impl ClientTls {
     #[must_use]
     pub fn end_point(&self) -> Option<&[u8]> {
         self.end_point.as_deref()
+    }
+
+    /// The `info` of the OK packet for a MySQL client that has logged in through TLS. MariaDB's
+    /// drivers verify the certificate by it, and so need no CA. Empty without a password.
+    #[must_use]
+    pub fn certificate_proof(&self, password: &Proof, scramble: &Scramble) -> String {
+        match (self.digest, password) {
+            (Some(digest), Proof::Clear(clear)) => digest.proof(&native_stage1(clear), scramble),
+            (Some(digest), Proof::Stage1(stage1)) => digest.proof(stage1, scramble),
+            (None, _) | (_, Proof::Empty) => String::new(),
+        }
     }
 }
 

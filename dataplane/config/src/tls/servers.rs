@@ -5,10 +5,8 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use quorumsql_trust::version1::as_version_3;
 use quorumsql_trust::{HostName, Trust, Verifier};
 use quorumsql_types::TlsMode;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, KeyLog, SupportedProtocolVersion};
 
@@ -145,12 +143,7 @@ impl Connector {
         let mut config = match identity {
             None => builder.with_no_client_auth(),
             Some(TlsIdentity { chain, key }) => {
-                // rustls checks the key against the certificate, and can parse only version 3. The
-                // server still gets the original chain.
-                let read = chain.iter().map(as_version_3).collect();
-                let mut certified = CertifiedKey::from_der(read, key, builder.crypto_provider())?;
-                certified.cert = chain;
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
+                builder.with_client_cert_resolver(quorumsql_trust::identity(chain, &key)?)
             }
         };
         config.key_log = key_log;

@@ -121,6 +121,7 @@ impl PendingLogin<MysqlWorker> {
             return wire.refuse(NodeError::SchemaLocked.with(text));
         }
 
+        let info = wire.login_info(&config, &proof, &scramble);
         let (mapping, login) = wire.map(&config.mysql, &identity.user, proof)?;
         let sequence = wire.sequence;
         let client = self.into_client(
@@ -131,7 +132,7 @@ impl PendingLogin<MysqlWorker> {
             &mapping,
             profile.status,
         );
-        Some(welcome(client, sequence))
+        Some(welcome(client, sequence, &info))
     }
 
     /// Logs in a client of the private listener. Its user name is the id of the target to connect
@@ -201,7 +202,7 @@ impl PendingLogin<MysqlWorker> {
             target: target.id.clone(),
             ..client.core.account.key.parts().clone()
         });
-        Some(welcome(client, sequence))
+        Some(welcome(client, sequence, ""))
     }
 
     fn greeting(
@@ -319,8 +320,9 @@ pub(super) fn pool_key(
 }
 
 /// Ends a login with its OK packet, and prepares the session for its first command.
-fn welcome(mut client: Box<MysqlSession>, sequence: u8) -> Box<MysqlSession> {
+fn welcome(mut client: Box<MysqlSession>, sequence: u8, info: &str) -> Box<MysqlSession> {
     let ok = OkPacket {
+        info: info.as_bytes(),
         status: client.state.login_modes,
         ..OkPacket::default()
     };

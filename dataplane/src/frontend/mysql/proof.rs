@@ -11,7 +11,7 @@ use quorumsql_observe::stats::client_errors::RefusalCause;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::mysql::auth::StoredPassword;
-use quorumsql_wire::mysql::handshake::MAX_LOGIN_PACKET;
+use quorumsql_wire::mysql::handshake::{MAX_LOGIN_PACKET, Scramble};
 use quorumsql_wire::mysql::packet::decode_packet;
 use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, FirstReply, Proof, ServerAuth};
 
@@ -198,6 +198,19 @@ impl LoginWire<'_> {
                     )));
                 }
             }
+        }
+    }
+
+    /// The `info` of the OK packet that ends the login.
+    pub(super) fn login_info(
+        &self,
+        config: &Snapshot,
+        proof: &Proof,
+        scramble: &Scramble,
+    ) -> String {
+        match &config.mysql.client_tls {
+            Some(tls) if self.link.tls().is_some() => tls.certificate_proof(proof, scramble),
+            _ => String::new(),
         }
     }
 

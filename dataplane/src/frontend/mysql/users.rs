@@ -96,6 +96,7 @@ impl MysqlSession {
         if let Some(text) = schema_refusal(&user, change.schema) {
             return wire.refuse(NodeError::SchemaLocked.with(text));
         }
+        let info = wire.login_info(&config, &proof, &self.identity.scramble);
         let (mapping, login) = wire.map(&config.mysql, &user, proof)?;
         let sequence = wire.sequence;
         self.end_server_session().await;
@@ -122,7 +123,7 @@ impl MysqlSession {
         self.state
             .apply_user_options(&mut self.core, &self.entry, &self.identity.user);
         self.log().audit(&self.link, AuditEvent::ChangeUser);
-        Some(self.reply().ok(sequence, ""))
+        Some(self.reply().ok(sequence, &info))
     }
 
     fn become_user(

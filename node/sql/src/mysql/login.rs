@@ -8,7 +8,7 @@ use quorumsql_wire::mysql::handshake::{
     Greeting, HandshakeResponse, MAX_LOGIN_PACKET, NATIVE, Scramble, SslRequest, new_scramble,
 };
 use quorumsql_wire::mysql::response::OkPacket;
-use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, FirstReply, ServerAuth};
+use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, FirstReply, Proof, ServerAuth};
 use quorumsql_wire::mysql::{Capabilities, PacketWriter};
 use tokio::time::Instant;
 
@@ -41,14 +41,24 @@ pub(super) async fn login<D: Database>(
     };
     dialogue.greet(tls.is_some()).await?;
     let mut payload = dialogue.read().await?;
-    if let (Some(tls), Some(_)) = (&tls, SslRequest::decode(&payload)) {
+    let tls = tls.filter(|_| SslRequest::decode(&payload).is_some());
+    if let Some(tls) = &tls {
         dialogue.socket = dialogue.socket.upgrade(tls.config().clone()).await?;
         payload = dialogue.read().await?;
     }
     let response = HandshakeResponse::decode(&payload)
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
     match dialogue.authenticate(&response, database, options).await? {
-        Ok((session, capabilities)) => Ok(Some((dialogue.socket, capabilities, session))),
+        Ok((session, proof)) => {
+            let info = tls.map(|tls| tls.certificate_proof(&proof, &dialogue.scramble));
+            let ok = OkPacket {
+                status: flags(session.status()),
+                info: info.as_deref().unwrap_or_default().as_bytes(),
+                ..OkPacket::default()
+            };
+            dialogue.send(|out| ok.encode(0, out)).await?;
+            Ok(Some((dialogue.socket, response.capabilities, session)))
+        }
         Err(error) => {
             dialogue.send(|out| err_packet(&error).encode(out)).await?;
             Ok(None)
@@ -111,7 +121,7 @@ impl Dialogue {
         response: &HandshakeResponse<'_>,
         database: &D,
         options: &ServeOptions,
-    ) -> io::Result<Result<(D::Session, Capabilities), SqlError>> {
+    ) -> io::Result<Result<(D::Session, Proof), SqlError>> {
         if self.client.is_surplus {
             return Ok(Err(SqlError::of(NodeError::TooManyConnections)));
         }
@@ -134,11 +144,14 @@ impl Dialogue {
             Ok(account) => account,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        if let Err(denial) = self.prove(&account, response).await? {
-            let refusal = self.denied(denial, &login, !response.auth.is_empty());
-            database.refused(&login, &refusal.message);
-            return Ok(Err(refusal));
-        }
+        let proof = match self.prove(&account, response).await? {
+            Ok(proof) => proof,
+            Err(denial) => {
+                let refusal = self.denied(denial, &login, !response.auth.is_empty());
+                database.refused(&login, &refusal.message);
+                return Ok(Err(refusal));
+            }
+        };
         let schema = login.database.clone();
         let opened = database.open(login).await.and_then(|mut session| {
             let used = if schema.is_empty() {
@@ -148,24 +161,14 @@ impl Dialogue {
             };
             used.map(|()| session)
         });
-        match opened {
-            Ok(session) => {
-                let ok = OkPacket {
-                    status: flags(session.status()),
-                    ..OkPacket::default()
-                };
-                self.send(|out| ok.encode(0, out)).await?;
-                Ok(Ok((session, response.capabilities)))
-            }
-            Err(refusal) => Ok(Err(refusal)),
-        }
+        Ok(opened.map(|session| (session, proof)))
     }
 
     async fn prove(
         &mut self,
         account: &Account,
         response: &HandshakeResponse<'_>,
-    ) -> io::Result<Result<(), Denial>> {
+    ) -> io::Result<Result<Proof, Denial>> {
         let offered = self.parameters.default_plugin.clone();
         let first = FirstReply {
             offered: Some(&offered),
@@ -194,11 +197,11 @@ impl Dialogue {
             (auth, step) = self.client.step(is_dear, work).await?;
             match step {
                 AuthStep::Continue(payload) => reply = self.ask(&payload).await?,
-                AuthStep::Accepted { before, .. } if account.exists => {
+                AuthStep::Accepted { before, proof, .. } if account.exists => {
                     if !before.is_empty() {
                         self.send(|out| out.extend_from_slice(&before)).await?;
                     }
-                    return Ok(Ok(()));
+                    return Ok(Ok(proof));
                 }
                 AuthStep::Accepted { .. } | AuthStep::Denied(_) => {
                     tokio::time::sleep_until(heard + REFUSAL_TIME).await;

@@ -15,7 +15,7 @@ public class Drivers {
     private static final String[] URLS = {
         "jdbc:mysql://%s/demo?useCompression=true&allowLoadLocalInfile=true&useServerPrepStmts=true",
         "jdbc:mariadb://%s/demo?useCompression=true&useServerPrepStmts=true&sslMode=disable",
-        "jdbc:mariadb://%s/demo?useBulkStmts=true",
+        "jdbc:mariadb://%s/demo?useBulkStmts=true&sslMode=disable",
     };
 
     public static void main(String[] args) throws IOException, SQLException {

@@ -76,6 +76,27 @@ pub fn native_verify(stage2: &[u8; 20], scramble: &Scramble, reply: &[u8]) -> Op
     equal(&native_stage2(&stage1), stage2).then_some(stage1)
 }
 
+/// The SHA-256 of a server's own certificate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CertificateDigest([u8; 32]);
+
+impl CertificateDigest {
+    /// The digest of a certificate in DER.
+    #[must_use]
+    pub fn of(certificate: &[u8]) -> Self {
+        Self(sha256(&[certificate]))
+    }
+
+    /// The `info` of a login's OK packet, by which MariaDB 11.4 and later prove that the owner of
+    /// the certificate knows the password: the byte 1, and the hexadecimal digits of
+    /// `SHA256(SHA1(SHA1(p)), scramble, digest)`. Connector/J checks it in `validateFingerPrint`.
+    #[must_use]
+    pub fn proof(&self, stage1: &Stage1, scramble: &Scramble) -> String {
+        let hash = sha256(&[&native_stage2(stage1), scramble, &self.0]);
+        format!("\x01{}", HEXUPPER.encode(&hash))
+    }
+}
+
 /// `caching_sha2_password`: `SHA256(p) XOR SHA256(SHA256(SHA256(p)), scramble)`.
 #[must_use]
 pub fn sha2_reply(password: &[u8], scramble: &Scramble) -> [u8; 32] {
