@@ -102,7 +102,7 @@ pub enum ConnectError {
     /// A socket operation or the name resolution failed.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// `connect_timeout_server` expired.
+    /// The login's time limit expired.
     #[error("connect timeout")]
     Timeout,
     /// The server answered with an error.

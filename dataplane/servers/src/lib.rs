@@ -25,6 +25,7 @@ pub mod findings;
 pub mod gauge;
 pub mod hashing;
 pub mod known_servers;
+pub mod login_limits;
 pub mod login_warnings;
 pub mod machine;
 pub mod named_server;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorumsql_config::{HostgroupId, Protocol, Server};
 use quorumsql_io::{IdleCheck, driver};
+use quorumsql_servers::login_limits::LoginLimits;
 use quorumsql_servers::pool::pick::pick;
 use quorumsql_servers::pool::{
     ConnectError, DatabaseUse, Dialect, PoolKey, ReportedTransaction, ServerRow, close_and_wait,
@@ -172,7 +173,7 @@ async fn open<R: Request>(
     row: Arc<ServerRow>,
 ) -> Result<Connection<R>, ConnectError> {
     let protocol = R::Dialect::PROTOCOL;
-    let limit = ctx.config().variables(protocol).connect_timeout_server;
+    let limits = LoginLimits::patient(ctx.config().variables(protocol), 0);
     let key = job.client.account.key.clone();
     let epoch = ctx.rows.epoch(protocol);
     let login = Box::pin(R::Dialect::connect(
@@ -181,7 +182,7 @@ async fn open<R: Request>(
         &key,
         &job.client.account.login,
     ));
-    let outcome = ctx.ticker().guard(limit, login).await;
+    let outcome = limits.guard(ctx.ticker(), login).await;
     let backend = outcome.unwrap_or(Err(ConnectError::Timeout))?;
     let now = ctx.ticker().now();
     Ok(Connection {

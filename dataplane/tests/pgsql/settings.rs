@@ -1,6 +1,9 @@
 //! Settings and roles: what a client gave at start-up is what RESET leads back to, at once; what a server refuses fails the statement.
 
+use std::process::Command;
+
 use quorumsql_config::rules::RuleRow;
+use quorumsql_harness::installed::is_chosen;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::{equal, eventually};
 use tokio_postgres::Client;
@@ -9,7 +12,7 @@ use crate::phases::outcome;
 use crate::routing::to_reader;
 use crate::support::{
     POLLING, Plane, Setup, UTF8, connect, directly, in_front_of_server, one, raw_client_with, run,
-    sqlstate, told,
+    sqlstate, told, try_run,
 };
 
 async fn client_with(plane: &Plane, options: &str) -> Client {
@@ -59,6 +62,32 @@ async fn each_client_has_the_role_that_it_began_with() {
             }
         }
     }
+}
+
+/// An older server refuses NULL, and sends no warning. The node must then do the same.
+#[test]
+async fn an_empty_path_and_an_expiring_password_are_as_on_the_server() {
+    let server = Postgres::start(&[]);
+    let expire =
+        "DO $$ BEGIN EXECUTE format('ALTER ROLE demo VALID UNTIL %L', now() + '2 days'); END $$";
+    let _made = server.root("demo", expire);
+    let plane = Setup::writer(&server, 1).start();
+    let psql = |port: u16| {
+        let target = format!("host=127.0.0.1 port={port} user=demo password=demo dbname=demo");
+        let mut psql = Command::new(Postgres::client_program("psql"));
+        let output = psql.args(["-Xc", "SELECT 1", &target]).output().unwrap();
+        String::from_utf8_lossy(&output.stderr).contains("password will expire")
+    };
+    let port = plane.config().get_ports()[0];
+    let is_newest = is_chosen("postgresql-19");
+    assert_eq!([server.port, port, port].map(psql), [is_newest; 3]);
+
+    let client = plane.client().await;
+    let is_set = try_run(&client, "SET search_path = NULL").await.is_ok();
+    assert_eq!(is_set, is_newest);
+    run(&plane.client().await, "SET search_path = other").await;
+    let expected = if is_set { "" } else { r#""$user", public"# };
+    assert_eq!(one(&client, "SHOW search_path").await, expected);
 }
 
 /// The role is the server's own setting for the user, of which no client says a word.

@@ -4,13 +4,12 @@
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
+use quorumsql_servers::login_limits::LONGEST_LOGIN;
 use quorumsql_servers::pool::ConnectError;
 use tokio::time::Instant;
 
 /// The age at which a second login begins, because the packets of the first may be lost.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
-/// The age at which a slow login is given up. A server's reverse lookup alone can take 10 s.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
 
 type Attempt<T> = LocalBoxFuture<'static, Result<T, ConnectError>>;
 
@@ -49,7 +48,7 @@ impl<T> Logins<T> {
         let is_older = |limit| move |login: &mut Login<T>| login.since.elapsed() >= limit;
         let overdue = self.newest.take_if(is_older(RETRY_AFTER));
         self.slow = self.slow.take().or(overdue);
-        self.slow.take_if(is_older(GIVE_UP_AFTER));
+        self.slow.take_if(is_older(LONGEST_LOGIN));
         let newest = self.newest.get_or_insert_with(|| Login {
             since: Instant::now(),
             attempt: begin(),

@@ -16,6 +16,7 @@ use crate::server_tls::reload;
 /// can be set in `$subject` and `$key`. By default `root` is trusted, and `leaf` is shown.
 const PRELUDE: &str = r#"
     CA=basicConstraints=CA:TRUE; LEAF=basicConstraints=CA:FALSE; trusted=root.pem; shown=leaf.pem
+    P521='ec -pkeyopt ec_paramgen_curve:P-521'; POLICY=certificatePolicies=critical,1.2.3.4
     make() {
         name=$1; signer="-CA $2.pem -CAkey $2.key"; [ $1 != $2 ] || signer="-key $1.key"
         echo "$3" | tr ' ' '\n' >extensions; file=${3:+-extfile extensions}; shift 3
@@ -37,6 +38,13 @@ const CHAINS: &[(&str, &str)] = &[
     ("make root root $CA; indirect $CA; trusted='middle.pem root.pem'; shown=leaf.pem", "good"),
     ("make leaf leaf $LEAF; trusted=leaf.pem", "good"),
     ("make leaf leaf $CA; trusted=leaf.pem", "good"),
+    ("make root root $CA; make leaf root $CA", "good"),
+    ("key=$P521; make root root $CA; key=$P521; direct", "good"),
+    ("make root root $CA -sha512; direct -sha512", "good"),
+    ("key=rsa:2048; make root root $CA; direct -sigopt rsa_padding_mode:pss", "good"),
+    ("key=rsa-pss; make root root $CA; key=rsa-pss; direct", "good"),
+    (r#"make root root "$CA $POLICY"; make middle root "$CA $POLICY"; make leaf middle $POLICY; shown='leaf.pem middle.pem'"#, "good"),
+    ("make root root $CA; make leaf root 1.2.3.4=critical,ASN1:NULL", "critical extension 1.2.3.4"),
     ("make root root $LEAF; direct", r#""CN=root" is no CA"#),
     ("make root root subjectAltName=DNS:db; direct", r#""CN=root" is no CA"#),
     (r#"make root root "$CA keyUsage=digitalSignature"; direct"#, r#""CN=root" is no CA"#),
@@ -59,7 +67,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("make root root $CA; direct -sha1", r#""CN=leaf" has an unsupported signature, ECDSA with SHA-1"#),
     ("key=ed448; make root root $CA; direct", r#""CN=root" has an unsupported key, Ed448"#),
     ("key=rsa:1024; make root root $CA; direct", "an unsupported key, RSA of 1024 bits"),
-    ("key='ec -pkeyopt ec_paramgen_curve:P-521'; make root root $CA; direct", "ECDSA on P-521"),
+    ("key='ec -pkeyopt ec_paramgen_curve:secp256k1'; make root root $CA; direct", "ECDSA on secp256k1"),
 ];
 
 /// Replaces the server's certificate and CA.
@@ -97,6 +105,34 @@ pub(crate) fn as_in_libpq(lab: &Lab, pki: &Pki) {
     lab.load("SERVERS", "UPDATE {p}_servers SET use_ssl = 1");
     lab.set(&[("ssl_p2s_ca", ""), ("ssl_p2s_mode", "require")]);
     lab.awaits_ping("an unsupported algorithm");
+}
+
+/// The keys and extensions that count in a handshake, even one that verifies nothing.
+pub(crate) fn in_handshakes(lab: &Lab, pki: &Pki) {
+    lab.load("SERVERS", "UPDATE {p}_servers SET use_ssl = 1");
+    lab.user("demo", "demo", r#"{"sharing": "never"}"#);
+    for (mode, script) in [
+        ("verify_ca", "key=$P521; direct"),
+        ("verify_ca", "key=rsa-pss; direct"),
+        ("require", "make leaf root 1.2.3.4=critical,ASN1:NULL"),
+    ] {
+        // The node shows a certificate too. New names make it open new connections.
+        let own = format!("own{}", script.len());
+        pki.shell(&format!(
+            "{PRELUDE} key=rsa-pss; make root root $CA; {script}; key=$P521; make {own} root $CA
+             cat root.pem >ca.pem; cat root.pem >{own}.ca; cat leaf.pem >server.pem; cat leaf.key >server.key"
+        ));
+        reload(lab);
+        lab.set(&[
+            ("ssl_p2s_mode", mode),
+            ("ssl_p2s_ca", &pki.path(&format!("{own}.ca"))),
+            ("ssl_p2s_cert", &pki.path(&format!("{own}.pem"))),
+            ("ssl_p2s_key", &pki.path(&format!("{own}.key"))),
+        ]);
+        let shown = "SELECT client_dn FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
+        lab.awaits(&lab.login("demo", "demo"), shown, &own);
+    }
+    lab.set(&[("ssl_p2s_cert", ""), ("ssl_p2s_key", "")]);
 }
 
 /// Makes a chain, and checks it as a server's and as a client's.

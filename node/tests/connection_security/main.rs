@@ -16,6 +16,7 @@ mod lab;
 mod openssl;
 mod plugins;
 mod server_tls;
+mod slow_login;
 mod warnings;
 
 use lab::Lab;
@@ -27,6 +28,7 @@ use quorumsql_harness::servers::{MariaDb, Postgres, Server};
 #[has_steps]
 fn connections(lab: &Lab, pki: &Pki) {
     step!(keepalive::check(lab));
+    step!(slow_login::check(lab));
     lab.set(&[("proxy_protocol_networks", "127.0.0.0/8")]);
     step!(addresses::allowed_networks(lab));
     step!(addresses::host_cache(lab));
@@ -35,6 +37,7 @@ fn connections(lab: &Lab, pki: &Pki) {
     step!(server_tls::ssl_params(lab, pki));
     if lab.pick(false, true) {
         step!(server_tls::self_signed(lab, pki));
+        step!(chains::in_handshakes(lab, pki));
         step!(chains::as_in_libpq(lab, pki));
     }
 }

@@ -7,6 +7,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Duration;
 
 /// A running relay. A drop ends all relayed connections.
 #[derive(Debug)]
@@ -22,6 +23,8 @@ struct State {
     targets: Mutex<Vec<String>>,
     clients: Mutex<Vec<TcpStream>>,
     accepted: AtomicUsize,
+    /// The delay of all that a target sends.
+    delay: Mutex<Duration>,
     is_frozen: AtomicBool,
     is_dropped: AtomicBool,
 }
@@ -66,6 +69,11 @@ impl Relay {
         self.state.is_frozen.store(true, Ordering::SeqCst);
     }
 
+    /// Delays all that the targets send from now on, as distance does.
+    pub fn delay_answers(&self, delay: Duration) {
+        *lock(&self.state.delay) = delay;
+    }
+
     /// Ends all open connections.
     pub fn close_connections(&self) {
         for client in lock(&self.state.clients).drain(..) {
@@ -93,19 +101,23 @@ impl State {
         let server = TcpStream::connect(target)?;
         lock(&self.clients).push(client.try_clone()?);
         self.accepted.fetch_add(1, Ordering::SeqCst);
-        for (from, to) in [(client, &server), (&server, client)] {
+        for (from, to, is_answer) in [(client, &server, false), (&server, client, true)] {
             to.set_nodelay(true)?;
             let state = Arc::clone(self);
             let from = from.try_clone()?;
             let to = to.try_clone()?;
-            thread::spawn(move || state.carry(from, to));
+            thread::spawn(move || state.carry(from, to, is_answer));
         }
         Ok(())
     }
 
-    fn carry(&self, mut from: TcpStream, mut to: TcpStream) {
+    fn carry(&self, mut from: TcpStream, mut to: TcpStream, is_answer: bool) {
         let mut buffer = [0; 8192];
         while let Ok(size @ 1..) = from.read(&mut buffer) {
+            if is_answer {
+                let delay = *lock(&self.delay);
+                thread::sleep(delay);
+            }
             if !self.is_frozen.load(Ordering::SeqCst) && to.write_all(&buffer[..size]).is_err() {
                 break;
             }

@@ -22,6 +22,7 @@ use tokio::sync::oneshot;
 
 use crate::dialer::Dialer;
 use crate::known_servers::{Credential, Fingerprint, UnknownServer};
+use crate::login_limits;
 use crate::passwords::ServerUser;
 use crate::pool::WorkerResources;
 
@@ -69,6 +70,7 @@ impl<'a> LoginTarget<'a> {
         self.dialer.names[protocol.index()]
             .connect(self.address, self.ip, self.share, self.chunks)
             .await
+            .inspect(|_| login_limits::note_connected())
     }
 
     /// Runs one step of authentication, on the hashing thread if the step derives a key slowly.

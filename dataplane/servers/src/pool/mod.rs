@@ -121,7 +121,7 @@ pub trait Dialect: Sized + 'static {
     type Login: Clone + Send + 'static;
     /// An idle backend without its socket, in a form that can move to another worker.
     type State: Send + 'static;
-    /// Opens a socket and logs in. The future is dropped if `connect_timeout_server` expires or the
+    /// Opens a socket and logs in. The future is dropped if its time limit expires or the
     /// request's own future is dropped.
     fn connect(
         worker: &WorkerResources,

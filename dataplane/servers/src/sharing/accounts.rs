@@ -9,6 +9,7 @@ use super::reader::Reader;
 use super::{CatalogSurvey, MAX_ANSWER, errand};
 use crate::backend::mysql::ServerLogin;
 use crate::backend::mysql::call::CATALOG_SETTINGS;
+use crate::login_limits::LoginLimits;
 use crate::passwords::ServerUser;
 use crate::pool::{CLAIMED_DATABASES, ConnectError, Fault, Lender, ServerError};
 use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer};
@@ -371,8 +372,8 @@ impl Account {
             AccountKind::Client => ProbeConnector::of_worker(worker).for_clients(),
         };
         let attempt = Box::pin(connector.connect_with(server, &login, proof.as_ref()));
-        let limit = side.variables.connect_timeout_server;
-        let outcome = worker.ticker().guard(limit, attempt).await;
+        let limits = LoginLimits::patient(&side.variables, 0);
+        let outcome = limits.guard(worker.ticker(), attempt).await;
         let error = match outcome.unwrap_or(Err(ConnectError::Timeout)) {
             Ok(connection) => return Ok(connection),
             Err(error) => error,

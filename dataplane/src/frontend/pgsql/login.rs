@@ -26,7 +26,7 @@ use quorumsql_wire::pgsql::startup::{self, FirstPacket, StartupPacket, StartupPa
 use super::proof::authenticate;
 use super::quoting::{ENCODING, told};
 use super::sequences::Sequences;
-use super::welcome::welcome;
+use super::welcome::{password_warnings, welcome};
 use super::worker::{PgsqlWorker, variables};
 use super::{PendingLogin, PgsqlCore, PgsqlIdentity, PgsqlSession, SessionState, shutdown};
 use crate::client_limits::Permit;
@@ -289,6 +289,7 @@ async fn dialogue(
         welcome(link, session, &core, &identity, hostgroup, &mut out).await?;
     identity.has_legacy_strings = told(&out, "standard_conforming_strings") == Some("off");
     identity.note_encoding(told(&out, ENCODING));
+    out.extend(password_warnings(&core, hostgroup));
     backend::backend_key_data(&mut out, session.id(), &new_key(session)?);
     backend::ready_for_query(&mut out, TransactionStatus::Idle);
     session.logged_in();

@@ -113,6 +113,22 @@ pub(super) async fn welcome(
     .into())
 }
 
+/// The warnings that the servers have given about the client's password. The password of a
+/// `backend_user` is not the client's concern.
+pub(super) fn password_warnings(core: &PgsqlCore, hostgroup: HostgroupId) -> Vec<u8> {
+    let KeyParts { user, database, .. } = core.account.key.parts();
+    if *user != *core.origin.user {
+        return Vec::new();
+    }
+    let candidates = core.ctx.candidates();
+    let servers = candidates.of(Protocol::Pgsql, hostgroup);
+    core.ctx.dialer.login_warnings.for_client(|login| {
+        login.user == *user
+            && login.database == *database
+            && (servers.iter()).any(|candidate| candidate.server.address == login.server)
+    })
+}
+
 /// Guesses a server's parameters when no server can be asked. An outage of the servers must not
 /// lock clients out.
 fn made_up_welcome(core: &PgsqlCore, identity: &PgsqlIdentity, out: &mut Vec<u8>) {

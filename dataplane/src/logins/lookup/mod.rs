@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::driver;
+use quorumsql_servers::login_limits::LoginLimits;
 use quorumsql_servers::pool::{ConnectError, Fault, WorkerResources};
 use quorumsql_servers::probe::{ProbeConnector, ProbedServer};
 use tokio::sync::oneshot;
@@ -179,25 +180,26 @@ async fn ask_servers(
     connector: &ProbeConnector,
     ask: impl AsyncFn(&ProbeConnector, &ProbedServer) -> Result<Answer, Failure>,
 ) -> Result<Answer, Failure> {
-    let limit = worker
-        .config()
-        .variables(key.protocol)
-        .connect_timeout_server;
+    let variables = Arc::clone(&worker.config().side(key.protocol).variables);
     let cutovers = worker.rows.cutovers(key.protocol);
     loop {
         let version = cutovers.version();
         let mut answer = Err(Failure::Unreachable(
             "it has no server that is ONLINE".into(),
         ));
-        for server in &servers(worker, key) {
+        let servers = servers(worker, key);
+        for (at, server) in servers.iter().enumerate() {
             if cutovers.is_closing(key.hostgroup) || !matches!(answer, Err(Failure::Unreachable(_)))
             {
                 break;
             }
-            let asked = worker
-                .ticker()
-                .guard(limit, Box::pin(ask(connector, server)))
-                .await;
+            let limits = if at + 1 < servers.len() {
+                LoginLimits::brief(&variables)
+            } else {
+                LoginLimits::patient(&variables, 0)
+            };
+            let asking = Box::pin(ask(connector, server));
+            let asked = limits.guard(worker.ticker(), asking).await;
             answer = asked.unwrap_or_else(|_| Err(ConnectError::Timeout.into()));
         }
         let has_met_cutover =

@@ -27,6 +27,7 @@ use super::{
 };
 use crate::backend::{LoginTarget, start_tls};
 use crate::known_servers::Fingerprint;
+use crate::login_limits;
 use crate::machine::{self, Machine};
 use crate::passwords::Caller;
 use crate::pool::{ConnectError, Fault, PoolKey, ServerError, WorkerResources};
@@ -103,6 +104,7 @@ async fn log_in_once(
         .inspect_err(|_| target.dialer.versions.note_silent(target.address))?;
     let mut packets = Packets::new(&mut link, MAX_LOGIN_PACKET);
     let payload = packets.read().await?;
+    login_limits::note_answer();
     refuse(&payload)?;
     let greeting = Greeting::decode(&payload).map_err(protocol)?;
     target.dialer.versions.note(target.address, &greeting);

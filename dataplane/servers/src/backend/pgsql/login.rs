@@ -17,7 +17,8 @@ use super::messages::MessageReader;
 use super::settings::Settings;
 use super::{BackendError, CancelKey, ConnectionState, PgBackend, Pgsql};
 use crate::backend::{LoginTarget, start_tls};
-use crate::login_warnings::{self, WarnedLogin};
+use crate::login_limits;
+use crate::login_warnings::{WarnedLogin, Warnings};
 use crate::passwords::Caller;
 use crate::pool::{ConnectError, Dialect as _, WorkerResources};
 
@@ -184,7 +185,7 @@ async fn await_ready(
 ) -> Result<(Vec<Vec<u8>>, Option<CancelKey>), BackendError> {
     let mut parameters = Vec::new();
     let mut key = None;
-    let mut warnings = String::new();
+    let mut warnings = Warnings::default();
     loop {
         let (message, body) = messages.next().await?;
         match message {
@@ -200,7 +201,7 @@ async fn await_ready(
                     is_synchronous: false,
                 });
             }
-            tag::NOTICE => login_warnings::append(&mut warnings, &body),
+            tag::NOTICE => warnings.add(&body),
             tag::ERROR => return Err(BackendError::Server(Box::new(ErrorFields::decode(&body)?))),
             tag::READY => break,
             other => return Err(BackendError::Unexpected(other)),
@@ -244,6 +245,7 @@ async fn authenticate(
     let mut was_asked = false;
     loop {
         let (message, body) = messages.next().await?;
+        login_limits::note_answer();
         if message == tag::ERROR {
             return Err(BackendError::Server(Box::new(ErrorFields::decode(&body)?)));
         }
@@ -352,6 +354,7 @@ pub(super) async fn encrypt(
     startup::ssl_request(&mut request);
     link.send_bytes(&request).await?;
     let answer = link.recv().await?;
+    login_limits::note_answer();
     let started = match answer[..] {
         // An error of TLS would say that the server runs, but a proxy in front of a dead server
         // closes the connection too.

@@ -21,10 +21,11 @@ use super::limits::slots::Slot;
 use super::rows::health::recovery_time;
 use super::rows::row::ServerRow;
 use super::{ConnectError, Dialect, Fault, Pool};
+use crate::login_limits::{LoginLimits, Stage};
 use crate::passwords::PasswordUse;
 
 impl<D: Dialect> Pool<D> {
-    /// Connects and logs in once, within `connect_timeout_server`. Takes the `ready` backend of an
+    /// Connects and logs in once, within its [`LoginLimits`]. Takes the `ready` backend of an
     /// earlier [`Self::dial`] instead, if there is one.
     pub(crate) async fn open(
         &self,
@@ -147,10 +148,7 @@ impl<D: Dialect> Pool<D> {
             None => None,
         };
         let attempt = pin!(D::connect(&self.worker, server, key, login));
-        let config = self.worker.config();
-        let limit = config.variables(D::PROTOCOL).connect_timeout_server;
-        let guarded = self.worker.ticker().guard(limit, attempt);
-        let outcome = guarded.await.unwrap_or(Err(ConnectError::Timeout));
+        let outcome = self.within_limits(row, attempt).await;
         let error = match &outcome {
             Err(ConnectError::Withheld(earlier)) => Some(&**earlier),
             outcome => outcome.as_ref().err(),
@@ -171,6 +169,46 @@ impl<D: Dialect> Pool<D> {
             password.count_login();
         }
         outcome
+    }
+
+    /// Runs a login to `row`. It is given up early only if another server promises a quicker one.
+    async fn within_limits(
+        &self,
+        row: &ServerRow,
+        login: impl Future<Output = Result<D::Backend, ConnectError>> + Unpin,
+    ) -> Result<D::Backend, ConnectError> {
+        let began = Instant::now();
+        let timeouts = row.health.slow_logins(began);
+        let has_better = (self
+            .worker
+            .candidates()
+            .of(D::PROTOCOL, row.hostgroup())
+            .iter())
+        .filter(|other| other.row.id != row.id && other.takes_work())
+        .any(|other| other.row.health.slow_logins(began) == 0);
+        let (limits, usual) = {
+            let config = self.worker.config();
+            let variables = config.variables(D::PROTOCOL);
+            let limits = if has_better {
+                LoginLimits::brief(variables)
+            } else {
+                LoginLimits::patient(variables, timeouts)
+            };
+            (limits, variables.connect_timeout_server)
+        };
+        let outcome = limits.guard(self.worker.ticker(), login).await;
+        let slow_logins = match &outcome {
+            Ok(Ok(_)) if began.elapsed() <= usual => Some(0),
+            Ok(Ok(_)) => Some(timeouts),
+            Ok(Err(_)) | Err(Stage::Connecting) => None,
+            // Only a login that has had all patience makes the next one wait longer.
+            Err(_) if has_better => Some(timeouts.max(1)),
+            Err(_) => Some(timeouts.saturating_add(1)),
+        };
+        if let Some(count) = slow_logins {
+            row.health.note_slow_logins(Instant::now(), count);
+        }
+        outcome.unwrap_or(Err(ConnectError::Timeout))
     }
 
     /// Counts a connection against `throttle_connections_per_sec`. Returns `false` if none is left.

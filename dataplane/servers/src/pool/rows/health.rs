@@ -11,6 +11,8 @@ use quorumsql_io::ticker::micros;
 use quorumsql_observe::stats::LoginFailure;
 
 const WINDOW: Duration = Duration::from_secs(1);
+/// How long a server counts as slow after its last slow login.
+const SLOW_FOR: Duration = Duration::from_secs(60);
 const BACKOFF: Backoff = Backoff {
     first: Duration::from_millis(10),
     // Leaves room for the tick by which a waiting statement may be late, to total one second.
@@ -36,6 +38,8 @@ struct Failures {
     backoff: Duration,
     next_attempt: Option<Instant>,
     newest: LoginFailure,
+    /// The time and the count of [`Health::note_slow_logins`].
+    slow_logins: Option<(Instant, u32)>,
 }
 
 impl Health {
@@ -87,6 +91,18 @@ impl Health {
         }
         (limit > 0 && !is_last && !self.shunned.swap(true, Ordering::Relaxed))
             .then_some(failures.count)
+    }
+
+    /// How many logins in a row have run out of time although the host had accepted them.
+    pub(crate) fn slow_logins(&self, now: Instant) -> u32 {
+        match self.failures.lock().slow_logins {
+            Some((noted, count)) if now.saturating_duration_since(noted) < SLOW_FOR => count,
+            _ => 0,
+        }
+    }
+
+    pub(crate) fn note_slow_logins(&self, now: Instant, count: u32) {
+        self.failures.lock().slow_logins = Some((now, count));
     }
 
     /// Delays the next attempt because the server has too many connections. This is not a failure.

@@ -115,6 +115,22 @@ impl SessionChange {
         }
     }
 
+    /// The bytes of memory that the change takes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let texts = match self {
+            Self::Set(name, SettingValue::Text(value)) => name.len() + value.len(),
+            Self::Set(name, SettingValue::Bound(_))
+            | Self::Reset(name)
+            | Self::Unread(name)
+            | Self::Local(name)
+            | Self::Deallocate(name) => name.len(),
+            Self::Call(_) => size_of::<ConfigCall>(),
+            Self::ResetAll | Self::DeallocateAll | Self::Unfollowed => 0,
+        };
+        size_of::<Self>() + texts
+    }
+
     /// Whether the change depends on the values of a Bind.
     #[must_use]
     pub fn is_bound(&self) -> bool {
@@ -417,6 +433,11 @@ impl Parser<'_> {
     fn values(&mut self, name: &str) -> Option<String> {
         let is_list_of_names = matches!(name, "search_path" | "temp_tablespaces");
         let mut all = String::new();
+        // From PostgreSQL 19, NULL empties a list (`flatten_set_variable_args` in `guc_funcs.c`).
+        if matches!(self.token, Token::Word(_, word) if word.eq_ignore_ascii_case(b"null")) {
+            self.advance();
+            return is_list_of_names.then_some(all);
+        }
         for count in 0..MAX_VALUES {
             let value = self.value()?;
             if is_list_of_names {
@@ -584,6 +605,8 @@ mod tests {
                 vec![set("search_path", "mine, \"Odd\", \"x y\"")],
             ),
             ("SET search_path TO ''", vec![set("search_path", "\"\"")]),
+            ("SET search_path = NULL", vec![set("search_path", "")]),
+            ("SET search_path = 'null'", vec![set("search_path", "null")]),
             ("SET SCHEMA 'x'", vec![set("search_path", "x")]),
             (
                 "SET DateStyle = ISO, DMY",
