@@ -306,6 +306,23 @@ async fn wait_timeout_counts_while_a_session_keeps_its_sequence() {
         eventually("the timeout", PATIENCE, async || later.is_closed()).await;
     }
     assert!(writer.is_closed());
+    step!(a_listener_that_gets_notifications_is_not_idle(&plane).await);
+}
+
+async fn a_listener_that_gets_notifications_is_not_idle(plane: &Plane) {
+    let listener = plane.client().await;
+    let notifier = plane.client().await;
+    run(&listener, "LISTEN news").await;
+    for _ in 0..2 {
+        let later = plane.client().await;
+        eventually("the timeout", PATIENCE, async || {
+            run(&notifier, "NOTIFY news").await;
+            later.is_closed()
+        })
+        .await;
+    }
+    assert!(!listener.is_closed());
+    eventually("its own timeout", PATIENCE, async || listener.is_closed()).await;
 }
 
 #[test]

@@ -47,6 +47,13 @@ impl Deadline {
             *self = Self::New;
         }
     }
+
+    /// Restarts `wait_timeout`. A listener works without sending anything.
+    pub(super) fn end_idleness(&mut self) {
+        if *self == Self::Idle(Idle::Plain) {
+            *self = Self::New;
+        }
+    }
 }
 
 impl AttachedServer {

@@ -218,6 +218,7 @@ impl PgsqlSession {
             tag::NOTICE if server.may_retry(Failure::Lost) => return on_warning(body),
             tag::NOTICE => return Ok(server.hold_kill(body, raw).map(|()| Vec::new())),
             tag::NOTIFICATION => {
+                self.deadline.end_idleness();
                 return Ok(server.with_sender(
                     &self.core.ctx.shared().notifiers,
                     self.entry.id(),

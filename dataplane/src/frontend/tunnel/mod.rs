@@ -185,10 +185,12 @@ impl<S: Stream> Tunnel<'_, S> {
             {
                 return ending;
             }
+            // An idle session's server sends notifications, which count as work.
+            let is_notified = before == Activity::Idle && matches!(event, Event::Server);
             if let Err(ending) = self.on_event(event) {
                 return ending;
             }
-            if self.stream.activity() != before {
+            if is_notified || self.stream.activity() != before {
                 self.note_activity();
             }
         }
