@@ -19,6 +19,7 @@ use quorumsql_documents::plan::{DocumentPlan, Goal};
 use quorumsql_documents::{Document, stored, yaml};
 use quorumsql_host::config::{self, DEFAULT_FILE, NodeConfig, served};
 use quorumsql_host::lifecycle::Lifecycle;
+use quorumsql_host::process::PidFile;
 use quorumsql_host::{admin_password, own_file};
 use quorumsql_raft::RaftOptions;
 use quorumsql_raft::error::StartError;
@@ -110,6 +111,24 @@ pub(crate) fn read(path: &Path, accepts_findings: bool) -> anyhow::Result<Served
         file.check_findings()?;
     }
     Ok(file)
+}
+
+/// Writes the pid file that the served file names. A failure stops nothing, because the node may
+/// run as another user than PgBouncer did.
+pub(crate) fn write_pid_file(args: &RunArgs) -> Option<PidFile> {
+    let path = read(args.file.as_deref()?, true).ok()?.pid_file?;
+    // A PgBouncer that still runs must keep its file.
+    if !args.take_over && PidFile::is_taken(&path) {
+        tracing::warn!(
+            "{} names a running process, and stays as it is",
+            path.display()
+        );
+        return None;
+    }
+    let written = PidFile::write(&path);
+    written
+        .inspect_err(|error| tracing::warn!("{error:#}"))
+        .ok()
 }
 
 /// Makes the cluster, unless the data directory belongs to one.

@@ -95,6 +95,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         None
     };
     let pid_file = args.pid_file.as_deref().map(PidFile::write).transpose()?;
+    let pid_file = pid_file.or_else(|| served_file::write_pid_file(args));
     let consensus = start_consensus(&config, raft, &telemetry, &mut sockets).await?;
     let (runtime, dataplane) = start_dataplane(&config, &consensus, &certificates)?;
     // Keep this task out of the tasks that end with a restart: draining sessions still need their

@@ -167,6 +167,12 @@ impl Access {
         self.requires_x509 || self.has_identity()
     }
 
+    /// Whether `allowed_networks` lists `local`.
+    #[must_use]
+    pub fn names_unix_socket(&self) -> bool {
+        (self.networks.iter().flatten()).any(|network| *network == Network::UnixSocket)
+    }
+
     /// Whether the user has a `spiffe_id`. Only then does a certificate prove who the client is.
     #[must_use]
     pub fn has_identity(&self) -> bool {

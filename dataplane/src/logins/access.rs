@@ -42,7 +42,17 @@ pub(crate) fn admits(
             .identify(chain.unwrap_or_default())
     };
     let has_tls = link.tls().is_some();
-    let checked = if user.require_tls && !has_tls {
+    // PostgreSQL's drivers have no TLS on a Unix socket, so naming the socket beside `use_ssl` can
+    // only mean an exception. A certificate that stands in for the password is never waived.
+    let has_password = !user.password.is_empty() && !user.access.has_identity();
+    let is_exempt = protocol == Protocol::Pgsql
+        && link.peer_addr().ip().is_none()
+        && user.require_tls
+        && user.access.names_unix_socket()
+        && (has_password || !user.access.needs_certificate());
+    let checked = if is_exempt {
+        Ok(())
+    } else if user.require_tls && !has_tls {
         Err(AccessError::NoTls)
     } else {
         user.access.check(link.peer_addr().ip(), identify)

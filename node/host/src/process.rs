@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context as _;
-use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+use rustix::process::{
+    Pid, Resource, Rlimit, Signal, getpid, getrlimit, setrlimit, test_kill_process,
+};
 
 use crate::own_file;
 
@@ -101,6 +103,14 @@ impl PidFile {
     pub fn write(path: &Path) -> anyhow::Result<Self> {
         let file = Self(path.to_owned());
         file.renew().map(|()| file)
+    }
+
+    /// Whether the file at `path` has the id of another process that runs.
+    pub fn is_taken(path: &Path) -> bool {
+        let text = own_file::read_to_string(path).unwrap_or_default();
+        let id = text.trim().parse().ok().filter(|id| *id > 0);
+        let other = id.and_then(Pid::from_raw).filter(|id| *id != getpid());
+        other.is_some_and(|id| test_kill_process(id) != Err(rustix::io::Errno::SRCH))
     }
 
     /// Writes this process's id again, in case another process has changed or removed the file.

@@ -10,6 +10,7 @@ use quorumsql_config::{
     Variables,
 };
 use quorumsql_store::pauses;
+use quorumsql_store::tables::NO_TIME_LIMIT_MS;
 use quorumsql_wire::sql::ScanOptions;
 
 use crate::tls::ServerFiles;
@@ -82,11 +83,16 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         shun_recovery_time: Duration::from_secs(
             from.number("shun_recovery_time_sec", d.shun_recovery_time.as_secs()),
         ),
-        default_query_timeout: from.millis("default_query_timeout", d.default_query_timeout),
+        default_query_timeout: time_limit(
+            from.millis("default_query_timeout", d.default_query_timeout),
+        ),
         wait_timeout: from.millis("wait_timeout", d.wait_timeout),
-        max_transaction_idle_time: from
-            .millis("max_transaction_idle_time", d.max_transaction_idle_time),
-        max_transaction_time: from.millis("max_transaction_time", d.max_transaction_time),
+        max_transaction_idle_time: time_limit(
+            from.millis("max_transaction_idle_time", d.max_transaction_idle_time),
+        ),
+        max_transaction_time: time_limit(
+            from.millis("max_transaction_time", d.max_transaction_time),
+        ),
         max_connections: from.number("max_connections", d.max_connections),
         free_connections_pct: from.number("free_connections_pct", d.free_connections_pct),
         connection_max_age: from.millis("connection_max_age_ms", d.connection_max_age),
@@ -227,6 +233,16 @@ pub(crate) fn offers_tls(from: &Prefixed<'_>) -> bool {
     from.flag("have_ssl", true)
 }
 
+/// Turns the value for "no limit" into a time that never passes.
+fn time_limit(given: Duration) -> Duration {
+    const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
+    if given >= Duration::from_millis(NO_TIME_LIMIT_MS.unsigned_abs()) {
+        CENTURY
+    } else {
+        given
+    }
+}
+
 /// TLS towards servers with `use_ssl=1`: the variables `ssl_p2s_*`.
 pub(crate) fn server_files(from: &Prefixed<'_>) -> ServerFiles {
     let path = |name: &str| from.text(name).unwrap_or_default().into();
@@ -290,6 +306,7 @@ mod tests {
                 ("pgsql-max_connections", "6"),
                 ("mysql-query_digests", "FALSE"),
                 ("mysql-connect_timeout_server", " 250"),
+                ("mysql-max_transaction_time", "1728000000"),
                 ("pgsql-default_client_encoding", "LATIN1"),
                 ("mysql-routing_guard", "reject"),
                 ("mysql-shun_on_failures", "not a number"),
@@ -301,6 +318,7 @@ mod tests {
         assert_eq!((mysql.max_connections, pgsql.max_connections), (7, 6));
         assert_eq!((mysql.query_digests, pgsql.query_digests), (false, true));
         assert_eq!(mysql.connect_timeout_server, Duration::from_millis(250));
+        assert!(mysql.max_transaction_time > Duration::from_hours(10 * 365 * 24));
         assert_eq!(pgsql.default_charset, "LATIN1");
         assert_eq!(
             (mysql.routing_guard, mysql.shun_on_failures),

@@ -367,6 +367,43 @@ fn a_file_behind_a_link_keeps_its_node_and_reload_applies_it() {
 }
 
 #[test]
+fn pgbouncers_pid_file_is_written_and_its_socket_needs_no_tls() {
+    sandboxed(|| {
+        let server = Postgres::start(&[]);
+        let home = Home::new();
+        let directory = home.0.path().display().to_string();
+        let ini = format!(
+            "[databases]\ndemo = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+             unix_socket_dir = {directory}\nauth_type = scram-sha-256\nauth_file = users.txt\n\
+             pidfile = pid\nclient_tls_sslmode = require\nserver_tls_protocols = secure\n",
+            server.port
+        );
+        home.write("pgbouncer.ini", &ini);
+        home.write("users.txt", r#""demo" "demo""#);
+        let mut node = home.start("./quorumsql run pgbouncer.ini");
+        wait_for_port(&mut node, 6432);
+        let logs_in = |(host, mode): (&str, &str)| {
+            let target = format!("host={host} port=6432 user=demo password=demo sslmode={mode}");
+            let mut psql = Command::new(Postgres::client_program("psql"));
+            let output = psql.args(["-Xc", "SELECT 1", &target]).output();
+            output.unwrap().status.success()
+        };
+        let ways = [
+            (&*directory, "disable"),
+            ("127.0.0.1", "require"),
+            ("127.0.0.1", "disable"),
+        ];
+        assert_eq!(ways.map(logs_in), [true, true, false]);
+
+        let pid_file = home.0.path().join("pid");
+        let pid = quorumsql_harness::own_file::read_to_string(&pid_file).unwrap();
+        assert!(fs::exists(format!("/proc/{}/exe", pid.trim())).unwrap());
+        node.stop();
+        assert!(!pid_file.exists());
+    });
+}
+
+#[test]
 fn proxysqls_file_with_a_split_is_served() {
     sandboxed(|| {
         let [source, replica] = MariaDb::replicated();

@@ -35,8 +35,8 @@ pub use description::{ColumnDescription, TableDescription};
 pub use schema::{Schema, needs_upgrade, newest_level, oldest_level};
 pub use user_attributes::UserAttribute;
 pub use variables::{
-    ADMIN_VERSION, NEW_CLUSTER_VALUES, VariableDescription, VariableEffect, VariableKind,
-    is_secret_variable,
+    ADMIN_VERSION, NEW_CLUSTER_VALUES, NO_TIME_LIMIT_MS, VariableDescription, VariableEffect,
+    VariableKind, is_secret_variable,
 };
 
 /// The feature level of this build, which is also its newest schema version. The level rises with

@@ -14,6 +14,9 @@ pub const NEW_CLUSTER_VALUES: [(&str, &str); 3] = [
     ("pgsql-read_consistency", "session"),
 ];
 
+/// The largest value of the time limits of statements and transactions, which turns them off.
+pub const NO_TIME_LIMIT_MS: i64 = 1_728_000_000;
+
 /// Type of a variable's value; all values are stored as text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VariableKind {

@@ -30,9 +30,10 @@ pub const PLACEHOLDER_COMMENT: &str = "pgsql_databases names the hostgroup of ea
 /// The default of `unix_socket_dir`.
 pub(super) const DEFAULT_SOCKET_DIR: &str = "/tmp";
 
-/// The settings that say where PgBouncer listens, as which user, and with which certificate.
-pub(super) const LISTENERS: [&str; 7] = [
+/// The settings that say where PgBouncer listens, as which process, and with which certificate.
+pub(super) const LISTENERS: [&str; 8] = [
     "user",
+    "pidfile",
     "unix_socket_mode",
     "listen_addr",
     "listen_port",
@@ -142,8 +143,13 @@ fn convert(mut import: Import, mut ini: Ini, passwords: &Settings, hba: Option<&
     let accounts = databases::convert(&mut import, &mut ini, passwords);
     users::convert(&mut import, &mut ini, passwords, accounts, hba);
     for (section, entries) in [("databases", &ini.databases), ("users", &ini.users)] {
-        for (name, unused) in entries.iter().filter(|(_, unused)| !unused.is_empty()) {
-            let keys: Vec<_> = unused.keys().map(String::as_str).collect();
+        for (name, unused) in entries {
+            // With 0, an entry has the value of `[pgbouncer]`.
+            let set = unused.iter().filter(|(_, value)| *value != "0");
+            let keys: Vec<_> = set.map(|(key, _)| key.as_str()).collect();
+            if keys.is_empty() {
+                continue;
+            }
             import.report(
                 NotSupported,
                 &format!("[{section}] {name}"),
@@ -158,6 +164,7 @@ fn convert(mut import: Import, mut ini: Ini, passwords: &Settings, hba: Option<&
             "the nodes pass cancel requests on by themselves",
         );
     }
+    pools::limit_idle_clients(&mut import, &mut ini.pgbouncer);
     for (name, value) in &ini.pgbouncer {
         settings::convert(&mut import, name, value);
     }

@@ -141,6 +141,41 @@ impl PoolDefaults {
     }
 }
 
+/// Adapts `client_idle_timeout` to the imported pools. PgBouncer applies it only to a client without
+/// a server connection (`pool_client_maint` in its `janitor.c`), so in session mode it ends no session.
+pub(super) fn limit_idle_clients(import: &mut Import, settings: &mut Settings) {
+    const SETTING: &str = "client_idle_timeout";
+    let has = |table: &str, column: &str, value: &str| {
+        let mut rows = import.document.tables.get(table).into_iter().flatten();
+        rows.any(|row| {
+            row.get(column)
+                .is_some_and(|cell| cell.as_deref() == Some(value))
+        })
+    };
+    let has_mode = |multiplex, mode| {
+        has("pgsql_hostgroup_attributes", "multiplex", multiplex)
+            || has("pgsql_pools", "pool_mode", mode)
+    };
+    let is_set = (settings.get(SETTING)).is_some_and(|seconds| seconds.parse() != Ok(0.0));
+    if !is_set || !has_mode("0", "session") {
+        return;
+    }
+    if has_mode("1", "transaction") {
+        import.report(
+            Changed,
+            SETTING,
+            "it also ends idle clients of pools in session mode",
+        );
+    } else {
+        settings.insert(SETTING.into(), "0".into());
+        import.report(
+            Ignored,
+            SETTING,
+            "in session mode, it ends no session that has run a query",
+        );
+    }
+}
+
 fn unlimited_if_zero(limit: u64) -> u64 {
     if limit == 0 { u64::MAX } else { limit }
 }

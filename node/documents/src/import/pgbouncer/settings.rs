@@ -1,6 +1,8 @@
 //! Imports the settings of `[pgbouncer]` that the databases and users have not consumed.
 
-use quorumsql_store::tables::Schema;
+use std::ops::RangeInclusive;
+
+use quorumsql_store::tables::{NO_TIME_LIMIT_MS, Schema};
 
 use super::ini::Settings;
 use crate::import::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported};
@@ -96,6 +98,19 @@ const OTHER_DEFAULTS: [(&str, &str); 10] = [
     ("transaction_timeout", "0"),
 ];
 
+/// The defaults, in PgBouncer 1.18 to 1.26, of settings that have no counterpart. A file from a
+/// template spells them out, and asks for nothing by that. Most others are 0 or empty.
+const PLAIN_DEFAULTS: [(&str, &[&str]); 5] = [
+    ("cancel_wait_timeout", &["10", "10.0"]),
+    ("query_wait_notify", &["5", "5.0"]),
+    ("scram_iterations", &["4096"]),
+    ("server_tls_ciphers", &["default", "fast", "secure"]),
+    ("server_tls_protocols", &["secure", "all"]),
+];
+
+/// The default of `max_packet_size`.
+const ANY_PACKET: &str = "2147483647";
+
 /// Whether the setting is imported as a time.
 pub(super) fn is_time(name: &str) -> bool {
     matches!(name, "server_login_retry" | "reserve_pool_timeout")
@@ -106,6 +121,9 @@ pub(super) fn is_time(name: &str) -> bool {
 pub(super) fn carry_defaults(import: &mut Import, given: &Settings) {
     let text = "a client that has waited too long gets an error, but stays connected";
     import.report(Changed, "query_wait_timeout", text);
+    if import.is_in_place && !given.contains_key("max_packet_size") {
+        convert(import, "max_packet_size", ANY_PACKET);
+    }
     for (name, value) in OTHER_DEFAULTS
         .into_iter()
         .filter(|(name, _)| !given.contains_key(*name))
@@ -130,7 +148,7 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
         return convert_time(import, name, variable, value);
     }
     if let Some(variable) = counterpart(&VALUES) {
-        if name.ends_with("_file") {
+        if name.ends_with("_file") && !value.is_empty() {
             import.report(NeedsDecision, name, "the path must exist on every node");
         }
         // PgBouncer's manual writes seconds as `15.0`.
@@ -138,7 +156,22 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
         let value = seconds.map_or_else(|| value.to_owned(), |seconds| seconds.ceil().to_string());
         return import.set(variable, value);
     }
+    let is_default = |(setting, defaults): &(&str, &[&str])| {
+        *setting == name && (defaults.iter()).any(|default| default.eq_ignore_ascii_case(value))
+    };
+    if PLAIN_DEFAULTS.iter().any(is_default) {
+        return import.report(Ignored, name, "it has PgBouncer's default");
+    }
     match (name, value.to_ascii_lowercase().trim_end_matches(';')) {
+        ("max_packet_size", _) => {
+            let bytes = value.parse().ok().filter(|bytes| *bytes > 0);
+            let allowed = range_of("pgsql-max_allowed_packet");
+            let bytes = bytes.unwrap_or(i64::MAX).clamp(*allowed.start(), *allowed.end());
+            import.set("pgsql-max_allowed_packet", bytes.to_string());
+        }
+        ("client_tls_ca_file", _) if import.is_in_place => {
+            import.set("pgsql-ssl_c2p_ca", value.into())
+        }
         ("auth_type", "plain") => import.set("pgsql-authentication_method", "1".into()),
         ("auth_type", "md5") => import.set("pgsql-authentication_method", "2".into()),
         ("auth_type", "scram-sha-256") => import.set("pgsql-authentication_method", "3".into()),
@@ -158,7 +191,7 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
             "idle connections are closed after 600 s, or after 5 s beyond the hostgroup's free_connections_pct",
         ),
         ("stats_period", _) => import.report(Changed, name, "averages cover one to two minutes"),
-        ("auth_ident_file", _) => import.report(
+        ("auth_ident_file", file) if !file.is_empty() => import.report(
             NotSupported,
             name,
             "its maps serve only the methods cert and peer, which are not imported",
@@ -182,7 +215,7 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
             .find(|(starts, _)| starts.iter().any(|start| name.starts_with(start)))
         {
             Some((_, why)) => import.report(Ignored, name, *why),
-            None if value == "0" => import.report(Ignored, name, "it is switched off"),
+            None if matches!(value, "0" | "0.0" | "") => import.report(Ignored, name, "it is switched off"),
             None => import.report(NotSupported, name, "no such setting here"),
         },
     }
@@ -204,18 +237,22 @@ fn report_ignored_parameters(import: &mut Import, name: &str, list: &str) {
     }
 }
 
+fn range_of(variable: &str) -> RangeInclusive<i64> {
+    let description = Schema::newest().variable(variable);
+    let min = description.and_then(|description| description.min);
+    let max = description.and_then(|description| description.max_or_allowed.parse().ok());
+    min.unwrap_or(0)..=max.unwrap_or(i64::MAX)
+}
+
 fn convert_time(import: &mut Import, name: &str, variable: &str, value: &str) {
-    let (Ok(seconds), Some(description)) =
-        (value.parse::<f64>(), Schema::newest().variable(variable))
-    else {
+    let Ok(seconds) = value.parse::<f64>() else {
         return import.report(
             NeedsDecision,
             name,
             "left out: expected a number of seconds",
         );
     };
-    let min = description.min.unwrap_or(0);
-    let max = description.max_or_allowed.parse().unwrap_or(i64::MAX);
+    let (min, max) = range_of(variable).into_inner();
     let given = (seconds * 1000.0).round() as i64;
     let taken = match given {
         // In `server_lifetime`, 0 means "use a connection once"; in the other settings, 0 means "no
@@ -224,7 +261,7 @@ fn convert_time(import: &mut Import, name: &str, variable: &str, value: &str) {
         0 if min > 0 => max,
         _ => given.clamp(min, max),
     };
-    if taken != given {
+    if taken != given && taken != NO_TIME_LIMIT_MS {
         import.report(
             Changed,
             name,

@@ -52,15 +52,19 @@ pub(super) fn convert(
         .pgbouncer
         .remove("client_tls_sslmode")
         .unwrap_or_default();
-    if tls.starts_with("verify") {
+    let verifies = tls.starts_with("verify");
+    if verifies && !import.is_in_place {
         let text = "clients must use TLS, but only users with require_x509 or a spiffe_id have their certificates checked";
         import.report(NeedsDecision, "client_tls_sslmode", text);
     }
-    if tls.is_empty() || tls == "disable" {
+    let offers_tls = !tls.is_empty() && tls != "disable";
+    if import.is_in_place {
+        import.set("pgsql-have_ssl", offers_tls.to_string());
+    } else if !offers_tls {
         let text = "clients are offered TLS unless pgsql-have_ssl is false";
         import.report(Changed, "client_tls_sslmode", text);
     }
-    let requires_tls = tls == "require" || tls.starts_with("verify");
+    let requires_tls = tls == "require" || verifies;
     let common_limit = ini.pgbouncer.remove("max_user_client_connections");
     let mut listed = BTreeMap::new();
     for (name, password) in passwords {
@@ -98,6 +102,13 @@ pub(super) fn convert(
         let access = hba.map(|hba| hba.access(name, &listed, import));
         let use_ssl = requires_tls || access.as_ref().is_some_and(|access| access.requires_tls);
         let mut attributes = access.map(|access| access.attributes()).unwrap_or_default();
+        if import.is_in_place && requires_tls && hba.is_none() {
+            // Naming the Unix socket exempts its clients from TLS, as PgBouncer does.
+            attributes["allowed_networks"] = ["0.0.0.0/0", "::/0", "local"].into();
+        }
+        if import.is_in_place && verifies {
+            attributes["require_x509"] = true.into();
+        }
         attributes["unset_settings"] = "empty".into();
         let attributes = attributes.to_string();
         let mut columns = vec![

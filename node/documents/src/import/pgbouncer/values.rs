@@ -32,7 +32,8 @@ const WORDS: [(&str, &[&str]); 5] = [
     ),
 ];
 
-const NUMBERS: [&str; 10] = [
+const NUMBERS: [&str; 11] = [
+    "max_packet_size",
     "port",
     "min_pool_size",
     "reserve_pool",

@@ -163,6 +163,13 @@ fn adapt_variable(import: &mut Import, name: &str, value: String) {
             name,
             "the source has the well-known default; the cluster keeps its accounts",
         );
+    } else if name.ends_with("-query_processor_regex") && value == "3" {
+        import.set(name, "1".into());
+        import.report(
+            Changed,
+            name,
+            "3, for PCRE2, becomes 1, which reads the same expressions",
+        );
     } else {
         // ProxySQL prints `(null)` for a text that is not set.
         import.set(

@@ -7,7 +7,7 @@ mod listeners;
 #[cfg(test)]
 mod tests;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorumsql_store::tables::{NEW_CLUSTER_VALUES, Schema};
 
@@ -43,6 +43,8 @@ pub struct ServedFile {
     pub node: NodeKeys,
     /// The address for clients if the file names none.
     pub default_host: &'static str,
+    /// PgBouncer's `pidfile`.
+    pub pid_file: Option<PathBuf>,
     import: Import,
     /// The file's path, for messages.
     name: String,
@@ -56,6 +58,7 @@ impl ServedFile {
     pub fn read(path: &Path, lookup: impl Fn(&str) -> Option<String>) -> Result<Self, ImportError> {
         let ending = path.extension().unwrap_or_default().to_ascii_lowercase();
         let mut default_host = "127.0.0.1";
+        let mut pid_file = None;
         let (mut import, node) = match ending.to_str() {
             Some("yaml" | "yml" | "json") => {
                 let mut import = read_document(path)?;
@@ -66,6 +69,11 @@ impl ServedFile {
                 let mut import = pgbouncer::read_in_place(path)?;
                 let is_used = |name: &str| pgbouncer::LISTENERS.contains(&name);
                 import.findings.retain(|finding| !is_used(&finding.subject));
+                let named = import
+                    .listeners
+                    .get("pidfile")
+                    .filter(|name| !name.is_empty());
+                pid_file = named.map(|name| path.with_file_name(name));
                 let node = NodeKeys::of_pgbouncer(&mut import, path);
                 (import, node)
             }
@@ -83,6 +91,7 @@ impl ServedFile {
         let mut file = Self {
             node,
             default_host,
+            pid_file,
             import,
             name: path.display().to_string(),
         };

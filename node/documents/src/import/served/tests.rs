@@ -166,3 +166,60 @@ pgsql_query_rules: []";
     undo_removed(&mut document, &yaml::parse(previous).unwrap(), Some("kept"));
     assert_eq!(document, yaml::parse(expected).unwrap());
 }
+
+#[test]
+fn pgbouncers_own_defaults_ask_for_nothing() {
+    let spelled = pgbouncer(
+        "cancel_wait_timeout = 10\nquery_wait_notify = 5\nscram_iterations = 4096
+         server_tls_ciphers = default\nserver_tls_protocols = secure\nserver_tls13_ciphers =
+         auth_ident_file =\nlogin_notify_message =\nmax_packet_size = 2147483647\npidfile =
+         client_tls_sslmode = disable\ntransaction_timeout = 0
+         [users]\napp = query_timeout=0",
+    );
+    spelled.check_findings().unwrap();
+    assert_eq!(spelled.document(None), pgbouncer("").document(None));
+    assert_eq!(spelled.pid_file, None);
+    for other in [
+        "server_tls_protocols = tlsv1.3",
+        "[users]\napp = query_timeout=1",
+    ] {
+        pgbouncer(other).check_findings().unwrap_err();
+    }
+}
+
+#[test]
+fn tls_and_idle_clients_follow_pgbouncers_rules() {
+    for (settings, variable, expected) in [
+        ("", "pgsql-have_ssl", "false"),
+        ("client_tls_sslmode = allow", "pgsql-have_ssl", "true"),
+        ("client_idle_timeout = 9", "pgsql-wait_timeout", "0"),
+        (
+            "client_idle_timeout = 9\npool_mode = transaction",
+            "pgsql-wait_timeout",
+            "9000",
+        ),
+    ] {
+        let variables = pgbouncer(settings).document(None).variables;
+        assert_eq!(variables[variable], expected, "{settings}");
+    }
+    let verifying = pgbouncer("client_tls_sslmode = verify-ca\nclient_tls_ca_file = /ca.pem");
+    verifying.check_findings().unwrap();
+    let document = verifying.document(None);
+    assert_eq!(document.variables["pgsql-ssl_c2p_ca"], "/ca.pem");
+    let attributes = document.tables["pgsql_users"][0]["attributes"].as_ref();
+    assert!(attributes.unwrap().contains(r#""require_x509":true"#));
+}
+
+#[test]
+fn the_regular_expressions_of_proxysql_4_are_served() {
+    let file = read(
+        "proxysql.cnf",
+        "mysql_variables = { query_processor_regex = 3 }",
+    )
+    .unwrap();
+    file.check_findings().unwrap();
+    assert_eq!(
+        file.document(None).variables["mysql-query_processor_regex"],
+        "1"
+    );
+}
