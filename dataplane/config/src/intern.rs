@@ -30,6 +30,8 @@ impl Hasher for PassThrough {
 
 /// The interner does not sweep out unused values while it holds fewer than this.
 const MIN_SWEEP_LEN: usize = 64;
+/// The interner sweeps at the latest when it has been given this many new bytes.
+const SWEEP_BYTES: usize = 4 << 20;
 
 /// Shares one `Arc` among equal values. Holds at most twice as many values as were in use at its
 /// last sweep, or `MIN_SWEEP_LEN` if that is more.
@@ -38,6 +40,8 @@ pub struct Interner<T> {
     known: HashSet<Arc<T>>,
     /// The size at which unused values are dropped next.
     sweep_at: usize,
+    /// The bytes of the values that were added since the last sweep.
+    added_bytes: usize,
 }
 
 impl<T> Default for Interner<T> {
@@ -45,6 +49,7 @@ impl<T> Default for Interner<T> {
         Self {
             known: HashSet::new(),
             sweep_at: MIN_SWEEP_LEN,
+            added_bytes: 0,
         }
     }
 }
@@ -52,13 +57,20 @@ impl<T> Default for Interner<T> {
 impl<T: Eq + Hash> Interner<T> {
     /// Returns the shared copy of `value`, and adds it if it is new.
     pub fn intern(&mut self, value: T) -> Arc<T> {
+        self.intern_sized(value, |_| 0)
+    }
+
+    /// Like [`Self::intern`], for values whose `bytes` a client chooses.
+    pub fn intern_sized(&mut self, value: T, bytes: impl FnOnce(&T) -> usize) -> Arc<T> {
         if let Some(known) = self.known.get(&value) {
             return Arc::clone(known);
         }
-        if self.known.len() >= self.sweep_at {
+        if self.known.len() >= self.sweep_at || self.added_bytes >= SWEEP_BYTES {
+            self.added_bytes = 0;
             self.known.retain(|known| Arc::strong_count(known) > 1);
             self.sweep_at = MIN_SWEEP_LEN.max(2 * self.known.len());
         }
+        self.added_bytes += bytes(&value);
         let value = Arc::new(value);
         self.known.insert(Arc::clone(&value));
         value
@@ -140,6 +152,15 @@ mod tests {
         let one = interner.intern(1);
         assert!(Arc::ptr_eq(&one, &interner.intern(1)));
         assert!(!Arc::ptr_eq(&one, &interner.intern(2)));
+    }
+
+    #[test]
+    fn large_values_are_forgotten_sooner() {
+        let mut interner = Interner::default();
+        for number in 0..10 {
+            interner.intern_sized(number, |_| SWEEP_BYTES / 2);
+            assert!(interner.known.len() <= 2);
+        }
     }
 
     #[test]

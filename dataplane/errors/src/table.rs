@@ -205,7 +205,7 @@ node_errors! {
         /// Raise `*-max_allowed_packet`. A MySQL session ends.
         PacketTooLarge: Rejected, (1153, "08S01"), "54000",
             "Got a packet bigger than 'max_allowed_packet' bytes";
-        /// A session may have 16,382 on MySQL and 10,000 on PostgreSQL, with 64 MiB of text, or
+        /// A session may have 16,382 on MySQL and 10,000 on PostgreSQL, in 64 MiB of memory, or
         /// `*-max_allowed_packet` if that is more. Close unused ones.
         TooManyStatements: Rejected, (1461, "42000"), "54000",
             "Can't create more than max_prepared_stmt_count statements in this session"

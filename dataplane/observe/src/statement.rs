@@ -12,7 +12,8 @@ use quorumsql_config::intern::RecentCache;
 use quorumsql_config::origin::OriginCache;
 use quorumsql_config::rules::CandidateRules;
 use quorumsql_wire::sql::{
-    Dialect, Encoding, NoSkeleton, ScanOptions, Skeleton, StatementFacts, scan_mysql, scan_pgsql,
+    Dialect, Encoding, NoSkeleton, ScanOptions, SessionChange, Skeleton, StatementFacts,
+    scan_mysql, scan_pgsql,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -116,6 +117,24 @@ impl KnownStatement {
             written: Some(Box::new(written)),
             ..Self::default()
         })
+    }
+
+    /// The bytes that a prepared statement keeps besides its text of `length` bytes.
+    pub fn bytes(&self, length: usize) -> usize {
+        let changes = self.changes.iter().map(SessionChange::bytes).sum::<usize>();
+        // These consist of pieces of the text.
+        let has_pieces = self.command.is_some() || self.sets.is_some() || !self.suspects.is_empty();
+        let pieces = if has_pieces { length } else { 0 };
+        let definition = self.definition.as_deref().map_or(0, |definition| {
+            let names = [&definition.targets, &definition.sources];
+            let keys = names.map(|names| names.keys().map_or(0, size_of_val));
+            let calls = definition.calls.len() + definition.calls_of_reads.len();
+            keys.iter().sum::<usize>() + calls * 2 * size_of::<Box<str>>() + length
+        });
+        let written = self.written.as_deref().map_or(0, |written| {
+            written.sql.len() + written.facts.bytes(written.sql.len())
+        });
+        self.size() + changes + pieces + definition + written
     }
 
     /// The bytes that a cached statement holds.

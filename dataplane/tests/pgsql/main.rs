@@ -26,6 +26,7 @@ mod kill;
 mod large;
 mod login;
 mod loss;
+mod memory;
 mod moves;
 mod names;
 mod phases;

@@ -7,6 +7,7 @@ use crate::lab::{Lab, PHP, ROWS, Target, load_data};
 #[has_steps]
 pub(crate) fn check(lab: &Lab) {
     step!(false_lengths_end_the_connection(lab));
+    step!(a_driver_can_show_the_refusal_of_a_long_statement(lab));
     step!(a_file_that_is_cut_off_loads_nothing(lab));
     step!(only_the_named_file_is_asked_for(lab));
     step!(bulk_executions_are_checked(lab));
@@ -17,6 +18,10 @@ fn false_lengths_end_the_connection(lab: &Lab) {
     for target in [lab.node(), lab.admin_port()] {
         assert_eq!(packets(&target, "lies"), "1157 closed\n".repeat(4));
     }
+}
+
+fn a_driver_can_show_the_refusal_of_a_long_statement(lab: &Lab) {
+    assert_eq!(lab.node().python("too_large.py", &[]), "1153\n");
 }
 
 fn packets(target: &Target, case: &str) -> String {

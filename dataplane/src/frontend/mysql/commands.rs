@@ -28,6 +28,9 @@ impl MysqlSession {
         if !may_read && self.input.scanned.is_none() {
             return None;
         }
+        if self.input.refused.is_some() {
+            return self.refuse_packet();
+        }
         let config = self.core.ctx.config();
         let mut obstacle = None;
         if self.core.default_hostgroup.is_behind(&config) {
@@ -46,15 +49,18 @@ impl MysqlSession {
                 None => self.begin_command(packet, config),
                 Some(why) => self.end_at_command(why, packet, config),
             }),
-            Err(WireError::TooLong { .. }) => Some(self.refuse_packet()),
+            Err(WireError::TooLong { .. }) => self.refuse_packet(),
             Err(_) => Some(self.end()),
         }
     }
 
-    /// Refuses a packet that is too large and, like a server, ends the session.
-    fn refuse_packet(&mut self) -> Next {
-        let _ = self.reply().error(1, NodeError::PacketTooLarge);
-        self.end()
+    /// Refuses a packet that is too large and, like a server, ends the session. Returns `None` while
+    /// the client is still sending: it would see a broken connection, and not the error.
+    #[cold]
+    fn refuse_packet(&mut self) -> Option<Next> {
+        let sequence = self.input.skip_refused()?;
+        let _ = self.reply().error(sequence, NodeError::PacketTooLarge);
+        Some(self.end())
     }
 
     pub(super) fn begin_command(&mut self, packet: CommandPacket, config: Rc<Snapshot>) -> Next {
@@ -101,7 +107,7 @@ impl MysqlSession {
                 let statement = self.state.statements.resolve(statement);
                 let is_known = self.state.statements.get(statement).is_some();
                 if is_known && !self.state.long_data.add(statement, parameter, data, limit) {
-                    self.refuse_packet()
+                    self.refuse_packet().unwrap_or(Next::Wait)
                 } else {
                     Next::Wait
                 }

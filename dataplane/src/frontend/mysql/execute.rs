@@ -25,7 +25,7 @@ use quorumsql_wire::sql::StatementFacts;
 use super::commands::max_packet;
 use super::packet::CommandPacket;
 use super::request::ServerCommand;
-use super::{MysqlCore, MysqlSession};
+use super::{MysqlCore, MysqlSession, MysqlWorker};
 use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
 use crate::session::mysql::statements::{ClientStatement, LongData, LongValue};
@@ -33,6 +33,12 @@ use crate::worker::session::SessionEntry;
 
 /// A shorter piece of long data is copied, so that it shares a write with the packets around it.
 const MIN_SHARED_PIECE: usize = 16 << 10;
+
+impl MysqlWorker {
+    fn intern(&self, text: StatementText) -> Arc<StatementText> {
+        (self.texts.borrow_mut()).intern_sized(text, StatementText::memory)
+    }
+}
 
 impl MysqlSession {
     /// Handles COM_STMT_PREPARE in the hostgroup that the rules choose. The client gets a statement
@@ -53,7 +59,7 @@ impl MysqlSession {
                 .error(packet.sequence, NodeError::TooManyStatements);
         };
         let settings = &self.state.settings;
-        let text = self.worker.texts.borrow_mut().intern(StatementText::new(
+        let text = self.worker.intern(StatementText::new(
             sql,
             &settings.schema,
             &settings.of_prepared(facts.effects),
@@ -73,20 +79,20 @@ impl MysqlSession {
             return self.reply().unknown_statement(id, packet.sequence);
         };
         let checked = check_execute(&packet, statement, &self.state.long_data);
-        let bound = &mut statement.bound;
-        let variables =
-            (self.state.settings).of_executed(statement.scanned.effects, &bound.text.variables);
-        if bound.text.variables != *variables {
+        let facts = Rc::clone(&statement.scanned);
+        let text = &statement.bound.text;
+        let variables = (self.state.settings).of_executed(facts.effects, &text.variables);
+        if text.variables != *variables {
             // With different settings the text counts as a different statement. It keeps the schema
             // in which it was prepared, and its meaning.
-            bound.text = self.worker.texts.borrow_mut().intern(StatementText::new(
-                &bound.text.sql,
-                &bound.text.schema,
-                &variables,
-            ));
-            statement.offset.take();
+            let text =
+                (self.worker).intern(StatementText::new(&text.sql, &text.schema, &variables));
+            let limit = max_packet(&self.core.ctx, &config);
+            if !self.state.statements.replace_text(id, text, limit) {
+                self.state.long_data.forget(id);
+                return (self.reply()).error(packet.sequence, NodeError::TooManyStatements);
+            }
         }
-        let facts = Rc::clone(&statement.scanned);
         let next = match checked {
             Some(types_follow) => self.on_statement(
                 packet,
@@ -359,7 +365,7 @@ impl SessionState {
             .scan
             .as_ref()
             .and_then(|scan| scan.facts_of(written, self.scan_mode(config)));
-        let facts = long.unwrap_or_else(|| self.scan(core, config, written));
+        let facts = long.unwrap_or_else(|| self.scan(core, config, written).kept());
         let start = (entry.id(), self.flag);
         let Some(sql) = core.rewrite_prepared(&config.mysql, start, written, &facts) else {
             return facts;

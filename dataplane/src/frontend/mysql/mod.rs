@@ -369,6 +369,7 @@ impl Session for MysqlSession {
         self.is_idle()
             && self.held.is_none()
             && self.input.bytes.is_none()
+            && self.input.refused.is_none()
             && !self.state.is_in_transaction()
             && self.core.may_move()
             && self.transaction_slot.is_empty()

@@ -8,7 +8,7 @@ use quorumsql_io::{Chunk, ChunkPool};
 use quorumsql_policy::pipeline::long::{LongScan, ScanOrder};
 use quorumsql_servers::backend::mysql::Backend;
 use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::mysql::packet::{HEADER_LEN, Header, decode_packet};
+use quorumsql_wire::mysql::packet::{CommandSkipper, HEADER_LEN, Header, decode_packet};
 use quorumsql_wire::mysql::{PacketWriter, WireError};
 
 use crate::worker::scanner::LongMessage;
@@ -123,6 +123,8 @@ pub(super) struct ClientInput {
     pub(super) bytes: Option<Chunk>,
     /// The command before `bytes`, whose long text has just been scanned.
     pub(super) scanned: Option<Box<CommandPacket>>,
+    /// The client has sent too much, and its bytes are dropped until it awaits an answer.
+    pub(super) refused: Option<Box<CommandSkipper>>,
 }
 
 impl ClientInput {
@@ -138,7 +140,14 @@ impl ClientInput {
         let Some(mut chunk) = self.bytes.take() else {
             return Ok(None);
         };
-        let Some(packet) = decode_packet(&chunk, limit)? else {
+        let packet = match decode_packet(&chunk, limit) {
+            Ok(packet) => packet,
+            Err(error) => {
+                self.bytes = Some(chunk);
+                return Err(error);
+            }
+        };
+        let Some(packet) = packet else {
             if let Some(header) = Header::read(&chunk) {
                 chunk.grow_towards(HEADER_LEN + header.length);
             }
@@ -161,6 +170,17 @@ impl ClientInput {
             sequence,
             server_sequence: sequence,
         }))
+    }
+
+    /// Drops what has arrived of a refused command. Returns the sequence id of its answer once the
+    /// client awaits that.
+    pub(super) fn skip_refused(&mut self) -> Option<u8> {
+        let skipper = self.refused.get_or_insert_default();
+        let mut chunk = self.bytes.take()?;
+        let (skipped, answer) = skipper.skip(&chunk);
+        chunk.advance(skipped);
+        self.bytes = (!chunk.is_empty()).then_some(chunk);
+        answer
     }
 
     /// Splits off the first `length` bytes. Only the shorter part is copied, so that many small

@@ -97,11 +97,12 @@ impl PgsqlSession {
             FrontendMessage::Parse(parse)
                 if !parse.name.is_empty()
                     && self.input.scan.is_none()
-                    && !self.state.has_too_many_statements(parse.sql.len(), config)
                     && !self.state.statements.contains_key(parse.name) =>
             {
                 let text = self.planner(config).text(parse.sql, parse.parameter_types);
-                if !text.needs_no_description() {
+                if !text.needs_no_description()
+                    || !self.state.has_room_for(parse.name, &text, config)
+                {
                     return Continue(());
                 }
                 self.state

@@ -35,26 +35,45 @@ use crate::worker::session::SessionEntry;
 
 /// The most prepared statements of one client.
 const PER_CLIENT_LIMIT: usize = 10_000;
-/// The most bytes of the texts of one client's named statements, unless `max_allowed_packet` is
-/// larger. Short texts are accepted beyond this limit.
-const TEXTS_LIMIT: usize = 64 << 20;
+/// The most memory of one client's named statements, unless `max_allowed_packet` is larger. Its
+/// portals may take as much again.
+const MEMORY_LIMIT: usize = 64 << 20;
+/// A statement of this size is accepted without adding up the others. At the most, such statements
+/// take half the limit.
+const SMALL_STATEMENT: usize = MEMORY_LIMIT / 2 / PER_CLIENT_LIMIT;
 /// The most portals that a session tracks at a time.
 const PORTALS: usize = 64;
 
 impl SessionState {
-    /// Whether the session has no room for another named statement of `length` bytes. The unnamed
-    /// statement always has room, because it replaces the previous one.
-    pub(super) fn has_too_many_statements(&self, length: usize, config: &Snapshot) -> bool {
-        let texts = || {
-            self.statements
-                .iter()
-                .filter(|(name, _)| !name.is_empty())
-                .map(|(_, statement)| statement.text.bytes())
-                .sum::<usize>()
+    /// Whether the session has room for another statement. The unnamed statement always has room,
+    /// because it replaces the previous one.
+    pub(super) fn has_room_for(
+        &self,
+        name: &[u8],
+        text: &StatementText,
+        config: &Snapshot,
+    ) -> bool {
+        if name.is_empty() {
+            return true;
+        }
+        let kept = || {
+            let named = self.statements.iter().filter(|(name, _)| !name.is_empty());
+            (named.map(|(name, statement)| name.len() + statement.memory())).sum::<usize>()
         };
-        let limit = TEXTS_LIMIT.max(config.pgsql.variables.max_allowed_packet as usize);
-        self.statements.len() >= PER_CLIENT_LIMIT
-            || length > TEXTS_LIMIT / PER_CLIENT_LIMIT && length + texts() > limit
+        let is_small =
+            name.len() + text.memory() + self.settings.parameters().bytes() <= SMALL_STATEMENT;
+        let limit = MEMORY_LIMIT.max(config.pgsql.variables.max_allowed_packet as usize);
+        // Only the new statement's own bytes count, so that the largest message fits a new session.
+        self.statements.len() < PER_CLIENT_LIMIT
+            && (is_small || name.len() + text.bytes() + kept() <= limit)
+    }
+}
+
+impl Portal {
+    /// A portal keeps its text even after the statement is closed or replaced.
+    fn memory(&self) -> usize {
+        let changes = self.changes.iter().flatten().map(SessionChange::bytes);
+        self.name.len() + self.text.memory() + changes.sum::<usize>()
     }
 }
 
@@ -66,7 +85,12 @@ impl PgsqlSession {
         header: Header,
         input: &[u8],
     ) -> Handled {
-        if self.attached().server.conn.due.is_comparing() {
+        let server = self.attached().server;
+        if server.conn.due.is_comparing() {
+            return Break(MessageStep::Hold);
+        }
+        if server.conn.due.keeps_too_much() {
+            server.write(frontend::flush);
             return Break(MessageStep::Hold);
         }
         let expects = match decode(header, input)? {
@@ -128,8 +152,7 @@ impl PgsqlSession {
         }
         let is_named = !parse.name.is_empty();
         let is_taken = is_named && self.prepared_statement(parse.name).is_some();
-        let lacks_room = is_named && self.state.has_too_many_statements(text.bytes(), config);
-        if is_taken || lacks_room {
+        if is_taken || !self.state.has_room_for(parse.name, &text, config) {
             // A server reports a syntax error first, so have it parse the text.
             self.attached()
                 .server
@@ -481,7 +504,8 @@ impl AttachedServer {
         let Some(text) = text else {
             return;
         };
-        if state.portals.len() >= PORTALS {
+        let kept = state.portals.iter().map(Portal::memory).sum::<usize>();
+        if state.portals.len() >= PORTALS || kept > MEMORY_LIMIT {
             // The effects of an untracked portal are unknown.
             return self.pins.add(Pin::Routine);
         }

@@ -122,6 +122,10 @@ impl PgsqlSession {
         match message {
             FrontendMessage::Parse(parse) => {
                 let text = self.planner(config).text(parse.sql, parse.parameter_types);
+                if !self.state.has_room_for(parse.name, &text, config) {
+                    let error = ErrorFields::error(NodeError::TooManyStatements);
+                    return Break(self.refuse(&error, header));
+                }
                 self.state
                     .statements
                     .insert(parse.name.into(), self.identity.new_statement(text));

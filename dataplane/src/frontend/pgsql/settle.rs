@@ -32,6 +32,7 @@ use super::log::count;
 use super::names::note_sent;
 use super::relay::Replacement;
 use super::request::{Opening, Writes};
+use super::unread;
 use super::{AttachedServer, Exchange, PgsqlCore, PgsqlIdentity, PgsqlSession, SessionState};
 use crate::session::parts::{PinSource, note_answer};
 use crate::worker::session::SessionEntry;
@@ -206,6 +207,7 @@ impl AttachedServer {
             }
             // Custom settings, which have a dot in their names, do not affect the server.
             SessionChange::Local(name) if name.contains('.') => return,
+            SessionChange::Local(name) if self.transaction.local.contains(name) => return,
             SessionChange::Local(name) => return self.transaction.local.push(name.clone()),
             SessionChange::Unfollowed | SessionChange::Call(_) => return self.pins.add(Pin::Set),
             SessionChange::Set(name, _)
@@ -226,7 +228,10 @@ impl AttachedServer {
             matches!(change, SessionChange::Set(..)) && name == DATE_STYLE;
         let all = state.settings.names().filter(|_| name.is_empty());
         for name in all.chain([name]) {
-            if !transaction.changed.iter().any(|known| known == name) {
+            if transaction.changed.len() >= unread::LIMIT {
+                // The list could not be read back from the server anyway.
+                self.pins.add(Pin::Set);
+            } else if !transaction.changed.iter().any(|known| known == name) {
                 transaction.changed.push(name.into());
             }
         }

@@ -18,7 +18,7 @@ use quorumsql_wire::sql::{SessionChange, StatementClass};
 use super::{AttachedServer, PgsqlCore, PgsqlIdentity, SessionState};
 
 /// The most settings that are read at once.
-const LIMIT: usize = 512;
+pub(super) const LIMIT: usize = 512;
 
 /// The settings that must be read from a connection.
 #[derive(Default)]

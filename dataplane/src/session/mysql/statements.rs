@@ -9,14 +9,15 @@ use quorumsql_config::Protocol;
 use quorumsql_config::intern::Interner;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::mysql::prepared::{BoundStatement, StatementText};
+use quorumsql_wire::mysql::params::ParameterKind;
 use quorumsql_wire::sql::Offset;
 
 use crate::worker::WorkerContext;
 
 /// The most prepared statements of one session. A server's default limit for all sessions is 16382.
 pub(crate) const MAX_STATEMENTS: usize = 16_382;
-/// The most bytes of one session's statement texts, unless the largest packet is larger.
-const MAX_TEXT: usize = 64 << 20;
+/// The most memory of one session's statements, unless the largest packet is larger.
+const MAX_MEMORY: usize = 64 << 20;
 
 /// A statement that a client has prepared.
 #[derive(Debug)]
@@ -62,6 +63,13 @@ impl ClientStatement {
     pub(crate) fn text_bytes(&self) -> usize {
         self.bound.text.sql.len() + self.scanned.original_len()
     }
+
+    /// The bytes of memory that the statement can take, with the types of an execution.
+    fn memory(&self) -> usize {
+        let text = &self.bound.text;
+        let types = usize::from(self.parameters) * (2 + size_of::<ParameterKind>());
+        size_of::<Self>() + text.memory() + self.scanned.bytes(text.sql.len()) + types
+    }
 }
 
 /// A session's prepared statements, by the ids that the client knows.
@@ -70,7 +78,8 @@ pub(crate) struct Statements {
     /// Sorted by id.
     by_id: Vec<(u32, Box<ClientStatement>)>,
     last_id: u32,
-    text_bytes: usize,
+    /// The sum of [`ClientStatement::memory`].
+    memory: usize,
 }
 
 impl Statements {
@@ -109,7 +118,7 @@ impl Statements {
             for (mut bound, scanned, parameters, columns, types) in detached {
                 let text = &bound.text;
                 let text = StatementText::new(&text.sql, &text.schema, &text.variables);
-                bound.text = texts.intern(text);
+                bound.text = texts.intern_sized(text, StatementText::memory);
                 statements.insert(ClientStatement {
                     scanned: ctx.attach_scan(Protocol::Mysql, scanned, &bound.text.sql),
                     bound,
@@ -126,7 +135,7 @@ impl Statements {
     /// An id for a new statement of `text` bytes; `None` = there are too many.
     pub(crate) fn next_id(&mut self, text: usize, max_packet: usize) -> Option<u32> {
         let has_room = self.by_id.len() < MAX_STATEMENTS
-            && self.text_bytes.saturating_add(text) <= MAX_TEXT.max(max_packet);
+            && self.memory.saturating_add(text) <= MAX_MEMORY.max(max_packet);
         loop {
             self.last_id = (self.last_id.wrapping_add(1) % u32::MAX).max(1);
             if self.find(self.last_id).is_err() {
@@ -147,7 +156,7 @@ impl Statements {
 
     /// Keeps a statement whose id came from [`Self::next_id`].
     pub(crate) fn insert(&mut self, statement: ClientStatement) {
-        self.text_bytes += statement.text_bytes();
+        self.memory += statement.memory();
         let id = statement.bound.id;
         if let Err(at) = self.find(id) {
             self.by_id.insert(at, (id, Box::new(statement)));
@@ -172,11 +181,34 @@ impl Statements {
         Some(&mut self.by_id[at].1)
     }
 
+    /// Gives a statement its text under other variables. Returns `false`, and changes nothing, if
+    /// those take more memory than the session has left.
+    pub(crate) fn replace_text(
+        &mut self,
+        id: u32,
+        text: Arc<StatementText>,
+        max_packet: usize,
+    ) -> bool {
+        let Ok(at) = self.find(id) else {
+            return false;
+        };
+        let (_, statement) = &mut self.by_id[at];
+        let memory = self.memory + text.memory() - statement.bound.text.memory();
+        // A session that has prepared up to the limit can still change a few settings.
+        if memory > self.memory && memory > MAX_MEMORY.max(max_packet) + MAX_MEMORY / 4 {
+            return false;
+        }
+        self.memory = memory;
+        statement.bound.text = text;
+        statement.offset.take();
+        true
+    }
+
     /// Forgets a statement, for COM_STMT_CLOSE.
     pub(crate) fn close(&mut self, id: u32) {
         if let Ok(at) = self.find(id) {
             let (_, statement) = self.by_id.remove(at);
-            self.text_bytes = self.text_bytes.saturating_sub(statement.text_bytes());
+            self.memory = self.memory.saturating_sub(statement.memory());
         }
     }
 }
@@ -354,14 +386,32 @@ mod tests {
         statements.close(2);
         assert!(statements.get(2).is_none() && statements.get(3).is_some());
         assert_eq!(
-            statements.next_id(MAX_TEXT, 0),
+            statements.next_id(MAX_MEMORY, 0),
             None,
             "texts are bounded together"
         );
-        assert_eq!(statements.next_id(MAX_TEXT, 2 * MAX_TEXT), Some(6));
+        assert_eq!(statements.next_id(MAX_MEMORY, 2 * MAX_MEMORY), Some(6));
         let mut statements = statements.forgotten();
         assert!(statements.get_mut(4).is_none());
         assert_eq!(statements.next_id(1, 0), Some(7));
+    }
+
+    #[test]
+    fn parameters_and_variables_count_as_memory() {
+        let mut statements = Statements::default();
+        while let Some(id) = statements.next_id(1, 0) {
+            let mut wide = statement(id);
+            wide.parameters = u16::MAX;
+            statements.insert(wide);
+        }
+        assert!(statements.iter().len() < 400);
+
+        let variables = Arc::new([("time_zone", "x".repeat(1 << 20))].into());
+        let text = Arc::new(StatementText::new(b"x", "s", &variables));
+        let is_replaced = |id: &u32| statements.replace_text(*id, Arc::clone(&text), 0);
+        assert_eq!((1..100).take_while(is_replaced).count(), 15);
+        (1..400).for_each(|id| statements.close(id));
+        assert_eq!(statements.memory, 0);
     }
 
     #[test]

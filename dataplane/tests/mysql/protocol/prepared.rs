@@ -161,18 +161,17 @@ pub(crate) fn commands_without_an_answer(port: u16) {
     raw.command(byte::STMT_CLOSE, &[1]);
     raw.run("DO 1");
     let id = raw.prepare("SELECT LENGTH(?)").statement;
-    // As with a server, a packet that is too large ends the session.
-    let told = raw.last_command(
-        byte::STMT_SEND_LONG_DATA,
-        &[&id.to_le_bytes()[..], &[0, 0], &vec![b'x'; 2 << 20]].concat(),
-    );
-    assert!(matches!(told, None | Some(1153)), "{told:?}");
+    // As with a server, a packet that is too large ends the session. The execution gets the error.
+    raw.long_data(id, 0, &vec![b'x'; 2 << 20]);
+    let told = raw.last_command(byte::STMT_EXECUTE, &id.to_le_bytes());
+    assert_eq!(told, Some(1153));
     // Too many pieces end the session too.
     let mut raw = Client::log_in(port, PLAIN);
     let id = raw.prepare("SELECT LENGTH(?)").statement;
     for _ in 0..11 {
         raw.long_data(id, 0, &vec![b'x'; 500_000]);
     }
+    raw.execute(id, 0, &[]);
     assert_eq!(raw.error(), 1153);
 }
 

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use super::command::has_no_response;
 use super::reader::WireError;
 
 /// Bytes of a packet header.
@@ -127,6 +128,49 @@ fn decode_parts(buffer: &[u8], limit: usize) -> Result<Option<Packet<'_>>, WireE
     }))
 }
 
+/// Passes over a client's commands, without keeping them, up to the end of one that has an answer.
+/// A driver reads an error only then, and only if the error continues that command's sequence.
+#[derive(Debug, Default)]
+pub struct CommandSkipper {
+    /// The bytes of the present part that have not arrived.
+    left: usize,
+    /// Another part of the same command follows.
+    continues: bool,
+    /// The sequence id of the present command's answer, if it has one.
+    answer: Option<u8>,
+}
+
+impl CommandSkipper {
+    /// Returns how many of the next `bytes` are passed over, and at the end the sequence id of the
+    /// answer.
+    pub fn skip(&mut self, bytes: &[u8]) -> (usize, Option<u8>) {
+        let mut at = 0;
+        loop {
+            let taken = self.left.min(bytes.len() - at);
+            self.left -= taken;
+            at += taken;
+            if self.left == 0 && !self.continues && self.answer.is_some() {
+                return (at, self.answer);
+            }
+            let Some(header) = Header::read(&bytes[at..]) else {
+                return (at, None);
+            };
+            let has_answer = match bytes.get(at + HEADER_LEN) {
+                _ if self.continues => self.answer.is_some(),
+                _ if header.length == 0 => true,
+                Some(command) => !has_no_response(*command),
+                None => return (at, None),
+            };
+            *self = Self {
+                left: header.length,
+                continues: header.continues(),
+                answer: has_answer.then_some(header.sequence.wrapping_add(1)),
+            };
+            at += HEADER_LEN;
+        }
+    }
+}
+
 /// Writes packets of one answer (or one request) with consecutive sequence ids.
 #[derive(Debug)]
 pub struct PacketWriter<'a> {
@@ -208,6 +252,22 @@ mod tests {
     use super::*;
 
     const LIMIT: usize = 64 << 20;
+
+    #[test]
+    fn skipping_ends_where_the_client_awaits_an_answer() {
+        use crate::mysql::command::byte::{QUERY, STMT_SEND_LONG_DATA};
+        let mut bytes = Vec::new();
+        PacketWriter::new(&mut bytes, 0).payload(&[STMT_SEND_LONG_DATA; 9]);
+        PacketWriter::new(&mut bytes, 0).payload(&vec![QUERY; MAX_PART]);
+        let end = bytes.len();
+        PacketWriter::new(&mut bytes, 0).payload(&[QUERY]);
+        for cut in [0, 2, 4, 13, 17, 99, end - 1] {
+            let mut skipper = CommandSkipper::default();
+            let (skipped, answer) = skipper.skip(&bytes[..cut]);
+            assert_eq!(answer, None, "{cut}");
+            assert_eq!(skipper.skip(&bytes[skipped..]), (end - skipped, Some(2)));
+        }
+    }
 
     #[test]
     fn a_packet_needs_all_its_bytes() {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use quorumsql_wire::mysql::params::ParameterKind;
 
 use super::Product;
-use super::settings::Variables;
+use super::settings::{Variables, bytes_of};
 
 /// The most statements that a connection keeps prepared. Beyond that, a new statement evicts the
 /// least recently used one.
@@ -42,6 +42,11 @@ impl StatementText {
             schema: schema.into(),
             variables: Arc::clone(variables),
         }
+    }
+
+    /// The bytes of memory that the text would take if it shared nothing.
+    pub fn memory(&self) -> usize {
+        size_of::<Self>() + self.sql.len() + self.schema.len() + bytes_of(&self.variables)
     }
 
     /// For tests: `sql` prepared in schema `s`, without variables.

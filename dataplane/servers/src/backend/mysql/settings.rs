@@ -21,6 +21,12 @@ use super::user_variables::UserVariables;
 /// [`ACCESS_MODE`]. An absent variable has the server's default.
 pub(crate) type Variables = BTreeMap<&'static str, String>;
 
+/// The bytes of memory that the variables take.
+pub(super) fn bytes_of(variables: &Variables) -> usize {
+    let entry = size_of::<(&str, String)>();
+    variables.values().map(|value| entry + value.len()).sum()
+}
+
 /// The only variable whose value is taken from the server's report: a SET may compute it from the
 /// old value, and it changes how statements are parsed.
 pub const SQL_MODE: &str = "sql_mode";
@@ -322,7 +328,7 @@ fn with_parsing(variables: &Variables, other: &Variables) -> Variables {
 }
 
 fn shared(variables: Variables) -> Arc<Variables> {
-    KNOWN.with_borrow_mut(|known| known.intern(variables))
+    KNOWN.with_borrow_mut(|known| known.intern_sized(variables, bytes_of))
 }
 
 /// Turns the `sql_mode` that a server reported into an SQL literal. Returns `None` for unexpected

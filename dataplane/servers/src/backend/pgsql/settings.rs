@@ -100,7 +100,8 @@ impl Settings {
     /// Interns the parameters in `known`, so that equal settings share one allocation.
     pub fn shared(self, known: &mut Interner<Parameters>) -> Self {
         Self {
-            parameters: known.intern(Arc::unwrap_or_clone(self.parameters)),
+            parameters: known
+                .intern_sized(Arc::unwrap_or_clone(self.parameters), Parameters::bytes),
             ..self
         }
     }
@@ -282,6 +283,12 @@ impl Settings {
 }
 
 impl Parameters {
+    /// The bytes of memory that the parameters take.
+    pub fn bytes(&self) -> usize {
+        let texts = self.iter().map(|(name, value)| name.len() + value.len());
+        size_of_val(&self.0[..]) + texts.sum::<usize>()
+    }
+
     /// A hash of all names and values.
     #[inline]
     pub fn hash_with(&self, seed: u64) -> u64 {

@@ -33,6 +33,9 @@ const IDLE_CAPACITY: usize = 16;
 /// Nothing more is sent once this many responses are due, because looking up a statement's name
 /// may scan the whole queue.
 const LIMIT: usize = 1000;
+/// The most bytes that the effects of due responses keep, besides the largest effect. A server
+/// buffers its short answers, so it would take any amount of texts before it confirms one.
+const MAX_EFFECT_BYTES: usize = 8 << 20;
 
 /// The outstanding responses of one server connection, oldest first.
 #[derive(Debug, Default)]
@@ -46,6 +49,10 @@ pub struct PendingResponses {
     awaits_sync: bool,
     /// Only a part of the last message has been sent.
     is_cut: bool,
+    /// The bytes of the largest effect since the queue was last empty.
+    largest_effect: usize,
+    /// The bytes of the other effects since then.
+    other_effects: usize,
 }
 
 /// The outstanding response to one message.
@@ -154,6 +161,23 @@ pub enum OnSuccess {
     ReadSettings,
     /// The server has answered a question about its state. Holds the findings once they arrive.
     Check(Option<Findings>),
+}
+
+impl OnSuccess {
+    /// The bytes that a client has given the effect.
+    #[inline]
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Define {
+                name, statement, ..
+            } => name.len() + statement.text.bytes(),
+            Self::Describe { name, .. } | Self::Forget(name) => name.len(),
+            Self::Run(effects) => (effects.bound.iter().flatten())
+                .map(SessionChange::bytes)
+                .sum(),
+            _ => 0,
+        }
+    }
 }
 
 /// The effects of a statement on its session.
@@ -310,7 +334,20 @@ impl PendingResponses {
         } else {
             self.since_effect + 1
         };
+        if self.due.is_empty() {
+            self.largest_effect = 0;
+            self.other_effects = 0;
+        }
+        let bytes = response.on_success.bytes();
+        self.other_effects += bytes.min(self.largest_effect);
+        self.largest_effect = bytes.max(self.largest_effect);
         self.due.push_back(response);
+    }
+
+    /// Whether the due responses keep so much memory that the next message must wait for them all.
+    #[inline]
+    pub fn keeps_too_much(&self) -> bool {
+        self.other_effects > MAX_EFFECT_BYTES && !self.due.is_empty()
     }
 
     /// Records whether a part of the last message is still to be sent.

@@ -99,9 +99,14 @@ impl StatementText {
             && self.written() == written
     }
 
-    /// The combined length of the sent and the original text.
+    /// The combined length of the sent text, the original text and the parameter types.
     pub fn bytes(&self) -> usize {
-        self.sql.len() + self.scanned.original_len()
+        self.sql.len() + self.scanned.original_len() + self.types.len()
+    }
+
+    /// The bytes of memory that the text takes, with the lexer's findings.
+    pub fn memory(&self) -> usize {
+        size_of::<Self>() + self.sql.len() + self.types.len() + self.scanned.bytes(self.sql.len())
     }
 
     /// Whether the statement means the same on every server at any time. Transaction control does:
@@ -157,6 +162,13 @@ pub struct ParsedStatement {
     pub is_private: bool,
 }
 
+impl ParsedStatement {
+    /// The bytes of memory that the description takes besides its text.
+    fn memory(&self) -> usize {
+        size_of::<Self>() + self.types.len() + self.settings.bytes()
+    }
+}
+
 /// A prepared statement of one client.
 #[derive(Clone, Debug, Default)]
 pub struct PreparedStatement {
@@ -181,6 +193,11 @@ impl PreparedStatement {
     /// [`Self::id`].
     pub fn key(&self) -> u64 {
         self.parsed.as_ref().map_or(self.id, |parsed| parsed.id)
+    }
+
+    /// The bytes of memory that the statement would take if it shared nothing.
+    pub fn memory(&self) -> usize {
+        self.text.memory() + self.parsed.as_deref().map_or(0, ParsedStatement::memory)
     }
 
     /// The key of a copy that no other client uses.

@@ -32,7 +32,7 @@ impl Registry {
         types: &[u8],
         make: impl FnOnce() -> StatementText,
     ) -> Rc<StatementText> {
-        if sql.len() + written.map_or(0, <[u8]>::len) > SHARED_TEXT {
+        if sql.len() + written.map_or(0, <[u8]>::len) + types.len() > SHARED_TEXT {
             return Rc::new(make());
         }
         let hash = hash(sql, types, 0);
@@ -42,7 +42,7 @@ impl Registry {
         }
         let made = Rc::new(make());
         if self.texts.is_full() {
-            self.parsed.forget_unused(|_| 1);
+            self.parsed.forget_unused(parsed_weight);
             self.texts.forget_unused(weight);
         }
         self.texts.add(hash, &made, weight(&made));
@@ -53,7 +53,7 @@ impl Registry {
     /// Private, very long and time-dependent statements are not shared. Nor are those with varying
     /// columns, whose description would show another client's cursor.
     pub fn settle(&mut self, parsed: ParsedStatement) -> Rc<ParsedStatement> {
-        if parsed.is_private || parsed.text.sql.len() > SHARED_TEXT {
+        if parsed.is_private || parsed.text.bytes() > SHARED_TEXT {
             return Rc::new(parsed);
         }
         let hash = hash(&parsed.text.sql, &parsed.types, parsed.rows);
@@ -64,9 +64,9 @@ impl Registry {
         let parsed = Rc::new(parsed);
         if !parsed.text.has_varying_columns() && !parsed.text.may_have_time_literal() {
             if self.parsed.is_full() {
-                self.parsed.forget_unused(|_| 1);
+                self.parsed.forget_unused(parsed_weight);
             }
-            self.parsed.add(hash, &parsed, 1);
+            self.parsed.add(hash, &parsed, parsed_weight(&parsed));
         }
         parsed
     }
@@ -150,7 +150,11 @@ impl<T> Shared<T> {
 }
 
 fn weight(text: &StatementText) -> usize {
-    1 + text.bytes() / BYTES_PER_ENTRY
+    1 + text.memory() / BYTES_PER_ENTRY
+}
+
+fn parsed_weight(parsed: &ParsedStatement) -> usize {
+    1 + parsed.memory() / BYTES_PER_ENTRY
 }
 
 fn hash(sql: &[u8], types: &[u8], rows: u64) -> u64 {
