@@ -86,7 +86,8 @@ impl LoginLimits {
         let whole = timeout.max(variables.connect_timeout_server_max / 2);
         Self {
             connect: timeout,
-            first_answer: timeout.saturating_mul(factor),
+            // Capped, because a balancer may soon lead new connections to a server that answers.
+            first_answer: timeout.saturating_mul(factor).min(whole),
             whole: whole.saturating_mul(factor),
         }
     }
@@ -159,7 +160,7 @@ mod tests {
             ),
             (
                 LoginLimits::patient(&variables, 99),
-                [1000, 30_000, 30_000, 30_000],
+                [1000, 5000, 30_000, 30_000],
             ),
         ] {
             assert_eq!(stages.map(|stage| limits.at(stage)), expected.map(ms));

@@ -120,8 +120,8 @@ mod tests {
         let told = String::from_utf8_lossy(&all.for_client(|_| true)).into_owned();
         assert!(told.starts_with('N') && told.contains("expires"), "{told}");
         assert!(!told.contains("trigger"), "{told}");
-        assert_eq!(all.for_client(|login| login.user == "bob"), []);
+        assert!(all.for_client(|login| login.user == "bob").is_empty());
         all.note(login, Warnings::default());
-        assert_eq!(all.for_client(|_| true), []);
+        assert!(all.for_client(|_| true).is_empty());
     }
 }

@@ -169,9 +169,6 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
             let bytes = bytes.unwrap_or(i64::MAX).clamp(*allowed.start(), *allowed.end());
             import.set("pgsql-max_allowed_packet", bytes.to_string());
         }
-        ("client_tls_ca_file", _) if import.is_in_place => {
-            import.set("pgsql-ssl_c2p_ca", value.into())
-        }
         ("auth_type", "plain") => import.set("pgsql-authentication_method", "1".into()),
         ("auth_type", "md5") => import.set("pgsql-authentication_method", "2".into()),
         ("auth_type", "scram-sha-256") => import.set("pgsql-authentication_method", "3".into()),

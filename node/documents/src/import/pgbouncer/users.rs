@@ -53,7 +53,10 @@ pub(super) fn convert(
         .remove("client_tls_sslmode")
         .unwrap_or_default();
     let verifies = tls.starts_with("verify");
-    if verifies && !import.is_in_place {
+    if verifies && import.is_in_place {
+        let file = ini.pgbouncer.remove("client_tls_ca_file");
+        import.set("pgsql-ssl_c2p_ca", file.unwrap_or_default());
+    } else if verifies {
         let text = "clients must use TLS, but only users with require_x509 or a spiffe_id have their certificates checked";
         import.report(NeedsDecision, "client_tls_sslmode", text);
     }
