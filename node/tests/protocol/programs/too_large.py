@@ -5,7 +5,9 @@ import sys
 import pymysql
 
 host, port, user, password = sys.argv[1:]
-db = pymysql.connect(host=host, port=int(port), user=user, password=password, read_timeout=60)
+db = pymysql.connect(
+    host=host, port=int(port), user=user, password=password, read_timeout=60
+)
 try:
     db.query("DO '" + "x" * 70_000_000 + "'")
 except pymysql.Error as error:
