@@ -73,6 +73,35 @@ pub(crate) async fn a_write_without_proof_fails_unsent(server: &Database) {
     assert_eq!(server.ids(710), "712 713");
 }
 
+pub(crate) async fn a_transaction_that_has_only_read_commits_without_proof(server: &Database) {
+    const READ: &str = "SELECT id FROM t WHERE id = 715";
+    const WRITE: &str = "INSERT INTO t VALUES (716)";
+    let proxy = Proxy::start_with(server, impatient);
+    let mut client = proxy
+        .client(&["BEGIN", "INSERT INTO t VALUES (715)", "COMMIT"])
+        .await;
+    proxy.prove(Duration::ZERO);
+    let locking = format!("{READ} FOR UPDATE");
+    let setting = server.pick(
+        "SET @tenant = 1",
+        "SELECT set_config('a.tenant', '1', true)",
+    );
+    client.run(&["BEGIN", READ, "COMMIT"]).await;
+    client
+        .run(&["BEGIN", setting, "SAVEPOINT a", &locking, "COMMIT"])
+        .await;
+    client.run(&[&format!("BEGIN; {READ}; COMMIT")]).await;
+
+    // Reads around a write do not hide it.
+    let refusal = format!("{} writes to hostgroup 10", server.pick("1290", "25006"));
+    let mut text = proxy.client(&[]).await;
+    text.gets(&format!("BEGIN; {WRITE}; {READ}; COMMIT"), &refusal)
+        .await;
+    client.run(&["BEGIN", READ, WRITE, READ]).await;
+    client.gets("COMMIT", &refusal).await;
+    assert_eq!(server.ids(715), "715");
+}
+
 pub(crate) async fn a_success_counts_only_with_a_proof_for_its_server(
     old: &Database,
     new: &Database,

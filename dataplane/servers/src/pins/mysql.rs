@@ -52,7 +52,9 @@ pub enum Writes {
     /// Only plain reads have run.
     #[default]
     No,
-    /// A statement counts as a write for the route lease.
+    /// A statement counts as a write for a fence, but none has changed data, as after a BEGIN.
+    Nominal,
+    /// A statement may have changed data.
     Possible,
     /// The open transaction has run a statement that changes rows, or a CALL.
     Certain,

@@ -98,7 +98,7 @@ impl SessionState {
         affinity.writes = if sent.class.is_plain_read() {
             Writes::No
         } else {
-            Writes::Possible
+            Writes::Nominal
         };
         request.route = Route::to(request.route.hostgroup());
         entry.begin_transaction(core.ctx.ticker());

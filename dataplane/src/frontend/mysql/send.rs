@@ -293,7 +293,12 @@ impl SessionState {
                     affinity.writes != Writes::No,
                 ));
         if may_write {
-            affinity.writes = affinity.writes.max(Writes::Possible);
+            let writes = if changes_server || request.may_change_data() {
+                Writes::Possible
+            } else {
+                Writes::Nominal
+            };
+            affinity.writes = affinity.writes.max(writes);
         }
         core.ctx
             .fenced(Protocol::Mysql, request.route.hostgroup(), may_write)

@@ -345,7 +345,7 @@ impl SessionState {
             affinity.writes = if has_written && affinity.pins.in_transaction() {
                 Writes::Certain
             } else {
-                Writes::Possible
+                affinity.writes.min(Writes::Possible)
             };
         }
     }

@@ -5,6 +5,8 @@ use std::pin::pin;
 
 use quorumsql_config::Protocol;
 use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::fence::UNSEEN_WRITES;
+use quorumsql_servers::pins::mysql::Writes;
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::sql::{StatementClass, Transaction};
 
@@ -25,7 +27,13 @@ impl Request {
             self.traits.class,
             StatementClass::Transaction(Transaction::Begin { .. } | Transaction::Rollback)
         ) && !session.affinity.pins.in_transaction();
-        self.may_commit(session) && !ends_nothing
+        session.affinity.writes > Writes::Nominal && self.may_commit(session) && !ends_nothing
+    }
+
+    /// Whether the request itself may change data.
+    pub(super) fn may_change_data(&self) -> bool {
+        let is_harmless = self.traits.class.changes_no_data() || self.facts.is_harmless_mix;
+        !is_harmless || self.traits.effects.intersects(UNSEEN_WRITES)
     }
 }
 

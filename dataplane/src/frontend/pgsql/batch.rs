@@ -271,6 +271,7 @@ impl BatchFacts {
 
     fn add_unknown(&mut self) {
         (self.request.class, self.has_unknown) = (StatementClass::Other, true);
+        self.request.is_harmless = false;
         self.leading.add_unknown();
     }
 
@@ -284,9 +285,7 @@ impl BatchFacts {
         {
             return;
         }
-        self.request.class = self.request.class.join(text.scanned.class);
-        self.request.effects |= text.scanned.effects;
-        self.request.ends |= text.scanned.ends;
+        self.request.join(&text.scanned);
         match &self.first {
             None => self.first = Some(Rc::clone(text)),
             Some(_) => self.others.push(Rc::clone(text)),

@@ -267,9 +267,7 @@ impl PgsqlSession {
             return Continue(());
         }
         server.request.evaluated = Some(Rc::clone(text));
-        server.request.class = server.request.class.join(facts.class);
-        server.request.effects |= facts.effects;
-        server.request.ends |= facts.ends;
+        server.request.join(facts);
         // A batch may stay open for ever, so each new statement is planned under the newest rules.
         server.request.config = Some(Rc::clone(config));
         let sent_as = SentAs::Batch(facts.class, facts.effects);

@@ -184,6 +184,7 @@ impl PgsqlSession {
             writes: Writes::planned(&facts),
             class: facts.class,
             effects: facts.effects,
+            is_harmless: facts.is_harmless_mix,
             ends: facts.ends,
             sets_context: facts.sets_context(),
             rewritten: rewritten.map(Rc::new),

@@ -153,6 +153,11 @@ pub(super) struct Request {
     /// The class and effects of all statements together.
     pub(super) class: StatementClass,
     pub(super) effects: Effects,
+    /// No statement changes data by its kind, although `class` may say so: the classes differ, or the
+    /// request only calls `set_config`.
+    pub(super) is_harmless: bool,
+    /// An earlier request of the transaction may have changed data.
+    pub(super) follows_change: bool,
     /// The digest of the first statement.
     pub(super) digest: u64,
     /// The scan of a Query's text.
@@ -238,6 +243,25 @@ impl Request {
         self.writes != Writes::Nothing
     }
 
+    /// Adds the class and the effects of another text.
+    #[inline]
+    pub(super) fn join(&mut self, facts: &StatementFacts) {
+        self.is_harmless = self.has_harmless_class() && facts.changes_no_data();
+        self.class = self.class.join(facts.class);
+        self.effects |= facts.effects;
+        self.ends |= facts.ends;
+    }
+
+    pub(super) fn has_harmless_class(&self) -> bool {
+        self.is_harmless || self.class.changes_no_data()
+    }
+
+    /// Whether the request, or its transaction so far, may change data.
+    #[inline]
+    pub(super) fn may_change_data(&self) -> bool {
+        self.follows_change || !self.has_harmless_class() || self.effects.intersects(UNSEEN_WRITES)
+    }
+
     /// Adds the wait that ends now to `waited`.
     pub(super) fn end_wait(&mut self) {
         if let Waiting::Since(began) = std::mem::take(&mut self.waiting) {
@@ -248,6 +272,7 @@ impl Request {
     /// Treats the request as a write, whatever its text says, because a reader has refused it.
     pub(super) fn assume_write(&mut self) {
         (self.class, self.retry_after) = (StatementClass::Other, None);
+        self.is_harmless = false;
         self.cache.leave();
     }
 

@@ -94,6 +94,8 @@ impl PgsqlSession {
             server.conn.status != TransactionStatus::Idle || server.conn.due.awaits_sync()
         });
         let has_written = open.is_some_and(|server| server.request.is_write());
+        request.is_harmless |= request.writes == Writes::Settings;
+        request.follows_change = open.is_some_and(|server| server.request.may_change_data());
         // Preparing a write is no write.
         let may_write =
             (has_written || request.begins() || request.retry_after != Some(Failure::Lost))
@@ -175,6 +177,7 @@ impl AttachedServer {
     /// Sends a Query or FunctionCall inside an open batch. The message ends the batch and belongs
     /// to its transaction. node-postgres does this after a cursor.
     fn end_batch_with(&mut self, mut request: Request) {
+        request.is_harmless = request.has_harmless_class() && self.request.has_harmless_class();
         request.class = request.class.join(self.request.class);
         request.effects |= self.request.effects;
         request.ends |= self.request.ends;

@@ -46,6 +46,7 @@ impl PgsqlSession {
             let status = self.status();
             status != TransactionStatus::Failed
                 && !self.is_in_batch()
+                && request.may_change_data()
                 && request.may_commit_in(status)
         };
         let unproven = proof.check_write(&self.core.ctx, Protocol::Pgsql, hostgroup, may_commit);
@@ -66,7 +67,11 @@ impl PgsqlSession {
     #[inline]
     pub(super) fn must_hold_answer(&mut self) -> bool {
         let server = required(self.server.as_deref_mut());
-        if server.awaits_write && server.may_commit() && is_unproven(&self.core.ctx, &server.conn) {
+        if server.awaits_write
+            && server.request.may_change_data()
+            && server.may_commit()
+            && is_unproven(&self.core.ctx, &server.conn)
+        {
             server.lacks_proof = true;
         }
         server.lacks_proof

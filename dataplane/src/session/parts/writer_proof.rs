@@ -3,6 +3,7 @@
 //! A replaced writer can still report success: it waits for no replica if a write changes nothing,
 //! or if replication is asynchronous. So a request that may commit needs the proof when it is sent,
 //! and again when its answer is relayed. A `strong` read needs it once, after it has arrived.
+//! A commit needs it only if a statement of its transaction may have changed data.
 //!
 //! A proof is renewed only after the placement that closes a former writer has taken effect. So a
 //! session checks the proof first, and then whether its server is still the writer.

@@ -86,6 +86,19 @@ impl StatementClass {
         )
     }
 
+    /// Whether the statement leaves nothing for a commit to store, unless its effects hide a write.
+    #[must_use]
+    pub const fn changes_no_data(self) -> bool {
+        self.is_neutral()
+            || matches!(
+                self,
+                Self::Read
+                    | Self::LockingRead
+                    | Self::Set
+                    | Self::Transaction(Transaction::Begin { .. })
+            )
+    }
+
     /// Whether the routing guard ignores the statement, because it concerns the connection and not
     /// the data. SET is excluded, since only the session knows whether a SET is tracked or pins.
     #[must_use]

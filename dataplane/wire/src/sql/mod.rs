@@ -159,6 +159,8 @@ pub struct StatementFacts {
     /// PostgreSQL: a statement inserts rows or calls `nextval()` without RETURNING, so its client
     /// may ask for `lastval()` next.
     pub hides_ids: bool,
+    /// The text has several statements, and each one [`StatementClass::changes_no_data`].
+    pub is_harmless_mix: bool,
     /// A statement is [`StatementClass::Ddl`].
     pub has_ddl: bool,
     /// PostgreSQL: a statement makes a lasting table with `SELECT … INTO`.
@@ -238,6 +240,7 @@ impl StatementFacts {
         self.has_ddl = false;
         self.selects_into = false;
         self.ends = false;
+        self.is_harmless_mix = false;
         self.begins_or_sets = false;
         self.selects = false;
         self.found_rows = FoundRows::Unchanged;
@@ -321,12 +324,19 @@ impl StatementFacts {
         self.begins_or_sets && !is_global || self.effects.intersects(effects)
     }
 
+    /// Whether each statement [`StatementClass::changes_no_data`].
+    #[must_use]
+    pub const fn changes_no_data(&self) -> bool {
+        self.is_harmless_mix || self.class.changes_no_data()
+    }
+
     /// Adds one statement of the text.
     fn add(&mut self, class: StatementClass, effects: Effects) {
         if self.statements == 0 {
             self.first = class;
             self.class = class;
         } else {
+            self.is_harmless_mix = self.changes_no_data() && class.changes_no_data();
             self.class = self.class.join(class);
             self.effects |= Effects::MULTI;
         }

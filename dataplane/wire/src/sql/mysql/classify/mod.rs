@@ -100,6 +100,7 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
         // A part that a server may skip cannot be trusted to end or set anything, and may hide
         // where a statement ends.
         (scan.class, scan.selects) = (StatementClass::Other, false);
+        scan.is_harmless_mix = false;
         scan.found_rows = FoundRows::Indirect;
         scan.effects = scan
             .effects

@@ -85,6 +85,7 @@ pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) -
     }
     if scan.effects.contains(Effects::AMBIGUOUS) {
         scan.class = StatementClass::Other;
+        scan.is_harmless_mix = false;
     }
     lexer.certain_end()
 }
