@@ -164,7 +164,7 @@ impl Pgsql {
         within: Option<&Position>,
     ) -> Result<(), ExecutorError> {
         let before = self.setting(CONNINFO).await?;
-        let Choice { first, fallback } = self.choose_source(source).await?;
+        let Choice { first, fallbacks } = self.choose_source(source).await?;
         let conninfo = self.conninfo_for(source, &before, &first)?;
         if !self.progress().await?.in_recovery {
             return Err(ExecutorError::precondition(
@@ -185,11 +185,15 @@ impl Pgsql {
         (self.set(&[(STANDBY_NAMES, NOBODY), (CONNINFO, &conninfo)])).await?;
         // After a restart of its primary, a standby would sleep for `wal_retrieve_retry_interval`.
         self.connection.execute("SELECT pg_reload_conf()").await?;
-        if let Some(fallback) = fallback
-            && self.fails_to_log_in(source).await?
-        {
+        let mut tried = first;
+        for fallback in fallbacks {
+            if !self.fails_to_log_in(source).await? {
+                break;
+            }
+            self.note_failed_source(&tried);
             let conninfo = self.conninfo_for(source, &before, &fallback)?;
             self.set(&[(CONNINFO, &conninfo)]).await?;
+            tried = fallback;
         }
         Ok(())
     }

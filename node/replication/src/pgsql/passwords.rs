@@ -2,7 +2,8 @@
 //!
 //! The password goes into `primary_conninfo` only if no password file works. The executor can read
 //! the agent's file, but of any other file only a login tells, and only for one primary: Patroni's
-//! file, for example, has a line for the present primary alone.
+//! file, for example, has a line for the present primary alone. Even the agent's file counts only
+//! after a login, because SQL does not show a mode for which libpq ignores the file.
 
 use std::time::{Duration, Instant};
 
@@ -21,8 +22,8 @@ const TRIAL_PAUSE: Duration = Duration::from_secs(300);
 /// The sources with which a standby is attached.
 pub(super) struct Choice {
     pub(super) first: PasswordSource,
-    /// Takes the place of `first` if that is unproven, and the login fails.
-    pub(super) fallback: Option<PasswordSource>,
+    /// Each takes the place of the source before it if the login fails. Empty if `first` is proven.
+    pub(super) fallbacks: Vec<PasswordSource>,
 }
 
 fn agents_file() -> PasswordSource {
@@ -74,31 +75,25 @@ fn files_to_try(conninfo: &str, has_agents_file: bool) -> Vec<PasswordSource> {
     files
 }
 
-/// The source that works with every primary.
-fn last_resort(has_agents_file: bool) -> PasswordSource {
-    if has_agents_file {
-        agents_file()
-    } else {
-        PasswordSource::Setting
-    }
-}
-
 /// `known` is the source that the standby has had, and `is_proven` concerns its next primary.
 fn choose(known: Option<PasswordSource>, is_proven: bool, has_agents_file: bool) -> Choice {
     let certain = |first| Choice {
         first,
-        fallback: None,
+        fallbacks: Vec::new(),
     };
-    let on_trial = |first| Choice {
-        first,
-        fallback: Some(last_resort(has_agents_file)),
+    let on_trial = |first: PasswordSource| {
+        let file = (has_agents_file && first != agents_file()).then(agents_file);
+        let fallbacks = file.into_iter().chain([PasswordSource::Setting]).collect();
+        Choice { first, fallbacks }
     };
     match known {
         // Upkeep replaces the password later, when no write waits for a trial.
         Some(PasswordSource::Setting) => certain(PasswordSource::Setting),
         Some(file) if file != agents_file() && is_proven => certain(file),
         Some(file) if file != agents_file() => on_trial(file),
-        _ if has_agents_file => certain(agents_file()),
+        // Once the agent's file has worked, it works with every primary.
+        Some(file) if has_agents_file => certain(file),
+        None if has_agents_file => on_trial(agents_file()),
         _ => on_trial(PasswordSource::DefaultFile),
     }
 }
@@ -141,7 +136,11 @@ impl Pgsql {
 
     /// The source for a standby that streams from itself, where a slow archive rules out a trial.
     pub(super) async fn certain_source(&mut self) -> Result<PasswordSource, ExecutorError> {
-        Ok(last_resort(self.has_agents_file().await?))
+        Ok(if self.has_agents_file().await? {
+            agents_file()
+        } else {
+            PasswordSource::Setting
+        })
     }
 
     /// The sources for a standby that is attached to `primary`.
@@ -150,19 +149,30 @@ impl Pgsql {
         primary: &ServerAddress,
     ) -> Result<Choice, ExecutorError> {
         if let Some(first) = self.configured_file() {
-            let fallback = None;
-            return Ok(Choice { first, fallback });
+            let fallbacks = Vec::new();
+            return Ok(Choice { first, fallbacks });
         }
         let has_agents_file = self.has_agents_file().await?;
         let known = self.secrets.of(&self.login.account);
         if let (Some(DeferredTrial::Running), Some(file)) = (known.deferred_trial, &known.source) {
             return Ok(Choice {
                 first: file.clone(),
-                fallback: Some(PasswordSource::Setting),
+                fallbacks: vec![PasswordSource::Setting],
             });
         }
         let is_proven = known.proven_for.as_ref() == Some(primary);
         Ok(choose(known.source.clone(), is_proven, has_agents_file))
+    }
+
+    /// Notes that an attachment has given up the source `failed`. If that is the agent's file, the
+    /// next trial can wait, so that it does not interrupt the first writes after a promotion.
+    pub(super) fn note_failed_source(&self, failed: &PasswordSource) {
+        if *failed == agents_file() {
+            self.secrets.of(&self.login.account).last_trial = Some(Trial {
+                at: Instant::now(),
+                was_expected: true,
+            });
+        }
     }
 
     /// Notes that a takeover begins, and returns the sources in the order of their trials.
@@ -316,18 +326,25 @@ mod tests {
     }
 
     #[test]
-    fn an_attachment_falls_back_to_the_password_only_without_the_agents_file() {
+    fn an_attachment_falls_back_to_the_password_unless_a_file_has_worked() {
         let own = || File("/own".into());
-        for (known, is_proven, has_agents_file, first, fallback) in [
-            (Some(own()), true, false, own(), None),
-            (Some(own()), false, true, own(), Some(agents_file())),
-            (Some(own()), false, false, own(), Some(Setting)),
-            (Some(Setting), false, true, Setting, None),
-            (Some(agents_file()), true, false, DefaultFile, Some(Setting)),
-            (None, false, true, agents_file(), None),
+        for (known, is_proven, has_agents_file, first, fallbacks) in [
+            (Some(own()), true, false, own(), vec![]),
+            (
+                Some(own()),
+                false,
+                true,
+                own(),
+                vec![agents_file(), Setting],
+            ),
+            (Some(own()), false, false, own(), vec![Setting]),
+            (Some(Setting), false, true, Setting, vec![]),
+            (Some(agents_file()), true, false, DefaultFile, vec![Setting]),
+            (Some(agents_file()), false, true, agents_file(), vec![]),
+            (None, false, true, agents_file(), vec![Setting]),
         ] {
             let choice = choose(known, is_proven, has_agents_file);
-            assert_eq!((choice.first, choice.fallback), (first, fallback));
+            assert_eq!((choice.first, choice.fallbacks), (first, fallbacks));
         }
     }
 

@@ -33,6 +33,7 @@ async fn wait_without_alert(lab: &Lab) {
 }
 
 /// The servers 2 and 3 have files of their own, and the file of server 3 knows only the first primary.
+/// Server 3 also has a `quorumsql.pgpass` that libpq ignores for its mode.
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn postgresql_standbys_use_a_password_file_wherever_one_works() {
     let mut lab = Lab::start(Product::Postgres, 1, 4).await;
@@ -43,8 +44,9 @@ async fn postgresql_standbys_use_a_password_file_wherever_one_works() {
         shell(SERVER_ACCOUNT, &data, &script);
         let own = format!("host=127.0.0.1 port={port} user=executor passfile=../own");
         postgres(&lab, standby).set("primary_conninfo", &own);
-        fs::remove_file(data.join("quorumsql.pgpass")).expect("the harness's file");
     }
+    fs::remove_file(lab[2].data().join("quorumsql.pgpass")).expect("the harness's file");
+    shell(SERVER_ACCOUNT, &lab[3].data(), "chmod 644 quorumsql.pgpass");
     lab.manage("min_copies = 2").await;
     stage!(the_handover_keeps_the_files(&lab));
     stage!(only_a_file_that_fails_gives_way_to_the_password(&mut lab).await);

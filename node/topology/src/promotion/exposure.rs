@@ -39,7 +39,7 @@ pub(super) fn alerts(situation: &Situation<'_>) -> Vec<Alert> {
             "the failover user's password is in primary_conninfo and in the log of {servers}, and \
              members of pg_monitor can read it. To do: install the agent there, or put the line \
              *:*:*:USER:PASSWORD into {file} in the data directory, with the server's user as \
-             owner and mode 0600; then change the password"
+             owner and mode 0600, without which PostgreSQL ignores the file; then change the password"
         )
     });
     let primaries = servers_with(|own| is_in_setting(own) && own.is_writable).map(|servers| {
