@@ -40,6 +40,9 @@ const RECORD: &str = "applied-file.yaml";
 const AUTHOR: &str = "file";
 /// The time between two attempts while the cluster takes no change.
 const RETRY: Duration = Duration::from_millis(200);
+/// The most conflicts after which the file is planned again. An attempt whose outcome was unknown
+/// may commit while the next is planned, and discovery changes the same modules.
+const MAX_CONFLICTS: u32 = 5;
 /// How long clients wait for a changed file at a start. A node without a quorum must still serve.
 const START_PATIENCE: Duration = Duration::from_secs(10);
 /// The most reloads and comparisons that wait for their turn.
@@ -206,6 +209,8 @@ pub(crate) struct Applier {
 enum Failure {
     /// The file has a mistake. The text names the line.
     Refused(String),
+    /// Another change is in the way. The text is the refusal, should the conflict last.
+    Conflict(String),
     /// The cluster takes no change at present.
     Later,
 }
@@ -323,12 +328,15 @@ impl Applier {
         if *self.listeners.get_or_insert_with(|| file.node.clone()) != file.node {
             tracing::warn!("the file's new listeners take effect at the node's next start");
         }
+        let mut conflicts = 0;
         loop {
             match self.apply_if_changed(admin, &file).await {
                 Ok(()) => return Ok(()),
-                Err(Failure::Refused(refusal)) => return Err(refusal),
-                Err(Failure::Later) => tokio::time::sleep(RETRY).await,
+                Err(Failure::Conflict(_)) if conflicts < MAX_CONFLICTS => conflicts += 1,
+                Err(Failure::Refused(refusal) | Failure::Conflict(refusal)) => return Err(refusal),
+                Err(Failure::Later) => {}
             }
+            tokio::time::sleep(RETRY).await;
         }
     }
 
@@ -406,6 +414,8 @@ impl Failure {
     fn of(error: ConfigError, file: &ServedFile) -> Self {
         if error.is_transient() {
             Self::Later
+        } else if error.is_conflict() {
+            Self::Conflict(explain(file, error))
         } else {
             Self::Refused(explain(file, error))
         }

@@ -12,10 +12,12 @@ use super::STEP;
 use super::layout::{self, Backends, Layout};
 use super::nodes::POLL;
 
-/// The admin port's errors for no leader, no answer in time, and a statement that ran too long.
-const TRANSIENT: [NodeError; 3] = [
+/// The admin port's errors for no leader, no answer in time, a collision with an earlier attempt that
+/// has committed late, and a statement that ran too long.
+const TRANSIENT: [NodeError; 4] = [
     NodeError::ConfigReadOnly,
     NodeError::ChangeUnknown,
+    NodeError::RevisionConflict,
     NodeError::AdminInterrupted,
 ];
 

@@ -313,6 +313,43 @@ fn each_format_is_checked_without_a_node_and_a_mistake_names_its_line() {
 }
 
 #[test]
+fn a_change_that_commits_late_is_no_mistake_of_the_file() {
+    sandboxed(|| {
+        let home = Home::new();
+        let path = home.0.path();
+        home.write(
+            "slow.c",
+            include_str!("../../../chaos/src/run/slow_fsync.c"),
+        );
+        let mut compiler = Command::new("cc");
+        compiler.args(["-shared", "-fPIC", "-o", "slow.so", "slow.c"]);
+        assert!(compiler.current_dir(path).status().unwrap().success());
+        let document =
+            |port: u16| format!("pgsql_servers: [{{hostname: 127.0.0.1, port: {port}}}]");
+        home.write("pool.yaml", &document(1));
+        let mut node = home.start(&format!(
+            "LD_PRELOAD={0}/slow.so SLOW_FSYNC_FILE={0}/delay ./quorumsql run pool.yaml",
+            path.display()
+        ));
+        wait_for_port(&mut node, 6133);
+        home.sql("SET admin-write_timeout_ms = 1000; LOAD ADMIN VARIABLES TO RUNTIME");
+
+        // The first attempt commits while the second waits for its answer.
+        home.write("delay", "1700");
+        chown(path.join("delay"), Some(DAEMON), Some(DAEMON)).unwrap();
+        home.write("pool.yaml", &document(2));
+        node.signal(Signal::HUP);
+        let output = wait_for("the outcome", PATIENCE, || {
+            let output = node.output();
+            let has_ended =
+                output.matches("is in force").count() > 1 || output.contains("is refused");
+            has_ended.then_some(output)
+        });
+        assert!(!output.contains("is refused"), "{output}");
+    });
+}
+
+#[test]
 fn a_file_behind_a_link_keeps_its_node_and_reload_applies_it() {
     sandboxed(|| {
         let server = Postgres::start(&[]);

@@ -73,6 +73,12 @@ impl ConfigError {
             .error()
             .is_some_and(|error| error.is_transient() || error == NodeError::ChangeUnknown)
     }
+
+    /// Whether another change was in the way, so that a new plan may succeed.
+    #[must_use]
+    pub fn is_conflict(&self) -> bool {
+        matches!(self, Self::Refused(refusal) if refusal.error() == Some(NodeError::RevisionConflict))
+    }
 }
 
 impl From<ConfigError> for SqlError {
