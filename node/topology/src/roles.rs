@@ -228,7 +228,6 @@ words! {
         /// The executor keeps the domain protected.
         Upkeep = "upkeep",
         Cutover = "cutover",
-        /// From feature level 11.
         Collation = "collation",
     }
 }

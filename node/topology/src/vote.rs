@@ -57,8 +57,7 @@ pub struct Observation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// The identity of the machine that gave `facts`, which does not depend on the name or address
-    /// used. `None` if the server does not tell, or the node's build does not ask.
-    #[serde(default)]
+    /// used. `None` if the server does not tell.
     pub machine: Option<String>,
     /// This node sends no writes to `machine` until the leader admits that machine.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -28,9 +28,6 @@ pub(crate) const CUTOVER_LEVEL: u32 = 8;
 /// The feature level from which a frozen domain takes the position that its next writer must have.
 pub(crate) const FROZEN_POSITION_LEVEL: u32 = 10;
 
-/// The feature level that introduced the reason `collation` of a role.
-pub const COLLATION_LEVEL: u32 = 11;
-
 /// The `cutover_step` of a record that a new cluster has inherited.
 pub(crate) const ABANDONED: &str = "abandoned";
 

@@ -25,10 +25,9 @@ use futures::FutureExt as _;
 use quorumsql_cutover::Sides;
 use quorumsql_replication::{Server, Sessions};
 use quorumsql_servers::probe::ProbeConnector;
-use quorumsql_store::failover::COLLATION_LEVEL;
 use quorumsql_topology::decide::{Action, Decision, Plan};
 use quorumsql_topology::promotion::{Inspections, Sightings, Step, Work};
-use quorumsql_topology::{self as rules, DomainId, Reason};
+use quorumsql_topology::{self as rules, DomainId};
 
 use self::cutover::Drain;
 use self::lock::Lock;
@@ -202,7 +201,7 @@ impl<S: Server> Executor<'_, S> {
             Due::Cutover(Box::new(work))
         } else if let Some(work) = promotion
             .work
-            .filter(|work| !self.is_frozen_out(view, work) && !self.needs_upgrade(work))
+            .filter(|work| !self.is_frozen_out(view, work))
         {
             Due::Promotion(Box::new(work))
         } else if let (Some(blocker), Some(drain)) = (blocker, self.drain) {
@@ -242,12 +241,6 @@ impl<S: Server> Executor<'_, S> {
             (work.entry.as_ref()).is_some_and(|entry| entry.action == Action::NotePosition);
         let schema = self.holder.node.consensus.schema();
         is_note && view.state.frozen && !schema.takes_position_while_frozen()
-    }
-
-    /// Whether the entry has a reason that a member of an earlier build could not read.
-    fn needs_upgrade(&self, work: &Work) -> bool {
-        (work.entry.as_ref()).is_some_and(|entry| entry.reason == Reason::Collation)
-            && self.holder.node.consensus.schema().version < COLLATION_LEVEL
     }
 
     fn publish(&self, round: Round) {
