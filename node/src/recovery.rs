@@ -136,6 +136,7 @@ fn print_new_cluster(
         source,
         missing_names,
         has_mysql_rsa_key,
+        closed,
     }: &NewCluster,
     output: Format,
 ) -> anyhow::Result<()> {
@@ -153,6 +154,14 @@ fn print_new_cluster(
             identity.cluster_id, source.cluster_id, source.index, source.revision, identity.node_id
         )
     })?;
+    for domain in closed {
+        eprintln!(
+            "note: {} hostgroup {} serves again once its servers show that {} is still the primary: all must answer, and a replica \
+             must follow it, unless it never had one. If `quorumsql ctl status` still shows a problem after the start, name the \
+             primary: quorumsql ctl failover promote HOST:PORT --force",
+            domain.protocol, domain.hostgroup, domain.primary
+        );
+    }
     if identity.is_drill() {
         eprintln!(
             "note: this is a drill, which changes nothing outside itself. The statements of its clients still reach the real servers"

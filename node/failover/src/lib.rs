@@ -47,7 +47,7 @@
 //!
 //! | Runs on | Modules |
 //! |---|---|
-//! | Every node | `reporter`, `lease`, `writer_proof`, `drain`, `sessions`, `overrides`; `exchange` carries each `message` |
+//! | Every node | `reporter`, `lease`, `writer_proof`, `proof_advice`, `drain`, `sessions`, `overrides`; `exchange` carries each `message` |
 //! | The leader | `term` starts `automatic` and `executor`; `holder` has their state, and builds the `view`; `leadership` hands the role to a node that reaches more |
 //! | An operator's node | `operator` sends each `command` to the leader's `reply`; `prepare` needs no leader |
 //!
@@ -74,6 +74,7 @@ mod message;
 pub mod operator;
 mod overrides;
 mod prepare;
+mod proof_advice;
 mod rebuild;
 pub mod reply;
 mod reporter;
@@ -95,8 +96,8 @@ use quorumsql_monitor::Monitor;
 use quorumsql_proto::admin::Alert;
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::{Effective, Runtime};
-use quorumsql_tasks::{boxed, restart_on_panic};
-use quorumsql_topology::DomainId;
+use quorumsql_tasks::{BoxFuture, boxed, restart_on_panic};
+use quorumsql_topology::{Domain, DomainId};
 use tokio::task::JoinSet;
 
 use self::command::CommandError;
@@ -134,7 +135,7 @@ impl Failover {
             proposals: Default::default(),
             commits: Default::default(),
             renewal: Default::default(),
-
+            machines: Default::default(),
             weighed: Default::default(),
         };
         let exchange = Exchange::start(Arc::new(node));
@@ -220,17 +221,22 @@ impl Failover {
         })
     }
 
-    /// The alerts of each domain; empty unless this node is the leader.
+    /// The alerts of each domain: the leader's if this node leads, and this node's own lack of proof.
     pub fn alerts(&self) -> Vec<(DomainId, Vec<Alert>)> {
-        let Some(holder) = self.holder() else {
-            return Vec::new();
+        let node = &self.exchange.node;
+        let holder = self.holder();
+        let unproven = node.unproven_domains();
+        let effective = node.runtime.effective();
+        let of_domain = |domain: &Domain| {
+            let view = holder.as_ref().and_then(|holder| holder.view(domain.id));
+            let mut alerts = view.map(|view| reply::alerts(&view));
+            if unproven.contains(&domain.id) {
+                let alert = reply::encode_alert(node.unproven_alert(domain));
+                alerts.get_or_insert_default().push(alert);
+            }
+            Some((domain.id, alerts?))
         };
-        let effective = holder.effective();
-        let views =
-            (effective.committed.domains.iter()).filter_map(|domain| holder.view(domain.id));
-        views
-            .map(|view| (view.domain.id, reply::alerts(&view)))
-            .collect()
+        (effective.committed.domains.iter().filter_map(of_domain)).collect()
     }
 
     /// The last route lease that this process was granted.
@@ -248,8 +254,12 @@ impl Failover {
 
     /// Why writes to `domain` would stop on a node that loses the leader, and the remedy. `None` if
     /// the servers can confirm the writer, or need not.
-    pub fn missing_confirmation(&self, domain: &quorumsql_topology::Domain) -> Option<String> {
-        self.exchange.node.missing_confirmation(domain)
+    pub fn missing_confirmation<'a>(&'a self, domain: &'a Domain) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let node = &self.exchange.node;
+            node.ask_unmonitored(domain).await;
+            node.missing_confirmation(domain)
+        })
     }
 
     /// The domains in which this node holds back writes and `strong` reads, for lack of proof that

@@ -1,5 +1,6 @@
 //! The parts of this node that failover works with.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use quorumsql_monitor::Monitor;
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::{LocalOverride, Runtime};
 use quorumsql_store::command::ReadLevel;
-use quorumsql_topology::FailoverVariables;
+use quorumsql_topology::promotion::KnownMachines;
+use quorumsql_topology::{DomainId, FailoverVariables};
 
 use super::lease::Renewal;
 use super::message::{PeerAnswer, PeerCall};
@@ -34,7 +36,8 @@ pub(super) struct LocalNode {
     pub(super) commits: Mutex<(u64, Duration)>,
     /// The last renewal of this node's route lease.
     pub(super) renewal: Mutex<Option<Renewal>>,
-
+    /// The machines of each domain, as of the last lease.
+    pub(super) machines: Mutex<BTreeMap<DomainId, KnownMachines>>,
     /// This node's local overrides that the leader has taken into account.
     pub(super) weighed: Mutex<Vec<LocalOverride>>,
 }

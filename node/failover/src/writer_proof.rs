@@ -2,7 +2,7 @@
 //! `quorumsql_topology::promotion` has the argument, in `testimony`.
 //!
 //! The route lease is the usual proof. Only while its renewal is overdue does the node ask the
-//! servers more often than the monitor does anyway. The reporter cannot do this work, because it may
+//! servers more often than the monitor does anyway, and even if the monitor is off. The reporter cannot do this work, because it may
 //! be waiting for a silent leader.
 
 use std::collections::BTreeSet;
@@ -10,13 +10,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::ServerAddress;
-use quorumsql_proto::risks::NO_CONFIRMATION;
 use quorumsql_replication::pgsql::standby_name;
 use quorumsql_runtime::Effective;
 use quorumsql_servers::consistency::WriterProof;
 use quorumsql_servers::fence::BootTime;
-use quorumsql_topology::promotion::{TESTIMONY_TIME, Testimony, Witnesses, may_be_replaced};
-use quorumsql_topology::{Domain, DomainId, DomainKind, Vote};
+use quorumsql_topology::promotion::{
+    KnownMachines, TESTIMONY_TIME, Testimony, Witnesses, may_be_replaced,
+};
+use quorumsql_topology::{Domain, DomainId};
 
 use super::lease;
 use super::local::{LocalNode, RETRY};
@@ -72,7 +73,10 @@ impl LocalNode {
             let mut until = renewal.map(|renewal| renewal.end(lease));
             // A third of the lease is the time of two renewals.
             match renewal.and_then(|renewal| (lease / 3).checked_sub(renewal.age())) {
-                Some(left) => pause = pause.min(left),
+                Some(left) => {
+                    pause = pause.min(left);
+                    self.note_machines(effective, domain);
+                }
                 None => {
                     pause = RETRY;
                     overdue.push(domain);
@@ -93,6 +97,7 @@ impl LocalNode {
         self.dataplane
             .set_writer_proofs(proofs.into_iter().collect());
         self.ask_for_testimony(&overdue, &mut refreshes.asked_at);
+        (self.machines.lock()).retain(|id, _| effective.committed.domain(*id).is_some());
         // A node starts without proof, which is no news.
         if renewal.is_some() {
             self.log_unproven(&mut refreshes.unproven);
@@ -100,7 +105,7 @@ impl LocalNode {
         pause.max(RETRY)
     }
 
-    fn needs_proof(&self, effective: &Effective, domain: &Domain) -> bool {
+    pub(super) fn needs_proof(&self, effective: &Effective, domain: &Domain) -> bool {
         // No role changes without the only voter.
         let is_only_voter = self.consensus.leadership().borrow().voters == [self.id];
         let writer = effective.states.of(domain).writers().next();
@@ -113,52 +118,48 @@ impl LocalNode {
             )
     }
 
-    fn testimony(&self, domain: &Domain, server: &ServerAddress) -> Option<(Testimony, BootTime)> {
+    pub(super) fn testimony(
+        &self,
+        domain: &Domain,
+        server: &ServerAddress,
+    ) -> Option<(Testimony, BootTime)> {
         (self.monitor).testimony(&(domain.id.protocol, server.clone()))
     }
 
-    fn testimony_end(&self, effective: &Effective, domain: &Domain) -> Option<BootTime> {
-        let witnesses = Witnesses {
+    /// Applies `rule` to the servers of `domain`, as far as `testimony` gives their word.
+    pub(super) fn with_witnesses<T>(
+        &self,
+        effective: &Effective,
+        domain: &Domain,
+        testimony: &dyn Fn(&ServerAddress) -> Option<(Testimony, BootTime)>,
+        rule: impl FnOnce(&Witnesses<'_, BootTime>) -> T,
+    ) -> T {
+        let machines = self.machines.lock();
+        rule(&Witnesses {
             domain,
             state: effective.states.of(domain),
-            testimony: &|server| self.testimony(domain, server),
+            testimony,
+            known: machines
+                .get(&domain.id)
+                .unwrap_or(&KnownMachines::default()),
             standby_name,
-        };
-        Some(BootTime(witnesses.writer_proven_at()?.0 + TESTIMONY_TIME))
+        })
     }
 
-    pub(super) fn missing_confirmation(&self, domain: &Domain) -> Option<String> {
-        let effective = self.runtime.effective();
-        let if_up = |server: &ServerAddress| {
-            let seen = (self.monitor).observation(&(domain.id.protocol, server.clone()))?;
-            (self.testimony(domain, server)).filter(|_| seen.vote == Vote::Up)
-        };
-        let witnesses = Witnesses {
-            domain,
-            state: effective.states.of(domain),
-            testimony: &if_up,
-            standby_name,
-        };
-        // The routine checks see only after some seconds that a replica has begun to confirm.
-        let can_confirm =
-            witnesses.writer_proven_at().is_some() || witnesses.followed_at().is_some();
-        let is_missing = !can_confirm
-            && !domain.policy.minority.fences()
-            && witnesses.state.writers().next().is_some()
-            && self.needs_proof(&effective, domain);
-        let cause = match domain.kind {
-            DomainKind::Pair(_) => {
-                "the monitor sees no replica that receives from the primary; repair replication or the monitor's grants"
-            }
-            DomainKind::Galera(_) | DomainKind::GroupReplication(_) => {
-                "the monitor does not see the primary in its group's majority; repair the group or the monitor's grants"
-            }
-        };
-        is_missing.then(|| {
-            format!(
-                "{NO_CONFIRMATION}, because {cause}, or accept lost writes with minority_policy = 'serve_unproven'"
-            )
-        })
+    fn note_machines(&self, effective: &Effective, domain: &Domain) {
+        let testimony = |server: &ServerAddress| self.testimony(domain, server);
+        let known = self.with_witnesses(effective, domain, &testimony, |witnesses| {
+            witnesses.note_machines()
+        });
+        self.machines.lock().insert(domain.id, known);
+    }
+
+    fn testimony_end(&self, effective: &Effective, domain: &Domain) -> Option<BootTime> {
+        let testimony = |server: &ServerAddress| self.testimony(domain, server);
+        let proven_at = self.with_witnesses(effective, domain, &testimony, |witnesses| {
+            witnesses.writer_proven_at()
+        });
+        Some(BootTime(proven_at?.0 + TESTIMONY_TIME))
     }
 
     fn ask_for_testimony(&self, domains: &[&Domain], asked_at: &mut Option<Instant>) {
@@ -167,7 +168,7 @@ impl LocalNode {
         }
         *asked_at = Some(Instant::now());
         for server in domains.iter().flat_map(|domain| domain.servers()) {
-            self.monitor.probe_now(&server);
+            self.monitor.ask_for_testimony(&server);
         }
     }
 

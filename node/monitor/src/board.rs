@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use super::check::{Cause, Check, CheckAnswer, Failure, ProbeResult, Sign};
 use super::history::History;
 use super::load;
+use super::machine::Sighting;
 use super::record::{ObservedChange, Record};
 use super::stats::MonitorStats;
 
@@ -62,7 +63,9 @@ struct State {
     members: HashMap<DomainId, Vec<ServerId>>,
     /// The domains without a writable server, each with the end of its period of frequent probes.
     searches: HashMap<DomainId, Instant>,
-    /// The number of distinct host names.
+    /// The number of servers that get regular checks.
+    voted_on: usize,
+    /// The number of distinct host names among those servers.
     hosts: usize,
     /// The number of servers whose newest probe got no answer.
     silent: usize,
@@ -124,9 +127,10 @@ impl Board {
         state
             .searches
             .retain(|domain, _| state.members.contains_key(domain));
-        state.hosts = targets
-            .keys()
-            .map(|(_, address)| &address.host)
+        let voted_on = || targets.values().filter(|target| !target.is_on_request);
+        state.voted_on = voted_on().count();
+        state.hosts = voted_on()
+            .map(|target| &target.server.1.host)
             .collect::<HashSet<_>>()
             .len();
         state.silent = state
@@ -214,6 +218,21 @@ impl Board {
             recheck,
             reconnect,
             search,
+        }
+    }
+
+    /// Records the result of a probe while the monitor is off. No vote and no shun follow from it.
+    pub(super) fn record_testimony(
+        &self,
+        target: &Arc<Target>,
+        sighting: Sighting,
+        failure: Option<Failure>,
+    ) {
+        let state = &mut *self.state.lock();
+        let entry = state.servers.get_mut(&target.server);
+        if let Some(entry) = entry.filter(|entry| Arc::ptr_eq(&entry.target, target)) {
+            entry.record.machine.last = sighting;
+            entry.record.failure = failure;
         }
     }
 
@@ -316,12 +335,20 @@ impl Board {
         record.machine.last.testimony.clone()
     }
 
+    pub(super) fn failure(&self, server: &ServerId) -> Option<String> {
+        let state = self.state.lock();
+        let failure = state.servers.get(server)?.record.failure.as_ref()?;
+        Some(failure.text.clone())
+    }
+
     pub(super) fn reports(&self) -> broadcast::Receiver<ProbeNotice> {
         self.reports.subscribe()
     }
 
-    pub(super) fn request(&self, server: &ServerId) {
-        if let Some(entry) = self.state.lock().servers.get(server) {
+    pub(super) fn request(&self, server: &ServerId, even_if_off: bool) {
+        if let Some(entry) = self.state.lock().servers.get(server)
+            && (even_if_off || !entry.target.is_on_request)
+        {
             entry.requests.notify_one();
         }
     }
@@ -394,7 +421,7 @@ impl State {
 
     /// When several hosts are all silent, the fault is more likely this node's. A refusal shows that the network works.
     fn is_isolated(&self) -> bool {
-        self.hosts >= 2 && self.silent == self.servers.len()
+        self.hosts >= 2 && self.silent == self.voted_on
     }
 
     fn count_silent(&mut self, silent: usize) {
@@ -407,7 +434,8 @@ impl State {
             );
         } else if was_isolated {
             tracing::info!("this node reaches a server again and votes");
-            for entry in self.servers.values_mut() {
+            let entries = self.servers.values_mut();
+            for entry in entries.filter(|entry| !entry.target.is_on_request) {
                 entry.record.forgive_silence();
                 entry.requests.notify_one();
             }

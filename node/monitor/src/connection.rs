@@ -239,13 +239,18 @@ impl MonitorConnection {
         };
         if let CheckAnswer::Role(facts, _) = &answer {
             self.is_writable = facts.read_only() == Some(false);
+            let seen = Sighting::new(server.machine.as_deref(), server.connection.address());
             let testimony = server.synchrony.take().map(|synchrony| {
-                let facts = facts.clone();
-                (Testimony { facts, synchrony }, asked)
+                let testimony = Testimony {
+                    facts: facts.clone(),
+                    machine: seen.machine.clone(),
+                    synchrony,
+                };
+                (testimony, asked)
             });
             self.sighting = Sighting {
                 testimony: testimony.or(self.sighting.testimony.take()),
-                ..Sighting::new(server.machine.as_deref(), server.connection.address())
+                ..seen
             };
         }
         self.open = Some(connection);

@@ -20,10 +20,11 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// the next by as much, so statements end within twice this time and a pause.
 const SILENCE: Duration = Duration::from_secs(4);
 
-/// Probes until the task is aborted. Returns at once for a server without a host name.
+/// Probes until the task is aborted. Returns at once for a server without a host name, and
+/// while the monitor is off.
 pub(super) async fn run(connector: ProbeConnector, target: &Target) {
     let (protocol, address) = target.server.clone();
-    if address.host.parse::<IpAddr>().is_ok() {
+    if target.is_on_request || address.host.parse::<IpAddr>().is_ok() {
         return;
     }
     let server = ProbedServer {

@@ -141,9 +141,19 @@ impl Monitor {
     }
 
     /// The last testimony of a server of a domain, with a time before the server was asked.
-    /// [`Self::probe_now`] renews it.
+    /// [`Self::ask_for_testimony`] renews it.
     pub fn testimony(&self, server: &ServerId) -> Option<(Testimony, BootTime)> {
         self.board.testimony(server)
+    }
+
+    /// Like [`Self::probe_now`], but also while the monitor is off.
+    pub fn ask_for_testimony(&self, server: &ServerId) {
+        self.board.request(server, true);
+    }
+
+    /// Why the newest role check of a server has failed, if it has.
+    pub fn failure(&self, server: &ServerId) -> Option<String> {
+        self.board.failure(server)
     }
 
     /// Subscribes to the servers whose observations the leader needs at once.
@@ -154,7 +164,7 @@ impl Monitor {
     /// Probes a server out of turn, for a burst or after a client's error. A request during a probe
     /// causes another probe afterwards.
     pub fn probe_now(&self, server: &ServerId) {
-        self.board.request(server);
+        self.board.request(server, false);
     }
 
     /// Probes the servers on which clients' statements meet errors, for as long as the future is

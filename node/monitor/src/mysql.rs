@@ -10,7 +10,7 @@ use quorumsql_topology::proof::{FILTERS, Filter};
 use quorumsql_topology::{CheckType, MysqlFacts, Position, ReplicationSource, ServerFacts};
 use tokio::time::{Instant, timeout};
 
-use super::check::{CheckAnswer, Failure};
+use super::check::{CheckAnswer, Failure, Sign};
 use super::parts::{Part, Parts, is_refusal};
 use super::querier::Querier;
 use super::row::{ProbeRow, pivot};
@@ -78,6 +78,8 @@ pub(super) struct Replication {
     semi_sync: SemiSync,
     /// The server's part in synchronous replication is read together with `sources`.
     testifies: bool,
+    /// The server was writable, and waited for no replica, when `sources` were read.
+    waits_for_none: bool,
 }
 
 impl Replication {
@@ -135,6 +137,7 @@ impl Replication {
         }
         Ok(CheckAnswer::Role(
             ServerFacts::Mysql(MysqlFacts {
+                expects_no_replica: self.waits_for_none,
                 filter: self.filter.clone(),
                 sources: self.sources.clone(),
                 lag: self.lag.filter(|_| self.sources.is_some()),
@@ -161,7 +164,7 @@ impl Replication {
         }
     }
 
-    /// Reads the replica status, and in a managed domain the state of semi-synchronous replication.
+    /// Reads the replica status, and if the server `testifies`, the state of semi-synchronous replication.
     async fn read_replication(
         &mut self,
         server: &mut Querier<'_>,
@@ -176,7 +179,7 @@ impl Replication {
             Some(false) => show(server, testimony::PRIMARY_STATEMENT, deadline).await,
             None => None,
         };
-        let is_read = self
+        let is_current = self
             .read_sources(server, read_only, channels, deadline)
             .await;
         let is_writable = read_only == Some(false);
@@ -185,12 +188,13 @@ impl Replication {
             Some(Ok(status)) => testimony::of_mysql_replica(status),
             _ => Synchrony::Unknown,
         };
-        server.synchrony = (is_read || is_writable).then_some(synchrony);
+        self.waits_for_none = matches!(synchrony, Synchrony::WaitsForNone { .. });
+        server.synchrony = (is_current || is_writable).then_some(synchrony);
     }
 
-    /// Reads the replica status within half of the remaining time, and returns whether that worked.
-    /// The statement can hang while replication is being stopped, which must not make the server
-    /// look silent.
+    /// Reads the replica status within half of the remaining time, and returns whether `sources`
+    /// are current, or known to be hidden. The statement can hang while replication is being
+    /// stopped, which must not make the server look silent.
     async fn read_sources(
         &mut self,
         server: &mut Querier<'_>,
@@ -216,7 +220,7 @@ impl Replication {
                 });
                 self.lag = worst_lag(&status, channels).filter(|_| !sources.is_empty());
                 (self.sources, self.error) = (Some(sources), None);
-                return true;
+                true
             }
             Ok(Err(failure)) => {
                 self.steady_with = read_only.map(now);
@@ -224,10 +228,13 @@ impl Replication {
                     None,
                     Some(format!("cannot read the replica status: {}", failure.text)),
                 );
+                failure.sign == Sign::Answered
             }
-            Err(_) => self.expire(),
+            Err(_) => {
+                self.expire();
+                false
+            }
         }
-        false
     }
 
     /// Reads the lag from the heartbeat table if one is configured and readable, or else from the

@@ -38,8 +38,13 @@ const STANDBY_NAMES: Part = Part {
     what: "its synchronous standbys",
     columns: "current_setting('synchronous_standby_names') AS standby_names",
 };
+const CONSUMERS: Part = Part {
+    what: "its slots and WAL senders",
+    columns: "CASE WHEN NOT in_recovery THEN EXISTS (SELECT FROM pg_get_replication_slots()) \
+        OR EXISTS (SELECT FROM pg_stat_get_wal_senders()) END AS has_consumers",
+};
 /// The optional columns. Hosted services forbid or lack some of them.
-const PARTS: [Part; 12] = [
+const PARTS: [Part; 13] = [
     // A value that is set for the monitor's role says nothing about the server.
     Part {
         what: "default_transaction_read_only",
@@ -54,6 +59,7 @@ const PARTS: [Part; 12] = [
     REPLAY_AGE,
     RECEIVER,
     STANDBY_NAMES,
+    CONSUMERS,
     Part {
         what: "its slot",
         columns: "current_setting('primary_slot_name', true) AS slot",
@@ -79,7 +85,7 @@ const PARTS: [Part; 12] = [
 ];
 /// The parts that are left out on Aurora, whose instances stream no WAL. Aurora refuses most of
 /// these parts, and logs each refusal.
-const STREAMING: [Part; 7] = [
+const STREAMING: [Part; 8] = [
     TIMELINE,
     POSITION,
     REPLAYED,
@@ -87,6 +93,7 @@ const STREAMING: [Part; 7] = [
     RECEIVER,
     REPLAY_AGE,
     STANDBY_NAMES,
+    CONSUMERS,
 ];
 
 /// The `parts` that are not `left_out`.
@@ -148,7 +155,8 @@ impl Recovery {
         if self.parts.has(STANDBY_NAMES) && !self.is_aurora {
             server.synchrony = Some(testimony::of_pgsql(&facts, row.text("standby_names")));
         }
-        let error = self.parts.error(&without(&PARTS, left_out));
+        // Only a restore asks for the consumers, and says so if it must.
+        let error = (self.parts).error(&without(&without(&PARTS, left_out), &[CONSUMERS]));
         Ok(CheckAnswer::Role(ServerFacts::Pgsql(facts), error))
     }
 
@@ -170,6 +178,9 @@ impl Recovery {
         let mut facts = facts(row)?;
         let hides_receiver = facts.shared_storage || !self.parts.has(RECEIVER);
         facts.sources.take_if(|_| hides_receiver);
+        facts.expects_no_replica = row.flag("has_consumers") == Some(false)
+            && self.parts.has(STANDBY_NAMES)
+            && row.text("standby_names").is_none();
         let streams = facts
             .sources
             .as_ref()
@@ -226,6 +237,7 @@ fn facts(row: ProbeRow<'_>) -> Result<PgsqlFacts, Failure> {
             Some(Vec::new())
         },
         lag: None,
+        expects_no_replica: false,
     })
 }
 

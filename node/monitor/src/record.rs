@@ -35,7 +35,7 @@ pub(super) struct Record {
     /// The vote from the newest probe of the main check, and the end of that probe.
     vote: Option<(Vote, Instant)>,
     /// Why the newest probe of the main check failed.
-    failure: Option<Failure>,
+    pub(super) failure: Option<Failure>,
     /// The consecutive probes of the main check that were refused. `unanswered` counts silent
     /// probes too.
     refused: u32,
@@ -311,6 +311,9 @@ impl Record {
 
     /// Forgets the results of the checks that `old` has and `new` lacks.
     pub(super) fn retarget(&mut self, old: &Target, new: &Target) {
+        if old.is_on_request != new.is_on_request {
+            *self = Self::default();
+        }
         if old.role != new.role {
             *self = Self {
                 shun: self.shun.take(),
@@ -343,10 +346,10 @@ impl Record {
         self.vote.map(|(vote, _)| vote)
     }
 
+    /// Whether the newest probe that counts for the vote got no answer.
     pub(super) fn is_silent(&self) -> bool {
-        self.failure
-            .as_ref()
-            .is_some_and(|failure| failure.sign == Sign::Silent)
+        let failure = self.failure.as_ref().filter(|_| self.vote.is_some());
+        failure.is_some_and(|failure| failure.sign == Sign::Silent)
     }
 
     pub(super) fn is_unconfirmed(&self) -> bool {

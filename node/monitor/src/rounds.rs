@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use quorumsql_runtime::Target;
 use quorumsql_tasks::restart_on_panic;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::Instrument as _;
 
 use super::board::{Board, FollowUp};
@@ -25,6 +25,9 @@ const RECHECK_PAUSE: Duration = Duration::from_millis(5);
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after a server has refused the default account. Each refusal is a line in its log.
 const NO_ACCOUNT_PAUSE: Duration = Duration::from_secs(3600);
+
+/// How long a server that is probed only on request keeps its connection.
+const IDLE_TIME: Duration = Duration::from_secs(5);
 
 /// Runs checks on one server.
 pub(super) trait Probe {
@@ -90,7 +93,31 @@ pub(super) struct Rounds {
 /// Probes one server until the task is aborted. After a panic the checks go on with a new probe,
 /// because only a check ends a shun.
 pub(super) async fn run<P: Probe>(rounds: Rounds, new_probe: impl Fn() -> P) {
-    restart_on_panic(|| run_checks(rounds.clone(), new_probe())).await;
+    if rounds.target.is_on_request {
+        restart_on_panic(|| answer_requests(rounds.clone(), new_probe())).await;
+    } else {
+        restart_on_panic(|| run_checks(rounds.clone(), new_probe())).await;
+    }
+}
+
+/// Runs the role check only when it is requested, and keeps no idle connection.
+async fn answer_requests(rounds: Rounds, mut probe: impl Probe) {
+    let target = &rounds.target;
+    let check = Check::main(target);
+    loop {
+        if timeout(IDLE_TIME, rounds.requests.notified())
+            .await
+            .is_err()
+        {
+            probe.close();
+            rounds.requests.notified().await;
+        }
+        let deadline = Instant::now() + check.schedule(target).timeout;
+        let answer = timeout_at(deadline, probe.ask(check, Cause::Request, deadline)).await;
+        let answer = answer.unwrap_or_else(|_| Err(Failure::new(Sign::Silent, "timeout")));
+        (rounds.board).record_testimony(target, probe.sighting(), answer.err());
+        sleep(REQUEST_PAUSE).await;
+    }
 }
 
 async fn run_checks(

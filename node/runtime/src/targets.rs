@@ -34,7 +34,8 @@ pub struct Target {
     pub domains: Vec<DomainId>,
     /// `None` if the server is in no domain.
     pub role: Option<RoleCheck>,
-    /// Whether the role check also asks about synchronous replication, as a managed domain needs.
+    /// Whether the role check also asks about synchronous replication, as a managed domain needs, and
+    /// a lone server after a restore.
     pub testifies: bool,
     /// Whether the server gets the lag check: a `max_replication_lag` or a breaker needs the lag,
     /// or no role check reads the lag.
@@ -43,6 +44,9 @@ pub struct Target {
     pub aurora: Option<AuroraCheck>,
     /// No routing depends on the checks, so they end if the server has no account for them.
     pub is_optional: bool,
+    /// The monitor is off. The server is only asked for its role by a node that needs proof of the
+    /// writer.
+    pub is_on_request: bool,
     /// The account and the schedules of the checks.
     pub settings: Arc<MonitorSettings>,
 }
@@ -139,16 +143,8 @@ pub struct Schedule {
 
 /// Derives the targets from the committed rows.
 pub(crate) fn targets(effective: &Effective) -> Targets {
-    let is_enabled = |protocol: &Protocol| {
-        effective
-            .committed
-            .variables
-            .of(*protocol)
-            .flag("monitor_enabled", true)
-    };
     let targets = [Protocol::Mysql, Protocol::Pgsql]
         .into_iter()
-        .filter(is_enabled)
         .flat_map(|protocol| of_protocol(effective, protocol));
     targets
         .map(|(server, target)| (server, Arc::new(target)))
@@ -237,7 +233,8 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
         target.lag |= (needs_lag || role.is_none() || settings.heartbeat.is_some())
             && matches!(role, None | Some(RoleCheck::ReadOnly(_)));
         target.role = target.role.or(role);
-        target.testifies |= domain.is_some_and(|domain| domain.is_managed());
+        target.testifies |=
+            domain.is_some_and(|domain| domain.is_managed() || domain.members.len() == 1);
         target.domains.extend(
             domain
                 .map(|domain| domain.id)
@@ -250,6 +247,10 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
     }
     if settings.account_source == AccountSource::Absent {
         targets.retain(|_, target| !target.is_optional);
+    }
+    if !(committed.variables.of(protocol)).flag("monitor_enabled", true) {
+        targets.retain(|_, target| target.role.is_some());
+        (targets.values_mut()).for_each(|target| target.is_on_request = true);
     }
     targets
 }
@@ -309,6 +310,7 @@ impl Target {
             lag: false,
             aurora: None,
             is_optional: false,
+            is_on_request: false,
             settings,
         }
     }

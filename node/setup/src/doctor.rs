@@ -32,10 +32,14 @@ impl Checker {
             let groups = self.groups(&in_force, &effective, &mut findings).await;
             let domains = &effective.committed.domains;
             let rehearsals = join_all(domains.iter().map(|domain| self.operator.rehearsed(domain)));
-            let (survey, rehearsals) = tokio::join!(self.surveyor.ask_all(groups), rehearsals);
-            for (domain, problems) in domains.iter().zip(rehearsals) {
+            let failover = &self.operator.failover;
+            let risks =
+                join_all((domains.iter()).map(|domain| failover.missing_confirmation(domain)));
+            let (survey, rehearsals, risks) =
+                tokio::join!(self.surveyor.ask_all(groups), rehearsals, risks);
+            for ((domain, problems), risk) in domains.iter().zip(rehearsals).zip(risks) {
                 promotion::add_rehearsal(domain.id, problems, &mut findings);
-                if let Some(risk) = self.operator.failover.missing_confirmation(domain) {
+                if let Some(risk) = risk {
                     let message = format!("{}: {risk}", domain.id);
                     findings
                         .add(Finding::warning(Check::Replication, message).of(domain.id.protocol));

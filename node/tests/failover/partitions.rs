@@ -1,12 +1,16 @@
 //! Links are cut between nodes, and between nodes and servers: who may decide, and who may still write.
 
+use std::time::Instant;
+
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::network::Network;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_harness::wait::contains;
+use quorumsql_topology::promotion::TESTIMONY_TIME;
 
 use crate::history::assert_one_history;
 use crate::ledger::{Ledger, writers_in_turn};
-use crate::mariadb::Pair;
+use crate::mariadb::{LOAD, Pair};
 use crate::support::{LIMIT, eventually, execute, mysql, pg_one, pgsql};
 
 const FENCE_WRITES: &str = "minority_policy = 'fence_writes'";
@@ -153,44 +157,145 @@ async fn without_a_quorum_the_minority_policy_holds() {
     );
 }
 
+const RISK: &str = "writes stop on a node that loses the leader";
+/// The node that loses the leader in the following steps.
+const CUT_OFF: usize = 3;
+
 #[test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_leader_writes_need_a_replica_that_follows() {
-    const RISK: &str = "writes stop on a node that loses the leader";
+async fn without_a_leader_writes_need_the_servers_word() {
     let (mut pair, network) = start(3).await;
     (pair.cluster.set(&["connect_timeout_server_max = 2000"])).await;
     let ledger = Ledger::start(&pair.cluster);
-    pair.cluster.nodes = vec![1, 2];
-    let status = pair.cluster.ask_node(1, "SHOW FAILOVER STATUS").await;
-    assert!(!status.contains(RISK), "{status}");
-    network.isolate(&[3]);
-    let _stopped = pair.replica.root("STOP SLAVE IO_THREAD");
-    ledger.wait_error(&[3], FENCED).await;
-    ledger.wait_acknowledged(&[1, 2]).await;
-    let _started = pair.replica.root("START SLAVE IO_THREAD");
-    ledger.wait_acknowledged(&[3]).await;
+    step!(a_second_name_and_a_stopped_replica_stop_nothing(&mut pair, &network, &ledger).await);
+    step!(the_servers_are_asked_with_the_monitor_off(&mut pair, &network, &ledger).await);
+    step!(the_advice_for_a_dead_replica_works(&mut pair, &network, &ledger).await);
+}
 
+/// Cuts a node off, and returns when its lease has ended.
+async fn cut_off(pair: &mut Pair, network: &Network) {
+    let policy = "INSERT OR IGNORE INTO failover_domains (protocol, writer_hostgroup, minority_policy) \
+        VALUES ('mysql', 90, 'fence_writes')";
+    // The fence of another domain, which has no servers, shows the end of the lease.
+    let domain = "REPLACE INTO mysql_replication_hostgroups (writer_hostgroup, reader_hostgroup) VALUES (90, 91)";
+    (pair
+        .cluster
+        .execute(&[domain, LOAD, policy, "LOAD FAILOVER TO RUNTIME"]))
+    .await;
+    let status = "SHOW FAILOVER STATUS HOSTGROUP 90";
+    let has_lease = |status: &str| status.contains("fence_writes") && !status.contains("fenced:");
+    (pair
+        .cluster
+        .wait_node(CUT_OFF, status, "a lease", has_lease))
+    .await;
+    pair.cluster.nodes = vec![1, 2];
+    network.isolate(&[CUT_OFF]);
+    let has_none = |status: &str| status.contains("fenced:");
+    (pair
+        .cluster
+        .wait_node(CUT_OFF, status, "no lease", has_none))
+    .await;
+}
+
+fn heal(pair: &mut Pair, network: &Network) {
     network.heal();
     pair.cluster.nodes = vec![1, 2, 3];
-    let _stopped = pair.replica.root("STOP SLAVE IO_THREAD");
+}
+
+async fn a_second_name_and_a_stopped_replica_stop_nothing(
+    pair: &mut Pair,
+    network: &Network,
+    ledger: &Ledger,
+) {
+    let port = pair.writer.port;
+    let alias = format!(
+        "INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (20, 'localhost', {port})"
+    );
+    pair.cluster.execute(&[&alias, LOAD]).await;
+    pair.cluster
+        .wait_rounds("read_only", pair.replica.port, 3)
+        .await;
+    cut_off(pair, network).await;
+    ledger.wait_acknowledged(&[CUT_OFF]).await;
+
+    let _stopped = pair.replica.root("STOP SLAVE");
+    // The replica's last word of a stream proves the primary for a while longer.
+    let stream_ends = Instant::now() + TESTIMONY_TIME;
+    while Instant::now() < stream_ends {
+        ledger.wait_acknowledged(&[CUT_OFF]).await;
+    }
+    ledger.wait_acknowledged(&[CUT_OFF]).await;
+
+    let _promoted = pair.replica.root("SET GLOBAL read_only = 0");
+    ledger.wait_error(&[CUT_OFF], FENCED).await;
+    let _demoted = pair.replica.root("SET GLOBAL read_only = 1; START SLAVE");
+    heal(pair, network);
+    let delete = "DELETE FROM mysql_servers WHERE hostname = 'localhost'";
+    pair.cluster.execute(&[delete, LOAD]).await;
+    pair.wait_settled().await;
+}
+
+async fn the_servers_are_asked_with_the_monitor_off(
+    pair: &mut Pair,
+    network: &Network,
+    ledger: &Ledger,
+) {
+    pair.cluster.set(&["monitor_enabled = false"]).await;
+    cut_off(pair, network).await;
+    ledger.wait_acknowledged(&[CUT_OFF]).await;
+    heal(pair, network);
+    pair.cluster.set(&["monitor_enabled = true"]).await;
+}
+
+async fn the_advice_for_a_dead_replica_works(pair: &mut Pair, network: &Network, ledger: &Ledger) {
+    let status = pair.cluster.ask_node(1, "SHOW FAILOVER STATUS").await;
+    assert!(!status.contains(RISK), "{status}");
+    pair.replica.process.kill();
+    let cause = format!("{} does not answer the monitor", pair.replica.address());
     for command in [&["upgrade", "finalize"][..], &["doctor"]] {
         eventually("the risk", LIMIT, async || {
-            let output = pair.cluster.demo.ctl(1).args(command).output();
-            let output = output.expect("ctl runs");
-            let printed = [output.stdout, output.stderr].concat();
-            quorumsql_harness::wait::contains(String::from_utf8(printed).expect("UTF-8"), RISK)
+            contains(ctl(pair, 1, command), &format!("{RISK}, because {cause}"))
         })
         .await;
     }
 
-    let policy = "minority_policy = 'serve_unproven', route_lease_ms = 500";
-    pair.cluster.set_policy(policy).await;
-    network.isolate(&[3]);
-    eventually("the loss of the leader", LIMIT, async || {
-        let status = pair.cluster.ask_node(3, "SHOW FAILOVER STATUS").await;
-        status.contains("no_holder")
-    })
+    cut_off(pair, network).await;
+    ledger.wait_error(&[CUT_OFF], FENCED).await;
+    ledger.wait_acknowledged(&[1, 2]).await;
+    let advice = format!(
+        "SET LOCAL OVERRIDE WRITER OF HOSTGROUP 10 '{}'",
+        pair.writer.address()
+    );
+    for command in [&["status"][..], &["failover", "status"]] {
+        eventually("the advice", LIMIT, async || {
+            let status = ctl(pair, CUT_OFF, command);
+            assert!(!status.contains("serve_unproven"), "{status}");
+            status.contains(&cause) && status.contains(&advice)
+        })
+        .await;
+    }
+    pair.cluster.demo.admin(CUT_OFF, &advice);
+    ledger.wait_acknowledged(&[CUT_OFF]).await;
+    pair.cluster.demo.admin(CUT_OFF, "RESET LOCAL OVERRIDES");
+
+    heal(pair, network);
+    let policy = "REPLACE INTO failover_domains (protocol, writer_hostgroup, minority_policy) \
+        VALUES ('mysql', 10, 'serve_unproven')";
+    (pair.cluster.execute(&[policy, "LOAD FAILOVER TO RUNTIME"])).await;
+    let sql = "SELECT minority_policy FROM runtime_failover_domains WHERE writer_hostgroup = 10";
+    let is_in_force = |policy: &str| policy == "serve_unproven";
+    (pair
+        .cluster
+        .wait_node(CUT_OFF, sql, "the policy", is_in_force))
     .await;
-    ledger.wait_acknowledged(&[3]).await;
+    cut_off(pair, network).await;
+    ledger.wait_acknowledged(&[CUT_OFF]).await;
+}
+
+/// All that a command of `ctl` prints on a node.
+fn ctl(pair: &Pair, node: usize, command: &[&str]) -> String {
+    let output = pair.cluster.demo.ctl(node).args(command).output();
+    let output = output.expect("ctl runs");
+    String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8")
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,7 @@
 //! A cluster that was made from a backup.
 
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::servers::{MariaDb, Postgres};
 
 use crate::mariadb::{LOAD, Pair};
 use crate::support::Cluster;
@@ -29,6 +30,36 @@ async fn a_restored_cluster_says_that_it_has_not_decided_yet() {
     cluster.execute(&["FAILOVER UNFREEZE HOSTGROUP 10"]).await;
     cluster.wait(PHASE, "open").await;
     cluster.wait_no_alert("undecided").await;
+}
+
+#[test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_cluster_serves_a_lone_server_unless_it_shows_a_replica() {
+    let postgres = Postgres::start(&[]);
+    let mariadb = MariaDb::start(1, &[]);
+    let mut cluster = Cluster::start(1, "mysql", &[mariadb.port]);
+    cluster.demo.add_domain("pgsql", &postgres.address());
+    let phases = "SELECT group_concat(phase) FROM failover_state";
+    cluster.wait(phases, "open,open").await;
+    cluster.demo.create_backup(1);
+    let _waits = mariadb.root("SET GLOBAL rpl_semi_sync_master_enabled = 1");
+    let _kept = postgres.root(
+        "postgres",
+        "SELECT pg_create_physical_replication_slot('a')",
+    );
+    cluster.demo.kill(1);
+    std::fs::remove_dir_all(cluster.demo.node_dir(1).join("data")).expect("a data directory");
+    cluster.demo.restore_backup(1);
+    for server in [mariadb.address(), postgres.address()] {
+        let alert =
+            format!("{server} was the primary when the backup was made, but it shows signs");
+        cluster.wait_alert(&alert).await;
+    }
+    cluster.wait(phases, "closed,closed").await;
+
+    let _alone = mariadb.root("SET GLOBAL rpl_semi_sync_master_enabled = 0");
+    let _dropped = postgres.root("postgres", "SELECT pg_drop_replication_slot('a')");
+    cluster.wait(phases, "open,open").await;
+    cluster.wait_online(10, &[mariadb.port]).await;
 }
 
 #[test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,6 +6,11 @@ use serde::{Deserialize, Serialize};
 use crate::Position;
 use crate::proof::{Filter, Report};
 
+/// Whether two answers are known to come from one machine, as under two names of a server.
+pub fn is_same_machine(one: Option<&str>, other: Option<&str>) -> bool {
+    one.is_some() && one == other
+}
+
 /// The answer to one role check.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -47,6 +52,9 @@ pub struct MysqlFacts {
     /// `@@offline_mode`, which refuses clients and also counts as `read_only`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub offline_mode: bool,
+    /// The server is writable, and semi-synchronous replication is known to be off.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expects_no_replica: bool,
     /// The replication filter of any channel, as last seen.
     #[serde(default, skip_serializing_if = "Filter::is_unset")]
     pub filter: Filter,
@@ -189,6 +197,10 @@ pub struct PgsqlFacts {
     /// `primary_slot_name`, if it is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slot: Option<String>,
+    /// The server is a primary, and is known to have no replication slot, no WAL sender and no
+    /// `synchronous_standby_names`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expects_no_replica: bool,
     /// A standby's replayed LSN.
     pub replayed: Option<Position>,
     /// The source of the WAL receiver, or an empty list without a receiver. `None` if the monitor
@@ -267,6 +279,24 @@ impl ServerFacts {
         }
     }
 
+    /// Whether nothing on the server shows that it has had a replica, or has been one.
+    pub fn stands_alone(&self) -> bool {
+        match self {
+            Self::Mysql(facts) => {
+                let has_foreign_gtids = match (&facts.position, &facts.uuid) {
+                    (Some(set @ Position::GtidSet(_)), Some(uuid)) => !set.is_only_from(uuid),
+                    (Some(Position::GtidSet(_)), None) => true,
+                    _ => facts.names_other_servers(),
+                };
+                let has_source = self.sources().is_some_and(|sources| !sources.is_empty());
+                facts.expects_no_replica && !has_foreign_gtids && !has_source
+            }
+            // A later timeline begins with a promotion or a recovery.
+            Self::Pgsql(facts) => facts.expects_no_replica && facts.timeline == Some(1),
+            Self::Galera(_) | Self::Group(_) => false,
+        }
+    }
+
     /// Seconds behind the source; `None` if the server is no replica or cannot tell.
     pub fn lag(&self) -> Option<u64> {
         match self {
@@ -303,6 +333,29 @@ impl ServerFacts {
                 .iter()
                 .any(|source| source.receiving && source.is(address, Some(theirs))),
         )
+    }
+
+    /// The sources through which this server receives the history of the primary at `address`,
+    /// whose facts are `theirs`. Servers often know each other by other names than the nodes use, so
+    /// identities count where there are any. On PostgreSQL, the source may be a standby in between.
+    pub fn streams_from(
+        &self,
+        address: &ServerAddress,
+        theirs: &Self,
+    ) -> impl Iterator<Item = &ReplicationSource> {
+        let has_its_timeline = match (self, theirs) {
+            // Each promotion begins a new timeline.
+            (Self::Pgsql(standby), Self::Pgsql(primary)) => {
+                (standby.timeline.zip(primary.timeline)).map(|(own, theirs)| {
+                    own == theirs && standby.system_identifier == primary.system_identifier
+                })
+            }
+            _ => None,
+        };
+        let sources = self.sources().unwrap_or_default().iter();
+        sources.filter(move |source| {
+            source.receiving && has_its_timeline.unwrap_or_else(|| source.is(address, Some(theirs)))
+        })
     }
 
     /// The facts without positions and queues, which change with every transaction.

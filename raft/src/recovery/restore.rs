@@ -42,6 +42,8 @@ pub struct NewCluster {
     pub missing_names: Option<String>,
     /// Whether the backup had the operator's RSA key, which joining nodes do not receive.
     pub has_mysql_rsa_key: bool,
+    /// The domains whose primary the new cluster has yet to confirm.
+    pub closed: Vec<new_cluster::ClosedDomain>,
 }
 
 /// Creates a new cluster from a backup, in an empty data directory. Blocks.
@@ -93,7 +95,7 @@ pub(super) async fn found(
     let names = own_names(&identity.name, &options.advertise);
     let missing_names = add_names(&layout, &identity, names).await.err();
     backup::unpack(file, &contents, &layout.state()).map_err(StartError::storage)?;
-    new_cluster::rewrite(
+    let closed = new_cluster::rewrite(
         &layout.state(),
         seed(options, &identity, &source, predecessor)?,
     )
@@ -105,6 +107,7 @@ pub(super) async fn found(
         source,
         missing_names: missing_names.map(|error| error.to_string()),
         has_mysql_rsa_key: !contents.trust.mysql_rsa_key.is_empty(),
+        closed,
     })
 }
 

@@ -170,7 +170,7 @@ fn fenced(facts: &HealthFacts) -> Option<String> {
 
 fn unproven(facts: &HealthFacts) -> Option<String> {
     let domain = facts.failover.unproven_domains().pop_first()?;
-    Some(format!("the primary of {domain} is unproven"))
+    Some(format!("this node has no proof of the primary of {domain}"))
 }
 
 /// Serves the metrics. Unlike the health checks, the metrics need an access check.

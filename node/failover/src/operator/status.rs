@@ -64,8 +64,9 @@ impl Operator {
         if status.phase == Phase::Closed.as_str() && !status.writers.is_empty() {
             let message = format!(
                 "this cluster has not decided yet: {} was the primary of the cluster that it was \
-                 made from, and has not been seen writable since",
-                status.writers.join(", ")
+                 made from, and is not confirmed as the present one. To do: see FAILOVER EVALUATE {}",
+                status.writers.join(", "),
+                domain.id.in_sql()
             );
             prepend_alert(&mut status, StatusAlert::Undecided, message);
         }
@@ -84,11 +85,11 @@ impl Operator {
                 format!("this node refuses {refused} until the leader renews its route lease");
             prepend_alert(&mut status, StatusAlert::Fenced, message);
         }
-        if !fenced && self.failover.unproven_domains().contains(&domain.id) {
-            let message = "this node holds back writes and strong reads, because neither a leader nor \
-                the servers confirm the primary. To do: send the clients to another node, and repair this node's network; \
-                if no node has a quorum, restore it or a replica";
-            prepend_alert(&mut status, StatusAlert::WriterUnproven, message);
+        let node = &self.failover.exchange.node;
+        if !fenced && node.unproven_domains().contains(&domain.id) {
+            status
+                .alerts
+                .insert(0, encode_alert(node.unproven_alert(domain)));
         }
         if let Some(local) = self
             .runtime
@@ -105,7 +106,7 @@ impl Operator {
             prepend_alert(&mut status, StatusAlert::LocalOverride, message);
         }
         let mut risks = risks(domain, status.protected);
-        risks.extend(self.failover.missing_confirmation(domain));
+        risks.extend(node.missing_confirmation(domain));
         DomainStatus {
             phase: phase_in_effect(&status.phase, domain.id, &self.dataplane.placement()).into(),
             fenced,

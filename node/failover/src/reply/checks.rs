@@ -77,6 +77,7 @@ fn context(
     let (censuses, requests) = mpsc::channel(1);
     let monitor = (holder.node.runtime.targets().borrow())
         .get(&(id.protocol, target.clone()))
+        .filter(|target| !target.is_on_request)
         .map(|target| target.settings.account.as_ref().clone());
     let context = Context {
         domain: view.domain.clone(),

@@ -140,7 +140,11 @@ impl Conditions<'_> {
             let is_unconfirmed = assignment.role == Role::Writer
                 && self.observations.is_some()
                 && restored::objection(domain, state, &member.address, |server| {
-                    self.observed(server)?.fresh_facts()
+                    let seen = self.observed(server)?;
+                    Some(restored::Answer {
+                        facts: seen.fresh_facts()?,
+                        machine: seen.fresh_machine(),
+                    })
                 })
                 .is_some();
             return Some(if is_unconfirmed {

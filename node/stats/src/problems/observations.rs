@@ -137,12 +137,10 @@ pub(super) struct DomainState {
     pub(super) is_frozen: bool,
     /// This node refuses writes because its route lease has ended.
     pub(super) is_fenced: bool,
-    /// This node holds back writes and `strong` reads, because it cannot prove who the writer is.
-    pub(super) is_unproven: bool,
     /// The writer comes from the backup that this cluster was restored from, and is not confirmed
     /// yet.
     pub(super) is_undecided: bool,
-    /// Empty unless this node is the leader.
+    /// The leader's alerts if this node leads, and this node's own lack of proof.
     pub(super) alerts: Vec<Alert>,
     pub(super) last_change: Option<WriterChange>,
     pub(super) members: Vec<ServerAddress>,

@@ -262,9 +262,6 @@ impl Observer {
         let fences = self.statistics.dataplane.fences();
         let ended = fences.iter().filter(|fence| fence.remaining().is_zero());
         let fenced = BTreeSet::from_iter(ended.map(|fence| (fence.protocol, fence.writer)));
-        let proofs = self.statistics.dataplane.writer_proofs();
-        let unproven =
-            BTreeSet::from_iter(proofs.ended().map(|proof| (proof.protocol, proof.writer)));
         let describe = |domain: &Domain| {
             let id = domain.id;
             let state = effective.states.of(domain);
@@ -275,7 +272,6 @@ impl Observer {
                 awaits_writer: domain.is_managed() && !state.is_managed(domain),
                 is_frozen: state.frozen,
                 is_fenced: fenced.contains(&(id.protocol, id.writer)),
-                is_unproven: unproven.contains(&(id.protocol, id.writer)),
                 is_undecided: state.phase == Phase::Closed && state.writers().next().is_some(),
                 alerts: alerts.remove(&id).unwrap_or_default(),
                 last_change: self.writers.last_change(id),

@@ -1,7 +1,7 @@
 //! Makes a problem begin with what applications feel, whatever its root cause is.
 
 use quorumsql_proto::admin::Problem;
-use quorumsql_topology::decide::AlertKind;
+use quorumsql_topology::decide::{AlertKind, StatusAlert};
 
 use super::finding::{Kind, Severity, prefix, product};
 use crate::PROTOCOLS;
@@ -23,7 +23,7 @@ impl Impact {
         let holds_writes = matches!(
             name.parse(),
             Ok(StaleData | AmbiguousWriter | PromotionRefused | PromotionWaits)
-        );
+        ) || name == StatusAlert::WriterUnproven.as_str();
         match kind.parse() {
             _ if severity != Severity::Critical.as_str() => Self::Unfelt,
             Ok(Kind::NoWriter | Kind::WritesStalled | Kind::NodeFenced) => Self::WritesStopped,
@@ -82,6 +82,12 @@ pub(super) fn lead_with_impact(
         root.action.clone_from(&stall.action);
     }
     root.cause = format!("{} {}", root.summary, root.cause);
+    // Writes also go on with the servers' word, which may be sooner than a quorum.
+    let lacks_proof = |problem: &&Problem| problem.name == StatusAlert::WriterUnproven.as_str();
+    if let Some(unproven) = consequences.iter().find(lacks_proof) {
+        root.cause = format!("{} {}", root.cause, unproven.cause);
+        root.action = format!("{} {}", unproven.action, root.action);
+    }
     root.summary = summary;
 }
 

@@ -90,11 +90,14 @@ impl<'a> Draft<'a> {
     /// Why a restored cluster does not open this server.
     pub(super) fn objection_to_restored(&self, at: usize) -> Option<Objection<'a>> {
         let writer = &self.servers[at];
-        let facts = |address: &ServerAddress| {
+        let answer = |address: &ServerAddress| {
             let server = self.servers.iter().find(|it| it.address() == address)?;
-            server.facts
+            Some(restored::Answer {
+                facts: server.facts?,
+                machine: server.machine,
+            })
         };
-        restored::objection(self.domain, self.state, writer.address(), facts)
+        restored::objection(self.domain, self.state, writer.address(), answer)
             .filter(|_| !self.is_forced)
     }
 

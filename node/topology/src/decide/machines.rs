@@ -9,7 +9,7 @@ use super::memory::Topic;
 use super::plan::{Admission, AlertKind};
 use super::server::{DraftServer, writable};
 use crate::verdict::Verdict;
-use crate::{Domain, DomainState, Reason, Role};
+use crate::{Domain, DomainState, Reason, Role, is_same_machine};
 
 /// How long nodes that disagree are asked to resolve the name again: twice a usual TTL.
 const LOOKUP_TIME: Duration = Duration::from_secs(120);
@@ -112,9 +112,7 @@ pub(super) fn follow_names(draft: &mut Draft<'_>) {
 pub(super) fn assign_alias(draft: &mut Draft<'_>, at: usize) -> bool {
     let server = draft.servers[at];
     let is_alias = match draft.writer().map(|writer| draft.servers[writer]) {
-        Some(writer) if !writer.was_writer() => {
-            server.machine.is_some() && server.machine == writer.machine
-        }
+        Some(writer) if !writer.was_writer() => is_same_machine(server.machine, writer.machine),
         _ => draft.is_last_machine(at) && !draft.memory.writers.contains(server.address()),
     };
     let is_sound = server.verdict == Verdict::Healthy && draft.fault(at).is_none();

@@ -325,12 +325,14 @@ words! {
         /// This node refuses writes until a leader answers it again.
         Fenced = "fenced",
         /// This node holds back writes and `strong` reads, because neither a leader nor the servers
-        /// confirm its primary. Send the clients to another node, and repair the network.
+        /// confirm its primary. The alert names the servers whose word is missing. Repair those,
+        /// send the clients to another node, or [name the
+        /// primary](docs/operate/backup.md#local-overrides).
         WriterUnproven = "writer_unproven",
         /// This node writes to a server that an operator has named. Wait for the quorum.
         LocalOverride = "local_override",
         /// After a restore or `force-new-cluster`, the old cluster's primary is unconfirmed. If the
-        /// alert stays, look for a freeze, or [replace a dead
+        /// alert stays, `FAILOVER EVALUATE` says what is missing. Look for a freeze, or [replace a dead
         /// primary](docs/operate/backup.md#if-the-primary-is-lost-too).
         Undecided = "undecided",
         /// A restore or `force-new-cluster` has found a cutover under way, and does not continue

@@ -83,7 +83,8 @@ pub use self::spares::lost_failover;
 pub use self::statements::{LongStatement, SLOW_DRAIN};
 pub use self::storage::{Log, PendingFlush, advice_for_stall};
 pub use self::testimony::{
-    SEMI_SYNC_TIMEOUT, Synchrony, TESTIMONY_TIME, Testimony, Witnesses, may_be_replaced,
+    KnownMachines, ProofGap, SEMI_SYNC_TIMEOUT, Synchrony, TESTIMONY_TIME, Testimony, Witnesses,
+    may_be_replaced,
 };
 use self::upkeep::Upkeep;
 pub use self::waits::ReplayWait;

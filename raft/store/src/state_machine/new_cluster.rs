@@ -27,9 +27,21 @@ pub struct ClusterSeed {
     pub entry: pb::LogEntry,
 }
 
+/// A domain that the new cluster opens only after it has probed the servers.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ClosedDomain {
+    /// `mysql` or `pgsql`.
+    pub protocol: String,
+    /// The writer hostgroup.
+    pub hostgroup: u32,
+    /// The former cluster's primary, as `host:port`.
+    pub primary: String,
+}
+
 /// Rewrites a state file that no process has open. Configuration, history and failover roles stay.
-/// Members and join tokens are deleted, and MCP tokens revoked.
-pub fn rewrite(file: &Path, seed: ClusterSeed) -> Result<(), StorageError> {
+/// Members and join tokens are deleted, and MCP tokens revoked. Returns the closed domains of
+/// asynchronous replication.
+pub fn rewrite(file: &Path, seed: ClusterSeed) -> Result<Vec<ClosedDomain>, StorageError> {
     let ClusterSeed {
         cluster_id,
         index,
@@ -55,7 +67,9 @@ pub fn rewrite(file: &Path, seed: ClusterSeed) -> Result<(), StorageError> {
         runtime_index: index,
         ..Meta::read(&transaction)?
     };
+    let mut closed = Vec::new();
     if meta.schema_version >= crate::failover::LEVEL {
+        closed = primaries(&transaction)?;
         // The writer may have changed since this state was saved. The new cluster reopens each
         // domain after probing its servers.
         transaction.execute(
@@ -89,5 +103,21 @@ pub fn rewrite(file: &Path, seed: ClusterSeed) -> Result<(), StorageError> {
     member_rows::sync_with_members(&mut context)?;
     context.finish()?;
     meta.write(&transaction)?;
-    Ok(transaction.commit()?)
+    transaction.commit()?;
+    Ok(closed)
+}
+
+fn primaries(connection: &rusqlite::Connection) -> rusqlite::Result<Vec<ClosedDomain>> {
+    let sql = "SELECT protocol, writer_hostgroup, \
+        iif(instr(hostname, ':'), '[' || hostname || ']', hostname) || ':' || port \
+        FROM failover_roles JOIN failover_state USING (protocol, writer_hostgroup) \
+        WHERE role = 'writer' AND kind = 'replication' ORDER BY 1, 2, 3";
+    let domain = |row: &rusqlite::Row<'_>| {
+        Ok(ClosedDomain {
+            protocol: row.get(0)?,
+            hostgroup: row.get(1)?,
+            primary: row.get(2)?,
+        })
+    };
+    connection.prepare(sql)?.query_map([], domain)?.collect()
 }

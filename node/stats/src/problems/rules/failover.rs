@@ -80,20 +80,20 @@ fn fence(seen: &Observations, domain: &DomainState) -> Option<Finding> {
 }
 
 fn unproven(seen: &Observations, domain: &DomainState) -> Option<Finding> {
+    let name = StatusAlert::WriterUnproven.as_str();
+    let alert = domain.alerts.iter().find(|alert| alert.name == name)?;
+    let (cause, advice) = alert.message.split_once(ADVICE)?;
     // The finding for a fence says more.
-    (domain.is_unproven && !domain.is_fenced).then(|| Finding {
-        name: StatusAlert::WriterUnproven.to_string(),
+    (!domain.is_fenced).then(|| Finding {
+        name: name.into(),
         summary: format!(
-            "{} has an unproven primary on some nodes: they hold back its writes and strong reads.",
+            "{} takes no writes or strong reads on nodes that have neither a leader nor the servers' word.",
             subject(domain.id)
         ),
-        cause: format!(
-            "Neither a leader nor the servers have confirmed the primary to {} in time.",
-            seen.node.name
-        ),
-        action: "Send the clients to another node, and repair that node's network.".into(),
+        cause: sentence(&cause.replacen("this node", &seen.node.name, 1)),
+        action: sentence(advice),
         causes: Vec::from_iter(isolation(seen)),
-        ..Finding::new(Kind::FailoverAlert, Warning, subject(domain.id))
+        ..Finding::new(Kind::FailoverAlert, Critical, subject(domain.id))
     })
 }
 
@@ -145,7 +145,8 @@ fn undecided(domain: &DomainState) -> Option<Finding> {
             "{} has no confirmed primary since the restore.",
             subject(domain.id)
         ),
-        cause: "The primary of the former cluster has not been seen writable.".into(),
+        cause: "The servers do not show that the former cluster's primary is still the primary."
+            .into(),
         action: format!(
             "FAILOVER EVALUATE {} says what is missing.",
             domain.id.in_sql()

@@ -138,6 +138,7 @@ impl Observed {
         };
         match self.flavour {
             Flavour::Mysql => ServerFacts::Mysql(MysqlFacts {
+                expects_no_replica: false,
                 read_only: self.number("ro").map(|flag: u8| flag == 1),
                 position: self.gtid("at"),
                 sources,
@@ -152,6 +153,7 @@ impl Observed {
                 lag: None,
             }),
             Flavour::Pgsql => ServerFacts::Pgsql(PgsqlFacts {
+                expects_no_replica: false,
                 in_recovery: self.flag("ro"),
                 default_read_only: self.flag("default_ro"),
                 shared_storage: self.flag("aurora"),

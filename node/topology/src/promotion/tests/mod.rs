@@ -6,6 +6,7 @@ mod cluster;
 mod copies;
 mod cutover;
 mod diagnoses;
+mod followed;
 mod losses;
 mod model;
 mod ranking;

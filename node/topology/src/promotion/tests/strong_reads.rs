@@ -13,7 +13,7 @@ use super::model::{event, seeds};
 use super::protected;
 use super::servers::{address, index};
 use crate::promotion::{
-    Entry, Synchrony, TESTIMONY_TIME, Testimony, Waiting, Witnesses, may_be_replaced,
+    Entry, KnownMachines, Synchrony, TESTIMONY_TIME, Testimony, Waiting, Witnesses, may_be_replaced,
 };
 use crate::{
     DomainKind, DomainState, Executor, GaleraFacts, Group, MinorityPolicy, MysqlFacts, PgsqlFacts,
@@ -33,11 +33,11 @@ pub(super) struct Node {
     is_testimony_ignored: bool,
 }
 
-fn standby_name(standby: &ServerAddress) -> String {
+pub(super) fn standby_name(standby: &ServerAddress) -> String {
     format!("<{standby}>")
 }
 
-fn source(address: &ServerAddress, server_id: u64) -> ReplicationSource {
+pub(super) fn source(address: &ServerAddress, server_id: u64) -> ReplicationSource {
     ReplicationSource {
         host: address.host.to_string(),
         port: address.port,
@@ -48,7 +48,7 @@ fn source(address: &ServerAddress, server_id: u64) -> ReplicationSource {
 }
 
 /// The facts of a server that is read-only if it has a source.
-fn mysql(server_id: u64, source: Option<ReplicationSource>) -> ServerFacts {
+pub(super) fn mysql(server_id: u64, source: Option<ReplicationSource>) -> ServerFacts {
     ServerFacts::Mysql(MysqlFacts {
         read_only: Some(source.is_some()),
         server_id,
@@ -57,7 +57,7 @@ fn mysql(server_id: u64, source: Option<ReplicationSource>) -> ServerFacts {
     })
 }
 
-fn pgsql(timeline: u32, source: Option<ReplicationSource>) -> ServerFacts {
+pub(super) fn pgsql(timeline: u32, source: Option<ReplicationSource>) -> ServerFacts {
     ServerFacts::Pgsql(PgsqlFacts {
         in_recovery: source.is_some(),
         timeline: Some(timeline),
@@ -72,12 +72,20 @@ impl Cluster {
         let testimony = |server: &ServerAddress| {
             let facts = facts.get(index(server))?.clone();
             let synchrony = synchrony.clone();
-            Some((Testimony { facts, synchrony }, TICK))
+            Some((
+                Testimony {
+                    facts,
+                    machine: None,
+                    synchrony,
+                },
+                TICK,
+            ))
         };
         let witnesses = Witnesses {
             domain: &self.domain,
             state: &self.state,
             testimony: &testimony,
+            known: &KnownMachines::default(),
             standby_name,
         };
         witnesses.writer_proven_at().is_some()
@@ -108,6 +116,7 @@ impl Cluster {
             let from = own.source.filter(|source| source.is_receiving)?;
             return (own.confirms || self.servers.is_pgsql).then(|| Testimony {
                 facts: mysql(0, Some(source(&from.address, 0))),
+                machine: None,
                 synchrony: Synchrony::Confirms,
             });
         }
@@ -121,7 +130,11 @@ impl Cluster {
             Waiting::ForAny | Waiting::Otherwise(_) => Synchrony::WaitsForAny,
         };
         let facts = mysql(0, None);
-        Some(Testimony { facts, synchrony })
+        Some(Testimony {
+            facts,
+            machine: None,
+            synchrony,
+        })
     }
 
     /// The node reports to the leader if it can, and asks the server `at`.
@@ -145,6 +158,7 @@ impl Cluster {
             domain: &self.domain,
             state: &node.state,
             testimony: &testimony,
+            known: &KnownMachines::default(),
             standby_name,
         };
         let proven_at = witnesses.writer_proven_at();

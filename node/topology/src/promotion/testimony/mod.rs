@@ -14,16 +14,19 @@
 //! 4. So all testimony for the old writer is older than step `promote`. The new writer is opened
 //!    when every member has applied the close, or when the leases and that testimony have ended.
 //!
-//! Where another tool promotes, any replica that still receives from the writer testifies. That
-//! tool waits for no node, so the proof only limits a loss to a few seconds, and not at all if a
-//! replica is cut off together with the writer. A Galera cluster or a replication group testifies
-//! by its own quorum.
+//! Where another tool promotes, `followed` has the rule. A Galera cluster or a replication group
+//! testifies by its own quorum. `gaps` says why the servers prove nothing.
+
+mod followed;
+mod gaps;
 
 use std::time::{Duration, Instant};
 
 use quorumsql_types::ServerAddress;
 
-use crate::{Domain, DomainMember, DomainState, MinorityPolicy, Role, ServerFacts};
+pub use self::followed::KnownMachines;
+pub use self::gaps::ProofGap;
+use crate::{Domain, DomainMember, DomainState, MinorityPolicy, ServerFacts, is_same_machine};
 
 /// How long the servers' answers count, from before they were asked. A promotion waits this long for
 /// a silent node. No variable sets the time, because such a node would miss the change.
@@ -41,8 +44,21 @@ pub const SEMI_SYNC_TIMEOUT: &str = "4294967295";
 pub struct Testimony {
     /// The server's role, identity and sources.
     pub facts: ServerFacts,
+    /// The machine that has answered; `None` if the server does not tell.
+    pub machine: Option<String>,
     /// The server's part in synchronous replication.
     pub synchrony: Synchrony,
+}
+
+impl Testimony {
+    /// Whether the server has said that it takes writes.
+    pub fn is_writable(&self) -> bool {
+        self.facts.read_only() == Some(false)
+    }
+
+    fn is_same_machine(&self, other: &Self) -> bool {
+        is_same_machine(self.machine.as_deref(), other.machine.as_deref())
+    }
 }
 
 /// A server's part in synchronous replication.
@@ -81,11 +97,20 @@ pub struct Witnesses<'a, Time> {
     pub state: &'a DomainState,
     /// Gives a server's last testimony, and a time before the server was asked.
     pub testimony: &'a dyn Fn(&ServerAddress) -> Option<(Testimony, Time)>,
+    /// The machines that the servers' names have led to.
+    pub known: &'a KnownMachines,
     /// Gives the name that the executor uses for a standby.
     pub standby_name: fn(&ServerAddress) -> String,
 }
 
-impl<Time: Ord> Witnesses<'_, Time> {
+/// The writer, and its last testimony.
+struct Writer<'a, Time> {
+    address: &'a ServerAddress,
+    said: Testimony,
+    asked: Time,
+}
+
+impl<Time: Ord + Copy> Witnesses<'_, Time> {
     /// The latest time at which the servers have proven that the writer was still the writer.
     pub fn writer_proven_at(&self) -> Option<Time> {
         if self.domain.kind.group().is_some() {
@@ -93,8 +118,44 @@ impl<Time: Ord> Witnesses<'_, Time> {
         } else if self.domain.is_managed() {
             self.confirmed_at()
         } else {
-            self.followed_at()
+            self.followed_at().max(self.unpromoted_at())
         }
+    }
+
+    /// The servers that get the writes. Before the first decision, as with the monitor off, the
+    /// rows name them.
+    pub fn writers(&self) -> Vec<&ServerAddress> {
+        if self.state.is_decided(self.domain) {
+            return self.state.writers().collect();
+        }
+        let members = self.domain.members.iter();
+        members
+            .filter(|member| member.hostgroup == self.domain.id.writer && !member.disabled)
+            .map(|member| &member.address)
+            .collect()
+    }
+
+    /// The first writer that has last said that it takes writes.
+    fn writer(&self) -> Option<Writer<'_, Time>> {
+        self.writers().into_iter().find_map(|address| {
+            let (said, asked) = (self.testimony)(address)?;
+            said.is_writable().then_some(Writer {
+                address,
+                said,
+                asked,
+            })
+        })
+    }
+
+    /// Whether `server` is a name of the writer's machine.
+    fn leads_to(&self, writer: &Writer<'_, Time>, server: &ServerAddress) -> bool {
+        server == writer.address
+            || (self.testimony)(server).is_some_and(|(said, _)| said.is_same_machine(&writer.said))
+    }
+
+    /// The members that do not lead to the writer's machine.
+    fn others(&self, writer: &Writer<'_, Time>) -> impl Iterator<Item = &DomainMember> {
+        (self.domain.members.iter()).filter(move |member| !self.leads_to(writer, &member.address))
     }
 
     /// When a writer was last part of its group's majority. One writer is enough, because the node
@@ -105,19 +166,24 @@ impl<Time: Ord> Witnesses<'_, Time> {
             ServerFacts::Group(facts) => facts.is_viable(),
             ServerFacts::Mysql(_) | ServerFacts::Pgsql(_) => false,
         };
-        let testimonies = self.state.writers().filter_map(self.testimony);
+        let testimonies = self.writers().into_iter().filter_map(self.testimony);
         testimonies.filter(has_quorum).map(|(_, at)| at).max()
     }
 
     /// When the writer last waited for no replica, or was followed by one for which it waits.
     fn confirmed_at(&self) -> Option<Time> {
-        let writer = self.state.writers().next()?;
-        let (Testimony { facts, synchrony }, writer_asked) = (self.testimony)(writer)?;
-        let names = match synchrony {
+        let address = *self.writers().first()?;
+        let (said, asked) = (self.testimony)(address)?;
+        let writer = Writer {
+            address,
+            said,
+            asked,
+        };
+        let names = match &writer.said.synchrony {
             Synchrony::Unknown | Synchrony::Confirms => return None,
             Synchrony::WaitsForNone { has_restarted } => {
-                let may_be_deposed = has_restarted && self.state.promotion.protected;
-                return (!may_be_deposed).then_some(writer_asked);
+                let may_be_deposed = *has_restarted && self.state.promotion.protected;
+                return (!may_be_deposed).then_some(writer.asked);
             }
             Synchrony::WaitsForAny => None,
             Synchrony::WaitsForNames(names) => Some(names),
@@ -127,55 +193,18 @@ impl<Time: Ord> Witnesses<'_, Time> {
             let is_awaited = (names.as_ref())
                 .is_none_or(|names| names.contains(&(self.standby_name)(&member.address)));
             let confirms = is_awaited && replica.synchrony == Synchrony::Confirms;
-            (confirms && self.follows(&replica.facts, writer, &facts)).then_some(asked)
+            (confirms && self.follows(&replica.facts, &writer)).then_some(asked)
         };
         let replica_asked = self.domain.members.iter().filter_map(confirms).max()?;
-        Some(replica_asked.min(writer_asked))
+        Some(replica_asked.min(writer.asked))
     }
 
-    /// When any replica last received from the writer. `None` once a reader has been promoted,
-    /// because the other replicas may follow the old writer for a while.
-    pub fn followed_at(&self) -> Option<Time> {
-        let writer = self.state.writers().next()?;
-        let is_writable = |facts: &ServerFacts| facts.read_only() == Some(false);
-        let (own, _) = (self.testimony)(writer).filter(|(own, _)| is_writable(&own.facts))?;
-        let mut latest: Option<Time> = None;
-        for member in &self.domain.members {
-            let testimony = (self.testimony)(&member.address);
-            let Some((other, asked)) = testimony.filter(|_| member.address != *writer) else {
-                continue;
-            };
-            if self.follows(&other.facts, writer, &own.facts) {
-                latest = latest.max(Some(asked));
-            } else if is_writable(&other.facts)
-                && self.state.assignment(self.domain, member).role == Role::Reader
-            {
-                return None;
-            }
-        }
-        latest
-    }
-
-    /// Whether a server with `facts` receives from `writer`, whose facts are `theirs`. Servers often
-    /// know each other by other names than the nodes use, so identities count where there are any.
-    fn follows(&self, facts: &ServerFacts, writer: &ServerAddress, theirs: &ServerFacts) -> bool {
-        let mut sources = facts.sources().unwrap_or_default().iter();
-        sources.any(|source| {
-            let is_writer = match (facts, theirs) {
-                // Each promotion begins a new timeline.
-                (ServerFacts::Pgsql(own), ServerFacts::Pgsql(theirs))
-                    if own.timeline.is_some() && theirs.timeline.is_some() =>
-                {
-                    own.timeline == theirs.timeline
-                        && own.system_identifier == theirs.system_identifier
-                }
-                _ => source.is(writer, Some(theirs)),
-            };
+    /// Whether a server with `facts` receives from the writer itself.
+    fn follows(&self, facts: &ServerFacts, writer: &Writer<'_, Time>) -> bool {
+        facts
+            .streams_from(writer.address, &writer.said.facts)
             // A replica, or the writer's successor, can pass the writer's timeline on.
-            let is_other =
-                |other: &DomainMember| other.address != *writer && source.is(&other.address, None);
-            source.receiving && is_writer && !self.domain.members.iter().any(is_other)
-        })
+            .any(|source| !(self.others(writer)).any(|other| source.is(&other.address, None)))
     }
 }
 
