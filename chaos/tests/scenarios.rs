@@ -187,6 +187,10 @@ fn a_majority_works_and_no_read_is_stale_while_hosts_are_cut_apart() {
     let long = [
         "postgresql --replicas 1 --minutes 5",
         "postgresql --other-tool --minutes 5",
+        "postgresql --lose-quorum",
+        "postgresql --lose-quorum --other-tool --minutes 2",
+        "mariadb --lose-quorum",
+        "mariadb --lose-quorum --other-tool --minutes 2",
         "postgresql --minutes 10",
         "mariadb --replicas 1 --minutes 5",
         "mariadb --minutes 10",

@@ -33,10 +33,18 @@ struct Read {
     is_stale: bool,
 }
 
+/// A read that has got an error.
+struct FailedRead {
+    node: Host,
+    sent: Instant,
+    error: String,
+}
+
 /// The clients end when this is dropped.
 pub(super) struct Clients {
     pub(super) ledger: Arc<Ledger>,
     reads: Arc<Mutex<Vec<Read>>>,
+    failed_reads: Arc<Mutex<Vec<FailedRead>>>,
     /// The number of reads that [`Self::take_stale_reads`] has judged.
     judged: usize,
     _readers: JoinSet<()>,
@@ -55,11 +63,21 @@ impl Clients {
         }
         let ledger = Arc::new(ledger);
         let reads = Arc::default();
-        let reader = |node| keep_reading(product, node, Arc::clone(&ledger), Arc::clone(&reads));
+        let failed_reads = Arc::default();
+        let reader = |node| {
+            keep_reading(
+                product,
+                node,
+                Arc::clone(&ledger),
+                Arc::clone(&reads),
+                Arc::clone(&failed_reads),
+            )
+        };
         Self {
             _readers: NODES.into_iter().map(reader).collect(),
             ledger,
             reads,
+            failed_reads,
             judged: 0,
         }
     }
@@ -103,6 +121,24 @@ impl Clients {
         NODES.into_iter().filter_map(describe).collect()
     }
 
+    /// Describes the errors of the requests that were sent through `nodes` after `since`.
+    pub(super) fn errors(&self, nodes: &[Host], since: Instant) -> Vec<String> {
+        let writes = self.ledger.writes();
+        let reads = self.failed_reads.lock();
+        let mut errors = Vec::new();
+        for node in nodes {
+            let has_failed = |write: &&Write| {
+                NODES[write.client - 1] == *node && write.sent > since && !write.is_acknowledged
+            };
+            let count = writes.iter().filter(has_failed).count();
+            errors
+                .extend((count > 0).then(|| format!("{count} writes through {node} have failed")));
+            let read = (reads.iter()).find(|read| read.node == *node && read.sent > since);
+            errors.extend(read.map(|read| format!("a read through {node} has got {}", read.error)));
+        }
+        errors
+    }
+
     pub(super) fn summary(&self) -> String {
         let writes = self.ledger.writes();
         let acknowledged = writes.iter().filter(|write| write.is_acknowledged).count();
@@ -116,6 +152,7 @@ async fn keep_reading(
     node: Host,
     ledger: Arc<Ledger>,
     reads: Arc<Mutex<Vec<Read>>>,
+    failed_reads: Arc<Mutex<Vec<FailedRead>>>,
 ) {
     let mut kept = None;
     loop {
@@ -132,7 +169,12 @@ async fn keep_reading(
                 write,
                 is_stale: rows.is_empty(),
             }),
-            Ok(Err(_)) | Err(_) => sleep(PACE.after_error).await,
+            Ok(Err(error)) => {
+                let error = format!("{error:#}");
+                failed_reads.lock().push(FailedRead { node, sent, error });
+                sleep(PACE.after_error).await;
+            }
+            Err(_) => sleep(PACE.after_error).await,
         }
     }
 }

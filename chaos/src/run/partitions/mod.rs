@@ -9,6 +9,8 @@
 //! With the `other_tool`, a write may be lost if it was acknowledged between a fault and its
 //! promotion, or just before, but not afterwards.
 //!
+//! With `--lose-quorum`, the rounds are those of `quorum` instead, and no client may get an error.
+//!
 //! A round has one fault. The disks are in memory, so `power-off` loses no file's end, and all
 //! hosts still reach PostgreSQL's archive.
 
@@ -16,6 +18,7 @@ mod clients;
 mod faults;
 mod marks;
 mod other_tool;
+mod quorum;
 mod round;
 
 use std::path::PathBuf;
@@ -29,6 +32,7 @@ use self::clients::Clients;
 use self::faults::Fault;
 use self::marks::Marks;
 use self::other_tool::OtherTool;
+use self::quorum::QuorumLoss;
 use crate::site::{Product, Release, SERVERS, Sandbox, Site};
 
 #[derive(Args)]
@@ -38,9 +42,12 @@ pub(crate) struct PartitionsArgs {
     /// With one replica, the third host has only a node.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=2))]
     replicas: u8,
-    /// Lets another tool promote asynchronous replicas, which the nodes only follow. For postgresql.
+    /// Lets another tool promote asynchronous replicas, which the nodes only follow. For postgresql, or with --lose-quorum.
     #[arg(long)]
     other_tool: bool,
+    /// Only takes the quorum from the nodes, beside healthy servers. Any error is a violation.
+    #[arg(long, conflicts_with = "faults")]
+    lose_quorum: bool,
     /// The rounds. Default: each kind of fault once, aimed at the primary.
     #[arg(long, value_delimiter = ',', long_help = faults::help())]
     faults: Vec<Fault>,
@@ -56,6 +63,11 @@ pub(crate) struct PartitionsArgs {
     /// A new or empty directory for the hosts' logs. Default: target/chaos/TIME.
     #[arg(long, value_name = "DIRECTORY")]
     report: Option<PathBuf>,
+}
+
+enum Round {
+    Fault(Fault),
+    QuorumLoss(QuorumLoss),
 }
 
 /// A site with its clients.
@@ -74,7 +86,7 @@ pub(crate) fn run(args: &PartitionsArgs) -> anyhow::Result<ExitCode> {
         "a former primary of MySQL needs a rebuild; choose postgresql or mariadb"
     );
     anyhow::ensure!(
-        !args.other_tool || args.servers == Product::Postgresql,
+        !args.other_tool || args.lose_quorum || args.servers == Product::Postgresql,
         "the other tool promotes only postgresql"
     );
     let release = Release::find(args.servers, None)?;
@@ -93,9 +105,19 @@ pub(crate) fn run(args: &PartitionsArgs) -> anyhow::Result<ExitCode> {
             let mut scenario = Scenario::start(site, args.other_tool).await?;
             let length = Duration::from_secs(args.seconds.into());
             let mut violations = 0;
-            for fault in rounds(args, seed) {
-                println!("== {fault}, at {} s", began.elapsed().as_secs());
-                match scenario.play(fault, length).await {
+            for round in rounds(args, seed) {
+                let at = began.elapsed().as_secs();
+                let outcome = match round {
+                    Round::Fault(fault) => {
+                        println!("== {fault}, at {at} s");
+                        scenario.play(fault, length).await
+                    }
+                    Round::QuorumLoss(loss) => {
+                        println!("== {loss:?}, at {at} s");
+                        scenario.lose_quorum(loss, length).await
+                    }
+                };
+                match outcome {
                     Ok(count) => violations += count,
                     Err(error) => {
                         println!("{}BROKEN: {error:#}", scenario.site.describe().await);
@@ -114,18 +136,30 @@ pub(crate) fn run(args: &PartitionsArgs) -> anyhow::Result<ExitCode> {
     })
 }
 
-fn rounds(args: &PartitionsArgs, seed: u64) -> Box<dyn Iterator<Item = Fault>> {
+fn rounds(args: &PartitionsArgs, seed: u64) -> Box<dyn Iterator<Item = Round>> {
     let mut dice = SeededRandom(seed);
-    match args.minutes {
-        Some(minutes) => {
-            let end = Instant::now() + Duration::from_secs(60) * minutes;
-            Box::new(std::iter::from_fn(move || {
-                (Instant::now() < end).then(|| Fault::random(&mut dice))
-            }))
+    let has_other_tool = args.other_tool;
+    let Some(minutes) = args.minutes else {
+        return if args.lose_quorum {
+            let losses = QuorumLoss::each_chore(has_other_tool, &mut dice);
+            Box::new(losses.into_iter().map(Round::QuorumLoss))
+        } else if args.faults.is_empty() {
+            Box::new(Fault::each_kind(dice).map(Round::Fault))
+        } else {
+            Box::new(args.faults.clone().into_iter().map(Round::Fault))
+        };
+    };
+    let end = Instant::now() + Duration::from_secs(60) * minutes;
+    let loses_quorum = args.lose_quorum;
+    let random = move || {
+        if loses_quorum {
+            let losses = QuorumLoss::each_chore(has_other_tool, &mut dice);
+            Round::QuorumLoss(dice.of(&losses))
+        } else {
+            Round::Fault(Fault::random(&mut dice))
         }
-        None if args.faults.is_empty() => Box::new(Fault::each_kind(dice)),
-        None => Box::new(args.faults.clone().into_iter()),
-    }
+    };
+    Box::new(std::iter::repeat_with(random).take_while(move |_| Instant::now() < end))
 }
 
 impl Scenario {

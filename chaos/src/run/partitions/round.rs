@@ -142,7 +142,7 @@ impl Scenario {
         self.await_service(nodes).await.map(drop)
     }
 
-    async fn await_service(&self, nodes: &[Host]) -> anyhow::Result<Duration> {
+    pub(super) async fn await_service(&self, nodes: &[Host]) -> anyhow::Result<Duration> {
         let since = Instant::now();
         let is_served = async || self.clients.require_service(nodes, since);
         try_eventually("writes and reads", OUTAGE, is_served).await?;
@@ -162,7 +162,10 @@ impl Scenario {
         .await
     }
 
-    async fn check_writes(&self, is_excused: impl Fn(Instant) -> bool) -> anyhow::Result<()> {
+    pub(super) async fn check_writes(
+        &self,
+        is_excused: impl Fn(Instant) -> bool,
+    ) -> anyhow::Result<()> {
         let mut writes = self.clients.ledger.writes();
         writes.retain(|write| !is_excused(write.answered));
         let writer = self.site.wait_writer().await?;
