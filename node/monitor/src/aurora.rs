@@ -6,10 +6,10 @@ use std::sync::Arc;
 use quorumsql_config::Protocol;
 use quorumsql_runtime::is_host_name;
 use quorumsql_servers::probe::QueryRows;
+use quorumsql_topology::status::Columns as _;
 
 use super::check::{CheckAnswer, Failure};
 use super::querier::Querier;
-use super::row::ProbeRow;
 
 // The list keeps instances that were deleted or renamed, and a clone's list keeps the instances of
 // the original cluster. Only the timestamps identify such rows. PostgreSQL has no timestamp for the
@@ -40,7 +40,7 @@ pub(super) async fn instances(
 fn read(list: &QueryRows, host: &str, suffix: &str) -> CheckAnswer {
     let mut names = Vec::new();
     let mut lag_ms = None;
-    for row in ProbeRow::all(list) {
+    for row in list.named() {
         let Some(name) = row.text("server_id").filter(|name| is_host_name(name)) else {
             continue;
         };

@@ -19,6 +19,17 @@ pub struct Examination {
     pub machine: Option<String>,
 }
 
+/// Why a role check gave no facts.
+#[derive(Debug, thiserror::Error)]
+pub enum ExaminationError {
+    /// The statement has failed, with this error of the server or the network.
+    #[error("{0}")]
+    Failed(String),
+    /// The answer is not that of a role check.
+    #[error("the role check gave no role")]
+    NoRole,
+}
+
 /// Checks a server once. The caller enforces `deadline`.
 ///
 /// # Errors
@@ -29,7 +40,7 @@ pub async fn examine(
     check: RoleCheck,
     channels: &[String],
     deadline: Instant,
-) -> Result<Examination, String> {
+) -> Result<Examination, ExaminationError> {
     let server = &mut Querier {
         protocol,
         connection,
@@ -46,8 +57,10 @@ pub async fn examine(
         (Protocol::Mysql, RoleCheck::Galera) => galera::role(server).await,
         (Protocol::Mysql, RoleCheck::Group) => group::role(server).await,
     };
-    let CheckAnswer::Role(facts, _) = role.map_err(|failure| failure.text)? else {
-        return Err("the role check gave no role".into());
+    let CheckAnswer::Role(facts, _) =
+        role.map_err(|failure| ExaminationError::Failed(failure.text))?
+    else {
+        return Err(ExaminationError::NoRole);
     };
     Ok(Examination {
         facts,

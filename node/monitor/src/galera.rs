@@ -4,11 +4,12 @@
 //! what a product does not have.
 
 use quorumsql_servers::probe::QueryRows;
+use quorumsql_topology::status::{Columns as _, TextRow};
 use quorumsql_topology::{GaleraFacts, Position, ServerFacts};
 
 use super::check::{CheckAnswer, Failure};
 use super::querier::Querier;
-use super::row::{ProbeRow, pivot};
+use super::row::{first_row, pivot, required};
 
 /// Keeps the check of a node with a long receive queue from waiting for that queue.
 pub(super) const SETUP: &str = "SET SESSION wsrep_sync_wait = 0";
@@ -23,10 +24,10 @@ pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failur
     let mut answer = ask(server).await?;
     // MariaDB now and then answers with stray bytes for `wsrep_gcomm_uuid`. The bytes would count
     // as another machine, and could move the writer. They may begin with a NUL, and so look empty.
-    if !matches!(identity(ProbeRow::first(&answer)?), Ok(Some(_))) {
+    if !matches!(identity(first_row(&answer)?), Ok(Some(_))) {
         answer = ask(server).await?;
     }
-    let row = ProbeRow::first(&answer)?;
+    let row = first_row(&answer)?;
     server.machine = identity(row)?.map(String::from);
     Ok(CheckAnswer::Role(ServerFacts::Galera(facts(row)?), None))
 }
@@ -38,12 +39,12 @@ async fn ask(server: &mut Querier<'_>) -> Result<QueryRows, Failure> {
 }
 
 /// The member's identity; a server outside any cluster may have none.
-fn identity(row: ProbeRow<'_>) -> Result<Option<&str>, Failure> {
+fn identity(row: TextRow<'_>) -> Result<Option<&str>, Failure> {
     const NAME: &str = "wsrep_gcomm_uuid";
     if row.text(NAME).is_none() {
         return Ok(None);
     }
-    row.required(NAME, |row, name| {
+    required(row, NAME, |row, name| {
         row.text(name).filter(|text| is_uuid(text))
     })
     .map(Some)
@@ -54,10 +55,9 @@ fn is_uuid(text: &str) -> bool {
         && text.bytes().all(|b| b == b'-' || b.is_ascii_hexdigit())
 }
 
-fn facts(row: ProbeRow<'_>) -> Result<GaleraFacts, Failure> {
-    let primary = row
-        .required("wsrep_cluster_status", ProbeRow::text)?
-        .eq_ignore_ascii_case("Primary");
+fn facts(row: TextRow<'_>) -> Result<GaleraFacts, Failure> {
+    let primary =
+        required(row, "wsrep_cluster_status", TextRow::text)?.eq_ignore_ascii_case("Primary");
     let options = row.text("wsrep_provider_options").unwrap_or_default();
     let option = |name: &str| {
         options
@@ -75,19 +75,18 @@ fn facts(row: ProbeRow<'_>) -> Result<GaleraFacts, Failure> {
             .filter(|uuid| !uuid.trim_matches(['0', '-']).is_empty())
             .map(String::from),
         primary,
-        ready: row.required("wsrep_ready", ProbeRow::flag)?,
+        ready: required(row, "wsrep_ready", TextRow::flag)?,
         // A server that was started without its provider has no state, and is not primary.
-        local_state: row
-            .required("wsrep_local_state", ProbeRow::number)
+        local_state: required(row, "wsrep_local_state", TextRow::number)
             .or_else(|failure| if primary { Err(failure) } else { Ok(0) })?,
         conf_id: row
             .number("wsrep_cluster_conf_id")
             .filter(|id| *id != u64::MAX),
-        cluster_size: row.required("wsrep_cluster_size", ProbeRow::number)?,
-        read_only: row.required("read_only", ProbeRow::flag)?,
-        desync: row.required("wsrep_desync", ProbeRow::flag)?,
-        rejects_queries: row.required("wsrep_reject_queries", ProbeRow::text)? != "NONE",
-        donor_rejects_queries: row.required("wsrep_sst_donor_rejects_queries", ProbeRow::flag)?,
+        cluster_size: required(row, "wsrep_cluster_size", TextRow::number)?,
+        read_only: required(row, "read_only", TextRow::flag)?,
+        desync: required(row, "wsrep_desync", TextRow::flag)?,
+        rejects_queries: required(row, "wsrep_reject_queries", TextRow::text)? != "NONE",
+        donor_rejects_queries: required(row, "wsrep_sst_donor_rejects_queries", TextRow::flag)?,
         maintenance: row
             .text("pxc_maint_mode")
             .is_some_and(|mode| mode != "DISABLED"),
@@ -112,7 +111,7 @@ mod tests {
         wsrep_desync=OFF wsrep_reject_queries=NONE wsrep_sst_donor_rejects_queries=OFF";
 
     fn read(answer: &str) -> Result<GaleraFacts, Failure> {
-        facts(ProbeRow::first(&scripted(answer))?)
+        facts(first_row(&scripted(answer))?)
     }
 
     #[test]
@@ -137,7 +136,7 @@ mod tests {
     fn stray_bytes_are_no_identity() {
         let read = |value: &str| {
             let answer = scripted(&format!("wsrep_gcomm_uuid={value}"));
-            let found = identity(ProbeRow::first(&answer).unwrap());
+            let found = identity(first_row(&answer).unwrap());
             found.map(|it| it.map(String::from)).map_err(|it| it.sign)
         };
         let uuid = "e1f9eb14-025d-11f2-a7bd-87c7dd0bf4f9";

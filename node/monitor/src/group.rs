@@ -3,11 +3,12 @@
 
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::probe::QueryRows;
+use quorumsql_topology::status::{Columns as _, TextRow};
 use quorumsql_topology::{GroupFacts, GroupMember, MemberState, ServerFacts};
 
 use super::check::{CheckAnswer, Failure};
 use super::querier::Querier;
-use super::row::ProbeRow;
+use super::row::{first_row, required};
 
 /// Returns a row for each member, and at least one row. Flags and roles are read in one statement,
 /// because they change together.
@@ -40,11 +41,11 @@ pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failur
 }
 
 fn facts(answer: &QueryRows) -> Result<GroupFacts, Failure> {
-    let first = ProbeRow::first(answer)?;
-    let id = first.required("server_uuid", ProbeRow::text)?;
-    let read_only = first.required("read_only", ProbeRow::flag)?;
-    let own = ProbeRow::all(answer).find(|row| row.text("MEMBER_ID") == Some(id));
-    let view = |row: ProbeRow<'_>| {
+    let first = first_row(answer)?;
+    let id = required(first, "server_uuid", TextRow::text)?;
+    let read_only = required(first, "read_only", TextRow::flag)?;
+    let own = answer.named().find(|row| row.text("MEMBER_ID") == Some(id));
+    let view = |row: TextRow<'_>| {
         let (incarnation, counter) = row.text("VIEW_ID")?.split_once(':')?;
         incarnation.parse().ok().zip(counter.parse().ok())
     };
@@ -58,22 +59,23 @@ fn facts(answer: &QueryRows) -> Result<GroupFacts, Failure> {
             .map_or(state == MemberState::Online && !read_only, |role| {
                 role == "PRIMARY"
             }),
-        single_primary: first.required("single_primary", ProbeRow::flag)?,
+        single_primary: required(first, "single_primary", TextRow::flag)?,
         view: own.and_then(view),
         id: id.into(),
-        members: ProbeRow::all(answer)
+        members: answer
+            .named()
             .filter_map(member)
             .take(MAX_MEMBERS)
             .collect(),
         read_only,
-        offline_mode: first.required("offline_mode", ProbeRow::flag)?,
+        offline_mode: required(first, "offline_mode", TextRow::flag)?,
         applier_queue: own
             .and_then(|row| row.number("COUNT_TRANSACTIONS_REMOTE_IN_APPLIER_QUEUE"))
             .unwrap_or(0),
     })
 }
 
-fn member(row: ProbeRow<'_>) -> Option<GroupMember> {
+fn member(row: TextRow<'_>) -> Option<GroupMember> {
     Some(GroupMember {
         id: row.text("MEMBER_ID")?.into(),
         host: row.text("MEMBER_HOST").unwrap_or_default().into(),
@@ -83,7 +85,7 @@ fn member(row: ProbeRow<'_>) -> Option<GroupMember> {
     })
 }
 
-fn state(row: ProbeRow<'_>) -> MemberState {
+fn state(row: TextRow<'_>) -> MemberState {
     match row.text("MEMBER_STATE") {
         Some("ONLINE") => MemberState::Online,
         Some("RECOVERING") => MemberState::Recovering,

@@ -65,7 +65,7 @@ use self::rounds::Rounds;
 use self::task::AbortOnDrop;
 
 pub use self::board::ProbeNotice;
-pub use self::examine::{Examination, examine};
+pub use self::examine::{Examination, ExaminationError, examine};
 pub use self::stats::MonitorStats;
 
 /// The gap between the first probes of two servers. One thread cannot do a thousand TLS logins at

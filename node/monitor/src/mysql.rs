@@ -4,16 +4,19 @@ use std::time::Duration;
 
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_runtime::MonitorSettings;
+use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::QueryRows;
 use quorumsql_topology::promotion::Synchrony;
-use quorumsql_topology::proof::{FILTERS, Filter};
+use quorumsql_topology::proof::Filter;
+use quorumsql_topology::status::mysql::{self as status, Channel};
+use quorumsql_topology::status::{Columns as _, TextRow};
 use quorumsql_topology::{CheckType, MysqlFacts, Position, ReplicationSource, ServerFacts};
 use tokio::time::{Instant, timeout};
 
 use super::check::{CheckAnswer, Failure, Sign};
 use super::parts::{Part, Parts, is_refusal};
 use super::querier::Querier;
-use super::row::{ProbeRow, pivot};
+use super::row::{first_row, pivot};
 use super::semi_sync::{self, SemiSync};
 use super::testimony;
 
@@ -62,8 +65,8 @@ const PARTS: [Part; 6] = [
 pub(super) struct Replication {
     /// `None` until the first role check.
     parts: Option<Parts>,
-    /// The server does not know `SHOW REPLICA STATUS` (before MySQL 8.0.22).
-    old_syntax: bool,
+    /// The index of the one of [`status::statements`] that the server knows.
+    syntax: usize,
     /// The value of `read_only` and the time at which `sources` were read. Set only while `sources`
     /// are not expected to change.
     steady_with: Option<(bool, Instant)>,
@@ -119,7 +122,7 @@ impl Replication {
             .await?;
         let error = position_error(parts);
         let has_gtid_list = parts.has(GTID_LIST);
-        let row = ProbeRow::first(&answer)?;
+        let row = first_row(&answer)?;
         let mut facts = facts(row, check);
         server.machine = machine(row);
         let may_wait = row.flag("semi_sync") == Some(true) && facts.read_only == Some(false);
@@ -156,7 +159,7 @@ impl Replication {
         deadline: Instant,
     ) {
         if let Some(status) = show(server, semi_sync::STATEMENT, deadline).await
-            && let Ok(status) = ProbeRow::first(&status)
+            && let Ok(status) = first_row(&status)
         {
             self.semi_sync.on_status(facts, status);
         } else {
@@ -183,7 +186,7 @@ impl Replication {
             .read_sources(server, read_only, channels, deadline)
             .await;
         let is_writable = read_only == Some(false);
-        let synchrony = match semi_sync.as_ref().map(ProbeRow::first) {
+        let synchrony = match semi_sync.as_ref().map(first_row) {
             Some(Ok(variables)) if is_writable => testimony::of_mysql_primary(variables),
             Some(Ok(status)) => testimony::of_mysql_replica(status),
             _ => Synchrony::Unknown,
@@ -207,7 +210,7 @@ impl Replication {
             Ok(Ok(status)) => {
                 let sources: Vec<ReplicationSource> = chosen(&status, channels)
                     .take(MAX_SOURCES)
-                    .map(source)
+                    .map(Channel::source)
                     .collect();
                 let runs = sources
                     .iter()
@@ -215,9 +218,7 @@ impl Replication {
                 self.steady_with = read_only
                     .filter(|read_only| runs && !(*read_only && sources.is_empty()))
                     .map(now);
-                self.filter = Filter::find(&FILTERS, |name| {
-                    ProbeRow::all(&status).any(|row| row.text(name).is_some())
-                });
+                self.filter = status::filter(status.named().map(Channel));
                 self.lag = worst_lag(&status, channels).filter(|_| !sources.is_empty());
                 (self.sources, self.error) = (Some(sources), None);
                 true
@@ -271,28 +272,23 @@ impl Replication {
             .parts
             .as_ref()
             .is_some_and(|parts| parts.has(GTID_LIST));
-        if has_gtid_list || server.connection.is_mariadb() {
-            return server
-                .query("SHOW ALL SLAVES STATUS")
-                .await
-                .map_err(|error| Failure::needing("REPLICA MONITOR", error));
+        let is_mariadb = has_gtid_list || server.connection.is_mariadb();
+        let statements = status::statements(is_mariadb);
+        let mut answer = server
+            .query(statements[self.syntax % statements.len()])
+            .await;
+        let is_unknown =
+            |error: &ConnectError| error.server_kind() == Some(ServerErrorKind::SyntaxError);
+        if !is_mariadb && answer.as_ref().is_err_and(is_unknown) {
+            self.syntax = (self.syntax + 1) % statements.len();
+            answer = server.query(statements[self.syntax]).await;
         }
-        let statement = |old_syntax| {
-            if old_syntax {
-                "SHOW SLAVE STATUS"
-            } else {
-                "SHOW REPLICA STATUS"
-            }
+        let grant = if is_mariadb {
+            "REPLICA MONITOR"
+        } else {
+            "REPLICATION CLIENT"
         };
-        let mut answer = server.query(statement(self.old_syntax)).await;
-        if answer
-            .as_ref()
-            .is_err_and(|error| error.server_kind() == Some(ServerErrorKind::SyntaxError))
-        {
-            self.old_syntax = !self.old_syntax;
-            answer = server.query(statement(self.old_syntax)).await;
-        }
-        answer.map_err(|error| Failure::needing("REPLICATION CLIENT", error))
+        answer.map_err(|error| Failure::needing(grant, error))
     }
 }
 
@@ -323,7 +319,7 @@ fn position_error(parts: &Parts) -> Option<String> {
 
 /// The machine's identity, from several variables: copies of a server may share the id and the
 /// UUID, and containers may share a host name.
-fn machine(row: ProbeRow<'_>) -> Option<String> {
+fn machine(row: TextRow<'_>) -> Option<String> {
     let host = row.text("hostname")?;
     let port = row.text("port")?;
     let uuid = row.text("server_uuid").map(|uuid| format!(" {uuid}"));
@@ -334,7 +330,7 @@ fn machine(row: ProbeRow<'_>) -> Option<String> {
     ))
 }
 
-fn facts(row: ProbeRow<'_>, check: CheckType) -> MysqlFacts {
+fn facts(row: TextRow<'_>, check: CheckType) -> MysqlFacts {
     let both = || row.flag("read_only").zip(row.flag("innodb_read_only"));
     let read_only = match check {
         CheckType::ReadOnly | CheckType::InnodbReadOnly | CheckType::SuperReadOnly => {
@@ -364,42 +360,24 @@ fn facts(row: ProbeRow<'_>, check: CheckType) -> MysqlFacts {
 }
 
 /// The rows of the replica status that belong to `channels`; all if none is named.
-fn chosen<'a>(status: &'a QueryRows, channels: &[String]) -> impl Iterator<Item = ProbeRow<'a>> {
-    ProbeRow::all(status).filter(|row| {
-        let name = row
-            .text("Channel_Name")
-            .or_else(|| row.text("Connection_name"));
-        let is_it = |channel: &String| channel.eq_ignore_ascii_case(name.unwrap_or("default"));
+fn chosen<'a>(
+    status: &'a QueryRows,
+    channels: &[String],
+) -> impl Iterator<Item = Channel<TextRow<'a>>> {
+    status.named().map(Channel).filter(|channel| {
+        let name = Some(channel.name()).filter(|name| !name.is_empty());
+        let is_it = |wanted: &String| wanted.eq_ignore_ascii_case(name.unwrap_or("default"));
         channels.is_empty() || channels.iter().any(is_it)
     })
 }
 
-fn source(row: ProbeRow<'_>) -> ReplicationSource {
-    let text = |new, old| row.text(new).or_else(|| row.text(old)).unwrap_or_default();
-    ReplicationSource {
-        host: text("Source_Host", "Master_Host").into(),
-        port: text("Source_Port", "Master_Port").parse().unwrap_or(0),
-        server_id: text("Source_Server_Id", "Master_Server_Id")
-            .parse()
-            .unwrap_or(0),
-        receiving: text("Replica_IO_Running", "Slave_IO_Running") == "Yes",
-        applying: text("Replica_SQL_Running", "Slave_SQL_Running") == "Yes",
-        error: row.number("Last_IO_Errno").unwrap_or(0),
-    }
-}
-
 /// The highest lag among the chosen channels. The lag is unknown if any channel shows NULL, or if
-/// the replica has only other channels. A negative lag from differing clocks counts as 0.
+/// the replica has only other channels.
 fn worst_lag(answer: &QueryRows, channels: &[String]) -> Option<u64> {
     if !answer.rows.is_empty() && chosen(answer, channels).next().is_none() {
         return None;
     }
-    chosen(answer, channels).try_fold(0, |worst: u64, row| {
-        let lag: i64 = row
-            .number("Seconds_Behind_Source")
-            .or_else(|| row.number("Seconds_Behind_Master"))?;
-        Some(worst.max(lag.try_into().unwrap_or(0)))
-    })
+    chosen(answer, channels).try_fold(0, |worst: u64, channel| Some(worst.max(channel.lag()?)))
 }
 
 #[cfg(test)]
@@ -408,7 +386,7 @@ mod tests {
     use super::*;
 
     fn read_only(answer: &str, check: CheckType) -> Option<bool> {
-        facts(ProbeRow::first(&scripted(answer)).unwrap(), check).read_only
+        facts(first_row(&scripted(answer)).unwrap(), check).read_only
     }
 
     #[test]

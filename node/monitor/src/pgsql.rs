@@ -1,34 +1,35 @@
 //! Role and lag of PostgreSQL servers.
 
-use quorumsql_topology::{PgsqlFacts, Position, ReplicationSource, ServerFacts, parse_lsn};
+use quorumsql_topology::status::pgsql::State;
+use quorumsql_topology::status::{Columns as _, TextRow};
+use quorumsql_topology::{PgsqlFacts, Position, ServerFacts, pgsql_status};
 use tokio::time::Instant;
 
 use super::check::{CheckAnswer, Failure};
 use super::parts::{Part, Parts};
 use super::querier::Querier;
-use super::row::ProbeRow;
+use super::row::{first_row, required};
 use super::testimony;
 
-/// Without `pg_monitor`, every column of the receiver's row but `pid` is NULL.
 const RECEIVER: Part = Part {
     what: "its WAL receiver",
-    columns: "pid, status, received_tli, sender_host, sender_port",
+    columns: pgsql_status!(receiver),
 };
 const TIMELINE: Part = Part {
     what: "its timeline",
-    columns: "CASE WHEN NOT in_recovery THEN pg_walfile_name(pg_current_wal_lsn()) END AS wal_file",
+    columns: pgsql_status!(wal_file),
 };
 const POSITION: Part = Part {
     what: "its position",
-    columns: "CASE WHEN in_recovery THEN pg_last_wal_receive_lsn() ELSE pg_current_wal_lsn() END AS lsn",
+    columns: pgsql_status!(lsn),
 };
 const REPLAYED: Part = Part {
     what: "its replayed position",
-    columns: "CASE WHEN in_recovery THEN pg_last_wal_replay_lsn() END AS replayed",
+    columns: pgsql_status!(replayed),
 };
 const PAUSED: Part = Part {
     what: "whether replay is paused",
-    columns: "CASE WHEN in_recovery THEN pg_is_wal_replay_paused() END AS paused",
+    columns: pgsql_status!(paused),
 };
 const REPLAY_AGE: Part = Part {
     what: "the time of its last replay",
@@ -66,7 +67,7 @@ const PARTS: [Part; 13] = [
     },
     Part {
         what: "its system identifier",
-        columns: "(pg_control_system()).system_identifier",
+        columns: pgsql_status!(system_identifier),
     },
     // The servers of a cluster share their system identifier, so only the start time tells them
     // apart.
@@ -105,11 +106,11 @@ fn without(parts: &[Part], left_out: &[Part]) -> Vec<Part> {
 fn statement(parts: &[Part]) -> String {
     let columns: String = parts.iter().flat_map(|part| [", ", part.columns]).collect();
     let join = if parts.contains(&RECEIVER) {
-        " LEFT JOIN pg_stat_wal_receiver ON true"
+        pgsql_status!(join_receiver)
     } else {
         ""
     };
-    format!("SELECT in_recovery{columns} FROM pg_is_in_recovery() AS in_recovery{join}")
+    format!("SELECT in_recovery{columns}{}{join}", pgsql_status!(from))
 }
 
 /// The state kept of a server between probes.
@@ -143,13 +144,13 @@ impl Recovery {
             let left_out: &[Part] = if self.is_aurora { &STREAMING } else { &[] };
             let asked = |parts: &[Part]| statement(&without(parts, left_out));
             let answer = self.parts.query(server, asked).await?;
-            let is_aurora = ProbeRow::first(&answer)?.flag("is_aurora") == Some(true);
+            let is_aurora = first_row(&answer)?.flag("is_aurora") == Some(true);
             // A name can move between Aurora and plain PostgreSQL, which need different statements.
             if std::mem::replace(&mut self.is_aurora, is_aurora) == is_aurora {
                 break (answer, left_out);
             }
         };
-        let row = ProbeRow::first(&answer)?;
+        let row = first_row(&answer)?;
         server.machine = (row.text("started")).map(|time| format!("the server started {time} UTC"));
         let (facts, _) = self.read(row, Instant::now())?;
         if self.parts.has(STANDBY_NAMES) && !self.is_aurora {
@@ -162,7 +163,7 @@ impl Recovery {
 
     pub(super) async fn lag(&mut self, server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
         let answer = self.parts.query(server, statement).await?;
-        let (facts, lag) = self.read(ProbeRow::first(&answer)?, Instant::now())?;
+        let (facts, lag) = self.read(first_row(&answer)?, Instant::now())?;
         Ok(match lag {
             Some(most) if facts.in_recovery && facts.lag.is_none() => CheckAnswer::LagAtMost(most),
             _ => CheckAnswer::Lag(lag),
@@ -172,7 +173,7 @@ impl Recovery {
     /// The facts, and the lag in seconds.
     fn read(
         &mut self,
-        row: ProbeRow<'_>,
+        row: TextRow<'_>,
         now: Instant,
     ) -> Result<(PgsqlFacts, Option<u64>), Failure> {
         let mut facts = facts(row)?;
@@ -203,36 +204,23 @@ impl Recovery {
     }
 }
 
-fn facts(row: ProbeRow<'_>) -> Result<PgsqlFacts, Failure> {
-    let in_recovery = row.required("in_recovery", ProbeRow::flag)?;
-    let lsn = |name| parse_lsn(row.text(name)?);
-    let source = |status| ReplicationSource {
-        host: row.text("sender_host").unwrap_or_default().into(),
-        port: row.number("sender_port").unwrap_or(0),
-        receiving: status == "streaming",
-        applying: row.flag("paused") != Some(true),
-        ..ReplicationSource::default()
-    };
-    let timeline = if in_recovery {
-        row.number("received_tli")
-    } else {
-        row.text("wal_file")
-            .and_then(|name| u32::from_str_radix(name.get(..8)?, 16).ok())
-    };
+fn facts(row: TextRow<'_>) -> Result<PgsqlFacts, Failure> {
+    let in_recovery = required(row, "in_recovery", TextRow::flag)?;
+    let state = State(row);
     Ok(PgsqlFacts {
         in_recovery,
         default_read_only: row.flag("default_read_only") == Some(true),
         shared_storage: row.flag("is_aurora") == Some(true),
-        system_identifier: row.text("system_identifier").map(String::from),
-        timeline: timeline.filter(|timeline| *timeline != 0),
-        position: lsn("lsn").max(lsn("replayed")).map(Position::Lsn),
-        replayed: lsn("replayed").map(Position::Lsn),
+        system_identifier: state.system_identifier().map(String::from),
+        timeline: state.timeline(),
+        position: state.lsn().max(state.replayed()).map(Position::Lsn),
+        replayed: state.replayed().map(Position::Lsn),
         slot: row
             .text("slot")
             .filter(|name| (1..64).contains(&name.len()))
             .map(String::from),
-        sources: if row.text("pid").is_some() {
-            row.text("status").map(|status| vec![source(status)])
+        sources: if state.has_receiver() {
+            state.source().map(|source| vec![source])
         } else {
             Some(Vec::new())
         },
@@ -312,7 +300,7 @@ mod tests {
             assert_eq!(
                 recovery
                     .read(
-                        ProbeRow::first(&answer).unwrap(),
+                        first_row(&answer).unwrap(),
                         start + Duration::from_secs(second)
                     )
                     .unwrap()

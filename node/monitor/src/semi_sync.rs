@@ -4,9 +4,8 @@
 //! writer dies then, the replica lacks those commits, and yet no acknowledged write is lost. MySQL
 //! with `AFTER_SYNC` adds a commit to `gtid_executed` only after the wait.
 
+use quorumsql_topology::status::{Columns as _, TextRow};
 use quorumsql_topology::{MysqlFacts, Position};
-
-use super::row::ProbeRow;
 
 /// Must run after the position is read, so that a waiting commit in the position is seen as
 /// waiting.
@@ -27,7 +26,7 @@ impl SemiSync {
     }
 
     /// Completes `facts` by the answer to [`STATEMENT`].
-    pub(super) fn on_status(&mut self, facts: &mut MysqlFacts, status: ProbeRow<'_>) {
+    pub(super) fn on_status(&mut self, facts: &mut MysqlFacts, status: TextRow<'_>) {
         let number = |name| status.number::<u64>(name).unwrap_or(0);
         let count = number("Rpl_semi_sync_master_yes_tx");
         let previous = self.previous.replace((facts.position.clone(), count));
@@ -54,7 +53,7 @@ impl SemiSync {
 
 #[cfg(test)]
 mod tests {
-    use super::super::row::scripted;
+    use super::super::row::{first_row, scripted};
     use super::*;
 
     #[test]
@@ -75,7 +74,7 @@ mod tests {
             let status = scripted(&format!(
                 "Rpl_semi_sync_master_wait_sessions={waiting} Rpl_semi_sync_master_yes_tx={count}"
             ));
-            semi_sync.on_status(&mut facts, ProbeRow::first(&status).unwrap());
+            semi_sync.on_status(&mut facts, first_row(&status).unwrap());
             assert_eq!(
                 (facts.commits_wait, &semi_sync.acknowledged),
                 (waiting > 0, &expected.map(position))
@@ -94,7 +93,7 @@ mod tests {
             let status = scripted(&format!(
                 "Rpl_semi_sync_master_wait_sessions={waiting} Rpl_semi_sync_master_yes_tx=14"
             ));
-            semi_sync.on_status(&mut at(sequence), ProbeRow::first(&status).unwrap());
+            semi_sync.on_status(&mut at(sequence), first_row(&status).unwrap());
         }
         let mut same = at(16);
         let mut later = at(17);

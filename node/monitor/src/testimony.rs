@@ -2,8 +2,7 @@
 
 use quorumsql_topology::PgsqlFacts;
 use quorumsql_topology::promotion::{SEMI_SYNC_TIMEOUT, Synchrony};
-
-use super::row::ProbeRow;
+use quorumsql_topology::status::{Columns as _, TextRow};
 
 /// MySQL and MariaDB name these values differently, and MySQL has none without its plugins.
 pub(super) const PRIMARY_STATEMENT: &str = "SHOW GLOBAL VARIABLES LIKE 'rpl_semi_sync_%'";
@@ -21,7 +20,7 @@ pub(super) fn of_pgsql(facts: &PgsqlFacts, standby_names: Option<&str>) -> Synch
 }
 
 /// `variables` is the answer to [`PRIMARY_STATEMENT`].
-pub(super) fn of_mysql_primary(variables: ProbeRow<'_>) -> Synchrony {
+pub(super) fn of_mysql_primary(variables: TextRow<'_>) -> Synchrony {
     let value = |name: &str| {
         let under = |role| variables.text(&format!("rpl_semi_sync_{role}_{name}"));
         under("source").or_else(|| under("master"))
@@ -35,7 +34,7 @@ pub(super) fn of_mysql_primary(variables: ProbeRow<'_>) -> Synchrony {
 }
 
 /// `status` is the answer to [`REPLICA_STATEMENT`].
-pub(super) fn of_mysql_replica(status: ProbeRow<'_>) -> Synchrony {
+pub(super) fn of_mysql_replica(status: TextRow<'_>) -> Synchrony {
     let names = ["Rpl_semi_sync_replica_status", "Rpl_semi_sync_slave_status"];
     if names.iter().any(|name| status.flag(name) == Some(true)) {
         Synchrony::Confirms

@@ -8,6 +8,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
+use quorumsql_topology::status::TextRow;
+use quorumsql_topology::status::pgsql::State;
 
 use super::control::Control;
 use super::data_directory::DataDirectory;
@@ -23,6 +25,21 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) struct Programs {
     bindir: PathBuf,
+}
+
+/// A row that `psql` has printed, with the names of its columns.
+pub(super) struct NamedRow {
+    columns: Vec<String>,
+    values: Vec<Option<String>>,
+}
+
+impl NamedRow {
+    pub(super) fn state(&self) -> State<TextRow<'_>> {
+        State(TextRow {
+            columns: &self.columns,
+            values: &self.values,
+        })
+    }
 }
 
 impl Programs {
@@ -73,11 +90,31 @@ impl Programs {
 
     /// Runs one statement for at most ten minutes. Returns the rows, with `|` between the columns.
     pub(super) fn query(&self, conninfo: &str, sql: &str) -> anyhow::Result<String> {
+        self.query_with(&[], conninfo, sql)
+    }
+
+    fn query_with(&self, options: &[&str], conninfo: &str, sql: &str) -> anyhow::Result<String> {
         run(self
             .command("psql")
             .args(["--no-psqlrc", "--no-password", "--quiet", "-At"])
+            .args(options)
             .args(["--set", "ON_ERROR_STOP=1", "--dbname", conninfo])
             .args(["-c", "SET statement_timeout = '10min'", "-c", sql]))
+    }
+
+    /// Runs a query for one row, whose values hold no `|`. NULL arrives as an empty text.
+    pub(super) fn query_row(&self, conninfo: &str, sql: &str) -> anyhow::Result<NamedRow> {
+        let options = ["--pset", "tuples_only=off", "--pset", "footer=off"];
+        let output = self.query_with(&options, conninfo, sql)?;
+        let mut lines = output.lines().map(|line| line.split('|').map(String::from));
+        let (columns, values) = lines
+            .next()
+            .zip(lines.next())
+            .context("the answer has no row")?;
+        Ok(NamedRow {
+            columns: columns.collect(),
+            values: values.map(Some).collect(),
+        })
     }
 
     /// The server's program in `mode`, with the configuration of the last start.

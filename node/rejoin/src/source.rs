@@ -1,7 +1,8 @@
 //! Connects to the new primary, and reads its identity and timeline.
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::Context as _;
 use quorumsql_config::{Protocol, ServerAddress};
+use quorumsql_topology::pgsql_status;
 use quorumsql_topology::promotion::{check_replication_options, parse_conninfo, password_file};
 
 use super::data_directory::DataDirectory;
@@ -111,21 +112,24 @@ impl<'a> Source<'a> {
     }
 
     pub(super) fn inspect(&self, programs: &Programs) -> anyhow::Result<Primary> {
-        const STATE: &str = "SELECT system_identifier, CASE WHEN NOT pg_is_in_recovery() \
-            THEN left(pg_walfile_name(pg_current_wal_lsn()), 8) END FROM pg_control_system()";
+        const STATE: &str = concat!(
+            "SELECT ",
+            pgsql_status!(system_identifier),
+            ", ",
+            pgsql_status!(wal_file),
+            pgsql_status!(from)
+        );
         let address = self.address;
         let query = |sql: &str| {
             (programs.query(&self.conninfo(), sql)).with_context(|| format!("cannot ask {address}"))
         };
-        let state = query(STATE)?;
-        let Some((identifier, timeline)) = state.trim().split_once('|') else {
-            bail!("{address} gives an unexpected answer: {state:?}");
-        };
-        ensure!(
-            !timeline.is_empty(),
-            "{address} is in recovery. Name the primary that SHOW FAILOVER STATUS shows"
-        );
-        let timeline = u32::from_str_radix(timeline, 16)?;
+        let row = (programs.query_row(&self.conninfo(), STATE))
+            .with_context(|| format!("cannot ask {address}"))?;
+        let identifier = (row.state().system_identifier())
+            .with_context(|| format!("{address} gives no system identifier"))?;
+        let timeline = row.state().timeline().with_context(|| {
+            format!("{address} is in recovery. Name the primary that SHOW FAILOVER STATUS shows")
+        })?;
         let read = |path| {
             query(&format!(
                 "SELECT encode(pg_read_binary_file('{path}'), 'escape')"

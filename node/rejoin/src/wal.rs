@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// A position in the WAL.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub(super) struct Lsn(u64);
+pub(super) struct Lsn(pub(super) u64);
 
 impl Lsn {
     pub(super) const FIRST: Self = Self(0);

@@ -164,6 +164,12 @@ impl Row {
     }
 }
 
+impl<'a> quorumsql_topology::status::Columns<'a> for &'a Row {
+    fn get(self, name: &str) -> Option<&'a str> {
+        Row::get(self, &name.to_ascii_lowercase())
+    }
+}
+
 impl<N: AsRef<str>, V: Into<String>> FromIterator<(N, V)> for Row {
     fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
         let entry = |(name, value): (N, V)| (name.as_ref().to_ascii_lowercase(), value.into());

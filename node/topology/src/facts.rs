@@ -1,5 +1,6 @@
 //! The state that a server reports in a role check. The Raft log stores the same JSON as evidence.
 
+pub use quorumsql_positions::status::ReplicationSource;
 use quorumsql_types::ServerAddress;
 use serde::{Deserialize, Serialize};
 
@@ -64,23 +65,6 @@ pub struct MysqlFacts {
     /// not sent to other nodes.
     #[serde(skip)]
     pub lag: Option<u64>,
-}
-
-/// A replica's source, under the address that the replica uses.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct ReplicationSource {
-    /// Host name or address.
-    pub host: String,
-    /// TCP port.
-    pub port: u16,
-    /// The source's `server_id`; 0 if unknown, and always 0 on PostgreSQL.
-    pub server_id: u64,
-    /// The IO thread is connected, or the WAL receiver streams.
-    pub receiving: bool,
-    /// The SQL thread runs, or replay is not paused.
-    pub applying: bool,
-    /// `Last_IO_Errno`; 0 = none.
-    pub error: u32,
 }
 
 /// A Galera node.
@@ -331,7 +315,7 @@ impl ServerFacts {
         Some(
             self.sources()?
                 .iter()
-                .any(|source| source.receiving && source.is(address, Some(theirs))),
+                .any(|source| source.receiving && is_source(source, address, Some(theirs))),
         )
     }
 
@@ -354,7 +338,8 @@ impl ServerFacts {
         };
         let sources = self.sources().unwrap_or_default().iter();
         sources.filter(move |source| {
-            source.receiving && has_its_timeline.unwrap_or_else(|| source.is(address, Some(theirs)))
+            source.receiving
+                && has_its_timeline.unwrap_or_else(|| is_source(source, address, Some(theirs)))
         })
     }
 
@@ -390,17 +375,33 @@ impl ServerFacts {
     }
 }
 
-impl ReplicationSource {
-    /// Whether this source is the server at `address`, whose facts are `theirs`.
-    pub fn is(&self, address: &ServerAddress, theirs: Option<&ServerFacts>) -> bool {
-        match theirs {
-            // Servers often know each other by other addresses than the proxy uses.
-            Some(ServerFacts::Mysql(theirs)) if self.server_id != 0 => {
-                self.server_id == theirs.server_id
-            }
-            _ => *self.host == *address.host && self.port == address.port,
+/// Whether `source` is the server at `address`, whose facts are `theirs`.
+pub fn is_source(
+    source: &ReplicationSource,
+    address: &ServerAddress,
+    theirs: Option<&ServerFacts>,
+) -> bool {
+    match theirs {
+        // Servers often know each other by other addresses than the proxy uses.
+        Some(ServerFacts::Mysql(theirs)) if source.server_id != 0 => {
+            source.server_id == theirs.server_id
         }
+        _ => *source.host == *address.host && source.port == address.port,
     }
+}
+
+/// The primary among several `writable` servers: the one that all the others replicate from, and
+/// that replicates from none of `all`.
+pub fn common_source<Server: Copy + PartialEq>(
+    writable: &[Server],
+    all: impl Iterator<Item = Server> + Clone,
+    replicates_from: impl Fn(Server, Server) -> bool,
+) -> Option<Server> {
+    writable.iter().copied().find(|&server| {
+        let has_source = all.clone().any(|other| replicates_from(server, other));
+        let is_followed = |&other: &Server| other == server || replicates_from(other, server);
+        !has_source && writable.iter().all(is_followed)
+    })
 }
 
 impl MysqlFacts {

@@ -52,7 +52,7 @@ pub mod verdict;
 mod vote;
 mod words;
 
-pub use quorumsql_positions::{Gtid, Position, parse_lsn, proof};
+pub use quorumsql_positions::{Gtid, Position, parse_lsn, pgsql_status, proof, status};
 
 pub use self::finding::Finding;
 pub use self::published::Published;

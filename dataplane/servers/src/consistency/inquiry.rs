@@ -1,8 +1,10 @@
 //! The queries that make a server's [`Report`], for each kind of server.
 
 use quorumsql_config::Protocol;
+use quorumsql_positions::Position;
 use quorumsql_positions::proof::{FILTERS, Filter, Report, mariadb_commits};
-use quorumsql_positions::{Position, parse_lsn};
+use quorumsql_positions::status::mysql::{self, Channel};
+use quorumsql_positions::status::{Columns as _, pgsql};
 
 use crate::pool::ConnectError;
 use crate::probe::{ProbeConnection, QueryRows};
@@ -27,7 +29,6 @@ const GALERA: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
 /// setting makes `SHOW` wait for every transaction that the cluster has ordered so far.
 const GALERA_WRITER_SETUP: &str = "SET SESSION wsrep_sync_wait = 8";
 const GALERA_READER_SETUP: &str = "SET SESSION wsrep_sync_wait = 0";
-const PGSQL_SYSTEM: &str = "SELECT system_identifier FROM pg_catalog.pg_control_system()";
 /// Calls the function behind the view `pg_stat_wal_receiver`, which needs no join: without a
 /// receiver it gives a row of NULLs. Without the role `pg_monitor`, all columns but `pid` are NULL.
 const PGSQL_READER: &str = "SELECT pg_is_in_recovery() AS in_recovery, \
@@ -88,39 +89,41 @@ impl Inquiry {
         };
         if protocol == Protocol::Mysql {
             inquiry.begin_mysql(connection).await?;
-        } else if let Some((_, system)) = first_allowed(connection, &[PGSQL_SYSTEM]).await? {
-            inquiry.settings.cluster = value(&system, "system_identifier").map(String::from);
+        } else if let Some(system) = connection.query_if_allowed(pgsql::SYSTEM).await? {
+            inquiry.settings.cluster = pgsql::State(system.first())
+                .system_identifier()
+                .map(String::from);
         }
         Ok(inquiry)
     }
 
     async fn begin_mysql(&mut self, connection: &mut ProbeConnection) -> Result<(), ConnectError> {
-        let (kind, log, status): (_, &[_], &[_]) = if connection.is_mariadb() {
-            (
-                ServerKind::Mariadb,
-                &["SHOW MASTER STATUS"],
-                &["SHOW ALL SLAVES STATUS"],
-            )
+        let (kind, log): (_, &[_]) = if connection.is_mariadb() {
+            (ServerKind::Mariadb, &["SHOW MASTER STATUS"])
         } else {
             (
                 ServerKind::Mysql,
                 &["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"],
-                &["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"],
             )
         };
         self.kind = kind;
         let variables = connection.query(VARIABLES).await?;
         let settings = &mut self.settings;
-        let variable = |name: &str| named(&variables, name);
-        settings.server_id = number(variable("server_id")).unwrap_or(0);
+        let variable = |name: &str| variables.variable(name);
+        settings.server_id = variable("server_id")
+            .and_then(|id| id.parse().ok())
+            .unwrap_or(0);
         settings.server_uuid = variable("server_uuid").map(String::from);
-        settings.log_filter = match first_allowed(connection, log).await? {
+        settings.log_filter = match connection.first_allowed(log).await? {
             Some((_, log)) => Filter::find(&["binlog_do_db", "binlog_ignore_db"], |name| {
-                is_set(&log, name)
+                log.first().text(name).is_some()
             }),
             None => Filter::Hidden,
         };
-        if named(&connection.query(GALERA).await?, "wsrep_cluster_state_uuid").is_some() {
+        if (connection.query(GALERA).await?)
+            .variable("wsrep_cluster_state_uuid")
+            .is_some()
+        {
             self.kind = ServerKind::Galera;
             settings.apply_filter = Filter::find(&FILTERS, |name| variable(name).is_some());
             let setup = match self.role {
@@ -137,7 +140,7 @@ impl Inquiry {
         }
         // The channels of a replication group are not in the status, and can have no filter.
         let is_member = variable("group_replication_group_name").is_some();
-        let status = first_allowed(connection, status).await?;
+        let status = connection.replica_status().await?;
         let has_channel = status.iter().any(|(_, channels)| !channels.rows.is_empty());
         match status {
             _ if !has_channel && variable("innodb_read_only") == Some("ON") => {
@@ -187,40 +190,38 @@ impl Inquiry {
     /// Returns the position in the last answer, and puts the answer's other facts into `report`.
     fn read_position(&mut self, report: &mut Report) -> Option<Position> {
         let answer = &self.answer;
-        let gtids = || value(answer, "gtids").filter(|_| value(answer, "is_on") == Some("1"));
-        report.server_id = number(value(answer, "server_id")).unwrap_or(report.server_id);
+        let row = answer.first();
+        let state = pgsql::State(row);
+        let gtids = || row.get("gtids").filter(|_| row.get("is_on") == Some("1"));
+        report.server_id = row.number("server_id").unwrap_or(report.server_id);
         Some(match (self.kind, self.role) {
             (ServerKind::SharedStorage, _) => return None,
             (ServerKind::Mysql, _) => Position::GtidSet(gtids()?.into()),
             (ServerKind::Mariadb, Role::Reader) => Position::GtidList(gtids()?.into()),
             (ServerKind::Mariadb, Role::Writer) => {
-                let logged = value(answer, "logged")?;
-                let replicated = value(answer, "replicated")?;
+                let logged = row.get("logged")?;
+                let replicated = row.get("replicated")?;
                 report.history = Some(Position::GtidList([logged, replicated].join(",")));
                 mariadb_commits(gtids()?, logged, replicated)
             }
             (ServerKind::Galera, _) => {
-                report.cluster = Some(named(answer, "wsrep_cluster_state_uuid")?.into());
+                report.cluster = Some(answer.variable("wsrep_cluster_state_uuid")?.into());
                 // A node that has not joined the cluster yet reports -1, signed or unsigned.
-                let last: i64 = number(named(answer, "wsrep_last_committed")).unwrap_or(0);
+                let last = answer.variable("wsrep_last_committed");
+                let last: i64 = last.and_then(|last| last.parse().ok()).unwrap_or(0);
                 Position::Seqno(last.try_into().unwrap_or(0))
             }
             (ServerKind::Pgsql, Role::Writer) => {
-                let inserted = lsn(answer, "lsn")?;
-                report.timeline =
-                    u32::from_str_radix(value(answer, "wal_file")?.get(..8)?, 16).ok();
+                let inserted = state.lsn()?;
+                report.timeline = state.timeline();
                 report.history = Some(Position::Lsn(inserted));
-                let page_size = number(value(answer, "page_size")).unwrap_or(0);
-                Position::Lsn(
-                    self.commits
-                        .end(value(answer, "snapshot"), inserted, page_size),
-                )
+                let page_size = row.number("page_size").unwrap_or(0);
+                Position::Lsn(self.commits.end(row.get("snapshot"), inserted, page_size))
             }
             (ServerKind::Pgsql, Role::Reader) => {
-                report.timeline = number(value(answer, "received_tli"));
-                report.is_detached = value(answer, "pid").is_none();
-                let is_standby = value(answer, "in_recovery") == Some("t");
-                Position::Lsn(lsn(answer, "replayed").filter(|_| is_standby)?)
+                report.timeline = state.timeline();
+                report.is_detached = !state.has_receiver();
+                Position::Lsn(state.replayed()?)
             }
         })
     }
@@ -244,68 +245,16 @@ pub async fn read_report(
     }
 }
 
-/// The first of `statements` that the server accepts, with its answer.
-async fn first_allowed(
-    connection: &mut ProbeConnection,
-    statements: &[&'static str],
-) -> Result<Option<(&'static str, QueryRows)>, ConnectError> {
-    for sql in statements {
-        if let Some(answer) = connection.query_if_allowed(sql).await? {
-            return Ok(Some((sql, answer)));
-        }
-    }
-    Ok(None)
-}
-
-/// Reads a replica's status, which has a row for each channel.
+/// Reads a replica's status.
 fn read_channels(status: &QueryRows, report: &mut Report) {
-    let either = |new, old| column(status, new).chain(column(status, old));
-    let sources = either("Source_Server_Id", "Master_Server_Id");
-    report.sources = (sources.zip(either("Replica_IO_Running", "Slave_IO_Running")))
-        .filter(|(_, is_running)| *is_running == Some("Yes"))
-        .filter_map(|(id, _)| number(id))
-        .collect();
+    let channels = status.named().map(Channel);
+    let receiving = channels.clone().filter(|channel| channel.is_receiving());
+    report.sources = receiving.filter_map(Channel::source_id).collect();
     report.is_detached = report.sources.is_empty();
     if report.apply_filter == Filter::Unset {
-        report.apply_filter = Filter::find(&FILTERS, |name| is_set(status, name));
+        report.apply_filter = mysql::filter(channels);
     }
-    let gtids = |name| value(status, name).map(String::from);
-    report.position = (gtids("Gtid_Slave_Pos").map(Position::GtidList))
-        .or_else(|| gtids("Executed_Gtid_Set").map(Position::GtidSet));
-}
-
-/// The values of a column; none if the answer lacks the column.
-fn column<'a>(
-    answer: &'a QueryRows,
-    name: &str,
-) -> impl Iterator<Item = Option<&'a str>> + use<'a> {
-    let index = (answer.columns.iter()).position(|known| known.eq_ignore_ascii_case(name));
-    (answer.rows.iter()).filter_map(move |row| Some(row.get(index?)?.as_deref()))
-}
-
-fn is_set(answer: &QueryRows, name: &str) -> bool {
-    column(answer, name).flatten().any(|text| !text.is_empty())
-}
-
-/// The value of a column in the first row.
-fn value<'a>(answer: &'a QueryRows, name: &str) -> Option<&'a str> {
-    column(answer, name).next()?
-}
-
-/// A value of `SHOW VARIABLES` or `SHOW STATUS`, unless the value is empty.
-fn named<'a>(answer: &'a QueryRows, name: &str) -> Option<&'a str> {
-    answer.rows.iter().find_map(|row| match &row[..] {
-        [Some(known), Some(value)] if known == name && !value.is_empty() => Some(&**value),
-        _ => None,
-    })
-}
-
-fn number<T: std::str::FromStr>(text: Option<&str>) -> Option<T> {
-    text?.parse().ok()
-}
-
-fn lsn(answer: &QueryRows, column: &str) -> Option<u64> {
-    parse_lsn(value(answer, column)?)
+    report.position = Channel(status.first()).applied();
 }
 
 /// Tracks an LSN before which all commits of a PostgreSQL primary end.

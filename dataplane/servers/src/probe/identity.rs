@@ -2,6 +2,8 @@
 //! servers it replicates from.
 
 use quorumsql_config::Protocol;
+use quorumsql_positions::status::mysql::{self, Channel};
+use quorumsql_positions::status::{Columns as _, pgsql};
 
 use super::{ProbeConnection, QueryRows};
 use crate::machine::{self, Machine};
@@ -19,7 +21,6 @@ const PGSQL: &str = "SELECT extract(epoch FROM pg_catalog.pg_postmaster_start_ti
     pg_catalog.pg_is_in_recovery() AS in_recovery";
 const PGSQL_SUBSCRIBERS: &str = "SELECT DISTINCT datname FROM pg_catalog.pg_subscription \
     JOIN pg_catalog.pg_database d ON d.oid = subdbid";
-const PGSQL_SYSTEM: &str = "SELECT system_identifier FROM pg_catalog.pg_control_system()";
 
 /// Whether a server applies another server's writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -97,15 +98,18 @@ impl ProbeConnection {
     async fn identify_pgsql(&mut self) -> Result<Identity, ConnectError> {
         let state = self.query(PGSQL).await?;
         let subscribers = self.query(PGSQL_SUBSCRIBERS).await?;
-        let system = self.query_if_allowed(PGSQL_SYSTEM).await?;
-        let id = system.and_then(|rows| column(&rows, "system_identifier").next().cloned());
+        let system = self.query_if_allowed(pgsql::SYSTEM).await?;
+        let id =
+            system.and_then(|rows| Some(pgsql::State(rows.first()).system_identifier()?.into()));
         let mut identity = Identity {
-            machine: column(&state, "started").cloned().collect(),
+            machine: state.first().get("started").unwrap_or_default().into(),
             id,
-            subscribers: column(&subscribers, "datname").cloned().collect(),
+            subscribers: (subscribers.named())
+                .filter_map(|row| Some(row.get("datname")?.into()))
+                .collect(),
             ..Identity::default()
         };
-        if column(&state, "in_recovery").any(|flag| flag == "t") {
+        if pgsql::State(state.first()).in_recovery() == Some(true) {
             (identity.replication, identity.is_read_only) = (Replication::Standby, true);
             identity.sources.extend(identity.id.clone());
         }
@@ -115,17 +119,29 @@ impl ProbeConnection {
     async fn identify_mysql(&mut self) -> Result<Identity, ConnectError> {
         let mut values = self.query(MYSQL_VARIABLES).await?;
         values.rows.extend(self.query(MYSQL_STATUS).await?.rows);
-        let statements: &[&str] = if self.is_mariadb {
-            &["SHOW ALL SLAVES STATUS"]
-        } else {
-            &["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"]
-        };
+        let channels = self.replica_status().await?.map(|(_, channels)| channels);
+        Ok(mysql_identity(&values, channels.as_ref()))
+    }
+
+    /// The statement for MySQL's replica status, with its answer; `None` if the account may not
+    /// read the status.
+    pub(crate) async fn replica_status(
+        &mut self,
+    ) -> Result<Option<(&'static str, QueryRows)>, ConnectError> {
+        self.first_allowed(mysql::statements(self.is_mariadb)).await
+    }
+
+    /// The first of `statements` that the server accepts, with its answer.
+    pub(crate) async fn first_allowed(
+        &mut self,
+        statements: &[&'static str],
+    ) -> Result<Option<(&'static str, QueryRows)>, ConnectError> {
         for sql in statements {
-            if let Some(channels) = self.query_if_allowed(sql).await? {
-                return Ok(mysql_identity(&values, Some(&channels)));
+            if let Some(answer) = self.query_if_allowed(sql).await? {
+                return Ok(Some((sql, answer)));
             }
         }
-        Ok(mysql_identity(&values, None))
+        Ok(None)
     }
 
     /// Runs a query; `None` if the server rejects it.
@@ -143,12 +159,7 @@ impl ProbeConnection {
 /// Builds the identity from a server's variables and status (`values`) and from its replica status
 /// (`channels`), which is `None` if the account may not read it.
 fn mysql_identity(values: &QueryRows, channels: Option<&QueryRows>) -> Identity {
-    let value = |name: &str| {
-        values.rows.iter().find_map(|row| match &row[..] {
-            [Some(known), Some(value)] if known == name && !value.is_empty() => Some(&**value),
-            _ => None,
-        })
-    };
+    let value = |name: &str| values.variable(name);
     let is_read_only = value("read_only") != Some("OFF");
     let applied = value("gtid_slave_pos");
     let replication = match (channels, value("Slaves_running")) {
@@ -164,16 +175,8 @@ fn mysql_identity(values: &QueryRows, channels: Option<&QueryRows>) -> Identity 
         // A GTID names the server on which the transaction originated.
         let gtids = applied.into_iter().flat_map(|list| list.split(','));
         sources.extend(gtids.filter_map(|gtid| gtid.split('-').nth(1)));
-        for name in [
-            "Master_Server_Id",
-            "Master_UUID",
-            "Source_UUID",
-            "Retrieved_Gtid_Set",
-        ] {
-            let lists = channels.into_iter().flat_map(|rows| column(rows, name));
-            let sets = lists.flat_map(|list| list.split(','));
-            sources.extend(sets.filter_map(|set| set.trim().split(':').next()));
-        }
+        let channels = channels.into_iter().flat_map(QueryRows::named);
+        sources.extend(channels.flat_map(|row| Channel(row).origins()));
     }
     // Restored backups may share both ids, and containers their host name.
     let machine = ["hostname", "port", "datadir", "server_id", "server_uuid"];
@@ -191,13 +194,4 @@ fn mysql_identity(values: &QueryRows, channels: Option<&QueryRows>) -> Identity 
         sources: sources.into_iter().map(String::from).collect(),
         subscribers: Vec::new(),
     }
-}
-
-/// The values of the column `name`, without NULLs.
-fn column<'a>(answer: &'a QueryRows, name: &str) -> impl Iterator<Item = &'a String> + use<'a> {
-    let index = answer.columns.iter().position(|known| known == name);
-    answer
-        .rows
-        .iter()
-        .filter_map(move |row| row.get(index?)?.as_ref())
 }

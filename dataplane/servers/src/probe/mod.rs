@@ -28,6 +28,7 @@ use quorumsql_config::tls::ServerTls;
 use quorumsql_config::{ProbeAccount, Protocol, Server, ServerAddress};
 use quorumsql_descriptors::Share;
 use quorumsql_io::{ChunkPool, Link, driver};
+use quorumsql_positions::status::TextRow;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -77,6 +78,32 @@ pub struct QueryRows {
     pub columns: Vec<String>,
     /// The rows, each with one value per column; `None` is NULL.
     pub rows: Vec<Vec<Option<String>>>,
+}
+
+impl QueryRows {
+    /// The rows, with their values by name.
+    pub fn named(&self) -> impl Iterator<Item = TextRow<'_>> + Clone {
+        self.rows.iter().map(|values| TextRow {
+            columns: &self.columns,
+            values,
+        })
+    }
+
+    /// The first row, or else a row without values.
+    pub fn first(&self) -> TextRow<'_> {
+        TextRow {
+            columns: &self.columns,
+            values: self.rows.first().map_or(&[], Vec::as_slice),
+        }
+    }
+
+    /// A value of `SHOW VARIABLES` or `SHOW STATUS`, unless the value is empty.
+    pub fn variable(&self, name: &str) -> Option<&str> {
+        self.rows.iter().find_map(|row| match &row[..] {
+            [Some(known), Some(value)] if known == name && !value.is_empty() => Some(&**value),
+            _ => None,
+        })
+    }
 }
 
 /// The thread on which probes run. Dropping the prober ends its tasks and waits for the thread.

@@ -5,20 +5,27 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use quorumsql_host::own_file;
+use quorumsql_topology::pgsql_status;
 use quorumsql_topology::promotion::KeptWal;
+use quorumsql_topology::status::Columns as _;
 use serde::{Deserialize, Serialize};
 
 use crate::data_directory::DataDirectory;
 use crate::files;
-use crate::programs::Programs;
+use crate::programs::{NamedRow, Programs};
 use crate::source::Source;
 use crate::wal::{Lsn, Segment};
 
-/// `pg_last_wal_receive_lsn()` is null until the standby first asks for a stream
-/// (`RequestXLogStreaming`), which it does when it has replayed all other WAL.
-const REPLAY: &str = "SELECT pg_last_wal_replay_lsn(), pg_last_wal_receive_lsn(), \
-    EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming'), \
-    current_setting('restore_command') <> ''";
+const REPLAY: &str = concat!(
+    "SELECT in_recovery, current_setting('restore_command') <> '' AS has_archive, ",
+    pgsql_status!(replayed),
+    ", ",
+    pgsql_status!(lsn),
+    ", ",
+    pgsql_status!(receiver),
+    pgsql_status!(from),
+    pgsql_status!(join_receiver)
+);
 /// The offset of `xlp_pageaddr` in the header of a page of WAL (`xlog_internal.h`).
 const PAGE_ADDRESS_OFFSET: u64 = 8;
 
@@ -70,8 +77,8 @@ pub(super) fn inspect(
     let segment_size: u64 = segment_size.parse()?;
     let oldest_segment = oldest.parse::<u64>()? / segment_size;
 
-    let row = programs.query(&copy.conninfo(), REPLAY);
-    let replay = row.ok().and_then(|row| Replay::parse(&row));
+    let row = programs.query_row(&copy.conninfo(), REPLAY);
+    let replay = row.ok().and_then(|row| Replay::read(&row));
     let has_archive = match &replay {
         Some(replay) => replay.has_archive,
         None => {
@@ -106,13 +113,13 @@ pub(super) fn inspect(
 }
 
 impl Replay {
-    fn parse(row: &str) -> Option<Self> {
-        let mut columns = row.trim().split('|');
+    fn read(row: &NamedRow) -> Option<Self> {
+        let state = row.state();
         Some(Self {
-            replayed: columns.next()?.parse().ok()?,
-            received: columns.next()?.parse().ok(),
-            streams: columns.next()? == "t",
-            has_archive: columns.next()? == "t",
+            replayed: Lsn(state.replayed()?),
+            received: state.lsn().map(Lsn),
+            streams: state.is_streaming(),
+            has_archive: state.0.flag("has_archive")?,
         })
     }
 }

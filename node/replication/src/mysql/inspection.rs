@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorumsql_config::ServerAddress;
 use quorumsql_topology::Position;
 use quorumsql_topology::promotion::{Backlog, Exposure, Inspection, ReplayWait, Source, Waiting};
+use quorumsql_topology::status::mysql as status;
 use quorumsql_wire::sql::quote;
 
 use super::dialect::{Dialect, common_name};
@@ -93,13 +94,17 @@ impl Status {
 }
 
 impl Channel {
+    fn status(&self) -> status::Channel<&Row> {
+        status::Channel(&self.0)
+    }
+
     /// Whether the IO thread is connected or tries to connect.
     pub(super) fn io_runs(&self) -> bool {
-        self.0.text("replica_io_running") != "No"
+        self.status().io_runs()
     }
 
     pub(super) fn sql_runs(&self) -> bool {
-        self.0.is_on("replica_sql_running")
+        self.status().is_applying()
     }
 
     pub(super) fn uses_gtids(&self) -> bool {
@@ -108,7 +113,7 @@ impl Channel {
 
     /// The name of an additional channel; empty for the default channel.
     pub(super) fn name(&self) -> &str {
-        (self.0.get("channel_name")).unwrap_or_else(|| self.0.text("connection_name"))
+        self.status().name()
     }
 
     fn error(&self, column: &str) -> Option<String> {
@@ -121,13 +126,14 @@ impl Channel {
     }
 
     pub(super) fn source(&self) -> Source {
+        let source = self.status().source();
         Source {
             address: ServerAddress {
-                host: self.0.text("source_host").into(),
-                port: self.0.number("source_port").unwrap_or(0),
+                host: source.host.into(),
+                port: source.port,
             },
             is_running: self.io_runs() && self.sql_runs(),
-            is_receiving: self.0.is_on("replica_io_running"),
+            is_receiving: source.receiving,
             error: self.error("last_io_error"),
         }
     }
@@ -195,10 +201,8 @@ impl Mysql {
     }
 
     pub(super) async fn all_channels(&mut self) -> Result<Vec<Channel>, ExecutorError> {
-        let sql = match self.dialect {
-            Dialect::Mysql => "SHOW REPLICA STATUS",
-            Dialect::Mariadb => "SHOW ALL REPLICAS STATUS",
-        };
+        // A server that is new enough to be managed knows the first statement.
+        let sql = status::statements(self.dialect == Dialect::Mariadb)[0];
         let channel = |row: &Row| {
             let columns = row.iter().map(|(name, value)| (common_name(name), value));
             Channel(columns.collect())

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_config::ServerAddress;
 use quorumsql_topology::Position;
+use quorumsql_topology::pgsql_status;
 use quorumsql_topology::promotion::{
     Backlog, Inspection, ReplayWait, Sender, Source, Waiting, Wal,
 };
+use quorumsql_topology::status::pgsql::State;
 
 use super::revocation::{AWAITS_STREAM, NO_SOURCE};
 use super::settings::{self, NOBODY, standby_name};
@@ -18,19 +20,22 @@ use crate::error::ExecutorError;
 pub(super) const APPLY_DELAY: &str = "RecoveryApplyDelay";
 
 /// Reads the replication state. Both values of `conninfo` may hold a password.
-const STATE: &str = "SELECT pg_is_in_recovery() AS in_recovery, \
-    current_setting('primary_conninfo') AS conninfo, \
+const STATE: &str = concat!(
+    "SELECT in_recovery, current_setting('primary_conninfo') AS conninfo, \
     current_setting('synchronous_standby_names') AS standby_names, \
     current_setting('synchronous_commit') AS synchronous_commit, \
     s.wait_event AS startup_wait, s.wait_event_type AS startup_wait_type, \
     EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep') AS commits_wait, \
     pg_has_role('pg_read_all_stats', 'USAGE') AS sees_all, \
-    CASE WHEN pg_is_in_recovery() THEN greatest(r.received_tli, (pg_control_checkpoint()).timeline_id, \
+    CASE WHEN in_recovery THEN greatest(r.received_tli, (pg_control_checkpoint()).timeline_id, \
     (pg_control_recovery()).min_recovery_end_timeline) \
     ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int END AS timeline, \
-    r.pid AS receiver, r.status, r.sender_host, r.sender_port, r.conninfo AS receiver_conninfo \
-    FROM (SELECT) AS one LEFT JOIN pg_stat_wal_receiver AS r ON true \
-    LEFT JOIN pg_stat_activity AS s ON s.backend_type = 'startup'";
+    r.conninfo AS receiver_conninfo, ",
+    pgsql_status!(receiver),
+    pgsql_status!(from),
+    pgsql_status!(join_receiver),
+    " LEFT JOIN pg_stat_activity AS s ON s.backend_type = 'startup'"
+);
 
 const POSITIONS: &str = "SELECT in_recovery, pg_last_wal_receive_lsn() - '0/0' AS received, \
     CASE WHEN in_recovery THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END \
@@ -228,10 +233,12 @@ fn replay_wait(event: &str) -> ReplayWait {
 
 /// A standby's source. While replay is stuck, the WAL receiver outlasts a change of the setting.
 fn source(state: &Row) -> Option<Source> {
-    let sender = state.get("sender_host").and_then(|host| {
-        let host = host.into();
-        let port = state.number("sender_port").ok()?;
-        Some(ServerAddress { host, port })
+    let receiver = State(state)
+        .source()
+        .filter(|source| !source.host.is_empty());
+    let sender = receiver.as_ref().map(|source| ServerAddress {
+        host: source.host.as_str().into(),
+        port: source.port,
     });
     let conninfo = state.text("conninfo");
     let address = match settings::source_address(conninfo).or_else(|| sender.clone()) {
@@ -244,7 +251,8 @@ fn source(state: &Row) -> Option<Source> {
     };
     Some(Source {
         is_running: !conninfo.is_empty(),
-        is_receiving: state.text("status") == "streaming" && sender.as_ref() == Some(&address),
+        is_receiving: receiver.is_some_and(|source| source.receiving)
+            && sender.as_ref() == Some(&address),
         address,
         error: None,
     })

@@ -22,6 +22,8 @@
 
 use std::time::{Duration, Instant};
 
+use quorumsql_topology::status::pgsql::State;
+
 use super::inspection::Progress;
 use super::operations::CONNINFO;
 use super::{Pgsql, settings, wal};
@@ -91,7 +93,7 @@ impl Pgsql {
     ) -> Result<bool, ExecutorError> {
         let conninfo = state.text("conninfo");
         let has_no_source = conninfo.is_empty() || self.is_own(conninfo);
-        if !has_no_source || state.get("receiver").is_some() {
+        if !has_no_source || State(state).has_receiver() {
             return Ok(false);
         }
         let rereads_first = matches!(state.text("startup_wait"), "RecoveryPause" | AWAITS_STREAM)
@@ -111,7 +113,7 @@ impl Pgsql {
         let conninfo = state.text("conninfo");
         match state.text("startup_wait") {
             NO_SOURCE => {
-                state.get("receiver").is_none() && (conninfo.is_empty() || self.is_own(conninfo))
+                !State(state).has_receiver() && (conninfo.is_empty() || self.is_own(conninfo))
             }
             AWAITS_STREAM => is_receiving && self.is_own(conninfo),
             _ => false,

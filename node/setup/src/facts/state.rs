@@ -154,7 +154,7 @@ impl StateReader<'_> {
             is_from_monitor,
             machine: found.as_ref().ok().and_then(|found| found.machine.clone()),
             lag: facts.and_then(ServerFacts::lag),
-            facts: found.map(|found| found.facts),
+            facts: (found.map(|found| found.facts)).map_err(|error| error.to_string()),
             port: value("port").parse().ok(),
             replicas: number("Slaves_connected"),
             traits,

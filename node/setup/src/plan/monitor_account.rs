@@ -6,13 +6,15 @@ use std::time::Duration;
 use data_encoding::HEXLOWER;
 use quorumsql_config::{ProbeAccount, Protocol};
 use quorumsql_dataplane::DataPlane;
-use quorumsql_runtime::Effective;
+use quorumsql_monitor::examine;
+use quorumsql_runtime::{Effective, RoleCheck};
 use quorumsql_servers::advice::MYSQL_PREAMBLE;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 use quorumsql_servers::versions::ServerVersion;
+use quorumsql_topology::CheckType;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::facts::account::{Account, Origin};
 use crate::facts::group::Group;
@@ -115,12 +117,16 @@ impl Creation {
         }
         let mut writable = Vec::new();
         for server in &self.servers {
-            let sql = match server.protocol {
-                Protocol::Mysql => "SELECT @@read_only IN ('0', 'OFF') AND NOT @@innodb_read_only",
-                Protocol::Pgsql => "SELECT (NOT pg_catalog.pg_is_in_recovery())::int",
-            };
             let mut connection = connector.connect(server, &self.dba).await?;
-            if column(Ok(connection.query(sql).await?)) == ["1"] {
+            let check = RoleCheck::ReadOnly(CheckType::Either);
+            let found = examine(
+                &mut connection,
+                server.protocol,
+                check,
+                &[],
+                Instant::now() + TIME,
+            );
+            if (found.await).is_ok_and(|found| found.facts.read_only() == Some(false)) {
                 writable.push(server);
             }
         }

@@ -8,7 +8,7 @@ use super::plan::AlertKind;
 use super::server::{DraftServer, read_only, writable};
 use super::{loss, machines, overrides, replicas};
 use crate::verdict::Verdict;
-use crate::{Assignment, Position, Reason, Role, ServerFacts};
+use crate::{Assignment, Position, Reason, Role, ServerFacts, common_source};
 
 /// Follows the databases: the writable server becomes the writer.
 pub(super) fn assign(draft: &mut Draft<'_>) {
@@ -202,15 +202,9 @@ fn successor(draft: &mut Draft<'_>, candidates: &[usize]) -> Option<usize> {
         return candidates.first().copied();
     }
     let servers = &draft.servers;
-    let is_source = |at: &usize| {
-        !servers
-            .iter()
-            .any(|other| servers[*at].replicates_from(other))
-            && candidates
-                .iter()
-                .all(|other| other == at || servers[*other].replicates_from(&servers[*at]))
-    };
-    if let Some(source) = candidates.iter().copied().find(is_source) {
+    let replicates_from =
+        |replica: usize, source: usize| servers[replica].replicates_from(&servers[source]);
+    if let Some(source) = common_source(candidates, 0..servers.len(), replicates_from) {
         return Some(source);
     }
     // Guess only before the very first decision. If all rows were replaced, the new rows may be new

@@ -4,7 +4,9 @@
 use quorumsql_config::Protocol;
 use quorumsql_proto::admin::{Topology, TopologyServer};
 use quorumsql_topology::proof::{self, Doubt};
-use quorumsql_topology::{MemberState, ReplicationSource, ServerFacts};
+use quorumsql_topology::{
+    MemberState, ReplicationSource, ServerFacts, common_source, is_same_machine,
+};
 
 use crate::checks::findings::{Build as _, Check, Finding, Findings, Severity};
 use crate::facts::answer::State;
@@ -44,6 +46,12 @@ struct Seen<'a> {
     server: &'a Server,
     state: &'a State,
     facts: &'a ServerFacts,
+}
+
+impl PartialEq for Seen<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.index == other.index
+    }
 }
 
 struct Judge<'a> {
@@ -113,10 +121,6 @@ pub(crate) fn judge(group: &Group, states: &[Option<&State>], findings: &mut Fin
 const NAME_ONE_TOPOLOGY: &str = "Name only the servers of one primary or cluster. Unrelated \
     servers need a ctl setup and a user of their own.";
 
-fn sources<'a>(seen: &Seen<'a>) -> &'a [ReplicationSource] {
-    seen.facts.sources().unwrap_or_default()
-}
-
 fn list(servers: &[Seen<'_>]) -> String {
     let names: Vec<_> = servers.iter().map(|seen| seen.server.to_string()).collect();
     names.join(" and ")
@@ -134,8 +138,9 @@ impl<'a> Judge<'a> {
         };
         for (index, (server, state)) in group.servers.iter().zip(states).enumerate() {
             let Some(state) = state else { continue };
-            let same = (judge.seen.iter())
-                .find(|other| state.machine.is_some() && other.state.machine == state.machine);
+            let same = (judge.seen.iter()).find(|other| {
+                is_same_machine(other.state.machine.as_deref(), state.machine.as_deref())
+            });
             match (&state.facts, same) {
                 (Err(why), _) if state.is_from_monitor => {
                     let message = format!("the monitor cannot read its role: {why}");
@@ -267,19 +272,22 @@ impl<'a> Judge<'a> {
     fn primary_and_replicas(&mut self) -> Option<usize> {
         let (writable, read_only): (Vec<_>, Vec<_>) =
             (self.seen.iter().copied()).partition(|seen| seen.facts.read_only() == Some(false));
-        let (primaries, followers): (Vec<_>, Vec<_>) =
-            (writable.iter().copied()).partition(|seen| sources(seen).is_empty());
+        let replicates_from = |replica: Seen<'_>, source: Seen<'_>| {
+            let address = source.server.address();
+            replica != source && replica.facts.replicates_from(&address, source.facts) == Some(true)
+        };
+        let primary = common_source(&writable, self.seen.iter().copied(), replicates_from);
         let decided = self.group.decided_writer.clone();
         let is_decided = |seen: &Seen<'_>| Some(seen.server.to_string()) == decided;
-        let writer = match (&writable[..], &primaries[..]) {
+        let writer = match (&writable[..], primary) {
             ([], _) => {
                 self.no_writer();
                 None
             }
             ([only], _) => Some(*only),
             ([first, ..], _) if self.group.has_many_writers => Some(*first),
-            (_, [primary]) => {
-                for replica in &followers {
+            (_, Some(primary)) => {
+                for replica in writable.iter().filter(|seen| **seen != primary) {
                     let action = "On it, run SET GLOBAL read_only = 1, and put read_only = 1 into its \
                         configuration file.";
                     self.error(
@@ -287,9 +295,9 @@ impl<'a> Judge<'a> {
                         "the replica is writable, and would count as a second primary",
                         action,
                     );
-                    self.replica(replica, Some(primary));
+                    self.replica(replica, Some(&primary));
                 }
-                Some(*primary)
+                Some(primary)
             }
             // A switchover leaves the former primary of PostgreSQL writable.
             _ if self.group.executor.is_some() && writable.iter().any(is_decided) => {

@@ -166,7 +166,7 @@ impl<Time: Ord + Copy> Witnesses<'_, Time> {
             || self.domain.members.iter().any(|member| {
                 let testimony = (self.testimony)(&member.address);
                 let facts = testimony.as_ref().map(|(said, _)| &said.facts);
-                source.is(&member.address, facts)
+                crate::is_source(source, &member.address, facts)
             })
     }
 }

@@ -204,7 +204,9 @@ impl<Time: Ord + Copy> Witnesses<'_, Time> {
         facts
             .streams_from(writer.address, &writer.said.facts)
             // A replica, or the writer's successor, can pass the writer's timeline on.
-            .any(|source| !(self.others(writer)).any(|other| source.is(&other.address, None)))
+            .any(|source| {
+                !(self.others(writer)).any(|other| crate::is_source(source, &other.address, None))
+            })
     }
 }
 

@@ -1,0 +1,141 @@
+//! The replica status of MySQL and MariaDB, which has a row for each channel. MySQL 8.0.22 renamed
+//! the statement and its columns, and 8.4 dropped the old names; MariaDB keeps them.
+
+use super::{Columns, ReplicationSource};
+use crate::Position;
+use crate::proof::{FILTERS, Filter};
+
+/// The statements for the replica status, in the order in which to try them.
+pub const fn statements(is_mariadb: bool) -> &'static [&'static str] {
+    if is_mariadb {
+        &["SHOW ALL SLAVES STATUS"]
+    } else {
+        &["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"]
+    }
+}
+
+/// A row of the replica status.
+#[derive(Clone, Copy, Debug)]
+pub struct Channel<Row>(pub Row);
+
+impl<'a, Row: Columns<'a>> Channel<Row> {
+    fn either(self, new: &str, old: &str) -> &'a str {
+        (self.0.text(new).or_else(|| self.0.text(old))).unwrap_or_default()
+    }
+
+    /// The name of an additional channel; empty for the default channel.
+    pub fn name(self) -> &'a str {
+        self.either("Channel_Name", "Connection_name")
+    }
+
+    /// The source, and the state of both threads.
+    pub fn source(self) -> ReplicationSource {
+        ReplicationSource {
+            host: self.either("Source_Host", "Master_Host").into(),
+            port: self
+                .either("Source_Port", "Master_Port")
+                .parse()
+                .unwrap_or(0),
+            server_id: self.source_id().unwrap_or(0),
+            receiving: self.is_receiving(),
+            applying: self.is_applying(),
+            error: self.0.number("Last_IO_Errno").unwrap_or(0),
+        }
+    }
+
+    /// The source's `server_id`, which is 0 until the replica has connected.
+    pub fn source_id(self) -> Option<u64> {
+        self.either("Source_Server_Id", "Master_Server_Id")
+            .parse()
+            .ok()
+    }
+
+    /// Whether the IO thread is connected.
+    pub fn is_receiving(self) -> bool {
+        self.io_state() == "Yes"
+    }
+
+    /// Whether the IO thread is connected or tries to connect.
+    pub fn io_runs(self) -> bool {
+        self.io_state() != "No"
+    }
+
+    fn io_state(self) -> &'a str {
+        self.either("Replica_IO_Running", "Slave_IO_Running")
+    }
+
+    /// Whether the SQL thread runs.
+    pub fn is_applying(self) -> bool {
+        self.either("Replica_SQL_Running", "Slave_SQL_Running") == "Yes"
+    }
+
+    /// The lag in seconds; `None` for NULL. A negative lag from differing clocks counts as 0.
+    pub fn lag(self) -> Option<u64> {
+        let lag = self.either("Seconds_Behind_Source", "Seconds_Behind_Master");
+        Some(lag.parse::<i64>().ok()?.try_into().unwrap_or(0))
+    }
+
+    /// The transactions that the server has applied, from all channels.
+    pub fn applied(self) -> Option<Position> {
+        let gtids = |name| self.0.get(name).map(String::from);
+        (gtids("Gtid_Slave_Pos").map(Position::GtidList))
+            .or_else(|| gtids("Executed_Gtid_Set").map(Position::GtidSet))
+    }
+
+    /// The ids and UUIDs of the source, and of the servers whose transactions it has passed on.
+    pub fn origins(self) -> impl Iterator<Item = &'a str> {
+        let lists = [
+            "Master_Server_Id",
+            "Master_UUID",
+            "Source_UUID",
+            "Retrieved_Gtid_Set",
+        ];
+        let lists = lists.map(|name| self.0.get(name)).into_iter().flatten();
+        lists
+            .flat_map(|list| list.split(','))
+            .filter_map(|set| set.trim().split(':').next())
+    }
+}
+
+/// The first replication filter that any of the `channels` has.
+pub fn filter<'a, Row: Columns<'a>>(
+    channels: impl Iterator<Item = Channel<Row>> + Clone,
+) -> Filter {
+    Filter::find(&FILTERS, |name| {
+        (channels.clone()).any(|channel| channel.0.text(name).is_some())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_vocabularies_give_the_same_source() {
+        let expected = ReplicationSource {
+            host: "db1".into(),
+            port: 3306,
+            server_id: 7,
+            receiving: false,
+            applying: true,
+            error: 2003,
+        };
+        for (source, replica) in [("Source", "Replica"), ("Master", "Slave")] {
+            let names = [
+                format!("{source}_Host"),
+                format!("{source}_Port"),
+                format!("{source}_Server_Id"),
+                format!("{replica}_IO_Running"),
+                format!("{replica}_SQL_Running"),
+                format!("Seconds_Behind_{source}"),
+                "Last_IO_Errno".into(),
+            ];
+            let values = ["db1", "3306", "7", "Connecting", "Yes", "-1", "2003"];
+            let row: Vec<_> = names.iter().map(String::as_str).zip(values).collect();
+            let channel = Channel(&row[..]);
+            assert_eq!(channel.source(), expected);
+            assert!(channel.io_runs());
+            assert_eq!((channel.name(), channel.lag()), ("", Some(0)));
+        }
+    }
+}

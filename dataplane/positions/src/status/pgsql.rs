@@ -1,0 +1,120 @@
+//! The state of a PostgreSQL server. Each column has its own cost and privilege, and hosted services
+//! forbid some, so a reader selects the columns that it needs, and [`State`] reads what is there.
+
+use super::{Columns, ReplicationSource};
+use crate::parse_lsn;
+
+/// The SQL of the columns that [`State`] reads, as a literal for `concat!`. `from` provides
+/// `in_recovery`, on which the other columns depend, and `join_receiver` provides `receiver`.
+#[macro_export]
+macro_rules! pgsql_status {
+    (from) => {
+        " FROM pg_is_in_recovery() AS in_recovery"
+    };
+    (join_receiver) => {
+        " LEFT JOIN pg_stat_wal_receiver AS r ON true"
+    };
+    // Without `pg_monitor`, every column but `pid` is NULL.
+    (receiver) => {
+        "r.pid, r.status, r.received_tli, r.sender_host, r.sender_port"
+    };
+    (wal_file) => {
+        "CASE WHEN NOT in_recovery THEN pg_walfile_name(pg_current_wal_lsn()) END AS wal_file"
+    };
+    (lsn) => {
+        "CASE WHEN in_recovery THEN pg_last_wal_receive_lsn() ELSE pg_current_wal_lsn() END AS lsn"
+    };
+    (replayed) => {
+        "CASE WHEN in_recovery THEN pg_last_wal_replay_lsn() END AS replayed"
+    };
+    (paused) => {
+        "CASE WHEN in_recovery THEN pg_is_wal_replay_paused() END AS paused"
+    };
+    (system_identifier) => {
+        "(pg_control_system()).system_identifier"
+    };
+}
+
+/// Asks only for the system identifier, which an account may be denied.
+pub const SYSTEM: &str = "SELECT system_identifier FROM pg_catalog.pg_control_system()";
+
+/// A row with some of the columns of [`pgsql_status`].
+#[derive(Clone, Copy, Debug)]
+pub struct State<Row>(pub Row);
+
+impl<'a, Row: Columns<'a>> State<Row> {
+    /// Whether the server is a standby.
+    pub fn in_recovery(self) -> Option<bool> {
+        self.0.flag("in_recovery")
+    }
+
+    /// The identifier that a primary shares with its standbys and backups.
+    pub fn system_identifier(self) -> Option<&'a str> {
+        self.0.text("system_identifier")
+    }
+
+    /// The timeline of a primary's current WAL file, or the one that a standby has last received.
+    pub fn timeline(self) -> Option<u32> {
+        let timeline = match self.0.text("wal_file") {
+            // A file's name begins with its timeline (`XLogFileName` in `xlog_internal.h`).
+            Some(name) => u32::from_str_radix(name.get(..8)?, 16).ok(),
+            None => self.0.number("received_tli"),
+        };
+        timeline.filter(|timeline| *timeline != 0)
+    }
+
+    /// A primary's current LSN, or a standby's received LSN. The latter is NULL until the standby
+    /// first asks for a stream (`RequestXLogStreaming`), which it does when it has replayed all other
+    /// WAL.
+    pub fn lsn(self) -> Option<u64> {
+        parse_lsn(self.0.text("lsn")?)
+    }
+
+    /// A standby's replayed LSN. A promoted server keeps its last one, which does not count.
+    pub fn replayed(self) -> Option<u64> {
+        let replayed = self.0.text("replayed");
+        parse_lsn(replayed.filter(|_| self.in_recovery() == Some(true))?)
+    }
+
+    /// Whether a WAL receiver runs, which needs no privilege to see.
+    pub fn has_receiver(self) -> bool {
+        self.0.text("pid").is_some()
+    }
+
+    /// The WAL receiver's source; `None` without a receiver, or without the privilege to see it.
+    pub fn source(self) -> Option<ReplicationSource> {
+        Some(ReplicationSource {
+            receiving: self.0.text("status")? == "streaming",
+            host: self.0.text("sender_host").unwrap_or_default().into(),
+            port: self.0.number("sender_port").unwrap_or(0),
+            applying: self.0.flag("paused") != Some(true),
+            ..ReplicationSource::default()
+        })
+    }
+
+    /// Whether the WAL receiver is seen to stream.
+    pub fn is_streaming(self) -> bool {
+        self.source().is_some_and(|source| source.receiving)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_role_decides_where_timeline_and_position_come_from() {
+        let primary = [
+            ("in_recovery", "f"),
+            ("wal_file", "0000001A0000000000000003"),
+            ("replayed", "0/5"),
+        ];
+        let primary = State(&primary[..]);
+        assert_eq!((primary.timeline(), primary.replayed()), (Some(26), None));
+
+        let hidden = [("in_recovery", "t"), ("pid", "9"), ("replayed", "0/5")];
+        let hidden = State(&hidden[..]);
+        assert!(hidden.has_receiver() && !hidden.is_streaming());
+        assert_eq!((hidden.timeline(), hidden.replayed()), (None, Some(5)));
+    }
+}
