@@ -89,14 +89,19 @@ impl LocalNode {
         };
         let text = self.with_witnesses(&effective, domain, &current, |witnesses| {
             let Advice { cause, remedy } = self.advice(witnesses);
+            // Where the writer itself is in doubt, the operator must choose.
+            let doubts = |(server, gap): &(&ServerAddress, ProofGap)| {
+                matches!(gap, ProofGap::Primary | ProofGap::OtherSource)
+                    || witnesses.writers().contains(server)
+            };
             let writer = match witnesses.writers()[..] {
-                [writer] if current(writer).is_some_and(|(said, _)| said.is_writable()) => writer.to_string(),
+                [writer] if !witnesses.gaps().iter().any(doubts) => writer.to_string(),
                 _ => "HOST:PORT".into(),
             };
             format!(
                 "this node holds back writes and strong reads, because no leader answers it and \
-                 {cause}. To do: {remedy}; or use a node that has a quorum. If none has, and you are \
-                 sure that this is the only primary, run on each node: SET LOCAL OVERRIDE WRITER OF \
+                 {cause}. To do: {remedy}. Or use a node that has a quorum. If none has, and you are \
+                 sure which server is the only primary, run on each node: SET LOCAL OVERRIDE WRITER OF \
                  HOSTGROUP {} '{writer}'",
                 domain.id.writer.0
             )
@@ -125,7 +130,7 @@ impl LocalNode {
         }
         Advice {
             cause: causes.join(", and "),
-            remedy: remedies.join("; or "),
+            remedy: remedies.join("; "),
         }
     }
 }

@@ -138,8 +138,7 @@ impl ServerState {
         let name = |source: &ReplicationSource| {
             let members = domain.members.iter().map(|member| &member.address);
             let mut others = members.filter(|other| **other != self.address);
-            let known =
-                others.find(|other| quorumsql_topology::is_source(source, other, facts_of(*other)));
+            let known = others.find(|other| is_source(source, other, facts_of(*other)));
             known.map_or_else(
                 || format!("{}:{}", source.host, source.port),
                 ToString::to_string,

@@ -94,7 +94,9 @@ impl PgsqlSession {
             server.conn.status != TransactionStatus::Idle || server.conn.due.awaits_sync()
         });
         let has_written = open.is_some_and(|server| server.request.is_write());
-        request.is_harmless |= request.writes == Writes::Settings;
+        // A call of `set_config` raises a SELECT to the class of writes.
+        request.is_harmless |=
+            request.writes == Writes::Settings && request.class == StatementClass::Write;
         request.follows_change = open.is_some_and(|server| server.request.may_change_data());
         // Preparing a write is no write.
         let may_write =

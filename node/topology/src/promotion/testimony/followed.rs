@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorumsql_types::ServerAddress;
 
 use super::{ProofGap, Testimony, Witnesses, Writer};
-use crate::{DomainMember, ReplicationSource, Role, ServerFacts};
+use crate::{DomainMember, ReplicationSource, Role, ServerFacts, is_source};
 
 /// For each name, the last machine besides the writer to which the name has led while this node
 /// heard the leader; `None` if the name has only led to the writer. A name without an entry may
@@ -166,7 +166,7 @@ impl<Time: Ord + Copy> Witnesses<'_, Time> {
             || self.domain.members.iter().any(|member| {
                 let testimony = (self.testimony)(&member.address);
                 let facts = testimony.as_ref().map(|(said, _)| &said.facts);
-                crate::is_source(source, &member.address, facts)
+                is_source(source, &member.address, facts)
             })
     }
 }

@@ -26,7 +26,9 @@ use quorumsql_types::ServerAddress;
 
 pub use self::followed::KnownMachines;
 pub use self::gaps::ProofGap;
-use crate::{Domain, DomainMember, DomainState, MinorityPolicy, ServerFacts, is_same_machine};
+use crate::{
+    Domain, DomainMember, DomainState, MinorityPolicy, ServerFacts, is_same_machine, is_source,
+};
 
 /// How long the servers' answers count, from before they were asked. A promotion waits this long for
 /// a silent node. No variable sets the time, because such a node would miss the change.
@@ -51,8 +53,7 @@ pub struct Testimony {
 }
 
 impl Testimony {
-    /// Whether the server has said that it takes writes.
-    pub fn is_writable(&self) -> bool {
+    fn is_writable(&self) -> bool {
         self.facts.read_only() == Some(false)
     }
 
@@ -205,7 +206,7 @@ impl<Time: Ord + Copy> Witnesses<'_, Time> {
             .streams_from(writer.address, &writer.said.facts)
             // A replica, or the writer's successor, can pass the writer's timeline on.
             .any(|source| {
-                !(self.others(writer)).any(|other| crate::is_source(source, &other.address, None))
+                !(self.others(writer)).any(|other| is_source(source, &other.address, None))
             })
     }
 }
