@@ -8,6 +8,7 @@ use quorumsql_config::{HostgroupId, Protocol, ServerAddress, ServerStatus};
 use quorumsql_runtime::Effective;
 use quorumsql_topology::{
     Assignment, Domain, DomainId, Observation, Reason, ReplicationSource, Role, ServerFacts, Vote,
+    is_source,
 };
 
 use crate::{PROTOCOLS, Statistics};
