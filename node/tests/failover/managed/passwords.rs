@@ -1,6 +1,7 @@
 //! The failover user's password stays out of the servers' settings and logs.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 
 use quorumsql_harness::installed::SERVER_ACCOUNT;
 use quorumsql_harness::servers::{ManagedServer, Postgres, Product, RejoinService};
@@ -87,6 +88,11 @@ async fn the_agent_ends_the_exposure_without_an_error(lab: &mut Lab) {
     lab.cluster.execute(&RejoinService::ACCOUNT).await;
     let nodes = [lab.cluster.demo.host(1)];
     let _agent = RejoinService::start(&lab[3], &lab[3].address(), &nodes, "");
+    let file = lab[3].data().join("quorumsql.pgpass");
+    let is_private = async || fs::metadata(&file).is_ok_and(|file| file.mode() & 0o777 == 0o600);
+    eventually("the agent to correct the mode", LIMIT, is_private).await;
+    // A file that has failed would otherwise get its next trial only after a pause.
+    lab.command(format!("FAILOVER ACK {}", lab.domain())).await;
     let uses_file = async || conninfo(lab, 3).contains("passfile='quorumsql.pgpass'");
     eventually("the agent's password file", LIMIT, uses_file).await;
     let alert = [
