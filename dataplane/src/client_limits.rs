@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 use quorumsql_servers::gauge::Gauge;
@@ -15,6 +16,8 @@ const MIN_SWEPT_USERS: usize = 1024;
 #[derive(Debug, Default)]
 pub struct ClientLimits {
     clients: [Arc<Gauge>; 2],
+    /// The most clients since [`Self::take_peak`].
+    peaks: [AtomicU32; 2],
     users: Mutex<Users>,
 }
 
@@ -35,7 +38,15 @@ impl ClientLimits {
     /// Takes a permit under the protocol's `max_connections`. On `None`, the client gets error 1040
     /// (MySQL) or 53300 (PostgreSQL) after it has authenticated.
     pub fn client(&self, protocol: Protocol, max: u32) -> Option<Permit> {
-        Permit::take(&self.clients[protocol.index()], max)
+        let permit = Permit::take(&self.clients[protocol.index()], max)?;
+        self.peaks[protocol.index()].fetch_max(self.clients(protocol), Ordering::Relaxed);
+        Some(permit)
+    }
+
+    /// The most clients that were logged in at once since the last call.
+    pub(crate) fn take_peak(&self, protocol: Protocol) -> u32 {
+        let now = self.clients(protocol);
+        now.max(self.peaks[protocol.index()].swap(now, Ordering::Relaxed))
     }
 
     /// Takes a permit under the user's `max_connections`. On `None`, the client gets error 1226

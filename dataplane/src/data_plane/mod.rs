@@ -275,6 +275,12 @@ impl DataPlane {
         stalls
     }
 
+    /// The time since each writer last answered a write of this node, as of [`Self::write_stalls`].
+    #[must_use]
+    pub fn last_writes(&self) -> Vec<((Protocol, ServerAddress), Duration)> {
+        self.plane.shared.rows.last_writes()
+    }
+
     fn configure_logins(&self) {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let logins = &self.plane.shared.logins;

@@ -19,7 +19,7 @@ use quorumsql_observe::stats::inventory::{
 use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_observe::stats::{
     CloseKey, CommandRow, ConnectionWaits, DigestRow, ErrorKey, ErrorRow, ErrorSource, LimitRow,
-    Stats, commands,
+    Peaks, Stats, commands,
 };
 use quorumsql_policy::firewall::{self, UnlistedRow};
 
@@ -197,6 +197,25 @@ impl DataPlane {
         sums
     }
 
+    /// The peaks since the last call, so only one task may call this.
+    #[must_use]
+    pub fn take_peaks(&self, protocol: Protocol) -> Peaks {
+        let shared = &self.plane.shared;
+        let mut waiting = 0;
+        for seat in &shared.seats {
+            for waits in seat.cells.waits[protocol.index()].lock().values_mut() {
+                waiting += std::mem::replace(&mut waits.recent_max_waiting, waits.waiting);
+            }
+        }
+        // A client that uses several servers in turn would count for each of them.
+        let clients = u64::from(shared.limits.take_peak(protocol));
+        Peaks {
+            clients,
+            connections_used: shared.rows.take_peak_used(protocol).min(clients),
+            waiting: waiting.min(clients),
+        }
+    }
+
     /// The limits of `pgsql_pools` at which clients wait or have ever timed out.
     #[must_use]
     pub fn reached_limits(&self) -> Vec<LimitRow> {
@@ -309,6 +328,26 @@ impl DataPlane {
             let mut rows: Vec<_> = dormant.iter().map(|entry| session(ctx, entry)).collect();
             (ctx.sessions()).each_active(protocol, |entry| rows.push(session(ctx, entry)));
             rows
+        })
+        .await
+    }
+
+    /// The server and the age of each statement that has been on its server for at least `age`.
+    pub async fn slow_statements(
+        &self,
+        protocol: Protocol,
+        age: Duration,
+    ) -> Vec<(ServerAddress, Duration)> {
+        self.gather(move |ctx| {
+            let mut slow = Vec::new();
+            ctx.sessions().each_active(protocol, |entry| {
+                if ctx.ticker().since(entry.activity.borrow().0) >= age {
+                    let row = session(ctx, entry);
+                    let time = row.statement_time();
+                    slow.extend(row.server.map(|server| server.address).zip(time));
+                }
+            });
+            slow
         })
         .await
     }

@@ -73,6 +73,9 @@ pub(super) struct Report {
     pub(super) complete: bool,
     pub(super) observations: Vec<(ReportedServer, News, Observation)>,
     pub(super) stalls: Vec<Stall>,
+    /// The time since each writer last answered a write of the node. Only in a complete report.
+    #[serde(default)]
+    pub(super) last_writes: Vec<(ReportedServer, Duration)>,
     /// A route lease of the node has ended.
     #[serde(default)]
     pub(super) fenced: bool,
@@ -149,6 +152,9 @@ pub(super) struct Stall {
     /// The name of the alert.
     pub(super) cause: String,
     pub(super) text: String,
+    /// Zero from a node of level 11.
+    #[serde(default)]
+    pub(super) lasted: Duration,
 }
 
 /// A [`ServerId`] in a message.

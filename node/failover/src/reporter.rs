@@ -337,6 +337,7 @@ impl Reporter {
             .map(|stall| Stall {
                 text: stall.to_string(),
                 cause: stall.cause.as_str().into(),
+                lasted: stall.lasted,
                 server: ReportedServer::from(&(stall.protocol, stall.address)),
             });
         Report {
@@ -344,6 +345,9 @@ impl Reporter {
             complete,
             observations: members.filter_map(|server| observed(&server)).collect(),
             stalls: stalls.collect(),
+            last_writes: (self.dataplane.last_writes().iter())
+                .map(|(server, age)| (ReportedServer::from(server), *age))
+                .collect(),
             reached_voters: self.exchange.node.consensus.answering_voters(),
             fenced,
             ..Report::default()

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
+use quorumsql_servers::pool::StallCause;
 use quorumsql_topology::decide::Alert;
 use quorumsql_topology::leadership::Links;
 use quorumsql_topology::verdict::Survey;
@@ -10,7 +11,7 @@ use quorumsql_topology::{Domain, DomainId, Observation, ServerId};
 
 use super::drain::Waves;
 use super::incidents::Incidents;
-use super::message::{DrainOrder, Report, Stall};
+use super::message::{DrainOrder, Report, ReportedServer, Stall};
 use super::sessions::unconfirmed;
 
 /// The newest observations, by node id.
@@ -40,6 +41,7 @@ struct Observer {
     /// The observations, each with its time of arrival.
     observations: HashMap<ServerId, (Instant, Observation)>,
     stalls: Vec<Stall>,
+    last_writes: Vec<(ReportedServer, Duration)>,
     /// The servers that the node's local overrides name as writers.
     overridden: Vec<ServerId>,
     /// The index from the node's last report, complete or not.
@@ -81,6 +83,7 @@ impl Reports {
                     heard: now,
                     observations: observations.collect(),
                     stalls: report.stalls,
+                    last_writes: report.last_writes,
                     overridden,
                     in_force: report.in_force,
                     draining: report.draining,
@@ -228,6 +231,23 @@ impl Reports {
         }
     }
 
+    /// Whether the server has answered a write of any node since a stall of unknown cause began.
+    /// Then only the stalled statements wait, as for a lock, and the server still takes writes.
+    fn has_later_write(&self, stall: &Stall, heard: Instant) -> bool {
+        /// The nodes sample their writes at different moments, so the last answer before a real
+        /// stop can seem to follow its begin.
+        const SAMPLING_ERROR: Duration = Duration::from_secs(2);
+        if stall.cause != StallCause::Stalled.as_str() || stall.lasted.is_zero() {
+            return false;
+        }
+        let server = stall.server.id();
+        self.observers.values().any(|observer| {
+            let writes = observer.last_writes.iter();
+            let mut writes = writes.filter(|(writer, _)| writer.id() == server);
+            writes.any(|(_, age)| observer.heard + stall.lasted > heard + *age + SAMPLING_ERROR)
+        })
+    }
+
     /// Returns an alert for each member and cause for which some node reports a write stall.
     pub(super) fn stalls(&self, domain: &Domain) -> Vec<Alert> {
         let alert = |stall: &Stall| {
@@ -245,7 +265,10 @@ impl Reports {
         let mut alerts: Vec<Alert> = self
             .observers
             .values()
-            .flat_map(|observer| &observer.stalls)
+            .flat_map(|observer| {
+                let stalls = observer.stalls.iter();
+                stalls.filter(|stall| !self.has_later_write(stall, observer.heard))
+            })
             .filter_map(alert)
             .collect();
         alerts.sort();
@@ -265,6 +288,38 @@ mod tests {
         protocol: Protocol::Pgsql,
         writer: HostgroupId(10),
     };
+
+    #[test]
+    fn a_write_through_another_node_refutes_only_a_stall_that_began_before_it() {
+        let address = quorumsql_config::ServerAddress {
+            host: "a".into(),
+            port: 1,
+        };
+        let server = ReportedServer::from(&(Protocol::Pgsql, address));
+        for (cause, write_age_s, is_refuted) in [
+            ("stalled", 0, true),
+            ("stalled", 20, true),
+            ("stalled", 29, false),
+            ("stalled", 600, false),
+            ("storage_full", 0, false),
+        ] {
+            let now = Instant::now();
+            let mut reports = Reports::default();
+            let writing = Report {
+                last_writes: vec![(server.clone(), Duration::from_secs(write_age_s))],
+                ..report(0, None)
+            };
+            reports.on_report(2, writing, now);
+            let stall = Stall {
+                server: server.clone(),
+                cause: cause.into(),
+                text: String::new(),
+                lasted: Duration::from_secs(30),
+            };
+            let found = reports.has_later_write(&stall, now);
+            assert_eq!(found, is_refuted, "{cause} {write_age_s}");
+        }
+    }
 
     fn report(in_force: u64, blocker: Option<&str>) -> Report {
         Report {

@@ -206,6 +206,9 @@ pub struct RowCells {
     pub refused: Counter,
     /// The peak of `used`.
     pub max_used: Counter,
+    /// The peak of `used` since the last reading of [`super::Peaks`], which lowers it from another
+    /// thread. A race with the worker can misplace one peak, but no count depends on it.
+    pub recent_max_used: Counter,
     /// Writes that wait for their answers now.
     pub writes_waiting: Counter,
     /// Writes that were answered, other than with "storage is full".

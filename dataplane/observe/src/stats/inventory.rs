@@ -84,13 +84,31 @@ impl SessionRow {
     /// of its explicit lock or of its running statement, whichever is oldest.
     #[must_use]
     pub fn busy_time(&self) -> Option<Duration> {
-        /// The status bits of table locks, and of named or advisory locks.
-        const LOCKS: u32 = 0x10 | 0x40;
         self.server.as_ref()?;
-        let has_lock = self.status_flags.is_some_and(|flags| flags & LOCKS != 0);
+        let has_lock = self.has_table_lock() || self.has_named_lock();
         let lock = has_lock.then_some(self.held);
         let statement = (self.command != "Sleep").then_some(self.time);
         self.transaction_time.max(lock).max(statement)
+    }
+
+    /// The age of the statement that the session's server works on. A tunnel or a replication
+    /// stream has none that the node could see.
+    #[must_use]
+    pub fn statement_time(&self) -> Option<Duration> {
+        self.server.as_ref()?;
+        matches!(self.command, "Query" | "Prepare" | "Execute").then_some(self.time)
+    }
+
+    /// Whether the session is pinned by `LOCK TABLES` or the like.
+    #[must_use]
+    pub fn has_table_lock(&self) -> bool {
+        self.status_flags.is_some_and(|flags| flags & 0x10 != 0)
+    }
+
+    /// Whether the session is pinned by a named or advisory lock.
+    #[must_use]
+    pub fn has_named_lock(&self) -> bool {
+        self.status_flags.is_some_and(|flags| flags & 0x40 != 0)
     }
 }
 

@@ -41,6 +41,20 @@ pub struct ConnectionWaits {
     pub waiting: u64,
     /// Clients that have given up after a second or more. The other fields do not count their waits.
     pub abandoned: u64,
+    /// On one worker: the peak of `waiting` since the last reading of [`Peaks`].
+    pub recent_max_waiting: u64,
+}
+
+/// The highest counts of one protocol between two readings. Workers keep their own peaks, which
+/// need not coincide, so the sums are exact only if the readings are close together.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Peaks {
+    /// Clients that have logged in.
+    pub clients: u64,
+    /// Server connections that sessions hold.
+    pub connections_used: u64,
+    /// Clients that wait for a server connection.
+    pub waiting: u64,
 }
 
 /// A limit of `pgsql_pools` at which clients wait or have timed out.

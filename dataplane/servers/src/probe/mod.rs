@@ -240,6 +240,12 @@ impl ProbeConnector {
         }
     }
 
+    /// Whether the health checks have found that `server` lacks the monitor's account.
+    #[must_use]
+    pub fn lacks_monitor(&self, server: &ServerAddress) -> bool {
+        self.dialer.without_monitor.lock().contains(server)
+    }
+
     /// Opens a connection and logs in.
     ///
     /// # Errors

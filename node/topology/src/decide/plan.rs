@@ -255,10 +255,11 @@ words! {
         AcksMissing = "acks_missing",
         /// **Writes wait or fail**, because the primary's disk is full. Make room.
         StorageFull = "storage_full",
-        /// **Writes wait**: the primary answers health checks, but no write for
+        /// **Writes wait**: the primary answers health checks, but no write of any node for
         /// `failover-write_stall_ms`. If only one write waits on a node, the alert takes 12 times
-        /// as long. Check the primary's locks, synchronous replicas and disk. With automatic
-        /// failover, the alert names the switchover that moves the primary.
+        /// as long. Unless [lock_waits](#lock_waits) names a blocker, check the synchronous replicas
+        /// and the disk. With automatic failover, the alert names the switchover that moves the
+        /// primary.
         Stalled = "stalled",
         /// **Writes wait**: the primary has not flushed a log for 5 s. Automatic failover replaces
         /// it after 30 s. Check its storage, or run the switchover that the alert names.

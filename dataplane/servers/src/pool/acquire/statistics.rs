@@ -31,7 +31,9 @@ impl<'a> WaitingClient<'a> {
         };
         let mut all = worker.cells.waits[protocol.index()].lock();
         (all.contains_key(&hostgroup) || exists()).then(|| {
-            all.entry(hostgroup).or_default().waiting += 1;
+            let waits = all.entry(hostgroup).or_default();
+            waits.waiting += 1;
+            waits.recent_max_waiting = waits.recent_max_waiting.max(waits.waiting);
             Self {
                 worker,
                 protocol,

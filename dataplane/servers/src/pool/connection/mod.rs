@@ -237,7 +237,9 @@ impl<D: Dialect> PooledConnection<D> {
         connection.last_used = pool.worker.ticker().now();
         let cells = pool.worker.row_cells(&connection.slot);
         cells.used.add(1);
-        cells.max_used.raise_to(cells.used.get());
+        let used = cells.used.get();
+        cells.max_used.raise_to(used);
+        cells.recent_max_used.raise_to(used);
         holder.set(&connection);
         Self {
             connection: Some(connection),

@@ -370,6 +370,15 @@ impl ServerRows {
         (stalls, unexplained)
     }
 
+    /// The time since each writer last answered a write, by the samples of [`Self::write_stalls`].
+    pub fn last_writes(&self) -> Vec<((Protocol, ServerAddress), Duration)> {
+        let of_row = |row: &Arc<ServerRow>| {
+            let age = row.stall.lock().last_answer?.elapsed();
+            Some(((row.protocol, row.address().clone()), age))
+        };
+        self.all.lock().values().filter_map(of_row).collect()
+    }
+
     /// Returns the row of `server`, creating it if necessary.
     pub(crate) fn row(&self, protocol: Protocol, server: &Server) -> Arc<ServerRow> {
         self.all.lock().find(protocol, server, self.wanted.len())
@@ -425,6 +434,22 @@ impl ServerRows {
             rows[usize::from(!row.is_shown())].push(row.stats())
         });
         rows
+    }
+
+    /// The most connections of a protocol that sessions have held since the last call.
+    pub fn take_peak_used(&self, protocol: Protocol) -> u64 {
+        let of_row = |row: &Arc<ServerRow>| {
+            let of_workers = row.cells.iter().map(|cells| {
+                let used = cells.used.get();
+                let peak = cells.recent_max_used.get().max(used);
+                cells.recent_max_used.set(used);
+                peak
+            });
+            of_workers.sum::<u64>().min(row.slots.peak().into())
+        };
+        let all = self.all.lock();
+        let rows = all.values().filter(|row| row.protocol == protocol);
+        rows.map(of_row).sum()
     }
 
     /// Resets a worker's `max_used` to its current use. Only that worker may call this.

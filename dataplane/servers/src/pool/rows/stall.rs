@@ -81,6 +81,8 @@ pub(crate) struct WriteCounts {
 #[derive(Debug, Default)]
 pub(crate) struct StallWatch {
     counts: WriteCounts,
+    /// The last sample that showed an answered write.
+    pub(crate) last_answer: Option<Instant>,
     /// The times of the first and the last sample in which writes waited or failed.
     span: Option<(Instant, Instant)>,
     /// The samples show more than one unanswered write, at once or in turn.
@@ -107,13 +109,16 @@ impl StallWatch {
         self.has_asked_about_table = false;
         let is_full = std::mem::take(&mut self.has_full_table) || counts.full != self.counts.full;
         let is_tried = is_full || counts.waiting > 0;
-        if counts.answered != self.counts.answered
+        let is_answered = counts.answered != self.counts.answered;
+        let last_answer = is_answered.then_some(now).or(self.last_answer);
+        if is_answered
             || self
                 .span
                 .is_none_or(|(_, last)| !is_tried && now - last > limit)
         {
             *self = Self::default();
         }
+        self.last_answer = last_answer;
         let is_retry = self.span.is_some() && counts.waiting > self.counts.waiting;
         self.has_several |= counts.waiting > 1 || is_retry;
         self.counts = counts;
