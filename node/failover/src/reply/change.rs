@@ -62,6 +62,10 @@ pub(super) async fn carry_out(turn: DecisionTurn<'_>, order: &ChangeOrder) -> Re
 
 /// The warning for a command that takes out a replica which a failover needs.
 fn lost_failover(view: &DomainView, action: &Action) -> Option<String> {
+    if let Action::Switchover { server, .. } = action {
+        let target = member(view, server).ok()?;
+        return promotion::lost_by_switchover((&view.domain, &view.state), &target);
+    }
     let (Action::Downtime { server, .. } | Action::Quarantine { server }) = action else {
         return None;
     };

@@ -79,7 +79,7 @@ pub use self::rehearsal::{Cause, Effect, Leftover, Problem, Rehearsal, ZoneLoss}
 pub use self::request::{request, takes};
 pub use self::situation::{Sighting, Sightings, Situation, sightings};
 pub use self::slots::{Slot, SlotChange, SlotKind, Slots, UsedSlot};
-pub use self::spares::lost_failover;
+pub use self::spares::{lost_by_switchover, lost_failover};
 pub use self::statements::{LongStatement, SLOW_DRAIN};
 pub use self::storage::{Log, PendingFlush, advice_for_stall};
 pub use self::testimony::{

@@ -1,6 +1,6 @@
 //! Tells beforehand whether taking replicas out of service leaves a failover possible.
 
-use quorumsql_types::ServerAddress;
+use quorumsql_types::{Protocol, ServerAddress};
 
 use super::situation::names;
 use crate::{Domain, DomainState, PromotionRule};
@@ -28,6 +28,30 @@ pub fn lost_failover(before: Snapshot<'_>, after: Snapshot<'_>) -> Option<String
             "{}: without {}, no failover is possible: {others}",
             domain.id,
             names(taken)
+        )
+    })
+}
+
+/// The warning for a switchover after which too few replicas are left. An old PostgreSQL primary
+/// becomes a replica only by a rewind on its host.
+pub fn lost_by_switchover(before: Snapshot<'_>, target: &ServerAddress) -> Option<String> {
+    let (domain, state) = before;
+    let old = domain.member(state.writers().find(|writer| *writer != target)?)?;
+    let is_barred = old.disabled || old.rule == PromotionRule::MustNot;
+    let needs_rewind = domain.id.protocol == Protocol::Pgsql;
+    let mut left = spares(before);
+    left.retain(|replica| *replica != target);
+    left.extend((!is_barred && !needs_rewind).then_some(&old.address));
+    let needed = usize::from(domain.policy.min_copies);
+    (domain.is_managed() && left.len() < needed).then(|| {
+        let until = if needs_rewind && !is_barred {
+            format!("{} has rejoined as a replica", old.address)
+        } else {
+            "there is another replica".to_owned()
+        };
+        format!(
+            "{}: after the switchover, no failover is possible until {until}",
+            domain.id
         )
     })
 }
