@@ -105,7 +105,9 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     passwords.spawn(keep_running(reader, PasswordReader::run));
     crate::spans::connect(&config.otel, &telemetry, &dataplane);
     runtime.set_predecessor(predecessor.as_ref().map(|_| 0));
-    let (monitor, observed) = Monitor::start(runtime.targets(), dataplane.start_prober()?);
+    let prober = dataplane.start_prober()?;
+    let lock_reader = quorumsql_monitor::locks::LockReader::start(runtime.targets(), &prober);
+    let (monitor, observed) = Monitor::start(runtime.targets(), prober);
     dataplane.watch_positions();
     let mut tasks = JoinSet::new();
     let failover = Failover::start(
@@ -154,10 +156,15 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         |(statistics, runtime)| quorumsql_stats::sampler::run(statistics, runtime),
     ));
     tasks.spawn(keep_running(
-        (statistics.clone(), operator.clone(), certificates.clone()),
-        |(statistics, node, certificates)| {
+        (
+            statistics.clone(),
+            operator.clone(),
+            certificates.clone(),
+            lock_reader,
+        ),
+        |(statistics, node, certificates, locks)| {
             let alerts = move || node.failover.alerts();
-            quorumsql_stats::problems::run(statistics, node.runtime, certificates, alerts)
+            quorumsql_stats::problems::run(statistics, node.runtime, certificates, locks, alerts)
         },
     ));
     let (health, hosts) = serve_http(

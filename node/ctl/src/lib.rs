@@ -7,6 +7,7 @@ mod config;
 mod connection;
 pub mod exit;
 mod failover;
+mod locks;
 mod members;
 pub mod output;
 mod problems;

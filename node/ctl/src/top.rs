@@ -1,5 +1,5 @@
-//! `ctl top`: the sessions that are busy now, and the differences between two readings of all
-//! nodes' digests.
+//! `ctl top`: the lock waits, the sessions that are busy now, and the differences between two
+//! readings of all nodes' digests.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{IsTerminal as _, stdout};
@@ -13,6 +13,7 @@ use crate::args::GrpcArgs;
 use crate::args::traffic::{Order, TopArgs};
 use crate::connection::Connection;
 use crate::exit::{ExitError, explain};
+use crate::locks::{self, LockRow};
 use crate::output::Format;
 use crate::{connect, line, traffic, warn};
 
@@ -78,6 +79,25 @@ struct Table {
     warnings: Vec<String>,
     /// The oldest first.
     sessions: Vec<Session>,
+    /// Each blocker, followed by its waiters.
+    locks: Vec<LockRow>,
+}
+
+impl Table {
+    fn add_locks(&mut self, rows: Vec<LockRow>, warnings: Vec<String>) {
+        let waits = locks::waits(&rows);
+        for session in &mut self.sessions {
+            if let Some(kind) = waits.get(&session.id) {
+                session.reason = format!("waiting ({kind} lock)");
+            }
+        }
+        self.locks = rows;
+        for warning in warnings {
+            if !self.warnings.contains(&warning) {
+                self.warnings.push(warning);
+            }
+        }
+    }
 }
 
 /// The totals of the previous reading, by node id and then by row and client.
@@ -194,6 +214,15 @@ pub(super) async fn run(
                     .push(format!("cannot list the busy sessions: {why}"));
             }
         }
+        match locks::read(&mut sql).await {
+            Ok((rows, warnings)) => table.add_locks(rows, warnings),
+            Err(status) => {
+                let why = explain(&status);
+                table
+                    .warnings
+                    .push(format!("cannot list the lock waits: {why}"));
+            }
+        }
         let [before, after] = if is_screen { SCREEN } else { ["", "\n"] };
         format.print(&table, |table| [before, &describe(table), after].concat())?;
         warn(&table.warnings);
@@ -205,11 +234,9 @@ async fn busy_sessions(
     client: &mut SqlClient<Connection>,
     limit: usize,
 ) -> Result<Vec<Session>, tonic::Status> {
-    // `busy_ms` is NULL while a node of the cluster runs an older build.
     let [mysql, pgsql] = ["mysql", "pgsql"].map(|protocol| {
         format!(
-            "SELECT coalesce(busy_ms, transaction_ms, CASE WHEN idle_ms IS NULL THEN held_ms END) \
-             AS busy, SessionID, node, '{protocol}' AS protocol, user, \
+            "SELECT busy_ms AS busy, SessionID, node, '{protocol}' AS protocol, user, \
              cli_host || coalesce(':' || cli_port, '') AS client, application_name, reason, \
              coalesce(info, last_info) AS statement, held_ms \
              FROM stats_{protocol}_connection_holders"
@@ -321,7 +348,8 @@ fn describe(table: &Table) -> String {
         "statement",
     ];
     // A row stays one line, which the screen cuts off at its edge.
-    describe_sessions(&table.sessions)
+    locks::describe(&table.locks)
+        + &describe_sessions(&table.sessions)
         + &line(&head)
         + &crate::table::Table::new(&header, rows).aligned()
 }

@@ -28,6 +28,7 @@ mod galera;
 mod group;
 mod history;
 mod load;
+pub mod locks;
 mod logins;
 mod machine;
 mod mysql;

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use quorumsql_config::Protocol;
+use quorumsql_observe::stats::Peaks;
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 
 use super::members::StatsRequest;
+use super::peaks::Period;
 use super::sampler::now;
 use super::spelling::spell;
 use super::{PROTOCOLS, Statistics};
@@ -50,6 +52,10 @@ pub struct DayFigures {
     pub connections_used: u64,
     /// Clients that wait for a connection to a server.
     pub waiting: u64,
+    /// Statements that have failed.
+    pub errors_per_s: f64,
+    /// The highest 99th percentile of any member in any ten seconds.
+    pub p99_us: Option<u64>,
 }
 
 /// One member's share of a point.
@@ -59,6 +65,11 @@ pub(super) struct Totals {
     counters: [f64; 5],
     /// Clients, server connections, busy server connections, and waiting clients.
     gauges: [u64; 4],
+    /// Absent from a node of level 11, as is `p99_us`.
+    #[serde(default)]
+    errors: u64,
+    #[serde(default)]
+    p99_us: Option<u64>,
 }
 
 impl Totals {
@@ -69,6 +80,17 @@ impl Totals {
         for (sum, count) in self.gauges.iter_mut().zip(other.gauges) {
             *sum += count;
         }
+        self.errors += other.errors;
+        self.p99_us = self.p99_us.into_iter().chain(other.p99_us).max();
+    }
+
+    fn add_period(&mut self, period: Period) {
+        let peaks = period.peaks;
+        // Every connection in use is a connection.
+        let used = peaks.connections_used;
+        self.raise([peaks.clients, used, used, peaks.waiting]);
+        self.errors += period.errors;
+        self.p99_us = self.p99_us.into_iter().chain(period.p99_us).max();
     }
 
     fn raise(&mut self, gauges: [u64; 4]) {
@@ -91,6 +113,9 @@ impl Totals {
             connections,
             connections_used,
             waiting,
+            // Not rounded: a single error is a three-hundredth.
+            errors_per_s: self.errors as f64 / STEP as f64,
+            p99_us: self.p99_us,
         }
     }
 }
@@ -107,7 +132,9 @@ struct Sample {
 
 impl Sample {
     fn set(&mut self, figure: &str, value: u64) {
-        let Totals { counters, gauges } = &mut self.totals;
+        let Totals {
+            counters, gauges, ..
+        } = &mut self.totals;
         match figure {
             "ProxySQL_Uptime" => self.uptime = value.cast_signed(),
             "Questions" => counters[0] = value as f64,
@@ -159,7 +186,15 @@ impl Statistics {
             let pools = self.dataplane.traffic().pool;
             let pools = pools.iter().filter(|row| row.protocol == protocol);
             present.set("ConnUsed", pools.map(|row| row.used).sum());
-            day[protocol.index()] = steps(&samples, now);
+            let mut steps = steps(&samples, now);
+            let periods = self.history.read(|file| periods(file, protocol, now))?;
+            for (age, period) in periods
+                .into_iter()
+                .chain([(0, self.present_period(protocol))])
+            {
+                steps.entry(age).or_default().add_period(period);
+            }
+            day[protocol.index()] = steps;
         }
         Ok(day)
     }
@@ -195,6 +230,33 @@ fn stored(
         (samples.entry(row.get(0)?).or_default()).set(&figure, value.unsigned_abs());
     }
     Ok(samples)
+}
+
+/// The rows of `history_*_peaks` in the day before `now`, joined by their age in steps.
+fn periods(
+    file: &Connection,
+    protocol: Protocol,
+    now: i64,
+) -> rusqlite::Result<Vec<(i64, Period)>> {
+    let table = spell("history_{mysql|pgsql}_peaks", protocol);
+    let mut statement = file.prepare(&format!(
+        "SELECT (?1 - timestamp) / {STEP} AS age, max(clients), max(connections_used), max(waiting), sum(errors), max(p99_us)
+        FROM {table} WHERE timestamp > ?1 - {POINTS} * {STEP} AND timestamp <= ?1 GROUP BY age"
+    ))?;
+    let periods = statement.query_map([now], |row| {
+        let count = |at| row.get(at).map(i64::unsigned_abs);
+        let period = Period {
+            peaks: Peaks {
+                clients: count(1)?,
+                connections_used: count(2)?,
+                waiting: count(3)?,
+            },
+            errors: count(4)?,
+            p99_us: row.get::<_, Option<i64>>(5)?.map(i64::unsigned_abs),
+        };
+        Ok((row.get(0)?, period))
+    })?;
+    periods.collect()
 }
 
 /// Divides samples among the steps before `now`. Between two samples of one process that are far

@@ -85,7 +85,17 @@ pub(super) fn describe(pool: &str, digests: &str, events: &str) -> Vec<HistoryTa
             &format!("dump_time INT , {digests}"),
         );
         add(format!("history_{protocol}_query_events"), events);
+        add(
+            format!("history_{protocol}_peaks"),
+            "timestamp INT NOT NULL , clients INT NOT NULL , connections_used INT NOT NULL , waiting INT NOT NULL , \
+            errors INT NOT NULL , p99_us INT , PRIMARY KEY (timestamp)",
+        );
     }
+    add(
+        "history_write_stops".into(),
+        "timestamp INT NOT NULL , protocol VARCHAR NOT NULL , hostgroup INT , summary VARCHAR NOT NULL , stopped_ms INT NOT \
+        NULL , resumed_ms INT NOT NULL , is_local INT NOT NULL , PRIMARY KEY (stopped_ms, summary)",
+    );
     tables
 }
 

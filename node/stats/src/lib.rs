@@ -4,6 +4,7 @@
 //! data plane, monitor, process ─► figures ─┬─► tables ─► admin SQL
 //!                                          ├─► /metrics
 //! other nodes ─► members ─► tables         └─► sampler ─► history (stats.db) ─► day
+//! servers' lock waits, members' sessions ─► locks ─► tables, problems
 //! all of them ─► problems ─► console, `ctl status`, `stats_problems`, /metrics
 //! ```
 //! Nothing here is replicated. A value that is not measured is absent or NULL.
@@ -12,14 +13,17 @@
 pub mod audit;
 pub mod checksums;
 pub mod day;
+pub mod digest_period;
 pub mod events;
 pub mod excerpt;
 pub mod figures;
 pub mod firewall;
 pub mod history;
+pub mod locks;
 pub mod masking;
 pub mod mcp;
 pub mod members;
+pub mod peaks;
 pub mod problems;
 mod processes;
 pub mod rag;
@@ -83,6 +87,12 @@ pub struct Statistics {
     /// The configuration files that this node has refused lately.
     pub config_refusals: problems::ConfigRefusals,
     problems: problems::Board,
+    /// The servers on which this node has slow statements.
+    locks: Mutex<BTreeMap<(Protocol, ServerAddress), locks::Watched>>,
+    /// The peaks and errors that `stats.db` does not have yet.
+    peaks: Mutex<peaks::Recorder>,
+    /// When each protocol's digests were last discarded, or else the start, in Unix seconds.
+    digests_since: Mutex<[i64; 2]>,
     /// Builds this node's rows for the web console.
     views: std::sync::OnceLock<views::ViewSource>,
     /// Answers the commands of PgBouncer's console that other members forward.
@@ -119,6 +129,9 @@ impl Statistics {
             interfaces_error: Mutex::default(),
             config_refusals: problems::ConfigRefusals::default(),
             problems: Default::default(),
+            locks: Mutex::default(),
+            peaks: Mutex::default(),
+            digests_since: Mutex::new([sampler::now(); 2]),
             views: Default::default(),
             pgbouncer: std::sync::OnceLock::new(),
             setup: std::sync::OnceLock::new(),

@@ -54,9 +54,6 @@ pub(super) enum StatsRequest {
     MysqlProcesses,
     PgsqlProcesses,
     /// Answered by an [`Excerpt`] of [`processes::holders`].
-    MysqlHolders,
-    PgsqlHolders,
-    /// The same with the columns of feature level 11.
     MysqlHolderDetails,
     PgsqlHolderDetails,
     /// Answered by the node's own problems, and by its view of the quorum, the time and the given
@@ -66,8 +63,12 @@ pub(super) enum StatsRequest {
     Day,
     /// Answered by [`NodeTotals`].
     Totals,
-    /// Answered by a list of [`crate::problems::Blocker`].
+    /// A leader of level 11 asks for guessed blockers. Answered by an empty list.
     Blockers,
+    /// Answered by the sessions behind some connections of a server.
+    LockSessions(crate::locks::SessionsRequest),
+    /// Answered by an [`Excerpt`] of the lock trees of the protocol with this index.
+    LockTrees(usize),
     /// Answered by a list of [`ModuleChecksum`].
     Checksums,
     /// Answered by an [`Excerpt`] of [`AuditRecord`]s.
@@ -170,13 +171,8 @@ impl Statistics {
             let settings = self.dataplane.config().side(protocol).variables.stats;
             serde_json::to_string(&processes::list(protocol, settings, sessions).cut(max_bytes))
         };
-        let has_details = matches!(
-            request,
-            StatsRequest::MysqlHolderDetails | StatsRequest::PgsqlHolderDetails
-        );
-        let holders = |sessions| {
-            serde_json::to_string(&processes::holders(sessions, has_details).cut(max_bytes))
-        };
+        let holders =
+            |sessions| serde_json::to_string(&processes::holders(sessions).cut(max_bytes));
         let answer = async {
             match request {
                 StatsRequest::Digests(wanted) => {
@@ -193,10 +189,10 @@ impl Statistics {
                     Protocol::Pgsql,
                     self.dataplane.sessions(Protocol::Pgsql).await,
                 ),
-                StatsRequest::MysqlHolders | StatsRequest::MysqlHolderDetails => {
+                StatsRequest::MysqlHolderDetails => {
                     holders(self.dataplane.active_sessions(Protocol::Mysql, 0).await)
                 }
-                StatsRequest::PgsqlHolders | StatsRequest::PgsqlHolderDetails => {
+                StatsRequest::PgsqlHolderDetails => {
                     holders(self.dataplane.active_sessions(Protocol::Pgsql, 0).await)
                 }
                 StatsRequest::Checksums => {
@@ -206,7 +202,13 @@ impl Statistics {
                         .and_then(|state| ModuleChecksum::all(&state));
                     serde_json::to_string(&modules.map_err(serde_json::Error::custom)?)
                 }
-                StatsRequest::Blockers => serde_json::to_string(&self.own_blockers().await),
+                StatsRequest::Blockers => Ok("[]".into()),
+                StatsRequest::LockSessions(wanted) => {
+                    serde_json::to_string(&self.own_holders(wanted).await)
+                }
+                StatsRequest::LockTrees(protocol) => serde_json::to_string(
+                    &Excerpt::whole(self.own_lock_trees(protocol)).cut(max_bytes),
+                ),
                 StatsRequest::Audit => serde_json::to_string(&self.audit.records().cut(max_bytes)),
                 StatsRequest::MysqlStatements => serde_json::to_string(
                     &self.own_learned_rules(Protocol::Mysql).await.cut(max_bytes),

@@ -23,14 +23,14 @@ pub(super) fn list(
 }
 
 /// The sessions that hold a server connection, the longest first, in the columns of
-/// `stats_*_connection_holders` without `node`. The columns after `node` need `has_details`.
-pub(super) fn holders(mut sessions: Vec<SessionRow>, has_details: bool) -> Excerpt<Vec<Value>> {
+/// `stats_*_connection_holders` without `node`.
+pub(super) fn holders(mut sessions: Vec<SessionRow>) -> Excerpt<Vec<Value>> {
     sessions.sort_by_key(|session| std::cmp::Reverse(session.held));
-    let rows = sessions.iter().filter_map(|it| holder(it, has_details));
+    let rows = sessions.iter().filter_map(holder);
     Excerpt::whole(rows.collect())
 }
 
-fn holder(session: &SessionRow, has_details: bool) -> Option<Vec<Value>> {
+fn holder(session: &SessionRow) -> Option<Vec<Value>> {
     let (origin, server) = session.origin.as_deref().zip(session.server.as_ref())?;
     let is_idle = session.command == "Sleep";
     let activity = match (session.summary.in_transaction, is_idle) {
@@ -47,7 +47,8 @@ fn holder(session: &SessionRow, has_details: bool) -> Option<Vec<Value>> {
         .map(String::from)
         .into_iter()
         .chain(session.pins.iter().map(pin));
-    let mut row = vec![
+    let application = Some(&session.application_name).filter(|name| !name.is_empty());
+    Some(vec![
         json!(session.id),
         json!(&*origin.user),
         json!(&*origin.schema),
@@ -62,16 +63,10 @@ fn holder(session: &SessionRow, has_details: bool) -> Option<Vec<Value>> {
         json!(is_idle.then_some(session.time.as_millis())),
         json!(reasons.collect::<Vec<_>>().join("; ")),
         json!(session.statement),
-    ];
-    if has_details {
-        let application = Some(&session.application_name).filter(|name| !name.is_empty());
-        row.extend([
-            json!(application),
-            json!(session.last_statement),
-            json!(session.busy_time().map(|time| time.as_millis())),
-        ]);
-    }
-    Some(row)
+        json!(application),
+        json!(session.last_statement),
+        json!(session.busy_time().map(|time| time.as_millis())),
+    ])
 }
 
 fn row(protocol: Protocol, settings: StatsSettings, session: &SessionRow) -> Vec<Value> {

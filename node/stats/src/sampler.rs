@@ -16,10 +16,12 @@ use super::figures::Figure;
 use super::history::HistoryBatch;
 use super::spelling::spell;
 use super::tables::{IntoValue as _, digest_rows, pool_rows};
-use super::{PROTOCOLS, Statistics, unix_seconds};
+use super::{PROTOCOLS, Statistics, peaks, unix_seconds};
 
 /// The most rows that are kept in each `history_*_query_digest`: five full digest maps.
-const MAX_DIGESTS: u32 = 50_000;
+pub(super) const MAX_DIGESTS: u32 = 50_000;
+/// The variable that also turns the peaks off.
+const CONNECTIONS_INTERVAL: &str = "admin-stats_mysql_connections";
 
 /// The variable that holds an interval in seconds, where 0 means never, and the work that is due.
 type Job = (&'static str, fn(&Statistics) -> rusqlite::Result<()>);
@@ -27,7 +29,7 @@ type Job = (&'static str, fn(&Statistics) -> rusqlite::Result<()>);
 /// The jobs that sample counters. They are left out while the node is idle.
 const SAMPLINGS: [Job; 5] = [
     ("admin-stats_mysql_connection_pool", pools),
-    ("admin-stats_mysql_connections", |of| {
+    (CONNECTIONS_INTERVAL, |of| {
         of.history.write(now(), |batch| connections(of, batch))
     }),
     ("admin-stats_mysql_query_cache", query_cache),
@@ -82,6 +84,20 @@ pub fn run(statistics: Arc<Statistics>, runtime: Arc<Runtime>) -> BoxFuture<'sta
         for second in 1..=u64::MAX {
             next_beat(Duration::from_secs(1)).await;
             let effective = runtime.effective();
+            statistics.note_peaks();
+            if second.is_multiple_of(peaks::PERIOD) {
+                let periods = statistics.end_period();
+                let interval = effective.committed.variables.get(CONNECTIONS_INTERVAL);
+                if !periods.is_empty() && interval.is_some_and(|interval| interval != "0") {
+                    let of = Arc::clone(&statistics);
+                    let write = move || {
+                        of.history
+                            .write(now(), |batch| peaks::save(batch, &periods))
+                    };
+                    // The next sampling meets the same fault of the file, and logs it.
+                    let _ = quorumsql_tasks::spawn_blocking(write).await;
+                }
+            }
             let is_due = |(variable, _): &Job| {
                 let interval = effective.committed.variables.get(variable);
                 second.is_multiple_of(interval.and_then(|value| value.parse().ok()).unwrap_or(0))

@@ -33,7 +33,7 @@ async fn the_console_and_ctl_lead_with_the_cause_of_a_pile_up() {
         ("mysql", &*mariadb.address()),
         ("pgsql", &*postgres.address()),
     ];
-    let demo = Demo::bare(1, &servers, &PATIENT);
+    let mut demo = Demo::bare(1, &servers, &PATIENT);
     for protocol in Protocol::BOTH {
         demo.admin(1, &protocol.expand(CONFIGURATION));
     }
@@ -56,12 +56,60 @@ async fn the_console_and_ctl_lead_with_the_cause_of_a_pile_up() {
             UNION ALL SELECT count(*) FROM stats_pgsql_processlist WHERE command != 'Sleep'";
         equal(demo.admin(1, sql).concat(), ["110", "110"])
     });
+    stage!(mariadb_without_its_plugin_gets_a_guess(&demo));
+    let _installed = mariadb.root("INSTALL SONAME 'metadata_lock_info'");
     step!(everything_names_the_blocker(&demo));
-    step!(browse(
+    stage!(browse(
         "incident.js",
         &demo,
         demo.node_dir(1).parent().unwrap()
     ));
+    step!(the_incident_outlasts_a_restart(&mut demo));
+}
+
+fn mariadb_without_its_plugin_gets_a_guess(demo: &Demo) {
+    let sql =
+        "SELECT cause, action FROM stats_problems WHERE kind = 'lock_waits' AND protocol = 'mysql'";
+    let alert = wait_for("the alert", PATIENCE, || demo.admin(1, sql).pop());
+    let [cause, action] = &alert[..] else {
+        panic!("{alert:?}")
+    };
+    assert!(
+        cause.contains("only a guess") && cause.contains(APPLICATION),
+        "{cause}"
+    );
+    assert!(
+        action.contains("INSTALL SONAME") && !action.contains("KILL"),
+        "{action}"
+    );
+}
+
+/// All clients have waited between two samples of the history, which are a minute apart.
+fn the_incident_outlasts_a_restart(demo: &mut Demo) {
+    wait_for("the saved peaks", PATIENCE, || {
+        !(demo.admin(1, "SELECT 1 FROM history_pgsql_peaks WHERE errors > 0")).is_empty()
+    });
+    demo.kill(1);
+    demo.restart(1);
+    wait_until_open(demo, 1);
+    let rest = Rest::new(demo, 1, "stats");
+    let day = rest.get("/stats/day").ok();
+    for protocol in Protocol::BOTH {
+        let peak = |figure: &str| {
+            let points = day["rows"].as_array().unwrap().iter();
+            let values = points.filter_map(|point| point[protocol.name()][figure].as_f64());
+            values.fold(0.0, f64::max)
+        };
+        assert!(peak("clients") > WAITERS as f64, "{day}");
+        assert_eq!(peak("connections_used"), 4.0, "{day}");
+        assert!(peak("waiting") >= (WAITERS - 3) as f64, "{day}");
+        assert!(peak("errors_per_s") > 0.0 && peak("p99_us") > 0.0, "{day}");
+        wait_for("the stop of writes", PATIENCE, || {
+            let stops = rest.get_uncached("/stats/write-stops").ok();
+            let mut stops = stops["rows"].as_array().unwrap().iter();
+            stops.any(|stop| stop["protocol"] == protocol.name())
+        });
+    }
 }
 
 async fn lock_a_table(demo: &Demo, protocol: Protocol) -> Client {
@@ -95,6 +143,13 @@ fn everything_names_the_blocker(demo: &Demo) {
             .output()
             .unwrap()
     };
+    wait_for("the servers' answers", PATIENCE, || {
+        let sql = "SELECT blocks FROM stats_mysql_lock_waits WHERE depth = 0 AND NOT is_guess
+            UNION ALL SELECT blocks FROM stats_pgsql_lock_waits WHERE depth = 0";
+        equal(demo.admin(1, sql).concat(), ["3", "3"])
+    });
+    let text = String::from_utf8(top(&mut demo.ctl(1)).stdout).unwrap();
+    assert_eq!(text.matches("blocks 3, idle").count(), 2, "{text}");
     let top: Value = serde_json::from_slice(&top(demo.ctl(1).args(["-o", "json"])).stdout).unwrap();
     for protocol in Protocol::BOTH {
         let sql = "SELECT SessionID, cli_host || ':' || cli_port, application_name, last_info
@@ -111,23 +166,26 @@ fn everything_names_the_blocker(demo: &Demo) {
         let shown = ["client", "application", "text"].map(|name| own[0][name].as_str().unwrap());
         assert_eq!(shown, [address, application, last], "{top}");
         assert_eq!(own[1]["text"], "INSERT INTO orders VALUES (?)", "{top}");
+        let reason = own[1]["reason"].as_str().unwrap();
+        assert!(reason.starts_with("waiting"), "{top}");
 
-        let named = format!("is session {id} of user demo from {address}.");
-        // The full pool is an effect of the stall, once that has lasted for some seconds.
-        wait_for("the blocker in both alerts", PATIENCE, || {
+        let named = format!("session {id} on node1 of user demo from {address} ({APPLICATION})");
+        // The stall and the full pool are effects of the lock.
+        wait_for("the blocker in the alert", PATIENCE, || {
             let list = Rest::new(demo, 1, "stats").get("/problems").ok();
-            let is_named = |alert: &Value, kind: &str| {
-                alert["kind"] == kind && alert["cause"].to_string().contains(&named)
-            };
+            let has =
+                |alert: &Value, field: &str, text: &str| alert[field].to_string().contains(text);
             list["problems"].as_array().unwrap().iter().any(|alert| {
-                let mut effects = alert["consequences"].as_array().unwrap().iter();
-                is_named(alert, "writes_stalled")
-                    && effects.any(|effect| is_named(effect, "pool_full"))
+                alert["kind"] == "lock_waits"
+                    && has(alert, "cause", &named)
+                    && has(alert, "action", &format!("KILL CONNECTION {id}"))
+                    && has(alert, "consequences", "writes_stalled")
+                    && has(alert, "consequences", "pool_full")
             })
         });
         wait_for("the blocker in the log", PATIENCE, || {
             let is_named =
-                |line: &str| line.contains("writes are stalled") && line.contains(&named);
+                |line: &str| line.contains("statements wait for a lock") && line.contains(&named);
             demo.logs(1).lines().any(is_named)
         });
     }

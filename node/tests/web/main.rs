@@ -12,6 +12,7 @@ mod client;
 mod description;
 mod incident;
 mod limits;
+mod locks;
 mod port;
 mod programs;
 mod servers;

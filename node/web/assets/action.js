@@ -5,6 +5,9 @@ import { ApiError, execute } from "./api.js";
 import { harmful } from "./consequences.js";
 import { button, code, element, failure, field, fill, form, nodes, notice } from "./dom.js";
 
+/** The begin of every refusal for the lack of a quorum or a leader. */
+const READ_ONLY = "configuration is read-only";
+
 /**
  * @param {string} title
  * @param {(close: () => void, rename: (title: string) => void) => Content} content
@@ -46,7 +49,8 @@ function typed({ sql, parameters = [] }) {
  * @param {unknown} error
  */
 function isRefusal(error) {
-  return error instanceof ApiError && [400, 403, 404, 409].includes(error.status);
+  if (!(error instanceof ApiError)) return false;
+  return [400, 403, 404, 409].includes(error.status) || error.message.startsWith(READ_ONLY);
 }
 
 /** The consequences of an action, and the field for its target's name where they are grave. */

@@ -105,6 +105,15 @@ export async function query(statement) {
 }
 
 /**
+ * The warnings at the end of the plan of a `FAILOVER` statement, the worst first. It changes nothing.
+ * @param {Statement} statement
+ */
+export async function plannedWarnings(statement) {
+  const [plan] = await query({ ...statement, sql: `${statement.sql} DRY RUN` });
+  return (plan?.explanation ?? "").split(". Warning: ").slice(1);
+}
+
+/**
  * What a rollback would change. It changes nothing.
  * @param {number} to
  * @param {boolean} force

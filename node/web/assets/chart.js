@@ -2,12 +2,14 @@
 
 /** @import { Protocol, WriteStop } from "./types.d.ts" */
 import { element, fill, shape } from "./dom.js";
-import { clock, PROTOCOL_NAMES, PROTOCOLS } from "./format.js";
+import { clock, dayAndMinute, PROTOCOL_NAMES, PROTOCOLS } from "./format.js";
 
 /** The drawing is stretched to its box. */
 const SIZE = 1000;
 /** Points that are further apart are not joined. */
 const GAP_MS = 15_000;
+/** On a longer axis, a time needs its date. */
+const DATED_SPAN_MS = 3_600_000;
 /** The share of a graph's width, in percent, that is left to the name of a mark. */
 const LABEL_PERCENT = 25;
 
@@ -82,7 +84,7 @@ export class Chart {
     this.#span = spanMs;
     this.#points = points.filter((point) => point.time_ms >= this.#from);
     this.#draw();
-    this.#mark(stops.filter((stop) => stop.resumedMs >= this.#from));
+    this.#mark(stops.filter((stop) => stop.resumedMs >= this.#from && !stop.onlyOn));
   }
 
   /**
@@ -137,9 +139,10 @@ export class Chart {
     // The dashed line lies on top, so that both show where they are equal.
     const curves = PROTOCOLS.map((protocol) => this.#curve(protocol, top));
     fill(this.#drawing, grid, curves, marker);
+    const time = this.#span > DATED_SPAN_MS ? dayAndMinute : clock;
     const label = (/** @type {string} */ text) => element("span", {}, text);
     fill(this.#values, [this.#format(top), this.#format(top / 2), "0"].map(label));
-    fill(this.#times, [0, 0.5, 1].map((part) => clock(this.#from + this.#span * part)).map(label));
+    fill(this.#times, [0, 0.5, 1].map((part) => time(this.#from + this.#span * part)).map(label));
     const keys = PROTOCOLS.map((protocol) => {
       const point = read ?? this.#points.at(-1);
       const value = this.#format(point && this.#figure(point[protocol]));
@@ -151,7 +154,7 @@ export class Chart {
         element("b", {}, value),
       );
     });
-    fill(this.#legend, read && label(clock(read.time_ms)), keys);
+    fill(this.#legend, read && label(time(read.time_ms)), keys);
   }
 
   #pointUnderPointer() {

@@ -97,7 +97,9 @@ export function ofLosingServers(pools, domains, isTaken) {
   const lost = places.filter((place) => isTaken(place.first) && hasWork(place));
   const left = places.filter((place) => !isTaken(place.first) && canTakeOver(place));
   const byHostgroup = new Map(lost.map(({ first }) => [nameOf(first), first]));
-  return [...byHostgroup].map(([name, place]) =>
+  const isWriter = (/** @type {Pool} */ place) => Number(place.hostgroup_role === "writer");
+  const writersFirst = [...byHostgroup].toSorted(([, a], [, b]) => isWriter(b) - isWriter(a));
+  return writersFirst.map(([name, place]) =>
     ofHostgroup(
       lost.filter(({ first }) => nameOf(first) === name),
       place,
@@ -105,6 +107,16 @@ export function ofLosingServers(pools, domains, isTaken) {
       domains,
     ),
   );
+}
+
+/**
+ * The warnings of a dry run that say that no failover would be possible.
+ * @param {string[]} warnings
+ */
+export function ofLosingFailover(warnings) {
+  return warnings
+    .filter((warning) => warning.includes("no failover is possible"))
+    .map((warning) => harmful(`${warning}.`));
 }
 
 /**

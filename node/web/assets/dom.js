@@ -159,6 +159,31 @@ export function code(text) {
   return element("code", {}, text);
 }
 
+/** A longer statement is folded. */
+const FOLDED_LENGTH = 200;
+const MAX_UNFOLDED = 100;
+/** The statements whose folds are open, so that a refresh leaves them open. @type {Set<string>} */
+const unfolded = new Set();
+
+/**
+ * The text of a statement, in a fold if it is long.
+ * @param {string} text
+ */
+export function sql(text) {
+  if (text.length <= FOLDED_LENGTH) return code(text);
+  const start = code(`${text.slice(0, FOLDED_LENGTH * 0.6)}…`);
+  const summary = element("summary", {}, start, " ", quiet(`${text.length} characters`));
+  const open = unfolded.has(text) ? "" : undefined;
+  const fold = element("details", { class: "statement", open }, summary, code(text));
+  // The event `toggle` comes later, when a refresh may have replaced the fold.
+  summary.addEventListener("click", () => {
+    if (unfolded.size >= MAX_UNFOLDED) unfolded.clear();
+    if (fold.open) unfolded.delete(text);
+    else unfolded.add(text);
+  });
+  return fold;
+}
+
 /** @param {Content} text */
 export function quiet(text) {
   return element("span", { class: "quiet" }, text);

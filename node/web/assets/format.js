@@ -6,6 +6,7 @@ const NOTHING = "–";
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+const day = new Intl.DateTimeFormat("en", { month: "short", day: "numeric", timeZone: "UTC" });
 
 /** @type {Record<Protocol, string>} */
 export const PROTOCOL_NAMES = { mysql: "MySQL", pgsql: "PostgreSQL" };
@@ -65,6 +66,14 @@ export function dateAndTime(unixMillis) {
 /** @param {number} unixMillis */
 export function clock(unixMillis) {
   return dateAndTime(unixMillis).slice(11);
+}
+
+/**
+ * Such as "Jan 9 03:05", in UTC.
+ * @param {number} unixMillis
+ */
+export function dayAndMinute(unixMillis) {
+  return `${day.format(unixMillis)} ${clock(unixMillis).slice(0, 5)}`;
 }
 
 /**

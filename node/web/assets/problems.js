@@ -30,7 +30,7 @@ const KINDS = {
     "replica_unproven",
     "replica_stopped",
   ],
-  sessions: ["logins_refused", "password_unreadable"],
+  sessions: ["lock_waits", "statements_hanging", "logins_refused", "password_unreadable"],
   statements: ["statements_failing"],
   workload: ["breaker_open"],
   agents: ["mcp_down", "target_failing", "endpoint_failing", "issuer_failing"],

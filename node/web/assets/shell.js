@@ -1,10 +1,10 @@
 // The frame around the pages: navigation, the state of the cluster, problems, and the refresh.
 
-/** @import { Account, Cluster, Content, Context, Overview, Page } from "./types.d.ts" */
+/** @import { Account, Action, Cluster, Content, Context, Overview, Page } from "./types.d.ts" */
 import { propose } from "./action.js";
 import * as api from "./api.js";
 import { badge, button, element, fill, nodes, notice, quiet } from "./dom.js";
-import { clock, duration } from "./format.js";
+import { clock, duration, sentence } from "./format.js";
 import { agentsPage } from "./pages/agents.js";
 import { configPage } from "./pages/config.js";
 import { failoverPage } from "./pages/failover.js";
@@ -78,7 +78,7 @@ function clusterNotice(overview) {
   const { cluster } = overview;
   if (!hasLostQuorum(overview)) {
     const reason = cluster.read_only_reason;
-    return reason !== "" && notice("warn", `The configuration is read-only: ${reason}`);
+    return reason !== "" && notice("warn", sentence(`the ${reason}`));
   }
   return notice(
     "bad",
@@ -256,7 +256,7 @@ export class Shell {
       refresh: () => this.#lists.refresh(),
       propose: (action, row) =>
         propose(
-          action,
+          this.#refusedWithoutQuorum(action),
           row,
           (progress) => this.#report(progress),
           (outcome) => {
@@ -264,6 +264,25 @@ export class Shell {
             this.#title.focus();
           },
         ),
+    };
+  }
+
+  /**
+   * Most consequences are read without the leader, and so would not meet the node's refusal.
+   * @param {Action} action
+   * @returns {Action}
+   */
+  #refusedWithoutQuorum(action) {
+    if (action.worksWithoutQuorum) return action;
+    return {
+      ...action,
+      consequences: async (choice) => {
+        const overview = this.#overview;
+        const lost = overview && hasLostQuorum(overview) && "this node has no quorum";
+        const reason = overview?.cluster.read_only_reason || lost;
+        if (reason) throw new api.ApiError(409, reason);
+        return action.consequences(choice);
+      },
     };
   }
 

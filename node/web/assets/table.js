@@ -9,6 +9,8 @@ import { legend } from "./terms.js";
 
 /** More would only slow the page down: the search field finds the others. */
 const MAX_ROWS = 250;
+/** As in the style sheets. */
+const PHONE = "(max-width: 760px)";
 
 /**
  * The lines of a table by their keys. A held line whose row has gone has no `row`.
@@ -75,7 +77,7 @@ export class Table {
     this.#body.addEventListener("focusout", () => setTimeout(() => this.#hold()));
     // A change of size within the observer's own call would be reported as an error.
     const refit = () => requestAnimationFrame(() => this.#fit());
-    if (options.buttons) new ResizeObserver(refit).observe(this.#scroller);
+    new ResizeObserver(refit).observe(this.#scroller);
     /** The table alone, for a dialog or a panel of the page's own. */
     this.bare = element("div", {}, this.#scroller, this.#footer, this.#legend);
   }
@@ -131,18 +133,23 @@ export class Table {
     this.#draw();
   }
 
-  /** A table with buttons never scrolls sideways, which would part a button from its row. */
+  /**
+   * A table with buttons never scrolls sideways, which would part a button from its row. Nor does
+   * any on a phone, where nothing shows that there are more columns.
+   */
   #fit() {
     const scroller = this.#scroller;
     const { classList, clientWidth } = scroller;
     // Narrower values do not undo the stacking, so that the page does not flip at each refresh.
     if (clientWidth !== this.#fittedWidth) classList.remove("stacked");
     this.#fittedWidth = clientWidth;
-    if (scroller.scrollWidth > clientWidth) classList.add("stacked");
+    const mayScroll = !this.#options.buttons && !matchMedia(PHONE).matches;
+    if (mayScroll) classList.remove("stacked");
+    else if (scroller.scrollWidth > clientWidth) classList.add("stacked");
   }
 
   #draw() {
-    const { columns, key, empty, buttons } = this.#options;
+    const { columns, key, empty } = this.#options;
     const rows = this.matches;
     const order = this.#sortedBy?.order;
     if (order) rows.sort((a, b) => order(b) - order(a));
@@ -186,7 +193,7 @@ export class Table {
       isCut && `The first ${MAX_ROWS} of ${count(ids.size)} rows. `,
       isFrozen && "The rows keep their order while the pointer or the focus is on them.",
     );
-    if (buttons) this.#fit();
+    this.#fit();
   }
 
   /**

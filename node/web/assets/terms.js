@@ -82,6 +82,8 @@ const MEANINGS = {
   },
   session: {
     waiting: "its statement has no server connection yet",
+    waiting_for_a_lock: "its statement is on the server, and another connection is in its way",
+    suspected: "the server does not name the blocker, so this is only a guess",
     idle_in_transaction: "does nothing, but holds a server connection and its locks",
     pinned: "keeps a server connection because of its session state",
   },

@@ -148,6 +148,8 @@ export interface WriteStop {
   resumedMs: number;
   /** `stoppedMs` is only the first report of a fault that may be older. */
   mayBeLonger: boolean;
+  /** The nodes that took no writes, if the others reported no stop. */
+  onlyOn?: string[];
 }
 
 export interface Figures {
@@ -173,6 +175,8 @@ export interface DayFigures {
   clients: number;
   waiting: number;
   connections_used: number;
+  errors_per_s: number;
+  p99_us: number | null;
 }
 
 export interface DayPoint extends Record<Protocol, DayFigures> {
@@ -296,6 +300,41 @@ export interface Pool
   latched: boolean;
 }
 
+/** A server connection that waits for a lock, or holds one that others wait for. */
+export interface Lock {
+  protocol: Protocol;
+  server: string;
+  backend_id: number;
+  origin: "node" | "direct" | "server" | "unknown";
+  /** The node and the session's id. */
+  session: [string, number] | null;
+  user: string;
+  client: string;
+  application: string;
+  state: "waiting" | "idle" | "idle_in_transaction" | "running" | "committing" | "unknown";
+  statement: string | null;
+  busy_ms: number | null;
+  time_ms: number | null;
+  /** The kind of the lock. */
+  waits_for: string | null;
+  /** A `backend_id` of the same server. */
+  blocked_by: number | null;
+  depth: number;
+  blocks: number;
+  is_guess: boolean;
+}
+
+/** A row of the page Sessions. Only a lock brings a client without a session into it. */
+export interface Client
+  extends Omit<Views["sessions"], "id" | "time_ms" | "schema" | "client_port"> {
+  id: number | null;
+  time_ms: number | null;
+  lock?: Lock;
+  blocker?: Lock;
+  /** Its indentation in the tree. */
+  depth?: number;
+}
+
 /** The rows of `stats/NAME`. */
 export interface Views {
   servers: Pool;
@@ -306,15 +345,18 @@ export interface Views {
   statements: Row<
     "schema" | "username" | "client_address" | "digest" | "digest_text" | "workload_class",
     "hostgroup" | "count_star" | "sum_time" | "max_time" | "p99_time" | "sum_rows_sent"
-  >;
+  > & {
+    /** The begin of the totals. Absent from a node of level 11. */
+    since_ms?: number | null;
+  };
+  locks: Lock;
   sessions: Row<"client" | "command", "id" | "time_ms"> &
     Record<"user" | "schema" | "server" | "statement", string | null> &
     Record<"hostgroup" | "transaction_ms", number | null> & {
       pins: { reason: string; digest: string }[];
-      /** Nodes of older builds send none of the following. */
-      client_port?: number | null;
-      application?: string;
-      last_statement?: string | null;
+      client_port: number | null;
+      application: string;
+      last_statement: string | null;
       busy_ms?: number | null;
     };
   pins: Row<"reason" | "digest" | "digest_text", "hostgroup" | "sessions" | "count_star">;
@@ -352,7 +394,11 @@ export interface Views {
     "name" | "target_id" | "mode" | "state" | "last_error",
     "docs" | "chunks" | "embedded"
   > & { lag_ms: number | null };
-  "write-stops": Row<"summary", "stopped_ms" | "resumed_ms"> & { hostgroup: number | null };
+  "write-stops": Row<"summary", "stopped_ms" | "resumed_ms"> & {
+    hostgroup: number | null;
+    /** Absent from a node of level 11. */
+    is_local?: boolean;
+  };
   day: DayPoint;
   "day-statements": Row<"digest" | "digest_text", "count_star" | "sum_time"> & {
     /** Pairs of an hour's start, and the statement's time in that hour. */
@@ -419,6 +465,8 @@ export interface Action {
   explanation: string;
   /** The text of the button. */
   verb: string;
+  /** It changes nothing that the nodes must agree on. */
+  worksWithoutQuorum?: boolean;
   /** It ends work or undoes changes. */
   isDangerous?: boolean;
   /** The statement answers only after several steps, which the page shows meanwhile. */
@@ -459,5 +507,5 @@ export interface TableOptions<R> {
   /** The title of the column that sorts at first. */
   sortedBy?: string;
   /** A remark beside the title. */
-  hint?: string;
+  hint?: Content;
 }

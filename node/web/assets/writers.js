@@ -30,9 +30,10 @@ export function evidenceOf(decision) {
  * The ended stops of all hostgroups.
  * @param {Decision[]} decisions the newest first, as is the result
  * @param {Views["write-stops"][]} alerts
+ * @param {number} [nodes] the number of nodes that could have reported a stop
  * @returns {WriteStop[]}
  */
-export function writeStops(decisions, alerts) {
+export function writeStops(decisions, alerts, nodes = 1) {
   const committed = decisions.filter(({ result }) => result === "committed").toReversed();
   const domains = groupBy(committed, (decision) => [decision.protocol, decision.writer_hostgroup]);
   const decided = domains.flatMap(({ rows }) => stopsOfDomain(rows));
@@ -45,7 +46,7 @@ export function writeStops(decisions, alerts) {
         told.resumedMs < stop.resumedMs + ALERT_SLACK_MS,
     );
   const told = groupBy(alerts, (alert) => [alert.protocol, alert.hostgroup])
-    .flatMap(({ rows }) => stopsOfAlerts(rows))
+    .flatMap(({ rows }) => stopsOfAlerts(rows, nodes))
     .filter((stop) => !isDecided(stop));
   return [...decided, ...told].toSorted((a, b) => b.resumedMs - a.resumedMs);
 }
@@ -53,8 +54,9 @@ export function writeStops(decisions, alerts) {
 /**
  * Joins the alerts of one hostgroup that overlap, as those of several nodes do.
  * @param {Views["write-stops"][]} alerts
+ * @param {number} nodes
  */
-function stopsOfAlerts(alerts) {
+function stopsOfAlerts(alerts, nodes) {
   /** @type {WriteStop[]} */
   const stops = [];
   for (const alert of alerts.toSorted((a, b) => a.stopped_ms - b.stopped_ms)) {
@@ -76,7 +78,15 @@ function stopsOfAlerts(alerts) {
       mayBeLonger: false,
     });
   }
-  return stops;
+  // A node that is fenced or cut off from the primary stops only its own writes.
+  return stops.map((stop) => {
+    const own = alerts.filter(
+      ({ stopped_ms }) => stopped_ms >= stop.stoppedMs && stopped_ms <= stop.resumedMs,
+    );
+    const onlyOn = [...new Set(own.map(({ node }) => node))];
+    const isPartial = own.every((alert) => alert.is_local) && onlyOn.length < nodes;
+    return isPartial ? { ...stop, onlyOn } : stop;
+  });
 }
 
 /**

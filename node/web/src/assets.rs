@@ -28,6 +28,7 @@ const FILES: &[(&str, &str)] = files![
     "format.js",
     "icon.svg",
     "index.html",
+    "locks.js",
     "main.js",
     "pages.css",
     "pages/agents.js",

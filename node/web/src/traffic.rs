@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use quorumsql_config::Protocol;
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
-use quorumsql_observe::stats::{CommandRow, Stats};
+use quorumsql_observe::stats::Stats;
 use quorumsql_stats::PROTOCOLS;
+use quorumsql_stats::peaks::{BUCKETS, failed_statements, p99_micros};
 use quorumsql_stats::resources::Resources;
 use quorumsql_stats::views::View;
 use quorumsql_store::command::now_ms;
@@ -21,7 +22,6 @@ use crate::Port;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The number of points in a quarter of an hour.
 const KEPT_POINTS: usize = 450;
-const BUCKETS: usize = CommandRow::BOUNDS.len() + 1;
 
 /// The counters of one protocol on one node.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
@@ -48,7 +48,7 @@ impl Counters {
         let pools = stats.pool.iter().filter(|row| row.protocol == protocol);
         Self {
             queries: sessions.queries,
-            errors: errors.statements() + waits.values().map(|it| it.abandoned).sum::<u64>(),
+            errors: failed_statements(&node.dataplane, protocol),
             refused_logins: errors.logins.count,
             waiting: waits.values().map(|it| it.waiting).sum(),
             micros: commands.iter().map(|row| row.micros).sum(),
@@ -126,27 +126,12 @@ impl Activity {
         self.connections += now.connections;
     }
 
-    /// The 99th percentile, interpolated within its bucket as Prometheus does.
-    fn p99_micros(&self) -> Option<u64> {
-        let rank = self.buckets.iter().sum::<u64>() as f64 * 0.99;
-        let mut below = 0.0;
-        let mut lower = 0;
-        for (count, upper) in self.buckets.into_iter().zip(CommandRow::BOUNDS) {
-            let count = count as f64;
-            if count > 0.0 && below + count >= rank {
-                return Some(lower + ((upper - lower) as f64 * (rank - below) / count) as u64);
-            }
-            (below, lower) = (below + count, upper);
-        }
-        (rank > 0.0).then_some(lower)
-    }
-
     fn figures(&self) -> Figures {
         Figures {
             queries_per_s: tenths(self.queries_per_s),
             errors_per_s: tenths(self.errors_per_s),
             mean_us: self.micros.checked_div(self.buckets.iter().sum()),
-            p99_us: self.p99_micros(),
+            p99_us: p99_micros(&self.buckets),
             clients: self.clients,
             connections: self.connections,
             refused_logins_per_s: tenths(self.refused_logins_per_s),
@@ -297,19 +282,5 @@ mod tests {
         let rates = traffic.points.iter().map(|point| point.mysql.queries_per_s);
         assert_eq!(rates.collect::<Vec<_>>(), [30.0, 10.0, 10.0, 10.0]);
         assert_eq!(traffic.to_json(3)["points"][0]["time_ms"], 4);
-    }
-
-    #[test]
-    fn the_percentile_lies_in_its_bucket() {
-        let p99 = |counts: &[(usize, u64)]| {
-            let mut activity = Activity::default();
-            for &(bucket, count) in counts {
-                activity.buckets[bucket] = count;
-            }
-            activity.p99_micros()
-        };
-        assert_eq!(p99(&[]), None);
-        assert_eq!(p99(&[(0, 98), (3, 2)]), Some(3000));
-        assert_eq!(p99(&[(0, 1), (BUCKETS - 1, 1)]), Some(10_000_000));
     }
 }

@@ -186,7 +186,7 @@ groups:
         # See [writer_changed](#writer_changed).
         expr: max by (job, severity, kind, subject) (quorumsql_problem{kind="writer_changed"}) > 0
         annotations:
-          summary: "The primary of {{ $labels.subject }} has changed in the last 10 minutes."
+          summary: "The primary of {{ $labels.subject }} has just changed."
           runbook_url: "file:///usr/share/doc/quorumsql/manual/reference/alerts.md#quorumsqlwriterchanged"
       - alert: QuorumsqlHostgroupEmpty
         # See [no_server](#no_server).
@@ -225,6 +225,15 @@ groups:
         annotations:
           summary: "Clients wait for a connection: {{ $labels.subject }}."
           runbook_url: "file:///usr/share/doc/quorumsql/manual/reference/alerts.md#quorumsqlpoolfull"
+      - alert: QuorumsqlStatementsBlocked
+        # See [lock_waits](#lock_waits) and [statements_hanging](#statements_hanging).
+        expr: >-
+          max by (job, severity, kind, subject)
+          (quorumsql_problem{kind=~"lock_waits|statements_hanging",severity!="info",outage=""}) > 0
+        for: 15s
+        annotations:
+          summary: "Statements hang on {{ $labels.subject }}. quorumsql ctl status has the cause."
+          runbook_url: "file:///usr/share/doc/quorumsql/manual/reference/alerts.md#quorumsqlstatementsblocked"
       - alert: QuorumsqlPoolNearLimit
         # A node uses over 90 % of its connections to a server. Find the sessions in
         # `stats_*_connection_holders`, or raise the server's `max_connections`.

@@ -36,6 +36,7 @@ impl AdminSession {
             }
             StatsCommand::ClearDigests(protocol) => {
                 self.context.dataplane.digests(protocol, true).await;
+                self.context.facts.statistics().note_digest_reset(protocol);
                 ("TRUNCATE", 0)
             }
             StatsCommand::PurgeDigests(protocol, until) => {

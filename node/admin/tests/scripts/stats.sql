@@ -31,6 +31,7 @@ stats_mysql_firewall_reset
 stats_mysql_free_connections
 stats_mysql_global
 stats_mysql_gtid_executed
+stats_mysql_lock_waits
 stats_mysql_mirror
 stats_mysql_mirror_reset
 stats_mysql_pins
@@ -56,6 +57,7 @@ stats_pgsql_firewall
 stats_pgsql_firewall_reset
 stats_pgsql_free_connections
 stats_pgsql_global
+stats_pgsql_lock_waits
 stats_pgsql_mirror
 stats_pgsql_mirror_reset
 stats_pgsql_pins

@@ -3,16 +3,19 @@
 SHOW TABLES FROM stats_history
 ----
 [tables]
+history_mysql_peaks
 history_mysql_query_digest
 history_mysql_query_events
 history_mysql_status_variables
 history_mysql_status_variables_lookup
+history_pgsql_peaks
 history_pgsql_query_digest
 history_pgsql_query_events
 history_pgsql_status_variables
 history_pgsql_status_variables_lookup
 history_stats_mysql_connection_pool
 history_stats_pgsql_connection_pool
+history_write_stops
 myhgm_connections
 myhgm_connections_day
 myhgm_connections_hour

@@ -30,7 +30,7 @@ words! {
         /// Critical. No server answers in another hostgroup that rules or statements need. Repair
         /// or add a server.
         NoServer = "no_server",
-        /// Critical. The primary answers health checks, but no writes.
+        /// Critical. The primary answers health checks, but no writes of any node.
         WritesStalled = "writes_stalled",
         /// Critical. A node has lost the leader, and refuses writes. Take it out of the load
         /// balancer, and repair its network.
@@ -39,7 +39,7 @@ words! {
         /// primaries serve.
         FailoverAlert = "failover_alert",
         /// Info. The primary has changed in the last 10 minutes. Rewind or rebuild a failed primary
-        /// before it runs again.
+        /// before it runs again. The alert ends sooner once that server is a replica.
         WriterChanged = "writer_changed",
         /// Warning. For 7 s, a discovery source has failed, been empty or named unusable servers.
         DiscoveryFailing = "discovery_failing",
@@ -64,6 +64,13 @@ words! {
         /// Critical if the queue stands still or clients time out. Find the sessions in
         /// `stats_*_connection_holders`, or raise the limit.
         PoolFull = "pool_full",
+        /// Warning. Statements have waited for a lock for 5 s; critical from 10 statements, and info
+        /// for fewer that wait for advisory locks. The alert names
+        /// [the blocker](docs/operate/monitoring.md#statements-wait-for-a-lock).
+        LockWaits = "lock_waits",
+        /// Warning. Ten statements of a node have been on one server for a minute, and wait for no
+        /// lock. Or three have for 10 s, and the server's lock waits cannot be read.
+        StatementsHanging = "statements_hanging",
         /// Warning. For 10 s, the node could not read the triggers, views and functions of a
         /// running server. Connections are reset between clients, and writes may wait.
         CatalogUnread = "catalog_unread",
@@ -169,6 +176,7 @@ impl Kind {
             | Self::NoQuorum
             | Self::BootstrapIgnored
             | Self::PoolFull
+            | Self::LockWaits
             | Self::TargetFailing
             | Self::EndpointFailing
             | Self::IssuerFailing

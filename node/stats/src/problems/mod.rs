@@ -1,7 +1,7 @@
 //! The single list of the problems that harm or threaten clients (docs/reference/alerts.md#alerts-of-the-cluster).
 //!
 //! ```text
-//! resources, dns, peers ─┐
+//! resources, dns, locks ─┐
 //! once a second:     observer ─► Observations ─► rules ─► tracker ─► this node's problems
 //! peers: the other nodes' problems ──────────────────────────────────► merge ─► the list
 //! ```
@@ -9,7 +9,6 @@
 //! console, `ctl status`, `stats_problems` and `/metrics` show the list and add nothing; `ctl doctor`
 //! adds its trials. Nodes ask each other directly, so the list needs neither a leader nor a quorum.
 
-mod blockers;
 mod dns;
 mod finding;
 mod groups;
@@ -24,12 +23,14 @@ mod stops;
 mod tracker;
 mod writers;
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorumsql_config::{Protocol, ServerAddress, ServerStatus};
+use quorumsql_monitor::locks::LockReader;
 use quorumsql_observe::stats::inventory::SessionRow;
 use quorumsql_proto::admin::{Alert, Problem, ProblemList};
 use quorumsql_runtime::Runtime;
@@ -38,7 +39,6 @@ use quorumsql_store::command::now_ms;
 use quorumsql_tasks::{BoxFuture, next_beat, spawn_blocking};
 use quorumsql_topology::DomainId;
 
-pub(crate) use self::blockers::Blocker;
 use self::finding::Kind;
 pub use self::finding::Severity;
 use self::merge::Reported;
@@ -72,8 +72,6 @@ pub(crate) struct Board {
     /// Clients waited for a server connection at the last check.
     needs_holders: Mutex<bool>,
     holders: Mutex<[Vec<SessionRow>; 2]>,
-    /// The oldest holder of all nodes, for each primary that answers no writes.
-    blockers: Mutex<Vec<Blocker>>,
     stops: Mutex<stops::WriteStops>,
     peers: Mutex<peers::Answers>,
     resources: Mutex<Resources>,
@@ -133,6 +131,7 @@ pub fn run(
     statistics: Arc<Statistics>,
     runtime: Arc<Runtime>,
     certificates: Arc<Certificates>,
+    lock_reader: LockReader,
     alerts: impl Fn() -> FailoverAlerts + Send + Sync + 'static,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
@@ -142,6 +141,8 @@ pub fn run(
             judge(&statistics, observer),
             gather(&statistics),
             find_holders(&statistics),
+            crate::locks::watch(&statistics, &lock_reader),
+            stops::keep(&statistics),
             measure(&statistics, &certificates),
             dns::watch(hosts, &statistics.problems.dns_failures),
         );
@@ -179,12 +180,14 @@ async fn gather(statistics: &Statistics) {
 /// Asks the workers who holds the server connections, but only while clients wait.
 async fn find_holders(statistics: &Statistics) {
     loop {
-        statistics.find_blockers().await;
         let mut holders: [Vec<SessionRow>; 2] = Default::default();
         let is_needed = *statistics.problems.needs_holders.lock();
         if is_needed {
             for protocol in PROTOCOLS {
-                holders[protocol.index()] = statistics.holders(protocol).await;
+                let mut sessions = statistics.dataplane.active_sessions(protocol, 0).await;
+                sessions.retain(|session| session.server.is_some());
+                sessions.sort_by_key(|session| Reverse((session.busy_time(), session.held)));
+                holders[protocol.index()] = sessions;
             }
         }
         *statistics.problems.holders.lock() = holders;

@@ -19,6 +19,7 @@ use quorumsql_topology::discovery::Source;
 use quorumsql_topology::{DomainId, DomainKind};
 
 use super::dns::Failures;
+use crate::locks::Watched;
 use crate::mcp::TargetState;
 use crate::resources::Resources;
 use crate::resources::certificates::Expiry;
@@ -52,11 +53,11 @@ pub(super) struct Observations {
     pub(super) login_warnings: Vec<(WarnedLogin, String)>,
     pub(super) pools: Vec<PoolState>,
     pub(super) limits: Vec<LimitState>,
-    /// The sessions of each protocol that hold a server connection, the likeliest blocker first.
+    /// The sessions of each protocol that hold a server connection, the busiest first.
     /// Empty unless clients wait.
     pub(super) holders: [Vec<SessionRow>; 2],
-    /// The oldest holder of all nodes, for each primary that answered no writes at the last check.
-    pub(super) blockers: Vec<super::Blocker>,
+    /// The servers on which this node has slow statements, with their lock waits.
+    pub(super) locks: BTreeMap<(Protocol, ServerAddress), Watched>,
     /// The clients' activity for each protocol.
     pub(super) clients: [ClientActivity; 2],
     pub(super) breakers: Vec<BreakerState>,

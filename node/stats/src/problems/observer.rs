@@ -133,7 +133,7 @@ impl Observer {
         let tls_faults = board.tls_faults.lock().clone();
         let dns_failures = board.dns_failures.lock().clone();
         let holders = board.holders.lock().clone();
-        let blockers = board.blockers.lock().clone();
+        let locks = self.statistics.locks.lock().clone();
         let mcp_failure = self.statistics.mcp.state().failure.clone();
         let targets = self.statistics.mcp.state().targets.clone();
         let failing_endpoints = self.statistics.mcp.state().failing_endpoints.clone();
@@ -153,7 +153,7 @@ impl Observer {
             pools: self.pools(window),
             limits: window.limits(),
             holders,
-            blockers,
+            locks,
             clients: PROTOCOLS.map(|protocol| self.clients(protocol, window)),
             breakers: self.breakers(),
             silences: BTreeMap::new(),

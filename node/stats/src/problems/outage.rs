@@ -12,7 +12,7 @@ pub(super) enum Impact {
     WritesStopped,
     /// A hostgroup other than a writer's has no server.
     StatementsStopped,
-    /// Statements or logins fail, as the condition's own summary says.
+    /// Statements or logins fail or wait, as the condition's own summary says.
     Errors,
     Unfelt,
 }
@@ -29,7 +29,13 @@ impl Impact {
             Ok(Kind::NoWriter | Kind::WritesStalled | Kind::NodeFenced) => Self::WritesStopped,
             Ok(Kind::FailoverAlert) if holds_writes => Self::WritesStopped,
             Ok(Kind::NoServer) => Self::StatementsStopped,
-            Ok(Kind::PoolFull | Kind::StatementsFailing | Kind::LoginsRefused) => Self::Errors,
+            Ok(
+                Kind::PoolFull
+                | Kind::LockWaits
+                | Kind::StatementsHanging
+                | Kind::StatementsFailing
+                | Kind::LoginsRefused,
+            ) => Self::Errors,
             _ => Self::Unfelt,
         }
     }

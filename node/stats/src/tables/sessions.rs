@@ -30,6 +30,14 @@ pub(super) static TABLES: &[TableTemplate] = &[
         busy_ms INT",
     ),
     TableTemplate::new(
+        "stats_{mysql|pgsql}_lock_waits",
+        lock_waits,
+        "srv_host VARCHAR NOT NULL , srv_port INT NOT NULL , backend_id INT NOT NULL , depth INT NOT NULL , blocks INT NOT \
+        NULL , waits_for VARCHAR , blocked_by INT , is_guess INT NOT NULL , origin VARCHAR NOT NULL , node VARCHAR , \
+        SessionID INTEGER , user VARCHAR NOT NULL , client VARCHAR NOT NULL , application_name VARCHAR NOT NULL , state \
+        VARCHAR NOT NULL , busy_ms INT , info VARCHAR",
+    ),
+    TableTemplate::new(
         "stats_{mysql|pgsql}_users",
         users,
         "username VARCHAR , frontend_connections INT NOT NULL , frontend_max_connections INT NOT NULL , PRIMARY KEY \
@@ -62,20 +70,10 @@ fn processes(read: &mut TableReading<'_>) -> RowsResult {
 fn holders(read: &mut TableReading<'_>) -> RowsResult {
     const HELD_MS: usize = 9;
     const NODE: usize = 14;
-    const COLUMNS: usize = 18;
-    /// The first feature level whose builds send the columns after `node`.
-    const DETAILS_LEVEL: u32 = 11;
-    let cluster = read.of.consensus.status();
-    let has_older_build =
-        (cluster.members.iter()).any(|member| (1..DETAILS_LEVEL).contains(&member.feature_level));
-    let requests = if has_older_build {
-        [StatsRequest::MysqlHolders, StatsRequest::PgsqlHolders]
-    } else {
-        [
-            StatsRequest::MysqlHolderDetails,
-            StatsRequest::PgsqlHolderDetails,
-        ]
-    };
+    let requests = [
+        StatsRequest::MysqlHolderDetails,
+        StatsRequest::PgsqlHolderDetails,
+    ];
     let request = requests[read.protocol.index()].clone();
     let mut rows = of_all_members(read, request);
     for row in &mut rows {
@@ -83,12 +81,41 @@ fn holders(read: &mut TableReading<'_>) -> RowsResult {
         if let Some(rest) = row.get_mut(NODE..).filter(|rest| !rest.is_empty()) {
             rest.rotate_right(1);
         }
-        row.resize(COLUMNS, Value::Null);
     }
     rows.sort_by_key(|row| match row.get(HELD_MS) {
         Some(Value::Integer(millis)) => -millis,
         _ => 0,
     });
+    Ok(rows)
+}
+
+/// The blockers of each server, each followed by its waiters.
+fn lock_waits(read: &mut TableReading<'_>) -> RowsResult {
+    let mut rows = Vec::new();
+    for (server, tree) in read.of.lock_trees(read.protocol, read.warnings) {
+        for connection in tree.connections {
+            let (node, session) = connection.session.unzip();
+            rows.push(row![
+                &*server.host,
+                server.port,
+                connection.backend_id,
+                connection.depth,
+                connection.blocks,
+                connection.waits_for,
+                connection.blocked_by,
+                connection.is_guess,
+                connection.origin.as_str(),
+                node,
+                session,
+                connection.user,
+                connection.client,
+                connection.application,
+                connection.state.as_str(),
+                connection.busy_ms,
+                connection.statement
+            ]);
+        }
+    }
     Ok(rows)
 }
 

@@ -55,6 +55,9 @@ pub(super) static TABLES: &[TableTemplate] = &[
 ];
 
 fn digests(read: &mut TableReading<'_>) -> RowsResult {
+    if read.resets {
+        read.of.note_digest_reset(read.protocol);
+    }
     let digests = read.wait(read.of.dataplane.digests(read.protocol, read.resets));
     let own_columns = |row: &DigestRow| (row.workload.name(), row.plan_reuses, row.pipelined);
     let others: Vec<_> = digests.iter().map(own_columns).collect();

@@ -4,6 +4,7 @@
 //! write that was acknowledged since the start of the test.
 
 mod blockers;
+mod console;
 mod consumers;
 mod copies;
 mod defects;

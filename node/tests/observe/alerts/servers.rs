@@ -1,6 +1,7 @@
 //! Faults of database servers and connection pools.
 
 use futures::future::join_all;
+use quorumsql_harness::client::Client;
 use quorumsql_harness::client::Protocol::Pgsql;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::eventually;
@@ -8,7 +9,7 @@ use quorumsql_harness::wait::eventually;
 use super::replay::Recording;
 use crate::lab::{Lab, POLLING};
 
-pub(super) const RULES: [&str; 13] = [
+pub(super) const RULES: [&str; 14] = [
     "BreakerOpen",
     "FailoverAlert",
     "HostgroupEmpty",
@@ -19,6 +20,7 @@ pub(super) const RULES: [&str; 13] = [
     "ReplicaLagging",
     "ReplicaStopped",
     "ServerOutOfUse",
+    "StatementsBlocked",
     "StatementsFailing",
     "StatementsWait",
     "WriterChanged",
@@ -46,6 +48,16 @@ async fn faults_of_servers_fire_their_rules() {
     let mut client = lab.client(1, Pgsql).await;
     client.query("CREATE TABLE t (i int)").await.unwrap();
     let mut recording = Recording::start(&lab, 1, &RULES).await;
+
+    let direct = Client::connect(Pgsql, ("127.0.0.1", primary.port), ("demo", "demo"), "demo");
+    let mut holder = direct.await.unwrap();
+    holder.query("BEGIN").await.unwrap();
+    holder.query("LOCK t IN EXCLUSIVE MODE").await.unwrap();
+    let release = async {
+        recording.fires(&lab, &["StatementsBlocked"]).await;
+        holder.query("COMMIT").await.unwrap();
+    };
+    tokio::join!(client.query(WRITE), release).0.unwrap();
 
     let mut waiters = join_all([(); 8].map(|()| lab.client(1, Pgsql))).await;
     client.query("BEGIN").await.unwrap();

@@ -12,7 +12,7 @@ const filter = page.getByLabel("Filter Sessions");
 const button = (place, name) => place.getByRole("button", { name, exact: true });
 const sees = (text, place = page) => place.getByText(text).first().waitFor();
 const open = (name) => page.getByRole("navigation").getByRole("link", { name }).click();
-const idOf = (row) => row.locator("td div").first().innerText();
+const idOf = (row) => row.locator(".branch > div").first().innerText();
 const sql = (statements) => admin(statements, 1);
 
 async function logIn() {
@@ -29,9 +29,12 @@ async function findsTheBlockers() {
     const own = sessions.filter({ hasText: `${protocol} · node1` });
     await sees(/:\d+ · nightly-job/, own.first());
     await sees(/last statement: LOCK TABLES? orders/, own.first());
-    await sees("running", own.nth(1));
+    await sees("blocks 3", own.first());
+    await sees(`behind session ${await idOf(own.first())}`, own.nth(1));
+    await sees("waiting for a lock", own.nth(1));
     await sees("waits for a connection", own.last());
   }
+  if (process.env.QUORUMSQL_SCREENSHOTS) await inspect(page, "incident-tree");
   for (const text of ["nightly-job", "lock table"]) {
     await filter.fill(text);
     assert.equal(await sessions.count(), 2, text);
@@ -74,7 +77,10 @@ async function noActionHidesItsRow() {
 async function aCancelIsNoDisconnect() {
   await open("Sessions");
   await filter.fill("orders");
-  const row = sessions.filter({ hasText: "PostgreSQL" }).filter({ hasText: "running" }).first();
+  const row = sessions
+    .filter({ hasText: "PostgreSQL" })
+    .filter({ hasText: "waiting for a lock" })
+    .first();
   const id = await idOf(row);
   await button(row, "Kill").click();
   await sees("Disconnects one client", dialog);
@@ -105,7 +111,7 @@ async function staysAfterItsSessionEnds(row, hold) {
 }
 
 async function rowsKeepTheirPlace() {
-  const running = sessions.filter({ hasText: "MySQL" }).filter({ hasText: "running" });
+  const running = sessions.filter({ hasText: "MySQL" }).filter({ hasText: "waiting for a lock" });
   const pointed = await staysAfterItsSessionEnds(running.nth(1), (kill) => kill.hover());
   await page.mouse.move(0, 0);
   await pointed.waitFor({ state: "detached" });
@@ -162,8 +168,16 @@ async function readsTheLastDay() {
       .filter({ hasText: "LOCK TABLE", has: page.locator(`.hours.${protocol} rect`) })
       .waitFor();
   }
+  await sees(/^[A-Z][a-z]{2} \d+ \d\d:\d\d$/, waiting.locator(".times"));
   await waiting.scrollIntoViewIfNeeded();
   await inspect(page, "incident-day");
+}
+
+/** Both protocols save their digests every second, which empties them in memory. */
+async function totalsNameTheirPeriod() {
+  await open("Statements");
+  await sees(/Total time and calls count from [\d-]+ [\d:]+ UTC, for both protocols/);
+  await rows("Top statements").filter({ hasText: "CREATE TABLE orders" }).nth(1).waitFor();
 }
 
 /** No decision tells of these stops, because each primary keeps its role. */
@@ -206,6 +220,7 @@ await runSteps({ browser, page, problems }, [
   rowsKeepTheirPlace,
   aRollbackWarnsBeforeItDiscards,
   readsTheLastDay,
+  totalsNameTheirPeriod,
   endsTheIncidentAndFindsItsStops,
   logsOutWhileTheNodeHangs,
 ]);

@@ -66,6 +66,19 @@ async function cannotSendARefusedSwitchover() {
   await psql("DROP TABLE scratch");
 }
 
+/** With `min_copies = 2`, a failover needs both replicas. */
+async function namesTheLossOfFailoversFirst() {
+  const first = dialog.locator(".notice").first();
+  await press(promotion.locator("li", { hasText: address(SECOND) }), "Switchover");
+  await sees(`no failover is possible until ${address(FIRST)} has rejoined`, first);
+  await press(dialog, "Cancel");
+  const verdicts = page.getByRole("group", { name: "What the nodes see" });
+  await press(verdicts.locator("tr", { hasText: address(SECOND) }), "Quarantine");
+  await sees(`without ${address(SECOND)}, no failover is possible`, first);
+  await inspect(page, "quarantine");
+  await press(dialog, "Cancel");
+}
+
 async function abortsASwitchoverAndRepeatsIt() {
   const commit = await openTransaction();
   await beginSwitchover();
@@ -126,6 +139,7 @@ async function readsTheStoryOnTheOverview() {
 await runSteps({ browser, page, problems }, [
   logsIn,
   cannotSendARefusedSwitchover,
+  namesTheLossOfFailoversFirst,
   abortsASwitchoverAndRepeatsIt,
   seesARefusedPromotion,
   readsTheStoryOnTheOverview,

@@ -71,6 +71,7 @@ async function prepare() {
   await admin(`INSERT INTO mysql_query_rules (rule_id, active, match_digest, timeout, comment) VALUES (0, 1, 'orders', 9000, '${MARKUP}');
     INSERT INTO mysql_users (username, password) VALUES ('${MARKUP}', '${PASSWORD}');
     INSERT INTO mysql_query_rules (rule_id, active, match_digest, destination_hostgroup, apply) VALUES (-1, 1, 'nowhere', 99, 1);
+    INSERT INTO mysql_query_rules (rule_id, active, match_digest, error_msg, apply) VALUES (-2, 1, 'forbidden', 'not here', 1);
     SET mysql-connect_timeout_server_max = 600000;
     INSERT INTO workload_limits (protocol, class, max_concurrency) VALUES ('mysql', 'vector', 4);
     LOAD ALL TO RUNTIME WAIT ALL COMMENT '${MARKUP}'`);
@@ -143,6 +144,26 @@ async function testsARule() {
   await sees("destination_hostgroup=10", row("Steps", "rule 1"));
   await sees(/^[1-9]/, row("Query rules", MARKUP).locator("td").nth(3));
   await inspect(page, "rules");
+}
+
+async function foldsALongStatement() {
+  const columns = Array.from({ length: 60 }, (_, at) => `id AS column_${at}`);
+  await client(`SELECT ${columns.join(", ")} FROM orders`);
+  await open("Statements");
+  const long = row("Top statements", "column_59");
+  const whole = long.getByText("column_59");
+  await whole.waitFor({ state: "hidden" });
+  await long.locator("summary").click();
+  await client(`SELECT ${columns.join(", ")} FROM orders`);
+  await sees(/^2$/, long.locator("[data-title=Calls]"));
+  assert(await whole.isVisible(), "the fold stays open across a refresh");
+  await inspect(page, "fold");
+}
+
+async function namesNoServerForAnErrorOfItsOwn() {
+  await client("SELECT 1 AS forbidden").catch(() => {});
+  await open("Servers");
+  await sees("sent by the node", row("Errors of servers", "not here"));
 }
 
 async function seesUsersAndVariables() {
@@ -320,6 +341,11 @@ async function worksOnAPhoneInTheDark() {
   await press(page, "Theme");
   for (const title of ["Overview", "Servers", "Rules", "Failover"]) {
     await open(title);
+    await page.waitForFunction(() =>
+      [...document.querySelectorAll(".scroller")].every(
+        (box) => box.scrollWidth <= box.clientWidth,
+      ),
+    );
     await inspect(page, `phone-${title.toLowerCase()}`);
   }
   await page.setViewportSize(DESKTOP);
@@ -342,6 +368,11 @@ async function saysThatThereIsNoQuorum() {
   await row("Nodes", "no answer").waitFor();
   await row("Primaries", "MySQL hostgroup 10").waitFor();
   await inspect(page, "no-quorum");
+  await open("Failover");
+  await press(row("Domains", "MySQL hostgroup 10"), "Freeze");
+  await sees(/This would be refused.*quorum/, dialog);
+  assert(await dialog.getByRole("button", { name: "Freeze", exact: true }).isDisabled());
+  await press(dialog, "Cancel");
 }
 
 /** A stopped process accepts connections and answers nothing, so no request fails. */
@@ -366,6 +397,8 @@ await runSteps({ browser, page, problems }, [
   findsFailoversAndTheirWaits,
   knowsWhatHarmsAllClients,
   testsARule,
+  foldsALongStatement,
+  namesNoServerForAnErrorOfItsOwn,
   seesUsersAndVariables,
   findsAndKillsASession,
   drainsAServerAndRollsItBack,

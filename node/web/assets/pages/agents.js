@@ -2,7 +2,7 @@
 
 /** @import { Context, Page, Views } from "../types.d.ts" */
 /** @import { Group } from "../rows.js" */
-import { badge, code, element, lines, quiet } from "../dom.js";
+import { badge, element, lines, quiet, sql } from "../dom.js";
 import { dateAndTime, duration, latency } from "../format.js";
 import { Grouping } from "../rows.js";
 import { figure, Table, total } from "../table.js";
@@ -74,7 +74,7 @@ export function agentsPage(context) {
         cell: (call) => [call.tool, call.target_id && quiet(` · ${call.target_id}`)],
       },
       { title: "Outcome", cell: outcome },
-      { title: "Statement", kind: "text", cell: (call) => code(call.digest_text) },
+      { title: "Statement", kind: "text", cell: (call) => sql(call.digest_text) },
       figure("Rows", (call) => call.rows_sent),
       figure("Time", (call) => call.duration_us, latency),
     ],

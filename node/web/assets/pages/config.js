@@ -2,19 +2,19 @@
 
 /** @import { Action, Context, Diff, Page, Revision } from "../types.d.ts" */
 import { integer, openDialog } from "../action.js";
-import { currentServers, get, previewRollback } from "../api.js";
+import { currentServers, execute, get, previewRollback } from "../api.js";
 import { changedRows, changesTable, showChanges } from "../changes.js";
 import {
   harmful,
   harmless,
   ofChangedRows,
+  ofLosingFailover,
   ofLosingServers,
   risky,
   takenBy,
 } from "../consequences.js";
 import {
   button,
-  code,
   element,
   failure,
   field,
@@ -24,6 +24,7 @@ import {
   notice,
   panel,
   quiet,
+  sql,
 } from "../dom.js";
 import { dateAndTime, sentence } from "../format.js";
 import { whenChanged } from "../rows.js";
@@ -64,7 +65,9 @@ function rollBack(context, to, seen) {
       const ofClients = await consequences(context, plan);
       // Staged rows are in no revision, so nothing brings them back.
       const judge = (/** @type {string} */ warning) =>
-        (warning.includes("discards staged rows") ? harmful : risky)(sentence(warning));
+        (/discards staged rows|no failover is possible/.test(warning) ? harmful : risky)(
+          sentence(warning),
+        );
       return [...(await plan).warnings.map(judge), ...ofClients];
     },
     explanation: `Makes a new revision with all rows of revision ${to}, passwords and admin accounts included.`,
@@ -89,7 +92,15 @@ function load(context, staged) {
   return {
     title: "Load the staged changes",
     target: "load",
-    consequences: () => consequences(context, get("config/diff")),
+    async consequences() {
+      const { domains } = context.overview().failover;
+      const isManaged = domains.some((domain) => domain.executor === "managed");
+      const [ofClients, trial] = await Promise.all([
+        consequences(context, get("config/diff")),
+        isManaged ? execute({ sql: "LOAD ALL TO RUNTIME DRY RUN" }) : [],
+      ]);
+      return [...ofClients, ...ofLosingFailover(trial.flatMap((result) => result.warnings))];
+    },
     explanation: "Puts all that is in MEMORY in force on all nodes, whoever has staged it.",
     verb: "Load",
     note: "Comment for the history",
@@ -162,7 +173,7 @@ export function configPage(context) {
       {
         title: "Statement",
         kind: "text",
-        cell: (row) => lines([code(row.statement), row.comment]),
+        cell: (row) => lines([sql(row.statement), row.comment]),
       },
     ],
     buttons: ({ revision }) => ({

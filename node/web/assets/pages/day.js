@@ -4,8 +4,8 @@
 /** @import { Group } from "../rows.js" */
 import { view } from "../api.js";
 import { Chart } from "../chart.js";
-import { code, element, fill, lines, notice, quiet, shape } from "../dom.js";
-import { clock, count, latency, PROTOCOL_NAMES } from "../format.js";
+import { element, fill, lines, notice, quiet, shape, sql } from "../dom.js";
+import { clock, count, latency, PROTOCOL_NAMES, PROTOCOLS } from "../format.js";
 import { groupBy, whenChanged } from "../rows.js";
 import { figure, Table, total } from "../table.js";
 
@@ -57,8 +57,11 @@ export function lastDay(context) {
   const now = () => context.overview().traffic.time_ms;
   /** @type {(title: string, figure: (figures: DayFigures) => number) => Chart<DayFigures>} */
   const chart = (title, figure) => new Chart(title, figure, count, GAP_MS);
+  const slowest = (/** @type {DayFigures} */ figures) => figures.p99_us;
   const charts = [
     chart("Statements per second", (figures) => figures.queries_per_s),
+    new Chart("Latency, p99, peak", slowest, latency, GAP_MS),
+    chart("Errors per minute", (figures) => figures.errors_per_s * 60),
     chart("Slow statements per minute", (figures) => figures.slow_queries_per_s * 60),
     chart("Clients, peak", (figures) => figures.clients),
     chart("Server connections in use, peak", (figures) => figures.connections_used),
@@ -68,7 +71,7 @@ export function lastDay(context) {
   /** @type {Table<Group<Digest>>} */
   const statements = new Table({
     title: "Top statements of the last 24 hours",
-    hint: "From each node's saved digests",
+    hint: "Total time of the digests that the nodes have saved in the last 24 hours",
     empty:
       "No digests were saved. To save them regularly, set admin-stats_mysql_query_digest_to_disk or admin-stats_pgsql_query_digest_to_disk.",
     sortedBy: "Total time",
@@ -80,7 +83,7 @@ export function lastDay(context) {
         kind: "text",
         cell: ({ first }) =>
           lines([
-            code(first.digest_text),
+            sql(first.digest_text),
             quiet(`${PROTOCOL_NAMES[first.protocol]} · ${first.digest}`),
           ]),
       },
@@ -97,7 +100,16 @@ export function lastDay(context) {
     const [day, digests] = await Promise.all([view("day"), view("day-statements")]);
     points = day.rows;
     statements.show(groupBy(digests.rows, key));
-    const texts = [...new Set([...day.warnings, ...digests.warnings])];
+    const unsaved = PROTOCOLS.filter(
+      (protocol) =>
+        digests.rows.length > 0 &&
+        digests.rows.every((row) => row.protocol !== protocol) &&
+        points.some((point) => point[protocol].queries_per_s > 0),
+    ).map(
+      (protocol) =>
+        `The top statements lack ${PROTOCOL_NAMES[protocol]}: set admin-stats_${protocol}_query_digest_to_disk.`,
+    );
+    const texts = [...new Set([...day.warnings, ...digests.warnings, ...unsaved])];
     fill(
       warnings,
       texts.map((text) => notice("warn", text)),

@@ -2,8 +2,15 @@
 
 /** @import { Action, Column, Content, Context, Decision, Domain, Member, Page, Pool, Problem, ServerEvidence, Tone, Verdict } from "../types.d.ts" */
 import { integer } from "../action.js";
-import { ApiError, currentServers, get } from "../api.js";
-import { harmless, ofFreezing, ofLosingServers, ofReleasing, ofResuming } from "../consequences.js";
+import { ApiError, currentServers, get, plannedWarnings } from "../api.js";
+import {
+  harmless,
+  ofFreezing,
+  ofLosingFailover,
+  ofLosingServers,
+  ofReleasing,
+  ofResuming,
+} from "../consequences.js";
 import { arrange, badge, code, element, fill, lines, panel, quiet } from "../dom.js";
 import { dateAndTime, duration, hostgroup, words } from "../format.js";
 import { conditions, worstTone } from "../problems.js";
@@ -14,7 +21,7 @@ import { legend, meaning, term } from "../terms.js";
 import { topology } from "../topology.js";
 import { evidenceOf } from "../writers.js";
 import { cutovers } from "./cutover.js";
-import { halt, promotions, showLacks } from "./promotion.js";
+import { halt, inSql, promotions, showLacks } from "./promotion.js";
 
 const DECISION_LIMIT = 50;
 /** Hundreds of pictures would stop the page for a second at each refresh. */
@@ -195,11 +202,16 @@ async function consequences(context, verb, shown, member) {
   const domain = domains.find((one) => nameOf(one) === nameOf(shown)) ?? shown;
   if (!member) return [verb === "Freeze" ? ofFreezing(domain) : ofResuming(domain)];
   if (verb === "Release") return [ofReleasing(member.server, member.reason)];
-  const { rows } = await currentServers();
+  const trial = { sql: `FAILOVER QUARANTINE ? IN ${inSql(domain)}`, parameters: [member.server] };
+  const [{ rows }, warnings] = await Promise.all([
+    currentServers(),
+    domain.executor === "managed" ? plannedWarnings(trial) : [],
+  ]);
   const isTaken = (/** @type {Pool} */ row) =>
     belongsTo(row, domain) && row.server === member.server;
   const losses = ofLosingServers(rows, domains, isTaken);
-  return losses.length > 0 ? losses : [harmless(`No client uses ${member.server} at present.`)];
+  if (losses.length === 0) losses.push(harmless(`No client uses ${member.server} at present.`));
+  return [...ofLosingFailover(warnings), ...losses];
 }
 
 /**

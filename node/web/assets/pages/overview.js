@@ -93,9 +93,10 @@ function stopNotice(stop, nowMs) {
   // The start is known only to within one health check.
   const waitMs = Math.ceil((resumedMs - stoppedMs) / 100) * 100;
   const extent = stop.mayBeLonger ? "at least" : "about";
+  const stopped = stop.onlyOn ? `Only on ${stop.onlyOn.join(", ")}: no writes` : "Stop of writes";
   return notice(
     kind === "Failover" || kind === "Stop" ? "warn" : "info",
-    element("a", { href: "#/failover" }, kind === "Stop" ? "Stop of writes" : kind),
+    element("a", { href: "#/failover" }, kind === "Stop" ? stopped : kind),
     ` ${kind === "Stop" ? "to" : "of"} ${hostgroup(stop.protocol, stop.writer_hostgroup)}`,
     ` at ${clock(stoppedMs)} UTC, ${duration(ageMs)} ago${operator && `, by ${operator}`}`,
     story(stop),
@@ -209,7 +210,7 @@ export function overviewPage(context) {
       context.view("write-stops"),
     ]);
     decisions = history.decisions;
-    stops = writeStops(decisions, alerts.rows);
+    stops = writeStops(decisions, alerts.rows, context.overview().traffic.nodes.length);
     draw();
   };
   const readPools = async () => {

@@ -2,7 +2,7 @@
 
 /** @import { Action, Content, Context, Decision, Domain, ServerProblem, Tone } from "../types.d.ts" */
 import { integer, openDialog } from "../action.js";
-import { prepare, query } from "../api.js";
+import { plannedWarnings, prepare } from "../api.js";
 import { ofAborting, ofSwitchingOver, risky } from "../consequences.js";
 import { badge, button, code, element, failure, fill, notice, panel, quiet } from "../dom.js";
 import { dateAndTime, duration, hostgroup, sentence } from "../format.js";
@@ -127,10 +127,10 @@ function switchover(domain, server) {
     title: `Switchover of ${nameOf(domain)} to ${server}`,
     target: server,
     async consequences({ option }) {
-      const dryRun = `${option ? accepting : sql} DRY RUN`;
-      const [plan] = await query({ sql: dryRun, parameters: [server] });
-      // Of the summary, only the warnings at its end are worth showing.
-      const warnings = (plan?.explanation ?? "").split(". Warning: ").slice(1);
+      const warnings = await plannedWarnings({
+        sql: option ? accepting : sql,
+        parameters: [server],
+      });
       return [...warnings.map(sentence).map(risky), ...ofSwitchingOver(domain, server)];
     },
     explanation: "Promotes this replica in the database. No acknowledged write is lost.",

@@ -5,7 +5,13 @@
 import { integer } from "../action.js";
 import { currentServers, execute, get, query } from "../api.js";
 import { changedRows, showChanges } from "../changes.js";
-import { harmful, harmless, ofChangedRows, ofLosingServers, takenBy } from "../consequences.js";
+import {
+  harmless,
+  ofChangedRows,
+  ofLosingFailover,
+  ofLosingServers,
+  takenBy,
+} from "../consequences.js";
 import { badge, code, lines, notice, quiet } from "../dom.js";
 import { count, dateAndTime, duration, hostgroup, latency, PROTOCOL_NAMES } from "../format.js";
 import { worstTone } from "../problems.js";
@@ -111,10 +117,7 @@ async function ofFailover(context, pool) {
   const load = `LOAD ${protocol.toUpperCase()} SERVERS TO RUNTIME DRY RUN`;
   const sql = `BEGIN; ${update(pool, "OFFLINE_SOFT")}; ${load}; ROLLBACK`;
   const results = await execute({ sql, parameters: [hostname] });
-  return results
-    .flatMap((result) => result.warnings)
-    .filter((warning) => warning.includes("no failover is possible"))
-    .map((warning) => harmful(`${warning}.`));
+  return ofLosingFailover(results.flatMap((result) => result.warnings));
 }
 
 /**
@@ -227,11 +230,18 @@ export function serverSummary(context) {
 function errorsTable() {
   return new Table({
     title: "Errors of servers",
-    empty: "No server has answered with an error.",
+    hint: "And those that the nodes send themselves, such as for a rule or a full pool",
+    empty: "No statement has failed.",
     sortedBy: "Last seen, UTC",
     key: ({ first }) => errorKey(first),
     columns: [
-      { title: "Server", cell: ({ first }) => code(`${first.hostname}:${first.port}`) },
+      {
+        title: "Server",
+        cell: ({ first }) =>
+          first.hostname
+            ? code(`${first.hostname}:${first.port}`)
+            : quiet("none: sent by the node"),
+      },
       { title: "User", cell: ({ first }) => first.username },
       { title: "Code", cell: ({ first }) => first.errno ?? first.sqlstate },
       { title: "Message", kind: "text", cell: ({ first }) => first.last_error },

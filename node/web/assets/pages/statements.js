@@ -2,9 +2,9 @@
 
 /** @import { Context, Page, Views } from "../types.d.ts" */
 /** @import { Group } from "../rows.js" */
-import { code, element, lines, quiet } from "../dom.js";
-import { hostgroup, latency } from "../format.js";
-import { Grouping } from "../rows.js";
+import { element, fill, lines, quiet, sql } from "../dom.js";
+import { dateAndTime, hostgroup, latency, PROTOCOL_NAMES } from "../format.js";
+import { Grouping, groupBy } from "../rows.js";
 import { figure, Table, total } from "../table.js";
 
 /** @typedef {Views["statements"]} Digest */
@@ -30,12 +30,35 @@ function openTester({ protocol, digest_text, username, schema }) {
   location.hash = `#/rules?${new URLSearchParams({ protocol, statement: digest_text, user: username, schema })}`;
 }
 
+/** Nodes that have started within this time count as having started together. */
+const SAME_START_MS = 60_000;
+
+/**
+ * The totals count from each node's start, or from a reset of one protocol's digests.
+ * @param {Digest[]} rows
+ */
+function period(rows) {
+  const starts = groupBy(rows, (row) => [row.node, row.protocol]).map(({ first }) => first);
+  const times = starts.map((row) => row.since_ms ?? 0);
+  const earliest = Math.min(...times);
+  if (earliest > 0 && Math.max(...times) - earliest < SAME_START_MS)
+    return `Total time and calls count from ${dateAndTime(earliest)} UTC, for both protocols.`;
+  const each = groupBy(starts, (row) => [row.node, row.since_ms]).map(({ first, rows }) => {
+    const isOwn =
+      rows.length === 1 && starts.some((row) => row !== first && row.node === first.node);
+    const place = isOwn ? `${first.node} for ${PROTOCOL_NAMES[first.protocol]}` : first.node;
+    return `${first.since_ms ? `${dateAndTime(first.since_ms)} UTC` : "an unknown time"} on ${place}`;
+  });
+  return `Total time and calls count from a node's start or last reset: ${each.join(", ")}.`;
+}
+
 /**
  * @param {Context} context
  * @returns {Page}
  */
 export function statementsPage(context) {
   let allTime = 0;
+  const since = element("span");
   /** @param {Group<Digest>} group */
   const share = (group) => {
     const part = group.sum("sum_time") / (allTime || 1);
@@ -48,7 +71,10 @@ export function statementsPage(context) {
   /** @type {Table<Group<Digest>>} */
   const table = new Table({
     title: "Top statements",
-    hint: "Each node's 100 with the most time, per protocol. p99 is that of the slowest node.",
+    hint: [
+      since,
+      " Each node's 100 with the most time, per protocol. p99 is that of the slowest node.",
+    ],
     empty: "No statements have run yet.",
     sortedBy: "Total time",
     key: ({ first }) => key(first),
@@ -57,7 +83,7 @@ export function statementsPage(context) {
       {
         title: "Statement",
         kind: "text",
-        cell: ({ first }) => lines([code(first.digest_text), quiet(origin(first))]),
+        cell: ({ first }) => lines([sql(first.digest_text), quiet(origin(first))]),
       },
       { title: "Total time", kind: "number", cell: share, order: (group) => group.sum("sum_time") },
       total("Calls", "count_star"),
@@ -73,7 +99,9 @@ export function statementsPage(context) {
   return {
     content: table.panel(),
     async refresh() {
-      const groups = grouping.of(await context.view("statements"));
+      const view = await context.view("statements");
+      const groups = grouping.of(view);
+      fill(since, view.rows.length > 0 && period(view.rows));
       allTime = groups.reduce((sum, group) => sum + group.sum("sum_time"), 0);
       table.show(groups);
     },

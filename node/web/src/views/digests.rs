@@ -1,7 +1,11 @@
-//! The statements of the last day, from the digests that this node has saved in `stats.db`.
+//! The digests that this node has saved in `stats.db`, for the last day and for the totals.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
 
 use quorumsql_config::Protocol;
 use quorumsql_stats::Statistics;
+use quorumsql_stats::digest_period::{KEY, MAXIMA, SUMS};
 use quorumsql_stats::spelling::spell;
 use quorumsql_stats::views::Row;
 use rusqlite::{Connection, OpenFlags};
@@ -39,4 +43,43 @@ pub(super) fn of_last_day(
         ]))
     })?;
     rows.take(limit).collect()
+}
+
+/// Adds the saved digests of the period to the `live` ones, and keeps the `limit` with the most
+/// time. `since_ms` is the begin of the period.
+pub(super) fn with_saved(
+    statistics: &Statistics,
+    protocol: Protocol,
+    live: Vec<Row>,
+    limit: usize,
+) -> Vec<Row> {
+    let number = |row: &Row, column: &str| row.get(column).and_then(|value| value.as_u64());
+    let key = |row: &Row| KEY.map(|column| row.get(column).cloned());
+    // Without `stats.db` the live digests still count, but their period is unknown.
+    let (since, saved) = statistics.saved_digests(protocol, 10 * limit).ok().unzip();
+    let saved = saved.into_iter().flatten().map(|row| (key(&row), row));
+    let mut saved: HashMap<_, _> = saved.collect();
+    let mut rows = live;
+    for row in &mut rows {
+        let Some(earlier) = saved.remove(&key(row)) else {
+            continue;
+        };
+        for column in SUMS.into_iter().chain(MAXIMA) {
+            let values = [&*row, &earlier].map(|row| number(row, column).unwrap_or(0));
+            let [now, before] = values;
+            let joined = if SUMS.contains(&column) {
+                now.saturating_add(before)
+            } else {
+                now.max(before)
+            };
+            row.insert(column.into(), joined.into());
+        }
+    }
+    rows.extend(saved.into_values());
+    rows.sort_by_cached_key(|row| Reverse(number(row, "sum_time")));
+    rows.truncate(limit);
+    for row in &mut rows {
+        row.insert("since_ms".into(), since.map(|since| since * 1000).into());
+    }
+    rows
 }

@@ -8,14 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::HeaderMap;
-use quorumsql_stats::Statistics;
 use quorumsql_stats::masking::MaskedColumn;
+use quorumsql_stats::spelling::spell;
 use quorumsql_stats::views::{Row, View};
+use quorumsql_stats::{PROTOCOLS, Statistics};
 use quorumsql_store::command::now_ms;
 use serde_json::{Value, json};
 use tonic::Code;
 
-use self::Source::{Day, Members};
+use self::Source::{Day, Locks, Members};
 use crate::cache::Cache;
 use crate::error::ApiError;
 use crate::reply::{JSON, SharedBody, text_of};
@@ -32,10 +33,12 @@ pub(crate) enum Source {
     Members(View),
     /// The history of all members, summed.
     Day,
+    /// The newest lock waits of each server that any member has read.
+    Locks,
 }
 
 /// Each view's name in the path, its source, and the cache time.
-pub(crate) const VIEWS: [(&str, Source, Duration); 17] = [
+pub(crate) const VIEWS: [(&str, Source, Duration); 18] = [
     ("servers", Members(View::Servers), SHORT),
     ("errors", Members(View::Errors), LONG),
     ("statements", Members(View::Statements), LONG),
@@ -53,6 +56,7 @@ pub(crate) const VIEWS: [(&str, Source, Duration); 17] = [
     ("write-stops", Members(View::WriteStops), LONG),
     ("day", Day, LONG),
     ("day-statements", Members(View::DayStatements), LONG),
+    ("locks", Locks, SHORT),
 ];
 
 /// The last answer of each view.
@@ -81,7 +85,7 @@ impl Views {
         let (_, source, max_age) = VIEWS[at];
         let masked = match source {
             Members(view) if !is_admin => view.masked_column(),
-            Members(_) | Day => None,
+            Members(_) | Day | Locks => None,
         };
         let cache = match masked {
             Some(_) => &self.masked[at],
@@ -115,11 +119,28 @@ fn collect(statistics: &Statistics, source: Source, masked: Option<MaskedColumn>
     let rows = match source {
         Members(view) => json!(of_members(statistics, view, masked, &mut warnings)),
         Day => json!(statistics.day(&mut warnings)),
+        Locks => json!(locks(statistics, &mut warnings)),
     };
     let answer = json!({ "time_ms": time_ms, "rows": rows, "warnings": warnings });
     let body = SharedBody::new(JSON, format!("{answer}\n"));
     body.gzipped();
     body
+}
+
+/// A row for each connection in the lock trees, in their order.
+fn locks(statistics: &Statistics, warnings: &mut Vec<String>) -> Vec<Value> {
+    let mut rows = Vec::new();
+    for protocol in PROTOCOLS {
+        for (server, tree) in statistics.lock_trees(protocol, warnings) {
+            rows.extend(tree.connections.iter().map(|connection| {
+                let mut row = json!(connection);
+                row["protocol"] = spell("{mysql|pgsql}", protocol).into();
+                row["server"] = server.to_string().into();
+                row
+            }));
+        }
+    }
+    rows
 }
 
 fn of_members(

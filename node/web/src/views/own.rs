@@ -66,7 +66,11 @@ impl Source<'_> {
             View::Servers => of_both(|protocol| Ok(self.servers(protocol))),
             View::Sessions => of_both(|protocol| Ok(self.sessions(protocol))),
             View::Errors => both("stats_{mysql|pgsql}_errors", "last_seen", TOP),
-            View::Statements => both("stats_{mysql|pgsql}_query_digest", "sum_time", TOP),
+            View::Statements => of_both(|protocol| {
+                let table = spell("stats_{mysql|pgsql}_query_digest", protocol);
+                let live = self.table(&table, "sum_time", MAX_ROWS)?;
+                Ok(digests::with_saved(self.statistics, protocol, live, TOP))
+            }),
             View::Pins => both("stats_{mysql|pgsql}_pins", "count_star", TOP),
             View::Rules => both("stats_{mysql|pgsql}_query_rules", "hits", MAX_ROWS),
             View::Classes => self.table("stats_workload_classes", "queries", MAX_ROWS),
@@ -161,7 +165,6 @@ impl Source<'_> {
     fn sessions(&self, protocol: Protocol) -> Vec<Row> {
         let sessions = self.node.dataplane.active_sessions(protocol, TOP);
         let mut sessions = Handle::current().block_on(sessions);
-        // A blocker is older than the statements that wait for it, and is often idle.
         sessions.sort_by_key(|one| {
             let is_active = one.command != "Sleep";
             Reverse((one.busy_time(), one.server.is_some(), is_active, one.time))

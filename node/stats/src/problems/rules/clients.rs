@@ -10,9 +10,8 @@ use quorumsql_observe::stats::inventory::SessionRow;
 
 use super::decay::{expired, lack_of_descriptors};
 use super::failover::{STALLS, alert_of};
-use super::{agents, passwords};
+use super::{agents, locks, passwords};
 use crate::PROTOCOLS;
-use crate::problems::blockers;
 use crate::problems::finding::Severity::{Critical, Warning};
 use crate::problems::finding::{Cause, Finding, Kind, Severity, Subject, prefix, product};
 use crate::problems::observations::{
@@ -24,6 +23,8 @@ use crate::resources::certificates::CertificateUse;
 const REPEATED: u64 = 3;
 /// This many failures within the window come from a program, and not from a person.
 const MANY: u64 = 10;
+/// A statement of this age may be waiting for a lock.
+const MAY_WAIT: Duration = Duration::from_millis(500);
 /// How long a server's death or a change of the writer explains errors.
 const EVENT_WINDOW: Duration = WINDOW.saturating_add(Duration::from_secs(5));
 
@@ -42,7 +43,14 @@ pub(super) fn findings(seen: &Observations, others: &[Finding]) -> Vec<Finding> 
         });
         let mut causes = causes_of_outages(seen, &own);
         causes.extend(unreadable_passwords(seen, protocol));
-        let unserved = unserved(protocol, clients, !causes.is_empty(), &recently).map(|finding| {
+        let unserved = unserved(protocol, clients, !causes.is_empty(), &recently);
+        let unserved = unserved.map(|mut finding| {
+            if has_only_full_pools(seen, protocol, &own) {
+                finding.summary = format!(
+                    "{} statements time out while they wait for a free server connection.",
+                    product(protocol)
+                );
+            }
             causes.extend(stalls(seen, protocol, None));
             Finding { causes, ..finding }
         });
@@ -66,14 +74,19 @@ fn pools(seen: &Observations, recently: &str) -> Vec<Finding> {
                 session.summary.hostgroup == Some(pool.hostgroup)
                     && (session.server.as_ref()).is_some_and(|it| it.address == pool.address)
             };
-            all.extend(full_pool(pool, node).map(|finding| Finding {
-                cause: format!(
-                    "{}{}",
-                    finding.cause,
-                    oldest_holder(seen, pool.protocol, is_in_pool)
-                ),
-                causes: stalls(seen, pool.protocol, Some(pool.hostgroup)),
-                ..finding
+            let server = (pool.protocol, pool.address.clone());
+            all.extend(full_pool(pool, node).map(|finding| {
+                Finding {
+                    cause: format!(
+                        "{}{}",
+                        finding.cause,
+                        oldest_holder(seen, pool.protocol, is_in_pool)
+                    ),
+                    causes: (locks::cause_of_full_pool(seen, &server, pool.used).into_iter())
+                        .chain(stalls(seen, pool.protocol, Some(pool.hostgroup)))
+                        .collect(),
+                    ..finding
+                }
             }));
         }
         // A server is not to blame for a login that had no password.
@@ -90,18 +103,44 @@ fn pools(seen: &Observations, recently: &str) -> Vec<Finding> {
             .any(|it| it.protocol == Protocol::Pgsql && Some(it.id) == limit.row.hostgroup);
         if !lacks_server {
             let is_counted = |session: &SessionRow| counts_against(session, limit);
-            all.extend(full_limit(limit, node).map(|finding| Finding {
-                cause: format!(
-                    "{}{}",
-                    finding.cause,
-                    oldest_holder(seen, Protocol::Pgsql, is_counted)
-                ),
-                causes: stalls(seen, Protocol::Pgsql, limit.row.hostgroup),
-                ..finding
+            all.extend(full_limit(limit, node).map(|finding| {
+                Finding {
+                    cause: format!(
+                        "{}{}",
+                        finding.cause,
+                        oldest_holder(seen, Protocol::Pgsql, is_counted)
+                    ),
+                    causes: (seen.pools.iter())
+                        .filter(|pool| pool.protocol == Protocol::Pgsql)
+                        .filter(|pool| limit.row.hostgroup.is_none_or(|id| id == pool.hostgroup))
+                        .filter_map(|pool| {
+                            let server = (pool.protocol, pool.address.clone());
+                            locks::cause_of_full_pool(seen, &server, limit.row.held.into())
+                        })
+                        .chain(stalls(seen, Protocol::Pgsql, limit.row.hostgroup))
+                        .collect(),
+                    ..finding
+                }
             }));
         }
     }
     all
+}
+
+/// Whether waits for a connection have failed although the servers answer and accept logins.
+fn has_only_full_pools(seen: &Observations, protocol: Protocol, own: &[&Finding]) -> bool {
+    let mut pools = seen.pools.iter().filter(|pool| pool.protocol == protocol);
+    let lacks_server = own.iter().any(|finding| {
+        use Kind::{NoServer, NoWriter, NodeFenced, ServerLoginsRefused, WriterChanged};
+        let kinds = [NoServer, NoWriter, NodeFenced, ServerLoginsRefused];
+        let age_ms = finding
+            .since_ms
+            .map_or(0, |since| seen.now_ms.saturating_sub(since));
+        kinds.contains(&finding.kind)
+            || finding.kind == WriterChanged && Duration::from_millis(age_ms) < EVENT_WINDOW
+    });
+    let is_full = own.iter().any(|finding| finding.kind == Kind::PoolFull);
+    !lacks_server && (is_full || pools.any(|pool| pool.failed_waits > 0 && pool.used > 0))
 }
 
 fn counts_against(session: &SessionRow, limit: &LimitState) -> bool {
@@ -114,18 +153,42 @@ fn counts_against(session: &SessionRow, limit: &LimitState) -> bool {
         && (row.database.as_deref()).is_none_or(|name| name == &*origin.schema)
 }
 
-/// A sentence that names the likeliest blocker among the holders that `matches` accepts. Empty if
-/// none is known.
+/// Sentences that name the oldest of the holders that `matches` accepts. Empty while any of them
+/// may wait for a lock: the oldest would then be taken for the blocker, which only the server knows.
 fn oldest_holder(
     seen: &Observations,
     protocol: Protocol,
     matches: impl Fn(&SessionRow) -> bool,
 ) -> String {
-    let holders = &seen.holders[protocol.index()];
-    let oldest = holders.iter().find(|session| matches(session));
-    oldest.map_or_else(String::new, |session| {
-        format!(" {}", blockers::describe(session))
-    })
+    let holders = seen.holders[protocol.index()].iter();
+    let mut holders = holders.filter(|session| matches(session));
+    let may_wait = |session: &SessionRow| {
+        let server = session
+            .server
+            .as_ref()
+            .map(|it| (protocol, it.address.clone()));
+        session
+            .statement_time()
+            .is_some_and(|time| time >= MAY_WAIT)
+            && !server.is_some_and(|server| locks::has_no_waits(seen, &server))
+    };
+    let is_unclear = holders.clone().any(may_wait);
+    let Some(session) = holders.next().filter(|_| !is_unclear) else {
+        return String::new();
+    };
+    let user = session.origin.as_deref().map_or("", |origin| &origin.user);
+    let state = match (session.command == "Sleep", session.summary.in_transaction) {
+        (true, true) => "is idle in a transaction",
+        (true, false) => "is idle",
+        (false, _) => "runs a statement",
+    };
+    format!(
+        " The oldest holder is session {} of user {user} from {}. It has held its connection for \
+         {} s, and {state}.",
+        session.id,
+        session.client,
+        session.held.as_secs()
+    )
 }
 
 /// The problem of the unreadable password that makes the pool's logins fail, if any.

@@ -5,17 +5,21 @@ use std::time::Duration;
 
 use quorumsql_proto::admin::Alert;
 use quorumsql_topology::decide::{ACCEPT_IDENTITY, AlertKind, StatusAlert};
-use quorumsql_topology::{DomainId, DomainKind, Reason};
+use quorumsql_topology::{DomainId, DomainKind, Reason, Role};
 
 use super::acks;
 use super::nodes::{FROM_SERVERS, isolation};
 use super::servers::{self, NO_REPLICA};
 use crate::problems::finding::Severity::{Critical, Info, Warning};
-use crate::problems::finding::{Cause, Finding, Kind, Severity, Subject, prefix};
+use crate::problems::finding::{Cause, Finding, Kind, Severity, Subject};
 use crate::problems::observations::{DomainState, Observations};
+use crate::servers::ServerState;
 
 /// How long a change of the writer stays in the list.
 const RECENT_MS: u64 = 10 * 60 * 1000;
+/// The same once the former writer is a replica: long enough to explain the clients' errors, and
+/// for a scrape of the metrics.
+const RETURNED_MS: u64 = 30_000;
 /// How long after a failover its lost reserve is listed without delay.
 const JUST_NOW_MS: u64 = 10_000;
 /// The separator between the fault and the remedy in an alert's message.
@@ -107,6 +111,11 @@ fn writer_change(seen: &Observations, domain: &DomainState) -> Option<Finding> {
         actor => actor,
     };
     let shares_storage = seen.members(domain).any(|it| it.shares_storage);
+    let is_back = |former: &String| {
+        let mut members = seen.members(domain);
+        members.any(|server| server.address.to_string() == *former && is_replica(server))
+    };
+    let has_returned = change.former.iter().all(is_back);
     let way_back = match domain.kind {
         _ if change.reason == Reason::Cutover.as_str() => {
             "stays closed to clients, and follows for as long as you need the way back"
@@ -119,7 +128,15 @@ fn writer_change(seen: &Observations, domain: &DomainState) -> Option<Finding> {
         }
         _ => "rejoins the running members without a bootstrap",
     };
-    (seen.now_ms.saturating_sub(change.time_ms) < RECENT_MS).then(|| {
+    let (listed_ms, action) = if has_returned {
+        (
+            RETURNED_MS,
+            format!("Nothing: {former} is a replica again."),
+        )
+    } else {
+        (RECENT_MS, format!("Make sure that {former} {way_back}."))
+    };
+    (seen.now_ms.saturating_sub(change.time_ms) < listed_ms).then(|| {
         let mut causes = faults_of(seen, domain, &[Kind::ServerDown], |it| {
             change.former.iter().any(|former| former == it)
         });
@@ -131,11 +148,18 @@ fn writer_change(seen: &Observations, domain: &DomainState) -> Option<Finding> {
                 subject(domain.id)
             ),
             cause: format!("{former} lost the role: {why} (decided by {author})."),
-            action: format!("Make sure that {former} {way_back}."),
+            action,
             causes,
             ..Finding::new(Kind::WriterChanged, Info, subject(domain.id))
         }
     })
+}
+
+/// Whether a former writer follows its successor, and has a role in the domain again.
+fn is_replica(server: &ServerState) -> bool {
+    let follows = server.replication_fault.is_none() && !server.was_primary;
+    let has_role = server.role.is_some_and(Role::serves) || !server.sources.is_empty();
+    server.answers == Some(true) && follows && has_role
 }
 
 fn undecided(domain: &DomainState) -> Option<Finding> {
@@ -206,14 +230,7 @@ fn alert(
     let (causes, fixes_cause) = known
         .map(|it| causes(seen, domain, it, alerts))
         .unwrap_or_default();
-    let mut sentences = Vec::from_iter(faults.into_iter().map(sentence));
-    if known == Some(AlertKind::Stalled) {
-        let blocker = seen.blockers.iter().find(|blocker| {
-            blocker.protocol == prefix(domain.id.protocol)
-                && blocker.hostgroup == domain.id.writer.0
-        });
-        sentences.extend(blocker.map(|blocker| blocker.text.clone()));
-    }
+    let sentences = Vec::from_iter(faults.into_iter().map(sentence));
     let is_stall = known.is_some_and(|kind| STALLS.contains(&kind));
     Some(Finding {
         name: name.into(),
@@ -355,6 +372,7 @@ fn causes(
             [
                 no_writer,
                 others(&[Alert::StorageFull, Alert::StorageHung, Alert::AcksMissing]),
+                of_own(&[Kind::LockWaits]),
             ]
             .concat(),
             false,

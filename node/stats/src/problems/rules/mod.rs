@@ -8,6 +8,7 @@ mod decay;
 mod discovery;
 mod failover;
 mod hostgroups;
+mod locks;
 mod login_warnings;
 mod members;
 mod nodes;
@@ -37,6 +38,7 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
         all.extend(positions::findings(seen));
         all.extend(catalogs::findings(seen));
         all.extend(login_warnings::findings(seen));
+        all.extend(locks::findings(seen));
         all.extend(clients::findings(seen, &all));
         all.extend(agents::findings(seen, &all));
     }

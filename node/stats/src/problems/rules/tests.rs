@@ -1,5 +1,6 @@
 //! The rules, on a pair of PostgreSQL servers.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::{HostgroupId, Protocol, ServerAddress, ServerStatus};
@@ -13,6 +14,7 @@ use quorumsql_servers::sharing::{Key, UnreadCatalog};
 use quorumsql_topology::{CheckType, DomainId, DomainKind};
 
 use super::findings;
+use crate::locks::{Connection, Gap, LockTree, State};
 use crate::mcp::{LoginFault, TargetState};
 use crate::problems::merge::merge;
 use crate::problems::observations::{
@@ -209,6 +211,42 @@ fn advise(seen: &mut Observations, name: &str, server: &str, message: &str) {
     });
 }
 
+/// Lets `count` statements run on the primary, and returns its empty tree.
+fn run_long(seen: &mut Observations, count: usize, seconds: u64) -> &mut LockTree {
+    let watched = seen
+        .locks
+        .entry((Protocol::Pgsql, address("a")))
+        .or_default();
+    watched.slow = vec![Duration::from_secs(seconds); count];
+    let (tree, _) = watched.tree.insert((Arc::default(), Instant::now()));
+    Arc::make_mut(tree)
+}
+
+/// Lets `count` statements wait for a lock of session 7.
+fn lock<'a>(seen: &'a mut Observations, count: usize, kind: &str) -> &'a mut LockTree {
+    let blocker = Connection {
+        session: Some(("other".into(), 7)),
+        blocks: count,
+        ..Connection::default()
+    };
+    let waiter = Connection {
+        session: Some((seen.node.name.clone(), 8)),
+        waits_for: Some(kind.into()),
+        time_ms: Some(5000),
+        ..Connection::default()
+    };
+    let tree = run_long(seen, count, 5);
+    tree.connections = [vec![blocker], vec![waiter; count]].concat();
+    tree
+}
+
+fn gap() -> Gap {
+    Gap {
+        problem: "a grant is missing".into(),
+        remedy: "Grant it.".into(),
+    }
+}
+
 fn set_disk(seen: &mut Observations, free_mib: u64, size_mib: u64) {
     seen.resources.disk = Some(Disk {
         free_bytes: free_mib << 20,
@@ -292,6 +330,16 @@ fn each_condition_has_the_severity_of_its_harm() {
         (|it| { it.servers[1].exclusion = Some(Exclusion::Shunned(String::new())); it.servers[1].is_foreign = true; }, ""),
         (|it| raise(it, "frozen"), "info failover_alert"),
         (|it| raise(it, "replica_down"), ""),
+        (|it| { lock(it, 1, "row"); }, "warning lock_waits"),
+        (|it| { lock(it, 9, "advisory"); }, "info lock_waits"),
+        (|it| { lock(it, 10, "advisory"); }, "critical lock_waits"),
+        (|it| { lock(it, 2, "table"); advise(it, "stalled", "a:5432", "none is answered"); it.pools[0].queued = 1; }, "critical lock_waits: writes_stalled pool_full"),
+        (|it| { lock(it, 1, "advisory"); (it.pools[0].used, it.pools[0].queued) = (50, 1); }, "warning pool_full, info lock_waits"),
+        (|it| { lock(it, 20, "row").connections[0].state = State::Committing; advise(it, "acks_missing", "a:5432", "commits wait"); }, "critical writes_stalled: lock_waits"),
+        (|it| { run_long(it, 9, 600); }, ""),
+        (|it| { run_long(it, 50, 59); }, ""),
+        (|it| { run_long(it, 10, 60); }, "warning statements_hanging"),
+        (|it| run_long(it, 3, 10).gap = Some(gap()), "warning statements_hanging"),
         // A client's own error.
         (|it| (it.clients[1].outages, it.clients[1].lost) = (9, 9), ""),
         (|it| (it.clients[1].outages, it.clients[1].lost) = (50, 50), "warning statements_failing"),
@@ -362,6 +410,45 @@ fn each_condition_has_the_severity_of_its_harm() {
             assert!(texts.iter().all(is_plain), "{finding:?}");
         }
     }
+}
+
+#[test]
+fn only_a_blocker_that_the_server_has_named_is_to_be_killed() {
+    let mut seen = healthy();
+    lock(&mut seen, 2, "row");
+    assert!(problems(&seen)[0].action.contains("KILL CONNECTION 7"));
+
+    let tree = lock(&mut seen, 2, "row");
+    tree.connections[0].is_guess = true;
+    tree.gap = Some(gap());
+    let Problem { cause, action, .. } = &problems(&seen)[0];
+    assert!(cause.contains("only a guess") && cause.contains("session 7"));
+    assert!(action.contains("Grant it.") && !action.contains("KILL"));
+
+    lock(&mut seen, 2, "row").connections[0].state = State::Committing;
+    assert!(!problems(&seen)[0].action.contains("KILL"));
+}
+
+#[test]
+fn a_change_of_the_writer_asks_for_nothing_once_the_former_is_a_replica() {
+    let mut seen = healthy();
+    fail_over(&mut seen);
+    let former = &mut seen.servers[0];
+    former.answers = Some(true);
+    former.was_primary = false;
+    former.sources = vec!["b:5432".into()];
+    assert!(problems(&seen)[0].action.starts_with("Nothing"));
+    seen.now_ms = 60_000;
+    assert_eq!(problems(&seen), []);
+}
+
+#[test]
+fn a_timeout_at_a_full_pool_blames_no_server() {
+    let mut seen = healthy();
+    seen.pools[0].failed_waits = 9;
+    seen.clients[1].outages = 9;
+    let summary = &problems(&seen)[0].consequences[0].summary;
+    assert!(summary.contains("free server connection"), "{summary}");
 }
 
 #[test]
