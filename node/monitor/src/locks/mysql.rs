@@ -22,8 +22,7 @@ use super::{
 };
 use crate::row::ProbeRow;
 
-/// The most rows that are read of a list of locks or transactions. In the queue for one row, each
-/// waiter is listed once for every waiter before it.
+/// The most rows that are read of a list of locks or transactions.
 const MAX_ROWS: usize = 20_000;
 
 /// The holder of the lock that a statement names in its first `GET_LOCK()`, if by a plain literal.
@@ -136,19 +135,31 @@ async fn row_waits(
     connection: &mut ProbeConnection,
     transactions: &QueryRows,
 ) -> Result<(Vec<Wait>, Option<Lack>), ConnectError> {
-    if ProbeRow::all(transactions).all(|row| row.text("wanted").is_none()) {
+    let (waiting, holding): (Vec<_>, Vec<_>) =
+        ProbeRow::all(transactions).partition(|row| row.text("wanted").is_some());
+    if waiting.is_empty() {
         return Ok((Vec::new(), None));
     }
+    // In the queue for one row, each waiter is listed once for every waiter before it. So in a long
+    // queue only the holders and the oldest waiters are asked for as blockers.
+    let ahead = (MAX_ROWS / waiting.len())
+        .saturating_sub(MAX_BLOCKERS)
+        .max(1);
+    let blockers = holding.iter().chain(waiting.iter().take(ahead));
+    let blockers = blockers.filter_map(|row| row.number::<u64>("trx_id"));
+    let blockers = Vec::from_iter(blockers.map(|id| id.to_string())).join(",");
     let sql = format!(
         "SELECT requested_lock_id AS wanted, blocking_trx_id AS blocker \
-         FROM information_schema.innodb_lock_waits LIMIT {MAX_ROWS}"
+         FROM information_schema.innodb_lock_waits WHERE blocking_trx_id IN ({blockers}) \
+         LIMIT {MAX_ROWS}"
     );
     let mut pairs = list(connection, &sql).await?;
     // MySQL 8.0 has moved the table.
     if pairs == Err(Lack::Table) {
         let sql = format!(
             "SELECT requesting_engine_lock_id AS wanted, blocking_engine_transaction_id AS blocker \
-             FROM performance_schema.data_lock_waits LIMIT {MAX_ROWS}"
+             FROM performance_schema.data_lock_waits \
+             WHERE blocking_engine_transaction_id IN ({blockers}) LIMIT {MAX_ROWS}"
         );
         pairs = instrumented(connection, "TRUE", &sql).await?;
     }

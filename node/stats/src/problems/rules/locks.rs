@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorumsql_config::Protocol;
 use quorumsql_monitor::locks::LockKind;
 use quorumsql_topology::ServerId;
+use quorumsql_topology::decide::AlertKind;
 
 use super::failover::{STALLS, alert_of};
 use crate::locks::{Connection, Gap, LockTree, Origin, SLOW, State, Watched};
@@ -77,9 +78,12 @@ fn finding(seen: &Observations, server: &ServerId, watched: &Watched) -> Option<
         let (protocol, address) = server;
         let state = seen.server(*protocol, address);
         let domain = state.filter(|it| it.was_primary).and_then(|it| it.domain);
-        let stalls = domain.map(|domain| STALLS.map(|kind| alert_of(domain, kind)));
+        // A stall of unknown cause must not hide the remedy that would reveal the cause.
+        let explains = |kind: &AlertKind| *kind != AlertKind::Stalled || !tree.is_unread();
+        let stalls = STALLS.into_iter().filter(explains);
+        let stalls = stalls.filter_map(|kind| Some(alert_of(domain?, kind)));
         finding.causes = vec![Cause::new(Kind::ServerDown, finding.subject.clone())];
-        finding.causes.extend(stalls.into_iter().flatten());
+        finding.causes.extend(stalls);
     }
     Some(finding)
 }
