@@ -25,6 +25,10 @@ use crate::row::ProbeRow;
 /// The most rows that are read of a list of locks or transactions.
 const MAX_ROWS: usize = 20_000;
 
+/// The most waits for rows whose blockers are read. InnoDB lists every pair in a queue while it
+/// holds the latch of all locks: for 1,500 waiters MariaDB takes seconds, and then omits the holder.
+const MAX_ROW_WAITS: usize = 600;
+
 /// The holder of the lock that a statement names in its first `GET_LOCK()`, if by a plain literal.
 const NAMED_HOLDER: &str = r"IF(state = 'User lock', IS_USED_LOCK(NULLIF(REGEXP_SUBSTR(LEFT(info, 1000), '(?is)^(?:(?!GET_LOCK).)*GET_LOCK\\s*\\(\\s*''\\K[^''\\\\]{1,64}(?=''\\s*,)'), '')), NULL)";
 
@@ -41,6 +45,9 @@ pub(super) async fn read(
     user: &str,
 ) -> Result<Reading, ConnectError> {
     let is_mariadb = connection.is_mariadb();
+    if let Some(crowd) = crowd(connection).await? {
+        return Ok(Ok(crowd));
+    }
     // Without PROCESS this fails, while the process list would silently omit other users.
     let sql = format!(
         "SELECT trx_id, trx_mysql_thread_id AS id, trx_requested_lock_id AS wanted \
@@ -95,6 +102,41 @@ pub(super) async fn read(
         waits,
         backends,
         gap,
+    }))
+}
+
+/// The waits for rows without their blockers, if there are more than [`MAX_ROW_WAITS`]. The process
+/// list does not mark such waits, so the oldest running statements stand for them.
+async fn crowd(connection: &mut ProbeConnection) -> Result<Option<ServerWaits>, ConnectError> {
+    let sql = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'";
+    let status = connection.query(sql).await?;
+    let count = ProbeRow::all(&status).find_map(|row| row.number::<usize>("Value"));
+    let Some(count) = count.filter(|count| *count > MAX_ROW_WAITS) else {
+        return Ok(None);
+    };
+    let sql = format!(
+        "SELECT id, user, host, command, time, state FROM information_schema.processlist \
+         WHERE command IN ('Query', 'Execute') AND id <> CONNECTION_ID() ORDER BY time DESC LIMIT {}",
+        count.min(MAX_WAITS)
+    );
+    let answer = connection.query_up_to(&sql, MAX_ANSWER).await?;
+    let backends = Vec::from_iter(ProbeRow::all(&answer).filter_map(backend));
+    let wait = |backend: &Backend| Wait {
+        id: backend.id,
+        kind: LockKind::Row,
+        blockers: Vec::new(),
+    };
+    // The counter alone is not trusted, because it can drift.
+    Ok((backends.len() > MAX_ROW_WAITS).then(|| ServerWaits {
+        waits: backends.iter().map(wait).collect(),
+        backends,
+        gap: Some(Gap {
+            problem: format!("listing {count} waits for rows would hold up the server"),
+            remedy: format!(
+                "Lower max_connections in mysql_servers, so that at most {MAX_ROW_WAITS} \
+                 statements of all nodes wait on the server."
+            ),
+        }),
     }))
 }
 

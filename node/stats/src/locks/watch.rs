@@ -21,6 +21,8 @@ pub(crate) const SLOW: Duration = Duration::from_secs(2);
 const BUSY_INTERVAL: Duration = Duration::from_millis(1500);
 /// The time between two readings while the same statements only take long, or after a failure.
 const CALM_INTERVAL: Duration = Duration::from_secs(10);
+/// A server that is slow to answer is asked only after this many times as long.
+const REST_FACTOR: u32 = 5;
 /// The most servers that are asked at once.
 const MAX_SERVERS: usize = 16;
 
@@ -31,6 +33,8 @@ pub(crate) struct Watched {
     pub(crate) slow: Vec<Duration>,
     /// The last answer, and the time of its request.
     pub(crate) tree: Option<(Arc<LockTree>, Instant)>,
+    /// How long the last answer took.
+    took: Duration,
     /// The server's ids of the blockers that the log has named.
     logged: BTreeSet<u64>,
 }
@@ -43,12 +47,12 @@ impl Watched {
         let since = now - *read_at;
         let has_new = self.slow.last().is_some_and(|age| *age < SLOW + since);
         let is_busy = !tree.connections.is_empty() || has_new && !tree.is_unread();
-        since
-            >= if is_busy {
-                BUSY_INTERVAL
-            } else {
-                CALM_INTERVAL
-            }
+        let interval = if is_busy {
+            BUSY_INTERVAL
+        } else {
+            CALM_INTERVAL
+        };
+        since >= interval.max(self.took * REST_FACTOR)
     }
 }
 
@@ -60,6 +64,7 @@ pub(crate) async fn watch(statistics: &Statistics, reader: &LockReader) {
         for (server, earlier) in statistics.locks.lock().iter() {
             if let Some(entry) = watched.get_mut(server) {
                 entry.tree.clone_from(&earlier.tree);
+                entry.took = earlier.took;
                 entry.logged.clone_from(&earlier.logged);
             }
         }
@@ -107,6 +112,7 @@ impl Statistics {
         reading: Reading,
         asked: Instant,
     ) {
+        entry.took = asked.elapsed();
         let earlier = entry.tree.take().map(|(tree, _)| tree);
         let tree = match reading {
             Err(gap) => LockTree {
