@@ -7,6 +7,7 @@
 mod metadata;
 mod mysql;
 mod pgsql;
+mod row;
 
 use std::collections::HashMap;
 use std::sync::Arc;
