@@ -20,7 +20,7 @@ const CLOSED: [(u32, &str); 10] = [
     (8, "478636b971f7b4f1"),
     (9, "e66a15120da9092c"),
     (10, "e66a15120da9092c"),
-    (11, "0"),
+    (11, "ce3a9c5d52df1b55"),
 ];
 
 /// Hashes what a cluster at `level` stores: the DDL of all tables, the modules, and the names and
