@@ -3,7 +3,7 @@
 /** @import { Context, Page, Views } from "../types.d.ts" */
 /** @import { Group } from "../rows.js" */
 import { element, fill, lines, quiet, sql } from "../dom.js";
-import { dateAndTime, hostgroup, latency, PROTOCOL_NAMES } from "../format.js";
+import { dateAndTime, hostgroup, latency, percent, PROTOCOL_NAMES } from "../format.js";
 import { Grouping, groupBy } from "../rows.js";
 import { figure, Table, total } from "../table.js";
 
@@ -28,6 +28,16 @@ function origin(row) {
 /** @param {Digest} row */
 function openTester({ protocol, digest_text, username, schema }) {
   location.hash = `#/rules?${new URLSearchParams({ protocol, statement: digest_text, user: username, schema })}`;
+}
+
+/**
+ * The percentage of the calls that `column` counts. MySQL has no reused plans.
+ * @param {Group<Digest>} group
+ * @param {"plan_reuses" | "pipelined"} column
+ */
+function shareOfCalls(group, column) {
+  if (group.first[column] === undefined) return undefined;
+  return (100 * group.sum(column)) / (group.sum("count_star") || 1);
 }
 
 /** Nodes that have started within this time count as having started together. */
@@ -92,6 +102,8 @@ export function statementsPage(context) {
       figure("p99", (group) => group.max("p99_time"), latency),
       figure("Max", (group) => group.max("max_time"), latency),
       total("Rows", "sum_rows_sent"),
+      figure("Plan reused", (group) => shareOfCalls(group, "plan_reuses"), percent),
+      figure("Pipelined", (group) => shareOfCalls(group, "pipelined"), percent),
     ],
     buttons: ({ first }) => ({ "Test rules": context.isAdmin && (() => openTester(first)) }),
   });
