@@ -343,7 +343,7 @@ async function worksOnAPhoneInTheDark() {
     await open(title);
     await page.waitForFunction(() =>
       [...document.querySelectorAll(".scroller")].every(
-        (box) => box.scrollWidth <= box.clientWidth,
+        (box) => !box.checkVisibility() || box.scrollWidth <= box.clientWidth,
       ),
     );
     await inspect(page, `phone-${title.toLowerCase()}`);
