@@ -362,6 +362,9 @@ async function aStatsAccountOnlyReads() {
 }
 
 async function saysThatThereIsNoQuorum() {
+  await press(page, "Log out");
+  await page.getByRole("heading", { name: "Log in" }).waitFor();
+  await logIn("admin");
   await open("Overview");
   for (const node of [1, 2]) process.kill(pidOf(node), "SIGKILL");
   await sees("This node has no quorum");
