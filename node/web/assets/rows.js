@@ -17,7 +17,7 @@ export class Group {
 
   /** @param {keyof R} column */
   sum(column) {
-    return this.rows.reduce((sum, row) => sum + Number(row[column]), 0);
+    return this.rows.reduce((sum, row) => sum + Number(row[column] ?? 0), 0);
   }
 
   /** @param {keyof R} column */

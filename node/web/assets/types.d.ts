@@ -346,7 +346,9 @@ export interface Views {
     "schema" | "username" | "client_address" | "digest" | "digest_text" | "workload_class",
     "hostgroup" | "count_star" | "sum_time" | "max_time" | "p99_time" | "sum_rows_sent"
   > & {
-    pipelined: number;
+    /** Absent, like the next two, from a digest that has not run since the last save. */
+    live_calls?: number;
+    pipelined?: number;
     /** Only for PostgreSQL. */
     plan_reuses?: number;
     /** The begin of the totals. Absent from a node of level 11. */

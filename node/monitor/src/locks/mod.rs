@@ -7,7 +7,6 @@
 mod metadata;
 mod mysql;
 mod pgsql;
-mod row;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -214,7 +213,8 @@ async fn read_server(
         Protocol::Mysql => "mysql",
         Protocol::Pgsql => "pgsql",
     };
-    let Some(target) = target.filter(|_| !connector.lacks_monitor(address)) else {
+    let Some(target) = target.filter(|it| !it.is_on_request && !connector.lacks_monitor(address))
+    else {
         return Err(Gap {
             problem: "the node has no monitor account on this server".into(),
             remedy: format!(

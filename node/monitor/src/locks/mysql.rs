@@ -14,9 +14,9 @@ use std::time::Duration;
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, QueryRows};
+use quorumsql_topology::status::{Columns as _, TextRow};
 
 use super::metadata::{self, Blockers, Request, Waiter};
-use super::row::Row;
 use super::{
     Activity, Backend, Gap, LockKind, MAX_ANSWER, MAX_BLOCKERS, MAX_WAITS, Reading, ServerWaits,
     Wait, involved,
@@ -66,7 +66,7 @@ pub(super) async fn read(
          OR state IN ('User lock', 'Waiting for table flush') ORDER BY time DESC LIMIT {MAX_WAITS}"
     );
     let processes = connection.query_up_to(&sql, MAX_ANSWER).await?;
-    let waiters = Vec::from_iter(Row::all(&processes).filter_map(waiter));
+    let waiters = Vec::from_iter(processes.named().filter_map(waiter));
 
     let (mut waits, row_lack) = row_waits(connection, &transactions).await?;
     let (others, metadata_lack) = metadata_waits(connection, &waiters).await?;
@@ -92,7 +92,7 @@ pub(super) async fn read(
         involved(&waits)
     );
     let answer = connection.query_up_to(&sql, MAX_ANSWER).await?;
-    let mut backends = Vec::from_iter(Row::all(&answer).filter_map(backend));
+    let mut backends = Vec::from_iter(answer.named().filter_map(backend));
     // InnoDB gives a transaction without a connection the thread id 0.
     backends.push(Backend {
         activity: Activity::Internal("a prepared or recovered transaction (see XA RECOVER)".into()),
@@ -110,7 +110,7 @@ pub(super) async fn read(
 async fn crowd(connection: &mut ProbeConnection) -> Result<Option<ServerWaits>, ConnectError> {
     let sql = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'";
     let status = connection.query(sql).await?;
-    let count = Row::all(&status).find_map(|row| row.number::<usize>("Value"));
+    let count = status.named().find_map(|row| row.number::<usize>("Value"));
     let Some(count) = count.filter(|count| *count > MAX_ROW_WAITS) else {
         return Ok(None);
     };
@@ -120,7 +120,7 @@ async fn crowd(connection: &mut ProbeConnection) -> Result<Option<ServerWaits>, 
         count.min(MAX_WAITS)
     );
     let answer = connection.query_up_to(&sql, MAX_ANSWER).await?;
-    let backends = Vec::from_iter(Row::all(&answer).filter_map(backend));
+    let backends = Vec::from_iter(answer.named().filter_map(backend));
     let wait = |backend: &Backend| Wait {
         id: backend.id,
         kind: LockKind::Row,
@@ -177,8 +177,9 @@ async fn row_waits(
     connection: &mut ProbeConnection,
     transactions: &QueryRows,
 ) -> Result<(Vec<Wait>, Option<Lack>), ConnectError> {
-    let (waiting, holding): (Vec<_>, Vec<_>) =
-        Row::all(transactions).partition(|row| row.text("wanted").is_some());
+    let (waiting, holding): (Vec<_>, Vec<_>) = transactions
+        .named()
+        .partition(|row| row.text("wanted").is_some());
     if waiting.is_empty() {
         return Ok((Vec::new(), None));
     }
@@ -213,11 +214,11 @@ async fn row_waits(
 /// Joins here, because the server has no index on either list.
 fn join_row_waits(transactions: &QueryRows, pairs: &QueryRows) -> Vec<Wait> {
     let mut by_id = HashMap::<_, Vec<_>>::new();
-    for row in Row::all(transactions) {
+    for row in transactions.named() {
         by_id.entry(row.text("trx_id")).or_default().push(row);
     }
     let mut by_lock = HashMap::<_, Vec<_>>::new();
-    for pair in Row::all(pairs) {
+    for pair in pairs.named() {
         // MariaDB gives all transactions that have only read the id 0, which then names nobody.
         let same_id = by_id
             .get(&pair.text("blocker"))
@@ -232,7 +233,7 @@ fn join_row_waits(transactions: &QueryRows, pairs: &QueryRows) -> Vec<Wait> {
             .or_default()
             .push(blocker);
     }
-    let wait = |row: Row<'_>| {
+    let wait = |row: TextRow<'_>| {
         let wanted = row.text("wanted")?;
         let id = row.number("id")?;
         let mut blockers = by_lock.get(&Some(wanted)).cloned().unwrap_or_default();
@@ -247,7 +248,7 @@ fn join_row_waits(transactions: &QueryRows, pairs: &QueryRows) -> Vec<Wait> {
                 .collect(),
         })
     };
-    Row::all(transactions).filter_map(wait).collect()
+    transactions.named().filter_map(wait).collect()
 }
 
 async fn metadata_waits(
@@ -286,7 +287,7 @@ async fn metadata_blockers(
              LIMIT {MAX_ROWS}"
         );
         if let Ok(rows) = list(connection, &sql).await? {
-            let granted = Vec::from_iter(Row::all(&rows).filter_map(request));
+            let granted = Vec::from_iter(rows.named().filter_map(request));
             return Ok(Ok(metadata::by_statements(waiters, &granted)));
         }
     }
@@ -310,9 +311,9 @@ async fn metadata_blockers(
         5 * MAX_ROWS
     );
     Ok(list(connection, &sql).await?.map(|threads| {
-        let ids = |row: Row<'_>| row.number("thread_id").zip(row.number("processlist_id"));
-        let ids: HashMap<u64, u64> = Row::all(&threads).filter_map(ids).collect();
-        let requests = Row::all(&locks).filter_map(request);
+        let ids = |row: TextRow<'_>| row.number("thread_id").zip(row.number("processlist_id"));
+        let ids: HashMap<u64, u64> = threads.named().filter_map(ids).collect();
+        let requests = locks.named().filter_map(request);
         let requests = requests.filter_map(|request| {
             let id = *ids.get(&request.id)?;
             Some(Request { id, ..request })
@@ -321,7 +322,7 @@ async fn metadata_blockers(
     }))
 }
 
-fn request(row: Row<'_>) -> Option<Request<'_>> {
+fn request(row: TextRow<'_>) -> Option<Request<'_>> {
     Some(Request {
         id: row.number("id")?,
         object: ["type", "db", "name"].map(|column| row.text(column).unwrap_or_default()),
@@ -330,7 +331,7 @@ fn request(row: Row<'_>) -> Option<Request<'_>> {
     })
 }
 
-fn waiter(row: Row<'_>) -> Option<Waiter<'_>> {
+fn waiter(row: TextRow<'_>) -> Option<Waiter<'_>> {
     let state = row.text("state")?;
     let kind = match state.strip_prefix("Waiting for ").unwrap_or(state) {
         "User lock" => LockKind::Advisory,
@@ -349,7 +350,7 @@ fn waiter(row: Row<'_>) -> Option<Waiter<'_>> {
     })
 }
 
-fn backend(row: Row<'_>) -> Option<Backend> {
+fn backend(row: TextRow<'_>) -> Option<Backend> {
     let state = row.text("state").unwrap_or_default().to_ascii_lowercase();
     let user = row.text("user").unwrap_or_default();
     let is_committing = ["semi-sync", "commit", "query end", "binlog"]

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::ProbeConnection;
+use quorumsql_topology::status::{Columns as _, TextRow};
 
-use super::row::Row;
 use super::{
     Activity, Backend, LockKind, MAX_ANSWER, MAX_BLOCKERS, MAX_WAITS, Reading, ServerWaits, Wait,
     involved,
@@ -31,7 +31,7 @@ pub(super) async fn read(connection: &mut ProbeConnection) -> Result<Reading, Co
          ORDER BY since, place"
     );
     let answer = connection.query_up_to(&sql, MAX_ANSWER).await?;
-    let waits = waits(Row::all(&answer));
+    let waits = waits(answer.named());
     if waits.is_empty() {
         return Ok(Ok(ServerWaits::default()));
     }
@@ -43,7 +43,7 @@ pub(super) async fn read(connection: &mut ProbeConnection) -> Result<Reading, Co
         involved(&waits)
     );
     let answer = connection.query_up_to(&sql, MAX_ANSWER).await?;
-    let mut backends = Vec::from_iter(Row::all(&answer).filter_map(backend));
+    let mut backends = Vec::from_iter(answer.named().filter_map(backend));
     // `pg_blocking_pids()` gives a prepared transaction the process id 0.
     backends.push(Backend {
         activity: Activity::Internal("a prepared transaction (see pg_prepared_xacts)".into()),
@@ -56,9 +56,9 @@ pub(super) async fn read(connection: &mut ProbeConnection) -> Result<Reading, Co
     }))
 }
 
-fn waits<'a>(rows: impl Iterator<Item = Row<'a>>) -> Vec<Wait> {
+fn waits<'a>(rows: impl Iterator<Item = TextRow<'a>>) -> Vec<Wait> {
     let mut first_blockers = std::collections::HashMap::new();
-    let wait = |row: Row<'a>| {
+    let wait = |row: TextRow<'a>| {
         let own = row.text("blockers").map(|pids| {
             let pids = pids.split(' ').filter_map(|pid| pid.parse().ok());
             pids.collect::<Vec<u64>>()
@@ -82,7 +82,7 @@ fn waits<'a>(rows: impl Iterator<Item = Row<'a>>) -> Vec<Wait> {
     rows.filter_map(wait).collect()
 }
 
-fn backend(row: Row<'_>) -> Option<Backend> {
+fn backend(row: TextRow<'_>) -> Option<Backend> {
     let text = |name| row.text(name).unwrap_or_default().to_owned();
     let is_committing = (row.text("wait_event")).is_some_and(|event| {
         ["SyncRep", "WALSync", "WALWrite"]

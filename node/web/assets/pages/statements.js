@@ -31,13 +31,13 @@ function openTester({ protocol, digest_text, username, schema }) {
 }
 
 /**
- * The percentage of the calls that `column` counts. MySQL has no reused plans.
+ * The percentage of the calls since the last save that `column` counts. MySQL reuses no plans.
  * @param {Group<Digest>} group
  * @param {"plan_reuses" | "pipelined"} column
  */
 function shareOfCalls(group, column) {
-  if (group.first[column] === undefined) return undefined;
-  return (100 * group.sum(column)) / (group.sum("count_star") || 1);
+  if (group.rows.every((row) => row[column] === undefined)) return undefined;
+  return (100 * group.sum(column)) / (group.sum("live_calls") || 1);
 }
 
 /** Nodes that have started within this time count as having started together. */

@@ -61,6 +61,8 @@ pub(super) fn with_saved(
     let mut saved: HashMap<_, _> = saved.collect();
     let mut rows = live;
     for row in &mut rows {
+        // Saved digests lack the counts of reuse and pipelining, whose shares need the live calls.
+        row.insert("live_calls".into(), number(row, "count_star").into());
         let Some(earlier) = saved.remove(&key(row)) else {
             continue;
         };
