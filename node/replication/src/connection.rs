@@ -19,8 +19,6 @@ pub struct Connection {
     /// The statement that overrides the account's and the server's defaults; `None` once it has
     /// run.
     setup: Option<&'static str>,
-    /// The statement that marks the session; `None` once it has run.
-    mark: Option<&'static str>,
     /// The most bytes of a response.
     max_answer: usize,
 }
@@ -35,23 +33,13 @@ impl Connection {
         Self {
             probe,
             setup: Some(setup),
-            mark: None,
             max_answer: MAX_ANSWER,
         }
     }
 
-    /// `mark` runs after the setup. The session also works if the server refuses that statement.
-    pub(crate) fn with_mark(self, mark: &'static str) -> Self {
-        Self {
-            mark: Some(mark),
-            ..self
-        }
-    }
-
-    /// Skips the setup and the mark, for a session of another account than the executor's.
+    /// Skips the setup, for a session of another account than the executor's.
     pub(crate) fn leave_session_alone(&mut self) {
         self.setup = None;
-        self.mark = None;
     }
 
     /// Sets the most bytes of a response.
@@ -69,12 +57,6 @@ impl Connection {
         if let Some(setup) = self.setup {
             self.probe.query(setup).await?;
             self.setup = None;
-        }
-        if let Some(mark) = self.mark.take() {
-            match self.probe.query(mark).await {
-                Ok(_) | Err(ConnectError::Server { .. }) => {}
-                Err(error) => return Err(error),
-            }
         }
         let QueryRows { columns, rows } = self.probe.query_up_to(sql, self.max_answer).await?;
         let named = |values: Vec<Option<String>>| {

@@ -1,10 +1,8 @@
 //! The SQL with which clusters recognise each other on a server. The marks belong to sessions, so
 //! they need no privilege, work on replicas, and end with their connection.
 //!
-//! | | PostgreSQL | MySQL, MariaDB |
-//! |---|---|---|
-//! | The watching session | `application_name` has the mark and the cluster's id | A user lock for each |
-//! | The executor's other sessions | An advisory lock | A user lock |
+//! On PostgreSQL, the watching session's `application_name` has the mark and the cluster's id. On
+//! MySQL and MariaDB, the session holds a user lock for each.
 //!
 //! Any client can choose these names. On PostgreSQL, only the sessions of roles that may promote a
 //! server count. On MySQL, a claim of another account is only a [`Mark::Stranger`].
@@ -22,13 +20,6 @@ use quorumsql_topology::management::{ForeignSession, MAX_IDLE, Mark};
 use crate::connection::{Connection, Row};
 use crate::error::ExecutorError;
 use crate::server::Login;
-
-/// Keeps a restored cluster of version 0.10.0 from taking the session for another cluster's executor.
-/// The keys spell `qsql` and `exec`.
-pub(crate) const PGSQL_NAMED: &str = "SELECT pg_try_advisory_lock_shared(1903391084, 1702389091)";
-
-/// Like [`PGSQL_NAMED`].
-pub(crate) const MYSQL_NAMED: &str = "DO GET_LOCK(CONCAT('quorumsql.named.', CONNECTION_ID()), 0)";
 
 const PGSQL_SETUP: &str = "SET search_path = pg_catalog, pg_temp";
 const MYSQL_SETUP: &str = "SET autocommit = 1, sql_select_limit = 1000000, sql_big_selects = 1";

@@ -38,9 +38,6 @@ struct Hello {
     build: String,
     /// The highest feature level that the new process knows.
     level: u32,
-    /// Always set: version 0.10.0 sends no [`Offer`] otherwise.
-    #[serde(default)]
-    prepares: bool,
 }
 
 /// Passes the listening sockets: one is attached for each address.

@@ -44,7 +44,6 @@ impl Predecessor {
                 &Hello {
                     build: BUILD.into(),
                     level: newest_level(),
-                    prepares: true,
                 },
                 &[],
             )

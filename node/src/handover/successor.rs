@@ -126,7 +126,7 @@ impl Successor {
             .stdin(stdin)
             .spawn()?;
         // After an error here, the new process finds the channel closed and ends.
-        let (Hello { build, level, .. }, _) = channel.receive(SILENCE).await?;
+        let (Hello { build, level }, _) = channel.receive(SILENCE).await?;
         let needed = node.consensus.watch().borrow().feature_level;
         anyhow::ensure!(
             level >= needed,

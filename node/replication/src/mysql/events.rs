@@ -10,7 +10,6 @@ use super::dialect::Dialect;
 use super::inspection::Variables;
 use crate::connection::Connection;
 use crate::error::ExecutorError;
-use crate::marks::MYSQL_NAMED;
 
 pub(super) const SCHEDULER: &str = "event_scheduler";
 
@@ -36,7 +35,7 @@ pub enum Events {
 impl Events {
     /// Asks the server, on a new connection of any account.
     pub async fn read(probe: ProbeConnection) -> Result<Self, ExecutorError> {
-        let mut connection = Connection::new(probe, "DO 0").with_mark(MYSQL_NAMED);
+        let mut connection = Connection::new(probe, "DO 0");
         let row = connection.row(THREAD).await?;
         Ok(match row.get("state") {
             _ if !row.is_on("scheduler") => Self::Absent,

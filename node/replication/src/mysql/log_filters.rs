@@ -14,7 +14,6 @@ use super::requirements::Version;
 use crate::connection::{Connection, Row};
 use crate::error::{ExecutorError, within};
 use crate::lack::{advisory, lossy, unverified};
-use crate::marks::MYSQL_NAMED;
 use crate::server::Monitor;
 
 /// The pause before hidden filters are asked for again. The pause doubles, because a question
@@ -111,8 +110,8 @@ impl Mysql {
                 .connector
                 .connect(&self.login.server, account)
                 .await?;
-            let connection = Connection::new(probe, self.dialect.setup());
-            connection.with_mark(MYSQL_NAMED).row(sql).await
+            let mut connection = Connection::new(probe, self.dialect.setup());
+            connection.row(sql).await
         };
         let by_any_account = async {
             match ask(monitor.account).await {

@@ -32,7 +32,6 @@ use self::log_filters::LogFilters;
 pub use self::requirements::{Version, default_tls, parse_version};
 use crate::connection::{Connection, Row};
 use crate::error::ExecutorError;
-use crate::marks::MYSQL_NAMED;
 use crate::secrets::Secrets;
 use crate::server::{Login, Monitor, Server};
 
@@ -61,7 +60,7 @@ impl Server for Mysql {
             Dialect::Mysql
         };
         Self {
-            connection: Connection::new(connection, dialect.setup()).with_mark(MYSQL_NAMED),
+            connection: Connection::new(connection, dialect.setup()),
             login,
             dialect,
             locks: LockWatch::default(),

@@ -12,7 +12,7 @@ use quorumsql_wire::sql::MysqlCommand;
 use super::Mysql;
 use crate::connection::{Connection, pause};
 use crate::error::ExecutorError;
-use crate::marks::{MYSQL_NAMED, mysql_holds};
+use crate::marks::mysql_holds;
 
 /// The most barriers that may wait on a server. An abandoned barrier stays until a replica
 /// confirms.
@@ -120,8 +120,7 @@ impl Mysql {
         connector: &ProbeConnector,
     ) -> Result<Connection, ExecutorError> {
         let connecting = connector.connect(&self.login.server, &self.login.account);
-        let mut own =
-            Connection::new(connecting.await?, self.dialect.setup()).with_mark(MYSQL_NAMED);
+        let mut own = Connection::new(connecting.await?, self.dialect.setup());
         own.execute("SET wait_timeout = 1").await?;
         Ok(own)
     }

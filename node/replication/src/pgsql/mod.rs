@@ -25,7 +25,6 @@ use quorumsql_topology::promotion::{Inspection, Lack, LongStatement, Operation};
 pub use self::settings::standby_name;
 use crate::connection::{Connection, pause};
 use crate::error::ExecutorError;
-use crate::marks::PGSQL_NAMED;
 use crate::secrets::Secrets;
 use crate::server::{Login, Monitor, Server};
 
@@ -84,10 +83,7 @@ impl Pgsql {
 
 impl Server for Pgsql {
     fn new(connection: ProbeConnection, login: Login) -> Self {
-        Self::on(
-            Connection::new(connection, SETUP).with_mark(PGSQL_NAMED),
-            login,
-        )
+        Self::on(Connection::new(connection, SETUP), login)
     }
 
     fn connection(&mut self) -> &mut Connection {

@@ -52,7 +52,6 @@ async fn a_copy_routes_by_the_managers_promotions(lab: &mut Lab) {
 #[test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_has_one_manager() {
     let mut lab = backed_up(Product::MariaDb).await;
-    step!(a_check_leaves_no_session_without_a_mark(&lab).await);
     step!(another_account_makes_no_second_manager(&mut lab).await);
     stage!(a_copy_watches_until_it_takes_over(&mut lab).await);
     step!(a_forged_claim_stops_no_manager(&mut lab).await);
@@ -188,20 +187,6 @@ async fn a_forged_claim_stops_no_manager(lab: &mut Lab) {
     lab.wait_writer(&replicas).await;
 }
 
-/// A restored cluster of version 0.10.0 would yield to such sessions.
-async fn a_check_leaves_no_session_without_a_mark(lab: &Lab) {
-    let prepare = format!("FAILOVER PREPARE {}", lab.domain());
-    let unmarked = "SELECT COUNT(*) FROM information_schema.processlist \
-        WHERE user = 'executor' AND command = 'Sleep' \
-        AND IS_USED_LOCK(CONCAT('quorumsql.named.', id)) IS NULL \
-        AND IS_USED_LOCK(CONCAT('quorumsql.watches.', id)) IS NULL";
-    eventually("a mark on every session", LIMIT, async || {
-        lab.cluster.wait(&prepare, "").await;
-        lab[lab.writer].query(unmarked) == "0"
-    })
-    .await;
-}
-
 async fn backed_up(product: Product) -> Lab {
     let lab = Lab::start(product, 1, 3).await;
     lab.manage("min_copies = 2").await;
@@ -246,7 +231,8 @@ fn executor_session(lab: &Lab) -> String {
         _ => (
             "id",
             "FROM information_schema.processlist \
-             WHERE IS_USED_LOCK(CONCAT('quorumsql.named.', id)) = id",
+             WHERE user = 'executor' AND command NOT LIKE 'Binlog Dump%' \
+             AND IS_USED_LOCK(CONCAT('quorumsql.watches.', id)) IS NULL",
         ),
     };
     let oldest = lab[lab.writer].query(&format!("SELECT MIN({id}) {sessions}"));
