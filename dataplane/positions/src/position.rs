@@ -30,6 +30,19 @@ pub struct Gtid {
     pub sequence: u64,
 }
 
+impl Gtid {
+    /// Parses `domain-server-sequence`.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (domain, rest) = text.trim().split_once('-')?;
+        let (server_id, sequence) = rest.split_once('-')?;
+        Some(Self {
+            domain: domain.parse().ok()?,
+            server_id: server_id.parse().ok()?,
+            sequence: sequence.parse().ok()?,
+        })
+    }
+}
+
 /// Ranges of transaction numbers (first and last), by origin: a UUID with a tag, or a replication
 /// domain.
 type Runs<'a> = BTreeMap<(&'a str, &'a str), Vec<(u64, u64)>>;
@@ -135,14 +148,7 @@ impl Position {
             Self::GtidList(text) => text.as_str(),
             _ => "",
         };
-        text.split(',').filter_map(|gtid| {
-            let mut numbers = gtid.trim().split('-').map(|number| number.parse().ok());
-            Some(Gtid {
-                domain: numbers.next()??,
-                server_id: numbers.next()??,
-                sequence: numbers.next()??,
-            })
-        })
+        text.split(',').filter_map(Gtid::parse)
     }
 
     /// Whether all transactions of a MySQL position come from this `server_uuid`.

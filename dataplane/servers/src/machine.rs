@@ -4,16 +4,17 @@
 //! different servers. Each connection therefore asks, right after its login, which machine it has
 //! reached. A replication position or a thread id is valid only for connections to that machine.
 
+use quorumsql_positions::{mysql_status, pgsql_status};
 use xxhash_rust::xxh3::Xxh3;
 
-/// The upper bits of `UUID_SHORT()` hold the server's start time. Unlike `Uptime`, they do not
-/// depend on the moment of the question. The casts ignore `character_set_results`.
-pub(crate) const MYSQL_QUERY: &str = "SELECT UUID_SHORT() >> 24, CAST(@@hostname AS BINARY), \
-    @@port, CAST(@@datadir AS BINARY), @@global.server_id LIMIT 1";
-/// The start time in microseconds is all that tells a standby from its siblings. The binary form
-/// ignores `TimeZone` and `DateStyle`.
-pub(crate) const PGSQL_QUERY: &str = "SELECT 0, \
-    pg_catalog.encode(pg_catalog.timestamptz_send(pg_catalog.pg_postmaster_start_time()), 'hex')";
+pub(crate) const MYSQL_QUERY: &str = concat!(
+    "SELECT ",
+    mysql_status!(run),
+    ", ",
+    mysql_status!(machine),
+    " LIMIT 1"
+);
+pub(crate) const PGSQL_QUERY: &str = concat!("SELECT 0, ", pgsql_status!(machine));
 
 /// One run of one database server. A restart makes another `Machine`, because a server may come
 /// back with older data.

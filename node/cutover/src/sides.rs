@@ -12,19 +12,28 @@ use quorumsql_replication::{
 };
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_topology::cutover::{Cause, Cutover, Failure, Inspection, Inspections, Operation};
+use quorumsql_topology::pgsql_status;
+use quorumsql_topology::status::pgsql::State;
 
 use crate::checks::EqualSchemas;
 use crate::side::{Access, Side};
 use crate::wait::{LAST_ANSWER, Wait};
 use crate::{checks, fence, mark, replication, sequences};
 
-const STARTED: &str = "extract(epoch FROM pg_postmaster_start_time()) AS started";
+const STARTED: &str = concat!("SELECT ", pgsql_status!(started));
 
-const STATE: &str = "system_identifier, NOT pg_is_in_recovery() AS is_primary, \
-    CASE WHEN pg_is_in_recovery() \
-    THEN coalesce((SELECT received_tli FROM pg_stat_wal_receiver WHERE status = 'streaming'), 0) \
-    ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int END AS timeline \
-    FROM pg_control_system()";
+const STATE: &str = concat!(
+    "SELECT in_recovery, ",
+    pgsql_status!(started),
+    ", ",
+    pgsql_status!(system_identifier),
+    ", ",
+    pgsql_status!(wal_file),
+    ", ",
+    pgsql_status!(receiver),
+    pgsql_status!(from),
+    pgsql_status!(join_receiver)
+);
 
 /// A database with the limit -2 is half dropped.
 const LIMITS: &str = "SELECT datname, datconnlimit FROM pg_database WHERE datconnlimit >= -1";
@@ -132,9 +141,8 @@ impl<'a> Sides<'a> {
             return Ok(());
         }
         side.enter(names).await?;
-        let sql = format!("SELECT {STARTED}");
         let rows = side
-            .in_each(async |_, connection| connection.row(&sql).await)
+            .in_each(async |_, connection| connection.row(STARTED).await)
             .await?;
         if rows.values().any(|row| row.text("started") != *started) {
             return Err(ExecutorError::Restarted);
@@ -329,16 +337,20 @@ fn names(record: &Cutover) -> Vec<String> {
 }
 
 async fn inspection(server: &mut Connection) -> Result<Inspection, ExecutorError> {
-    let state = server.row(&format!("SELECT {STARTED}, {STATE}")).await?;
+    let row = server.row(STATE).await?;
+    let state = State(&row);
+    let is_primary = state.in_recovery() == Some(false);
+    // A receiver that does not stream still shows the timeline of its last stream.
+    let timeline = (state.timeline()).filter(|_| is_primary || state.is_streaming());
     let mut limits = BTreeMap::new();
     for row in server.rows(LIMITS).await? {
         limits.insert(row.required("datname")?.into(), row.number("datconnlimit")?);
     }
     Ok(Inspection {
-        identity: state.required("system_identifier")?.into(),
-        is_primary: state.is_on("is_primary"),
-        started: state.required("started")?.into(),
-        timeline: state.number("timeline")?,
+        identity: row.required("system_identifier")?.into(),
+        is_primary,
+        started: row.required("started")?.into(),
+        timeline: timeline.unwrap_or(0),
         limits,
     })
 }

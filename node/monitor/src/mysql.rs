@@ -8,9 +8,12 @@ use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::QueryRows;
 use quorumsql_topology::promotion::Synchrony;
 use quorumsql_topology::proof::Filter;
+use quorumsql_topology::status::gtids::Gtids;
 use quorumsql_topology::status::mysql::{self as status, Channel};
 use quorumsql_topology::status::{Columns as _, TextRow};
-use quorumsql_topology::{CheckType, MysqlFacts, Position, ReplicationSource, ServerFacts};
+use quorumsql_topology::{
+    CheckType, MysqlFacts, Position, ReplicationSource, ServerFacts, mysql_status,
+};
 use tokio::time::{Instant, timeout};
 
 use super::check::{CheckAnswer, Failure, Sign};
@@ -27,12 +30,17 @@ const SOURCES_AGE: Duration = Duration::from_secs(5);
 
 const GTID_SET: Part = Part {
     what: "its position",
-    columns: "@@global.gtid_executed gtid_set",
+    columns: mysql_status!(gtid_executed),
 };
 const GTID_LIST: Part = Part {
     what: "its position",
-    columns: "@@global.gtid_current_pos gtid_list, @@global.gtid_slave_pos replicated, \
-        @@global.gtid_binlog_state logged",
+    columns: concat!(
+        mysql_status!(gtid_current_pos),
+        ", ",
+        mysql_status!(gtid_slave_pos),
+        ", ",
+        mysql_status!(gtid_binlog_state)
+    ),
 };
 const SEMI_SYNC: Part = Part {
     what: "whether it waits for replicas",
@@ -339,10 +347,15 @@ fn facts(row: TextRow<'_>, check: CheckType) -> MysqlFacts {
         CheckType::Either => both().map(|(server, engine)| server || engine),
         CheckType::Both => both().map(|(server, engine)| server && engine),
     };
-    let list = |name| row.text(name).map(|text| Position::GtidList(text.into()));
-    let logged = list("logged");
-    let position = Position::completed(list("gtid_list").as_ref(), logged.as_ref())
-        .or_else(|| Some(Position::GtidSet(row.text("gtid_set")?.replace('\n', ""))));
+    let gtids = Gtids(row);
+    let list = |text: Option<&str>| {
+        let text = text.filter(|text| !text.is_empty())?;
+        Some(Position::GtidList(text.into()))
+    };
+    let logged = list(gtids.logged());
+    let executed = gtids.executed().filter(|set| !set.is_empty());
+    let position = Position::completed(list(gtids.current()).as_ref(), logged.as_ref())
+        .or_else(|| Some(Position::GtidSet(executed?.replace('\n', ""))));
     let offline_mode = row.flag("offline_mode") == Some(true);
     MysqlFacts {
         read_only: read_only.map(|flag| flag || offline_mode),
@@ -352,7 +365,7 @@ fn facts(row: TextRow<'_>, check: CheckType) -> MysqlFacts {
             .filter(|uuid| uuid.len() == 36)
             .map(String::from),
         position,
-        replicated: list("replicated"),
+        replicated: list(gtids.replicated()),
         logged,
         offline_mode,
         ..MysqlFacts::default()

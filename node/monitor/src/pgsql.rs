@@ -69,11 +69,9 @@ const PARTS: [Part; 13] = [
         what: "its system identifier",
         columns: pgsql_status!(system_identifier),
     },
-    // The servers of a cluster share their system identifier, so only the start time tells them
-    // apart.
     Part {
         what: "its start time",
-        columns: "pg_postmaster_start_time() AT TIME ZONE 'UTC' AS started",
+        columns: pgsql_status!(started_utc),
     },
     // Only a superuser's function counts, so that no other user can lift a quarantine. Not all
     // of Aurora's functions are in its catalog, so the setting that AWS's drivers read counts too.
@@ -151,7 +149,8 @@ impl Recovery {
             }
         };
         let row = first_row(&answer)?;
-        server.machine = (row.text("started")).map(|time| format!("the server started {time} UTC"));
+        server.machine =
+            (State(row).started()).map(|time| format!("the server started {time} UTC"));
         let (facts, _) = self.read(row, Instant::now())?;
         if self.parts.has(STANDBY_NAMES) && !self.is_aurora {
             server.synchrony = Some(testimony::of_pgsql(&facts, row.text("standby_names")));
@@ -213,7 +212,7 @@ fn facts(row: TextRow<'_>) -> Result<PgsqlFacts, Failure> {
         shared_storage: row.flag("is_aurora") == Some(true),
         system_identifier: state.system_identifier().map(String::from),
         timeline: state.timeline(),
-        position: state.lsn().max(state.replayed()).map(Position::Lsn),
+        position: state.wal_end().map(Position::Lsn),
         replayed: state.replayed().map(Position::Lsn),
         slot: row
             .text("slot")

@@ -6,6 +6,7 @@ use quorumsql_config::ServerAddress;
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_topology::cutover::Failure;
+use quorumsql_topology::status::gtids::GtidError;
 
 /// A failed inspection or operation. The text is a clause about the server for the operator, and
 /// never shows the password.
@@ -43,6 +44,9 @@ pub enum ExecutorError {
         /// The column's value.
         text: String,
     },
+    /// MariaDB's GTID variables give no position.
+    #[error(transparent)]
+    Gtid(#[from] GtidError),
     /// `failover_domains.replication_options` has this mistake.
     #[error("{0}")]
     InvalidOptions(String),

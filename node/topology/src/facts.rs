@@ -386,7 +386,7 @@ pub fn is_source(
         Some(ServerFacts::Mysql(theirs)) if source.server_id != 0 => {
             source.server_id == theirs.server_id
         }
-        _ => *source.host == *address.host && source.port == address.port,
+        _ => source.is_at(&address.host, address.port),
     }
 }
 

@@ -52,7 +52,9 @@ pub mod verdict;
 mod vote;
 mod words;
 
-pub use quorumsql_positions::{Gtid, Position, parse_lsn, pgsql_status, proof, status};
+pub use quorumsql_positions::{
+    Gtid, Position, mysql_status, parse_lsn, pgsql_status, proof, status,
+};
 
 pub use self::finding::Finding;
 pub use self::published::Published;

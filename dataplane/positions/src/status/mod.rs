@@ -1,7 +1,8 @@
 //! The queries for a server's identity, role, source and position, and the meaning of their answers.
-//! The monitor, the pools, the executor, setup and the agent all read a server through this module,
-//! each on its own kind of connection.
+//! The monitor, the pools, the executor, setup, the cutover and the agent all read a server through
+//! this module, each on its own kind of connection.
 
+pub mod gtids;
 pub mod mysql;
 pub mod pgsql;
 
@@ -24,6 +25,13 @@ pub struct ReplicationSource {
     pub applying: bool,
     /// `Last_IO_Errno`; 0 = none.
     pub error: u32,
+}
+
+impl ReplicationSource {
+    /// Whether the replica knows its source under this address.
+    pub fn is_at(&self, host: &str, port: u16) -> bool {
+        self.host == host && self.port == port
+    }
 }
 
 /// The values of a row by the names of their columns, in any case.

@@ -1,9 +1,61 @@
-//! The replica status of MySQL and MariaDB, which has a row for each channel. MySQL 8.0.22 renamed
-//! the statement and its columns, and 8.4 dropped the old names; MariaDB keeps them.
+//! The state of a MySQL or MariaDB server. The replica status has a row for each channel. MySQL 8.0.22
+//! renamed that statement and its columns, and 8.4 dropped the old names; MariaDB keeps them.
 
 use super::{Columns, ReplicationSource};
 use crate::Position;
 use crate::proof::{FILTERS, Filter};
+
+/// The SQL of the columns for a server's identity and for its [`Gtids`](super::gtids::Gtids), as a
+/// literal for `concat!`.
+#[macro_export]
+macro_rules! mysql_status {
+    // Copies of a server may share the id, and containers a host name. The casts ignore
+    // `character_set_results`.
+    (machine) => {
+        "CAST(@@hostname AS BINARY), @@port, CAST(@@datadir AS BINARY), @@global.server_id"
+    };
+    // The upper bits of `UUID_SHORT()` hold the server's start time. Unlike `Uptime`, they do not
+    // depend on the moment of the question.
+    (run) => {
+        "UUID_SHORT() >> 24"
+    };
+    (gtid_executed) => {
+        "@@global.gtid_executed gtid_set"
+    };
+    (gtid_current_pos) => {
+        "@@global.gtid_current_pos gtid_list"
+    };
+    (gtid_slave_pos) => {
+        "@@global.gtid_slave_pos replicated"
+    };
+    (gtid_binlog_pos) => {
+        "@@global.gtid_binlog_pos last_logged"
+    };
+    (gtid_binlog_state) => {
+        "@@global.gtid_binlog_state logged"
+    };
+    // MariaDB reads the variables in this order, so each has at least the transactions of the one
+    // before.
+    (gtid_lists) => {
+        concat!(
+            $crate::mysql_status!(gtid_slave_pos),
+            ", ",
+            $crate::mysql_status!(gtid_binlog_pos),
+            ", ",
+            $crate::mysql_status!(gtid_binlog_state)
+        )
+    };
+}
+
+/// The statements for the binary log's position and filters, in the order in which to try them.
+/// MySQL before 8.2 has only the last.
+pub const fn log_statements(is_mariadb: bool) -> &'static [&'static str] {
+    if is_mariadb {
+        &["SHOW MASTER STATUS"]
+    } else {
+        &["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"]
+    }
+}
 
 /// The statements for the replica status, in the order in which to try them.
 pub const fn statements(is_mariadb: bool) -> &'static [&'static str] {

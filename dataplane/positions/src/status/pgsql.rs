@@ -21,8 +21,18 @@ macro_rules! pgsql_status {
     (wal_file) => {
         "CASE WHEN NOT in_recovery THEN pg_walfile_name(pg_current_wal_lsn()) END AS wal_file"
     };
+    // A standby without a receiver shows its timeline only here.
+    (control_timeline) => {
+        "CASE WHEN in_recovery THEN greatest((pg_control_checkpoint()).timeline_id, \
+        (pg_control_recovery()).min_recovery_end_timeline) END AS control_timeline"
+    };
     (lsn) => {
         "CASE WHEN in_recovery THEN pg_last_wal_receive_lsn() ELSE pg_current_wal_lsn() END AS lsn"
+    };
+    // Unlike `lsn`, leaves out the WAL that a primary could lose in a crash.
+    (flushed_lsn) => {
+        "CASE WHEN in_recovery THEN pg_last_wal_receive_lsn() \
+        ELSE pg_current_wal_flush_lsn() END AS lsn"
     };
     (replayed) => {
         "CASE WHEN in_recovery THEN pg_last_wal_replay_lsn() END AS replayed"
@@ -33,10 +43,35 @@ macro_rules! pgsql_status {
     (system_identifier) => {
         "(pg_control_system()).system_identifier"
     };
+    // Standbys and restored backups share the system identifier, so only the start time tells
+    // machines apart. A cutover stores this form.
+    (started) => {
+        "extract(epoch FROM pg_catalog.pg_postmaster_start_time()) AS started"
+    };
+    // The start time for messages.
+    (started_utc) => {
+        "pg_postmaster_start_time() AT TIME ZONE 'UTC' AS started"
+    };
+    // The start time in a form that no setting of a client's session changes.
+    (machine) => {
+        "pg_catalog.encode(pg_catalog.timestamptz_send(pg_catalog.pg_postmaster_start_time()), 'hex')"
+    };
 }
 
 /// Asks only for the system identifier, which an account may be denied.
 pub const SYSTEM: &str = "SELECT system_identifier FROM pg_catalog.pg_control_system()";
+
+/// Asks a primary for the position that covers its commits. Reads the insert position, because a
+/// commit with `synchronous_commit = off` may not be flushed yet. The statement's snapshot is taken
+/// before that position is read.
+pub const COMMITTED: &str = "SELECT pg_current_wal_insert_lsn() AS lsn, \
+    pg_walfile_name(pg_current_wal_lsn()) AS wal_file, txid_current_snapshot() AS snapshot, \
+    current_setting('wal_block_size') AS page_size";
+
+/// Asks a standby for the position that its reads see. Calls the function behind the view
+/// `pg_stat_wal_receiver`, which needs no join: without a receiver it gives a row of NULLs.
+pub const REPLAYED: &str = "SELECT pg_is_in_recovery() AS in_recovery, \
+    pg_last_wal_replay_lsn() AS replayed, pid, received_tli FROM pg_stat_get_wal_receiver()";
 
 /// A row with some of the columns of [`pgsql_status`].
 #[derive(Clone, Copy, Debug)]
@@ -53,12 +88,19 @@ impl<'a, Row: Columns<'a>> State<Row> {
         self.0.text("system_identifier")
     }
 
-    /// The timeline of a primary's current WAL file, or the one that a standby has last received.
+    /// The start time, in the form that was selected.
+    pub fn started(self) -> Option<&'a str> {
+        self.0.text("started")
+    }
+
+    /// The timeline of a primary's current WAL file, or the newest one that a standby shows.
     pub fn timeline(self) -> Option<u32> {
         let timeline = match self.0.text("wal_file") {
             // A file's name begins with its timeline (`XLogFileName` in `xlog_internal.h`).
             Some(name) => u32::from_str_radix(name.get(..8)?, 16).ok(),
-            None => self.0.number("received_tli"),
+            None => (["received_tli", "control_timeline"].into_iter())
+                .filter_map(|name| self.0.number(name))
+                .max(),
         };
         timeline.filter(|timeline| *timeline != 0)
     }
@@ -74,6 +116,12 @@ impl<'a, Row: Columns<'a>> State<Row> {
     pub fn replayed(self) -> Option<u64> {
         let replayed = self.0.text("replayed");
         parse_lsn(replayed.filter(|_| self.in_recovery() == Some(true))?)
+    }
+
+    /// The end of the WAL that the server has. A standby may have replayed more than it has
+    /// received, from its archive.
+    pub fn wal_end(self) -> Option<u64> {
+        self.lsn().into_iter().chain(self.replayed()).max()
     }
 
     /// Whether a WAL receiver runs, which needs no privilege to see.
@@ -116,5 +164,18 @@ mod tests {
         let hidden = State(&hidden[..]);
         assert!(hidden.has_receiver() && !hidden.is_streaming());
         assert_eq!((hidden.timeline(), hidden.replayed()), (None, Some(5)));
+
+        let restored = [
+            ("in_recovery", "t"),
+            ("received_tli", "2"),
+            ("control_timeline", "3"),
+            ("lsn", "0/4"),
+            ("replayed", "0/5"),
+        ];
+        let restored = State(&restored[..]);
+        assert_eq!(
+            (restored.timeline(), restored.wal_end()),
+            (Some(3), Some(5))
+        );
     }
 }

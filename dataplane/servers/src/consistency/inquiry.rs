@@ -2,7 +2,8 @@
 
 use quorumsql_config::Protocol;
 use quorumsql_positions::Position;
-use quorumsql_positions::proof::{FILTERS, Filter, Report, mariadb_commits};
+use quorumsql_positions::proof::{FILTERS, Filter, Report};
+use quorumsql_positions::status::gtids::{self, Gtids};
 use quorumsql_positions::status::mysql::{self, Channel};
 use quorumsql_positions::status::{Columns as _, pgsql};
 
@@ -13,31 +14,12 @@ use crate::probe::{ProbeConnection, QueryRows};
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('server_id', 'server_uuid', \
     'innodb_read_only', 'group_replication_group_name') OR Variable_name LIKE 'replicate%'";
 const SKIPS_MARKED: &str = "replicate_events_marked_for_skip";
-/// The variables are read in this order, so each has at least the transactions of the one before.
-const MARIADB_WRITER: &str = "SELECT @@global.log_bin is_on, @@global.server_id server_id, \
-    @@global.gtid_slave_pos replicated, @@global.gtid_binlog_pos gtids, \
-    @@global.gtid_binlog_state logged";
-/// Avoids `gtid_current_pos`, which a local write on the replica would advance.
-const MARIADB_READER: &str = "SELECT 1 is_on, @@global.gtid_slave_pos gtids";
-/// Without a binary log, a write gets no GTID.
-const MYSQL_WRITER: &str = "SELECT @@global.gtid_mode = 'ON' AND @@global.log_bin is_on, \
-    @@global.server_id server_id, @@global.gtid_executed gtids";
-const MYSQL_READER: &str = "SELECT @@global.gtid_mode = 'ON' is_on, @@global.gtid_executed gtids";
 const GALERA: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
     ('wsrep_cluster_state_uuid', 'wsrep_last_committed')";
 /// `wsrep_last_committed` lags behind a commit while an earlier one is still being applied. This
 /// setting makes `SHOW` wait for every transaction that the cluster has ordered so far.
 const GALERA_WRITER_SETUP: &str = "SET SESSION wsrep_sync_wait = 8";
 const GALERA_READER_SETUP: &str = "SET SESSION wsrep_sync_wait = 0";
-/// Calls the function behind the view `pg_stat_wal_receiver`, which needs no join: without a
-/// receiver it gives a row of NULLs. Without the role `pg_monitor`, all columns but `pid` are NULL.
-const PGSQL_READER: &str = "SELECT pg_is_in_recovery() AS in_recovery, \
-    pg_last_wal_replay_lsn() AS replayed, pid, received_tli FROM pg_stat_get_wal_receiver()";
-/// Reads the insert position, because a commit with `synchronous_commit = off` may not be flushed
-/// yet. The statement's snapshot is taken before that position is read.
-const PGSQL_WRITER: &str = "SELECT pg_current_wal_insert_lsn() AS lsn, \
-    pg_walfile_name(pg_current_wal_lsn()) AS wal_file, txid_current_snapshot() AS snapshot, \
-    current_setting('wal_block_size') AS page_size";
 /// The longest header of a WAL page. No record both begins and ends within these bytes of a page.
 const PAGE_HEADER: u64 = 40;
 
@@ -98,15 +80,11 @@ impl Inquiry {
     }
 
     async fn begin_mysql(&mut self, connection: &mut ProbeConnection) -> Result<(), ConnectError> {
-        let (kind, log): (_, &[_]) = if connection.is_mariadb() {
-            (ServerKind::Mariadb, &["SHOW MASTER STATUS"])
+        self.kind = if connection.is_mariadb() {
+            ServerKind::Mariadb
         } else {
-            (
-                ServerKind::Mysql,
-                &["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"],
-            )
+            ServerKind::Mysql
         };
-        self.kind = kind;
         let variables = connection.query(VARIABLES).await?;
         let settings = &mut self.settings;
         let variable = |name: &str| variables.variable(name);
@@ -114,8 +92,8 @@ impl Inquiry {
             .and_then(|id| id.parse().ok())
             .unwrap_or(0);
         settings.server_uuid = variable("server_uuid").map(String::from);
-        settings.log_filter = match connection.first_allowed(log).await? {
-            Some((_, log)) => Filter::find(&["binlog_do_db", "binlog_ignore_db"], |name| {
+        settings.log_filter = match connection.log_status().await? {
+            Some(log) => Filter::find(&["binlog_do_db", "binlog_ignore_db"], |name| {
                 log.first().text(name).is_some()
             }),
             None => Filter::Hidden,
@@ -167,13 +145,13 @@ impl Inquiry {
         let mut report = self.settings.clone();
         let sql = match (self.kind, self.role) {
             (ServerKind::SharedStorage, _) => return Ok(report),
-            (ServerKind::Mariadb, Role::Writer) => MARIADB_WRITER,
-            (ServerKind::Mariadb, Role::Reader) => MARIADB_READER,
-            (ServerKind::Mysql, Role::Writer) => MYSQL_WRITER,
-            (ServerKind::Mysql, Role::Reader) => MYSQL_READER,
+            (ServerKind::Mariadb, Role::Writer) => gtids::MARIADB_WRITER,
+            (ServerKind::Mariadb, Role::Reader) => gtids::MARIADB_READER,
+            (ServerKind::Mysql, Role::Writer) => gtids::MYSQL_WRITER,
+            (ServerKind::Mysql, Role::Reader) => gtids::MYSQL_READER,
             (ServerKind::Galera, _) => GALERA,
-            (ServerKind::Pgsql, Role::Writer) => PGSQL_WRITER,
-            (ServerKind::Pgsql, Role::Reader) => PGSQL_READER,
+            (ServerKind::Pgsql, Role::Writer) => pgsql::COMMITTED,
+            (ServerKind::Pgsql, Role::Reader) => pgsql::REPLAYED,
         };
         if let Some(status) = self.status {
             let mut channels = QueryRows::default();
@@ -192,17 +170,17 @@ impl Inquiry {
         let answer = &self.answer;
         let row = answer.first();
         let state = pgsql::State(row);
-        let gtids = || row.get("gtids").filter(|_| row.get("is_on") == Some("1"));
+        let gtids = Gtids(row);
+        let is_on = row.get("is_on") == Some("1");
         report.server_id = row.number("server_id").unwrap_or(report.server_id);
         Some(match (self.kind, self.role) {
             (ServerKind::SharedStorage, _) => return None,
-            (ServerKind::Mysql, _) => Position::GtidSet(gtids()?.into()),
-            (ServerKind::Mariadb, Role::Reader) => Position::GtidList(gtids()?.into()),
+            (ServerKind::Mysql, _) => Position::GtidSet(gtids.executed().filter(|_| is_on)?.into()),
+            (ServerKind::Mariadb, Role::Reader) => Position::GtidList(gtids.replicated()?.into()),
             (ServerKind::Mariadb, Role::Writer) => {
-                let logged = row.get("logged")?;
-                let replicated = row.get("replicated")?;
-                report.history = Some(Position::GtidList([logged, replicated].join(",")));
-                mariadb_commits(gtids()?, logged, replicated)
+                let history = [gtids.logged()?, gtids.replicated()?].join(",");
+                report.history = Some(Position::GtidList(history));
+                gtids.commits().filter(|_| is_on)?
             }
             (ServerKind::Galera, _) => {
                 report.cluster = Some(answer.variable("wsrep_cluster_state_uuid")?.into());

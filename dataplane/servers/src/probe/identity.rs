@@ -2,6 +2,7 @@
 //! servers it replicates from.
 
 use quorumsql_config::Protocol;
+use quorumsql_positions::pgsql_status;
 use quorumsql_positions::status::mysql::{self, Channel};
 use quorumsql_positions::status::{Columns as _, pgsql};
 
@@ -15,10 +16,11 @@ const MYSQL_VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('ho
     'group_replication_group_name')";
 const MYSQL_STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
     ('wsrep_cluster_state_uuid', 'Slaves_running')";
-/// Standbys and restored backups share the system identifier, so the start time tells machines
-/// apart.
-const PGSQL: &str = "SELECT extract(epoch FROM pg_catalog.pg_postmaster_start_time()) AS started, \
-    pg_catalog.pg_is_in_recovery() AS in_recovery";
+const PGSQL: &str = concat!(
+    "SELECT ",
+    pgsql_status!(started),
+    ", pg_catalog.pg_is_in_recovery() AS in_recovery"
+);
 const PGSQL_SUBSCRIBERS: &str = "SELECT DISTINCT datname FROM pg_catalog.pg_subscription \
     JOIN pg_catalog.pg_database d ON d.oid = subdbid";
 
@@ -101,15 +103,16 @@ impl ProbeConnection {
         let system = self.query_if_allowed(pgsql::SYSTEM).await?;
         let id =
             system.and_then(|rows| Some(pgsql::State(rows.first()).system_identifier()?.into()));
+        let state = pgsql::State(state.first());
         let mut identity = Identity {
-            machine: state.first().get("started").unwrap_or_default().into(),
+            machine: state.started().unwrap_or_default().into(),
             id,
             subscribers: (subscribers.named())
                 .filter_map(|row| Some(row.get("datname")?.into()))
                 .collect(),
             ..Identity::default()
         };
-        if pgsql::State(state.first()).in_recovery() == Some(true) {
+        if state.in_recovery() == Some(true) {
             (identity.replication, identity.is_read_only) = (Replication::Standby, true);
             identity.sources.extend(identity.id.clone());
         }
@@ -131,8 +134,14 @@ impl ProbeConnection {
         self.first_allowed(mysql::statements(self.is_mariadb)).await
     }
 
+    /// The status of MySQL's binary log, with its filters; `None` if the account may not read it.
+    pub async fn log_status(&mut self) -> Result<Option<QueryRows>, ConnectError> {
+        let statements = mysql::log_statements(self.is_mariadb);
+        Ok(self.first_allowed(statements).await?.map(|(_, log)| log))
+    }
+
     /// The first of `statements` that the server accepts, with its answer.
-    pub(crate) async fn first_allowed(
+    async fn first_allowed(
         &mut self,
         statements: &[&'static str],
     ) -> Result<Option<(&'static str, QueryRows)>, ConnectError> {

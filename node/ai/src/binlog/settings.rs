@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use quorumsql_positions::mysql_status;
+use quorumsql_positions::status::gtids::Gtids;
 use quorumsql_proto::binlog::Server;
 use quorumsql_servers::pool::ConnectError;
 use quorumsql_servers::probe::{ProbeConnection, QueryRows};
@@ -10,58 +12,53 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin'
     'gtid_mode', 'log_slave_updates', 'log_replica_updates', 'read_only', 'server_id', 'wsrep_on', \
     'wsrep_gtid_mode')";
 /// Reads the GTIDs with SELECT, because SHOW VARIABLES would truncate long values.
-const MARIADB_GTIDS: &str =
-    "SELECT @@global.gtid_binlog_pos gtids, @@global.gtid_slave_pos replicated";
-const MYSQL_GTIDS: &str = "SELECT @@global.gtid_executed gtids";
+const MARIADB_GTIDS: &str = concat!(
+    "SELECT ",
+    mysql_status!(gtid_binlog_pos),
+    ", ",
+    mysql_status!(gtid_slave_pos)
+);
+const MYSQL_GTIDS: &str = concat!("SELECT ", mysql_status!(gtid_executed));
 const MARIADB_REPLICATION: &str = "SHOW GLOBAL STATUS LIKE 'Slaves_running'";
-/// Reads the binary log's filters. Without REPLICATION CLIENT, the statement is refused and the
-/// filters stay unknown.
-const MARIADB_FILTERS: &str = "SHOW MASTER STATUS";
-const MYSQL_FILTERS: &str = "SHOW BINARY LOG STATUS";
 
 /// A server's variables and status values, by lower-case name.
+#[derive(Default)]
 pub(super) struct Settings {
     is_mariadb: bool,
     values: HashMap<String, String>,
+    gtids: QueryRows,
 }
 
 impl Settings {
     pub(super) async fn read(connection: &mut ProbeConnection) -> Result<Self, ConnectError> {
         let mut settings = Self {
             is_mariadb: connection.is_mariadb(),
-            values: HashMap::new(),
+            ..Self::default()
         };
         settings.add_rows(connection.query(VARIABLES).await?);
         if !settings.is_on("log_bin") {
             return Ok(settings);
         }
-        let (gtids, filters) = if settings.is_mariadb {
+        let gtids = if settings.is_mariadb {
             settings.add_rows(connection.query(MARIADB_REPLICATION).await?);
-            (MARIADB_GTIDS, &[MARIADB_FILTERS][..])
+            MARIADB_GTIDS
         } else {
-            // MySQL before 8.2 has only `SHOW MASTER STATUS`.
-            (MYSQL_GTIDS, &[MYSQL_FILTERS, MARIADB_FILTERS][..])
+            MYSQL_GTIDS
         };
-        settings.add_columns(connection.query(gtids).await?);
-        for sql in filters {
-            match connection.query(sql).await {
-                Ok(answer) => {
-                    settings.add_columns(answer);
-                    break;
-                }
-                Err(ConnectError::Server { .. }) => {}
-                Err(error) => return Err(error),
-            }
-        }
+        settings.gtids = connection.query(gtids).await?;
+        // Without REPLICATION CLIENT, the binary log's filters stay unknown.
+        settings.add_columns(connection.log_status().await?.unwrap_or_default());
         Ok(settings)
     }
 
     pub(super) fn describe(&self, address: String) -> Server {
+        let gtids = Gtids(self.gtids.first());
+        let logged = gtids.last_logged().or(gtids.executed());
         Server {
             address,
             server_id: self.value("server_id").parse().unwrap_or(0),
-            gtids: self.value("gtids").into(),
-            replicated_gtids: self.value("replicated").into(),
+            gtids: logged.unwrap_or_default().into(),
+            replicated_gtids: gtids.replicated().unwrap_or_default().into(),
         }
     }
 
@@ -174,6 +171,7 @@ mod tests {
                 values: pairs
                     .map(|(name, value)| (name.into(), value.into()))
                     .collect(),
+                ..Settings::default()
             };
             assert_eq!(settings.lacks(Some("shop")), expected, "{values}");
         }

@@ -1,10 +1,9 @@
 //! Reads the state of a MySQL or MariaDB server's replication.
 
-use std::collections::BTreeMap;
-
 use quorumsql_config::ServerAddress;
 use quorumsql_topology::Position;
 use quorumsql_topology::promotion::{Backlog, Exposure, Inspection, ReplayWait, Source, Waiting};
+use quorumsql_topology::status::gtids::{self, Gtids, Positions};
 use quorumsql_topology::status::mysql as status;
 use quorumsql_wire::sql::quote;
 
@@ -37,13 +36,6 @@ pub(super) struct Status(Row);
 
 /// A row of `SHOW REPLICA STATUS`, with columns in MySQL's words.
 pub(super) struct Channel(pub(super) Row);
-
-/// The fields of the same names in an [`Inspection`].
-pub(super) struct Positions {
-    pub(super) applied: Position,
-    history: Position,
-    pub(super) received: Position,
-}
 
 impl Variables {
     /// Whether a statement has set the variable since the start of the process.
@@ -231,9 +223,8 @@ impl Mysql {
     ) -> Result<Positions, ExecutorError> {
         let column = |name| channel.map_or("", |channel| channel.0.text(name));
         if self.dialect == Dialect::Mariadb {
-            let sql = "SELECT @@global.gtid_binlog_pos AS logged, \
-                @@global.gtid_slave_pos AS replicated, @@global.gtid_binlog_state AS state";
-            return mariadb_positions(&self.connection.row(sql).await?, column("gtid_io_pos"));
+            let row = self.connection.row(gtids::MARIADB).await?;
+            return Ok(Gtids(&row).positions(column("gtid_io_pos"))?);
         }
         // A commit that waits for a replica owns its GTID. gtid_owned is read first, because the
         // GTID later moves to gtid_executed. A running applier is left out, because it also owns
@@ -334,66 +325,17 @@ pub fn by_name(rows: &[Row], column: &str) -> Row {
     (entries.map(|row| (common_name(row.text("variable_name")), row.text(column)))).collect()
 }
 
-/// Combines MariaDB's position variables. A replica that was restored from a backup has its
-/// position only in `gtid_slave_pos`, and a former writer only in its binary log.
-fn mariadb_positions(row: &Row, fetched: &str) -> Result<Positions, ExecutorError> {
-    let logged = row.required("logged")?;
-    let replicated = row.required("replicated")?;
-    let by_domain = |domain, _| (domain, 0);
-    let applied = latest(&[logged, replicated], by_domain)?;
-    let history = [row.required("state")?, &applied, replicated];
-    let history = Position::GtidList(latest(&history, |domain, server| (domain, server))?);
-    // An errant transaction takes the next number of its domain. It must not hide a fetched
-    // transaction with the same or a lower number, which the replica may have confirmed.
-    let is_pending = |gtid: &&str| !history.includes(&Position::GtidList((*gtid).into()));
-    let pending: Vec<_> = fetched
-        .split(',')
-        .map(str::trim)
-        .filter(is_pending)
-        .collect();
-    let domain = |gtid: &str| gtid.split('-').next().map(String::from);
-    let settled = applied
-        .split(',')
-        .filter(|gtid| pending.iter().all(|other| domain(other) != domain(gtid)));
-    let received: Vec<_> = settled.chain(pending.iter().copied()).collect();
-    Ok(Positions {
-        received: Position::GtidList(latest(&received, by_domain)?),
-        history,
-        applied: Position::GtidList(applied),
-    })
-}
-
-/// The last GTID for each `key` of domain and server id. The earlier list wins a tie.
-fn latest(lists: &[&str], key: fn(u64, u64) -> (u64, u64)) -> Result<String, ExecutorError> {
-    let mut latest = BTreeMap::new();
-    let gtids = lists.iter().flat_map(|list| list.split(',')).map(str::trim);
-    for gtid in gtids.filter(|gtid| !gtid.is_empty()) {
-        let numbers: Option<Vec<u64>> = gtid.split('-').map(|number| number.parse().ok()).collect();
-        let Some(&[domain, server, sequence]) = numbers.as_deref() else {
-            return Err(ExecutorError::Precondition(format!(
-                "the server shows {gtid} as a GTID"
-            )));
-        };
-        let last = (latest.entry(key(domain, server))).or_insert((sequence, gtid));
-        if sequence > last.0 {
-            *last = (sequence, gtid);
-        }
-    }
-    let gtids: Vec<_> = latest.into_values().map(|(_, gtid)| gtid).collect();
-    Ok(gtids.join(","))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn positions(logged: &str, replicated: &str, state: &str, fetched: &str) -> Positions {
         let columns = [
-            ("logged", logged),
+            ("last_logged", logged),
             ("replicated", replicated),
-            ("state", state),
+            ("logged", state),
         ];
-        mariadb_positions(&Row::from_iter(columns), fetched).unwrap()
+        Gtids(&columns[..]).positions(fetched).unwrap()
     }
 
     /// A read-only MariaDB that has applied 0-1-5, with its flag and timeout from `origin`.
@@ -421,20 +363,6 @@ mod tests {
             Some(&channel),
             positions,
         )
-    }
-
-    #[test]
-    fn a_position_may_be_in_the_binary_log_or_in_gtid_slave_pos() {
-        let texts = |all: Positions| {
-            [all.applied, all.history, all.received].map(|position| position.to_string())
-        };
-        let restored = positions("", "0-1-9", "", "0-1-12");
-        assert_eq!(texts(restored), ["0-1-9", "0-1-9", "0-1-12"]);
-        let former_writer = positions("0-2-20", "0-1-9,1-1-3", "0-1-9,0-2-20", "");
-        assert_eq!(
-            texts(former_writer),
-            ["0-2-20,1-1-3", "0-1-9,0-2-20,1-1-3", "0-2-20,1-1-3"]
-        );
     }
 
     #[test]

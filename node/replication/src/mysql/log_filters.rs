@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorumsql_basics::backoff::Backoff;
 use quorumsql_topology::promotion::{Lack, LackKind};
+use quorumsql_topology::status::mysql::log_statements;
 
 use super::Mysql;
 use super::dialect::Dialect;
@@ -98,9 +99,11 @@ impl Mysql {
         version: Version,
         monitor: Option<Monitor<'_>>,
     ) -> Result<Option<Row>, ExecutorError> {
-        let sql = match self.dialect {
-            Dialect::Mysql if version >= [8, 2, 0] => "SHOW BINARY LOG STATUS",
-            Dialect::Mysql | Dialect::Mariadb => "SHOW MASTER STATUS",
+        let statements = log_statements(self.dialect == Dialect::Mariadb);
+        let sql = if version >= [8, 2, 0] {
+            statements[0]
+        } else {
+            statements[statements.len() - 1]
         };
         let Some(monitor) = monitor else {
             return Ok(self.connection.rows_if_allowed(sql).await?.pop());

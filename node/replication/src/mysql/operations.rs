@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use quorumsql_config::ServerAddress;
 use quorumsql_topology::Position;
 use quorumsql_topology::promotion::Backlog;
+use quorumsql_topology::status::gtids::{self, Gtids};
 use quorumsql_wire::sql::quote;
 
 use super::dialect::Dialect;
@@ -176,12 +177,13 @@ impl Mysql {
     /// A MariaDB that has logged nothing since `RESET MASTER`, the remedy for errant transactions,
     /// numbers its commits from 1 again. Its replicas would refuse them as out of order.
     async fn continue_sequence(&mut self) -> Result<(), ExecutorError> {
-        let sql = "SELECT @@global.gtid_binlog_state AS logged, @@global.gtid_slave_pos AS applied";
-        let row = self.connection.row(sql).await?;
-        if !row.text("logged").is_empty() || row.text("applied").is_empty() {
+        let row = self.connection.row(gtids::MARIADB).await?;
+        let logged = Gtids(&row).logged().unwrap_or_default();
+        let applied = Gtids(&row).replicated().unwrap_or_default();
+        if !logged.is_empty() || applied.is_empty() {
             return Ok(());
         }
-        let applied = quote::string(row.text("applied"));
+        let applied = quote::string(applied);
         self.set(&[("gtid_binlog_state", &applied)]).await
     }
 
@@ -276,8 +278,8 @@ impl Mysql {
     /// Sets the position that MariaDB requests from its source. Setting it rewrites a table, so a
     /// correct position is left alone.
     pub(super) async fn resume_at(&mut self, applied: &Position) -> Result<(), ExecutorError> {
-        let sql = "SELECT @@global.gtid_slave_pos AS position";
-        let present = Position::GtidList(self.connection.row(sql).await?.text("position").into());
+        let row = self.connection.row(gtids::MARIADB).await?;
+        let present = Position::GtidList(Gtids(&row).replicated().unwrap_or_default().into());
         if present.includes(applied) {
             return Ok(());
         }

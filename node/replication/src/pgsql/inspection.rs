@@ -27,19 +27,24 @@ const STATE: &str = concat!(
     s.wait_event AS startup_wait, s.wait_event_type AS startup_wait_type, \
     EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep') AS commits_wait, \
     pg_has_role('pg_read_all_stats', 'USAGE') AS sees_all, \
-    CASE WHEN in_recovery THEN greatest(r.received_tli, (pg_control_checkpoint()).timeline_id, \
-    (pg_control_recovery()).min_recovery_end_timeline) \
-    ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int END AS timeline, \
     r.conninfo AS receiver_conninfo, ",
+    pgsql_status!(wal_file),
+    ", ",
+    pgsql_status!(control_timeline),
+    ", ",
     pgsql_status!(receiver),
     pgsql_status!(from),
     pgsql_status!(join_receiver),
     " LEFT JOIN pg_stat_activity AS s ON s.backend_type = 'startup'"
 );
 
-const POSITIONS: &str = "SELECT in_recovery, pg_last_wal_receive_lsn() - '0/0' AS received, \
-    CASE WHEN in_recovery THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END \
-    - '0/0' AS applied FROM pg_is_in_recovery() AS in_recovery";
+const POSITIONS: &str = concat!(
+    "SELECT in_recovery, ",
+    pgsql_status!(flushed_lsn),
+    ", ",
+    pgsql_status!(replayed),
+    pgsql_status!(from)
+);
 
 /// Lists the connected standbys. Names are in lower case, because PostgreSQL ignores case when it
 /// compares them.
@@ -61,16 +66,18 @@ pub(super) struct Progress {
 impl Pgsql {
     pub(super) async fn progress(&mut self) -> Result<Progress, ExecutorError> {
         let row = self.connection.row(POSITIONS).await?;
-        let in_recovery = row.is_on("in_recovery");
-        let applied = row.number("applied")?;
-        let received = match row.get("received") {
-            Some(_) if in_recovery => row.number("received")?,
-            _ => applied,
+        let state = State(&row);
+        let in_recovery = state.in_recovery() == Some(true);
+        let applied = if in_recovery {
+            state.replayed()
+        } else {
+            state.lsn()
         };
+        let applied = applied.ok_or_else(|| ExecutorError::MissingValue("applied".into()))?;
         Ok(Progress {
             in_recovery,
             applied,
-            received: received.max(applied),
+            received: state.wal_end().unwrap_or(applied),
         })
     }
 
@@ -93,6 +100,8 @@ impl Pgsql {
         }
         let in_recovery = progress.in_recovery;
         let on_disk = progress.received;
+        let timeline = (State(&state).timeline())
+            .ok_or_else(|| ExecutorError::MissingValue("timeline".into()))?;
         let source = source(&state).filter(|_| in_recovery);
         let is_receiving = source.as_ref().is_some_and(|link| link.is_receiving);
         let is_revoked = in_recovery && self.is_revoked(&state, is_receiving);
@@ -122,7 +131,7 @@ impl Pgsql {
         let kept = if in_recovery || self.do_all_stream(&standbys, known) {
             None
         } else {
-            kept_wal::read(&mut self.connection, state.number("timeline")?).await?
+            kept_wal::read(&mut self.connection, timeline).await?
         };
         let exposure = self
             .exposure(
@@ -161,8 +170,8 @@ impl Pgsql {
             pending_flushes: self.pending_flushes(in_recovery).await?,
             long_statements: Vec::new(),
             wal: Some(Wal {
-                timeline: state.number("timeline")?,
-                last_timeline: self.last_timeline(&state, hides_timeline).await?,
+                timeline,
+                last_timeline: self.last_timeline(timeline, hides_timeline).await?,
                 flushed: on_disk,
                 kept,
                 senders: standbys
@@ -189,12 +198,12 @@ impl Pgsql {
     }
 
     /// `is_hidden` means that no WAL receiver shows the standby's timeline.
-    async fn last_timeline(&mut self, state: &Row, is_hidden: bool) -> Result<u32, ExecutorError> {
+    async fn last_timeline(&mut self, shown: u32, is_hidden: bool) -> Result<u32, ExecutorError> {
         if !is_hidden {
-            return state.number("timeline");
+            return Ok(shown);
         }
         let rows = self.connection.rows_if_allowed(LAST_TIMELINE).await?;
-        rows.first().unwrap_or(state).number("timeline")
+        rows.first().map_or(Ok(shown), |row| row.number("timeline"))
     }
 
     /// Determines a standby's backlog, and removes a torn record from `progress`.

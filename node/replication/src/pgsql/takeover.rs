@@ -13,6 +13,8 @@
 use std::time::{Duration, Instant};
 
 use quorumsql_config::ServerAddress;
+use quorumsql_topology::pgsql_status;
+use quorumsql_topology::status::pgsql::State;
 
 use super::inspection::APPLY_DELAY;
 use super::operations::{CONNINFO, STANDBY_NAMES};
@@ -40,10 +42,13 @@ const TIME_TO_LOG_IN: Duration = Duration::from_secs(1);
 /// must last this long.
 const TIME_TO_LAST: Duration = Duration::from_millis(100);
 
-const RECEIVER: &str = "SELECT r.pid, r.status = 'streaming' AND r.sender_host <> '' AS streams, \
-    r.conninfo, r.sender_host, r.sender_port, s.wait_event, host(inet_server_addr()) AS address \
-    FROM pg_stat_activity AS s LEFT JOIN pg_stat_wal_receiver AS r ON true \
-    WHERE s.backend_type = 'startup'";
+const RECEIVER: &str = concat!(
+    "SELECT r.conninfo, s.wait_event, host(inet_server_addr()) AS address, ",
+    pgsql_status!(receiver),
+    " FROM pg_stat_activity AS s",
+    pgsql_status!(join_receiver),
+    " WHERE s.backend_type = 'startup'"
+);
 
 /// A setting that the trial changes.
 struct Change {
@@ -65,7 +70,7 @@ impl Pgsql {
             plans.push(self.plan_takeover(source, password).await?);
         }
         let mut failure = self.refusal(&before, source, &passwords);
-        let mut receiver = before.get("pid").filter(|_| before.is_on("streams"));
+        let mut receiver = before.get("pid").filter(|_| streams(&before));
         for changes in &plans {
             let outcome = self.try_out(changes, receiver.take(), source).await;
             if matches!(outcome, Ok(true)) {
@@ -158,8 +163,8 @@ impl Pgsql {
     /// Whether a row of [`RECEIVER`] shows a login to `source` with the executor's settings.
     fn has_reached(&self, receiver: &Row, source: &ServerAddress) -> bool {
         settings::has_name_of(receiver.text("conninfo"), &self.login.server.address)
-            && receiver.text("sender_host") == &*source.host
-            && receiver.number("sender_port").ok() == Some(source.port)
+            && (State(receiver).source())
+                .is_some_and(|sender| sender.is_at(&source.host, source.port))
     }
 
     /// The error for a standby that has streamed with none of the `passwords`. `before` is a row of
@@ -209,10 +214,10 @@ impl Pgsql {
     async fn await_stream(&mut self, began: Instant) -> Result<Option<Row>, ExecutorError> {
         while began.elapsed() < TRIAL_TIME {
             let first = self.connection.row(RECEIVER).await?;
-            if first.is_on("streams") {
+            if streams(&first) {
                 tokio::time::sleep(TIME_TO_LAST).await;
                 let second = self.connection.row(RECEIVER).await?;
-                if second.is_on("streams") && second.get("pid") == first.get("pid") {
+                if streams(&second) && second.get("pid") == first.get("pid") {
                     return Ok(Some(second));
                 }
             } else if first.text("wait_event") == NO_SOURCE && began.elapsed() >= TIME_TO_WAKE {
@@ -244,4 +249,9 @@ impl Pgsql {
         }
         Ok(())
     }
+}
+
+/// Whether a row of [`RECEIVER`] shows a stream from a sender.
+fn streams(receiver: &Row) -> bool {
+    (State(receiver).source()).is_some_and(|sender| sender.receiving && !sender.host.is_empty())
 }

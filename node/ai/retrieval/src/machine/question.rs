@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use quorumsql_ai_sql::connection::{Connection, Family};
 use quorumsql_ai_sql::raw::Cell;
 use quorumsql_ai_tool::ToolError;
+use quorumsql_positions::{mysql_status, pgsql_status};
 
 use super::{History, Machine, Origin, Role};
 use crate::hash::digest;
@@ -12,12 +13,10 @@ use crate::hash::digest;
 /// With more origins than this, a server's history counts as unknown.
 const MAX_ORIGINS: usize = 256;
 
-const MYSQL_SERVER: &str = "@@hostname, @@port, @@datadir, @@global.server_id, @@global.read_only";
-/// The upper bits of `UUID_SHORT()` hold the server's start time.
-const MYSQL_RUN: &str = "UUID_SHORT() >> 24";
+const MYSQL_SERVER: &str = concat!(mysql_status!(machine), ", @@global.read_only");
+const MYSQL_RUN: &str = mysql_status!(run);
 
-const PGSQL_SERVER: &str = "pg_catalog.encode(\
-    pg_catalog.timestamptz_send(pg_catalog.pg_postmaster_start_time()), 'hex'), standby";
+const PGSQL_SERVER: &str = concat!(pgsql_status!(machine), ", standby");
 /// The postmaster outlives the crash of a backend, which may lose commits and resets the
 /// statistics. Before version 15, reading statistics waits for their collector.
 const PGSQL_STATE: &str = "
@@ -41,8 +40,7 @@ pub(super) enum Question {
 }
 
 impl Question {
-    /// Returns the machine, and its name in the data plane: the columns that this question shares
-    /// with that of `dataplane/servers/src/machine.rs`.
+    /// Returns the machine, and its name in the data plane, which selects the same `machine` columns.
     pub(super) async fn ask(
         self,
         connection: &mut Connection,

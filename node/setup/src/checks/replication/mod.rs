@@ -5,7 +5,7 @@ use quorumsql_config::Protocol;
 use quorumsql_proto::admin::{Topology, TopologyServer};
 use quorumsql_topology::proof::{self, Doubt};
 use quorumsql_topology::{
-    MemberState, ReplicationSource, ServerFacts, common_source, is_same_machine,
+    MemberState, ReplicationSource, ServerFacts, common_source, is_same_machine, is_source,
 };
 
 use crate::checks::findings::{Build as _, Check, Finding, Findings, Severity};
@@ -495,10 +495,10 @@ enum Likeness {
 /// names than the nodes use, and unrelated servers often share a `server_id`. So the id, the port
 /// and the server's own count of replicas are all compared.
 fn likeness(source: &ReplicationSource, other: &Seen<'_>) -> Likeness {
-    let has_other_id =
-        matches!(other.facts, ServerFacts::Mysql(facts) if facts.server_id != source.server_id);
+    let has_other_id = matches!(other.facts, ServerFacts::Mysql(_))
+        && !is_source(source, &other.server.address(), Some(other.facts));
     // The count may have been read while the replica was reconnecting.
-    let is_named = (&source.host, source.port) == (&other.server.host, other.server.port);
+    let is_named = source.is_at(&other.server.host, other.server.port);
     if has_other_id || other.state.replicas == Some(0) && !is_named {
         Likeness::Other
     } else if source.port == other.server.port || Some(source.port) == other.state.port {
