@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumsql_replication::{Connection, ExecutorError, within};
+use quorumsql_replication::{Connection, ExecutorError, Refusal, within};
 use quorumsql_topology::cutover::{Cause, Failure};
 
 use crate::replication::{self, Slot, Subscription};
@@ -72,12 +72,10 @@ fn obstacle(
     for database in databases {
         let is_own = |subscription: &&Subscription| subscription.database == *database;
         let Some(subscription) = subscriptions.iter().find(is_own) else {
-            return Err(
-                ExecutorError::precondition("the target has no subscription").in_database(database),
-            );
+            return Err(ExecutorError::from(Refusal::NoSubscription).in_database(database));
         };
         let slot = (subscription.slot_among(slots))
-            .map_err(|fault| ExecutorError::Precondition(fault.to_string()))?;
+            .map_err(|fault| Refusal::SlotFault(fault.to_string()))?;
         // Another consumer could advance the slot, and a worker receives before it applies. So
         // neither position is a proof alone.
         if subscription.worker.is_some() && slot.confirmed.min(subscription.received) >= mark {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::{join_all, try_join};
 use quorumsql_config::ServerAddress;
 use quorumsql_replication::{
-    Age, Connection, DomainLock, ExecutorError, FencedSessions, Login, Patience, within,
+    Age, Connection, DomainLock, ExecutorError, FencedSessions, Login, Patience, Refusal, within,
 };
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_topology::cutover::{Cause, Cutover, Failure, Inspection, Inspections, Operation};
@@ -211,8 +211,7 @@ impl<'a> Sides<'a> {
                 Ok(())
             }
             Operation::AwaitPosition => {
-                let unknown = || ExecutorError::precondition("the primary's position is unknown");
-                let lsn = self.noted.get().ok_or_else(unknown)?;
+                let lsn = self.noted.get().ok_or(Refusal::NoPosition)?;
                 sessions
                     .with(server, async |session| {
                         mark::await_replay(session.side.main(), lsn, wait).await

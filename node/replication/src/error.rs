@@ -8,6 +8,8 @@ use quorumsql_servers::pool::ConnectError;
 use quorumsql_topology::cutover::Failure;
 use quorumsql_topology::status::gtids::GtidError;
 
+use crate::refusal::Refusal;
+
 /// A failed inspection or operation. The text is a clause about the server for the operator, and
 /// never shows the password.
 #[derive(Debug, thiserror::Error)]
@@ -109,9 +111,9 @@ pub enum ExecutorError {
         /// The failure there.
         error: Box<Self>,
     },
-    /// The server's state or the configuration rules the step out, for the given reason.
-    #[error("{0}")]
-    Precondition(String),
+    /// The server's state or the configuration rules the step out.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
 }
 
 /// Runs `work`, and fails after `limit`.
@@ -124,11 +126,6 @@ pub async fn within<T>(
 }
 
 impl ExecutorError {
-    /// A [`Self::Precondition`].
-    pub fn precondition(reason: impl Into<String>) -> Self {
-        Self::Precondition(reason.into())
-    }
-
     /// Adds the database in which the error has occurred.
     pub fn in_database(self, database: &str) -> Self {
         let database = database.into();

@@ -19,6 +19,7 @@ use quorumsql_topology::management::{ForeignSession, MAX_IDLE, Mark};
 
 use crate::connection::{Connection, Row};
 use crate::error::ExecutorError;
+use crate::refusal::Refusal;
 use crate::server::Login;
 
 const PGSQL_SETUP: &str = "SET search_path = pg_catalog, pg_temp";
@@ -72,10 +73,7 @@ impl Search<'_> {
         );
         let session = |row: &Row| {
             Ok(ForeignSession {
-                mark: row
-                    .text("mark")
-                    .parse()
-                    .map_err(ExecutorError::Precondition)?,
+                mark: row.text("mark").parse().map_err(Refusal::UnknownMark)?,
                 host: row.text("host").into(),
                 idle: Duration::from_secs(row.number("idle")?),
             })
@@ -195,9 +193,7 @@ impl MarkedSession {
                     "SELECT IF(GET_LOCK({own}, 0), GET_LOCK({watches}, 0), 0) AS is_marked"
                 );
                 if !connection.row(&sql).await?.is_on("is_marked") {
-                    return Err(ExecutorError::precondition(
-                        "another session holds the failover user's named lock",
-                    ));
+                    return Err(Refusal::LockTaken.into());
                 }
                 connection
                     .execute(&format!("SET wait_timeout = {seconds}"))

@@ -17,6 +17,7 @@ use quorumsql_topology::{Domain, DomainState, Role};
 use crate::connection::Connection;
 use crate::error::{ExecutorError, within};
 use crate::fenced::{self, DomainLock, FencedSessions, Patience};
+use crate::refusal::Refusal;
 use crate::secrets::Secrets;
 use crate::server::{Login, MAX_TRIALS, Monitor, Server, TIMEOUTS_IF_FAR, TRIAL_TIME};
 
@@ -197,7 +198,7 @@ impl<S: Server> Session<S> {
         let lacks = self.lacks(questions).await?;
         // A missing grant is the likeliest cause of a failure, and the more helpful message.
         let explain = |error| match lacks.iter().find(|lack| lack.is_unmet()) {
-            Some(lack) => ExecutorError::precondition(&lack.problem),
+            Some(lack) => Refusal::Lack(lack.problem.clone()).into(),
             None => error,
         };
         let mut inspection = self

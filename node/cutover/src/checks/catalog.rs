@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_config::ServerAddress;
-use quorumsql_replication::{Connection, ExecutorError};
+use quorumsql_replication::{Connection, ExecutorError, Refusal};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -126,7 +126,6 @@ pub(super) async fn read_json<T: DeserializeOwned>(
     connection: &mut Connection,
     sql: &str,
 ) -> Result<T, ExecutorError> {
-    serde_json::from_str(connection.row(sql).await?.required("json")?).map_err(|error| {
-        ExecutorError::precondition(format!("its catalogs are unreadable: {error}"))
-    })
+    serde_json::from_str(connection.row(sql).await?.required("json")?)
+        .map_err(|error| Refusal::UnreadableCatalogs(error.to_string()).into())
 }

@@ -32,7 +32,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::{LocalBoxFuture, join_all};
-use quorumsql_replication::ExecutorError;
+use quorumsql_replication::{ExecutorError, Refusal};
 use quorumsql_servers::probe::ProbeConnector;
 use quorumsql_topology::cutover::{Cause, Databases, Finding, Level};
 
@@ -144,9 +144,7 @@ pub(crate) async fn recheck(
     let others = basis.other_databases([source, target], [old, new], &moved, equal_schemas);
     found.extend(others.await?);
     if !source.databases.keys().eq(target.databases.keys()) {
-        return Err(ExecutorError::precondition(
-            "a database's connection has ended",
-        ));
+        return Err(Refusal::DatabaseLost.into());
     }
     let pairs = source
         .databases

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorumsql_replication::{Connection, ExecutorError, Row};
+use quorumsql_replication::{Connection, ExecutorError, Refusal, Row};
 
 use crate::side::array;
 
@@ -200,9 +200,7 @@ pub(super) async fn compare(
 async fn read(connection: &mut Connection, sql: &str) -> Result<Objects, ExecutorError> {
     let rows = connection.rows(&format!("{sql} LIMIT {MAX_ROWS}")).await?;
     if rows.len() == MAX_ROWS {
-        return Err(ExecutorError::precondition(
-            "there are too many objects to compare",
-        ));
+        return Err(Refusal::TooManyObjects.into());
     }
     let entry = |row: &Row| {
         let definition = Definition {

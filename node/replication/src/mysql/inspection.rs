@@ -11,6 +11,7 @@ use super::dialect::{Dialect, common_name};
 use super::{FOR_EVER, Mysql};
 use crate::connection::Row;
 use crate::error::ExecutorError;
+use crate::refusal::Refusal;
 
 pub(super) const SOURCE_FLAG: &str = "rpl_semi_sync_source_enabled";
 pub(super) const REPLICA_FLAG: &str = "rpl_semi_sync_replica_enabled";
@@ -207,10 +208,7 @@ impl Mysql {
     pub(super) async fn channel(&mut self) -> Result<Option<Channel>, ExecutorError> {
         let mut channels = self.channels().await?;
         match channels.iter().find(|channel| !channel.name().is_empty()) {
-            Some(named) => Err(ExecutorError::Precondition(format!(
-                "it has the replication channel '{}'",
-                named.name()
-            ))),
+            Some(named) => Err(Refusal::NamedChannel(named.name().into()).into()),
             None => Ok(channels.pop()),
         }
     }

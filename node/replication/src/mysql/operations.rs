@@ -14,6 +14,7 @@ use super::inspection::{Channel, PROTECTING, REPLICA_FLAG, SOURCE_FLAG, TIMEOUT}
 use super::{FOR_EVER, Mysql};
 use crate::connection::pause;
 use crate::error::ExecutorError;
+use crate::refusal::Refusal;
 
 /// How long a promotion tries to roll back a partial transaction with the help of one synchronous
 /// replica.
@@ -125,9 +126,7 @@ impl Mysql {
                 return Ok(());
             }
             if !channel.as_ref().is_some_and(Channel::sql_runs) {
-                return Err(ExecutorError::Precondition(format!(
-                    "its SQL thread is stopped at {applied}"
-                )));
+                return Err(Refusal::ApplierStopped(applied).into());
             }
             pause().await;
         }
@@ -253,9 +252,12 @@ impl Mysql {
         }
         let applied = positions.applied;
         if let Some(within) = within.filter(|within| !within.includes(&applied)) {
-            return Err(ExecutorError::Precondition(format!(
-                "it has applied {applied}, and {source} has {within}"
-            )));
+            return Err(Refusal::AppliedMore {
+                applied,
+                primary: source.clone(),
+                within: within.clone(),
+            }
+            .into());
         }
 
         self.set(&[(SOURCE_FLAG, "0")]).await?;

@@ -13,6 +13,7 @@ use super::Mysql;
 use crate::connection::{Connection, pause};
 use crate::error::ExecutorError;
 use crate::marks::mysql_holds;
+use crate::refusal::Refusal;
 
 /// The most barriers that may wait on a server. An abandoned barrier stays until a replica
 /// confirms.
@@ -96,16 +97,16 @@ impl Mysql {
         self.check_waiting().await?;
         let statement = self.dialect.barrier();
         if self.sessions(&format!("info = '{statement}'")).await?.len() >= MAX_BARRIERS {
-            return Err(ExecutorError::Precondition(format!(
-                "no replica has confirmed the last {MAX_BARRIERS} statements {statement}"
-            )));
+            return Err(Refusal::UnconfirmedBarriers {
+                count: MAX_BARRIERS,
+                statement,
+            }
+            .into());
         }
         let mut own = self.open_for_barrier(connector).await?;
         let row = (own.row("SELECT @@sql_log_bin AND @@log_bin AS is_logged")).await?;
         if !row.is_on("is_logged") {
-            return Err(ExecutorError::precondition(
-                "the failover user's statements are not written to the binary log",
-            ));
+            return Err(Refusal::NotLogged.into());
         }
         self.check_no_read_lock(&mut own).await?;
         // A former leader has lost its main session, so it fails here and writes nothing to the
@@ -130,8 +131,6 @@ impl Mysql {
         if self.status().await?.is_waiting() {
             return Ok(());
         }
-        Err(ExecutorError::precondition(
-            "its commits do not wait for a replica",
-        ))
+        Err(Refusal::WaitsForNoReplica.into())
     }
 }

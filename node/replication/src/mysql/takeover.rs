@@ -15,6 +15,7 @@ use super::inspection::Channel;
 use super::{Mysql, connection_settings};
 use crate::connection::pause;
 use crate::error::ExecutorError;
+use crate::refusal::Refusal;
 use crate::server::TRIAL_TIME;
 
 /// The name of the second channel.
@@ -37,7 +38,7 @@ impl Mysql {
         }
         // The next replica's turn comes when this one works again.
         let refusal = self.await_stream("").await?;
-        outcome.and(refusal.map_or(Ok(()), |why| Err(ExecutorError::Precondition(why))))
+        outcome.and(refusal.map_or(Ok(()), |why| Err(Refusal::NoStream(why).into())))
     }
 
     /// Puts the replica back if an earlier session has ended in a trial.

@@ -15,6 +15,7 @@ use super::settings::{self, NOBODY, standby_name};
 use super::{Pgsql, kept_wal, wal};
 use crate::connection::Row;
 use crate::error::ExecutorError;
+use crate::refusal::Refusal;
 
 /// The wait event of a startup process that `recovery_min_apply_delay` holds back.
 pub(super) const APPLY_DELAY: &str = "RecoveryApplyDelay";
@@ -94,9 +95,7 @@ impl Pgsql {
             }
         };
         if !state.is_on("sees_all") {
-            return Err(ExecutorError::precondition(
-                "the failover user is no member of pg_monitor",
-            ));
+            return Err(Refusal::LacksPgMonitor.into());
         }
         let in_recovery = progress.in_recovery;
         let on_disk = progress.received;

@@ -11,6 +11,7 @@ use super::passwords::{self, Choice};
 use super::settings::{self, NOBODY, PENDING, any_of, standby_name};
 use crate::connection::pause;
 use crate::error::ExecutorError;
+use crate::refusal::Refusal;
 
 pub(super) const CONNINFO: &str = "primary_conninfo";
 pub(super) const STANDBY_NAMES: &str = "synchronous_standby_names";
@@ -167,9 +168,7 @@ impl Pgsql {
         let Choice { first, fallbacks } = self.choose_source(source).await?;
         let conninfo = self.conninfo_for(source, &before, &first)?;
         if !self.progress().await?.in_recovery {
-            return Err(ExecutorError::precondition(
-                "it is a primary, which only quorumsql rejoin makes a standby",
-            ));
+            return Err(Refusal::IsPrimary.into());
         }
         let present = settings::source_address(&before);
         // A standby that follows the source already may rightly have passed `within`.
@@ -177,9 +176,12 @@ impl Pgsql {
             self.set(&[(CONNINFO, "")]).await?;
             let applied = Position::Lsn(self.progress().await?.applied);
             if !within.includes(&applied) {
-                return Err(ExecutorError::Precondition(format!(
-                    "it has replayed {applied}, and {source} has {within}"
-                )));
+                return Err(Refusal::ReplayedMore {
+                    applied,
+                    primary: source.clone(),
+                    within: within.clone(),
+                }
+                .into());
             }
         }
         (self.set(&[(STANDBY_NAMES, NOBODY), (CONNINFO, &conninfo)])).await?;
@@ -219,14 +221,10 @@ impl Pgsql {
     pub(super) async fn barrier(&mut self, ackers: &Ackers) -> Result<(), ExecutorError> {
         let progress = self.progress().await?;
         if progress.in_recovery || self.setting(STANDBY_NAMES).await?.is_empty() {
-            return Err(ExecutorError::precondition(
-                "its commits do not wait for a standby",
-            ));
+            return Err(Refusal::WaitsForNoStandby.into());
         }
         if ackers.is_empty() {
-            return Err(ExecutorError::precondition(
-                "it has no standby that could confirm",
-            ));
+            return Err(Refusal::NoStandby.into());
         }
         self.connection.execute(NUDGE).await?;
         let names: Vec<_> = ackers.iter().map(standby_name).collect();
@@ -243,9 +241,7 @@ impl Pgsql {
 fn lsn(position: &Position) -> Result<u64, ExecutorError> {
     match position {
         Position::Lsn(lsn) => Ok(*lsn),
-        other => Err(ExecutorError::Precondition(format!(
-            "{other} is no position of PostgreSQL"
-        ))),
+        other => Err(Refusal::NoLsn(other.clone()).into()),
     }
 }
 

@@ -8,6 +8,7 @@ use quorumsql_topology::promotion::{Waiting, parse_conninfo, replication_options
 use sha2::{Digest, Sha256};
 
 use crate::error::ExecutorError;
+use crate::refusal::Refusal;
 use crate::secrets::PasswordSource;
 
 /// A name that no standby has, so that commits wait and nobody can confirm them.
@@ -143,14 +144,10 @@ pub(super) fn with_defaults(
         }
     }
     if text.contains(['\0', '\n']) {
-        return Err(ExecutorError::precondition(
-            "primary_conninfo cannot hold a line break or a zero byte",
-        ));
+        return Err(Refusal::ConninfoCharacter.into());
     }
     if text.len() > MAX_CONNINFO {
-        return Err(ExecutorError::Precondition(format!(
-            "primary_conninfo would exceed {MAX_CONNINFO} bytes"
-        )));
+        return Err(Refusal::ConninfoLength(MAX_CONNINFO).into());
     }
     Ok(text)
 }

@@ -7,6 +7,7 @@
 
 use crate::connection::Connection;
 use crate::error::ExecutorError;
+use crate::refusal::Refusal;
 
 const SHORT_PAGE_HEADER: u64 = 24;
 /// The header of a segment's first page.
@@ -68,9 +69,7 @@ async fn record_end(
         segment: sizes.number("segment")?,
     };
     if layout.page <= LONG_PAGE_HEADER || !(layout.page..=1 << 32).contains(&layout.segment) {
-        return Err(ExecutorError::precondition(
-            "the server shows impossible sizes of its WAL",
-        ));
+        return Err(Refusal::WalSizes.into());
     }
     let start = layout.skip_page_header(lsn);
     let header_end = layout.end(start, RECORD_HEADER);
