@@ -29,6 +29,8 @@ pub(crate) struct Known {
     pub(crate) source: Option<PasswordSource>,
     /// The primary from which the standby has streamed with `source`.
     pub(crate) proven_for: Option<ServerAddress>,
+    /// The time of the last login with the agent's file, in seconds of the server's clock.
+    pub(crate) file_login: Option<i64>,
     pub(crate) last_trial: Option<Trial>,
     pub(crate) deferred_trial: Option<DeferredTrial>,
     /// The server has had the password in a setting or a log.

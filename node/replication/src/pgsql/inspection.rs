@@ -28,7 +28,8 @@ const STATE: &str = concat!(
     s.wait_event AS startup_wait, s.wait_event_type AS startup_wait_type, \
     EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep') AS commits_wait, \
     pg_has_role('pg_read_all_stats', 'USAGE') AS sees_all, \
-    r.conninfo AS receiver_conninfo, ",
+    (SELECT floor(extract(epoch FROM backend_start))::bigint FROM pg_stat_activity \
+    WHERE pid = r.pid) AS receiver_start, r.conninfo AS receiver_conninfo, ",
     pgsql_status!(wal_file),
     ", ",
     pgsql_status!(control_timeline),
@@ -132,13 +133,7 @@ impl Pgsql {
         } else {
             kept_wal::read(&mut self.connection, timeline).await?
         };
-        let exposure = self
-            .exposure(
-                state.text("conninfo"),
-                state.text("receiver_conninfo"),
-                source.as_ref(),
-            )
-            .await?;
+        let exposure = self.exposure(&state, source.as_ref()).await?;
         let hides_timeline = is_revoked || in_recovery && !is_receiving;
         Ok(Inspection {
             is_writable: !in_recovery,

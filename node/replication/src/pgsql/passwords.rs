@@ -3,7 +3,8 @@
 //! The password goes into `primary_conninfo` only if no password file works. The executor can read
 //! the agent's file, but of any other file only a login tells, and only for one primary: Patroni's
 //! file, for example, has a line for the present primary alone. Even the agent's file counts only
-//! after a login, because SQL does not show a mode for which libpq ignores the file.
+//! after a login, because SQL does not show a mode for which libpq ignores the file. A new
+//! mode or owner does show as a change of the file, which then needs another login.
 
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ use quorumsql_topology::promotion::{Exposure, FileTrial, Source, parse_conninfo,
 
 use super::operations::CONNINFO;
 use super::{Pgsql, connection_settings, settings};
+use crate::connection::Row;
 use crate::error::ExecutorError;
 use crate::secrets::{DeferredTrial, PasswordSource, Trial};
 
@@ -89,12 +91,13 @@ fn choose(known: Option<PasswordSource>, is_proven: bool, has_agents_file: bool)
     match known {
         // Upkeep replaces the password later, when no write waits for a trial.
         Some(PasswordSource::Setting) => certain(PasswordSource::Setting),
-        Some(file) if file != agents_file() && is_proven => certain(file),
-        Some(file) if file != agents_file() => on_trial(file),
-        // Once the agent's file has worked, it works with every primary.
-        Some(file) if has_agents_file => certain(file),
+        Some(file) if file == agents_file() && !has_agents_file => {
+            on_trial(PasswordSource::DefaultFile)
+        }
+        Some(file) if is_proven => certain(file),
+        Some(file) => on_trial(file),
         None if has_agents_file => on_trial(agents_file()),
-        _ => on_trial(PasswordSource::DefaultFile),
+        None => on_trial(PasswordSource::DefaultFile),
     }
 }
 
@@ -119,6 +122,25 @@ impl Pgsql {
             &account.user,
             account.password.text().unwrap_or_default(),
         ))
+    }
+
+    /// Whether the standby uses the agent's file, and that file has changed since the last login with
+    /// it. `change` is the inode's time, which `chmod` and `chown` advance. A change before the
+    /// server's start does not count, because each rewind and rebuild writes the file anew.
+    async fn has_agents_file_changed(&mut self) -> Result<bool, ExecutorError> {
+        let login = {
+            let known = self.secrets.of(&self.login.account);
+            if known.source != Some(agents_file()) {
+                return Ok(false);
+            }
+            known.file_login.unwrap_or(0)
+        };
+        let sql = format!(
+            "SELECT 1 FROM pg_stat_file('{}', true) \
+             WHERE change > greatest(to_timestamp({login}), pg_postmaster_start_time())",
+            password_file::NAME
+        );
+        Ok(!self.connection.rows_if_allowed(&sql).await?.is_empty())
     }
 
     /// The `primary_conninfo` with which a standby that has had `before` follows `primary`.
@@ -153,6 +175,7 @@ impl Pgsql {
             return Ok(Choice { first, fallbacks });
         }
         let has_agents_file = self.has_agents_file().await?;
+        let has_changed = self.has_agents_file_changed().await?;
         let known = self.secrets.of(&self.login.account);
         if let (Some(DeferredTrial::Running), Some(file)) = (known.deferred_trial, &known.source) {
             return Ok(Choice {
@@ -160,7 +183,12 @@ impl Pgsql {
                 fallbacks: vec![PasswordSource::Setting],
             });
         }
-        let is_proven = known.proven_for.as_ref() == Some(primary);
+        // Once the agent's file has worked, it works with every primary.
+        let is_proven = if known.source == Some(agents_file()) {
+            !has_changed
+        } else {
+            known.proven_for.as_ref() == Some(primary)
+        };
         Ok(choose(known.source.clone(), is_proven, has_agents_file))
     }
 
@@ -201,14 +229,13 @@ impl Pgsql {
         Ok(sources)
     }
 
-    /// Remembers the password's source in an inspected `conninfo`, and judges that source.
-    /// `receiver_conninfo` has the settings of the present connection.
+    /// Remembers the password's source in an inspected `state`, and judges that source.
     pub(super) async fn exposure(
         &mut self,
-        conninfo: &str,
-        receiver_conninfo: &str,
+        state: &Row,
         link: Option<&Source>,
     ) -> Result<Option<Exposure>, ExecutorError> {
+        let conninfo = state.text("conninfo");
         let source = source_of(conninfo, &self.login.account);
         let is_in_setting = source == Some(PasswordSource::Setting);
         let uses_agents_file = link.is_some() && source == Some(agents_file());
@@ -223,7 +250,10 @@ impl Pgsql {
                 known.proven_for = None;
             }
             let link = link.filter(|link| link.is_receiving);
-            let login = link.map(|_| Login::of(receiver_conninfo));
+            let login = link.map(|_| Login::of(state.text("receiver_conninfo")));
+            if uses_agents_file && matches!(login, Some(Login::WithFile)) {
+                known.file_login = state.number("receiver_start").ok().or(known.file_login);
+            }
             known.deferred_trial = follow_trial(known.deferred_trial, known.source.as_ref(), login);
             if let Some(link) = link
                 && known.source.is_some()
@@ -340,7 +370,14 @@ mod tests {
             (Some(own()), false, false, own(), vec![Setting]),
             (Some(Setting), false, true, Setting, vec![]),
             (Some(agents_file()), true, false, DefaultFile, vec![Setting]),
-            (Some(agents_file()), false, true, agents_file(), vec![]),
+            (Some(agents_file()), true, true, agents_file(), vec![]),
+            (
+                Some(agents_file()),
+                false,
+                true,
+                agents_file(),
+                vec![Setting],
+            ),
             (None, false, true, agents_file(), vec![Setting]),
         ] {
             let choice = choose(known, is_proven, has_agents_file);

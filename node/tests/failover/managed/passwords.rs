@@ -51,7 +51,8 @@ async fn postgresql_standbys_use_a_password_file_wherever_one_works() {
     lab.manage("min_copies = 2").await;
     stage!(the_handover_keeps_the_files(&lab));
     stage!(only_a_file_that_fails_gives_way_to_the_password(&mut lab).await);
-    step!(the_agent_ends_the_exposure_without_an_error(&mut lab).await);
+    stage!(the_agent_ends_the_exposure_without_an_error(&mut lab).await);
+    step!(a_file_that_has_worked_is_not_trusted_with_another_mode(&mut lab).await);
 }
 
 fn the_handover_keeps_the_files(lab: &Lab) {
@@ -108,6 +109,27 @@ async fn the_agent_ends_the_exposure_without_an_error(lab: &mut Lab) {
 
     lab.command(format!("FAILOVER ACK {}", lab.domain())).await;
     wait_without_alert(lab).await;
+}
+
+async fn a_file_that_has_worked_is_not_trusted_with_another_mode(lab: &mut Lab) {
+    // The server shows a file's times in whole seconds.
+    postgres(lab, 0).wait_true(
+        "SELECT count(*) = 1 FROM pg_stat_activity \
+         WHERE backend_type = 'walreceiver' AND backend_start < now() - interval '2 s'",
+    );
+    shell(SERVER_ACCOUNT, &lab[0].data(), "chmod 644 quorumsql.pgpass");
+    let ledger = lab.start_ledger().await;
+    lab.command(lab.switchover_to(2)).await;
+    lab.wait_writer(&[2]).await;
+    lab.check(ledger).await;
+    lab.rejoin_after_switchover(1).await;
+    let alert = [
+        "password_exposed",
+        "is in primary_conninfo",
+        &lab[0].address(),
+    ];
+    lab.wait_alert(&alert).await;
+    assert!(!conninfo(lab, 3).contains("password"));
 }
 
 /// Hands the domain over while the replicas log every statement.
