@@ -32,7 +32,7 @@ pub struct Gtid {
 
 impl Gtid {
     /// Parses `domain-server-sequence`.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let (domain, rest) = text.trim().split_once('-')?;
         let (server_id, sequence) = rest.split_once('-')?;
         Some(Self {

@@ -7,13 +7,7 @@
 use quorumsql_positions::{mysql_status, pgsql_status};
 use xxhash_rust::xxh3::Xxh3;
 
-pub(crate) const MYSQL_QUERY: &str = concat!(
-    "SELECT ",
-    mysql_status!(run),
-    ", ",
-    mysql_status!(machine),
-    " LIMIT 1"
-);
+pub(crate) const MYSQL_QUERY: &str = concat!("SELECT ", mysql_status!(run, machine), " LIMIT 1");
 pub(crate) const PGSQL_QUERY: &str = concat!("SELECT 0, ", pgsql_status!(machine));
 
 /// One run of one database server. A restart makes another `Machine`, because a server may come

@@ -24,13 +24,7 @@ const STARTED: &str = concat!("SELECT ", pgsql_status!(started));
 
 const STATE: &str = concat!(
     "SELECT in_recovery, ",
-    pgsql_status!(started),
-    ", ",
-    pgsql_status!(system_identifier),
-    ", ",
-    pgsql_status!(wal_file),
-    ", ",
-    pgsql_status!(receiver),
+    pgsql_status!(started, system_identifier, wal_file, receiver),
     pgsql_status!(from),
     pgsql_status!(join_receiver)
 );

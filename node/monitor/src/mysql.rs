@@ -34,13 +34,7 @@ const GTID_SET: Part = Part {
 };
 const GTID_LIST: Part = Part {
     what: "its position",
-    columns: concat!(
-        mysql_status!(gtid_current_pos),
-        ", ",
-        mysql_status!(gtid_slave_pos),
-        ", ",
-        mysql_status!(gtid_binlog_state)
-    ),
+    columns: mysql_status!(gtid_current_pos, gtid_slave_pos, gtid_binlog_state),
 };
 const SEMI_SYNC: Part = Part {
     what: "whether it waits for replicas",

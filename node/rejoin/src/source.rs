@@ -114,9 +114,7 @@ impl<'a> Source<'a> {
     pub(super) fn inspect(&self, programs: &Programs) -> anyhow::Result<Primary> {
         const STATE: &str = concat!(
             "SELECT ",
-            pgsql_status!(system_identifier),
-            ", ",
-            pgsql_status!(wal_file),
+            pgsql_status!(system_identifier, wal_file),
             pgsql_status!(from)
         );
         let address = self.address;

@@ -7,13 +7,17 @@ use crate::proof::mariadb_commits;
 use crate::{Gtid, Position, mysql_status};
 
 /// Asks a MariaDB server for its [`Gtids::positions`].
-pub const MARIADB: &str = concat!("SELECT ", mysql_status!(gtid_lists));
+pub const MARIADB: &str = concat!(
+    "SELECT ",
+    mysql_status!(gtid_slave_pos, gtid_binlog_pos, gtid_binlog_state)
+);
 
 /// Asks a MariaDB writer for its commits. Here and in MySQL's queries, `is_on` says whether the
-/// position counts.
+/// position counts. The variables are read in this order, so each has at least the transactions of
+/// the one before.
 pub const MARIADB_WRITER: &str = concat!(
     "SELECT @@global.log_bin is_on, @@global.server_id server_id, ",
-    mysql_status!(gtid_lists)
+    mysql_status!(gtid_slave_pos, gtid_binlog_pos, gtid_binlog_state)
 );
 
 /// Avoids `gtid_current_pos`, which a local write on the replica would advance.

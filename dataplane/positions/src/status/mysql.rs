@@ -9,6 +9,9 @@ use crate::proof::{FILTERS, Filter};
 /// literal for `concat!`.
 #[macro_export]
 macro_rules! mysql_status {
+    ($first:ident, $($rest:ident),+) => {
+        concat!($crate::mysql_status!($first) $(, ", ", $crate::mysql_status!($rest))+)
+    };
     // Copies of a server may share the id, and containers a host name. The casts ignore
     // `character_set_results`.
     (machine) => {
@@ -33,17 +36,6 @@ macro_rules! mysql_status {
     };
     (gtid_binlog_state) => {
         "@@global.gtid_binlog_state logged"
-    };
-    // MariaDB reads the variables in this order, so each has at least the transactions of the one
-    // before.
-    (gtid_lists) => {
-        concat!(
-            $crate::mysql_status!(gtid_slave_pos),
-            ", ",
-            $crate::mysql_status!(gtid_binlog_pos),
-            ", ",
-            $crate::mysql_status!(gtid_binlog_state)
-        )
     };
 }
 

@@ -8,6 +8,9 @@ use crate::parse_lsn;
 /// `in_recovery`, on which the other columns depend, and `join_receiver` provides `receiver`.
 #[macro_export]
 macro_rules! pgsql_status {
+    ($first:ident, $($rest:ident),+) => {
+        concat!($crate::pgsql_status!($first) $(, ", ", $crate::pgsql_status!($rest))+)
+    };
     (from) => {
         " FROM pg_is_in_recovery() AS in_recovery"
     };

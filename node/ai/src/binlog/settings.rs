@@ -12,12 +12,7 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin'
     'gtid_mode', 'log_slave_updates', 'log_replica_updates', 'read_only', 'server_id', 'wsrep_on', \
     'wsrep_gtid_mode')";
 /// Reads the GTIDs with SELECT, because SHOW VARIABLES would truncate long values.
-const MARIADB_GTIDS: &str = concat!(
-    "SELECT ",
-    mysql_status!(gtid_binlog_pos),
-    ", ",
-    mysql_status!(gtid_slave_pos)
-);
+const MARIADB_GTIDS: &str = concat!("SELECT ", mysql_status!(gtid_binlog_pos, gtid_slave_pos));
 const MYSQL_GTIDS: &str = concat!("SELECT ", mysql_status!(gtid_executed));
 const MARIADB_REPLICATION: &str = "SHOW GLOBAL STATUS LIKE 'Slaves_running'";
 

@@ -18,11 +18,7 @@ use crate::wal::{Lsn, Segment};
 
 const REPLAY: &str = concat!(
     "SELECT in_recovery, current_setting('restore_command') <> '' AS has_archive, ",
-    pgsql_status!(replayed),
-    ", ",
-    pgsql_status!(lsn),
-    ", ",
-    pgsql_status!(receiver),
+    pgsql_status!(replayed, lsn, receiver),
     pgsql_status!(from),
     pgsql_status!(join_receiver)
 );

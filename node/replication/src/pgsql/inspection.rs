@@ -30,11 +30,7 @@ const STATE: &str = concat!(
     pg_has_role('pg_read_all_stats', 'USAGE') AS sees_all, \
     (SELECT floor(extract(epoch FROM backend_start))::bigint FROM pg_stat_activity \
     WHERE pid = r.pid) AS receiver_start, r.conninfo AS receiver_conninfo, ",
-    pgsql_status!(wal_file),
-    ", ",
-    pgsql_status!(control_timeline),
-    ", ",
-    pgsql_status!(receiver),
+    pgsql_status!(wal_file, control_timeline, receiver),
     pgsql_status!(from),
     pgsql_status!(join_receiver),
     " LEFT JOIN pg_stat_activity AS s ON s.backend_type = 'startup'"
@@ -42,9 +38,7 @@ const STATE: &str = concat!(
 
 const POSITIONS: &str = concat!(
     "SELECT in_recovery, ",
-    pgsql_status!(flushed_lsn),
-    ", ",
-    pgsql_status!(replayed),
+    pgsql_status!(flushed_lsn, replayed),
     pgsql_status!(from)
 );
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorumsql_ai_sql::connection::{Connection, Family};
 use quorumsql_ai_sql::raw::Cell;
 use quorumsql_ai_tool::ToolError;
-use quorumsql_positions::{mysql_status, pgsql_status};
+use quorumsql_positions::{Gtid, Position, mysql_status, pgsql_status};
 
 use super::{History, Machine, Origin, Role};
 use crate::hash::digest;
@@ -123,32 +123,18 @@ fn counts(gtids: &str) -> Option<Vec<(Origin, u64)>> {
     let mut counts = BTreeMap::<Origin, u64>::new();
     for item in gtids.split(',').map(str::trim).filter(|it| !it.is_empty()) {
         let (origin, count) = match item.split_once(':') {
-            Some((uuid, parts)) => {
-                let lengths = parts.split(':').filter_map(run_length);
-                (
-                    (hash(&[uuid]) as u32, 0),
-                    lengths.fold(0, u64::saturating_add),
-                )
+            Some((uuid, _)) => {
+                let count = Position::GtidSet(item.into()).progress();
+                ((hash(&[uuid]) as u32, 0), count)
             }
             None => {
-                let (domain, rest) = item.split_once('-')?;
-                let (server, sequence) = rest.split_once('-')?;
-                (
-                    (domain.parse().ok()?, server.parse().ok()?),
-                    sequence.parse().ok()?,
-                )
+                let gtid = Gtid::parse(item)?;
+                let domain = gtid.domain.try_into().ok()?;
+                ((domain, gtid.server_id.try_into().ok()?), gtid.sequence)
             }
         };
         let known = counts.entry(origin).or_default();
         *known = count.max(*known);
     }
     (counts.len() <= MAX_ORIGINS).then(|| counts.into_iter().collect())
-}
-
-/// The number of transactions in `1-5` or `7`; `None` for a tag.
-fn run_length(part: &str) -> Option<u64> {
-    let (first, last) = part.split_once('-').unwrap_or((part, part));
-    let first = first.parse::<u64>().ok()?;
-    let last = last.parse::<u64>().ok()?;
-    last.checked_sub(first)?.checked_add(1)
 }
