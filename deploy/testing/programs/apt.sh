@@ -84,11 +84,16 @@ unpack_missing() {
 
 # unpack_with_libraries ROOT NAME...: also adds the libraries to the system that ROOT does not have.
 unpack_with_libraries() {
-    local root=$1 name library libraries=()
+    local root=$1 name library relation version libraries=()
     unpack "$@"
     for name in "${@:2}"; do
-        while read -r library _; do
+        while read -r library relation version _; do
             [[ $library =~ ^(lib|zlib|python3-) && $library != libjs-* ]] || continue
+            # A security update may need exactly its own library, which is newer than the system's.
+            if [[ $relation == '(=' ]] && is_installed "$library" &&
+                [ "$(dpkg-query --show --showformat='${Version})' "$library")" != "$version" ]; then
+                unpack "$root" "$library"
+            fi
             [ -e "$root/packages/$library.deb" ] || libraries+=("${library%:any}")
         done < <(dpkg-deb --field "$root/packages/$name.deb" Depends | tr , '\n')
     done
