@@ -134,6 +134,9 @@ node_errors! {
         TriggerStateLost: Lost, (1053, "08S01"), "57P01",
             "a trigger or routine has left session state on a server connection that has been lost \
              or reset since; connect again, and see stats_*_sharing";
+        SettingLost: Rejected, -, "55000",
+            "the statement has not run: dynamic SQL of this session may have set … on a server \
+             connection that has been reset since; set it again, and it will be kept";
         InsertIdLost: Rejected, (1105, "HY000"), -,
             "the statement has not run: it may read LAST_INSERT_ID(), whose value was lost with a \
              server connection and is now 0"

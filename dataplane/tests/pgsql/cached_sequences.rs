@@ -130,3 +130,42 @@ async fn failed_transactions_and_open_batches_leak_nothing(plane: &Plane, other:
         assert_eq!(raw.tags().await, expected);
     }
 }
+
+#[test]
+async fn a_write_that_reaches_no_sequence_costs_no_discard() {
+    const DISCARDS: &str =
+        "SELECT coalesce(sum(calls), 0) FROM pg_stat_statements WHERE query LIKE 'DISCARD SEQ%'";
+    let server = Postgres::start(&["shared_preload_libraries=pg_stat_statements"]);
+    let schema = "CREATE EXTENSION pg_stat_statements; CREATE TABLE plain (v int DEFAULT 1);
+        CREATE TABLE orders (id serial); CREATE TABLE items (id int GENERATED ALWAYS AS IDENTITY);
+        GRANT ALL ON plain, orders, items, orders_id_seq, items_id_seq TO demo; GRANT ALL ON SCHEMA public TO demo;
+        ALTER TABLE plain OWNER TO demo";
+    let _made = server.root("demo", schema);
+    let plane = Setup::writer(&server, 1).start();
+    let clients = [plane.client().await, plane.client().await];
+    for client in clients.iter().cycle().take(6) {
+        for sql in [
+            "BEGIN",
+            UPDATE,
+            "INSERT INTO plain VALUES (1)",
+            "COMMIT",
+            UPDATE,
+        ] {
+            run(client, sql).await;
+        }
+    }
+    assert_eq!(server.root("demo", DISCARDS).trim(), "0");
+
+    // The last table has taken the name of one without a sequence.
+    let rename = "DROP TABLE plain; CREATE TABLE plain (id serial)";
+    for (ddl, table) in [("", "orders"), ("", "items"), (rename, "plain")] {
+        run(&clients[0], ddl).await;
+        for id in ["1", "2"] {
+            let client = plane.client().await;
+            run(&client, "BEGIN").await;
+            run(&client, &format!("INSERT INTO {table} DEFAULT VALUES")).await;
+            assert_eq!(one(&client, LASTVAL).await, id, "{table}");
+            run(&client, "COMMIT").await;
+        }
+    }
+}

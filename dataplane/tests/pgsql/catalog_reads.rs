@@ -395,9 +395,12 @@ async fn many_databases_share_four_catalog_connections() {
         run(&client_of(plane.port, name).await, "SELECT 1").await;
         assert!(one(&root, READERS).await.parse::<u32>().unwrap() <= 4);
     }
-    let rows = plane.plane.sharing(Protocol::Pgsql);
-    assert_eq!(rows.len(), names.len());
-    assert!(rows.iter().all(|row| row.verdict == "shared"), "{rows:?}");
+    eventually("all verdicts", PATIENCE, async || {
+        let rows = plane.plane.sharing(Protocol::Pgsql);
+        let shared = rows.iter().filter(|row| row.verdict == "shared");
+        equal(shared.count(), names.len())
+    })
+    .await;
 
     // More databases hang than there are connections.
     let mut blockers = Vec::new();

@@ -18,14 +18,14 @@ const SCHEMA: &str = "CREATE ROLE other; CREATE ROLE app LOGIN PASSWORD 'app' IN
 
 /// All session state that a client can see, except locks.
 const STATE: &str = "SELECT concat_ws(' ', session_user, current_user, current_setting('work_mem'),
-    current_setting('geqo'), current_setting('application_name'), current_setting('app.own', true),
+    current_setting('geqo'), current_setting('timezone'), current_setting('application_name'), current_setting('app.own', true),
     to_regclass('scratch'), (SELECT string_agg(c, '') FROM pg_listening_channels() c),
     (SELECT string_agg(name, '') FROM pg_prepared_statements WHERE from_sql),
     (SELECT string_agg(name, '') FROM pg_cursors WHERE is_holdable))";
 const HAS_LOCK: &str = "SELECT pg_try_advisory_xact_lock(1)";
 
-/// A text, the pin that it causes, and the text that ends the pin.
-const LEFT: [(&str, &str, &str); 10] = [
+/// A text, the pin that it causes unless its setting follows the session, and the text that ends it.
+const LEFT: [(&str, &str, &str); 11] = [
     (
         "CREATE TEMP TABLE scratch ()",
         "temporary table",
@@ -43,10 +43,11 @@ const LEFT: [(&str, &str, &str); 10] = [
         "WITH HOLD cursor",
         "CLOSE c",
     ),
-    ("SET geqo = off", "dynamic SQL", "DISCARD ALL"),
-    ("RESET work_mem", "dynamic SQL", "DISCARD ALL"),
-    ("SET app.own = changed", "dynamic SQL", "DISCARD ALL"),
-    ("SET ROLE other", "dynamic SQL", "DISCARD ALL"),
+    ("SET geqo = off", "", "DISCARD ALL"),
+    ("RESET work_mem", "", "DISCARD ALL"),
+    ("SET app.own = changed", "", "DISCARD ALL"),
+    ("SET timezone = 9", "", "DISCARD ALL"),
+    ("SET ROLE other", "", "DISCARD ALL"),
     (
         "SET application_name = changed",
         "routine that may leave state",
@@ -81,7 +82,7 @@ fn number(sql: &str) -> Option<i32> {
     (1..).zip(texts()).find(|it| it.1 == sql).map(|it| it.0)
 }
 
-/// A literal that no scan understands. A text from an argument or a table would pin without a question.
+/// A literal that no scan understands.
 fn reversed(sql: &str) -> String {
     format!("'{}'", String::from_iter(sql.chars().rev()))
 }
@@ -163,7 +164,8 @@ async fn what_dynamic_sql_leaves_stays_with_its_client() {
 
             let client = with_settings(plane.port).await;
             execute(&client, way, sql).await;
-            until_pinned_by(&plane, &[reason]).await;
+            let pin = (!reason.is_empty()).then_some(reason);
+            until_pinned_by(&plane, pin.as_slice()).await;
             assert_eq!(one(&other, STATE).await, untouched, "{sql}, way {way}");
             assert_eq!(one(&client, STATE).await, wanted, "{sql}, way {way}");
             assert_eq!(
@@ -208,7 +210,8 @@ async fn a_connection_is_reset_after_dynamic_sql_or_closed() {
         "SELECT random() FROM setseed(0.5)",
     )
     .await;
-    const HIDDEN: &str = "SELECT concat(current_setting('app.hidden', true))";
+    // No text names the setting, so the node cannot ask for it.
+    const HIDDEN: &str = "SELECT concat(current_setting(reverse('neddih.ppa'), true))";
     let mut opened = None;
     for way in 0..5 {
         execute(&client, way, HIDES_MORE).await;
@@ -265,7 +268,7 @@ async fn a_composed_write_costs_a_reset_and_no_login() {
         "demo",
         "CREATE TABLE log (id serial); GRANT ALL ON log, log_id_seq TO PUBLIC; GRANT ALL ON SCHEMA public TO app;
          CREATE FUNCTION adds(suffix text) RETURNS void LANGUAGE plpgsql
-         AS $$ BEGIN EXECUTE 'INSERT INTO ' || quote_ident('log' || suffix) || ' DEFAULT VALUES'; END $$",
+         AS $$ BEGIN EXECUTE 'INSERT INTO ' || quote_ident('log' || suffix) || ' SELECT ' || quote_literal(nextval('log_id_seq')) || '::int'; END $$",
     );
     let client = with_settings(plane.port).await;
     let other = log_in(plane.port).await;
@@ -317,15 +320,13 @@ async fn quoted_names_and_numbers_do_not_pin() {
 }
 
 #[test]
-async fn unquoted_texts_and_computed_calls_pin() {
+async fn what_unquoted_texts_and_computed_calls_leave_reaches_no_other_client() {
     let (server, plane) = start(2);
     let _made = server.root(
         "demo",
         "CREATE TABLE rules AS SELECT $$set_config('app.hidden', 'mine', false)$$ AS expr;
          CREATE FUNCTION applies() RETURNS void SECURITY DEFINER LANGUAGE plpgsql AS $$ DECLARE rule record;
            BEGIN FOR rule IN TABLE rules LOOP EXECUTE 'SELECT ' || rule.expr; END LOOP; END $$;
-         CREATE FUNCTION reads(place name) RETURNS void SECURITY DEFINER LANGUAGE plpgsql
-           AS $$ BEGIN EXECUTE 'SELECT FROM ' || place; END $$;
          CREATE FUNCTION lists(clause text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT FROM rules' || clause; END $$;
          CREATE FUNCTION finds(v text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT ''' || v || ''''; END $$;
          CREATE FUNCTION calls(f text, v text) RETURNS void SECURITY DEFINER LANGUAGE plpgsql
@@ -334,22 +335,17 @@ async fn unquoted_texts_and_computed_calls_pin() {
          GRANT EXECUTE ON FUNCTION pg_replication_origin_session_is_setup() TO app;
          GRANT ALL ON rules TO app; GRANT ALL ON SCHEMA public TO app",
     );
-    let client = log_in(plane.port).await;
     let other = log_in(plane.port).await;
 
     const HIDDEN: (&str, &str) = ("current_setting('app.hidden', true)", "mine");
-    // All dynamic SQL reaches a view or trigger that pins, so these exist only for their own case.
+    // A statement has read the setting, so the node asks for it.
+    assert_eq!(one(&other, &format!("SELECT {}", HIDDEN.0)).await, "NULL");
     const VIEW: &str =
         "CREATE VIEW results AS SELECT query_to_xml('SELECT ' || expr, true, true, '') FROM rules";
     const TRIGGER: &str = "DROP VIEW results; CREATE TABLE audited ();
         CREATE FUNCTION audits() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN EXECUTE 'SELECT ' || TG_ARGV[0]; RETURN NULL; END $$;
         CREATE TRIGGER audits BEFORE INSERT ON audited EXECUTE FUNCTION audits($$set_config('app.hidden', 'mine', false)$$)";
     for (ddl, sql, (state, value)) in [
-        (
-            None,
-            "SELECT reads($$rules; LOAD 'auto_explain'$$)",
-            ("current_setting('auto_explain.log_analyze', true)", "off"),
-        ),
         (
             None,
             "SELECT calls('pg_replication_origin_session_setup', 'sync')",
@@ -381,14 +377,14 @@ async fn unquoted_texts_and_computed_calls_pin() {
             run(&other, ddl).await;
         }
         let look = format!("SELECT concat({state})");
+        let client = log_in(plane.port).await;
         run(&client, sql).await;
         assert_eq!(one(&other, &look).await, "", "{sql}");
         assert_eq!(one(&client, &look).await, value, "{sql}");
-        run(&client, "DISCARD ALL").await;
-        assert_eq!(one(&client, &look).await, "", "{sql}");
-        for client in [&client, &other] {
-            run(client, "DISCARD ALL").await;
-        }
+        drop(client);
+        run(&other, "DISCARD ALL").await;
         until_pinned_by(&plane, &[]).await;
+        assert_eq!(one(&other, &look).await, "", "{sql}");
+        run(&other, "DISCARD ALL").await;
     }
 }

@@ -20,6 +20,7 @@ mod firewall;
 mod fixtures;
 mod full_pool;
 mod full_server;
+mod giving_way;
 mod hostile;
 mod isolation;
 mod kill;

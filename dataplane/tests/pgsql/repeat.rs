@@ -182,37 +182,34 @@ async fn a_write_that_was_refused_as_read_only_runs_again() {
     assert_eq!(directly(&server, "SELECT sum(i) FROM t"), "4");
 }
 
-/// Before the first call of a function, the proxy looks the function up on the server. This lock
-/// blocks that lookup, and so the statement.
+/// At the first call of a function, the proxy looks the function up on the server. This lock blocks
+/// that lookup.
 const HOLD_QUESTION: &str = "CREATE TABLE t (i int); CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'; COMMIT; BEGIN; LOCK pg_language";
 
 #[test]
-async fn a_write_that_waits_for_the_catalog_outlives_the_connection_that_reads_it() {
+async fn a_write_neither_waits_for_the_catalog_nor_needs_the_connection_that_reads_it() {
     let (server, plane) = in_front_of_server(1);
     let direct = connect(&config_at(server.port)).await.unwrap();
     let mut raw = plane.raw_client().await;
     run(&direct, HOLD_QUESTION).await;
     raw.query("INSERT INTO t VALUES (f())").await;
+    assert_eq!(read(&mut raw, 1).await, ("CZI".into(), vec![]));
     terminate_waiter(&server).await;
     run(&direct, "COMMIT").await;
-    assert_eq!(read(&mut raw, 1).await, ("CZI".into(), vec![]));
-    assert_eq!(one(&direct, "SELECT count(*) FROM t").await, "1");
+    assert_eq!(raw.ask("INSERT INTO t VALUES (f())").await, "CZI");
+    assert_eq!(one(&direct, "SELECT count(*) FROM t").await, "2");
 }
 
 #[test]
 async fn a_write_that_is_cancelled_before_it_was_sent_does_not_run() {
     let (server, plane) = in_front_of_server(1);
-    let direct = connect(&config_at(server.port)).await.unwrap();
+    directly(&server, "CREATE TABLE t (i int)");
+    let holder = plane.client().await;
     let mut raw = plane.raw_client().await;
-    run(&direct, HOLD_QUESTION).await;
-    raw.query("INSERT INTO t VALUES (f())").await;
-    eventually("the question waits", POLLING, async || {
-        equal(
-            directly(&server, "SELECT count(*) FROM pg_locks WHERE NOT granted"),
-            "1",
-        )
-    })
-    .await;
+    run(&holder, "BEGIN; TABLE t").await;
+    raw.query("INSERT INTO t VALUES (1)").await;
+    let queued = async || equal(plane.plane.stats().pool[0].queued, 1);
+    eventually("the write waits for a connection", POLLING, queued).await;
     raw.cancel().await;
     assert_eq!(
         read(&mut raw, 1).await,
@@ -221,7 +218,7 @@ async fn a_write_that_is_cancelled_before_it_was_sent_does_not_run() {
             vec!["57014 canceling statement due to user request".into()]
         )
     );
-    run(&direct, "COMMIT").await;
+    run(&holder, "COMMIT").await;
     assert_eq!(
         outcome(&mut raw, "SELECT * FROM t").await,
         ("TCZI".into(), vec![])

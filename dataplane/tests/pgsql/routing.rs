@@ -70,11 +70,13 @@ async fn reads_go_to_the_standby_and_what_must_not_goes_to_the_writer() {
         run(&client, &definition).await;
         standby.catch_up(&server);
         let call = format!("SELECT {name}()");
-        assert_eq!(
-            [one(&client, &call).await, one(&client, &call).await],
-            ["f", expected],
-            "{body}"
-        );
+        assert_eq!(one(&client, &call).await, "f", "{body}");
+        plane
+            .await_used(1, "only the pinned session has a connection")
+            .await;
+        // A statement is routed by the catalog that its predecessor has seen.
+        run(&client, "SELECT 1").await;
+        assert_eq!(one(&client, &call).await, expected, "{body}");
     }
 }
 

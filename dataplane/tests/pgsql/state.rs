@@ -355,7 +355,7 @@ const KINDS: &[Kind] = &[
     ),
     (
         Follows,
-        &["INSERT INTO numbered (t) VALUES ('x')"],
+        &["INSERT INTO numbered (t) VALUES ('x') RETURNING t"],
         "SELECT (lastval() > 0)::text",
         "true",
         "ERROR 55000",

@@ -115,7 +115,7 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
             "A SELECT current_setting('app.t', true), current_setting('app.last', true)",
             "B SELECT current_setting('app.t', true), current_setting('app.last', true)",
         ],
-        2,
+        0,
     ),
     // A literal names the function that makes the setting.
     (
@@ -125,13 +125,18 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
         &["A SELECT calls()", "B SELECT current_setting('app.last', true)", "A SELECT current_setting('app.last', true)"],
         0,
     ),
-    // Only a table has the command, so no question can ask for its setting.
+    // Only a table has the command, and only a statement names its setting.
     (
         "CREATE FUNCTION runs(command text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE command; END';
          CREATE TABLE jobs AS SELECT 'SET app.last = 1' AS command",
         "shared",
-        &["A SELECT runs(command) FROM jobs", "B SELECT current_setting('app.last', true)", "A SELECT current_setting('app.last', true)"],
-        1,
+        &[
+            "B SELECT current_setting('app.last', true)",
+            "A SELECT runs(command) FROM jobs",
+            "B SELECT current_setting('app.last', true)",
+            "A SELECT current_setting('app.last', true)",
+        ],
+        0,
     ),
     // The computed part of a write leaves state.
     (
@@ -147,7 +152,7 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
             "B SHOW work_mem",
             "A SHOW work_mem",
         ],
-        1,
+        0,
     ),
     ("CREATE VIEW last AS SELECT lastval()", "kept", &["A INSERT INTO docs DEFAULT VALUES", "B TABLE last", "A TABLE last"], 2),
     (
@@ -429,7 +434,8 @@ async fn the_verdict_follows_the_catalog_and_the_operator() {
     for sql in ["BEGIN", insert, "SELECT f()", "COMMIT"] {
         run(&client, sql).await;
     }
-    assert_eq!((row(&plane).verdict, pinned(&plane)), ("not verified", 1));
+    let is_pinned = async || (row(&plane).verdict, pinned(&plane)) == ("not verified", 1);
+    eventually("the pin", POLLING, is_pinned).await;
     assert!(
         row(&plane)
             .problem

@@ -212,11 +212,8 @@ async fn discard_all_reaches_connections_that_the_session_does_not_hold_now() {
     let plane = Setup::writer(&server, 4).reader(&server, 4).start();
     let client = plane.client().await;
     let schema = "CREATE TABLE t (i serial); CREATE VIEW sets AS SELECT set_config('app.tenant', 'mine', false)";
-    // The author's next statement waits for the verdict on the view.
-    let author = plane.client().await;
-    for sql in [schema, "SELECT 1"] {
-        run(&author, sql).await;
-    }
+    run(&plane.client().await, schema).await;
+    plane.await_used(0, "the verdict on the view").await;
     for sql in ["INSERT INTO t DEFAULT VALUES", "DISCARD ALL"] {
         run(&client, sql).await;
     }

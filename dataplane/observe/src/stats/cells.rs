@@ -127,6 +127,14 @@ session_counters! {
     plans_explained,
     /// PostgreSQL: reads whose kept plan has failed, so that the client's own text ran.
     plans_failed,
+    /// Polls that have found the stored code unchanged.
+    catalog_polls,
+    /// Reads of changed or unknown stored code.
+    catalog_reads,
+    /// Polls and reads that have brought no answer.
+    catalog_failures,
+    /// Microseconds that all three have taken.
+    catalog_micros,
     /// Statements that were exported as spans.
     spanned,
     /// Sampled statements that got no span because of the rate limit.

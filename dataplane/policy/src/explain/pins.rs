@@ -60,9 +60,12 @@ pub(super) fn explain(
         hostgroup = run.read.writer.unwrap_or(side.writer_of(hostgroup));
     }
     if may_pin && reasons.is_empty() {
-        let effect = format!(
-            "the connection is checked after the transaction, and kept if it has state{cause}"
-        );
+        let when = if code.suspects.has(&Suspect::Anything) {
+            "when another client needs it"
+        } else {
+            "after the transaction"
+        };
+        let effect = format!("the connection is checked {when}, and kept if it has state{cause}");
         let is_explicit = code.suspects.iter().any(Suspect::is_explicit);
         let reason = if is_explicit {
             pins::STORED_CODE
@@ -91,7 +94,7 @@ fn of_text(protocol: Protocol, facts: &StatementFacts) -> Vec<&'static str> {
         affinity.after(StatementTraits::new(facts, None), Failed::No, true);
         return affinity.pins.names().collect();
     }
-    let mut pins = PinSet::of_pgsql(facts.effects);
+    let mut pins = PinSet::of_text(facts);
     if facts.changes.contains(&SessionChange::Unfollowed) {
         pins.add(Pin::Set);
     }

@@ -66,15 +66,16 @@ impl PinSet {
         Self::of_effects(&BY_EFFECT, effects)
     }
 
-    /// Like [`Self::of_pgsql`], on a connection that its session keeps anyway. The only hidden
-    /// effect of a read is `pg_backend_pid()`, whose result stays valid there and leaves nothing to
-    /// clean.
-    pub fn on_reserved(facts: &StatementFacts) -> Self {
-        if facts.class == StatementClass::Read && !facts.writes && facts.statements == 1 {
-            Self::of_pgsql(facts.effects.without(Effects::HIDDEN))
-        } else {
-            Self::of_pgsql(facts.effects)
+    /// Like [`Self::of_pgsql`], for a whole text. The only hidden effect of a read is
+    /// `pg_backend_pid()`, which leaves nothing to clean. A write may store that id as a key.
+    pub fn of_text(facts: &StatementFacts) -> Self {
+        let is_read = facts.class == StatementClass::Read && !facts.writes && facts.statements == 1;
+        if !is_read || !facts.suspects.is_empty() || !facts.effects.contains(Effects::HIDDEN) {
+            return Self::of_pgsql(facts.effects);
         }
+        let mut pins = Self::of_pgsql(facts.effects.without(Effects::HIDDEN));
+        pins.add(Pin::BackendId);
+        pins
     }
 
     /// An SQL expression for the numbers of those of these askable pins whose causes exist.
@@ -86,12 +87,19 @@ impl PinSet {
         format!("pg_catalog.concat_ws(' ', {})", numbers.join(", "))
     }
 
+    /// Whether the session keeps its connection only until another client needs it, apart from
+    /// sequence state.
+    pub fn may_give_way(self) -> bool {
+        const HELD: PinSet = PinSet::of(&[Pin::Unchecked, Pin::BackendId]);
+        self.intersects(HELD) && !self.without(HELD).is_hard()
+    }
+
     /// Whether only stored code or the user's attributes pin the session, apart from sequence
     /// state.
     pub fn is_only_stored_code(self) -> bool {
         const UNSEEN: PinSet = PinSet::of(&[Pin::StoredCode, Pin::User]);
-        const OTHERS: PinSet = PinSet::of(&[Pin::Sequence, Pin::Unchecked, Pin::DynamicSql]);
-        self.intersects(UNSEEN) && self.without(UNSEEN).without(OTHERS).is_empty()
+        const OTHERS: PinSet = PinSet::of(&[Pin::Unchecked, Pin::DynamicSql]);
+        self.intersects(UNSEEN) && !self.without(UNSEEN).without(OTHERS).is_hard()
     }
 }
 
@@ -121,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reserved_connection_is_reused_after_telling_its_id_but_not_after_hidden_state() {
+    fn a_read_of_the_connections_id_is_no_hidden_state() {
         use quorumsql_wire::sql::{ScanOptions, scan_pgsql};
         for (sql, is_closed) in [
             ("SELECT pg_backend_pid()", false),
@@ -134,7 +142,7 @@ mod tests {
             let mut facts = StatementFacts::new();
             scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts);
             assert_eq!(
-                PinSet::on_reserved(&facts).has_hidden_state(),
+                PinSet::of_text(&facts).has_hidden_state(),
                 is_closed,
                 "{sql}"
             );

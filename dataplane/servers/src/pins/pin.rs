@@ -80,8 +80,10 @@ pins! {
     Replica: Close, Some("registered replica");
     /// PostgreSQL: only the server knows the new value of a setting.
     Unread: Check, Some("SET");
-    /// PostgreSQL: dynamic SQL has changed a setting or the role, or has run on a connection that
-    /// cannot be reset under its client.
+    /// PostgreSQL: the client has read the connection's id, and no other client needs the connection.
+    BackendId: Expiry, Some("connection id");
+    /// PostgreSQL: dynamic SQL has changed a setting that cannot follow the session, or has run on a
+    /// connection that cannot be reset under its client.
     DynamicSql: Reset, Some(DYNAMIC_SQL);
     /// Stored code may have left state, and the server has not been asked yet.
     Unchecked: Check, Some("stored code that has not been checked yet");

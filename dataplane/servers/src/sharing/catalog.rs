@@ -38,6 +38,12 @@ pub(super) struct Schema {
 }
 
 impl Schema {
+    fn has_pinning_routine(&self) -> bool {
+        let is_routine =
+            |pin: &LifelongPin| self.routines.iter().any(|it| it.starts_with(&pin.object));
+        self.lifelong.iter().any(is_routine)
+    }
+
     /// Why connections are reset for code that may not exist, with the GRANT that ends this.
     pub(super) fn missing_grant(&self) -> Option<&str> {
         self.problem.as_deref().or(self.uncertain_grant.as_deref())
@@ -68,8 +74,8 @@ pub struct Catalog {
     routines_by_name: Reach,
     /// The objects that may leave state, by their index, each with its label and reason.
     causes: HashMap<usize, String>,
-    /// The label of a routine whose state the server can neither show nor reset.
-    hiding_routine: Option<String>,
+    /// A routine has state that the server can neither show nor reset.
+    has_hiding_routine: bool,
     /// PostgreSQL: the types that lead to code with effects.
     pub(super) types: BTreeSet<u32>,
     /// PostgreSQL: the functions with effects.
@@ -89,7 +95,9 @@ pub struct Catalog {
     /// PostgreSQL: a trigger or default lists the connection's prepared statements.
     lists_statements: bool,
     /// PostgreSQL: a sequence has `CACHE` above 1, so `DISCARD SEQUENCES` wastes numbers.
-    pub has_cached_sequence: bool,
+    pub(super) has_cached_sequence: bool,
+    /// PostgreSQL: the custom settings that the code names.
+    pub(super) settings: BTreeSet<Box<str>>,
     /// Whether a server has shown the code.
     pub source: CatalogSource,
     /// MySQL: the monitor sees all objects, so the catalog is valid for all users.
@@ -119,9 +127,8 @@ impl Catalog {
         let (nodes, reach) = graph::spread(protocol, objects);
         let mut catalog = Self {
             source: CatalogSource::Read,
-            hiding_routine: (objects.iter())
-                .find(|object| object.code.keeps == Some(Lifelong::Library))
-                .map(|object| object.label.clone()),
+            has_hiding_routine: (objects.iter())
+                .any(|object| object.code.keeps == Some(Lifelong::Library)),
             reach,
             schemas,
             ..Self::default()
@@ -140,16 +147,8 @@ impl Catalog {
         };
         self.has_writing_reads |= implicit.effects.writes;
         let effects = node.effects;
-        let mut reason = node.reason;
-        let mut lifelong = effects.lifelong();
-        if let Some(hiding) = &self.hiding_routine
-            && lifelong.is_none()
-            && effects.suspects.has(&Suspect::Anything)
-        {
-            reason = Some(format!("runs dynamic SQL, which may call {hiding}"));
-            // An extension's internals would bury the operator's own code.
-            lifelong = (!object.is_vouched).then_some(Lifelong::Library);
-        }
+        let reason = node.reason;
+        let lifelong = effects.lifelong();
         let label = &object.label;
         let cause = reason.as_ref().map(|why| format!("{label}: {why}"));
         let schema = self.schemas.entry(object.schema.clone()).or_default();
@@ -216,6 +215,13 @@ impl Catalog {
             Some(Runs::OnWrite) => "kept after a write",
             _ if self.is_never_read() => "never read",
             _ if !self.is_verified(schema) || self.lacks_grant(schema) => "not verified",
+            _ if self
+                .schemas
+                .get(schema)
+                .is_some_and(Schema::has_pinning_routine) =>
+            {
+                "kept after a call"
+            }
             _ if self.freezes_settings => "plans discarded",
             Some(Runs::OnDdl) => "kept after DDL",
             None => "shared",
@@ -255,8 +261,8 @@ impl Catalog {
     }
 
     /// Whether dynamic SQL may call a routine whose state the server can neither show nor reset.
-    pub(super) fn may_hide_state(&self) -> bool {
-        self.hiding_routine.is_some() || self.source == CatalogSource::NotGranted
+    pub fn may_hide_state(&self) -> bool {
+        self.has_hiding_routine || self.source == CatalogSource::NotGranted
     }
 
     /// Whether some read in `schema` may pin its session without calling a routine. Transactions there
@@ -307,6 +313,11 @@ impl Catalog {
     pub(super) fn is_harmless(&self) -> bool {
         let is_complete = self.schemas.values().all(|schema| schema.problem.is_none());
         self.is_read() && is_complete && self.has_no_hidden_code()
+    }
+
+    /// Whether no account has shown any database or schema yet, nor been refused.
+    pub(super) fn is_blank(&self) -> bool {
+        self.schemas.is_empty() && self.source != CatalogSource::NotGranted
     }
 
     /// Whether a cached plan may contain the value of a setting.
@@ -502,9 +513,6 @@ impl Catalog {
     #[cold]
     fn add_composed_calls(&self, schema: &str, all: &mut CodeEffects) {
         let runs_anything = all.suspects.has(&Suspect::Anything);
-        if runs_anything && self.may_hide_state() {
-            all.keeps_implicitly.get_or_insert(Lifelong::Library);
-        }
         let Some(known) = self.schemas.get(&*schema_key(schema)) else {
             return;
         };

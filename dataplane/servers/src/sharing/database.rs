@@ -16,6 +16,7 @@ use super::catalog::{Catalog, Schema};
 use super::mysql::ddl::Ddl;
 use super::notice::{Change, Notice};
 use super::quota::Quota;
+use super::settings::ReadSettings;
 use super::state::{Freshness, ReaderPhase, State, Verdict};
 use super::{SharingRow, UnreadCatalog};
 use crate::hashing::Hashing;
@@ -53,6 +54,8 @@ pub struct Databases {
     quotas: Mutex<HashMap<(Protocol, ServerAddress), Arc<Quota>>>,
     /// Entries have been dropped, so a new entry's database may have been in use before.
     has_forgotten: AtomicBool,
+    /// The writer hostgroups that have had an entry.
+    hostgroups: Mutex<HashSet<(Protocol, HostgroupId)>>,
     /// The writer hostgroups whose missing grant has been logged.
     logged_grants: Mutex<HashSet<(Protocol, HostgroupId)>>,
     /// The thread that judges catalogs, one at a time, so that workers are not held up.
@@ -66,6 +69,7 @@ pub(super) struct Database {
     /// PostgreSQL: counts the notices of DDL, most of which leave the epoch as it is.
     pub(super) ddl_count: AtomicU64,
     pub(super) state: Mutex<State>,
+    pub(super) read_settings: ReadSettings,
     /// Wakes the reader before its next poll is due.
     pub(super) wake: Notify,
     /// Signals the end of each read attempt.
@@ -174,14 +178,17 @@ impl Databases {
                 all.retain(|_, database| database.state.lock().reader.has_task());
                 self.has_forgotten.store(true, Ordering::Relaxed);
             }
+            let is_first = self.hostgroups.lock().insert((key.protocol, key.hostgroup));
             Arc::clone(all.entry(key.clone()).or_insert_with(|| {
                 let mut state = State::default();
+                state.requests.is_first = is_first;
                 state.connections.were_unjudged = self.has_forgotten.load(Ordering::Relaxed);
                 Arc::new(Database {
                     key: key.clone(),
                     epoch: AtomicU64::new(EPOCHS.fetch_add(1, Ordering::Relaxed)),
                     ddl_count: AtomicU64::new(0),
                     state: Mutex::new(state),
+                    read_settings: ReadSettings::default(),
                     wake: Notify::new(),
                     attempts: watch::Sender::new(()),
                     unreached: AtomicUsize::new(0),
@@ -245,8 +252,9 @@ impl Databases {
         let Some(database) = self.known(key) else {
             return;
         };
-        database.ddl_count.fetch_add(1, Ordering::Release);
         let mut state = database.state.lock();
+        database.ddl_count.fetch_add(1, Ordering::Release);
+        state.tables = None;
         state.ddl.add(definition);
         if state.judge_ddl(Instant::now()) {
             database.announce_doubt();

@@ -17,19 +17,21 @@
 //! 3. **Follow.** What is there is treated like the client's own: a setting follows the session, and a
 //!    lock or temporary table pins it until that is gone. If nothing is there, the connection is shared.
 //!
-//! Dynamic SQL is judged by its literal parts, if its other parts are quoted or are no texts. Any other
-//! dynamic SQL, and state that no question can show, pins without one and is listed as a [`LifelongPin`].
+//! Dynamic SQL is judged by its literal parts. If other parts are not quoted, it may leave anything, and
+//! the question is dear. Its session keeps the connection, and is asked only when it must give way
+//! (`giving_way` in each frontend). State that no question can show pins without one, and is listed as
+//! a [`LifelongPin`].
 //!
 //! Step 1 can be late. A statement has no verdict if the catalog is unread or too old
 //! (`state::Verdict`), lacks a routine that it calls, or is in doubt after DDL (`pgsql::ddl`,
-//! `mysql::ddl`) of which any node has given [`Notice`]. The statement then waits briefly for the read, unless that concerns mostly other
-//! tenants. If it runs without a verdict, step 2 must wait too, because the question needs names:
-//! PostgreSQL lists no custom setting, and MySQL lists no session state to an ordinary account. Asking
-//! for all kinds at once would miss a tenant's id, and the reset would take that id from its client.
+//! `mysql::ddl`) of which any node has given [`Notice`]. It then runs on the writer; `requests::Purpose`
+//! has the few reasons to wait instead. Step 2 must wait for the verdict, because the question needs
+//! names: PostgreSQL lists no custom setting, and MySQL lists no session state to an ordinary account.
+//! Asking for all kinds at once would miss a tenant's id, and the reset would take that id from its client.
 //!
 //! Until the verdict, the session's [`Hold`] therefore keeps the connection from other clients. If one
-//! of them needs it, the server is asked for all that needs no name, and the connection is reset. The
-//! session then ends if the verdict shows that it may have lost state.
+//! of them needs it and the verdict is late, the server is asked for all that needs no name, and the
+//! connection is reset. The session then ends if the verdict shows that it may have lost state.
 //!
 //! ```text
 //! session ─► Lookup ─► View (per worker) ─► Database (per node) ◄─ reader ─► mysql, pgsql
@@ -58,6 +60,7 @@ mod reader;
 mod record;
 mod requests;
 mod sequences;
+mod settings;
 mod state;
 mod survey;
 #[cfg(test)]
@@ -79,6 +82,7 @@ pub use notice::Notice;
 pub use object::CodeEffects;
 pub use record::Finding;
 pub use sequences::SequenceUse;
+pub use settings::Asked;
 pub use survey::{CatalogSurvey, SurveyedCode};
 pub use view::{Basis, CatalogWait, Catalogs, Lookup, ReadRisk, SchemaVersion, View};
 
@@ -92,7 +96,7 @@ pub struct SharingRow {
     pub hostgroup: HostgroupId,
     /// The database or, for MySQL, the schema.
     pub database: String,
-    /// `shared`, `plans discarded`, `kept after DDL`, `kept after a write`, `kept`,
+    /// `shared`, `plans discarded`, `kept after DDL`, `kept after a call`, `kept after a write`, `kept`,
     /// `not verified`, `never read` or `outdated`.
     pub verdict: &'static str,
     /// The objects that cause the verdict, each with its reason.

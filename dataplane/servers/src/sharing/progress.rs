@@ -6,10 +6,12 @@
 //! matter are remembered by OID. Likewise, a trigger is read only if its function has effects.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use quorumsql_wire::sql::stateful_pgsql_builtins;
 
 use super::graph::READ_BY_STRING;
+use super::sequences::{MAX_TABLES, Tables};
 
 const POLL: &str = include_str!("pgsql/poll.sql");
 const CARRIERS: &str = include_str!("pgsql/carriers.sql");
@@ -39,6 +41,8 @@ pub(super) struct Progress {
     rounds: u32,
     /// The result of the last poll.
     fingerprint: String,
+    /// The tables of the last poll; `None` if it has listed none.
+    pub(super) tables: Option<Arc<Tables>>,
     /// The last read was whole, and no poll has found a change since.
     pub(super) is_current: bool,
 }
@@ -50,6 +54,7 @@ impl Progress {
         let builtins: Vec<_> = stateful_pgsql_builtins().chain(READ_BY_STRING).collect();
         self.fill(POLL)
             .replace("$carriers", &self.carriers())
+            .replace("$tables", &MAX_TABLES.to_string())
             .replace("$horizon", &(self.horizon % (1 << 32)).to_string())
             .replace("$builtins", &format!("^({})", builtins.join("|")))
     }
@@ -91,6 +96,7 @@ impl Progress {
         self.expressions = (field(2).split(',').filter_map(|oid| oid.parse().ok())).collect();
         self.is_current &= self.fingerprint == field(3);
         self.fingerprint = field(3).into();
+        self.tables = Tables::parse(field(4)).map(Arc::new);
         true
     }
 

@@ -54,7 +54,7 @@ const MAX_NAMES: usize = 64;
 pub(super) struct ReadResult {
     /// `None` if the catalog is unchanged.
     pub(super) catalog: Option<Catalog>,
-    /// See [`Connections::accounts`](super::state::Connections::accounts).
+    /// MySQL: see [`Connections::accounts`](super::state::Connections::accounts).
     pub(super) accounts: Option<String>,
     /// The grant for lack of which the server does not show its code.
     pub(super) refusal: Option<String>,
@@ -433,6 +433,7 @@ impl Visit<'_> {
         if !next.note(polled) || !next.is_current || roles.as_ref() != Some(hash) {
             return false;
         }
+        attempt.tables.clone_from(&next.tables);
         self.memory.progress = next;
         // A standby has no snapshot.
         attempt.snapshot =
@@ -520,6 +521,8 @@ impl Visit<'_> {
             let text = answer.and_then(|(_, rows)| rows.concat().pop());
             attempt.snapshot = text.map(|text| Snapshot::new(self.quota, asked, text));
         }
-        pgsql::read(&mut self.accounts, &mut self.memory.progress).await
+        let result = pgsql::read(&mut self.accounts, &mut self.memory.progress).await?;
+        attempt.tables = (self.memory.progress.tables.clone()).filter(|_| result.refusal.is_none());
+        Ok(result)
     }
 }

@@ -7,8 +7,25 @@ use std::time::{Duration, Instant};
 
 use super::budget::Priority;
 
-/// The longest that statements wait for a catalog reader that makes no progress.
+/// The longest that anybody waits for a catalog reader that makes no progress.
 const MAX_WAIT: Duration = Duration::from_secs(3);
+/// The same for a read that could run on a replica, and would otherwise go to the writer.
+const REPLICA_WAIT: Duration = Duration::from_millis(100);
+
+/// Why a client waits for the reader. Any other statement runs at once, and its connection is held.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Purpose {
+    /// The node has just started, and knows no catalog of the hostgroup. All clients come at once
+    /// then, and each would hold a connection until the verdict.
+    FirstCatalog,
+    /// A read may run on a replica only with a verdict.
+    Replica,
+    /// The database has not been polled for some seconds. Code that was created directly on the
+    /// server before that may have left state on the pool's idle connections.
+    Poll,
+    /// A new session must not get the pooled connection of an account that has been revoked.
+    Accounts,
+}
 
 /// The tickets of one catalog.
 #[derive(Clone, Copy, Debug)]
@@ -19,23 +36,28 @@ pub(super) struct Requests {
     pub(super) attempted: u64,
     /// The newest ticket that has a verdict; 0 before the first verdict.
     pub(super) cleared: u64,
-    /// The ticket for a missing or outdated verdict, which all statements wait for.
+    /// The newest ticket that the running attempt serves.
+    pub(super) running: u64,
+    /// The newest ticket whose attempt has read the accounts, which it does before the code.
+    pub(super) accounts_read: u64,
+    /// The ticket for a missing or outdated verdict, which all statements need.
     pub(super) outdated: u64,
     /// The ticket that must be cleared before any connection passes to another client.
     pub(super) doubted: u64,
     /// PostgreSQL: the next attempt must read the catalog, whatever its poll finds.
     pub(super) must_read: bool,
-    /// The last value of `outdated` that statements have stopped waiting for.
+    /// The last value of `outdated` whose verdict was late.
     overdue: u64,
     /// The newest ticket that only some statements need: for a routine, a schema or DDL.
     partial: u64,
     /// The newest ticket of [`Priority::Needed`].
     needed: u64,
-    /// A read takes long, and concerns mostly other tenants. Statements then wait only for polls.
-    pub(super) is_large: bool,
+    /// This is the first catalog of its hostgroup, and is not known to be large.
+    pub(super) is_first: bool,
     /// The last attempt could not reach its server.
     pub(super) is_unreachable: bool,
-    waits_until: Option<Instant>,
+    /// When the reader got its work, or last brought a verdict.
+    progress: Option<Instant>,
 }
 
 impl Default for Requests {
@@ -45,15 +67,17 @@ impl Default for Requests {
             issued: 1,
             attempted: 1,
             cleared: 0,
+            running: 0,
+            accounts_read: 0,
             outdated: 0,
             doubted: 1,
             must_read: false,
             overdue: 0,
             partial: 0,
             needed: 1,
-            is_large: false,
+            is_first: false,
             is_unreachable: false,
-            waits_until: None,
+            progress: None,
         }
     }
 }
@@ -63,7 +87,7 @@ impl Requests {
     pub(super) fn issue(&mut self, now: Instant) -> u64 {
         // Further requests do not extend the wait, so a hanging reader delays statements only once.
         if !self.is_pending() {
-            self.waits_until = Some(now + MAX_WAIT);
+            self.progress = Some(now);
         }
         self.issued += 1;
         self.issued
@@ -73,7 +97,7 @@ impl Requests {
     /// needed the catalog here, so the wait for that ticket begins only now.
     pub(super) fn note_reader(&mut self, now: Instant) {
         if self.is_pending() {
-            self.waits_until = Some(now + MAX_WAIT);
+            self.progress = Some(now);
         }
     }
 
@@ -108,15 +132,18 @@ impl Requests {
         self.attempted = ticket;
         if is_cleared {
             self.cleared = ticket;
-            self.waits_until = Some(now + MAX_WAIT);
+            self.progress = Some(now);
         }
     }
 
-    /// Records that statements wait no longer. Returns whether they are the first to go on under
-    /// this outdated verdict.
-    pub(super) fn note_overdue(&mut self) -> bool {
-        let before = std::mem::replace(&mut self.overdue, self.outdated);
-        self.outdated > self.cleared.max(before)
+    /// Returns `true` once for each outdated verdict whose poll has failed or is late.
+    pub(super) fn note_overdue(&mut self, now: Instant) -> bool {
+        let is_new = self.outdated > self.cleared.max(self.overdue)
+            && (self.outdated <= self.attempted || self.is_late(now));
+        if is_new {
+            self.overdue = self.outdated;
+        }
+        is_new
     }
 
     /// Whether a statement or a connection waits for the verdict.
@@ -142,23 +169,31 @@ impl Requests {
     /// While the writer is away, the replicas go on serving.
     #[inline]
     pub(super) fn needs_writer(&self, ticket: u64) -> bool {
-        self.cleared == 0 || ticket > self.cleared && !self.is_unreachable
+        self.cleared == 0 || ticket.max(self.outdated) > self.cleared && !self.is_unreachable
     }
 
-    /// Whether the reader has brought no verdict in the time that statements wait.
+    /// Whether the reader has brought no verdict for [`MAX_WAIT`].
     pub(super) fn is_late(&self, now: Instant) -> bool {
-        self.waits_until.is_none_or(|until| until <= now)
+        self.progress.is_none_or(|since| since + MAX_WAIT <= now)
     }
 
-    /// How much longer a statement waits for `ticket`; `None` if it does not wait.
-    pub(super) fn wait(&self, ticket: u64, now: Instant) -> Option<Duration> {
-        let ticket = match (self.is_large, self.cleared) {
-            (false, _) => ticket,
-            (true, 0) => 0,
-            (true, _) => self.outdated,
+    /// When a wait for `ticket` that begins `now` ends at the latest; `None` if there is no wait.
+    pub(super) fn deadline(&self, purpose: Purpose, ticket: u64, now: Instant) -> Option<Instant> {
+        let limit = match purpose {
+            Purpose::Replica => REPLICA_WAIT,
+            Purpose::FirstCatalog | Purpose::Poll | Purpose::Accounts => MAX_WAIT,
         };
-        let is_open = ticket.min(self.issued) > self.attempted;
-        (self.waits_until.filter(|_| is_open))?.checked_duration_since(now)
+        Some(self.progress? + limit).filter(|end| *end > now && !self.has_served(purpose, ticket))
+    }
+
+    /// Whether a wait for `ticket` is over.
+    pub(super) fn has_served(&self, purpose: Purpose, ticket: u64) -> bool {
+        ticket.min(self.issued) <= self.attempted
+            || match purpose {
+                Purpose::FirstCatalog => !self.is_first,
+                Purpose::Replica | Purpose::Poll => false,
+                Purpose::Accounts => ticket <= self.accounts_read,
+            }
     }
 }
 
@@ -179,7 +214,7 @@ mod tests {
         assert!(requests.is_in_doubt() && requests.needs_writer(ddl) && !requests.needs_writer(0));
         requests.note_attempt(requests.issued, false, now);
         assert!(requests.is_in_doubt());
-        assert_eq!(requests.wait(requests.issued, now), None);
+        assert!(requests.has_served(Purpose::Replica, requests.issued));
         requests.note_attempt(requests.issued, true, now);
         assert!(!requests.is_in_doubt());
     }
@@ -198,25 +233,40 @@ mod tests {
     }
 
     #[test]
-    fn statements_wait_for_a_ticket_that_has_had_no_reader() {
+    fn a_read_waits_for_a_ticket_that_has_had_no_reader() {
         let mut requests = Requests::default();
         let now = Instant::now();
         let ticket = requests.issue_partial(now);
         let later = now + 2 * MAX_WAIT;
         requests.note_reader(later);
-        assert_eq!(requests.wait(ticket, later), Some(MAX_WAIT));
+        let end = requests.deadline(Purpose::Replica, ticket, later);
+        assert_eq!(end, Some(later + REPLICA_WAIT));
     }
 
     #[test]
-    fn a_hanging_reader_delays_statements_once() {
+    fn a_hanging_reader_delays_reads_once() {
         let mut requests = Requests::default();
         let now = Instant::now();
         let first = requests.issue(now);
-        assert_eq!(requests.wait(first, now), Some(MAX_WAIT));
         let later = now + 2 * MAX_WAIT;
         let second = requests.issue(later);
-        assert!(requests.wait(second, later).is_none() && requests.is_late(later));
+        let waits = |requests: &Requests| requests.deadline(Purpose::Replica, second, later);
+        assert!(waits(&requests).is_none() && requests.is_late(later));
         requests.note_attempt(first, true, later);
-        assert_eq!(requests.wait(second, later), Some(MAX_WAIT));
+        assert!(waits(&requests).is_some());
+    }
+
+    #[test]
+    fn a_login_waits_only_for_the_accounts_and_a_statement_only_for_the_first_catalog() {
+        let mut requests = Requests::default();
+        let now = Instant::now();
+        requests.note_outdated(now);
+        let ticket = requests.outdated;
+        assert!(requests.has_served(Purpose::FirstCatalog, ticket));
+        requests.is_first = true;
+        assert!(!requests.has_served(Purpose::FirstCatalog, ticket));
+        assert!(!requests.has_served(Purpose::Accounts, ticket));
+        requests.accounts_read = ticket;
+        assert!(requests.has_served(Purpose::Accounts, ticket) && requests.needs_writer(0));
     }
 }

@@ -14,11 +14,12 @@ use super::pgsql::ddl::UnreadDdl;
 use super::quota::{Quota, Snapshot};
 use super::reader::Memory;
 use super::requests::Requests;
+use super::sequences::Tables;
 use crate::pool::DatabaseUse;
 
 /// The age of a verdict at which a statement causes a poll, if the reader has no turn.
 const POLL_AGE: Duration = Duration::from_millis(2500);
-/// The age of a verdict at which statements wait for a new one, if the reader has no turn.
+/// The age at which a verdict proves nothing any more, if the reader has no turn.
 const MAX_AGE: Duration = Duration::from_millis(4500);
 /// A reader ends after this time without a statement.
 pub(super) const IDLE_LIMIT: Duration = Duration::from_secs(60);
@@ -50,6 +51,8 @@ pub(super) struct State {
     pub(super) vacated: Option<Instant>,
     /// PostgreSQL's partial doubts.
     pub(super) ddl: UnreadDdl,
+    /// PostgreSQL: the tables of the last poll, until the next DDL.
+    pub(super) tables: Option<Arc<Tables>>,
     /// MySQL's partial doubts.
     pub(super) demand: Demand,
     /// The last reader's knowledge of the server.
@@ -175,7 +178,7 @@ impl State {
     pub(super) fn note_use(&mut self, now: Instant) -> bool {
         let was_in_use = self.is_in_use(now);
         self.clients.last_use = Some(now);
-        // Statements wait once for a missing verdict, unless its reader has given up meanwhile.
+        // A missing verdict is requested once, unless its reader has given up meanwhile.
         if was_in_use && self.requests.outdated > self.requests.cleared {
             return false;
         }
@@ -192,11 +195,11 @@ impl State {
                 Some(began) => now - began,
                 None => Duration::ZERO,
             };
-            // The reader hangs or fails, so statements would wait for it in vain.
+            // The reader hangs or fails.
             let is_stalled =
                 silence >= self.max_polled_age() && self.requests.doubted <= self.requests.cleared;
             if is_stalled {
-                // Connections stay with their sessions until the next verdict, but no statement waits.
+                // Connections stay with their sessions until the next verdict, but reads stay on replicas.
                 self.requests.doubted = self.requests.issue(now);
             }
             return is_stalled;
@@ -230,8 +233,8 @@ impl State {
     }
 
     /// Records that a statement has got a connection while the verdict is in doubt. If the last
-    /// attempt has failed, the server is probably back, so the next attempt begins at once and
-    /// statements wait for it. Returns whether that is so, which happens once for each lapse.
+    /// attempt has failed, the server is probably back, so the next attempt begins at once.
+    /// Returns whether that is so, which happens once for each lapse.
     pub(super) fn note_held(&mut self, now: Instant) -> bool {
         let asks = self.has_lapsed && !self.has_asked_again && !self.requests.is_pending();
         if asks {
@@ -269,6 +272,11 @@ impl State {
         self.problem = Some(failure);
         self.has_lapsed = !holds;
         holds
+    }
+
+    /// Whether statements wait for the verdict, as [`Purpose::FirstCatalog`](super::requests::Purpose).
+    pub(super) fn awaits_first_catalog(&self) -> bool {
+        self.requests.is_first && self.catalog.is_blank()
     }
 
     /// Why no account may read some of the code, with the GRANT that changes that.
@@ -337,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ageing_verdict_causes_a_poll_and_then_a_wait() {
+    fn an_ageing_verdict_causes_a_poll_and_then_doubt() {
         let now = Instant::now();
         let mut state = verified_at(now);
         assert!(!state.note_use(now) && !state.needs_reader());
@@ -350,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_catalog_that_was_never_read_stays_in_doubt_and_delays_statements_at_most_twice() {
+    fn a_catalog_that_was_never_read_stays_in_doubt_and_is_requested_at_most_twice() {
         let now = Instant::now();
         let mut state = State::default();
         assert!(state.requests.is_in_doubt() && state.note_use(now));
@@ -358,7 +366,7 @@ mod tests {
         assert!(state.requests.is_in_doubt() && !state.note_use(now + MAX_AGE));
         assert_eq!(state.verdict(now), Verdict::NeverRead);
         assert_eq!(state.explanation(now).unwrap(), "connection refused");
-        assert_eq!(state.requests.wait(state.requests.outdated, now), None);
+        assert!(!state.requests.is_pending());
 
         assert!(state.note_held(now) && state.requests.is_pending());
         assert!(!fail(&mut state, outage(), now));

@@ -13,6 +13,7 @@ use super::catalog::Catalog;
 use super::database::Key;
 use super::quota::{Quota, Snapshot};
 use super::reader::{ReadResult, Reader};
+use super::sequences::Tables;
 use super::state::{Freshness, State};
 
 /// The time beyond that of the last read from which an attempt is taken to wait for a lock. A wait
@@ -29,6 +30,8 @@ pub(super) struct Attempt {
     /// See [`Requests::must_read`](super::requests::Requests::must_read).
     pub(super) must_read: bool,
     pub(super) snapshot: Option<Snapshot>,
+    /// PostgreSQL: the tables that the attempt's poll has listed.
+    pub(super) tables: Option<Arc<Tables>>,
 }
 
 impl Attempt {
@@ -36,6 +39,7 @@ impl Attempt {
     pub(super) fn begin(state: &mut State) -> Self {
         state.attempt_began = Some(Instant::now());
         state.ddl.note_attempt();
+        state.requests.running = state.requests.issued;
         Self {
             priority: state.requests.priority(),
             max_cost: state.read_time + LOCK_WAIT,
@@ -43,6 +47,7 @@ impl Attempt {
             began: Instant::now(),
             must_read: std::mem::take(&mut state.requests.must_read),
             snapshot: None,
+            tables: None,
         }
     }
 
@@ -56,6 +61,7 @@ impl Attempt {
 /// Publishes an attempt's outcome. Without a new catalog, the last one stays.
 pub(super) fn publish(reader: &Reader, attempt: Attempt, outcome: Result<ReadResult, Failure>) {
     let Reader { catalogs, database } = reader;
+    count(reader, &attempt, &outcome);
     let mut guard = database.state.lock();
     let state = &mut *guard;
     let catalog = Arc::clone(&state.catalog);
@@ -80,6 +86,7 @@ pub(super) fn publish(reader: &Reader, attempt: Attempt, outcome: Result<ReadRes
             adopt(catalogs, &database.key, state, result);
             ticket = (state.demand).note_verdict(ticket, &postponed, &state.catalog);
             state.ddl.note_verdict();
+            state.tables = attempt.tables.filter(|_| state.ddl.is_read());
             state.judge_ddl(Instant::now());
             state.freshness = Freshness {
                 verified: Some(attempt.began),
@@ -116,6 +123,26 @@ pub(super) fn publish(reader: &Reader, attempt: Attempt, outcome: Result<ReadRes
     if database.key.protocol == Protocol::Mysql {
         catalogs.databases.note_common(database, is_for_everybody);
     }
+    database.attempts.send_replace(());
+}
+
+fn count(reader: &Reader, attempt: &Attempt, outcome: &Result<ReadResult, Failure>) {
+    let stats = reader.catalogs.worker.stats(reader.database.key.protocol);
+    let counter = match outcome {
+        Ok(result) if result.catalog.is_some() => &stats.catalog_reads,
+        Ok(_) => &stats.catalog_polls,
+        Err(_) => &stats.catalog_failures,
+    };
+    counter.add(1);
+    let micros = attempt.began.elapsed().as_micros();
+    stats.catalog_micros.add(micros.try_into().unwrap_or(0));
+}
+
+/// Publishes the hash of the `accounts` before the attempt reads any code, which can take long.
+pub(super) fn publish_accounts(Reader { catalogs, database }: &Reader, accounts: String) {
+    let state = &mut *database.state.lock();
+    note_accounts(catalogs, &database.key, state, accounts);
+    state.requests.accounts_read = state.requests.running;
     database.attempts.send_replace(());
 }
 

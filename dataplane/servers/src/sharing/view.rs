@@ -3,13 +3,13 @@
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeSet, HashMap};
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
+use quorumsql_io::driver;
 use quorumsql_wire::sql::StatementClass::{LockingRead, Read, Set};
 use quorumsql_wire::sql::{NameKey, StatementFacts};
 
@@ -18,7 +18,8 @@ use super::catalog::{Catalog, CatalogSource, MissingName};
 use super::database::{Database, Databases, Key};
 use super::mysql::ddl::{only_defines, schemas_of};
 use super::object::{CodeEffects, routine_key};
-use super::requests::Requests;
+use super::requests::{Purpose, Requests};
+use super::sequences::{SequenceUse, Tables};
 use super::state::State;
 use super::{errand, reader};
 use crate::backend::mysql::Mysql;
@@ -86,6 +87,8 @@ pub struct View {
     checked: Cell<(u64, u64)>,
     oldest_connection: Cell<u64>,
     requests: Cell<Requests>,
+    /// PostgreSQL: the tables, with the database's count of DDL at which they were current.
+    tables: RefCell<Option<(Arc<Tables>, u64)>>,
     /// Routine names that the catalog lacked, each with the ticket of the read that it has caused.
     missed: RefCell<HashMap<Box<str>, u64>>,
     /// MySQL: the schemas and other qualifiers that are known to need no read at this epoch.
@@ -119,37 +122,43 @@ pub enum ReadRisk {
     /// The statement does not write that way, or is no read.
     #[default]
     None,
-    /// The verdict has not come yet, so [`View::needs_writer`] decides where the read runs.
+    /// The verdict is missing or outdated, so [`View::needs_writer`] decides where the read runs.
     Unknown,
     /// The catalog shows code that writes, or the accounts may not read the catalog.
     MayWrite,
 }
 
-/// A statement's wait for a read of the catalog.
+/// A client's wait for the catalog's reader.
 #[derive(Clone)]
 pub struct CatalogWait {
     /// The view of that catalog.
     pub view: Rc<View>,
+    purpose: Purpose,
     ticket: u64,
+    deadline: Instant,
 }
 
 impl CatalogWait {
-    /// Waits, for a limited time, until the read has finished.
+    /// Waits until the reader has done its work, or until the deadline.
     pub async fn finish(&self, catalogs: &Rc<Catalogs>) {
         let database = Arc::clone(&self.view.database.borrow());
         let mut attempts = database.attempts.subscribe();
         database.state.lock().requests.need(self.ticket);
         database.wake.notify_one();
-        let wait = || {
+        let is_served = || {
             let state = &mut *database.state.lock();
             errand::look_in_pool(catalogs, &database, state);
-            state.requests.wait(self.ticket, Instant::now())
+            state.requests.has_served(self.purpose, self.ticket)
         };
-        while let Some(limit) = wait() {
-            let ticker = catalogs.worker.ticker();
-            let _is_late = ticker.guard(limit, pin!(attempts.changed())).await;
+        let served = async { while !is_served() && attempts.changed().await.is_ok() {} };
+        tokio::select! {
+            () = served => {}
+            () = driver::sleep(self.deadline.saturating_duration_since(Instant::now())) => {}
         }
-        self.view.adopt_for(catalogs, self.ticket);
+        let database = self.view.database.borrow();
+        let state = &mut *database.state.lock();
+        self.view.renew_if_overdue(catalogs, state);
+        self.view.adopt(state);
     }
 }
 
@@ -236,6 +245,7 @@ impl View {
             checked: Cell::default(),
             oldest_connection: Cell::default(),
             requests: Cell::default(),
+            tables: RefCell::default(),
             missed: RefCell::default(),
             current: RefCell::default(),
         }
@@ -272,7 +282,7 @@ impl View {
     #[inline]
     pub fn schema_version(&self, basis: Basis) -> Option<SchemaVersion> {
         let epoch = self.epoch();
-        let ddl_count = self.database.borrow().ddl_count.load(Ordering::Acquire);
+        let ddl_count = self.ddl_count();
         (basis == Basis(epoch)).then_some(SchemaVersion { epoch, ddl_count })
     }
 
@@ -280,6 +290,22 @@ impl View {
     #[inline]
     pub fn needs_writer(&self, ticket: u64) -> bool {
         self.requests.get().needs_writer(ticket)
+    }
+
+    #[inline]
+    fn ddl_count(&self) -> u64 {
+        self.database.borrow().ddl_count.load(Ordering::Acquire)
+    }
+
+    /// PostgreSQL: a text's use of last sequence values, if its code has these effects and its
+    /// verdict is current.
+    pub fn sequence_use(&self, facts: &StatementFacts, code: &CodeEffects) -> SequenceUse {
+        let known = self.tables.borrow();
+        let tables = known
+            .as_ref()
+            .filter(|(_, count)| *count == self.ddl_count());
+        let tables = tables.map(|(tables, _)| &**tables);
+        SequenceUse::in_database(facts, code, tables, self.catalog().has_cached_sequence)
     }
 
     #[inline]
@@ -309,11 +335,20 @@ impl View {
         reader::note_name(catalogs, &database, state, &client.database);
         state.clients.login.get_or_insert(client);
         reader::ensure(catalogs, &database, state);
+        self.renew_if_overdue(catalogs, state);
         self.adopt(state);
         let now = catalogs.worker.ticker().now();
         let (before, _) = self.checked.replace((now, self.epoch()));
         if now / REPORT_TICKS != before / REPORT_TICKS {
             self.current.borrow_mut().clear();
+        }
+    }
+
+    /// Replaces the connections if a poll is late: unnoticed code may have left state on them.
+    fn renew_if_overdue(&self, catalogs: &Catalogs, state: &mut State) {
+        if state.catalog.is_read() && state.requests.note_overdue(Instant::now()) {
+            state.connections.oldest = catalogs.worker.dialer.renew_connections();
+            self.database.borrow().advance_epoch();
         }
     }
 
@@ -323,40 +358,64 @@ impl View {
         }
         self.catalog.replace(Arc::clone(&state.catalog));
         self.requests.set(state.requests);
+        (self.tables).replace(
+            state
+                .tables
+                .clone()
+                .map(|tables| (tables, self.ddl_count())),
+        );
         self.oldest_connection
             .set(state.connections.oldest.max(self.oldest_connection.get()));
         self.checked.set((self.checked.get().0, self.epoch()));
     }
 
-    /// The wait that must precede a statement's judgement: for a verdict that is recent enough, and
-    /// for the read with this `ticket`, unless that is 0.
+    /// The wait of a statement that needs `ticket`, if it has one. See [`Purpose`].
     #[inline]
-    pub fn wait(self: &Rc<Self>, catalogs: &Catalogs, ticket: u64) -> Option<CatalogWait> {
+    pub fn wait(
+        self: &Rc<Self>,
+        ticket: u64,
+        for_replica: impl FnOnce() -> bool,
+    ) -> Option<CatalogWait> {
         let requests = self.requests.get();
         let ticket = ticket.max(requests.outdated);
         if ticket <= requests.cleared {
             return None;
         }
-        let requests = self.database.borrow().state.lock().requests;
-        if requests.wait(ticket, Instant::now()).is_none() {
-            self.adopt_for(catalogs, ticket);
-            return None;
-        }
-        let view = Rc::clone(self);
-        Some(CatalogWait { view, ticket })
+        self.wait_for(ticket, Purpose::Poll, for_replica())
     }
 
-    /// Adopts the newest catalog for a statement that waits no longer for `ticket`.
-    fn adopt_for(&self, catalogs: &Catalogs, ticket: u64) {
+    /// The wait of a login, if it has one.
+    pub fn login_wait(self: &Rc<Self>) -> Option<CatalogWait> {
+        let requests = self.requests.get();
+        (requests.outdated > requests.cleared)
+            .then(|| self.wait_for(requests.outdated, Purpose::Accounts, false))?
+    }
+
+    /// `if_outdated` is the purpose of a wait for the poll that renews an old verdict.
+    #[cold]
+    fn wait_for(
+        self: &Rc<Self>,
+        ticket: u64,
+        if_outdated: Purpose,
+        for_replica: bool,
+    ) -> Option<CatalogWait> {
         let database = self.database.borrow();
-        let state = &mut *database.state.lock();
-        let may_be_outdated = ticket >= state.requests.outdated && state.catalog.is_read();
-        if may_be_outdated && state.requests.note_overdue() {
-            // Unnoticed code may have left state on the connections since the last read.
-            state.connections.oldest = catalogs.worker.dialer.renew_connections();
-            database.advance_epoch();
-        }
-        self.adopt(state);
+        let state = database.state.lock();
+        self.adopt(&state);
+        let requests = state.requests;
+        let (purpose, ticket) = if state.awaits_first_catalog() {
+            (Purpose::FirstCatalog, ticket)
+        } else if requests.cleared > 0 && requests.outdated > requests.attempted {
+            (if_outdated, requests.outdated)
+        } else {
+            (for_replica.then_some(Purpose::Replica)?, ticket)
+        };
+        Some(CatalogWait {
+            deadline: requests.deadline(purpose, ticket, Instant::now())?,
+            view: Rc::clone(self),
+            purpose,
+            ticket,
+        })
     }
 
     /// The ticket of the read that the verdict on a statement in `schema` needs, apart from a read that
@@ -460,12 +519,14 @@ impl View {
         } else {
             0
         };
+        let requests = self.requests.get();
+        let is_current = ticket <= requests.cleared && !requests.needs_writer(0);
         let catalog = self.catalog();
         match catalog.source {
             _ if catalog.read_may_write(schema, facts) => ReadRisk::MayWrite,
             _ if !facts.names_table => ReadRisk::None,
             CatalogSource::NotGranted => ReadRisk::MayWrite,
-            CatalogSource::Read if ticket <= self.requests.get().cleared => ReadRisk::None,
+            CatalogSource::Read if is_current => ReadRisk::None,
             CatalogSource::Read | CatalogSource::NeverRead => ReadRisk::Unknown,
         }
     }

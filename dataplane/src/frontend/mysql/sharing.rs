@@ -157,7 +157,8 @@ impl MysqlSession {
                 Some(view) => {
                     self.core.refresh(&view);
                     let ticket = self.ticket_for(request, &view);
-                    if let Some(wait) = view.wait(&self.core.ctx.catalogs, ticket) {
+                    let (side, route) = (&request.config.mysql, &request.route);
+                    if let Some(wait) = MysqlCore::catalog_wait(&view, ticket, side, route) {
                         return Break(wait);
                     }
                     self.judge_by(request, &view, ticket);

@@ -8,15 +8,18 @@ use std::rc::Rc;
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::backend::pgsql::check::Findings;
+use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
 use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_servers::backend::pgsql::settings::affects_literals;
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::Residue;
+use quorumsql_servers::sharing::Asked;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::{Suspect, Suspects};
 
 use super::attached::required;
-use super::{AttachedServer, PgsqlCore, PgsqlSession};
+use super::giving_way::GivingWay;
+use super::{AttachedServer, PgsqlCore, PgsqlSession, SessionState};
 use crate::session::parts::PinSource;
 
 /// The pins whose objects can run stored code under a name that no catalog has.
@@ -37,11 +40,24 @@ pub(super) struct Check {
     text: Option<Rc<KnownStatement>>,
     /// The pins of the last question.
     asked: PinSet,
+    /// The moment of the last full check.
+    asked_at: Option<Asked>,
     /// A cancel request has hit that question once.
     was_cancelled: bool,
+    pub(super) giving_way: GivingWay,
 }
 
 impl Check {
+    /// Whether dynamic SQL has run since the last full check.
+    pub(super) fn suspects_anything(&self) -> bool {
+        self.suspected.has(Pin::DynamicSql)
+    }
+
+    /// Whether dynamic SQL of an earlier transaction may have made settings that nobody knows.
+    pub(super) fn has_unknown_settings(&self) -> bool {
+        self.suspects_anything() && self.giving_way != GivingWay::NotYet
+    }
+
     /// The pins to ask about next for a session with these `pins`, outside a transaction.
     fn question(&self, mut pins: PinSet) -> Option<PinSet> {
         pins.remove(Pin::Unchecked);
@@ -56,14 +72,20 @@ impl Check {
         }
         // The reset of the full check would take settings from a client that can keep them.
         let is_full = kinds.is_empty() && own.is_empty();
-        Some(if is_full { self.suspected } else { kinds }).filter(|asked| !asked.is_empty())
+        let asked = if is_full { self.suspected } else { kinds };
+        (!asked.is_empty() && (!is_full || self.giving_way.has_begun())).then_some(asked)
     }
 }
 
 impl AttachedServer {
     /// Notes that a message which is sent now may leave the `suspects`, whether or not it succeeds.
     #[cold]
-    pub(super) fn suspect(&mut self, suspects: &Suspects, text: Option<&Rc<KnownStatement>>) {
+    pub(super) fn suspect(
+        &mut self,
+        core: &PgsqlCore,
+        suspects: &Suspects,
+        text: Option<&Rc<KnownStatement>>,
+    ) {
         self.check.earlier.join(suspects);
         for suspect in suspects.iter() {
             self.check.suspected.join(PinSet::of_suspect(suspect));
@@ -79,6 +101,8 @@ impl AttachedServer {
                         self.conn.is_reserved() || self.conn.state.init_connect().is_some();
                     self.pins.add_if(Pin::DynamicSql, is_kept);
                     self.check.may_have_ended = true;
+                    let view = core.view(&core.ctx.config().pgsql, self.conn.hostgroup());
+                    self.conn.tainted |= view.is_some_and(|view| view.catalog().may_hide_state());
                     // Plans may be made under settings that end with the transaction.
                     self.conn.state.has_other_literals = true;
                 }
@@ -116,14 +140,22 @@ impl AttachedServer {
 
     /// Sends the next question, and returns whether there is one.
     #[cold]
-    pub(super) fn send_check(&mut self) -> bool {
+    pub(super) fn send_check(&mut self, core: &PgsqlCore) -> bool {
         let Some(question) = self.check.question(self.pins) else {
             return false;
         };
         self.check.asked = question;
         self.check.may_have_ended = false;
+        let mut custom = Vec::new();
+        if question.has(Pin::DynamicSql) {
+            self.check.asked_at = Some(Asked::now());
+            let view = core.view(&core.ctx.config().pgsql, self.conn.hostgroup());
+            custom.extend(view.iter().flat_map(|view| view.settings_to_ask()));
+            let own = core.account.login.names.iter();
+            custom.extend(own.filter(|name| *name != UNKNOWN_NAMES).map(Into::into));
+        }
         let mut batch = Vec::new();
-        self.conn.state.encode_check(question, &mut batch);
+        self.conn.state.encode_check(question, &custom, &mut batch);
         self.send_internal_command(OnSuccess::Check(None), |out| out.extend_from_slice(&batch));
         true
     }
@@ -138,13 +170,18 @@ impl AttachedServer {
     #[cold]
     pub(super) fn on_check_row(&mut self, body: &[u8]) {
         if let Some(head) = self.conn.due.head_mut() {
-            head.on_success = OnSuccess::Check(Findings::decode(body));
+            head.on_success = OnSuccess::Check(Findings::decode(body).map(Box::new));
         }
     }
 
     /// Pins the session by what the server has shown, and ends the pins that it has not shown.
     #[cold]
-    pub(super) fn on_checked(&mut self, core: &PgsqlCore, findings: Findings) {
+    pub(super) fn on_checked(
+        &mut self,
+        core: &PgsqlCore,
+        state: &mut SessionState,
+        findings: &Findings,
+    ) {
         if let Some(count) = findings.statements {
             self.conn.state.prepared.verify_count(count);
         }
@@ -154,18 +191,33 @@ impl AttachedServer {
         if !asked.has(Pin::DynamicSql) {
             self.pins = self.pins.without(asked);
             self.check.suspected = self.check.suspected.without(asked);
-        } else if findings.pins.is_empty() {
+        } else if findings.is_empty() {
             // State would have prevented the reset. The full check is then repeated when it is gone.
             self.check.suspected.remove(Pin::DynamicSql);
+            state.first_asked = state.first_asked.or(self.check.asked_at);
+        } else if !findings.settings.is_empty() {
+            self.follow_found_settings(&findings.settings);
         }
         self.note_unchecked();
         self.pins.join(findings.pins);
         if had_code && !self.pins.intersects(HAVE_CODE) {
             let earlier = std::mem::take(&mut self.check.earlier);
             self.pins.add_if(Pin::Routine, earlier.are_too_many());
-            self.suspect(&earlier, None);
+            self.suspect(core, &earlier, None);
         }
         self.note_found_pins(core);
+    }
+
+    /// Has the settings read that dynamic SQL has changed. Those that differ even then cannot follow.
+    fn follow_found_settings(&mut self, names: &[String]) {
+        // Its value does not tell whether it was set.
+        let has_identity = names.iter().any(|name| name == "session_authorization");
+        if has_identity || self.check.giving_way == GivingWay::AskingAgain {
+            return self.pins.add(Pin::DynamicSql);
+        }
+        self.check.giving_way = GivingWay::AskingAgain;
+        let settings = self.conn.state.settings.clone();
+        names.iter().for_each(|name| self.doubt(name, &settings));
     }
 
     /// Attributes new pins to the latest statement with suspects, and to its stored code.
@@ -191,8 +243,11 @@ impl PgsqlSession {
         let pins = server.check.asked;
         if !pins.has(Pin::DynamicSql) {
             // The suspects count as found until a later question is answered.
-            let statements = None;
-            return server.on_checked(&self.core, Findings { pins, statements });
+            let findings = Findings {
+                pins,
+                ..Findings::default()
+            };
+            return server.on_checked(&self.core, &mut self.state, &findings);
         }
         // Nothing would ever end a pin, so the connection is closed instead.
         server.conn.tainted = true;

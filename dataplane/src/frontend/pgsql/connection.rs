@@ -69,13 +69,16 @@ impl PgsqlSession {
         {
             return;
         }
+        if server.pins.may_give_way() {
+            server.review_hold(&self.core);
+        }
         if server.pins.has(Pin::Unread)
             && let Some(question) = server.question_of_settings()
         {
             server.send_question(OnSuccess::ReadSettings, &question);
         } else if !server.pins.is_empty() {
             server.tickets.retain(server.pins);
-            if server.send_check() {
+            if server.send_check(&self.core) {
                 self.deadline = Deadline::New;
             }
         } else if let Some(server) = self.server.take().filter(|server| server.rest.is_none()) {
@@ -119,12 +122,21 @@ impl PgsqlSession {
         if !is_usable || server.conn.tainted || server.pins.has_hidden_state() {
             return;
         }
+        let may_have_origin = server.check.suspects_anything();
         let mut conn = server.conn;
         let ctx = Rc::clone(&self.core.ctx);
         let mut hold = std::mem::take(&mut self.core.hold);
         driver::spawn(async move {
             let reset = Box::pin(conn.reset());
-            match ctx.ticker().guard(RESET_LIMIT, reset).await {
+            let outcome = ctx.ticker().guard(RESET_LIMIT, reset).await;
+            // No reset ends a replication origin.
+            if matches!(outcome, Ok(Ok(())))
+                && may_have_origin
+                && conn.shows_state().await != Some(false)
+            {
+                return;
+            }
+            match outcome {
                 Ok(Ok(())) if conn.is_reserved() => conn.release_to_others(),
                 Ok(Ok(())) => hold.release(conn, false),
                 failed => tracing::debug!(?failed, "connection is closed: it cannot be reset"),

@@ -13,6 +13,7 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend;
 
+use super::giving_way::IDLE_HOLD;
 use super::{AttachedServer, End, PgsqlSession, shutdown};
 use crate::session::parts::{CANCEL_LIMIT, Cache, Idle, UNACKNOWLEDGED};
 use crate::worker::session::Signal;
@@ -35,9 +36,8 @@ pub(super) enum Deadline {
     Query,
     /// A statement has timed out and was cancelled, and the server has not ended it yet.
     Cancel,
-
-    /// The client is idle, and only a sequence pins its connection.
-    Sequence,
+    /// The client is idle, and keeps its connection only for a while, or until another needs it.
+    Held,
 }
 
 impl Deadline {
@@ -95,10 +95,11 @@ impl PgsqlSession {
                 let is_open =
                     server.conn.status != TransactionStatus::Idle || !server.conn.due.is_idle();
                 match Idle::of(&server.transaction.slot, is_open) {
-                    Idle::Plain if server.pins.has(Pin::Sequence) && !server.pins.has_state() => {
-                        Deadline::Sequence
-                    }
                     Idle::Plain if self.begin.is_some() => Deadline::Idle(Idle::InTransaction),
+                    Idle::Plain if server.pins.may_give_way() => Deadline::Held,
+                    Idle::Plain if server.pins.has(Pin::Sequence) && !server.pins.has_state() => {
+                        Deadline::Held
+                    }
                     idle => Deadline::Idle(idle),
                 }
             }
@@ -120,8 +121,7 @@ impl PgsqlSession {
             // A stalled pipeline breaks by itself, and the read's second run has the time limit.
             (Deadline::Query, None) => Duration::ZERO,
             (Deadline::Idle(idle), _) => idle.limit(variables),
-            (Deadline::Sequence, _) if variables.wait_timeout.is_zero() => SEQUENCE_LIMIT,
-            (Deadline::Sequence, _) => SEQUENCE_LIMIT.min(variables.wait_timeout),
+            (Deadline::Held, _) => TICK,
             _ => variables.wait_timeout,
         };
         self.deadline = deadline;
@@ -161,17 +161,7 @@ impl PgsqlSession {
                 }
                 return Ok(());
             }
-            Deadline::Sequence => {
-                // The time with the connection counts towards `wait_timeout`.
-                let limit = self.config().variables(Protocol::Pgsql).wait_timeout;
-                let left = self.entry.idle_time_left(self.core.ctx.ticker(), limit);
-                self.entry.timer.arm(left.unwrap_or(TICK));
-                self.deadline = Deadline::Idle(Idle::Plain);
-                if let Some(server) = &mut self.server {
-                    server.pins.remove(Pin::Sequence);
-                }
-                return Ok(());
-            }
+            Deadline::Held => return self.on_held_tick(),
             Deadline::Idle(_) if self.is_held_by_cutover() => {
                 self.deadline = Deadline::New;
                 return Ok(());
@@ -180,6 +170,33 @@ impl PgsqlSession {
             Deadline::Idle(Idle::Plain) | Deadline::New => NodeError::IdleTimeout,
         };
         Err(End::Fatal(ErrorFields::fatal(error)))
+    }
+
+    /// Ends the reasons to keep the connection whose time is over. [`Self::advance`] then looks for
+    /// waiting clients, and releases the connection if it is free.
+    fn on_held_tick(&mut self) -> Result<(), End> {
+        let left = |limit| self.entry.idle_time_left(self.core.ctx.ticker(), limit);
+        let Some(idle_time) = left(self.core.variables().wait_timeout) else {
+            return Err(End::Fatal(ErrorFields::fatal(NodeError::IdleTimeout)));
+        };
+        let Some(server) = &mut self.server else {
+            self.deadline = Deadline::New;
+            return Ok(());
+        };
+        if left(SEQUENCE_LIMIT).is_none() {
+            server.pins.remove(Pin::Sequence);
+        }
+        if left(IDLE_HOLD).is_none() {
+            server.end_idle_hold();
+        }
+        if server.pins.is_empty() {
+            // The time with the connection counts towards `wait_timeout`.
+            self.deadline = Deadline::Idle(Idle::Plain);
+            self.entry.timer.arm(idle_time);
+        } else {
+            self.entry.timer.arm(TICK);
+        }
+        Ok(())
     }
 
     #[cold]

@@ -346,7 +346,8 @@ impl PgsqlSession {
         // Settings that the session does not track could not be restored.
         let is_unknown = [Pin::Set, Pin::Routine, Pin::Unread, Pin::DynamicSql]
             .into_iter()
-            .any(|pin| server.pins.has(pin));
+            .any(|pin| server.pins.has(pin))
+            || server.check.has_unknown_settings();
         // The server refuses the Parse, as it would have refused the client's message.
         let will_fail =
             server.conn.status == TransactionStatus::Failed && server.request.binds != Binds::Sent;

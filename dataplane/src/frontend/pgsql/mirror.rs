@@ -53,6 +53,7 @@ impl AttachedServer {
         let pins = [Pin::Temporary, Pin::Set, Pin::Unread];
         pins.into_iter().any(|pin| self.pins.has(pin))
             || self.pins.has_hidden_state()
+            || self.check.has_unknown_settings()
             // A pinned session keeps the settings that dynamic SQL has made in earlier
             // transactions.
             || self.conn.state.residue.exists() && self.pins.without(UNCHECKED).has_state()

@@ -11,6 +11,7 @@ use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
+use quorumsql_wire::sql::Suspect;
 
 use super::admission::workload_error;
 use super::messages::MessageStep;
@@ -75,8 +76,17 @@ impl PgsqlSession {
                 if self.cutovers().may_concern(self.entry.log.opened()) {
                     self.pass_cutover(&mut request)?;
                 }
+                if (self.server.as_ref()).is_some_and(|server| server.pins.may_give_way()) {
+                    self.pass_held_connection(&config.pgsql, &request)?;
+                }
+                if (request.verdict.texts()).any(|text| !text.read_settings.is_empty()) {
+                    self.pass_read_settings(&config.pgsql, &request, header)?;
+                }
                 if let Break(wait) = self.judge(config, &mut request) {
                     return Break(self.phase.wait_for(request, wait));
+                }
+                if request.verdict.suspects.has(&Suspect::Anything) {
+                    self.learn_settings(&config.pgsql, &request, source.bytes());
                 }
                 if self.core.hold.is_active()
                     && let Break(wait) = self.pass_hold(config, &mut request)

@@ -52,6 +52,7 @@ impl PgsqlSession {
         self.deadline = Deadline::New;
         self.core.stats().forwarded.add(1);
         let server = required(self.server.as_deref_mut());
+        server.resume_hold();
         server.mark_if(request.verdict.needs_reset, &self.core);
         server.begin_stored_code(self.entry.id(), &request.verdict);
         server.close_old_statements(&self.state, &request);
@@ -76,7 +77,7 @@ impl PgsqlSession {
             let verdict = &server.request.verdict;
             let suspects = verdict.suspects.clone();
             let text = verdict.texts().next().cloned();
-            server.suspect(&suspects, text.as_ref());
+            server.suspect(&self.core, &suspects, text.as_ref());
         }
         if server.request.may_notify() {
             server.note_notifier(&self.core.ctx.shared().notifiers, self.entry.id());

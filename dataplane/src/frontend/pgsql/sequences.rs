@@ -7,9 +7,9 @@
 //! transaction: later, the discard could take the snapshot too early, or find the transaction
 //! failed.
 //!
-//! The discard also wastes the numbers of a sequence with `CACHE` above 1. In a database that has
-//! one, the discard waits for a request that needs it ([`SequenceUse`]). Until then the connection
-//! is [`MIXED`].
+//! The discard costs a statement, and wastes the numbers of a sequence with `CACHE` above 1. So it
+//! waits for a request that needs it by the catalog ([`SequenceUse`]). Until then the connection is
+//! [`MIXED`], so that a stale catalog can cause an error, but never show another client's number.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -94,8 +94,8 @@ impl Sequences {
         write.map_or(Question::Unlikely, |write| writes.note_run(write))
     }
 
-    /// Whether `request` may run beside foreign values, to save a sequence's cache.
-    fn spares_cache(self, request: &Request) -> bool {
+    /// Whether `request` may run beside foreign values.
+    fn spares_discard(self, request: &Request) -> bool {
         request.verdict.sequences == SequenceUse::Ignores && !self.are_read
     }
 
@@ -121,10 +121,16 @@ impl Request {
         self.text.as_deref().and_then(plain_end).is_some()
     }
 
-    /// Whether the request may take a number, or read a last value.
+    /// Whether the request's texts may take a number, or read a last value.
+    #[inline]
+    pub(super) fn may_use_sequences(&self) -> bool {
+        uses_sequences(self.class, self.effects)
+    }
+
+    /// Whether the request or its stored code may take a number, or read a last value.
     #[inline]
     fn uses_sequences(&self) -> bool {
-        !self.verdict.suspects.is_empty() || uses_sequences(self.class, self.effects)
+        !self.verdict.suspects.is_empty() || self.may_use_sequences()
     }
 
     /// Makes a Query fail that might end a failed transaction and then read foreign values. No
@@ -207,7 +213,7 @@ impl AttachedServer {
             && !first.takes_snapshot()
             && !self.can_discard_after(first)
             && !first.only_ends()
-            && !own.spares_cache(first)
+            && !own.spares_discard(first)
             && self.discard_foreign_numbers(own, first.text.is_some());
         if begins_anew {
             self.send_own_statement("COMMIT AND CHAIN");
@@ -243,7 +249,7 @@ impl AttachedServer {
         }
         let is_first_work = is_empty && !request.only_ends() && !self.can_discard_after(request);
         match self.conn.status {
-            _ if own.spares_cache(request) => {}
+            _ if own.spares_discard(request) => {}
             TransactionStatus::Idle if uses_sequences || request.begins() => {
                 // The client before may still ask for its number, so an empty transaction leaves
                 // it.
@@ -275,7 +281,7 @@ impl AttachedServer {
         let is_alone =
             self.conn.status == TransactionStatus::Idle && !request.begins() && !has_deferred_begin;
         let write = (request.verdict.texts().filter(|text| text.hides_ids).last())
-            .filter(|_| is_alone && !request.only_prepares())
+            .filter(|_| is_alone && !request.only_prepares() && !own.spares_discard(request))
             .map(|text| WriteId::of(key, text.digest));
         let question = own.learn(&mut writes.borrow_mut(), reads, write);
         let may_keep = delay > 0

@@ -90,7 +90,9 @@ impl PgsqlSession {
             | OnSuccess::Attempt(_)
             | OnSuccess::Describe { .. }
             | OnSuccess::Compare { .. } => {}
-            OnSuccess::Check(Some(findings)) => server.on_checked(&self.core, findings),
+            OnSuccess::Check(Some(findings)) => {
+                server.on_checked(&self.core, &mut self.state, &findings)
+            }
             OnSuccess::Check(None) => {
                 let text = "the server's answer is malformed";
                 self.on_failed_check(&ErrorFields::error(NodeError::Malformed.with(text)));
@@ -168,6 +170,13 @@ impl PgsqlSession {
             }
         }
     }
+}
+
+/// The lower-case name of a reported parameter, if it follows a session whose dynamic SQL has set it.
+fn followed_name(reported: &[u8]) -> Option<&'static str> {
+    ["datestyle", "intervalstyle", "search_path", "timezone"]
+        .into_iter()
+        .find(|name| reported.eq_ignore_ascii_case(name.as_bytes()))
 }
 
 /// Affected and returned rows of a CommandComplete: `SELECT 5`, `INSERT 0 1`, `COPY 3`.
@@ -322,6 +331,11 @@ impl AttachedServer {
         if name == b"in_hot_standby" {
             // `in_hot_standby` changes when the server is promoted, so have the server probed.
             self.conn.suspect();
+        } else if !is_expected
+            && self.check.suspects_anything()
+            && let Some(name) = followed_name(name)
+        {
+            self.doubt(name, &state.settings);
         } else if !is_expected {
             self.note_surprise(name, before);
         }
@@ -397,6 +411,8 @@ impl AttachedServer {
                 self.conn.state.settings = identity.start.discarded();
                 state.settings = identity.start.clone();
                 state.sequences.discard();
+                state.first_asked = None;
+                self.give_way();
                 core.account.pool.close_reserved_of(entry.holder());
             }
             b"DEALLOCATE ALL\0" => self.conn.state.prepared.clear(),
@@ -477,7 +493,7 @@ impl AttachedServer {
         self.check.may_have_ended |= may_drop && self.pins.has(Pin::Temporary);
         self.mark_if(judgement.needs_reset, core);
         if !judgement.suspects.is_empty() {
-            self.suspect(&judgement.suspects, Some(text));
+            self.suspect(core, &judgement.suspects, Some(text));
         }
         self.transaction.has_ddl |= may_add_code(text);
         if let Some(definition) = &text.definition {
@@ -525,11 +541,14 @@ impl AttachedServer {
         }
         let mut pins = if is_declared_stateless {
             PinSet::default()
-        } else if self.conn.is_reserved() {
-            PinSet::on_reserved(text)
         } else {
-            PinSet::of_pgsql(text.effects)
+            PinSet::of_text(text)
         };
+        // A reserved connection stays with its session anyway, and is reused after that.
+        if self.conn.is_reserved() {
+            pins.remove(Pin::BackendId);
+        }
+        self.conn.tainted |= pins.has(Pin::BackendId);
         let is_unfollowed = changes.contains(&SessionChange::Unfollowed);
         pins.add_if(Pin::Set, is_unfollowed && !is_declared_stateless);
         if let Some(pin) = judgement.pin().filter(|pin| !self.pins.has(*pin)) {

@@ -169,7 +169,7 @@ impl AttachedServer {
             let judgement = (view.catalog()).judge_plan(&facts.names, CodeEffects::default());
             self.pins.add_if(Pin::StoredCode, judgement.pin().is_some());
             self.mark_if(judgement.needs_reset, core);
-            self.suspect(&judgement.suspects, None);
+            self.suspect(core, &judgement.suspects, None);
             if judgement.names_settings {
                 core.account.login.names.add(UNKNOWN_NAMES);
                 self.conn.state.names.add(UNKNOWN_NAMES);
@@ -256,7 +256,10 @@ impl PgsqlSession {
                 let texts = (request.verdict.texts().chain(&request.texts))
                     .filter(|_| !is_declared_stateless);
                 let ticket = self.core.ticket_for(&view, "", texts.map(|text| &***text));
-                if may_wait && let Some(wait) = view.wait(&self.core.ctx.catalogs, ticket) {
+                if may_wait
+                    && let Some(wait) =
+                        PgsqlCore::catalog_wait(&view, ticket, &config.pgsql, &request.route)
+                {
                     request.verdict.stage = Stage::HasWaited;
                     return Break(Wait::Catalog(wait));
                 }
@@ -304,6 +307,8 @@ impl PgsqlSession {
         let catalog = view.catalog();
         self.core.follow_defaults(view);
         let begins = request.begins() || self.begin.is_some();
+        // Such a read leaves sequences alone, whatever the catalog says.
+        let is_lone_read = !begins && self.server.is_none() && !request.may_use_sequences();
         let verdict = &mut request.verdict;
         verdict.freezes_settings = catalog.may_freeze_settings();
         verdict.may_read_last_id = catalog.may_read_last_id();
@@ -347,9 +352,9 @@ impl PgsqlSession {
                 .texts()
                 .any(|text| catalog.may_list_statements(text));
         verdict.suspects = all.suspects;
-        if catalog.has_cached_sequence && !verdict.basis.is_provisional() {
+        if !is_lone_read && !verdict.basis.is_provisional() {
             let uses = (verdict.texts())
-                .map(|text| SequenceUse::of(text, &catalog.judge("", text, calls_of(text))));
+                .map(|text| view.sequence_use(text, &catalog.judge("", text, calls_of(text))));
             verdict.sequences = uses.max().unwrap_or_default();
         }
         if all.names_settings {
@@ -410,7 +415,7 @@ impl PgsqlSession {
             self.attach(connection, Effects::NONE);
             if let Some(server) = &mut self.server {
                 server.mark_if(true, &self.core);
-                server.suspect(&finding.code.suspects, Some(&finding.statement));
+                server.suspect(&self.core, &finding.code.suspects, Some(&finding.statement));
                 server.pins.join(PinSet::of(finding.code.pin().as_slice()));
                 server.note_found_pins(&self.core);
             }

@@ -116,6 +116,7 @@ impl SessionState {
             statements,
             sequences,
             flags,
+            first_asked,
             portals: _,
         } = self;
         let statements: Vec<_> = (statements.into_iter())
@@ -134,6 +135,7 @@ impl SessionState {
                 statements,
                 sequences,
                 flags,
+                first_asked,
                 portals: Vec::new(),
             }
         }

@@ -44,7 +44,7 @@ impl Held {
         self.activity == Activity::Idle
             && match self.protocol {
                 Protocol::Mysql => self.pins.has_only_unseen_state(),
-                Protocol::Pgsql => self.pins.is_only_stored_code(),
+                Protocol::Pgsql => self.pins.is_only_stored_code() || self.pins.may_give_way(),
             }
     }
 

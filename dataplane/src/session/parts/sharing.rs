@@ -87,10 +87,21 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
         }
     }
 
-    /// The wait of a login for a recent look at the server's accounts.
+    /// The wait of a login for a recent look at the server's accounts, or for the node's first catalog.
     pub(crate) fn login_wait(&self, view: &Rc<View>) -> Option<CatalogWait> {
         self.refresh(view);
-        view.wait(&self.ctx.catalogs, 0)
+        view.login_wait()
+    }
+
+    /// The wait of a request on this `route` that needs `ticket`, if it has one.
+    #[inline]
+    pub(crate) fn catalog_wait(
+        view: &Rc<View>,
+        ticket: u64,
+        side: &ProtocolConfig,
+        route: &Route,
+    ) -> Option<CatalogWait> {
+        view.wait(ticket, || route.writer(side) != route.hostgroup())
     }
 
     /// The ticket of the read that the verdict on a request with these `texts` needs.

@@ -48,6 +48,8 @@ pub(super) const PGSQL: Dialect = Dialect {
         "CREATE FUNCTION fire() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN new.fired := in_trigger(new.n); RETURN new; END $$",
         "CREATE TRIGGER fires BEFORE INSERT ON notes FOR EACH ROW EXECUTE FUNCTION fire()",
         "CREATE VIEW seen AS SELECT in_view(1)",
+        // The node asks after dynamic SQL for the settings that it has seen.
+        "SELECT current_setting('app.n', true), current_setting('app.own', true)",
     ],
     tidy: &[
         "v := v || 'it''s'",

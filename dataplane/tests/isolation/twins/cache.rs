@@ -61,7 +61,7 @@ impl<T: Twins> Client<T> {
 }
 
 pub(super) async fn play<T: Twins>(twins: &T, seed: u64) {
-    let plane = twins.begin(true);
+    let plane = twins.begin(true, super::ROOMY);
     let mut dice = dice(seed);
     let mut clients = vec![Client::log_in(twins, &plane, "app").await];
     for sql in T::COUNTER {

@@ -63,6 +63,7 @@ impl Twins for Mariadb {
         &["SELECT @n", "SET @t = 'ME'"],
     ];
 
+    const BUSY: &str = "/* hostgroup=10 */ SELECT SLEEP(0.01)";
     const NAMING: &str = "SET @t = 'ME'";
     const MARKING: &[&str] = &[
         "SELECT CONCAT_WS('', @n, @t) INTO @n",
@@ -89,11 +90,11 @@ impl Twins for Mariadb {
         &plane.plane
     }
 
-    fn begin(&self, caches: bool) -> Self::Plane {
+    fn begin(&self, caches: bool, connections: u32) -> Self::Plane {
         let _made =
             self.0[0].root("CREATE OR REPLACE DATABASE demo; CREATE OR REPLACE DATABASE twin");
         let mut setup = Setup::sharing(self.0[0].port);
-        (setup.reader, setup.connections) = (Some(self.0[1].port), 16);
+        (setup.reader, setup.connections) = (Some(self.0[1].port), connections);
         setup
             .users
             .extend(["app", "guest"].map(|name| (name.into(), name.into())));

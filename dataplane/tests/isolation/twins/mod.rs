@@ -1,6 +1,6 @@
 //! Random stored code, changed while clients run, in two equal databases: one is used directly, the
 //! other through a read/write split whose replica lags. Every answer is the same, also with
-//! the query cache.
+//! the query cache, and with a pool that other clients keep full.
 
 pub(crate) mod cache;
 mod mariadb;
@@ -9,6 +9,7 @@ mod strangers;
 
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use quorumsql_basics::random::SeededRandom;
 use quorumsql_config::Protocol;
 use quorumsql_dataplane::DataPlane;
@@ -19,6 +20,10 @@ use crate::{block_on, variable};
 
 const CLIENTS: usize = 4;
 const TURNS: usize = 120;
+/// A pool in which nobody waits.
+const ROOMY: u32 = 16;
+/// A pool that the clients' real state cannot fill, but a crowd does.
+const TIGHT: u32 = CLIENTS as u32 + 1;
 
 /// A server with its replica and the two databases. `ME` in a statement is the client's marker.
 trait Twins {
@@ -49,8 +54,11 @@ trait Twins {
     /// Statements that change the session's state.
     const CHANGES: &[&str];
 
-    /// Empties both databases, and starts a data plane.
-    fn begin(&self, caches: bool) -> Self::Plane;
+    /// Keeps a connection to the writer for a moment.
+    const BUSY: &str;
+
+    /// Empties both databases, and starts a data plane with so many `connections` to each server.
+    fn begin(&self, caches: bool, connections: u32) -> Self::Plane;
     fn data_plane(plane: &Self::Plane) -> &DataPlane;
     /// Through the plane, or directly to the other database.
     async fn connect(&self, plane: Option<&Self::Plane>, user: &str) -> Self::Client;
@@ -179,6 +187,22 @@ impl<T: Twins> Run<'_, T> {
     }
 }
 
+async fn crowd<T: Twins>(twins: &T, plane: &T::Plane, size: u32) -> Vec<T::Client> {
+    join_all((0..size).map(|_| twins.connect(Some(plane), "app"))).await
+}
+
+/// Lets the `crowd` wait for connections all the time, so that each held one is taken. Never ends.
+async fn keep_busy<T: Twins>(crowd: Vec<T::Client>) {
+    let work = async |mut client: T::Client| {
+        let first = T::ask(&mut client, T::BUSY).await;
+        loop {
+            assert_eq!(T::ask(&mut client, T::BUSY).await, first);
+        }
+    };
+    let _ended: Vec<()> = join_all(crowd.into_iter().map(work)).await;
+    std::future::pending().await
+}
+
 async fn hunt<T: Twins>(twins: T) {
     let number =
         |name: &str, otherwise: u64| variable(name).map_or(otherwise, |text| text.parse().unwrap());
@@ -192,17 +216,23 @@ async fn hunt<T: Twins>(twins: T) {
         if seed == first || seed >= first + 6 {
             cache::play(&twins, seed).await;
         }
-        let plane = twins.begin(seed.is_multiple_of(2));
-        let dice = dice(seed);
-        Run {
+        let is_crowded = seed.is_multiple_of(3);
+        let plane = twins.begin(
+            seed.is_multiple_of(2),
+            if is_crowded { TIGHT } else { ROOMY },
+        );
+        let crowd = crowd(&twins, &plane, if is_crowded { 2 * TIGHT } else { 0 }).await;
+        let mut run = Run {
             twins: &twins,
             plane,
             seed,
-            dice,
+            dice: dice(seed),
             lines: Vec::new(),
+        };
+        tokio::select! {
+            () = run.play() => {}
+            () = keep_busy::<T>(crowd) => {}
         }
-        .play()
-        .await;
     }
 }
 

@@ -95,6 +95,7 @@ impl Twins for Postgresql {
         ],
     ];
 
+    const BUSY: &str = "/* hostgroup=10 */ SELECT pg_sleep(0.01)";
     const NAMING: &str = "SET app.t = 'ME'";
     const MARKING: &[&str] = &[
         "RETURN set_config('app.n', concat(current_setting('app.n', true), current_setting('app.t')), false)",
@@ -127,7 +128,7 @@ impl Twins for Postgresql {
         &plane.plane
     }
 
-    fn begin(&self, caches: bool) -> Self::Plane {
+    fn begin(&self, caches: bool, connections: u32) -> Self::Plane {
         for database in ["demo", "twin"] {
             let _made = self.primary.root(
                 database,
@@ -141,8 +142,8 @@ impl Twins for Postgresql {
             apply: true,
             ..RuleRow::default()
         };
-        let mut setup = Setup::writer(&self.primary, 16)
-            .reader(&self.standby, 16)
+        let mut setup = Setup::writer(&self.primary, connections)
+            .reader(&self.standby, connections)
             .rule(selects)
             .user("app", "app")
             .user("guest", "guest");

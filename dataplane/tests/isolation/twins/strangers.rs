@@ -23,7 +23,7 @@ impl<T: Twins> Client<T> {
 }
 
 pub(super) async fn play<T: Twins>(twins: &T, seed: u64) {
-    let plane = twins.begin(false);
+    let plane = twins.begin(false, super::ROOMY);
     let body = T::MARKING[seed as usize % T::MARKING.len()];
     let routines = (T::ROUTINES.iter()).map(|routine| {
         routine

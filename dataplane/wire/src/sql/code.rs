@@ -5,17 +5,16 @@
 
 use std::ops::Range;
 
+use super::keyword::is_among;
 use super::token::Token;
 use super::{Lifelong, Names, Suspect, Suspects};
 
 /// The most tokens that are searched for the ends of a call or statement.
 const REACH: usize = 2000;
 
-/// The first words of a composed text that is a write or DDL.
-const COMPOSED_VERBS: [&str; 17] = [
-    "alter", "analyze", "comment", "create", "delete", "drop", "grant", "insert", "lock", "merge",
-    "refresh", "reindex", "rename", "replace", "revoke", "truncate", "update",
-];
+/// The first words of a composed text that is a query, a write or DDL.
+const COMPOSED_VERBS: &str = "alter analyze comment create delete drop grant insert lock merge \
+    refresh reindex rename replace revoke select table truncate update with";
 
 /// The effects of a body itself, without the routines that it calls.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -249,14 +248,14 @@ impl<'w> Cursor<'w> {
         follows_end && !is_assigned
     }
 
-    /// PostgreSQL: whether the expression here yields the text of a write or DDL. A variable does if each of its
+    /// PostgreSQL: whether the expression here yields a query, a write or DDL. A variable does if each of its
     /// assignments does, or appends to it.
-    pub(super) fn is_composed_write(self) -> bool {
+    pub(super) fn is_composed_statement(self) -> bool {
         let first = self.first_operand();
         let variable = first.get(0).map_or("", |word| &word.name);
         // The limit bounds the work for a body that has little else than EXECUTEs.
         if variable.is_empty() || self.words.len() > 5 * REACH {
-            return first.begins_write();
+            return first.begins_with_verb();
         }
         let is_variable = |here: &Self| here.get(0).is_some_and(|word| *word.name == *variable);
         let mut operands = Self::all(self.words)
@@ -264,13 +263,13 @@ impl<'w> Cursor<'w> {
             .filter_map(|here| Some(here.assigned_value()?.first_operand()))
             .filter(|operand| !is_variable(operand) && operand.word(0) != "null")
             .peekable();
-        operands.peek().is_some() && operands.all(Self::begins_write)
+        operands.peek().is_some() && operands.all(Self::begins_with_verb)
     }
 
-    fn begins_write(self) -> bool {
+    fn begins_with_verb(self) -> bool {
         let text = self.string(0).unwrap_or_default();
         let mut words = text.trim_ascii_start().split(u8::is_ascii_whitespace);
-        (words.next()).is_some_and(|verb| COMPOSED_VERBS.contains(&&*lower(verb)))
+        (words.next()).is_some_and(|verb| is_among(verb, COMPOSED_VERBS))
     }
 
     /// The start of the value, if the variable here is assigned one.

@@ -66,7 +66,7 @@ pub use names::{FIRST_USER_OID, NameKey, Names};
 pub use pgsql::{
     ConfigCall, DefinedRoutine, Definition, Prelude, RESERVED_PREFIX, SessionChange, SettingValue,
     exclusive_database, is_pgsql_builtin, note_pgsql_call, note_pgsql_fields, read_pgsql_code,
-    read_pgsql_function, scan_pgsql, selects_into_table, stateful_pgsql_builtins,
+    scan_pgsql, selects_into_table, stateful_pgsql_builtins,
 };
 pub use readings::other_readings;
 pub use skeleton::{Dialect, NoSkeleton, Skeleton};
@@ -207,6 +207,8 @@ pub struct StatementFacts {
     pub sets: Option<Box<SetStatements>>,
     /// PostgreSQL: the text's changes to its session, in order.
     pub changes: Vec<SessionChange>,
+    /// PostgreSQL: the custom settings that `current_setting()` or SHOW reads, in lower case.
+    pub read_settings: Vec<Box<str>>,
     /// PostgreSQL: the leading statements that only set parameters.
     pub prelude: Prelude,
     /// PostgreSQL: the state that the text's DO blocks may leave by themselves.
@@ -262,6 +264,7 @@ impl StatementFacts {
         self.needs_reset = false;
         self.definition = None;
         self.changes.clear();
+        self.read_settings.clear();
         self.prelude = Prelude::default();
     }
 

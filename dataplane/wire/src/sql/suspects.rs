@@ -33,7 +33,7 @@ pub enum Suspect {
     },
     /// MySQL: a lock of `GET_LOCK()`, as an SQL string.
     Lock(Box<str>),
-    /// A write or DDL that is composed at run time. It needs no question. PostgreSQL: all its computed
+    /// A statement that is composed at run time, and needs no question. PostgreSQL: all its computed
     /// parts are quoted.
     Composed,
     /// PostgreSQL: a new object, which is temporary if `search_path` or a composed name says so.
@@ -145,8 +145,6 @@ pub enum Lifelong {
     Name,
     /// MySQL: any dynamic SQL.
     DynamicSql,
-    /// PostgreSQL: dynamic SQL with code that no literal shows.
-    UnquotedSql,
     /// The variables of a library or of a language such as Python.
     Library,
     /// The connection's id is returned or compared.
@@ -169,9 +167,6 @@ impl Lifelong {
             Self::Setting => "changes a setting that cannot be read back by its name",
             Self::Name => "leaves state under computed, unusual or too many names",
             Self::DynamicSql => "runs dynamic SQL",
-            Self::UnquotedSql => {
-                "runs dynamic SQL with an unquoted text or a computed function name"
-            }
             Self::Library => "may keep variables in a library or another language",
             Self::ConnectionId => "returns the connection's id, or finds rows by it",
             Self::EarlierResult => "reads the id or the counts of an earlier statement",
@@ -196,9 +191,6 @@ impl Lifelong {
             Self::Login => "use ALTER ROLE … SET instead",
             Self::Unreadable => {
                 "grant the monitor the right to see the code, or add a query rule with multiplex=2"
-            }
-            Self::UnquotedSql => {
-                "pass texts by %I, %L or USING and write function names out, or add a query rule with multiplex=2"
             }
             Self::DynamicSql | Self::Library | Self::OtherState => {
                 "add a query rule with multiplex=2 if the callers need nothing that it leaves"

@@ -4,9 +4,12 @@
 //! session has, and resets the connection to its known settings if it has nothing.
 //! The reset must not run if there is state, so the server decides, in a DO block (`check.sql`).
 //! The block first looks for objects, locks and the like. Then it resets all settings and restores
-//! the tracked ones. If that changes a setting whose name is known, the dynamic SQL has set it, and
-//! the block undoes the reset. Only custom settings with unknown names change unnoticed. They end
-//! here, so that the session never finds an older value on another connection.
+//! the tracked ones. If that changes a setting whose name is known, the dynamic SQL has set it: the
+//! block undoes the reset, and names the setting. Only custom settings with unknown names change
+//! unnoticed. They end here, so that the session never finds an older value on another connection.
+//!
+//! No reset ends a replication origin. A role that may not ask for its own can have one only from a
+//! SECURITY DEFINER function. The servers' own origins begin with `pg_`.
 //!
 //! A DO block has neither parameters nor a result, so both pass through a transaction-local
 //! setting. The texts are then constant, and take three entries of `pg_stat_statements`.
@@ -29,14 +32,16 @@ const READ_FINDINGS: &[u8] = b"SELECT pg_catalog.current_setting('quorumsql.chec
 static BLOCK: LazyLock<String> = LazyLock::new(|| {
     include_str!("check.sql")
         .replace("{askable}", &PinSet::ASKABLE.question())
-        .replace("{settings}", &(Pin::DynamicSql as u8).to_string())
+        .replace("{origin}", &(Pin::Routine as u8).to_string())
 });
 
 /// The server's answer to a check.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Findings {
     /// The state that the session has.
     pub pins: PinSet,
+    /// The settings that dynamic SQL has changed, in lower case.
+    pub settings: Vec<String>,
     /// The number of protocol-level statements on the connection, after a full check.
     pub statements: Option<usize>,
 }
@@ -44,21 +49,32 @@ pub struct Findings {
 impl Findings {
     /// Decodes the body of the check's only DataRow.
     pub fn decode(row: &[u8]) -> Option<Self> {
-        let [Some(numbers), statements] = backend::decode_data_row(row).ok()?[..] else {
+        let [Some(words), statements] = backend::decode_data_row(row).ok()?[..] else {
             return None;
         };
-        let mut pins = PinSet::default();
-        for number in str::from_utf8(numbers).ok()?.split_whitespace() {
-            pins.add(Pin::from_number(number.parse().ok()?)?);
+        let mut findings = Self {
+            statements: statements.and_then(|count| str::from_utf8(count).ok()?.parse().ok()),
+            ..Self::default()
+        };
+        for word in str::from_utf8(words).ok()?.split_whitespace() {
+            match word.parse() {
+                Ok(number) => findings.pins.add(Pin::from_number(number)?),
+                Err(_) => findings.settings.push(word.to_ascii_lowercase()),
+            }
         }
-        let statements = statements.and_then(|count| str::from_utf8(count).ok()?.parse().ok());
-        Some(Self { pins, statements })
+        Some(findings)
+    }
+
+    /// Whether the session has nothing, so that a full check has reset the settings.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.pins.is_empty() && self.settings.is_empty()
     }
 }
 
 impl ConnectionState {
-    /// Appends the messages that ask about `pins`.
-    pub fn encode_check(&self, pins: PinSet, out: &mut Vec<u8>) {
+    /// Appends the messages that ask about `pins`. A full check also asks for the `custom` settings.
+    pub fn encode_check(&self, pins: PinSet, custom: &[Box<str>], out: &mut Vec<u8>) {
         if !pins.has(Pin::DynamicSql) {
             let sql = format!("SELECT {}, NULL", pins.question());
             return frontend::query(out, sql.as_bytes());
@@ -71,7 +87,10 @@ impl ConnectionState {
             last.1 = Some(name);
         }
         for (sql, arguments) in [
-            (PASS_STEPS, text_arguments(&[Some(&array_of(&steps))])),
+            (
+                PASS_STEPS,
+                text_arguments(&[Some(&array_of(&steps, custom))]),
+            ),
             (BLOCK.as_bytes(), text_arguments(&[])),
             (READ_FINDINGS, text_arguments(&[])),
         ] {
@@ -83,14 +102,19 @@ impl ConnectionState {
     }
 }
 
-/// The steps as the text of a two-dimensional array.
-fn array_of(steps: &[ParameterChange<'_>]) -> String {
+/// The text of a two-dimensional array. Each row has a name, a value, and `t` if it is a step.
+fn array_of(steps: &[ParameterChange<'_>], asked: &[Box<str>]) -> String {
     let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
-    let row = |(name, value): &ParameterChange<'_>| {
+    let step = |(name, value): &ParameterChange<'_>| {
         let value = value.map_or("NULL".into(), quoted);
-        format!("{{{},{value}}}", quoted(name))
+        format!("{{{},{value},t}}", quoted(name))
     };
-    let rows: Vec<_> = steps.iter().map(row).collect();
+    // The server refuses a text that its encoding lacks.
+    let asked = asked
+        .iter()
+        .filter(|name| name.bytes().all(|byte| byte.is_ascii_graphic()));
+    let asked = asked.map(|name| format!("{{{},NULL,f}}", quoted(name)));
+    let rows: Vec<_> = steps.iter().map(step).chain(asked).collect();
     format!("{{{}}}", rows.join(","))
 }
 
@@ -116,8 +140,8 @@ mod tests {
             ("a.c", Some(r#"\"},{"#)),
         ];
         assert_eq!(
-            array_of(&steps),
-            r#"{{"role",NULL},{"a.b","NULL"},{"a.c","\\\"},{"}}"#
+            array_of(&steps, &["a.d".into()]),
+            r#"{{"role",NULL,t},{"a.b","NULL",t},{"a.c","\\\"},{",t},{"a.d",NULL,f}}"#
         );
     }
 }

@@ -241,9 +241,9 @@ impl Dialect for Pgsql {
     async fn shows_state(backend: &mut Self::Backend) -> Option<bool> {
         let mut batch = Vec::new();
         let anything = PinSet::of(&[Pin::DynamicSql]);
-        backend.state.encode_check(anything, &mut batch);
+        backend.state.encode_check(anything, &[], &mut batch);
         let findings = Findings::decode(&backend.run(&batch).await.ok()?)?;
-        Some(!findings.pins.is_empty())
+        Some(!findings.is_empty())
     }
 
     async fn claimed_databases(backend: &mut Self::Backend) -> Option<Vec<String>> {

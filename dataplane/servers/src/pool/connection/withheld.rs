@@ -41,13 +41,25 @@ impl<D: Dialect> PooledConnection<D> {
             && !self.pool.is_paused(request.key, request.hostgroup)
     }
 
+    /// Whether a session that keeps the connection only as a precaution must give it up: another
+    /// client waits, or the node wants no connections to this database or server.
+    #[must_use]
+    pub fn must_be_given_up(&self) -> bool {
+        let hostgroup = self.hostgroup();
+        self.is_wanted()
+            || self.is_place_wanted()
+            || !self.is_current()
+            || self.pool.is_paused(&self.inner().key, hostgroup)
+            || (self.pool.worker.rows.cutovers(D::PROTOCOL)).is_closing(hostgroup)
+    }
+
     /// Whether the idle socket is still open.
     pub(crate) fn is_alive(&mut self) -> bool {
         self.inner_mut().is_alive()
     }
 
     /// Asks the server for session state. `None` if the connection must be closed.
-    pub(crate) async fn shows_state(&mut self) -> Option<bool> {
+    pub async fn shows_state(&mut self) -> Option<bool> {
         let ticker = self.pool.worker.ticker().clone();
         let question = Box::pin(D::shows_state(self));
         ticker.guard(CLEAN_LIMIT, question).await.ok()?

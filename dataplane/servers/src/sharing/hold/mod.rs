@@ -104,12 +104,17 @@ impl<D: Dialect> Aside<PooledConnection<D>> {
         if has_errand && D::PROTOCOL == Protocol::Pgsql && self.can_run_errands(record) {
             return state.errand.take().map(Need::Errand);
         }
+        // Taking the connection can end its session, so a newcomer first waits for the verdict.
+        if connection.is_wanted() {
+            state.requests.need(record.ticket);
+        }
+        let is_verdict_due = !has_errand && self.may_pin && !state.requests.is_late(Instant::now());
         drop(state);
         let may_reset = match D::PROTOCOL {
             Protocol::Mysql => D::is_reset_as_new(connection),
             Protocol::Pgsql => record.is_cleaned_by_reset(),
         };
-        if has_session && self.stays(record) {
+        if has_session && (self.stays(record) || is_verdict_due) {
             None
         } else if may_reset {
             (has_errand || connection.is_wanted()).then_some(Need::Reset)

@@ -45,6 +45,11 @@ impl UnreadDdl {
         self.all.clone_from(&self.newest);
     }
 
+    /// Whether the last verdict has seen all DDL.
+    pub(in crate::sharing) fn is_read(&self) -> bool {
+        self.all.is_none()
+    }
+
     /// Decides which statements are in doubt under `catalog`, and returns whether any is.
     pub(in crate::sharing) fn judge(&mut self, catalog: &Catalog) -> bool {
         self.doubted = match &self.all {

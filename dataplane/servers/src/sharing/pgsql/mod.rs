@@ -12,6 +12,7 @@ use quorumsql_wire::sql::quote::pgsql_identifier;
 use super::accounts::{AccountKind, Accounts, Failure, Owner};
 use super::progress::{Progress, list};
 use super::reader::ReadResult;
+use super::verdicts::publish_accounts;
 
 /// The catalog tables that the queries read.
 const TABLES: &str = "pg_proc, pg_trigger, pg_event_trigger, pg_rewrite, pg_policy, pg_attrdef, \
@@ -32,7 +33,7 @@ const ACCOUNTS: &str = "SELECT hashtext(concat(\
     (SELECT sum(xmin::text::bigint) FROM pg_event_trigger), extract(epoch FROM pg_conf_load_time())))";
 
 const DEPENDENTS: &str = include_str!("dependents.sql");
-/// Has a row if the database has so many schemas that most belong to other tenants.
+/// Has a row if the database has so many schemas that nobody should wait for its first read.
 const IS_LARGE: &str = "SELECT 1 FROM pg_namespace WHERE nspname !~ '^pg_' OFFSET 20 LIMIT 1";
 
 /// A poll in one row: a [`SNAPSHOT`], the hash of the accounts, and the columns for [`Progress::note`].
@@ -84,11 +85,15 @@ async fn read_as(
     progress: &mut Progress,
     answer: &mut ReadResult,
 ) -> Result<(), Failure> {
-    if let Some(rows) = accounts.query_optional(who, ACCOUNTS).await? {
-        answer.accounts = Some(rows.concat().concat());
-    }
-    if !accounts.has_catalog() {
-        note_size(accounts, who).await?;
+    if let Owner::Reader(reader) = accounts.owner {
+        if let Some(rows) = accounts.query_optional(who, ACCOUNTS).await? {
+            publish_accounts(reader, rows.concat().concat());
+        }
+        let is_awaited = reader.state().awaits_first_catalog();
+        if is_awaited && let Some(rows) = accounts.query_optional(who, IS_LARGE).await? {
+            reader.state().requests.is_first = rows.is_empty();
+            reader.database.attempts.send_replace(());
+        }
     }
     loop {
         let polled = accounts.query(who, &progress.poll()).await?.concat();
@@ -105,24 +110,10 @@ async fn read_as(
         let account = accounts.user(who).to_owned();
         let judge = move || objects::catalog(&rows, &carriers, &pairs, account);
         let catalog = accounts.judge(judge).await?;
-        if accounts.has_catalog() {
-            note_size(accounts, who).await?;
-        }
         let needs_links = !catalog.has_no_hidden_code();
         if progress.note_read(needs_links, &catalog.types, &catalog.functions) {
             answer.catalog = Some(catalog);
             return Ok(());
         }
     }
-}
-
-/// Ends the waits of statements if the database is large.
-async fn note_size(accounts: &mut Accounts<'_>, who: AccountKind) -> Result<(), Failure> {
-    if let Some(rows) = accounts.query_optional(who, IS_LARGE).await?
-        && let Owner::Reader(reader) = accounts.owner
-    {
-        reader.state().requests.is_large = !rows.is_empty();
-        reader.database.attempts.send_replace(());
-    }
-    Ok(())
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{
     Code, FIRST_USER_OID, Lifelong, NameKey, Suspect, is_pgsql_builtin, note_pgsql_call,
-    note_pgsql_fields, read_pgsql_function, selects_into_table,
+    note_pgsql_fields, read_pgsql_code, selects_into_table,
 };
 
 use crate::sharing::accounts::Rows;
@@ -51,12 +51,14 @@ pub(super) fn catalog(rows: &Rows, carriers: &Rows, pairs: &Rows, account: Strin
     let mut objects = Vec::new();
     let mut has_cached_sequence = false;
     let mut planned = Vec::new();
+    let mut settings = BTreeSet::new();
     for row in rows.iter().filter_map(|row| Row::parse(row)) {
         if row.kind == "cache" {
             has_cached_sequence = true;
             continue;
         }
         let object = row.object(&carriers);
+        settings.extend(row.custom_settings(&object.code));
         planned.extend(row.is_planned_code().then(|| own_key(&object)));
         objects.extend((row.kind == "view").then(|| object.written_through()));
         if row.kind == "field" || row.language == "c" && row.looks_built_in() {
@@ -70,6 +72,7 @@ pub(super) fn catalog(rows: &Rows, carriers: &Rows, pairs: &Rows, account: Strin
     let schemas = BTreeMap::from([("".into(), Schema::default())]);
     let mut catalog = Catalog::new(Protocol::Pgsql, &objects, schemas);
     (catalog.account, catalog.has_cached_sequence) = (account, has_cached_sequence);
+    catalog.settings = settings;
     catalog.dependents = dependents(&objects, pairs);
     catalog.planned_code = if planned.is_empty() {
         Some(HashSet::new())
@@ -163,8 +166,8 @@ struct Row<'r> {
     names_settings: bool,
     builtins: &'r str,
     references: &'r str,
-    /// The arguments and fields that cannot give code to dynamic SQL.
-    no_texts: &'r str,
+    /// The settings that a stored tree reads, with commas between them. Each is a list of bytes.
+    read_settings: &'r str,
 }
 
 impl<'r> Row<'r> {
@@ -185,7 +188,7 @@ impl<'r> Row<'r> {
             names_settings: fields.next()? == "t",
             builtins: fields.next()?,
             references: fields.next()?,
-            no_texts: fields.next().unwrap_or_default(),
+            read_settings: fields.next().unwrap_or_default(),
         })
     }
 
@@ -221,6 +224,22 @@ impl<'r> Row<'r> {
             is_immutable: self.volatility == "i",
             code,
         }
+    }
+
+    /// The custom settings that the object, which has this `code`, sets or reads by their names.
+    fn custom_settings(&self, code: &Code) -> Vec<Box<str>> {
+        let of_text = (code.reads.iter().chain(code.suspects.iter())).filter_map(|it| match it {
+            Suspect::Setting(name) => Some(name.clone()),
+            _ => None,
+        });
+        let of_tree = self.read_settings.split(',').map(|bytes| {
+            let bytes = bytes.split(' ').filter_map(|byte| byte.parse::<u8>().ok());
+            bytes
+                .map(|byte| char::from(byte.to_ascii_lowercase()))
+                .collect()
+        });
+        let names = of_text.chain(of_tree);
+        names.filter(|name| name.contains('.')).collect()
     }
 
     /// A literal or ROW() can pass for any row, so a function is reached by its name. PostGIS's
@@ -301,7 +320,7 @@ impl<'r> Row<'r> {
         let mut code = Code::default();
         match self.language {
             "" => {}
-            "sql" | "plpgsql" => code = read_pgsql_function(self.source.as_bytes(), self.no_texts),
+            "sql" | "plpgsql" => code = read_pgsql_code(self.source.as_bytes()),
             // An alias of a built-in function.
             "internal" => note_pgsql_call(self.source, &mut code),
             "c" => self.note_library(&mut code),
@@ -309,10 +328,6 @@ impl<'r> Row<'r> {
         }
         if self.language == "sql" {
             note_pgsql_fields(self.source.as_bytes(), &mut code);
-        }
-        // PostGIS composes its commands itself.
-        if self.is_postgis && code.keeps == Some(Lifelong::UnquotedSql) {
-            code.keeps = None;
         }
         // Code that pins may do more than its words show.
         code.lists_statements = code.keeps.is_some() || code.lists_statements && !self.is_postgis;
@@ -325,9 +340,6 @@ impl<'r> Row<'r> {
         code.writes |= self.kind == "link";
         for name in self.builtins.split_whitespace() {
             note_pgsql_call(name, &mut code);
-            if name == "execute" {
-                code.keep(Lifelong::UnquotedSql);
-            }
             if READ_BY_STRING.contains(&name) {
                 code.names.add(name.as_bytes());
             }

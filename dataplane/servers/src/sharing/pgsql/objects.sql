@@ -12,11 +12,6 @@ WITH expression (id) AS (
 ), postgis (id) AS (
   SELECT objid FROM pg_depend JOIN pg_extension e ON refclassid = e.tableoid AND refobjid = e.oid
   WHERE classid = 'pg_proc'::regclass AND extname IN ('postgis_topology', 'postgis_tiger_geocoder')
-), value_type (id) AS (
-  -- Dynamic SQL cannot get code from a value of these types: booleans, dates, enums, addresses, numbers, intervals.
-  -- A regprocedure reads like a call.
-  SELECT unnest(ARRAY[oid, typarray]) FROM pg_type
-  WHERE typcategory IN ('B', 'D', 'E', 'I', 'N', 'T') AND oid <> 'regprocedure'::regtype OR oid = 'uuid'::regtype
 ), own_type (id, root, is_strict, is_scalar) AS (
   -- The operands of which a statement has no value unless a name leads to the type `root`. Only a
   -- literal or ROW() can turn into a strict type unasked. For a scalar type, built-in operators win.
@@ -92,14 +87,14 @@ WITH expression (id) AS (
   -- A write to any partition evaluates the keys of all tables above it.
   SELECT concat('partition key of ', partrelid::regclass), 'write', partrelid, false, false, partexprs::text
   FROM pg_partitioned_table WHERE partexprs IS NOT NULL
-), object (label, runs, id, word, relation, types, is_postgis, language, volatility, library, source, settings, uses, tree, no_texts) AS (
-  SELECT label, runs, id, word, NULL::oid, types, is_postgis, '', '', '', '', false, NULL, tree, NULL FROM of_type
+), object (label, runs, id, word, relation, types, is_postgis, language, volatility, library, source, settings, uses, tree) AS (
+  SELECT label, runs, id, word, NULL::oid, types, is_postgis, '', '', '', '', false, NULL, tree FROM of_type
   UNION ALL
   SELECT label, runs, NULL, CASE WHEN is_named THEN relname::text END, CASE WHEN is_named THEN owner END, NULL, is_postgis,
-    '', '', '', '', false, NULL, tree, NULL
+    '', '', '', '', false, NULL, tree
   FROM of_table LEFT JOIN pg_class c ON c.oid = owner WHERE owner = 0 OR relpersistence <> 't'
   UNION ALL
-  SELECT label, 'link', NULL, relname::text, relation, NULL, false, '', '', '', '', false, other::text, NULL, NULL
+  SELECT label, 'link', NULL, relname::text, relation, NULL, false, '', '', '', '', false, other::text, NULL
   FROM link JOIN pg_class c ON c.oid = relation WHERE relpersistence <> 't' AND relkind NOT IN ('i', 'I')
   UNION ALL
   -- A function of one row, or of any type, can be called like a column, and one of a domain like a field.
@@ -115,37 +110,20 @@ WITH expression (id) AS (
     nullif(concat(CASE prosrc WHEN '' THEN to_jsonb(p) ->> 'prosqlbody' END, proargdefaults,
       (SELECT concat('funcid ', aggtransfn::oid, ' funcid ', aggfinalfn::oid, ' funcid ', aggmtransfn::oid,
          ' opno ', aggsortop, ' type ', aggtranstype)
-       FROM pg_aggregate WHERE aggfnoid::oid = p.oid)), ''),
-    -- The arguments, and the columns of the tables that have the function as a trigger, that are no texts.
-    -- The triggers' arguments count too if they have only words, and so can neither call nor quote.
-    CASE WHEN lanname = 'plpgsql' AND prosrc ~* 'execute' THEN array_to_string(ARRAY(
-      SELECT concat('$', n, ' ', lower(name))
-      FROM unnest(coalesce(proallargtypes, proargtypes::oid[]), proargnames) WITH ORDINALITY AS argument (type, name, n)
-      WHERE type IN (TABLE value_type)
-      UNION
-      SELECT concat('new.', lower(attname), ' old.', lower(attname))
-      FROM pg_depend JOIN pg_trigger g ON classid = 'pg_trigger'::regclass AND objid = g.oid
-        JOIN pg_attribute ON attrelid = tgrelid AND attnum > 0
-      WHERE refclassid = 'pg_proc'::regclass AND refobjid = p.oid AND strpos(lower(prosrc), lower(attname)) > 0
-      GROUP BY lower(attname) HAVING bool_and(atttypid IN (TABLE value_type))
-      UNION
-      SELECT 'tg_argv' WHERE NOT EXISTS (
-        SELECT FROM pg_depend JOIN pg_trigger g ON classid = 'pg_trigger'::regclass AND objid = g.oid
-        WHERE refclassid = 'pg_proc'::regclass AND refobjid = p.oid AND encode(tgargs, 'escape') ~ $$[^[:alnum:]_ .,\\]$$)
-      ORDER BY 1), ' ') END
+       FROM pg_aggregate WHERE aggfnoid::oid = p.oid)), '')
   FROM pg_proc p JOIN pg_language l ON l.oid = prolang JOIN pg_namespace n ON n.oid = pronamespace
     LEFT JOIN pg_type t ON t.oid = proargtypes[0] AND (typtype IN ('c', 'd') OR typtype = 'p'
       AND typname ~ '^(record|any|anyelement|anycompatible|any.*nonarray)$' AND p.oid NOT IN (TABLE postgis))
   WHERE p.oid >= 16384 AND nspname !~ '^pg_temp_'
   UNION ALL
   -- Not an object: this row says that a sequence has a cache.
-  SELECT '', 'cache', NULL, NULL, NULL, NULL, false, '', '', '', '', false, NULL, NULL, NULL
+  SELECT '', 'cache', NULL, NULL, NULL, NULL, false, '', '', '', '', false, NULL, NULL
   WHERE EXISTS (SELECT FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid WHERE seqcache > 1 AND relpersistence <> 't')
 ), alike AS (
   -- Each tenant's schema may have a copy of the same function.
   SELECT min(label) AS label, string_agg(id::text, ' ') AS id,
-    runs, word, relation, types, is_postgis, language, volatility, library, source, settings, uses, tree, no_texts
-  FROM object GROUP BY 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, CASE language WHEN '' THEN label END
+    runs, word, relation, types, is_postgis, language, volatility, library, source, settings, uses, tree
+  FROM object GROUP BY 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, CASE language WHEN '' THEN label END
 )
 SELECT label, runs, id, word, relation, types, is_postgis, language, volatility, library, source, settings,
   -- The names of the built-in functions that the object calls.
@@ -157,14 +135,12 @@ SELECT label, runs, id, word, relation, types, is_postgis, language, volatility,
        AND NOT (proname = 'pg_backend_pid'
          AND tree ~ concat(':relid (', 'pg_stat_activity'::regclass::oid, '|', 'pg_locks'::regclass::oid, ') '))),
     CASE WHEN strpos(tree, concat(':relid ', 'pg_prepared_statements'::regclass::oid, ' ')) > 0 THEN 'pg_prepared_statement' END,
-    -- A function that runs a query gets more than constants.
-    CASE WHEN tree ~ (
-      SELECT concat(':funcid (', string_agg(oid::text, '|'), ') [^{]*:args [(](?!([{]CONST [^}]*[}] ?)+[)])')
-      FROM pg_proc WHERE proname ~ '^(crosstab|query_to_xml|ts_stat$)') THEN 'execute' END,
     CASE WHEN tree LIKE '%SQLVALUEFUNCTION%' THEN 'current_user' END,
     CASE WHEN tree ~ ':resultRelation [1-9]' THEN 'txid_current' END),
   -- The OIDs of the functions, operators, relations and types that the object uses, among other words.
   concat_ws(' ', uses, (SELECT string_agg(DISTINCT found[1], ' ') FROM regexp_matches(tree,
     '(?:funcid|fnoid|opno|eqop|sortop|:relid|type|typeid) [0-9]{5,}|(?:opnos|types) [(]o[ 0-9]+', 'g') AS found)),
-  no_texts
+  -- The bytes of each constant that current_setting() gets, behind the four of its length.
+  (SELECT string_agg(DISTINCT found[1], ',') FROM regexp_matches(tree,
+    ':funcid (?:2077|3294) [^{]*:args [(][{]CONST [^]{}[]*[[](?: -?[0-9]+){4}([ 0-9]+)[]]', 'g') AS found)
 FROM alike

@@ -1,5 +1,5 @@
--- One row: the instance, the next poll's horizon, the expressions that call code, and a fingerprint
--- of all that the other queries read. 16384 is the first OID of user objects.
+-- One row: the instance, the next poll's horizon, the expressions that call code, a fingerprint
+-- of all that the other queries read, and the tables. 16384 is the first OID of user objects.
 WITH expression AS (
   SELECT id, version, relation FROM (
     SELECT oid, xmin, adrelid, adbin, NULL::pg_node_tree FROM pg_attrdef
@@ -48,4 +48,13 @@ SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ', (SELECT oid F
   (SELECT string_agg(id::text, ',') FROM expression),
   (SELECT concat(count(*), ' ', sum(hashtext(concat(version, name))), ' ', EXISTS (
     SELECT FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid WHERE seqcache > 1 AND relpersistence <> 't'
-  )) FROM changes)
+  )) FROM changes),
+  -- Each name follows a t if a write may take a number from a sequence. 1574 is nextval().
+  (SELECT string_agg(concat(relkind <> 'r' OR relhassubclass OR relhasrules
+      OR oid IN (SELECT tgrelid FROM pg_trigger WHERE NOT tgisinternal OR tgfoid >= 16384)
+      OR EXISTS (SELECT FROM pg_attrdef WHERE adrelid = c.oid AND adbin::text ~ 'funcid (1574|[0-9]{5,}) ')
+      OR EXISTS (SELECT FROM pg_depend JOIN pg_sequence ON classid = 'pg_class'::regclass AND objid = seqrelid
+        WHERE refclassid = 'pg_class'::regclass AND refobjid = c.oid), relname), chr(1))
+    FROM (SELECT oid, relname, relkind, relhassubclass, relhasrules FROM pg_class
+      WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'f') AND relpersistence <> 't' LIMIT $tables + 1) AS c
+    WHERE NOT EXISTS (SELECT FROM pg_type WHERE typtype = 'd' AND oid >= 16384 AND typdefaultbin::text ~ 'funcid (1574|[0-9]{5,}) '))

@@ -3,7 +3,7 @@
 use super::fields::{FunctionAliases, Selection};
 use super::lexer::Lexer;
 use super::questions::{asks_role, is_role_parameter};
-use super::{SessionChange, composed, computed, functions, plain};
+use super::{SessionChange, composed, functions, plain};
 use crate::sql::code::{Code, Cursor, Word, lower};
 use crate::sql::token::Token;
 use crate::sql::{Effects, Lifelong, Suspect};
@@ -45,32 +45,19 @@ enum Source {
 /// Reads the body of a function, a procedure or a `DO` block.
 #[must_use]
 pub fn read_pgsql_code(body: &[u8]) -> Code {
-    read_pgsql_function(body, "")
-}
-
-/// Like [`read_pgsql_code`]. `values` lists, with spaces between them, the arguments and the fields
-/// of a trigger's rows that hold no code, such as `$1 id new.id tg_argv`.
-#[must_use]
-pub fn read_pgsql_function(body: &[u8], values: &str) -> Code {
     let mut code = Code::default();
     let words = read(body, Source::Body, &mut code);
-    if code.is_dynamic() || Cursor::all(&words).any(|here| here.word(0) == "execute") {
-        let findings = computed::examine(&words, values);
-        code.lists_statements |=
-            findings.lists_statements || code.suspects.has(&Suspect::ComposedCall);
-        // Such code may set a custom setting that no server lists, or load a library.
-        if findings.runs_foreign_code {
-            code.keep(Lifelong::UnquotedSql);
-            code.lists_statements = true;
-        }
-    }
     let is_level = |word: &[u8]| word.eq_ignore_ascii_case(b"client_min_messages");
-    let mut words = body.split(|byte| !byte.is_ascii_alphabetic() && *byte != b'_');
-    code.hides_warnings |= words.any(is_level);
+    let mut parts = body.split(|byte| !byte.is_ascii_alphabetic() && *byte != b'_');
+    code.hides_warnings |= parts.any(is_level);
     code.names = super::names::of_body(body);
-    if code.is_dynamic() {
+    if code.is_dynamic() || Cursor::all(&words).any(|here| composed::insert(here).is_some()) {
         code.names.open();
     }
+    // A computed name may be `pg_prepared_statements`.
+    code.lists_statements |= code.suspects.has(&Suspect::Anything)
+        || code.names.keys().is_none()
+            && (composed::texts(&words).iter()).any(|text| composed::reads_table(text));
     code.finished()
 }
 
@@ -188,10 +175,6 @@ fn call(here: Cursor<'_>, name: &str, source: Source, code: &mut Code) {
     }
     if source != Source::Body && here.is(-1, b'%') {
         return;
-    }
-    // No evaluation reaches the query of a query.
-    if source != Source::Body && functions::runs_text(name.as_bytes()) {
-        code.keep(Lifelong::UnquotedSql);
     }
     if name == "current_setting" {
         note_read_setting(here, code);
@@ -360,9 +343,12 @@ fn keyword(here: Cursor<'_>, source: Source, code: &mut Code) {
         }
         "pg_settings" => code.reads_settings = true,
         "execute" if matches!(next, "function" | "procedure" | "on") => {}
+        "execute" if let Some(text) = composed::insert(here) => {
+            read(&text, Source::Literals, code);
+        }
         "execute" => match constant_of_execute(here).filter(|_| source == Source::Body) {
             Some(text) => drop(read(text, Source::Literals, code)),
-            None if here.after(1).is_composed_write() && quotes_all_operands(here.after(1)) => {
+            None if here.after(1).is_composed_statement() && quotes_all_operands(here.after(1)) => {
                 code.suspects.add(Suspect::Composed)
             }
             None => code.suspects.add(Suspect::Anything),
@@ -382,7 +368,7 @@ fn is_dropped_at_commit(here: Cursor<'_>) -> bool {
 
 /// Whether the expression at `operand` joins only literals, quoted names and quoted values. Any other
 /// part may be an expression that takes a lock or changes a setting.
-fn quotes_all_operands(mut operand: Cursor<'_>) -> bool {
+pub(super) fn quotes_all_operands(mut operand: Cursor<'_>) -> bool {
     loop {
         let is_quoted = match operand.word(0) {
             "quote_ident" | "quote_literal" | "quote_nullable" => true,
@@ -448,11 +434,8 @@ mod tests {
             "BEGIN EXECUTE 'SELECT setseed(' || v || ')'; END",
             "BEGIN EXECUTE 'DO $x$ BEGIN ' || v || ' END $x$'; END",
             "BEGIN EXECUTE 'LOAD ' || quote_literal(v); END",
-            "BEGIN EXECUTE q USING 'a'; END",
             "BEGIN EXECUTE format('DO %L', v); END",
-            "BEGIN EXECUTE 'SELECT query_to_xml($1, true, true, $2)' USING q, ''; END",
             "BEGIN EXECUTE format('SELECT %I(%L)', 'pg_backup_start', v); END",
-            "BEGIN FOR r IN SELECT q FROM jobs WHERE state = 'new' LOOP EXECUTE r.q; END LOOP; END",
         ] {
             assert!(read_pgsql_code(body.as_bytes()).keeps.is_some(), "{body}");
         }
@@ -489,8 +472,15 @@ mod tests {
                 "ComposedCall Anything",
             ),
             (
-                "EXECUTE 'INSERT INTO ' || quote_ident(t) || ' SELECT ($1).*' USING new",
+                "EXECUTE 'INSERT INTO log VALUES (' || quote_literal(v) || ')'",
                 "Composed",
+            ),
+            ("EXECUTE 'TABLE ' || quote_ident(t)", "Composed"),
+            ("EXECUTE quote_ident(t) || ' news'", "Anything"),
+            ("EXECUTE v USING 'a'", "Anything"),
+            (
+                "FOR r IN SELECT q FROM jobs LOOP EXECUTE r.q; END LOOP",
+                "Anything",
             ),
             (
                 "EXECUTE format('UPDATE %I SET a = 1', t) || ' WHERE c = ' || quote_literal(v)",
@@ -524,7 +514,7 @@ mod tests {
             ("EXECUTE 'SET LOCAL work_mem = ' || v", "Anything"),
             (
                 "EXECUTE 'SELECT set_config(''a.b'', ' || quote_literal(v) || ', true)'",
-                "Anything",
+                "Composed",
             ),
             (
                 "EXECUTE 'TABLE ' || t; RAISE NOTICE 'reset of % is done', t",
@@ -569,7 +559,7 @@ mod tests {
             ),
         ] {
             let body = format!("DECLARE a text; c text; q text; BEGIN {statements}; END");
-            let code = read_pgsql_function(body.as_bytes(), "r t v");
+            let code = read_pgsql_code(body.as_bytes());
             let found = Vec::from_iter(code.suspects.iter().map(|it| format!("{it:?}")));
             assert_eq!(
                 (code.keeps, &*found.join(" ")),
@@ -598,6 +588,49 @@ mod tests {
         ] {
             let code = read_pgsql_code(body.as_bytes());
             assert!(code.keeps.is_none() && code.suspects.is_empty(), "{body}");
+        }
+    }
+
+    #[test]
+    fn an_insert_is_plain_if_only_its_table_is_computed() {
+        for (text, is_plain) in [
+            ("format('INSERT INTO %I.%I (a) VALUES ($1)', s, t)", true),
+            (
+                "'INSERT INTO a.' || quote_ident(t) || ' SELECT ($1).*'",
+                true,
+            ),
+            ("format('INSERT INTO %I (%I) VALUES ($1)', t, c)", false),
+            ("format('INSERT INTO %I SELECT %I', t, c)", false),
+            ("format('INSERT INTO %I TABLE %I', t, c)", false),
+            ("format('INSERT INTO %I VALUES (%L)', t, v)", false),
+            ("format('INSERT INTO %s DEFAULT VALUES', t)", false),
+            ("'INSERT INTO ' || t || ' DEFAULT VALUES'", false),
+            ("format('INSERT INTO %I SELECT setseed(0)', t)", false),
+            ("format('INSERT INTO %I TABLE a; LISTEN b', t)", false),
+            ("format('UPDATE %I SET a = 1', t)", false),
+        ] {
+            let code = read_pgsql_code(format!("BEGIN EXECUTE {text} USING new; END").as_bytes());
+            assert_eq!(
+                !code.needs_reset && code.suspects.is_empty(),
+                is_plain,
+                "{text}"
+            );
+            assert!(code.writes && code.names.keys().is_none(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_computed_table_that_is_read_may_list_statements() {
+        for (text, expected) in [
+            ("format('SELECT * FROM %I.%I', s, t)", true),
+            ("'TABLE ' || quote_ident(t)", true),
+            ("'DELETE FROM ' || t", true),
+            ("format('DELETE FROM %I WHERE %I = 1', t, c)", false),
+            ("format('INSERT INTO %I SELECT ($1).*', t)", false),
+            ("'SELECT * FROM orders'", false),
+        ] {
+            let code = read_pgsql_code(format!("BEGIN EXECUTE {text}; END").as_bytes());
+            assert_eq!(code.lists_statements, expected, "{text}");
         }
     }
 

@@ -1,10 +1,15 @@
 //! The texts that a PL/pgSQL body may compose for EXECUTE, as far as its literals show them.
 
+use super::code::{closing, quotes_all_operands};
+use super::lexer::Lexer;
+use super::plain;
 use crate::sql::code::{Cursor, Word};
 use crate::sql::token::Token;
 
 /// Stands in a text for an operand that is not a literal. The lexer reads it as a parameter.
 const OPERAND: &[u8] = b" $0 ";
+/// Stands in a text for a quoted name or value.
+const QUOTED_NAME: &str = "__qsql_name";
 
 /// Joins the literals that `||` connects, and returns each result. The messages of RAISE are
 /// left out.
@@ -46,6 +51,76 @@ pub(super) fn texts(words: &[Word<'_>]) -> Vec<Vec<u8>> {
     texts.append(&mut outer);
     texts.retain(|text| !text.is_empty());
     texts
+}
+
+/// The text of the EXECUTE at `here`, if that is an INSERT of plain words whose only computed part is
+/// the quoted name of its table. That is the usual trigger for audits or partitions.
+pub(super) fn insert(here: Cursor<'_>) -> Option<Vec<u8>> {
+    if here.word(0) != "execute" || !quotes_all_operands(here.after(1)) {
+        return None;
+    }
+    let text = join_operands(here.after(1))?;
+    let mut lexer = Lexer::new(&text, false);
+    let words = Word::all(&text, || lexer.next_with_span());
+    let start = Cursor::all(&words).next()?;
+    let is_computed = |here: Cursor<'_>| {
+        here.is(0, b'%') || here.name(0).is_some_and(|name| name.contains(QUOTED_NAME))
+    };
+    // A placeholder of `format()` has two tokens: `%` and `I`.
+    let is_in_name = |here: &Cursor<'_>| {
+        here.is(0, b'.') || here.is(-1, b'.') || here.is(-1, b'%') || here.at == 2
+    };
+    let mut name = start.after(2).rest().take_while(is_in_name);
+    let mut rest = start.after(2).skip(is_in_name).rest();
+    let is_plain = [start.word(0), start.word(1)] == ["insert", "into"]
+        && !lexer.has_escaped_names()
+        && name.any(is_computed)
+        && !rest.any(|here| is_computed(here) || here.string(0).is_some_and(has_placeholder))
+        && !Cursor::all(&words).any(|here| here.word(0) == "execute" || plain::begins_state(here));
+    is_plain.then(|| text.clone())
+}
+
+fn has_placeholder(text: &[u8]) -> bool {
+    text.contains(&b'%')
+        || text
+            .windows(QUOTED_NAME.len())
+            .any(|it| it == QUOTED_NAME.as_bytes())
+}
+
+/// Joins the operands of an expression that [`quotes_all_operands`], with [`QUOTED_NAME`] for each
+/// call of a function that quotes.
+fn join_operands(mut operand: Cursor<'_>) -> Option<Vec<u8>> {
+    let mut text = Vec::new();
+    loop {
+        let literal = operand.after(if operand.word(0) == "format" { 2 } else { 0 });
+        match literal.string(0) {
+            Some(inside) => unquote(literal.text()[0], inside, &mut text),
+            None => text.extend_from_slice(QUOTED_NAME.as_bytes()),
+        }
+        let last = if operand.is(1, b'(') {
+            closing(operand.after(1))?
+        } else {
+            operand
+        };
+        if !last.is(1, b'|') {
+            return Some(text);
+        }
+        operand = last.after(3);
+    }
+}
+
+/// Whether `text` may read a table that it names, or that follows it.
+pub(super) fn reads_table(text: &[u8]) -> bool {
+    let mut lexer = Lexer::new(text, false);
+    let words = Word::all(text, || lexer.next_with_span());
+    Cursor::all(&words).any(|here| match here.word(0) {
+        "from" => here.word(-1) != "delete",
+        "table" => !matches!(
+            here.word(-1),
+            "alter" | "create" | "drop" | "lock" | "truncate"
+        ),
+        word => matches!(word, "copy" | "join" | "using"),
+    })
 }
 
 /// Appends the value of a literal whose token begins with `first`. Numeric escapes are not decoded.

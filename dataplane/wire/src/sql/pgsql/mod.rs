@@ -4,7 +4,6 @@ mod body;
 mod classify;
 mod code;
 mod composed;
-mod computed;
 mod database;
 mod definition;
 pub(super) mod digest;
@@ -22,9 +21,7 @@ mod set_config;
 mod similarity;
 
 pub use classify::RESERVED_PREFIX;
-pub use code::{
-    is_pgsql_builtin, note_pgsql_call, note_pgsql_fields, read_pgsql_code, read_pgsql_function,
-};
+pub use code::{is_pgsql_builtin, note_pgsql_call, note_pgsql_fields, read_pgsql_code};
 pub use database::exclusive_database;
 pub use definition::{DefinedRoutine, Definition};
 pub use functions::stateful_pgsql_builtins;

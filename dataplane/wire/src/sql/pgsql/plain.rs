@@ -3,18 +3,17 @@
 //! Isolation rests on this list alone, so nothing here excuses a word by what the code does later.
 
 use super::code::closing;
-use super::functions;
 use super::lexer::Lexer;
+use super::{composed, functions};
 use crate::sql::Effects;
 use crate::sql::code::{Cursor, Word};
 
 /// The keywords that count wherever they stand. CREATE makes a temporary object if `search_path`
 /// says so.
-const KEYWORDS: [&str; 11] = [
+const KEYWORDS: [&str; 10] = [
     "create",
     "deallocate",
     "discard",
-    "execute",
     "hold",
     "listen",
     "load",
@@ -41,6 +40,7 @@ pub(super) fn begins_state(here: Cursor<'_>) -> bool {
     match keyword {
         "set" => here.begins_statement() && (here.word(1) != "local" || here.is(2, b'.')),
         "do" => !matches!(here.word(1), "nothing" | "update"),
+        "execute" => composed::insert(here).is_none(),
         _ if KEYWORDS.contains(&keyword) => true,
         _ => here.name(0).is_some_and(is_stateful) && !is_local_set_config(here),
     }

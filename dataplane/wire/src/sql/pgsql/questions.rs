@@ -1,8 +1,13 @@
 //! Finds reads that ask about their server, which a standby would answer differently from its
 //! primary.
 
-use crate::sql::Effects;
+use super::lexer::Lexer;
+use crate::sql::code::{Cursor, Word, lower};
 use crate::sql::token::Token;
+use crate::sql::{Effects, StatementFacts};
+
+/// The most custom settings that are noted for one text.
+const MAX_READ_SETTINGS: usize = 64;
 
 /// The prefixes of functions and views; the first match counts.
 const PREFIXES: &[(&str, Effects)] = &[
@@ -103,10 +108,37 @@ impl Questions {
         }
     }
 
+    /// Whether the statement so far calls `current_setting()`.
+    pub(super) fn names_setting(self) -> bool {
+        self.effects.contains(Effects::NAMES_SETTING)
+    }
+
     /// The effects of the whole statement.
     pub(super) fn finish(mut self) -> Effects {
         self.on_token(Token::End);
         self.effects
+    }
+}
+
+/// Notes the custom settings that one statement reads by their names.
+#[cold]
+pub(super) fn note_read_settings(sql: &[u8], backslash: bool, scan: &mut StatementFacts) {
+    let mut lexer = Lexer::new(sql, backslash);
+    let words = Word::all(sql, || lexer.next_with_span());
+    let name_at = |here: Cursor<'_>| match here.word(0) {
+        "current_setting" if here.is(1, b'(') => here.string(2).map(lower),
+        "show" if here.at == 0 => {
+            let parts = Vec::from_iter(here.after(1).rest().filter_map(|part| part.name(0)));
+            (parts.len() == 1 || here.is(2, b'.')).then(|| parts.join(".").into())
+        }
+        _ => None,
+    };
+    let names = Cursor::all(&words).filter_map(name_at);
+    for name in names.filter(|name| name.contains('.')) {
+        scan.reads_strings = true;
+        if scan.read_settings.len() < MAX_READ_SETTINGS && !scan.read_settings.contains(&name) {
+            scan.read_settings.push(name);
+        }
     }
 }
 

@@ -160,7 +160,7 @@ pub enum OnSuccess {
     /// The rows hold the current values of session settings.
     ReadSettings,
     /// The server has answered a question about its state. Holds the findings once they arrive.
-    Check(Option<Findings>),
+    Check(Option<Box<Findings>>),
 }
 
 impl OnSuccess {

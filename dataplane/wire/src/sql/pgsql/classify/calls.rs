@@ -8,7 +8,7 @@ use crate::sql::pgsql::fields::FunctionAliases;
 use crate::sql::pgsql::functions;
 use crate::sql::pgsql::lexer::Lexer;
 use crate::sql::token::Token;
-use crate::sql::{Effects, StatementClass};
+use crate::sql::{Effects, StatementClass, Suspect};
 
 /// The most called functions whose names are reported.
 const CALLS: usize = 64;
@@ -139,6 +139,10 @@ impl<'a> Statement<'a> {
             self.effects |= Effects::HIDDEN;
         }
         self.suspects.join(&code.suspects);
+        // The statement's own names do not show a table whose name is computed.
+        if code.names.keys().is_none() && !code.needs_reset {
+            self.suspects.add(Suspect::Composed);
+        }
         self.needs_reset |= code.needs_reset;
         self.names_settings |= code.names_settings;
         self.hides_warnings |= code.hides_warnings;

@@ -7,7 +7,7 @@ use super::body::Body;
 use super::fields::{FromList, Selection};
 use super::lexer::Lexer;
 use super::names;
-use super::questions::Questions;
+use super::questions::{self, Questions};
 use super::session::SessionChange;
 use super::similarity::{self, Similarity};
 use crate::sql::keyword::Keyword;
@@ -62,6 +62,9 @@ pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) -
             statement.hidden(&sql[start..lexer.position()]);
         }
         let class = statement.class;
+        if class == StatementClass::Neutral || statement.questions.names_setting() {
+            questions::note_read_settings(&sql[start..lexer.position()], backslash, scan);
+        }
         let earlier = scan.statements;
         statement.finish(scan);
         if scan.statements > earlier && !scan.prelude.is_followed {
