@@ -6998,7 +6998,7 @@ pub struct Finding {
     /// `error` or `warning`.
     #[prost(string, tag = "1")]
     pub severity: ::prost::alloc::string::String,
-    /// `node`, `connection`, `login`, `pg_hba`, `grant`, `replication`, `capacity`, `promotion`, `handover`, `routing`, `traffic`, `pins`, `configuration` or `problem`.
+    /// `node`, `connection`, `login`, `pg_hba`, `grant`, `replication`, `capacity`, `promotion`, `handover`, `routing`, `traffic`, `pins`, `unfinished`, `configuration` or `problem`.
     #[prost(string, tag = "2")]
     pub check: ::prost::alloc::string::String,
     /// Empty if the finding is about the cluster.

@@ -83,6 +83,9 @@ fn checks(
     let all = findings.len() + critical + problems(listed, "warning");
     let result = match (errors(findings) + critical, all) {
         (_, 0) => "all checks passed".into(),
+        (0, all) if findings.iter().any(|finding| finding.check == "unfinished") => {
+            format!("not finished, with {}", count(all, "warning"))
+        }
         (0, all) => format!("passed, with {}", count(all, "warning")),
         (errors, all) => format!(
             "{}, {}",

@@ -33,6 +33,8 @@ pub(crate) enum Check {
     Routing,
     Traffic,
     Pins,
+    /// A check has not come to its end.
+    Unfinished,
     Handover,
     Configuration,
 }
@@ -192,6 +194,7 @@ fn into_message(finding: Finding) -> admin::Finding {
         Check::Routing => "routing",
         Check::Traffic => "traffic",
         Check::Pins => "pins",
+        Check::Unfinished => "unfinished",
         Check::Promotion => "promotion",
         Check::Handover => "handover",
         Check::Configuration => "configuration",

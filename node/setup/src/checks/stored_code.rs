@@ -20,7 +20,7 @@ pub(crate) async fn check(dataplane: &DataPlane, targets: Vec<Target>, findings:
     let Some(all) = stored_code::read(dataplane.clone(), targets).await else {
         let message =
             "triggers, views and functions were not checked: the node could not start the check";
-        return findings.add(Finding::warning(Check::Pins, message));
+        return findings.add(Finding::warning(Check::Unfinished, message));
     };
     for found in &all {
         report(found, findings);
@@ -67,7 +67,7 @@ fn report(found: &Found, findings: &mut Findings) {
             "Under traffic, stats_{}_sharing names the code that pins sessions.",
             prefix(protocol)
         );
-        let finding = Finding::warning(Check::Pins, message);
+        let finding = Finding::warning(Check::Unfinished, message);
         findings.add(finding.of(protocol).action(action));
     }
 }

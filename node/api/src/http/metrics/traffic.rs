@@ -85,6 +85,29 @@ pub(super) fn sessions(out: &mut Exposition, stats: &Stats) {
     for (protocol, sessions) in protocols {
         pipelined.sample(&[("protocol", protocol)], sessions.pipelined);
     }
+    let mut catalog_reads = out.family(
+        "quorumsql_catalog_reads_total",
+        MetricKind::Counter,
+        "Looks at the servers' triggers, views and routines, by their result: unchanged, read or failed",
+    );
+    for (protocol, sessions) in protocols {
+        for (result, count) in [
+            ("unchanged", sessions.catalog_polls),
+            ("read", sessions.catalog_reads),
+            ("failed", sessions.catalog_failures),
+        ] {
+            catalog_reads.sample(&[("protocol", protocol), ("result", result)], count);
+        }
+    }
+    let mut catalog_time = out.family(
+        "quorumsql_catalog_read_seconds_total",
+        MetricKind::Counter,
+        "The time that those looks have taken",
+    );
+    for (protocol, sessions) in protocols {
+        let seconds = std::time::Duration::from_micros(sessions.catalog_micros).as_secs_f64();
+        catalog_time.sample(&[("protocol", protocol)], seconds);
+    }
     let mut plans = out.family(
         "quorumsql_plans_total",
         MetricKind::Counter,

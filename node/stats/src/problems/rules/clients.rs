@@ -82,6 +82,8 @@ fn pools(seen: &Observations, recently: &str) -> Vec<Finding> {
                         finding.cause,
                         oldest_holder(seen, pool.protocol, is_in_pool)
                     ),
+                    action: advice_on_pins(seen, pool.protocol, is_in_pool)
+                        .unwrap_or(finding.action),
                     causes: (locks::cause_of_full_pool(seen, &server, pool.used).into_iter())
                         .chain(stalls(seen, pool.protocol, Some(pool.hostgroup)))
                         .collect(),
@@ -110,6 +112,8 @@ fn pools(seen: &Observations, recently: &str) -> Vec<Finding> {
                         finding.cause,
                         oldest_holder(seen, Protocol::Pgsql, is_counted)
                     ),
+                    action: advice_on_pins(seen, Protocol::Pgsql, is_counted)
+                        .unwrap_or(finding.action),
                     causes: (seen.pools.iter())
                         .filter(|pool| pool.protocol == Protocol::Pgsql)
                         .filter(|pool| limit.row.hostgroup.is_none_or(|id| id == pool.hostgroup))
@@ -151,6 +155,26 @@ fn counts_against(session: &SessionRow, limit: &LimitState) -> bool {
     (row.hostgroup.is_none() || row.hostgroup == session.summary.hostgroup)
         && (row.user.as_deref()).is_none_or(|user| user == &*origin.user)
         && (row.database.as_deref()).is_none_or(|name| name == &*origin.schema)
+}
+
+/// The advice for a full pool, if most of the holders that `matches` accepts are pinned outside a
+/// transaction.
+fn advice_on_pins(
+    seen: &Observations,
+    protocol: Protocol,
+    matches: impl Fn(&SessionRow) -> bool,
+) -> Option<String> {
+    let holders = (seen.holders[protocol.index()].iter()).filter(|session| matches(session));
+    let is_pinned =
+        |session: &&SessionRow| session.summary.is_pinned && !session.summary.in_transaction;
+    let prefix = prefix(protocol);
+    (2 * holders.clone().filter(is_pinned).count() > holders.count()).then(|| {
+        format!(
+            "Most connections are pinned by session state: stats_{prefix}_pins names each cause and \
+             its cure, and stats_{prefix}_connection_holders the sessions. Otherwise allow a \
+             connection for each such client, if the server can take that many."
+        )
+    })
 }
 
 /// Sentences that name the oldest of the holders that `matches` accepts. Empty while any of them
