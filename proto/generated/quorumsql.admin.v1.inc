@@ -849,9 +849,6 @@ pub struct ServerStanding {
     /// PostgreSQL: the oldest timeline from which only promotions without FORCE lead to the writer's.
     #[prost(uint32, tag = "10")]
     pub oldest_lossless_timeline: u32,
-    /// The server has the writer role. The standing does not show that in a promotion or a freeze.
-    #[prost(bool, tag = "11")]
-    pub is_writer: bool,
 }
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(default)]

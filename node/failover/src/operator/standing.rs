@@ -153,8 +153,6 @@ impl Operator {
                 writer_timeline: timelines.map_or(0, |timelines| timelines.writer),
                 oldest_lossless_timeline: timelines
                     .map_or(0, |timelines| timelines.oldest_lossless),
-                // Only agents of version 0.10.0 read this field.
-                is_writer: state.writers().any(|writer| *writer == server),
             })
         })
         .await
