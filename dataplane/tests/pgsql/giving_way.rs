@@ -14,7 +14,7 @@ const SCHEMA: &str = "CREATE TABLE docs (tenant text); INSERT INTO docs VALUES (
     CREATE POLICY own ON docs USING (tenant = current_setting('app.tenant', true));
     CREATE TABLE jobs (name text, command text);
     INSERT INTO jobs VALUES ('t0', 'SET app.tenant = t0'), ('t1', 'SET app.tenant = t1'), ('mark', 'SET app.mark = mine');
-    GRANT ALL ON docs, jobs TO PUBLIC; ALTER ROLE demo NOSUPERUSER;
+    GRANT ALL ON docs, jobs TO PUBLIC; GRANT ALL ON SCHEMA public TO demo; ALTER ROLE demo NOSUPERUSER;
     CREATE FUNCTION runs(command text) RETURNS void LANGUAGE plpgsql AS 'BEGIN EXECUTE command; END'";
 
 fn job(name: &str) -> String {
@@ -29,6 +29,7 @@ async fn idle_clients_shut_nobody_out_and_keep_their_settings() {
     step!(settings_follow(&plane).await);
     step!(an_id_names_one_client(&plane).await);
     step!(a_setting_that_was_not_asked_for_is_an_error(&plane).await);
+    step!(answered_questions_and_definitions_keep_nothing(&plane).await);
     step!(another_domain_is_reached(&server).await);
     step!(a_library_costs_a_login(&server).await);
 }
@@ -80,6 +81,27 @@ async fn a_setting_that_was_not_asked_for_is_an_error(plane: &Plane) {
     run(&first, &job("mark")).await;
     assert_ne!(one(&untouched, MARK).await, "mine");
     assert_eq!(one(&first, MARK).await, "mine");
+}
+
+async fn answered_questions_and_definitions_keep_nothing(plane: &Plane) {
+    let author = plane.client().await;
+    run(&author, "CREATE TABLE orders (id serial)").await;
+    let function = "CREATE FUNCTION safe() RETURNS int LANGUAGE sql SET search_path = pg_catalog, pg_temp AS 'SELECT 1'";
+    run(&author, function).await;
+    let mut clients = Vec::new();
+    for id in 1..=6 {
+        let client = plane.client().await;
+        for sql in ["BEGIN", "INSERT INTO orders DEFAULT VALUES", "COMMIT"] {
+            run(&client, sql).await;
+        }
+        assert_eq!(
+            one(&client, "SELECT lastval()").await,
+            (2 * id - 1).to_string()
+        );
+        run(&client, "INSERT INTO orders DEFAULT VALUES").await;
+        assert_eq!(one(&client, "SELECT lastval()").await, (2 * id).to_string());
+        clients.push(client);
+    }
 }
 
 async fn another_domain_is_reached(server: &Postgres) {

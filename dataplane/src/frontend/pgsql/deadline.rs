@@ -183,7 +183,9 @@ impl PgsqlSession {
             self.deadline = Deadline::New;
             return Ok(());
         };
-        if left(SEQUENCE_LIMIT).is_none() {
+        // A waiting client must get the connection well before its own time limit.
+        let may_yield = self.state.sequences.is_answered || left(SEQUENCE_LIMIT / 2).is_none();
+        if left(SEQUENCE_LIMIT).is_none() || may_yield && server.conn.is_wanted() {
             server.pins.remove(Pin::Sequence);
         }
         if left(IDLE_HOLD).is_none() {

@@ -47,6 +47,8 @@ pub(super) struct Sequences {
     /// The session has asked for a last value. From then on it keeps its connection for some
     /// statements after each write.
     are_read: bool,
+    /// The session has asked since its last write that keeps the connection.
+    pub(super) is_answered: bool,
     /// The number of further statements for which the session keeps that connection.
     pinned_for: u16,
     /// The session's last write outside a transaction that has not returned its numbers.
@@ -273,6 +275,7 @@ impl AttachedServer {
         }
         let reads = request.effects.contains(Effects::LAST_INSERT_ID);
         own.are_read |= reads;
+        own.is_answered |= reads && !request.only_prepares();
         // A statement that reads a last value may also take a number, by a column's default.
         own.restamp(&mut self.conn.state.sequences);
         let delay = config
@@ -295,6 +298,7 @@ impl AttachedServer {
             && self.conn.status == TransactionStatus::Idle;
         if (is_asked_for || is_named) && may_keep {
             self.pins.add(Pin::Sequence);
+            own.is_answered = false;
             own.pinned_for = delay.try_into().unwrap_or(u16::MAX);
         }
     }

@@ -491,6 +491,10 @@ impl AttachedServer {
         // No name tells whether code that drops a table drops the temporary one.
         let may_drop = judgement.writes || text.class == StatementClass::Other;
         self.check.may_have_ended |= may_drop && self.pins.has(Pin::Temporary);
+        // A function's `SET search_path = …, pg_temp` makes no temporary object.
+        self.check.may_have_ended |= text.effects.contains(Effects::TEMP_TABLE)
+            && (text.definition.as_ref())
+                .is_some_and(|ddl| ddl.may_have_effects || !ddl.routines.is_empty());
         self.mark_if(judgement.needs_reset, core);
         if !judgement.suspects.is_empty() {
             self.suspect(core, &judgement.suspects, Some(text));
