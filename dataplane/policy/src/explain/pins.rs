@@ -74,10 +74,16 @@ pub(super) fn explain(
         };
         return (vec![step("applied", reason, &effect)], hostgroup);
     }
-    let effect = format!(
+    let mut effect = format!(
         "the session keeps its connection to hostgroup {} afterwards{cause}",
         hostgroup.0
     );
+    if reasons.is_empty() && session.query.protocol == Protocol::Mysql {
+        let pins = mysql_pins(facts);
+        reasons.extend(pins.has(Pin::HeldVariable).then_some("user variable"));
+        reasons.extend(pins.has(Pin::HeldId).then_some("connection id"));
+        effect += ", and gives way when another client needs it";
+    }
     let applied = |reason| {
         step(
             "applied",
@@ -88,11 +94,15 @@ pub(super) fn explain(
     (reasons.into_iter().map(applied).collect(), hostgroup)
 }
 
+fn mysql_pins(facts: &StatementFacts) -> PinSet {
+    let mut affinity = ConnectionAffinity::default();
+    affinity.after(StatementTraits::new(facts, None), Failed::No, true);
+    affinity.pins
+}
+
 fn of_text(protocol: Protocol, facts: &StatementFacts) -> Vec<&'static str> {
     if protocol == Protocol::Mysql {
-        let mut affinity = ConnectionAffinity::default();
-        affinity.after(StatementTraits::new(facts, None), Failed::No, true);
-        return affinity.pins.names().collect();
+        return mysql_pins(facts).names().collect();
     }
     let mut pins = PinSet::of_text(facts);
     if facts.changes.contains(&SessionChange::Unfollowed) {

@@ -5,6 +5,7 @@
 //! list, `stats_*_pins` and the error of a full pool.
 
 mod advice;
+pub mod held;
 pub mod mysql;
 mod pgsql;
 mod pin;

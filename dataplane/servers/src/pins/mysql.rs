@@ -10,6 +10,7 @@ use quorumsql_wire::sql::{
 };
 
 use crate::fence::UNSEEN_WRITES;
+use crate::pins::held::{HOLDS, HeldState};
 use crate::pins::{Pin, PinSet, PinTickets};
 
 /// A session's pins, and what the session knows about its state on the connection that it holds.
@@ -36,6 +37,8 @@ pub struct ConnectionAffinity {
     pub tables: Vec<TableName>,
     /// The session has tables of unknown names or other untracked state, so no DROP ends its pin.
     pub has_unlisted_state: bool,
+    /// See [`Self::held_state`].
+    pub held: Option<Box<HeldState>>,
     /// The client's ids of the statements with an open cursor.
     cursors: Vec<u32>,
     /// The number of further statements for which [`Pin::InsertId`] lasts.
@@ -111,7 +114,7 @@ impl InsertId {
 
 /// The pins that a statement's effects cause.
 const BY_EFFECT: [(Effects, Pin); 12] = [
-    (Effects::USER_VARIABLE, Pin::UserVariable),
+    (Effects::USER_VARIABLE, Pin::HeldVariable),
     (Effects::TEMP_TABLE, Pin::Temporary),
     (
         Effects::PREPARE_TEXT.with(Effects::EXECUTE_TEXT),
@@ -123,7 +126,7 @@ const BY_EFFECT: [(Effects, Pin); 12] = [
     (Effects::NEXTVAL, Pin::LastValue),
     (Effects::HIDDEN, Pin::Set),
     (Effects::AMBIGUOUS, Pin::VersionedComment),
-    (Effects::CONNECTION_ID, Pin::ConnectionId),
+    (Effects::CONNECTION_ID, Pin::HeldId),
     (Effects::INSTANCE_LOCK, Pin::InstanceLock),
     (Effects::HOLD_CURSOR, Pin::Reported),
 ];
@@ -139,7 +142,16 @@ const STATE_EFFECTS: Effects = {
 };
 
 /// The pins for state that the proxy does not track.
-const UNTRACKED: PinSet = PinSet::of_effects(&BY_EFFECT, STATE_EFFECTS);
+const UNTRACKED: PinSet = {
+    let mut pins = PinSet::of_effects(&BY_EFFECT, STATE_EFFECTS);
+    pins.join(PinSet::of(&[Pin::UserVariable, Pin::ConnectionId]));
+    pins
+};
+
+/// Those of [`UNTRACKED`] that end only when all untracked state is known to be gone.
+const LASTING: PinSet = UNTRACKED
+    .without(HOLDS)
+    .without(PinSet::of(&[Pin::Prepare]));
 
 /// Effects that a rule with `multiplex = 2` ignores.
 const VOUCHED: Effects = Effects::USER_VARIABLE
@@ -246,6 +258,13 @@ impl StatementTraits {
         ) && !self.effects.intersects(UNSEEN_WRITES)
     }
 
+    /// Whether the statement shows the connection's id only to the client. Rows and stored code may
+    /// keep state under the id, and the other causes of [`Effects::CONNECTION_ID`] are state.
+    fn only_shows_id(&self) -> bool {
+        (self.only_reads() || self.class == StatementClass::Set)
+            && !(self.effects).intersects(UNSEEN_WRITES.with(Effects::SETS_FOR_ITSELF))
+    }
+
     /// Whether this is a single statement that cannot leave a new transaction open by failing.
     /// Procedure calls and multi-statement texts can.
     pub fn is_single_plain(&self) -> bool {
@@ -279,13 +298,24 @@ impl ConnectionAffinity {
         self.pins.intersects(UNTRACKED)
     }
 
+    /// Whether the session has untracked state that neither giving way nor a DEALLOCATE ends.
+    #[inline]
+    pub fn has_lasting_state(&self) -> bool {
+        self.pins.intersects(LASTING)
+    }
+
+    /// The details of the session's holds, which most sessions never need.
+    pub fn held_state(&mut self) -> &mut HeldState {
+        self.held.get_or_insert_default()
+    }
+
     /// Records a change that cannot be replayed on another connection, made by a statement with
     /// these `effects`.
     #[cold]
     pub fn note_untracked_change(&mut self, effects: Effects) {
         if effects.contains(Effects::SESSION_SETTING) {
             self.pins.add(Pin::Set);
-        } else if !self.has_untracked_state() {
+        } else if !self.has_lasting_state() {
             self.pins.add(Pin::Reported);
         }
     }
@@ -389,9 +419,16 @@ impl ConnectionAffinity {
                 || !effects.without(VOUCHED).intersects(STATE_EFFECTS))
             && !pins.intersects(UNTRACKED);
         if effects.intersects(STATE_EFFECTS) && !is_vouched {
+            let mut added = PinSet::of_effects(&BY_EFFECT, effects);
+            added.add_if(
+                Pin::ConnectionId,
+                added.has(Pin::HeldId) && !sent.only_shows_id(),
+            );
             // A reason from the text says more than the server's report.
-            pins.remove(Pin::Reported);
-            pins.join(PinSet::of_effects(&BY_EFFECT, effects));
+            if added.intersects(LASTING) {
+                pins.remove(Pin::Reported);
+            }
+            pins.join(added);
         }
         if sent.ends_transaction() && !pins.in_transaction() {
             pins.remove(Pin::NextTransaction);
@@ -480,6 +517,23 @@ mod tests {
                 is_kept,
                 "{statements:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_variable_and_a_shown_id_only_hold() {
+        for (sql, is_pinned) in [
+            ("SET @a = NOW(), @b = 1", false),
+            ("SELECT CONNECTION_ID(), 1 INTO @a, @b", false),
+            ("SET @a = NOW(); SELECT @a", false),
+            ("SET @a = NOW(), time_zone = 'UTC'", true),
+            ("SET @a = LAST_INSERT_ID(5)", true),
+            ("INSERT INTO t VALUES (CONNECTION_ID())", true),
+            ("SET STATEMENT profiling = 1 FOR SELECT 1", true),
+        ] {
+            let pins = behind(&[sql]).pins;
+            assert!(pins.is_hard(), "{sql}");
+            assert_eq!(pins.without(HOLDS).is_hard(), is_pinned, "{sql}");
         }
     }
 

@@ -25,8 +25,14 @@ pins! {
     /// MySQL: with autocommit off, a savepoint or metadata lock may exist although the server
     /// reports no transaction.
     Uncommitted: Transaction, None;
-    /// MySQL: user variables with values other than literals.
+    /// MySQL: user variables that cannot follow the session.
     UserVariable: Reset, Some("user variable");
+    /// MySQL: the client has set user variables whose values only the server knows.
+    HeldVariable: Check, Some("user variable that has not been read yet");
+    /// MySQL: the same for stored code, including its dynamic SQL.
+    HeldCode: Check, Some("user variable of stored code that has not been read yet");
+    /// MySQL: the client has read the connection's id.
+    HeldId: Check, Some("connection id");
     /// A setting that the proxy cannot replay on another connection.
     Set: Reset, Some("SET");
     /// Temporary tables or other temporary objects.
@@ -49,7 +55,7 @@ pins! {
     LastValue: Reset, Some("sequence state");
     /// MySQL: a comment that only some servers run.
     VersionedComment: Reset, Some("comment that only some servers run");
-    /// MySQL: the client has read the connection's id, or uses profiling.
+    /// MySQL: the client has stored the connection's id or passed it to code, or uses profiling.
     ConnectionId: Reset, Some("connection id or profiling");
     /// MySQL: LOCK INSTANCE or a backup lock.
     InstanceLock: Reset, Some("instance lock");
@@ -118,6 +124,7 @@ const OF_TRANSACTION: PinSet = PinSet::ended_by(PinEnd::Transaction);
 const HIDDEN: PinSet = PinSet::ended_by(PinEnd::Close);
 const SOFT: PinSet = PinSet::ended_by(PinEnd::Expiry);
 const CHECKED: PinSet = PinSet::ended_by(PinEnd::Check);
+const UNSEEN: PinSet = PinSet(HIDDEN.0 | Pin::Unchecked.bit() | Pin::HeldCode.bit());
 const STATE: PinSet = PinSet(!(OF_TRANSACTION.0 | SOFT.0));
 
 /// The reasons for which one session keeps its connection.
@@ -192,12 +199,12 @@ impl PinSet {
     /// Whether the connection may have hidden state, or state that a check has yet to find.
     #[inline]
     pub fn has_unseen_state(self) -> bool {
-        self.has_hidden_state() || self.has(Pin::Unchecked)
+        self.intersects(UNSEEN)
     }
 
     /// Whether unseen state is the only hard reason to keep the connection.
     pub fn has_only_unseen_state(self) -> bool {
-        self.has_unseen_state() && !self.without(HIDDEN).without(CHECKED).is_hard()
+        self.has_unseen_state() && !self.without(UNSEEN).is_hard()
     }
 
     /// Whether a transaction is open.
@@ -268,7 +275,7 @@ impl PinSet {
 
     /// Adds all pins of `others`.
     #[inline]
-    pub fn join(&mut self, others: Self) {
+    pub const fn join(&mut self, others: Self) {
         self.0 |= others.0;
     }
 

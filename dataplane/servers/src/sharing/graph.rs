@@ -58,10 +58,11 @@ pub(super) struct Node<'o> {
 impl<'o> Node<'o> {
     fn new(protocol: Protocol, object: &'o Object) -> Self {
         let suspected = object.code.suspects.iter().next().map(Suspect::reason);
-        let reason = object.code.keeps.map(Lifelong::reason).or(suspected);
+        let effects = CodeEffects::of(protocol, &object.code);
+        let reason = effects.own_pin().map(Lifelong::reason).or(suspected);
         Self {
             object,
-            effects: CodeEffects::of(protocol, &object.code),
+            effects,
             reason: reason.map(str::to_owned),
         }
     }

@@ -102,6 +102,8 @@ pub struct CodeEffects {
     pub lists_statements: bool,
     /// MySQL: the code explains a server's report of a changed session.
     pub causes_report: bool,
+    /// MySQL: a string of the called code would begin state if dynamic SQL ran it.
+    pub composes_state: bool,
 }
 
 /// The worst that code can leave.
@@ -140,6 +142,7 @@ impl CodeEffects {
             hides_warnings: code.hides_warnings,
             lists_statements: code.lists_statements,
             causes_report: code.causes_report,
+            composes_state: code.composes_state,
             ..Self::default()
         }
     }
@@ -184,6 +187,7 @@ impl CodeEffects {
         self.hides_warnings |= other.hides_warnings;
         self.lists_statements |= other.lists_statements;
         self.causes_report |= other.causes_report;
+        self.composes_state |= other.composes_state;
         self
     }
 
@@ -191,13 +195,25 @@ impl CodeEffects {
     #[inline]
     pub(super) fn lifelong(&self) -> Option<Lifelong> {
         let too_many = || self.suspects.are_too_many().then_some(Lifelong::Name);
-        self.keeps.or(self.keeps_implicitly).or_else(too_many)
+        self.own_pin().or(self.keeps_implicitly).or_else(too_many)
+    }
+
+    /// Why the code itself, or a routine that it calls, pins its session.
+    #[inline]
+    pub(super) fn own_pin(&self) -> Option<Lifelong> {
+        let runs_state = self.composes_state && self.suspects.has_dynamic_sql();
+        self.keeps.or(runs_state.then_some(Lifelong::DynamicSql))
+    }
+
+    /// Whether the code pins its session because the node may not read a part of it.
+    pub fn is_unreadable(&self) -> bool {
+        self.lifelong() == Some(Lifelong::Unreadable)
     }
 
     /// The pin that the code causes without a question.
     #[inline]
     pub fn pin(&self) -> Option<Pin> {
-        match (self.keeps, self.keeps_implicitly) {
+        match (self.own_pin(), self.keeps_implicitly) {
             (Some(_), None) => Some(Pin::Routine),
             _ => self.lifelong().map(|_| Pin::StoredCode),
         }

@@ -5,23 +5,26 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::check::Findings;
 use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql, Product};
+use quorumsql_servers::pins::held::{HOLDS, VARIABLE_HOLDS};
 use quorumsql_servers::pins::mysql::{ConnectionAffinity, LockList, SelectCount};
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::PooledConnection;
-use quorumsql_wire::sql::{Suspect, Suspects, TableName};
+use quorumsql_servers::sharing::CodeEffects;
+use quorumsql_wire::sql::{Suspect, TableName, user_variable_name};
 
-use super::MysqlSession;
 use super::connection::number;
 use super::pins::MAX_LOCKS;
 use super::relay::RunningRequest;
+use super::{MysqlSession, Task};
 use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
 use crate::session::parts::PinSource;
 
 /// How long a check may take. A session ends without its answer, so a busy server must have time.
-const CHECK_LIMIT: Duration = Duration::from_secs(10);
+pub(super) const CHECK_LIMIT: Duration = Duration::from_secs(10);
 
 impl SessionState {
     /// Whether an answer about the suspects can free the connection. The code may have dropped the
@@ -30,7 +33,7 @@ impl SessionState {
     fn has_due_suspects(&self) -> bool {
         const ASKED: PinSet = PinSet::of(&[Pin::Unchecked, Pin::Temporary, Pin::NamedLock]);
         let pins = self.affinity.pins;
-        pins.has(Pin::Unchecked) && !pins.without(ASKED).is_hard()
+        pins.has(Pin::Unchecked) && !pins.without(ASKED).without(HOLDS).is_hard()
     }
 
     /// Whether a check is due. It waits for the end of a transaction, which keeps the connection
@@ -75,6 +78,18 @@ impl SessionState {
         server.state.product == Product::Mariadb && !asks_for_tables
     }
 
+    /// Reads the `FOUND_ROWS()` that only the connection knows, as after a procedure's SELECT, before
+    /// an internal query replaces it.
+    pub(super) async fn save_count(&mut self, server: &mut Backend) -> Result<(), BrokenBackend> {
+        if self.affinity.count == SelectCount::Unreported {
+            let row = server.select_row("SELECT FOUND_ROWS() LIMIT 1").await?;
+            let count = row.into_iter().flatten().next();
+            self.found_rows = count.as_deref().and_then(number);
+            self.affinity.count = SelectCount::Known;
+        }
+        Ok(())
+    }
+
     /// Takes out all that the check asks about. The texts cannot tell which locks the session has:
     /// GET_LOCK may have failed, and a lock must be released as often as it was taken.
     fn take_questions(&mut self) -> Vec<Suspect> {
@@ -93,13 +108,22 @@ impl SessionState {
 }
 
 impl MysqlSession {
-    /// Notes that `statement`, even if it has failed, may have left the `suspects`.
+    /// Notes that `statement`, even if it has failed, may have left the suspects of its `code`.
     #[cold]
-    pub(super) fn suspect(&mut self, suspects: &Suspects, statement: &Rc<KnownStatement>) {
+    pub(super) fn suspect(&mut self, code: &CodeEffects, statement: &Rc<KnownStatement>) {
+        self.state.follow_dynamic_sql(code);
         let affinity = &mut self.state.affinity;
-        for suspect in suspects.iter().filter(|suspect| suspect.is_explicit()) {
-            affinity.suspects.add(suspect.clone());
-            affinity.pins.add(Pin::Unchecked);
+        for suspect in (code.suspects.iter()).filter(|suspect| suspect.is_explicit()) {
+            match suspect {
+                // The end of the hold reads the variable anyway.
+                Suspect::Variable(name) if affinity.pins.intersects(VARIABLE_HOLDS) => {
+                    hold_variable(affinity, name);
+                }
+                _ => {
+                    affinity.suspects.add(suspect.clone());
+                    affinity.pins.add(Pin::Unchecked);
+                }
+            }
         }
         if affinity.suspects.are_too_many() {
             affinity.note_hidden_state(Pin::StoredCode);
@@ -115,19 +139,14 @@ impl MysqlSession {
             state.affinity.pins.remove(Pin::Warnings);
         }
         let before = state.affinity.pins;
-        let asks_count =
-            state.affinity.count == SelectCount::Unreported && state.has_due_suspects();
+        let asks_count = state.has_due_suspects();
         let questions = state.take_questions();
         let asked = Box::pin(async {
             if replaces_warnings {
                 state.save_warnings(&mut server).await?;
             }
-            // A procedure's SELECT may have a count that only the connection knows.
             if asks_count {
-                let row = server.select_row("SELECT FOUND_ROWS() LIMIT 1").await?;
-                let count = row.into_iter().flatten().next();
-                state.found_rows = count.as_deref().and_then(number);
-                state.affinity.count = SelectCount::Known;
+                state.save_count(&mut server).await?;
             }
             server.check(&questions).await
         });
@@ -143,12 +162,34 @@ impl MysqlSession {
         if before.has(Pin::Temporary) && !state.affinity.pins.has(Pin::Temporary) {
             server.state.leave(Leftovers::OfSession);
         }
-        if let Some(facts) = self.suspected_by.take() {
-            let pins = (state.affinity.pins, &mut state.affinity.tickets);
-            let source = PinSource::Check(&facts);
-            (self.core).note_pins(pins, server.hostgroup(), &state.settings.schema, source);
+        self.note_found_pins(&server);
+        if self.state.may_give_way() && self.is_needed_elsewhere(&server) {
+            return self.start_dialogue(Task::GiveWay(server));
         }
         self.keep_or_release(server)
+    }
+
+    /// Attributes the pins that the server's answer has caused to the statement behind the question.
+    pub(super) fn note_found_pins(&mut self, server: &PooledConnection<Mysql>) {
+        let state = &mut self.state;
+        if let Some(facts) = &self.suspected_by {
+            let pins = (state.affinity.pins, &mut state.affinity.tickets);
+            let source = PinSource::Check(facts);
+            (self.core).note_pins(pins, server.hostgroup(), &state.settings.schema, source);
+        }
+        if !state.affinity.pins.intersects(VARIABLE_HOLDS) {
+            self.suspected_by = None;
+        }
+    }
+}
+
+/// Holds the connection for a user variable of stored code.
+fn hold_variable(affinity: &mut ConnectionAffinity, name: &str) {
+    affinity.pins.add(Pin::HeldCode);
+    // The query for the values quotes no name.
+    let name = user_variable_name(format!("@{name}").as_bytes());
+    if !name.is_some_and(|name| affinity.held_state().add_variables([name])) {
+        affinity.note_hidden_state(Pin::StoredCode);
     }
 }
 
@@ -190,6 +231,7 @@ fn follow(affinity: &mut ConnectionAffinity, questions: &[Suspect], findings: Fi
                     affinity.tables.push(table);
                 }
             }
+            Suspect::Variable(name) => hold_variable(affinity, &name),
             _ => affinity.note_hidden_state(Pin::StoredCode),
         }
     }

@@ -34,14 +34,19 @@ impl MysqlSession {
     /// Arms the timer for the end of the wait for a command, or for the next check whether the
     /// session can release its connection.
     fn arm_idle_deadline(&self) {
-        let may_release =
-            self.held.is_some() && (!self.state.affinity.pins.is_hard() || self.state.may_check());
-        let time = if may_release {
+        let time = if self.watches_pool() {
             TICK
         } else {
             self.idle_time_left().unwrap_or(TICK)
         };
         self.entry.timer.arm(time);
+    }
+
+    /// Whether the session holds a connection that it need not keep until its next command.
+    fn watches_pool(&self) -> bool {
+        let state = &self.state;
+        self.held.is_some()
+            && (!state.affinity.pins.is_hard() || state.may_check() || state.may_give_way())
     }
 
     fn idle_time_left(&self) -> Option<Duration> {
@@ -73,14 +78,21 @@ impl MysqlSession {
         };
         let pins = self.state.affinity.pins;
         let checks = self.state.may_check();
-        let may_release = checks || !pins.is_hard() && self.held.is_some();
-        if !may_release || self.idle_time_left().is_none() {
+        if !self.watches_pool() || self.idle_time_left().is_none() {
             tracing::warn!(
                 "Killing client connection {} because {cause} for {}ms",
                 self.link.peer_addr(),
                 self.idle_limit().as_millis()
             );
             return self.end();
+        }
+        if pins.is_hard() && !checks {
+            let Some(held) = self.take_idle_hold() else {
+                self.entry.timer.arm(TICK);
+                return Next::Wait;
+            };
+            self.stays_idle.set(true);
+            return self.start_dialogue(Task::GiveWay(held));
         }
         // The check ends the soft pins, so it waits as long as a release would.
         let is_due = self.core.ctx.ticker().now() >= self.kept_until;

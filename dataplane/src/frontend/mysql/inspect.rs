@@ -6,6 +6,7 @@ use quorumsql_observe::stats::inventory::{
 use quorumsql_observe::stats::recent::excerpt;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::pins::Pin;
+use quorumsql_servers::pins::held::{HOLDS, VARIABLE_HOLDS};
 use quorumsql_servers::pins::mysql::InsertId;
 use quorumsql_servers::pool::PooledConnection;
 
@@ -34,7 +35,7 @@ impl Phase {
             | Task::Announce(running, _)
             | Task::Upload(running, _)
             | Task::Prove(running) => Some(&running.server),
-            Task::Check(server) | Task::GiveBack(server) => Some(server),
+            Task::Check(server) | Task::GiveWay(server) | Task::GiveBack(server) => Some(server),
             _ => None,
         }
     }
@@ -76,7 +77,7 @@ impl Inspect for MysqlSession {
                 .filter(|request| request.command.runs()))
             .map(|request| request.admission.class()),
             in_transaction: affinity.pins.in_transaction(),
-            is_pinned: affinity.pins.has_state() || self.core.parking.is_used(),
+            is_pinned: affinity.pins.without(HOLDS).has_state() || self.core.parking.is_used(),
             statements,
         }
     }
@@ -93,6 +94,7 @@ impl Inspect for MysqlSession {
         // The session asks for its state and its insert id within a tick. Losing the connection
         // before that would end the session, or lose the id.
         self.state.has_question()
+            || self.state.may_give_way() && affinity.pins.intersects(VARIABLE_HOLDS)
             || affinity.insert_id != InsertId::Unchanged && !affinity.pins.is_hard()
     }
 

@@ -143,7 +143,7 @@ pub(super) fn count_kind(
                     .into(),
             );
         }
-        (_, Some(MysqlCommand::Set(MysqlSet::Untracked)))
+        (_, Some(MysqlCommand::Set(MysqlSet::Untracked | MysqlSet::UserVariables)))
             if !facts.effects.contains(Effects::TRANSACTION_SETTING) =>
         {
             stats.untracked_sets.add((!is_answered).into());

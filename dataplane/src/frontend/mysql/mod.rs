@@ -27,7 +27,9 @@ mod drain;
 mod early;
 mod execute;
 mod fast_forward;
+mod giving_way;
 mod greeting;
+mod holds;
 mod ids;
 mod inspect;
 mod kill;
@@ -147,7 +149,8 @@ struct MysqlSession {
     kept_until: u64,
     /// The session gives `held` back without a command of its client, so its idle time goes on.
     stays_idle: Cell<bool>,
-    /// The latest statement with suspects. The pins that a check finds are attributed to it.
+    /// The latest statement with suspects or a hold. The pins that the server's answer causes are
+    /// attributed to it.
     suspected_by: Option<Rc<KnownStatement>>,
     transaction_slot: TransactionSlot,
     phase: Phase,
@@ -194,6 +197,8 @@ enum Task {
     Upload(Box<RunningRequest>, UploadScanner),
     /// Asks a server whether the session has a lock, or state that stored code may have left.
     Check(PooledConnection<Mysql>),
+    /// Reads the user variables for which the session holds a connection, and releases that.
+    GiveWay(PooledConnection<Mysql>),
     /// Clears leftover state from a connection and returns the connection to the pool.
     GiveBack(PooledConnection<Mysql>),
     Kill {
@@ -322,6 +327,7 @@ impl Session for MysqlSession {
             }
             Task::Upload(running, upload) => Box::pin(self.upload(running, upload)).await,
             Task::Check(server) => Box::pin(self.check(server)).await,
+            Task::GiveWay(server) => Box::pin(self.give_way(server)).await,
             Task::GiveBack(server) => self.give_back(server).await,
             Task::Kill {
                 id,

@@ -112,7 +112,7 @@ impl SessionState {
                 }
                 if known.is_empty() {
                     affinity.pins.remove(Pin::Temporary);
-                    if !affinity.has_untracked_state() {
+                    if !affinity.has_lasting_state() {
                         server.state.leave(Leftovers::OfSession);
                     }
                 }

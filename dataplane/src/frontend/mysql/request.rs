@@ -146,6 +146,7 @@ impl Request {
     /// that another client left on the connection. See [`SessionState::has_own_count`].
     pub(super) fn may_read_counts_of_others(&self, has_own_count: bool) -> bool {
         let may_read = self.pin.is_some()
+            || self.code.suspects.has_dynamic_sql()
             || self.code.earlier.row_count
             || self.may_pin && !self.facts.needs_row_count;
         // The routine may be after the count of the session's last write.

@@ -8,6 +8,7 @@ use quorumsql_wire::mysql::{Capabilities, Status};
 use quorumsql_wire::sql::{Effects, StatementClass, Suspect, Suspects};
 
 use super::MysqlSession;
+use super::holds::OF_PREPARED;
 use super::request::Request;
 
 impl MysqlSession {
@@ -19,8 +20,10 @@ impl MysqlSession {
         let keeps_types =
             !code.typed_variables.is_empty() && server.state.product == Product::Mysql;
         server.state.has_typed_variables |= keeps_types;
-        let needs_reset =
-            code.needs_reset || keeps_types && guesses_types(server, &code.typed_variables);
+        // The text of a client's EXECUTE is code that no catalog has judged.
+        let needs_reset = code.needs_reset
+            || request.traits.effects.intersects(OF_PREPARED)
+            || keeps_types && guesses_types(server, &code.typed_variables);
         if !needs_reset && !code.sets_names || server.state.residue.exists() {
             return false;
         }

@@ -300,6 +300,7 @@ impl SessionFacts for Sender<'_> {
             Some(MysqlCommand::Set(MysqlSet::Settings(changes))) if !can_follow(changes) => {
                 &MysqlSet::Untracked
             }
+            Some(MysqlCommand::Set(MysqlSet::UserVariables)) => &MysqlSet::Untracked,
             Some(MysqlCommand::Set(set)) if !traits.effects.contains(Effects::HIDDEN) => set,
             _ => &MysqlSet::Untracked,
         };

@@ -25,6 +25,7 @@ use quorumsql_wire::sql::{
     ACCESS_MODE, Effects, ISOLATION, SettingChanges, StatementClass, Transaction,
 };
 
+use super::holds::HOLDING;
 use super::log::log_answer;
 use super::relay::RunningRequest;
 use super::request::{Request, ServerCommand};
@@ -42,6 +43,13 @@ const ROLLBACKS: [ServerErrorKind; 3] = [
     ServerErrorKind::LockTableFull,
 ];
 
+/// The effects after which a server may report a change, which must not be taken for one of the next
+/// statement.
+const REPORTED: Effects = Effects::CALLS_UNKNOWN
+    .with(Effects::SETS_FOR_ITSELF)
+    .with(Effects::USER_VARIABLE)
+    .with(Effects::EXECUTE_TEXT);
+
 /// Whether the response may omit a change of the session's state. An error has no status flags, and
 /// MySQL reports no changes in the EOF packet that ends a result set for old clients.
 fn needs_status_query(
@@ -57,7 +65,7 @@ fn needs_status_query(
             && (sent.class == StatementClass::Ddl || ROLLBACKS.contains(&error.kind()));
         return may_have_ended
             || !sent.is_single_plain()
-            || sent.effects.contains(Effects::CALLS_UNKNOWN);
+            || (sent.effects).intersects(Effects::CALLS_UNKNOWN | Effects::USER_VARIABLE);
     }
     // MariaDB's flags show the `sql_mode` of a SET STATEMENT, which has ended with its statement.
     let has_own_modes = sent.effects.contains(Effects::SETS_FOR_ITSELF)
@@ -65,9 +73,7 @@ fn needs_status_query(
     has_own_modes
         || answer.last_rows.is_some()
             && state.reports_changes_late()
-            && sent
-                .effects
-                .intersects(Effects::CALLS_UNKNOWN | Effects::SETS_FOR_ITSELF)
+            && sent.effects.intersects(REPORTED)
 }
 
 /// Whether the flag `NO_BACKSLASH_ESCAPES` may be wrong. If stored code sets `sql_mode`, both servers
@@ -240,8 +246,11 @@ impl SessionState {
         {
             server.state.leave(Leftovers::OfSession);
         }
-        if affinity.has_untracked_state() && !affinity.has_unlisted_state {
+        if affinity.has_lasting_state() && !affinity.has_unlisted_state {
             self.follow_names(server, request, failed, is_unknown);
+        }
+        if effects.intersects(HOLDING) && request.command.runs() {
+            self.follow_holds(request, effects, failed);
         }
         if self.affinity.pins.has(Pin::NamedLock) {
             self.follow_locks(server, request);
@@ -502,6 +511,9 @@ impl MysqlSession {
         }
         if self.state.must_check(&running) {
             return self.start_dialogue(Task::Check(running.server));
+        }
+        if self.state.may_give_way() && self.gives_way_after(&running) {
+            return self.start_dialogue(Task::GiveWay(running.server));
         }
         self.keep_or_release(running.server)
     }

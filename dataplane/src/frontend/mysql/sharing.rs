@@ -7,12 +7,14 @@ use std::rc::Rc;
 use quorumsql_errors::ServerErrorKind;
 use quorumsql_servers::backend::mysql::{Leftovers, Mysql};
 use quorumsql_servers::pins::Pin;
+use quorumsql_servers::pins::held::VARIABLE_HOLDS;
 use quorumsql_servers::pins::mysql::{ConnectionAffinity, is_declared_stateless};
 use quorumsql_servers::pool::{PooledConnection, Residue};
 use quorumsql_servers::sharing::{CatalogWait, CodeEffects, ReadRisk, View};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
+use super::holds::HOLDING;
 use super::request::Request;
 use super::{MysqlCore, MysqlSession};
 use crate::session::mysql::state::SessionState;
@@ -66,11 +68,22 @@ impl SessionState {
         // MariaDB also reports the variables of a SET STATEMENT, in which drivers wrap a statement that
         // has a time limit. Only in an unverified schema can the report stand for an unseen trigger too.
         let effects = request.traits.effects;
+        // A late verdict names the suspects of code that has changed, if the accounts see all code.
+        let is_judged_later = request.basis.is_provisional()
+            && (request.view(core))
+                .is_some_and(|view| view.catalog().is_verified(&schema.to_lowercase()));
         let is_explained = request.code.causes_report
+            || is_judged_later
             || effects.intersects(Effects::SETS_FOR_ITSELF | Effects::NAMES_USER_VARIABLE);
-        if is_explained && request.traits.is_single_plain() && request.pin.is_none() {
+        // The session follows its variables and its PREPAREs itself. A call needs the proof above.
+        let is_followed = effects.intersects(HOLDING) && !(has_call && request.traits.is_opaque());
+        let is_explained = is_explained && request.traits.is_single_plain() || is_followed;
+        if is_explained && request.pin.is_none() {
             let is_verified = |view: Rc<View>| view.catalog().hides_nothing(schema, &request.facts);
-            if request.view(core).is_none_or(is_verified) {
+            let may_run_code = request.facts.names_table
+                || request.facts.writes
+                || effects.intersects(Effects::CALLS_UNKNOWN | Effects::EXECUTE_TEXT);
+            if !may_run_code || request.view(core).is_none_or(is_verified) {
                 return false;
             }
         }
@@ -127,16 +140,27 @@ impl MysqlSession {
             (core.hold).record(&core.ctx.catalogs, &view, server, schema, text, false);
         }
         (core.hold).wake_for_check(|| self.entry.signaller(Signal::Review));
+        // A late verdict may show dynamic SQL, and the text is gone by then.
+        let may_run_strings = request.code.suspects.has_dynamic_sql()
+            || core.hold.is_active() && request.traits.is_opaque();
+        if may_run_strings && request.command.runs() {
+            self.state.note_strings(request);
+        }
+        if !request.code.suspects.is_empty() {
+            self.suspect(&request.code, &request.facts);
+        } else if request.traits.effects.intersects(HOLDING)
+            && self.state.affinity.pins.intersects(VARIABLE_HOLDS)
+            && !self.state.affinity.pins.has_unseen_state()
+        {
+            self.suspected_by = Some(Rc::clone(&request.facts));
+        }
         if self.state.affinity.pins.has_state() {
             let mut tickets = std::mem::take(&mut self.state.affinity.tickets);
             let pins = (self.state.affinity.pins, &mut tickets);
             let schema = self.state.schema_of(request);
             let source = PinSource::Statement(&request.facts);
-            core.note_pins(pins, server.hostgroup(), schema, source);
+            (self.core).note_pins(pins, server.hostgroup(), schema, source);
             self.state.affinity.tickets = tickets;
-        }
-        if !request.code.suspects.is_empty() {
-            self.suspect(&request.code.suspects, &request.facts);
         }
     }
 
@@ -309,7 +333,7 @@ impl MysqlSession {
                 self.core.hold.take_suspected(self.entry.holder())
         {
             connection.state.residue = Residue::of(&self.core.owner);
-            self.suspect(&finding.code.suspects, &finding.statement);
+            self.suspect(&finding.code, &finding.statement);
             let affinity = &mut self.state.affinity;
             if let Some(pin) = finding.code.pin() {
                 affinity.note_hidden_state(pin);

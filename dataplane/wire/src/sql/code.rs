@@ -51,6 +51,8 @@ pub struct Code {
     /// MySQL: the server may report a changed session although the code leaves nothing, as for the
     /// SET of a local variable or the first read of a user variable.
     pub causes_report: bool,
+    /// MySQL: a string of the code would begin state if dynamic SQL ran it.
+    pub composes_state: bool,
     /// The code uses the connection's id, but does not compare it.
     pub stores_id: bool,
     /// The routines that the code may call, in lower case. MySQL: `name` or `schema.name`.

@@ -115,6 +115,8 @@ effects! {
     WRITES_IMPLICITLY = 47;
     /// MySQL: changes privileges, or locks or drops an account. Open connections keep what they had.
     CHANGES_ACCOUNTS = 50;
+    /// MySQL: DEALLOCATE PREPARE, DROP PREPARE.
+    DEALLOCATE_TEXT = 51;
     /// A read that asks about its server's role or replication.
     ASKS_ROLE = 56;
     /// A read that asks about its server's locks, sessions, sequences or transactions.

@@ -62,6 +62,10 @@ pub use mysql::{
     may_be_garbled, nearest_rows, optional_setting, read_mysql_code, reads_earlier_insert_id,
     scan_mysql, setting_literal, skipped_rows, temporary_tables, without_double_quoted,
 };
+pub use mysql::{
+    PreparedCommand, PreparedSource, TextRisk, prepared_commands, user_variable_name,
+    user_variables,
+};
 pub use names::{FIRST_USER_OID, NameKey, Names};
 pub use pgsql::{
     ConfigCall, DefinedRoutine, Definition, Prelude, RESERVED_PREFIX, SessionChange, SettingValue,

@@ -40,7 +40,7 @@ pub enum Suspect {
     Created,
     /// PostgreSQL: a call of a function whose name is composed.
     ComposedCall,
-    /// PostgreSQL: any other SQL that is composed at run time.
+    /// Any other SQL that is composed at run time.
     Anything,
 }
 
@@ -143,7 +143,7 @@ pub enum Lifelong {
     Setting,
     /// MySQL: the name of a lock, temporary table or variable is computed or unusual.
     Name,
-    /// MySQL: any dynamic SQL.
+    /// MySQL: dynamic SQL that may leave more than user variables.
     DynamicSql,
     /// The variables of a library or of a language such as Python.
     Library,

@@ -40,6 +40,13 @@ pub enum ShownWarnings {
 /// The values of a text row.
 type Row = Vec<Option<String>>;
 
+/// A value of a text row, with the type code and the flags of its column.
+pub(super) struct TypedValue {
+    pub(super) code: u8,
+    pub(super) flags: u16,
+    pub(super) bytes: Option<Vec<u8>>,
+}
+
 /// An error after which a server connection is unusable.
 #[derive(Debug, Error)]
 pub enum BrokenBackend {
@@ -267,6 +274,49 @@ impl Backend {
         Ok(rows)
     }
 
+    /// Like [`Self::select_row`], with the types and the exact bytes of the values.
+    pub(super) async fn select_typed_row(
+        &mut self,
+        sql: &str,
+    ) -> Result<Vec<TypedValue>, BrokenBackend> {
+        self.send_commands(&[&query(sql)]).await?;
+        let mut unread = Vec::new();
+        let response = self.read_response(ResponseKind::Results, MAX_CONTROL, &mut unread);
+        let (outcome, payloads) = response.await?;
+        expect_end(&unread)?;
+        let has_one_row = outcome.is_ok_and(|answer| answer.rows == 1);
+        let ([count, definitions @ .., row, _end], true) = (&payloads[..], has_one_row) else {
+            return Ok(Vec::new());
+        };
+        let count = Reader::new(count).lenenc("column count")?;
+        let mut row = Reader::new(row);
+        let decode = |(definition, _): (&Vec<u8>, u64)| {
+            // After the type and the flags come the decimals and two unused bytes.
+            let Some(&[code, low, high, _, _, _]) = definition.last_chunk() else {
+                return Err(WireError::Malformed("column definition"));
+            };
+            Ok(TypedValue {
+                code,
+                flags: u16::from_le_bytes([low, high]),
+                bytes: row.nullable_bytes("value")?.map(<[u8]>::to_vec),
+            })
+        };
+        let values = definitions.iter().zip(0..count).map(decode);
+        Ok(values.collect::<Result<_, _>>()?)
+    }
+
+    /// Runs an internal query and returns its rows as text; `None` if the query fails.
+    pub(super) async fn select_all(
+        &mut self,
+        sql: &str,
+    ) -> Result<Option<Vec<Row>>, BrokenBackend> {
+        self.send_commands(&[&query(sql)]).await?;
+        let mut unread = Vec::new();
+        let rows = self.read_rows(MAX_CONTROL, &mut unread).await?;
+        expect_end(&unread)?;
+        Ok(rows.ok())
+    }
+
     /// See [`Dialect::read_catalog`](crate::pool::Dialect::read_catalog). A reset must follow.
     pub(super) async fn select_catalog(
         &mut self,
@@ -402,6 +452,17 @@ impl Backend {
         let columns: Vec<_> = names.iter().map(column).collect();
         self.select_row(&format!("SELECT {} LIMIT 1", columns.join(", ")))
             .await
+    }
+
+    /// The server's `max_connections`, and its open connections; `None` if it does not tell.
+    pub async fn connection_use(&mut self) -> Result<Option<(u64, u64)>, BrokenBackend> {
+        const QUERIES: [&str; 2] = [
+            "SELECT @@global.max_connections LIMIT 1",
+            "SHOW GLOBAL STATUS LIKE 'Threads_connected'",
+        ];
+        let rows = self.select_rows(&QUERIES).await?;
+        let mut numbers = rows.iter().map(|row| row.last()?.as_ref()?.parse().ok());
+        Ok(numbers.next().flatten().zip(numbers.next().flatten()))
     }
 
     /// Whether the server is in service and has run a KILL since it started.

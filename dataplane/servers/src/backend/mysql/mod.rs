@@ -19,6 +19,7 @@ mod same_machine;
 pub mod settings;
 mod tenure;
 pub mod user_variables;
+pub mod variable_values;
 
 use std::fmt;
 use std::future::Future;
@@ -229,6 +230,11 @@ impl BackendState {
     /// The connection's `sql_mode` before any session has set one, as an SQL literal.
     pub fn default_sql_mode(&self) -> &str {
         self.login.sql_mode.as_deref().unwrap_or("DEFAULT")
+    }
+
+    /// The account as which the server has logged the connection in: `user@host`.
+    pub fn account(&self) -> Option<&str> {
+        self.login.account()
     }
 
     /// Whether the server reports a state change only in the next OK packet. MySQL does not report

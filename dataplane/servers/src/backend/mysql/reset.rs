@@ -13,6 +13,7 @@ use super::call::{BrokenBackend, query};
 use super::settings::{REPORT_CHANGES, Settings, handshake_id, has_mode, sql_mode};
 use super::user_variables::UserVariables;
 use super::{Backend, Leftovers, Product};
+use crate::pool::{Owner, Residue};
 
 /// The columns of [`ObservedState`]. Names are cast to binary to be independent of
 /// `character_set_results`.
@@ -61,10 +62,16 @@ pub(super) struct LoginState {
     fixed: Vec<Option<String>>,
     /// A reset cannot restore this state. The server's `init_connect` can set anything. MariaDB
     /// Galera ignores `wsrep_sync_wait` after a reset, although it shows the value, so reads would
-    /// be stale.
+    /// be stale. See also [`Backend::confine_to`].
     is_lost_by_reset: bool,
     /// The account cannot read its resource group.
     hides_resource_group: bool,
+}
+
+impl LoginState {
+    pub(super) fn account(&self) -> Option<&str> {
+        self.fixed.first()?.as_deref()
+    }
 }
 
 /// A connection's state as the server reports it; the default if the server rejects the query.
@@ -182,6 +189,14 @@ impl Backend {
     /// Whether [`Self::reset`] can succeed. If not, the connection is closed after its session.
     pub fn may_be_reset_for_others(&self) -> bool {
         !self.state.login.is_lost_by_reset && !self.state.is_dedicated
+    }
+
+    /// Lets a dedicated connection wait in a hold or in the pool for its `owner`. Any other client
+    /// needs a reset first, which now fails and so closes the connection.
+    pub fn confine_to(&mut self, owner: &Owner) {
+        self.state.residue = Residue::of(owner);
+        self.state.login.is_lost_by_reset = true;
+        self.state.is_dedicated = false;
     }
 
     /// Clears all session state except the schema, so that the connection can serve another client.

@@ -1,20 +1,21 @@
-//! The user variables that follow a session, because it has given them literal values.
+//! The user variables that follow a session: it has given them literal values, or has read their
+//! values from the server ([`super::variable_values`]).
 //!
 //! A variable is restored under the character sets that it was set with, so it gets the same
 //! collation. No statement removes a variable, so a connection is reset before it serves a session
-//! that lacks one of its variables. Any other write to a variable pins the session.
+//! that lacks one of its variables. Any other write to a variable holds the connection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorumsql_wire::sql::{UserAssignment, UserLiteral};
+use quorumsql_wire::sql::{ScanOptions, TextRisk, UserAssignment, UserLiteral};
 
 use super::settings::Variables;
 
 /// The most variables that follow one session.
-const MAX_VARIABLES: usize = 128;
-/// The most bytes of their values.
-const MAX_BYTES: usize = 64 << 10;
+pub(crate) const MAX_VARIABLES: usize = 128;
+/// The most bytes of their literals.
+pub(super) const MAX_BYTES: usize = 64 << 10;
 
 /// The user variables of a session or a connection, by name. Most sessions have none.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -65,6 +66,14 @@ impl UserVariables {
     /// Whether the variable `name` has had a value, and so has a type.
     pub fn has_type(&self, name: &str) -> bool {
         self.get(name).and_then(UserVariable::type_name).is_some()
+    }
+
+    /// The risk of the values as parts of dynamic SQL.
+    pub fn text_risk(&self) -> TextRisk {
+        let values = self.iter().filter(|(_, variable)| !variable.is_null);
+        let literals = values.filter_map(|(_, variable)| variable.literal.as_ref());
+        let risks = literals.map(|literal| TextRisk::of_strings(&literal.sql, &ScanOptions::MYSQL));
+        risks.max().unwrap_or_default()
     }
 
     /// Whether `assignments` give a variable another type.

@@ -5,10 +5,10 @@ use std::collections::HashSet;
 use super::lexer::Lexer;
 use super::questions::asks_role;
 use super::schemas::named_schemas;
-use super::{functions, optional_setting, plain};
+use super::{composed, dynamic, functions, optional_setting, plain};
 use crate::sql::code::{Code, Cursor, Word, lower};
 use crate::sql::token::Token;
-use crate::sql::{Lifelong, Suspect};
+use crate::sql::{Lifelong, ScanOptions, Suspect};
 
 /// Scans a body that was defined under `sql_mode`. `parameters` are its routine's parameter names.
 #[must_use]
@@ -24,6 +24,8 @@ pub fn read_mysql_code(body: &[u8], sql_mode: &str, parameters: &[&str]) -> Code
     if reader.sets_next_transaction {
         reader.code.keep(Lifelong::Setting);
     }
+    let strings = composed::strings(body, &options(sql_mode));
+    dynamic::note_dynamic_sql(&words, &strings, &mut reader.code);
     plain::note_words(&words, &mut reader.code);
     reader.code.writes |= Cursor::all(&words).any(|here| asks_role(here.token(0)));
     reader.code.schemas = named_schemas(&words);
@@ -49,8 +51,16 @@ pub fn may_be_garbled(body: &[u8], sql_mode: &str) -> bool {
 }
 
 fn lexer<'a>(body: &'a [u8], sql_mode: &str) -> Lexer<'a> {
-    let backslash = !sql_mode.contains("NO_BACKSLASH_ESCAPES");
-    Lexer::new(body, backslash, sql_mode.contains("ANSI_QUOTES"))
+    let options = options(sql_mode);
+    Lexer::new(body, options.backslash_escapes, options.ansi_quotes)
+}
+
+fn options(sql_mode: &str) -> ScanOptions {
+    ScanOptions {
+        backslash_escapes: !sql_mode.contains("NO_BACKSLASH_ESCAPES"),
+        ansi_quotes: sql_mode.contains("ANSI_QUOTES"),
+        ..ScanOptions::MYSQL
+    }
 }
 
 /// Whether a call of this name is taken for a built-in function, without a look at the catalog.
@@ -283,11 +293,6 @@ impl Reader {
                 self.code.causes_report = true;
                 self.suspect(temporary_table(here));
             }
-            // The computed part of a text can set any user variable, and no server lists those.
-            "prepare" if here.word(2) == "from" => self.code.keep(Lifelong::DynamicSql),
-            "execute" if begins_statement(here) || here.word(1) == "immediate" => {
-                self.code.keep(Lifelong::DynamicSql)
-            }
             "handler" if here.word(2) == "open" || here.is(2, b'.') && here.word(4) == "open" => {
                 self.code.keep(Lifelong::OtherState)
             }
@@ -320,7 +325,7 @@ fn table(first: Cursor<'_>) -> Option<Suspect> {
     Some(Suspect::Table { schema, name })
 }
 
-fn begins_statement(here: Cursor<'_>) -> bool {
+pub(super) fn begins_statement(here: Cursor<'_>) -> bool {
     here.begins_statement() || matches!(here.word(-1), "do" | "repeat")
 }
 
@@ -353,10 +358,6 @@ mod tests {
             "BEGIN DECLARE c CURSOR FOR SELECT id, timestamp FROM t; SET timestamp = 1; END",
             "SET TRANSACTION READ ONLY",
             "DO GET_LOCK(CONCAT('job', id), 0)",
-            "EXECUTE IMMEDIATE q",
-            "EXECUTE IMMEDIATE CONCAT('CREATE TEMPORARY TABLE ', t, ' (a INT)')",
-            "EXECUTE IMMEDIATE CONCAT('UPDATE t SET a = ', value)",
-            "BEGIN PREPARE s FROM 'DELETE FROM t'; EXECUTE s; END",
             "HANDLER t OPEN",
             "DELETE FROM context WHERE id = connection_id()",
             "RETURN ROW_COUNT()",

@@ -3,7 +3,9 @@
 mod classify;
 mod code;
 mod command;
+mod composed;
 pub(super) mod digest;
+mod dynamic;
 mod files;
 mod found_rows;
 mod functions;
@@ -13,6 +15,7 @@ pub(super) mod lexer;
 mod named;
 mod nearest;
 mod plain;
+mod prepared;
 mod questions;
 mod quoting;
 mod schemas;
@@ -21,19 +24,22 @@ mod similarity;
 
 pub use code::{is_mysql_builtin, may_be_garbled, read_mysql_code};
 pub use command::{MysqlCommand, SessionValue, TlsVariable};
+pub use composed::TextRisk;
 pub use files::local_files;
 pub use found_rows::{FoundRows, Offset, skipped_rows};
 pub use inner::inner_statement;
 pub use insert_id::reads_earlier_insert_id;
 pub(super) use lexer::Lexer;
-pub use named::{TableName, TemporaryTables, lock_names, temporary_tables};
+pub use named::{TableName, TemporaryTables, lock_names, temporary_tables, user_variables};
 pub use nearest::{
     DistanceCall, DistanceFrom, NearestRows, SelectedDistance, Unsupported, nearest_rows,
 };
+pub use prepared::{PreparedCommand, PreparedSource, prepared_commands};
 pub use quoting::without_double_quoted;
 pub use set::{
     ACCESS_MODE, ExecutedSets, ISOLATION, MysqlSet, NAMES, NAMES_COLLATE, SetStatements,
     SettingChanges, UserAssignment, UserLiteral, optional_setting, setting_literal,
+    user_variable_name,
 };
 
 use super::{Effects, ScanOptions, StatementFacts};
@@ -57,10 +63,16 @@ pub fn scan_mysql(sql: &[u8], options: &ScanOptions, scan: &mut StatementFacts) 
     }
 }
 
-/// Whether the text has a SET that the session cannot follow.
+/// Whether the text has a SET whose values the session cannot take from the text.
 fn has_untracked_set(scan: &StatementFacts) -> bool {
     scan.effects.contains(Effects::SESSION_SETTING)
-        || scan.command.as_deref() == Some(&MysqlCommand::Set(MysqlSet::Untracked))
+        || (scan.sets.as_ref()).is_some_and(|sets| sets.computes_variables)
+        || matches!(
+            scan.command.as_deref(),
+            Some(MysqlCommand::Set(
+                MysqlSet::Untracked | MysqlSet::UserVariables
+            ))
+        )
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! The names of the locks and temporary tables that a text is about, so that a session knows when
-//! the last one is gone.
+//! The names of the locks, temporary tables and user variables that a text is about. A server lists
+//! none of them to every account.
 
 use super::lexer::Lexer;
+use super::user_variable_name;
 use crate::sql::ScanOptions;
 use crate::sql::token::Token;
 
@@ -113,6 +114,24 @@ fn first_argument(
     None
 }
 
+/// The user variables that a text names, possibly with repeats; `None` if a name is not plain, or
+/// the text is too long to tell.
+#[must_use]
+pub fn user_variables(sql: &[u8], options: &ScanOptions) -> Option<Vec<Box<str>>> {
+    /// A bulk insert may count its rows in a variable, so the limit is higher than for other names.
+    const MAX_TEXT: usize = 1 << 20;
+    (sql.len() <= MAX_TEXT).then_some(())?;
+    let mut lexer = Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
+    let mut names = Vec::new();
+    loop {
+        match lexer.next() {
+            Token::End => return Some(names),
+            Token::UserVariable => names.push(user_variable_name(&sql[lexer.span()])?),
+            _ => {}
+        }
+    }
+}
+
 /// Reads the start of one statement; `None` if it neither creates a temporary table nor drops
 /// tables.
 #[must_use]
@@ -185,6 +204,16 @@ mod tests {
                 "{sql}"
             );
         }
+    }
+
+    #[test]
+    fn variables_are_named_unless_a_server_compares_them_by_a_collation() {
+        let names = |sql: &str| user_variables(sql.as_bytes(), &ScanOptions::MYSQL);
+        assert_eq!(
+            names("SELECT '@no', @@port, @A := 1 INTO @`b`"),
+            Some(vec!["a".into(), "b".into()])
+        );
+        assert_eq!(names("SELECT 1 INTO @ü"), None);
     }
 
     #[test]

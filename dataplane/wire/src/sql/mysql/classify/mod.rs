@@ -34,6 +34,7 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
     let mut lexer = Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
     let mut statement = Statement::default();
     let mut has_set = false;
+    let mut has_call = false;
     let mut sets = SetFinder::default();
     let mut start = 0;
     loop {
@@ -66,10 +67,11 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
                     lexer.skip_values(&mut scan.names);
                 }
                 has_set |= statement.class == StatementClass::Set;
+                has_call |= statement.class == StatementClass::Call;
             }
         }
     }
-    if has_set && scan.statements > 0 {
+    if (has_set || has_call) && scan.statements > 0 {
         sets.note(
             scan.statements,
             (statement.class, statement.effects),
@@ -95,6 +97,9 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
         if scan.sets.as_ref().is_none_or(|sets| sets.has_sql_mode()) {
             certain = certain.min(quoting::certain_end(sql, options));
         }
+    } else if has_call && scan.statements > 1 {
+        let sets = sets.finish(sql, options.backslash_escapes, scan.effects);
+        scan.sets = sets.map(Box::new);
     }
     if scan.effects.contains(Effects::AMBIGUOUS) {
         // A part that a server may skip cannot be trusted to end or set anything, and may hide
@@ -323,6 +328,10 @@ impl<'a> Statement<'a> {
             self.effects |= Effects::NEXTVAL;
         }
         self.on_word(word);
+        let drops = self.is_after(Keyword::Deallocate) || self.is_after(Keyword::Drop);
+        if word == Keyword::Prepare && drops && self.lead == Lead::Rest {
+            self.effects |= Effects::DEALLOCATE_TEXT;
+        }
         if starting && BLOCKS.iter().any(|block| text.eq_ignore_ascii_case(block)) {
             self.is_block = true;
             self.effects |= Effects::CALLS_UNKNOWN;

@@ -13,7 +13,7 @@ use crate::sql::token::Token;
 use literal::{boolean, charset};
 pub(super) use several::SetFinder;
 pub use several::{ExecutedSets, SetStatements};
-pub use user::{UserAssignment, UserLiteral};
+pub use user::{UserAssignment, UserLiteral, user_variable_name};
 
 /// Most assignments of one text.
 const MAX_ITEMS: usize = 256;
@@ -27,6 +27,8 @@ pub enum MysqlSet {
     Settings(SettingChanges),
     /// The SET changes only global or persisted variables, or an account's password.
     Global,
+    /// The SET changes only user variables, and only the server knows some of their values.
+    UserVariables,
     /// The SET leaves state that only its own connection has.
     Untracked,
 }
@@ -171,6 +173,8 @@ enum Value {
 enum Item {
     Setting,
     Global,
+    /// A user variable gets the value of an expression.
+    Computed,
     Untracked,
 }
 
@@ -236,6 +240,7 @@ impl<'a> Reader<'a> {
         Some(match item {
             Item::Setting => MysqlSet::Settings(std::mem::take(&mut self.changes)),
             Item::Global => MysqlSet::Global,
+            Item::Computed => MysqlSet::UserVariables,
             Item::Untracked => MysqlSet::Untracked,
         })
     }
@@ -261,10 +266,14 @@ impl<'a> Reader<'a> {
         let mut items = 1;
         let mut globals = 0;
         let mut untracked = false;
+        let mut has_computed = false;
+        let mut has_only_user_variables = true;
         loop {
+            has_only_user_variables &= self.parser.token == Token::UserVariable;
             match self.item(scope)? {
                 Item::Setting => {}
                 Item::Global => globals += 1,
+                Item::Computed => has_computed = true,
                 Item::Untracked => untracked = true,
             }
             if !self.parser.symbol(b',') {
@@ -274,8 +283,11 @@ impl<'a> Reader<'a> {
             scope = self.scope();
         }
         self.items += items;
-        Some(if untracked || globals > 0 && globals < items {
+        let is_mixed = globals > 0 && globals < items || has_computed && !has_only_user_variables;
+        Some(if untracked || is_mixed {
             Item::Untracked
+        } else if has_computed {
+            Item::Computed
         } else if globals > 0 {
             Item::Global
         } else {
@@ -350,10 +362,12 @@ impl<'a> Reader<'a> {
 
     fn user_variable(&mut self) -> Option<Item> {
         let sql = self.parser.sql;
-        let name = user::name(&sql[self.parser.lexer.span()])?;
+        let name = user_variable_name(&sql[self.parser.lexer.span()])?;
         self.parser.advance();
         let (span, _) = self.assigned_tokens()?;
-        let assignment = user::assignment(name, &sql[span], self.backslash_escapes)?;
+        let Some(assignment) = user::assignment(name, &sql[span], self.backslash_escapes) else {
+            return Some(Item::Computed);
+        };
         let literal = assignment.value.as_ref();
         self.changes.asks |= literal.is_some_and(|literal| !literal.is_always_valid);
         self.changes.user_variables.push(assignment);

@@ -13,7 +13,8 @@ use crate::sql::{Effects, Encoding, StatementClass};
 /// The most SET and USE statements of one text. A text with more pins its session.
 const MAX_STATEMENTS: usize = 256;
 
-/// The SETs of a multi-statement text, if none of them would pin a session on its own.
+/// The SETs of a multi-statement text, if none of them would pin a session on its own. A text with a
+/// CALL has this record even without a SET, to show whether a USE changes what the call means.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SetStatements {
     /// The SETs of session variables, each with its position among all statements.
@@ -24,6 +25,8 @@ pub struct SetStatements {
     first_call: Option<u32>,
     /// A statement sets a global variable or a password.
     pub changes_server: bool,
+    /// A statement is a [`MysqlSet::UserVariables`].
+    pub(in crate::sql::mysql) computes_variables: bool,
 }
 
 /// The combined effect of the [`SetStatements`] that a server has run.
@@ -127,6 +130,7 @@ impl SetFinder {
         }
         let mut sets = Vec::new();
         let mut changes_server = false;
+        let mut computes_variables = false;
         for (position, span) in self.sets {
             let text = &sql[span.clone()];
             let rest = &sql[span.end..];
@@ -150,6 +154,10 @@ impl SetFinder {
                     sets.push((position, changes));
                 }
                 MysqlSet::Global => changes_server = true,
+                MysqlSet::UserVariables => {
+                    computes_variables = true;
+                    sets.push((position, SettingChanges::default()));
+                }
                 MysqlSet::Untracked if is_for_next_transaction(text, backslash_escapes) => {}
                 MysqlSet::Untracked => return None,
             }
@@ -159,6 +167,7 @@ impl SetFinder {
             uses: self.uses,
             first_call: self.first_call,
             changes_server,
+            computes_variables,
         })
     }
 }

@@ -160,7 +160,7 @@ fn literals_by_kind() {
 #[test]
 fn all_else_is_not_tracked() {
     for text in [
-        "SET @a=1+1",
+        "SET @a=1+1, autocommit=0",
         "SET autocommit=0, sql_mode=@old",
         "SET unheard_of=1",
         "SET timestamp=1-1",

@@ -37,9 +37,18 @@ pub struct UserLiteral {
     pub(super) is_always_valid: bool,
 }
 
+impl UserLiteral {
+    /// A value that a server has shown, as the expression `sql`.
+    #[must_use]
+    pub fn shown(sql: &str, type_name: &str) -> Self {
+        checked_by_server(sql, type_name)
+    }
+}
+
 /// The name in `@name`, quoted or not; `None` unless it is plain ASCII. Servers compare other names
 /// by a collation.
-pub(super) fn name(written: &[u8]) -> Option<Box<str>> {
+#[must_use]
+pub fn user_variable_name(written: &[u8]) -> Option<Box<str>> {
     let name = match written.strip_prefix(b"@")? {
         [open @ (b'`' | b'\'' | b'"'), name @ .., close] if open == close => name,
         name => name,
@@ -246,6 +255,12 @@ mod tests {
         ] {
             assert_eq!(restored(value, true), None, "{value}");
         }
-        assert_eq!(read("SET @ü = 1".as_bytes(), true), MysqlSet::Untracked);
+        for (sql, expected) in [
+            ("SET @a = NOW(), @b = 1", MysqlSet::UserVariables),
+            ("SET @a = NOW(), time_zone = 'UTC'", MysqlSet::Untracked),
+            ("SET @ü = 1", MysqlSet::Untracked),
+        ] {
+            assert_eq!(read(sql.as_bytes(), true), expected, "{sql}");
+        }
     }
 }
