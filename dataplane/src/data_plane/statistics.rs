@@ -378,6 +378,12 @@ impl DataPlane {
         self.plane.shared.databases.ungranted()
     }
 
+    /// The pinned connections that do not count against their pools.
+    #[must_use]
+    pub fn exempt_connections(&self) -> Vec<quorumsql_servers::pool::ExemptConnections> {
+        self.plane.shared.rows.exempt_connections()
+    }
+
     /// The warnings that servers have sent with recent logins.
     pub fn login_warnings(&self) -> Vec<(quorumsql_servers::login_warnings::WarnedLogin, String)> {
         self.plane.shared.dialer.login_warnings.current()

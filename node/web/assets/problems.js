@@ -22,6 +22,7 @@ const KINDS = {
     "server_offline",
     "server_shunned",
     "pool_full",
+    "pool_exceeded",
     "catalog_unread",
     "grant_missing",
     "server_logins_refused",

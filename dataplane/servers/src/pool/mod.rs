@@ -83,6 +83,7 @@ pub use acquire::{ConnectionRequest, pick};
 pub use closing::rules::{Evidence, ReportedTransaction};
 pub use connection::PooledConnection;
 pub use connection::brief::BriefClaim;
+pub use connection::exempt::{ExemptConnections, RoomQuestion};
 pub use connection::failover::{AvoidedServer, ROLLED_BACK};
 pub use connection::holder::{CutServers, Holder};
 pub(crate) use connection::linger::await_close;

@@ -38,6 +38,10 @@ impl MysqlSession {
             Ok(ticks) => ctx.ticker().now().saturating_add(ticks),
         };
         self.held = Some(server);
+        // A busy session never reaches its idle deadline.
+        if self.may_exempt() {
+            self.exempt_if_wanted();
+        }
         Next::Wait
     }
 

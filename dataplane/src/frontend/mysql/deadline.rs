@@ -42,11 +42,12 @@ impl MysqlSession {
         self.entry.timer.arm(time);
     }
 
-    /// Whether the session holds a connection that it need not keep until its next command.
+    /// Whether the session holds a connection that need not fill the pool until its next command.
     fn watches_pool(&self) -> bool {
         let state = &self.state;
-        self.held.is_some()
-            && (!state.affinity.pins.is_hard() || state.may_check() || state.may_give_way())
+        let may_release =
+            || !state.affinity.pins.is_hard() || state.may_check() || state.may_give_way();
+        self.held.is_some() && (may_release() || self.may_exempt())
     }
 
     fn idle_time_left(&self) -> Option<Duration> {
@@ -87,8 +88,9 @@ impl MysqlSession {
             return self.end();
         }
         if pins.is_hard() && !checks {
+            self.exempt_if_wanted();
             let Some(held) = self.take_idle_hold() else {
-                self.entry.timer.arm(TICK);
+                self.arm_idle_deadline();
                 return Next::Wait;
             };
             self.stays_idle.set(true);

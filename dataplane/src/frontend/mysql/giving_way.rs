@@ -6,15 +6,16 @@
 //! | the connection's id | another client waits | The connection is closed, so that the id names no other client. |
 //!
 //! Variables that cannot follow exactly pin the session. So does dynamic SQL where the server does not
-//! list the variables, because a later read of a missed one would silently give NULL.
+//! list the variables, because a later read of a missed one would silently give NULL. Such a
+//! connection can become [`super::exempt`].
 
 use std::time::Duration;
 
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::variable_values::VariableValues;
-use quorumsql_servers::backend::mysql::{Backend, Mysql};
+use quorumsql_servers::backend::mysql::{Backend, Mysql, Product};
 use quorumsql_servers::pins::Pin;
-use quorumsql_servers::pins::held::{HOLDS, VARIABLE_HOLDS};
+use quorumsql_servers::pins::held::{HOLDS, MissingPrivilege, VARIABLE_HOLDS};
 use quorumsql_servers::pins::mysql::SelectCount;
 use quorumsql_servers::pool::{PooledConnection, Residue};
 use quorumsql_wire::sql::{SettingChanges, TextRisk};
@@ -128,7 +129,14 @@ impl MysqlSession {
                     }
                     server.state.residue = Residue::of(&self.core.owner);
                 }
-                VariableValues::Bound | VariableValues::Unlisted => state.pin_variables(),
+                VariableValues::Bound => state.pin_variables(),
+                VariableValues::Unlisted => {
+                    state.pin_variables();
+                    // MariaDB needs no privilege, only its plugin `user_variables`.
+                    let is_denied = server.state.product == Product::Mysql;
+                    state.affinity.held_state().missing_privilege =
+                        is_denied.then_some(MissingPrivilege::Variables);
+                }
             }
             state.affinity.pins = state.affinity.pins.without(VARIABLE_HOLDS);
         }

@@ -118,7 +118,7 @@ impl ServerAccount<Mysql> {
 
     /// Runs `work` in the background, on a second connection to the machine of `busy`: one of the pool if
     /// it `may_borrow` and the pool has room, or else a new one outside the pool's limits.
-    fn beside(
+    pub(super) fn beside(
         &self,
         ctx: &Rc<WorkerContext>,
         busy: &PooledConnection<Mysql>,

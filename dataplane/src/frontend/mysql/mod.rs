@@ -26,6 +26,7 @@ mod deadline;
 mod drain;
 mod early;
 mod execute;
+mod exempt;
 mod fast_forward;
 mod giving_way;
 mod greeting;

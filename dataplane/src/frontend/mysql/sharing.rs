@@ -130,7 +130,7 @@ impl MysqlSession {
             if is_uncalled && request.view(&self.core).is_some_and(is_missing) {
                 server.state.leave(Leftovers::OfSession);
             } else {
-                self.state.affinity.note_hidden_state(pin);
+                self.state.pin_by_code(pin, &request.code, &request.facts);
             }
         }
         let core = &mut self.core;
@@ -334,10 +334,10 @@ impl MysqlSession {
         {
             connection.state.residue = Residue::of(&self.core.owner);
             self.suspect(&finding.code, &finding.statement);
-            let affinity = &mut self.state.affinity;
             if let Some(pin) = finding.code.pin() {
-                affinity.note_hidden_state(pin);
+                (self.state).pin_by_code(pin, &finding.code, &finding.statement);
             }
+            let affinity = &mut self.state.affinity;
             let pins = (affinity.pins, &mut affinity.tickets);
             let schema = &self.state.settings.schema;
             let source = PinSource::Statement(&finding.statement);

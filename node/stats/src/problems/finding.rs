@@ -64,6 +64,9 @@ words! {
         /// Critical if the queue stands still or clients time out. Find the sessions in
         /// `stats_*_connection_holders`, or raise the limit.
         PoolFull = "pool_full",
+        /// Warning. A node has more connections to a MySQL server than `max_connections`, because
+        /// sessions are pinned by code whose effects it may not read. Run the `GRANT` that it names.
+        PoolExceeded = "pool_exceeded",
         /// Warning. Statements have waited for a lock for 5 s; critical from 10 statements, and info
         /// for fewer that wait for advisory locks. The alert names
         /// [the blocker](docs/operate/monitoring.md#statements-wait-for-a-lock).

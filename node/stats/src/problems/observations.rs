@@ -14,6 +14,7 @@ use quorumsql_runtime::DiscoveryFault;
 use quorumsql_servers::consistency::UnprovenReplica;
 use quorumsql_servers::login_warnings::WarnedLogin;
 use quorumsql_servers::passwords::UnreadablePassword;
+use quorumsql_servers::pool::ExemptConnections;
 use quorumsql_servers::sharing::UnreadCatalog;
 use quorumsql_topology::discovery::Source;
 use quorumsql_topology::{DomainId, DomainKind};
@@ -52,6 +53,7 @@ pub(super) struct Observations {
     pub(super) ungranted_catalogs: Vec<UnreadCatalog>,
     pub(super) login_warnings: Vec<(WarnedLogin, String)>,
     pub(super) pools: Vec<PoolState>,
+    pub(super) exempt_connections: Vec<ExemptConnections>,
     pub(super) limits: Vec<LimitState>,
     /// The sessions of each protocol that hold a server connection, the busiest first.
     /// Empty unless clients wait.

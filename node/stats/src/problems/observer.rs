@@ -148,6 +148,7 @@ impl Observer {
             servers: self.statistics.servers(&effective),
             unproven_replicas: self.statistics.dataplane.unproven_replicas(),
             unread_catalogs: self.statistics.dataplane.unread_catalogs(),
+            exempt_connections: self.statistics.dataplane.exempt_connections(),
             ungranted_catalogs: self.statistics.dataplane.ungranted_catalogs(),
             login_warnings: self.statistics.dataplane.login_warnings(),
             pools: self.pools(window),

@@ -92,6 +92,7 @@ impl<D: Dialect> Pool<D> {
             is_retired: self.is_retired_at_gate(connection),
             is_login_refused: row.refuses(&connection.key),
             is_over_limit: row.slots.held() > row.slots.ceiling()
+                || row.of_row.is_exempt()
                 || self.limits().is_exceeded(&row.permits),
             password: (connection.password.as_ref()).map(|password| password.status()),
             expired: is_too_old.then(|| self.expired(connection)),

@@ -8,7 +8,7 @@
 //! | 4 | has another address, TLS or `init_connect` than a new one would | `Reconfigured` |
 //! | 5 | is from before a `PAUSE`, a change of users or a cutover | `Retired` |
 //! | 6 | is of an account whose login the server has since refused | `LoginRefused` |
-//! | 7 | exceeds a limit that has been lowered | `OverLimit` |
+//! | 7 | exceeds a limit that has been lowered, or was exempt from it | `OverLimit` |
 //! | 8 | is too old | `MaxAge`, or is renewed if it may be irreplaceable |
 //! | 9 | is idle, and within `min_pool_size` | rules 10 to 12 do not apply |
 //! | 10 | is idle on a full server | `ServerFull`, but a key's last connection closes only if a request waits |

@@ -2,6 +2,7 @@
 
 pub(super) mod brief;
 mod discard;
+pub(super) mod exempt;
 pub(super) mod failover;
 pub(super) mod holder;
 mod hostgroups;

@@ -24,6 +24,8 @@ pub(crate) struct Limit {
     ceiling: AtomicU32,
     /// A lower limit that applies while a new writer ramps up.
     pub(crate) allowance: AtomicU32,
+    /// The taken permits that are exempt from the limit, each of which raises `max` and `ceiling`.
+    exempt: AtomicU32,
     held: Gauge,
     /// The highest value that `held` has reached.
     peak: AtomicU32,
@@ -66,6 +68,7 @@ pub(crate) struct Permit {
     pub(crate) limit: Arc<Limit>,
     /// The hash of the connection's key, under which the queue counts the connection.
     kind: Option<u64>,
+    is_exempt: bool,
 }
 
 impl Permit {
@@ -78,7 +81,21 @@ impl Permit {
         Self {
             limit: Arc::clone(limit),
             kind: None,
+            is_exempt: false,
         }
+    }
+
+    /// Stops counting the permit against its limit, which lets a waiter open a connection.
+    pub(crate) fn exempt(&mut self) {
+        if !std::mem::replace(&mut self.is_exempt, true) {
+            self.limit.exempt.fetch_add(1, Ordering::SeqCst);
+            self.limit.serve_waiters();
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_exempt(&self) -> bool {
+        self.is_exempt
     }
 
     /// Sets the kind under which the queue counts this permit's connection.
@@ -103,6 +120,9 @@ impl Permit {
 impl Drop for Permit {
     fn drop(&mut self) {
         self.assign(None);
+        if self.is_exempt {
+            self.limit.exempt.fetch_sub(1, Ordering::SeqCst);
+        }
         self.limit.held.put_back();
         self.limit.serve_waiters();
     }
@@ -163,12 +183,28 @@ impl Limit {
 
     #[inline]
     pub(crate) fn max(&self) -> u32 {
-        self.max.load(Ordering::Relaxed)
+        self.raised(self.max.load(Ordering::Relaxed))
     }
 
     #[inline]
     pub(crate) fn ceiling(&self) -> u32 {
-        self.ceiling.load(Ordering::Relaxed)
+        self.raised(self.ceiling.load(Ordering::Relaxed))
+    }
+
+    /// Adds the exempt permits to a configured `limit`. A limit of 0 admits nobody.
+    #[inline]
+    fn raised(&self, limit: u32) -> u32 {
+        if limit == 0 {
+            0
+        } else {
+            limit.saturating_add(self.exempt())
+        }
+    }
+
+    /// The number of taken permits that do not count against the limit.
+    #[inline]
+    pub(crate) fn exempt(&self) -> u32 {
+        self.exempt.load(Ordering::SeqCst)
     }
 
     /// Sets the limits. A `max` of 0 gets no reserve pool either.

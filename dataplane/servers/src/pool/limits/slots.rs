@@ -12,7 +12,7 @@ use crate::pool::{Dialect, Pool, PoolKey, ServerRow};
 #[derive(Debug)]
 pub(crate) struct Slot {
     row: Arc<ServerRow>,
-    of_row: Permit,
+    pub(crate) of_row: Permit,
     /// The permits under the limits of `pgsql_pools`, narrowest first; empty if there are none.
     pub(crate) permits: Vec<Permit>,
 }

@@ -36,6 +36,8 @@ pub struct ServerRow {
     address: ServerAddress,
     /// The row's `max_connections`.
     pub(crate) slots: Arc<Limit>,
+    /// The statement that makes the latest exemption from `slots` unnecessary.
+    pub(crate) missing_grant: Mutex<String>,
     pub(crate) health: Health,
     pub(crate) progress: Progress,
     /// A [`ServerStatus`]: the one in the placement, or the one given to the row when it was
@@ -75,6 +77,7 @@ impl ServerRow {
             hostgroup: server.hostgroup,
             address: server.address.clone(),
             slots: Arc::new(Limit::new(server.max_connections)),
+            missing_grant: Mutex::default(),
             health: Health::default(),
             progress: Progress::default(),
             status: AtomicU8::new(ServerStatus::OfflineHard as u8),
@@ -261,6 +264,11 @@ impl ServerRow {
     /// The number of the row's idle connections on all workers.
     pub(crate) fn idle_connections(&self) -> u64 {
         self.sum(|cells| &cells.free)
+    }
+
+    /// The number of the row's connections that have logged in.
+    pub(crate) fn open_connections(&self) -> u64 {
+        self.sum(|cells| &cells.used) + self.idle_connections()
     }
 
     pub(crate) fn write_counts(&self) -> WriteCounts {

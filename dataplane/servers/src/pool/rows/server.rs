@@ -13,6 +13,7 @@ use quorumsql_config::intern::HashedMap;
 use quorumsql_errors::ServerErrorKind;
 
 use crate::pool::closing::rules::FullServer;
+use crate::pool::connection::exempt::Room;
 use crate::pool::limits::permits::Limit;
 use crate::pool::{Fault, PoolKey, ServerError};
 
@@ -30,6 +31,7 @@ pub(crate) struct ServerState {
     /// being rotated. A queue without permits.
     pub(crate) refused_waiters: Arc<Limit>,
     places: Mutex<Places>,
+    pub(crate) room: Mutex<Room>,
 }
 
 #[derive(Default)]

@@ -6,6 +6,7 @@ mod catalogs;
 mod clients;
 mod decay;
 mod discovery;
+mod exemptions;
 mod failover;
 mod hostgroups;
 mod locks;
@@ -37,6 +38,7 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
         all.extend(servers::findings(seen));
         all.extend(positions::findings(seen));
         all.extend(catalogs::findings(seen));
+        all.extend(exemptions::findings(seen));
         all.extend(login_warnings::findings(seen));
         all.extend(locks::findings(seen));
         all.extend(clients::findings(seen, &all));

@@ -10,6 +10,7 @@ use quorumsql_observe::stats::{LoginFailure, LoginFailureKind};
 use quorumsql_proto::admin::{Alert, Problem};
 use quorumsql_servers::login_warnings::WarnedLogin;
 use quorumsql_servers::passwords::UnreadablePassword;
+use quorumsql_servers::pool::ExemptConnections;
 use quorumsql_servers::sharing::{Key, UnreadCatalog};
 use quorumsql_topology::{CheckType, DomainId, DomainKind};
 
@@ -36,6 +37,16 @@ fn address(host: &str) -> ServerAddress {
         host: host.into(),
         port: 5432,
     }
+}
+
+fn exempt_a_connection(seen: &mut Observations) {
+    seen.exempt_connections.push(ExemptConnections {
+        protocol: Protocol::Mysql,
+        hostgroup: HostgroupId(10),
+        address: address("a"),
+        count: 1,
+        missing_grant: "GRANT SELECT ON mysql.proc TO `app`@`%`".into(),
+    });
 }
 
 fn warn_at_login(seen: &mut Observations) {
@@ -358,6 +369,7 @@ fn each_condition_has_the_severity_of_its_harm() {
         (|it| { lose_password(it); fail_logins(it, 9, LoginFailureKind::UnreadablePassword, ""); it.clients[1].outages = 9; }, "critical password_unreadable: statements_failing"),
         (|it| { fail_catalog(it, "blog"); fail_catalog(it, "shop"); }, "warning catalog_unread"),
         (|it| { fail_catalog(it, "shop"); it.ungranted_catalogs = std::mem::take(&mut it.unread_catalogs); }, "warning grant_missing"),
+        (exempt_a_connection, "warning pool_exceeded"),
         (warn_at_login, "warning server_warning"),
         (|seen| seen.is_monitor_behind = true, "warning checks_behind"),
         // Agents.
