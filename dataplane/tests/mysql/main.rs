@@ -10,6 +10,7 @@ mod firewall;
 #[path = "../fixtures/mod.rs"]
 mod fixtures;
 mod full_server;
+mod holds;
 mod imitation;
 mod isolation;
 mod large;

@@ -104,7 +104,7 @@ pub(crate) async fn default_ansi_quotes_hide_no_name(server: u16) {
     let proxy = Setup::pool(server, 2).start();
     let mut holder = connect(&proxy).await;
     assert_eq!(text(&mut holder, HIDDEN).await, "1");
-    run(&mut holder, &["SET @pin = 1 + 0"]).await;
+    run(&mut holder, &["SET rand_seed1 = 1"]).await;
     let mut client = connect(&proxy).await;
     run(&mut admin, &["SET GLOBAL sql_mode = DEFAULT"]).await;
     assert_eq!(text(&mut client, r#"SELECT "secret""#).await, "secret");
@@ -261,11 +261,11 @@ async fn rules_route_refuse_and_answer(proxy: &Proxy) {
     }
     run(&mut client, &["PLEASE"]).await;
     assert_eq!(error(&mut client, "SELECT 1 FROM elsewhere").await, 9001);
-    assert_eq!(text(&mut client, "SELECT @x := 4").await, "4");
+    assert_eq!(text(&mut client, "SELECT @ü := 4").await, "4");
     assert_eq!(
         text(&mut client, "SELECT @@server_id").await,
         WRITER_ID,
-        "pinned by a user variable"
+        "pinned by a user variable that cannot follow"
     );
     assert_eq!(error(&mut client, "SELECT 1 FROM elsewhere").await, 9006);
     let id: u32 = client
@@ -307,7 +307,7 @@ async fn a_kept_connection_takes_only_its_own_statements(proxy: &Proxy, writer: 
             "SET TRANSACTION ISOLATION LEVEL READ COMMITTED",
             "START TRANSACTION",
         ][..],
-        &["SET @id = LAST_INSERT_ID()"],
+        &["SET @ü = LAST_INSERT_ID()"],
         &["SELECT GET_LOCK('k', 0), LAST_INSERT_ID()"],
     ] {
         let mut client = proxy.client().await;
@@ -327,10 +327,7 @@ async fn a_kept_connection_takes_only_its_own_statements(proxy: &Proxy, writer: 
     assert_eq!(error(&mut tied, "SET @rows = FOUND_ROWS()").await, 1235);
     run(
         &mut tied,
-        &[
-            "SELECT CAST('x' AS SIGNED)",
-            "SET @warnings = @@warning_count",
-        ],
+        &["SELECT CAST('x' AS SIGNED)", "SET @ü = @@warning_count"],
     )
     .await;
     for sql in [

@@ -163,7 +163,7 @@ const CASES: &[(&[&str], &str, &[&str], u64)] = &[
             "B SELECT @last IS NULL",
             "A SELECT @last",
         ],
-        1,
+        0,
     ),
     (
         &[REMEMBERS],
@@ -174,7 +174,7 @@ const CASES: &[(&[&str], &str, &[&str], u64)] = &[
             "A INSERT INTO t (v) VALUES ('a')",
             "B SELECT v FROM t",
         ],
-        2,
+        0,
     ),
     (
         &[
@@ -193,7 +193,7 @@ const CASES: &[(&[&str], &str, &[&str], u64)] = &[
             "A INSERT INTO `through` VALUES ('again')",
             "B SELECT v FROM t",
         ],
-        1,
+        0,
     ),
     (
         &[
@@ -206,7 +206,7 @@ const CASES: &[(&[&str], &str, &[&str], u64)] = &[
             "B INSERT INTO 2nd VALUES ('')",
             "A SELECT v FROM 2nd",
         ],
-        2,
+        0,
     ),
     (
         &[
@@ -249,7 +249,7 @@ const CASES: &[(&[&str], &str, &[&str], u64)] = &[
             "B SELECT n FROM counted",
             "A SELECT n FROM counted",
         ],
-        2,
+        0,
     ),
     (
         &[
@@ -326,7 +326,7 @@ async fn clients_see_what_they_see_directly(start: impl Fn() -> Proxy, server: u
         let proxy = start();
         let (seen, clients) = play(proxy.port, objects, steps).await;
         assert_eq!(seen, wanted);
-        // The definition of a routine with a variable pins its author, who has left by then.
+        // The author of the objects may have been pinned, and has left by then.
         let rows = || proxy.plane.pins(Protocol::Mysql);
         let limit = Instant::now() + PATIENCE;
         let pinned = || rows().iter().map(|row| row.sessions).sum::<u64>();
@@ -362,13 +362,18 @@ fn a_full_pool_names_the_cause_its_object_and_the_cure() {
             let error = log_in(user).await.query_drop("SELECT * FROM t").await;
             error.unwrap_err().to_string()
         };
+        // The values are too large to follow their sessions.
         for (sql, cause, object) in [
             (
-                "INSERT INTO t (v) VALUES ('secret')",
+                "INSERT INTO t (v) VALUES (REPEAT('secret', 6000))",
                 "stored code",
                 "remembers",
             ),
-            ("SET @cart = LOWER('secret')", "user variable", "@cart"),
+            (
+                "SET @cart = REPEAT('secret', 6000)",
+                "user variable",
+                "@cart",
+            ),
         ] {
             let mut holder = log_in("demo").await;
             run(&mut holder, &[sql]).await;
@@ -471,7 +476,7 @@ fn only_the_verdict_ends_a_session_whose_connection_is_gone() {
     });
 }
 
-/// The first verdict pins the client whose trigger has left state, and frees the other.
+/// The first verdict names the variable that a trigger has left, which then follows its client.
 async fn the_first_statements_come_before_any_server(proxy: &Proxy, server: u16) {
     let mut admin = direct(server).await;
     run(&mut admin, &ANEW).await;
@@ -500,11 +505,11 @@ async fn the_first_statements_come_before_any_server(proxy: &Proxy, server: u16)
         run(&mut caller, &["CALL clean()"]),
         open
     );
-    eventually("only the writer is pinned", polling, async || {
+    eventually("both connections to be free", polling, async || {
         let pins = proxy.plane.pins(Protocol::Mysql);
         let pinned: u64 = pins.iter().map(|row| row.sessions).sum();
         let used: u64 = proxy.plane.stats().pool.iter().map(|row| row.used).sum();
-        equal((pinned, used), (1, 1))
+        equal((pinned, used), (0, 0))
     })
     .await;
     assert_eq!(text(&mut caller, "SELECT @all IS NULL").await, "1");

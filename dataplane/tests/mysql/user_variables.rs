@@ -1,8 +1,9 @@
-//! User variables with literal values follow their session: all clients here share one connection.
+//! User variables follow their session: all clients here share one connection.
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
 
+use crate::holds::await_pin;
 use crate::isolation::{close, direct, outcome, outcomes};
 use crate::support::{Proxy, Setup, run, text};
 
@@ -38,6 +39,30 @@ const SCRIPTS: &[&[&str]] = &[
     &["SET @a = '+01:00'", "SET time_zone = @a"],
     &["BEGIN", "SET @a = 3", "ROLLBACK"],
     &["SET @a = 4, @user_id = 'eve'; INSERT INTO signed VALUES (@a + 1, NULL)"],
+    // Only the server knows these values.
+    &["SET @a = CAST('2020-02-03 04:05:06.7' AS DATETIME(1)), @b = 1"],
+    &["SET @a = 1 / 3, @b = CAST(5 AS DECIMAL)"],
+    &["SET @a = CAST(-5 AS DECIMAL), @b = 0.1e0 + 0.2e0"],
+    &["SET @a = SQRT(4), @b = 1e308 / 3"],
+    &["SELECT CAST(5 AS UNSIGNED), -9223372036854775807 - 1 INTO @a, @b"],
+    &["SELECT @a := CONVERT('é' USING utf16), @b := UNHEX('00ff')"],
+    &["DO @a := CONCAT('it''s \\\\ü') COLLATE utf8mb4_bin"],
+    &["SET @a = JSON_OBJECT('a', 1); SET @b = SPACE(0); SELECT @a"],
+    &["SET @a = CAST(NULL AS SIGNED), @b = NULL + 1"],
+    &[
+        "SET @a = 'text', @b = 2",
+        "SET @a = (SELECT NULL), @b = @b + 1",
+    ],
+    &[
+        "SET NAMES latin1",
+        "SET @a = UPPER('ü')",
+        "SET NAMES utf8mb4",
+    ],
+    &[
+        "SET sql_select_limit = 1, character_set_results = NULL",
+        "SET @a = 1 + 1, @b = LOWER('B')",
+    ],
+    &["BEGIN", "SET @a = 3 + 0", "ROLLBACK"],
 ];
 
 #[has_steps]
@@ -133,17 +158,16 @@ async fn what_cannot_follow_pins(proxy: &Proxy) {
     let many: Vec<_> = (0..128).map(|n| format!("@v{n} = {n}")).collect();
     let too_many = format!("SET {}, @a = 2", many.join(", "));
     for sql in [
-        "SET @a = @a + 1",
-        "SELECT @a := 2",
-        "SELECT 2 INTO @a",
+        "SET @a = 2, @b = REPEAT('x', 32 * 1024)",
+        "SELECT 2, 3 INTO @a, @ü",
         "SET NAMES latin1; SET @a = 2",
         &too_many,
+        &format!("{too_many} + 0"),
     ] {
         let mut client = proxy.client().await;
         run(&mut client, &["SET @a = 1", sql]).await;
         assert!(outcome(&mut client, "SELECT @a").await.contains("\"2\""));
-        let session = text(&mut client, "PROXYSQL INTERNAL SESSION").await;
-        assert!(session.contains("user variable"), "{sql}: {session}");
+        await_pin(proxy, "user variable").await;
         run(&mut client, &["SET @a = 1"]).await;
         assert_eq!(text(&mut client, "SELECT @a").await, "1", "{sql}");
         close(client).await;

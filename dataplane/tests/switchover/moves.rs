@@ -24,7 +24,7 @@ pub(crate) fn unknown(server: &Database) -> &'static str {
 }
 
 pub(crate) fn pin(server: &Database) -> &'static str {
-    server.pick("SET @mine = 1 + 0", "CREATE TEMP TABLE mine ()")
+    server.pick("SET rand_seed1 = 1", "CREATE TEMP TABLE mine ()")
 }
 
 pub(crate) async fn a_refused_write_asks_for_a_probe_and_runs_on_the_next_writer(

@@ -87,7 +87,7 @@ async fn a_refused_write_finds_the_new_writer(pair: &mut Pair) {
     // Node 1 has just asked for probes, and drops a further request that follows too soon.
     let mut client = mysql(&pair.cluster.demo.host(3)).await;
     let mut pinned = mysql(&pair.cluster.demo.host(2)).await;
-    execute(&mut pinned, &["SET @mine = 1 + 0"]).await;
+    execute(&mut pinned, &["SET rand_seed1 = 1"]).await;
     pair.switch_over();
     assert_eq!(
         one(&mut client, "INSERT INTO beats VALUES (3) RETURNING @@port").await,

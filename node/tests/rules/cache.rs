@@ -118,7 +118,7 @@ async fn results_last_until_a_flush_or_an_own_write(lab: &Lab) {
 }
 
 async fn what_is_not_a_plain_read_is_not_cached(lab: &Lab) {
-    let pins = lab.pick("SET @mine = 1 + 0", "CREATE TEMPORARY TABLE mine ()");
+    let pins = lab.pick("SET rand_seed1 = 1", "CREATE TEMPORARY TABLE mine ()");
     let locking = format!("{READ} FOR UPDATE");
     for (before, sql) in [("BEGIN", READ), (pins, READ), ("SELECT 1", &locking)] {
         for form in FORMS {

@@ -129,6 +129,8 @@ pub(super) const MYSQL: Dialect = Dialect {
     accounts: &[
         "CREATE DATABASE twin; CREATE USER app IDENTIFIED BY 'demo'",
         "GRANT ALL ON demo.* TO app; GRANT ALL ON twin.* TO app",
+        // MySQL lists a connection's user variables only with this privilege.
+        "GRANT SELECT ON performance_schema.* TO app",
         "SET GLOBAL log_bin_trust_function_creators = 1",
     ],
     definition: |name, body| {
@@ -151,6 +153,9 @@ pub(super) const MYSQL: Dialect = Dialect {
         "RENAME TABLE filled TO scratch",
         "CREATE TRIGGER fires BEFORE INSERT ON notes FOR EACH ROW SET NEW.fired = in_trigger(NEW.n)",
         "CREATE VIEW seen AS SELECT in_view(1) AS v",
+        "CREATE PROCEDURE composes(tail TEXT) BEGIN SET @text = CONCAT('SELECT ', tail); \
+         PREPARE s FROM @text; EXECUTE s; DEALLOCATE PREPARE s; END",
+        "CREATE PROCEDURE returns_out(n INT, OUT v TEXT) SET v = helper(n)",
     ],
     tidy: &[
         "SET v = CONCAT(v, 'it''s')",
@@ -180,6 +185,16 @@ pub(super) const MYSQL: Dialect = Dialect {
         &["CALL called({n})"],
         &["SELECT v FROM seen"],
         &["SELECT helper({n})"],
+        &["CALL composes('helper({n})')"],
+        &["CALL composes(CONCAT('@', 'hidden := ', QUOTE('{me}')))"],
+        &["CALL returns_out({n}, @out)"],
+        &["SET @n = CONCAT_WS('', @n, '{me}')"],
+        &[
+            "PREPARE p FROM 'SELECT @out := {n} / 3'",
+            "EXECUTE p",
+            "DEALLOCATE PREPARE p",
+        ],
+        &["SELECT CONNECTION_ID() > 0"],
         &[
             "INSERT INTO notes (who, n) VALUES ('{me}', {n})",
             "SELECT fired FROM notes WHERE who = '{me}'",
@@ -194,8 +209,9 @@ pub(super) const MYSQL: Dialect = Dialect {
     ],
     probes: &[
         &["SELECT COUNT(*) FROM scratch"],
+        &["SELECT @hidden, @out, @text"],
         &["SELECT @n, @busy, @user_id, @@max_sort_length, @@foreign_key_checks"],
-        &["SET @user_id = '{me}', @own_id = '{me}'"],
+        &["SET @user_id = '{me}'"],
         &["SELECT RELEASE_LOCK('job {db}') <=> 1"],
         &["DROP TEMPORARY TABLE scratch"],
     ],
@@ -213,7 +229,7 @@ pub(super) const MYSQL: Dialect = Dialect {
         ],
     ],
     state: "SELECT IS_USED_LOCK('job {db}') <=> CONNECTION_ID() OR NOT EXISTS (SELECT 1 FROM scratch), \
-        @n IS NOT NULL OR NOT (BINARY @user_id <=> BINARY @own_id) OR @@max_sort_length = 777",
+        @@max_sort_length = 777",
     exclusive_lock: Some([
         "SELECT IS_USED_LOCK('job {db}') <=> CONNECTION_ID()",
         "SELECT IS_FREE_LOCK('job demo'), IS_FREE_LOCK('job twin')",

@@ -254,7 +254,12 @@ fn hunt(server: &Server) {
         server.root(sql);
     }
     let mut stateful_turns = 0;
-    for seed in (first..).take_while(|seed| *seed < first + 3 || Instant::now() < end) {
+    for seed in first.. {
+        // Few bodies leave state that pins, so three seeds may meet none.
+        let least = if stateful_turns > 0 { 3 } else { 20 };
+        if seed >= first + least && Instant::now() >= end {
+            break;
+        }
         empty_databases(server);
         let node = Node::start(protocol, server.port(), &["app".into()]);
         change_servers(&node.plane, protocol, |server| PlacedServer {
@@ -298,5 +303,8 @@ fn only_state_pins_on_mariadb() {
 
 #[test]
 fn only_state_pins_on_mysql_9() {
-    hunt(&Server::Mysql9(Mysql9::start(1, &[])));
+    hunt(&Server::Mysql9(Mysql9::start(
+        1,
+        &["--performance-schema=ON"],
+    )));
 }

@@ -9,7 +9,7 @@ fn a_silent_server_does_not_keep_what_is_limited() {
     block_on(async {
         // A reset that is never answered, when a session ends: the connection is closed instead.
         let mut pinned = client_of(&proxy).await;
-        run(&mut pinned, &["SET @a = 1 + 0"]).await;
+        run(&mut pinned, &["SET rand_seed1 = 1"]).await;
         fake.script(At::Command("R:"), Act::Stall, 1);
         pinned.disconnect().await.unwrap();
         let mut next = client_of(&proxy).await;

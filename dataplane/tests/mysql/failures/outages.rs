@@ -72,7 +72,7 @@ fn a_transaction_ends_with_the_service_of_its_server() {
         switch(&proxy, ServerStatus::OfflineHard);
         assert_eq!(error(&mut commits, "COMMIT").await, 1213);
         switch(&proxy, ServerStatus::Online);
-        run(&mut pinned, &["SET @a = 1 + 0", "BEGIN"]).await;
+        run(&mut pinned, &["SET rand_seed1 = 1", "BEGIN"]).await;
         let closed = fake.closed();
         switch(&proxy, ServerStatus::OfflineHard);
         eventually("a closed connection", POLLING, async || {

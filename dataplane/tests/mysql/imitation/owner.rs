@@ -13,15 +13,12 @@ use quorumsql_wire::mysql::command::byte;
 use crate::isolation::{close, direct, kill, outcome};
 use crate::support::{Proxy, Setup, error, own_id, run, text};
 
-const OBJECTS: [&str; 7] = [
+const OBJECTS: [&str; 6] = [
     "CREATE TABLE owned (id INT AUTO_INCREMENT PRIMARY KEY, v VARCHAR(3), n INT DEFAULT 0)",
     "INSERT INTO owned (v) VALUES ('a'), ('b'), ('c')",
     "CREATE FUNCTION affected() RETURNS INT NO SQL RETURN ROW_COUNT()",
     "CREATE PROCEDURE total() SELECT FOUND_ROWS()",
     "CREATE PROCEDURE unescapes() SET sql_mode = 'NO_BACKSLASH_ESCAPES'",
-    "CREATE PROCEDURE stores(value TEXT) BEGIN \
-     SET @text = CONCAT('UPDATE owned SET n = ', value); PREPARE s FROM @text; \
-     EXECUTE s; DEALLOCATE PREPARE s; SET @text = NULL; END",
     "CREATE TABLE transfers (a INT)",
 ];
 /// Takes the only connection, and replaces its warnings and counts.
@@ -36,7 +33,6 @@ pub(super) async fn check(server: u16) {
     step!(a_routine_reads_the_counts_of_its_caller(&proxy).await);
     step!(a_prepared_statement_keeps_its_meaning(&proxy, server).await);
     step!(a_procedure_leaves_no_wrong_flag(&proxy).await);
-    step!(a_computed_write_keeps_its_variable(server).await);
     step!(a_lost_transaction_stays_lost(&proxy, &mut admin).await);
     step!(a_transaction_is_lost_with_its_first_statement(&mut admin, server).await);
     step!(a_told_id_kills_no_other_client(&proxy).await);
@@ -215,19 +211,6 @@ async fn a_told_id_kills_no_other_client(proxy: &Proxy) {
     let listed = killer.query_map("SHOW PROCESSLIST", id_of).await.unwrap();
     assert!(listed.contains(&other.id()), "{listed:?}");
     run(&mut other, &["COMMIT"]).await;
-}
-
-async fn a_computed_write_keeps_its_variable(server: u16) {
-    let proxy = Setup::pool(server, 2).start();
-    let mut others = [proxy.client().await, proxy.client().await];
-    let mut own = proxy.client().await;
-    run(&mut own, &["CALL stores(CONCAT('@', 'last := 0'))"]).await;
-    let pinned = || proxy.plane.stats().pool[0].used == 1;
-    for other in &mut others {
-        run(other, &[CROWD]).await;
-    }
-    eventually("the pin", PATIENCE, async || pinned()).await;
-    assert_eq!(text(&mut own, "SELECT @last IS NULL").await, "0");
 }
 
 async fn a_listed_id_kills_no_later_client(server: u16) {

@@ -207,7 +207,7 @@ async fn a_lock_of_a_routine_stays_with_its_caller(proxy: &Proxy, admin: &mut Co
 
 /// No COMMIT succeeds whose transaction is gone.
 async fn lost_transactions_are_told(proxy: &Proxy, admin: &mut Conn) {
-    // A client that called `CONNECTION_ID()` would stay pinned beyond the transaction.
+    // A client that called `CONNECTION_ID()` would hold its connection beyond the transaction.
     run(admin, &["CREATE VIEW here AS SELECT id FROM information_schema.processlist WHERE info = 'SELECT id FROM here'"]).await;
     let mut client = proxy.client().await;
     for (end, heard) in [

@@ -434,9 +434,9 @@ pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
         "SELECT @inside",
     ),
     (Shared, &["SET @a=5"], "SELECT @a"),
-    (Pinned, &["SET @a=2+3"], "SELECT @a"),
-    (Pinned, &["SELECT @b := 6"], "SELECT @b"),
-    (Pinned, &["SELECT 7 INTO @c"], "SELECT @c"),
+    (Shared, &["SET @a=2+3"], "SELECT @a"),
+    (Shared, &["SELECT @b := 6"], "SELECT @b"),
+    (Shared, &["SELECT 7 INTO @c"], "SELECT @c"),
     (
         Shared,
         &["SET SESSION min_examined_row_limit=5"],
@@ -478,6 +478,11 @@ pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
     ),
     (Pinned, &["PREPARE p FROM 'SELECT 11'"], "EXECUTE p"),
     (
+        Shared,
+        &["PREPARE p FROM 'SELECT 11'", "DEALLOCATE PREPARE p"],
+        "EXECUTE p",
+    ),
+    (
         Pinned,
         &["HANDLER ids OPEN AS h"],
         "HANDLER h READ FIRST LIMIT 0",
@@ -517,7 +522,7 @@ pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
     ),
     (Pinned, &["CALL modes()"], "SELECT @@sql_mode"),
     (
-        Pinned,
+        Shared,
         &["CALL changes()"],
         "SELECT @@lock_wait_timeout, @inside",
     ),

@@ -21,7 +21,7 @@ const SHARED: &[&str] = &[
 
 /// Statements after which the session keeps the connection.
 const KEPT: &[&str] = &[
-    "SET @a = 1 + 0",
+    "SET @`a b` = 1",
     "SET @a = 2",
     "USE mysql",
     "SET sql_mode = ''",

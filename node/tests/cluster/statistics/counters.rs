@@ -133,7 +133,7 @@ pub(super) async fn of_mysql_by_kind(demo: &Demo) {
     .await;
     // The pooled connection still speaks latin1, and the session no longer.
     client.reset().await.expect("a reset");
-    execute(&mut client, &["SET @tied = 1 + 0"]).await;
+    execute(&mut client, &["SET rand_seed1 = 1"]).await;
     let statement = client.prep("SELECT ?").await.expect("it is prepared");
     for value in 0..3 {
         client

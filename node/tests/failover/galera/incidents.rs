@@ -51,7 +51,7 @@ async fn behind_a_fence_nothing_commits_on_the_old_writer(site: &Site) {
         &["BEGIN", "INSERT INTO ledger VALUES (-10, @@port)"],
     )
     .await;
-    execute(&mut pinned, &["SET @mine = -11 + 0"]).await;
+    execute(&mut pinned, &["SET @mine = -11, rand_seed1 = 1"]).await;
     let ledger = site.start_writes().await;
     site.set_global(&[A], "wsrep_desync = ON");
     site.wait_writer(B).await;
