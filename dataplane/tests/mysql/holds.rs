@@ -135,6 +135,7 @@ async fn any_product(server: u16) {
     run(&mut admin, OBJECTS).await;
     step!(clients_take_turns_at_one_connection(server).await);
     step!(busy_clients_take_turns(server).await);
+    step!(a_count_waits_for_its_question(server).await);
     step!(an_old_client_gives_way(server));
     step!(an_idle_client_gives_way_to_nobody(server).await);
     step!(real_state_pins(server).await);
@@ -210,6 +211,37 @@ async fn busy_clients_take_turns(server: u16) {
     }
     assert_eq!(tasks.join_all().await.len(), 6);
     assert_eq!(proxy.plane.pins(Protocol::Mysql), []);
+}
+
+/// Other clients wait for the only connection all the time.
+async fn a_count_waits_for_its_question(server: u16) {
+    const UPDATE: &str = "UPDATE orders SET note = UUID() LIMIT 2";
+    const QUESTION: &str = "SELECT ROW_COUNT() + 0, LAST_INSERT_ID()";
+    let proxy = start(server, 1);
+    // A slow machine may miss the short wait of a new write, which teaches the node the long one.
+    let mut teacher = proxy.client().await;
+    eventually("the first verdict", PATIENCE, async || {
+        outcomes(&mut teacher, &[UPDATE, QUESTION]).await;
+        let rows = proxy.plane.sharing(Protocol::Mysql);
+        rows.iter().any(|row| row.database == "demo")
+    })
+    .await;
+    close(teacher).await;
+    let mut tasks = tokio::task::JoinSet::new();
+    for _ in 0..12 {
+        let login = proxy.quiet_options("demo");
+        tasks.spawn(async move {
+            let mut client = Conn::new(login).await.unwrap();
+            run(&mut client, &[COUNT, UPDATE]).await;
+            let count = text(&mut client, QUESTION).await;
+            run(&mut client, &[UPDATE]).await;
+            let row: Option<(i64, u64)> = client.exec_first(QUESTION, ()).await.unwrap();
+            (count, row)
+        });
+    }
+    for answers in tasks.join_all().await {
+        assert_eq!(answers, ("2".into(), Some((2, 0))));
+    }
 }
 
 /// MySQL reports the changes of a result set to such a client only with the next answer.

@@ -197,6 +197,7 @@ impl MysqlSession {
         if !matches!(request.command, ServerCommand::Prepare { .. }) {
             self.state.affinity.before(&request.traits);
         }
+        self.note_question(request);
         let server = if request.on_held {
             self.held.take()
         } else if self.held.is_none() && may_take_idle(&request.route, &request.attempts) {
@@ -209,11 +210,14 @@ impl MysqlSession {
                     .account
                     .any_in(&self.entry, request.route.hostgroup())
             };
-            (self.core.hold.take(&wanted))
+            (self.last_write.claim.take(&wanted))
+                .or_else(|| self.core.hold.take(&wanted))
                 .or_else(|| self.core.account.pool.acquire_now(&request.config, &wanted))
-        } else if request.route.read().must_wait {
-            return (self.acquire_early(request)).unwrap_or(Acquired::Pending(None));
         } else {
+            self.last_write.claim.release();
+            if request.route.read().must_wait {
+                return (self.acquire_early(request)).unwrap_or(Acquired::Pending(None));
+            }
             None
         };
         let Some(mut server) = server else {

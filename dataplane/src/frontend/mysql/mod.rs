@@ -34,6 +34,7 @@ mod holds;
 mod ids;
 mod inspect;
 mod kill;
+mod last_write;
 mod local;
 mod log;
 mod login;
@@ -92,6 +93,7 @@ use crate::client_limits::Permit;
 use crate::frontend::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::session::mysql::state::SessionState;
 use crate::session::mysql::statements::ClientStatement;
+use crate::session::parts::last_id::Writes;
 use crate::session::parts::{Log, Mirror, SESSION_ENDED, SessionCore, TransactionSlot, Wait};
 use crate::worker::WorkerContext;
 use crate::worker::announce::Delivery;
@@ -99,6 +101,7 @@ use crate::worker::inspect::Inspect as _;
 use crate::worker::moves::{Departure, Resume, are_movable};
 use crate::worker::session::{SessionGuard, Signal};
 use greeting::VersionSummary;
+use last_write::LastWrite;
 use lost::LossCause;
 use mirror::MysqlCopy;
 use packet::ClientInput;
@@ -128,6 +131,7 @@ pub(super) struct MysqlWorker {
     texts: RefCell<Interner<StatementText>>,
     versions: RefCell<VersionSummary>,
     mirror: Mirror<MysqlCopy>,
+    writes: RefCell<Writes>,
 }
 
 type MysqlCore = SessionCore<Mysql, sharing::Parked>;
@@ -153,6 +157,7 @@ struct MysqlSession {
     /// The latest statement with suspects or a hold. The pins that the server's answer causes are
     /// attributed to it.
     suspected_by: Option<Rc<KnownStatement>>,
+    last_write: LastWrite,
     transaction_slot: TransactionSlot,
     phase: Phase,
 }
@@ -398,6 +403,7 @@ impl Session for MysqlSession {
             kept_until: _,
             stays_idle: _,
             suspected_by: _,
+            last_write: _,
             transaction_slot: _,
             phase: _,
         } = self;
@@ -438,6 +444,7 @@ impl MysqlSession {
             kept_until: 0,
             stays_idle: Cell::new(false),
             suspected_by: None,
+            last_write: LastWrite::default(),
             transaction_slot: TransactionSlot::default(),
             phase: Phase::Idle,
         }
@@ -500,6 +507,7 @@ impl MysqlSession {
     /// Ends the session. A held connection is cleaned and returned to the pool, or closed.
     #[cold]
     fn end(&mut self) -> Next {
+        self.last_write.claim.release();
         if self.held.is_some() {
             self.start_dialogue(Task::End)
         } else {

@@ -512,6 +512,11 @@ impl MysqlSession {
         if self.state.must_check(&running) {
             return self.start_dialogue(Task::Check(running.server));
         }
+        if failed == Failed::No
+            && let Some(wait) = self.question_wait(&running.request)
+        {
+            return self.await_question(running.server, wait);
+        }
         if self.state.may_give_way() && self.gives_way_after(&running) {
             return self.start_dialogue(Task::GiveWay(running.server));
         }

@@ -14,10 +14,10 @@ use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::sql::{Effects, exclusive_database};
 
 use super::deadline::Deadline;
-use super::last_id::QUESTION_WAIT;
 use super::messages::{LONGEST, MessageStep};
 use super::request::Request;
 use super::{AttachedServer, Exchange, PgsqlCore, PgsqlSession, Phase};
+use crate::session::parts::last_id::QUESTION_WAIT;
 use crate::worker::WorkerContext;
 use crate::worker::session::Signal;
 use crate::worker::vacate::Vacating;

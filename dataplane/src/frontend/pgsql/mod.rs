@@ -28,7 +28,6 @@ mod execute;
 mod failover;
 mod giving_way;
 mod inspect;
-mod last_id;
 mod local;
 mod log;
 mod login;

@@ -27,9 +27,9 @@ use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::AttachedServer;
 use super::begin::plain_end;
-use super::last_id::{Question, WriteId, Writes};
 use super::mirror::raises_isolation;
 use super::request::{Opening, Request};
+use crate::session::parts::last_id::{Question, WriteId, Writes};
 
 const DISCARD: &str = "DISCARD SEQUENCES";
 

@@ -15,11 +15,11 @@ use quorumsql_wire::pgsql::auth::Secrets;
 use quorumsql_wire::pgsql::scram::Verifier;
 
 use super::SessionState;
-use super::last_id::Writes;
 use super::mirror::PgsqlCopy;
 use super::names::NamesInUse;
 use crate::logins::{Account, Secret};
 use crate::session::parts::Mirror;
+use crate::session::parts::last_id::Writes;
 use crate::worker::WorkerContext;
 
 /// The most users whose derived secrets are cached.

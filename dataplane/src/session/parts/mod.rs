@@ -72,6 +72,7 @@ mod cache;
 mod early;
 mod failover;
 mod inspect;
+pub(crate) mod last_id;
 mod log;
 mod loss;
 mod mapping;

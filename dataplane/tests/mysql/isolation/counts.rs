@@ -13,7 +13,8 @@ const ASK: &str = "SELECT 0 + ROW_COUNT()";
 pub(crate) async fn check(proxy: &Proxy) {
     let mut a = proxy.client().await;
     let mut b = proxy.client().await;
-    run(&mut a, &["UPDATE ten SET a = a + 1 LIMIT 4"]).await;
+    // The question makes the connection of this digest wait longer, so no later step has that digest.
+    run(&mut a, &["UPDATE ten SET a = 1 + a LIMIT 4"]).await;
     run(&mut b, &["UPDATE ten SET a = a + 1 LIMIT 2"]).await;
     assert_eq!(error(&mut a, ASK).await, 1235);
     run(&mut a, &["UPDATE ten SET a = a + 1 LIMIT 4"]).await;

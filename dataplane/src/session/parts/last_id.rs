@@ -1,4 +1,5 @@
-//! Learns which writes a client follows with `lastval()` or `currval()`, as PDO's `lastInsertId()` does.
+//! Learns which writes a client follows with a question: `lastval()` or `currval()` on PostgreSQL, as
+//! PDO's `lastInsertId()` does, and `ROW_COUNT()` within a longer statement on MySQL.
 //!
 //! Only the write's own connection has the answer, and the row is committed by then. A short session
 //! cannot learn that from an error, so the worker learns it for each user and digest.
@@ -9,7 +10,7 @@ use std::time::Duration;
 use quorumsql_config::intern::HashedMap;
 
 /// How long the connection of a new write waits for the question.
-pub(super) const QUESTION_WAIT: Duration = Duration::from_millis(50);
+pub(crate) const QUESTION_WAIT: Duration = Duration::from_millis(50);
 /// The runs without a question after which a write's connection waits no more.
 const MAX_UNASKED: u8 = 100;
 /// The most writes that a worker remembers. Beyond that, it forgets those that nobody has asked about.
@@ -17,11 +18,11 @@ const MAX_WRITES: usize = 16_384;
 
 /// A user's write, by the hashes of the pool key and the digest. A collision costs only a wait.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct WriteId(NonZeroU32);
+pub(crate) struct WriteId(NonZeroU32);
 
 /// Whether a write's client will ask for its number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Question {
+pub(crate) enum Question {
     /// The write has had too few runs to tell.
     Possible,
     /// A client has asked before.
@@ -37,10 +38,10 @@ enum Record {
 
 /// The writes of one worker's sessions that do not return the numbers that they take.
 #[derive(Default)]
-pub(super) struct Writes(HashedMap<Record>);
+pub(crate) struct Writes(HashedMap<Record>);
 
 impl WriteId {
-    pub(super) fn of(key: u64, digest: u64) -> Self {
+    pub(crate) fn of(key: u64, digest: u64) -> Self {
         Self(NonZeroU32::new((key ^ digest) as u32).unwrap_or(NonZeroU32::MIN))
     }
 
@@ -52,7 +53,7 @@ impl WriteId {
 
 impl Writes {
     /// Counts a run of a write.
-    pub(super) fn note_run(&mut self, write: WriteId) -> Question {
+    pub(crate) fn note_run(&mut self, write: WriteId) -> Question {
         match self.record(write) {
             Record::Asked => Question::Likely,
             Record::Unasked { runs: MAX_UNASKED } => Question::Unlikely,
@@ -64,7 +65,7 @@ impl Writes {
     }
 
     /// Records that a session has asked for a last value after this write.
-    pub(super) fn note_question(&mut self, write: WriteId) {
+    pub(crate) fn note_question(&mut self, write: WriteId) {
         *self.record(write) = Record::Asked;
     }
 
