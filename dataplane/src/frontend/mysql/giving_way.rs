@@ -9,8 +9,6 @@
 //! list the variables, because a later read of a missed one would silently give NULL. Such a
 //! connection can become [`super::exempt`].
 
-use std::time::Duration;
-
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::variable_values::VariableValues;
 use quorumsql_servers::backend::mysql::{Backend, Mysql, Product};
@@ -25,10 +23,7 @@ use super::check::CHECK_LIMIT;
 use super::relay::RunningRequest;
 use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
-
-/// The idle time after which a session reads its variables although nobody waits, so that pools shrink
-/// and the session outlives a failover.
-const IDLE_HOLD: Duration = Duration::from_secs(1);
+use crate::session::parts::IDLE_HOLD;
 
 impl SessionState {
     /// Whether holds are the only hard reason to keep the connection.

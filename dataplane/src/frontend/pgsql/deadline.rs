@@ -13,9 +13,8 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend;
 
-use super::giving_way::IDLE_HOLD;
 use super::{AttachedServer, End, PgsqlSession, shutdown};
-use crate::session::parts::{CANCEL_LIMIT, Cache, Idle, UNACKNOWLEDGED};
+use crate::session::parts::{CANCEL_LIMIT, Cache, IDLE_HOLD, Idle, UNACKNOWLEDGED};
 use crate::worker::session::Signal;
 
 /// How long a sequence's state pins an idle session's connection. This is the default of ProxySQL's

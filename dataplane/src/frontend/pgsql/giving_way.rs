@@ -6,7 +6,6 @@
 //! if it is tainted: its id must name no other client, and no reset clears a library's variables.
 
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::time::Duration;
 
 use quorumsql_config::ProtocolConfig;
 use quorumsql_errors::NodeError;
@@ -17,10 +16,6 @@ use quorumsql_wire::pgsql::frame::Header;
 use super::messages::{MessageStep, Passing};
 use super::request::Request;
 use super::{AttachedServer, PgsqlCore, PgsqlSession};
-
-/// How long an idle session keeps a connection that nobody needs, so that pools shrink and the
-/// session outlives a failover.
-pub(super) const IDLE_HOLD: Duration = Duration::from_secs(1);
 
 /// How far a session has come with giving way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -56,7 +51,7 @@ impl AttachedServer {
         }
     }
 
-    /// Gives way after [`IDLE_HOLD`], unless that would close a connection which nobody needs.
+    /// Gives way after a second of idleness, unless that would close a connection which nobody needs.
     pub(super) fn end_idle_hold(&mut self) {
         if !self.conn.tainted {
             self.give_way();

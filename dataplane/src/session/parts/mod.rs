@@ -110,5 +110,5 @@ pub(crate) use rules::{Attempts, retry_after};
 pub(crate) use scope::Scope;
 pub(crate) use session_core::SessionCore;
 pub(crate) use sharing::PinSource;
-pub(crate) use wait::{Idle, Wait};
+pub(crate) use wait::{IDLE_HOLD, Idle, Wait};
 pub(crate) use writer_proof::{ProofWait, UNPROVEN, Unproven, confirm_writer, is_unproven};

@@ -16,6 +16,10 @@ use super::writer_proof::await_proof;
 use crate::worker::session::SessionEntry;
 use crate::worker::vacate::await_vacancy;
 
+/// How long an idle session keeps a connection that it holds as a precaution, so that pools shrink
+/// and the session outlives a failover.
+pub(crate) const IDLE_HOLD: Duration = Duration::from_secs(1);
+
 /// A wait of a request before it asks for a connection.
 pub(crate) enum Wait {
     /// The end of a rule's delay.
