@@ -363,7 +363,10 @@ impl DataPlane {
     /// The verdicts on the databases in use.
     #[must_use]
     pub fn sharing(&self, protocol: Protocol) -> Vec<quorumsql_servers::sharing::SharingRow> {
-        self.plane.shared.databases.rows(protocol)
+        let mut rows = self.plane.shared.databases.rows(protocol);
+        let pins = self.pins(protocol);
+        rows.iter_mut().for_each(|row| row.note_pins(&pins));
+        rows
     }
 
     /// The catalogs in use that have no current verdict although their server runs.

@@ -7,6 +7,7 @@ use quorumsql_config::HostgroupId;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_harness::wait::eventually;
 
+use crate::stored_code::row;
 use crate::support::{POLLING, Plane, Setup, one, run, sqlstate};
 
 const SCHEMA: &str = "CREATE TABLE docs (tenant text); INSERT INTO docs VALUES ('t0'), ('t1'), ('t1');
@@ -129,4 +130,10 @@ async fn a_library_costs_a_login(server: &Postgres) {
     assert_ne!(one(&second, id).await, before);
     assert_eq!(one(&first, "SELECT count(*) FROM docs").await, "2");
     eventually("no pin", POLLING, async || plane.used() == 0).await;
+
+    // A visible call of the library pins, and the verdict says so while it does.
+    assert_eq!(row(&plane).verdict, "shared");
+    run(&first, "SELECT dblink_get_connections()").await;
+    let is_told = async || row(&plane).verdict == "kept after a call";
+    eventually("the verdict", POLLING, is_told).await;
 }

@@ -38,12 +38,6 @@ pub(super) struct Schema {
 }
 
 impl Schema {
-    fn has_pinning_routine(&self) -> bool {
-        let is_routine =
-            |pin: &LifelongPin| self.routines.iter().any(|it| it.starts_with(&pin.object));
-        self.lifelong.iter().any(is_routine)
-    }
-
     /// Why connections are reset for code that may not exist, with the GRANT that ends this.
     pub(super) fn missing_grant(&self) -> Option<&str> {
         self.problem.as_deref().or(self.uncertain_grant.as_deref())
@@ -215,13 +209,6 @@ impl Catalog {
             Some(Runs::OnWrite) => "kept after a write",
             _ if self.is_never_read() => "never read",
             _ if !self.is_verified(schema) || self.lacks_grant(schema) => "not verified",
-            _ if self
-                .schemas
-                .get(schema)
-                .is_some_and(Schema::has_pinning_routine) =>
-            {
-                "kept after a call"
-            }
             _ if self.freezes_settings => "plans discarded",
             Some(Runs::OnDdl) => "kept after DDL",
             None => "shared",

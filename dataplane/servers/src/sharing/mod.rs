@@ -86,6 +86,8 @@ pub use settings::Asked;
 pub use survey::{CatalogSurvey, SurveyedCode};
 pub use view::{Basis, CatalogWait, Catalogs, Lookup, ReadRisk, SchemaVersion, View};
 
+use crate::pins::PinRow;
+
 /// The most bytes of the response to a catalog query.
 const MAX_ANSWER: usize = 256 << 20;
 
@@ -111,6 +113,24 @@ pub struct SharingRow {
     pub age: Option<Duration>,
     /// Why the catalog is not verified or not current, and how to fix that.
     pub problem: Option<String>,
+}
+
+impl SharingRow {
+    /// Corrects the verdict `shared` if one of the routines pins sessions for life, as `pins` show.
+    pub fn note_pins(&mut self, pins: &[PinRow]) {
+        let is_cause = |pin: &PinRow| {
+            let is_named = |code: &LifelongPin| {
+                let label = pin.object.as_deref().and_then(|it| it.split_once(": "));
+                label.is_some_and(|(label, _)| label == code.object)
+            };
+            pin.hostgroup == self.hostgroup
+                && pin.sessions > 0
+                && self.lifelong.iter().any(is_named)
+        };
+        if self.verdict == "shared" && pins.iter().any(is_cause) {
+            self.verdict = "kept after a call";
+        }
+    }
 }
 
 /// Stored code that pins every session that runs it, until the session is reset or ends.

@@ -23,6 +23,9 @@ pub(super) enum Purpose {
     /// The database has not been polled for some seconds. Code that was created directly on the
     /// server before that may have left state on the pool's idle connections.
     Poll,
+    /// MySQL: the statement's schema is unread or has changed. A trigger there may read the session's
+    /// last id or counts, which must be put on the connection first.
+    Schema,
     /// A new session must not get the pooled connection of an account that has been revoked.
     Accounts,
 }
@@ -181,7 +184,7 @@ impl Requests {
     pub(super) fn deadline(&self, purpose: Purpose, ticket: u64, now: Instant) -> Option<Instant> {
         let limit = match purpose {
             Purpose::Replica => REPLICA_WAIT,
-            Purpose::FirstCatalog | Purpose::Poll | Purpose::Accounts => MAX_WAIT,
+            Purpose::FirstCatalog | Purpose::Poll | Purpose::Schema | Purpose::Accounts => MAX_WAIT,
         };
         Some(self.progress? + limit).filter(|end| *end > now && !self.has_served(purpose, ticket))
     }
@@ -191,7 +194,7 @@ impl Requests {
         ticket.min(self.issued) <= self.attempted
             || match purpose {
                 Purpose::FirstCatalog => !self.is_first,
-                Purpose::Replica | Purpose::Poll => false,
+                Purpose::Replica | Purpose::Poll | Purpose::Schema => false,
                 Purpose::Accounts => ticket <= self.accounts_read,
             }
     }

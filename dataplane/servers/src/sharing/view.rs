@@ -405,6 +405,8 @@ impl View {
         let requests = state.requests;
         let (purpose, ticket) = if state.awaits_first_catalog() {
             (Purpose::FirstCatalog, ticket)
+        } else if self.key.protocol == Protocol::Mysql {
+            (Purpose::Schema, ticket)
         } else if requests.cleared > 0 && requests.outdated > requests.attempted {
             (if_outdated, requests.outdated)
         } else {

@@ -68,12 +68,7 @@ impl SessionState {
         // MariaDB also reports the variables of a SET STATEMENT, in which drivers wrap a statement that
         // has a time limit. Only in an unverified schema can the report stand for an unseen trigger too.
         let effects = request.traits.effects;
-        // A late verdict names the suspects of code that has changed, if the accounts see all code.
-        let is_judged_later = request.basis.is_provisional()
-            && (request.view(core))
-                .is_some_and(|view| view.catalog().is_verified(&schema.to_lowercase()));
         let is_explained = request.code.causes_report
-            || is_judged_later
             || effects.intersects(Effects::SETS_FOR_ITSELF | Effects::NAMES_USER_VARIABLE);
         // The session follows its variables and its PREPAREs itself. A call needs the proof above.
         let is_followed = effects.intersects(HOLDING) && !(has_call && request.traits.is_opaque());

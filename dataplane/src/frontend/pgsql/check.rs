@@ -19,7 +19,7 @@ use quorumsql_wire::sql::{Suspect, Suspects};
 
 use super::attached::required;
 use super::giving_way::GivingWay;
-use super::{AttachedServer, PgsqlCore, PgsqlSession, SessionState};
+use super::{AttachedServer, PgsqlCore, PgsqlSession};
 use crate::session::parts::PinSource;
 
 /// The pins whose objects can run stored code under a name that no catalog has.
@@ -176,12 +176,7 @@ impl AttachedServer {
 
     /// Pins the session by what the server has shown, and ends the pins that it has not shown.
     #[cold]
-    pub(super) fn on_checked(
-        &mut self,
-        core: &PgsqlCore,
-        state: &mut SessionState,
-        findings: &Findings,
-    ) {
+    pub(super) fn on_checked(&mut self, core: &mut PgsqlCore, findings: &Findings) {
         if let Some(count) = findings.statements {
             self.conn.state.prepared.verify_count(count);
         }
@@ -194,7 +189,8 @@ impl AttachedServer {
         } else if findings.is_empty() {
             // State would have prevented the reset. The full check is then repeated when it is gone.
             self.check.suspected.remove(Pin::DynamicSql);
-            state.first_asked = state.first_asked.or(self.check.asked_at);
+            let login = &mut core.account.login;
+            login.first_asked = login.first_asked.or(self.check.asked_at);
         } else if !findings.settings.is_empty() {
             self.follow_found_settings(&findings.settings);
         }
@@ -247,7 +243,7 @@ impl PgsqlSession {
                 pins,
                 ..Findings::default()
             };
-            return server.on_checked(&self.core, &mut self.state, &findings);
+            return server.on_checked(&mut self.core, &findings);
         }
         // Nothing would ever end a pin, so the connection is closed instead.
         server.conn.tainted = true;

@@ -118,10 +118,10 @@ impl PgsqlSession {
                     ([], rest @ [b'P', ..]) => self.expect_repetitions(config, rest),
                     _ => 0,
                 };
-                return Break(MessageStep::Pass(Passing {
-                    dropped: 0,
-                    forwarded: header.size() + repetitions,
-                }));
+                return Break(MessageStep::Pass(Passing::new(
+                    0,
+                    header.size() + repetitions,
+                )));
             }
             FrontendMessage::Describe(Target::Portal, _) => Expects::Describe,
             FrontendMessage::Close(Target::Portal, name) => {
@@ -145,10 +145,7 @@ impl PgsqlSession {
         let text = self.planner(config).text(parse.sql, parse.parameter_types);
         self.evaluate_in_batch(config, &text, header)?;
         if let Some(length) = self.reuse_plan_for_batch(config, &text, input) {
-            return Break(MessageStep::Pass(Passing {
-                dropped: length,
-                forwarded: 0,
-            }));
+            return Break(MessageStep::Pass(Passing::new(length, 0)));
         }
         let is_named = !parse.name.is_empty();
         let is_taken = is_named && self.prepared_statement(parse.name).is_some();
@@ -196,10 +193,10 @@ impl PgsqlSession {
             return Break(drop_message(header));
         }
         let whole = self.expect_whole_execution(config, text, input);
-        Break(MessageStep::Pass(Passing {
-            dropped: 0,
-            forwarded: whole.unwrap_or(header.size()),
-        }))
+        Break(MessageStep::Pass(Passing::new(
+            0,
+            whole.unwrap_or(header.size()),
+        )))
     }
 
     /// Sends a Bind. Only the names at its start are read; the rest is forwarded as it arrives.
@@ -243,10 +240,10 @@ impl PgsqlSession {
             output.extend_from_slice(part);
         }
         let start = input.len().min(header.size()) - bind.rest.len();
-        Break(MessageStep::Pass(Passing {
-            dropped: start,
-            forwarded: header.size() - start,
-        }))
+        Break(MessageStep::Pass(Passing::new(
+            start,
+            header.size() - start,
+        )))
     }
 
     /// Applies the rules to a statement of a batch, once per batch and statement, and updates the

@@ -128,7 +128,7 @@ impl PgsqlSession {
         let mut lost = None;
         for name in request.verdict.texts().flat_map(|text| &text.read_settings) {
             let is_own = own.has(name) || self.state.settings.get(name).is_some();
-            if view.note_read_setting(name, self.state.first_asked) && !is_own {
+            if view.note_read_setting(name, self.core.account.login.first_asked) && !is_own {
                 self.core.account.login.names.add(name);
                 lost = Some(name);
             }

@@ -272,10 +272,7 @@ impl PgsqlSession {
             timer.rows = rows;
             count(self.log(), self.server.as_deref(), config, &timer);
         }
-        MessageStep::Pass(Passing {
-            dropped: cached.length,
-            forwarded: 0,
-        })
+        MessageStep::Pass(Passing::new(cached.length, 0))
     }
 }
 

@@ -242,6 +242,7 @@ async fn dialogue(
         pool,
         login: Login {
             password: (mapping.backend).map_or(own_password, |(_, password)| password.clone()),
+            first_asked: None,
             takes_any_names: user.sharing == UserSharing::Always
                 || user.options.unset_settings == UnsetSettings::Empty,
             server,

@@ -64,9 +64,20 @@ pub(super) struct ClientInput {
 /// The bytes of a handled message that remain to be dropped, and then forwarded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Passing {
-    pub(super) dropped: usize,
+    dropped: u32,
     /// Bytes to forward to the server.
-    pub(super) forwarded: usize,
+    forwarded: u32,
+}
+
+impl Passing {
+    /// A message is shorter than 2 GiB, and so is the input that is passed on with it.
+    #[inline]
+    pub(super) fn new(dropped: usize, forwarded: usize) -> Self {
+        Self {
+            dropped: dropped as u32,
+            forwarded: forwarded as u32,
+        }
+    }
 }
 
 impl PgsqlSession {
@@ -447,18 +458,12 @@ pub(super) fn decode(
 
 /// The step that forwards the client's next message to the server.
 pub(super) fn forward(header: Header) -> MessageStep {
-    MessageStep::Pass(Passing {
-        dropped: 0,
-        forwarded: header.size(),
-    })
+    MessageStep::Pass(Passing::new(0, header.size()))
 }
 
 /// The step that discards the client's next message.
 pub(super) fn drop_message(header: Header) -> MessageStep {
-    MessageStep::Pass(Passing {
-        dropped: header.size(),
-        forwarded: 0,
-    })
+    MessageStep::Pass(Passing::new(header.size(), 0))
 }
 
 /// The step that ends the session with a protocol violation.
@@ -481,16 +486,16 @@ impl ClientInput {
     /// whole chunk and no output waits before them.
     fn pass(&mut self, mut chunk: Chunk, mut server: Option<&mut AttachedServer>) {
         self.scan = None;
-        let dropped = self.passing.dropped.min(chunk.len());
-        let forwarded = self.passing.forwarded.min(chunk.len() - dropped);
+        let dropped = (self.passing.dropped as usize).min(chunk.len());
+        let forwarded = (self.passing.forwarded as usize).min(chunk.len() - dropped);
         server
             .iter_mut()
             .for_each(|server| server.record(&chunk[..dropped + forwarded]));
         chunk.advance(dropped);
-        self.passing = Passing {
-            dropped: self.passing.dropped - dropped,
-            forwarded: self.passing.forwarded - forwarded,
-        };
+        self.passing = Passing::new(
+            self.passing.dropped as usize - dropped,
+            self.passing.forwarded as usize - forwarded,
+        );
         if let Some(server) = server {
             server.conn.due.set_cut(self.passing.forwarded > 0);
             match &mut server.output {
@@ -561,10 +566,7 @@ impl AttachedServer {
                 _ => Exchange::Plain,
             };
             // Clients often send a message for each row.
-            MessageStep::Pass(Passing {
-                dropped: 0,
-                forwarded: header.size().max(run_of(b'd', input)),
-            })
+            MessageStep::Pass(Passing::new(0, header.size().max(run_of(b'd', input))))
         } else if !self.conn.due.is_empty() && !self.conn.due.awaits_sync() {
             // The server has not said yet whether the running Query begins a COPY.
             MessageStep::Hold

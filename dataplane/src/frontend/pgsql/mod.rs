@@ -82,7 +82,6 @@ use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::notifiers::ListenStart;
 use quorumsql_servers::pins::{PinSet, PinTickets};
 use quorumsql_servers::pool::{BriefClaim, PooledConnection};
-use quorumsql_servers::sharing::Asked;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::Definition;
@@ -175,8 +174,6 @@ struct SessionState {
     statements: Names,
     sequences: Sequences,
     flags: StartFlags,
-    /// When the session first gave way after dynamic SQL.
-    first_asked: Option<Asked>,
     /// The portals of the open transaction. The next transaction reuses the list's memory.
     portals: Vec<Portal>,
 }

@@ -90,9 +90,7 @@ impl PgsqlSession {
             | OnSuccess::Attempt(_)
             | OnSuccess::Describe { .. }
             | OnSuccess::Compare { .. } => {}
-            OnSuccess::Check(Some(findings)) => {
-                server.on_checked(&self.core, &mut self.state, &findings)
-            }
+            OnSuccess::Check(Some(findings)) => server.on_checked(&mut self.core, &findings),
             OnSuccess::Check(None) => {
                 let text = "the server's answer is malformed";
                 self.on_failed_check(&ErrorFields::error(NodeError::Malformed.with(text)));
@@ -411,7 +409,7 @@ impl AttachedServer {
                 self.conn.state.settings = identity.start.discarded();
                 state.settings = identity.start.clone();
                 state.sequences.discard();
-                state.first_asked = None;
+                core.account.login.first_asked = None;
                 self.give_way();
                 core.account.pool.close_reserved_of(entry.holder());
             }

@@ -116,7 +116,6 @@ impl SessionState {
             statements,
             sequences,
             flags,
-            first_asked,
             portals: _,
         } = self;
         let statements: Vec<_> = (statements.into_iter())
@@ -135,7 +134,6 @@ impl SessionState {
                 statements,
                 sequences,
                 flags,
-                first_asked,
                 portals: Vec::new(),
             }
         }

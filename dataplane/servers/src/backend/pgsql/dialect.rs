@@ -48,6 +48,8 @@ pub struct Login {
     pub upcoming: SettingNames,
     /// The session also accepts connections that have seen any other custom settings.
     pub takes_any_names: bool,
+    /// When the session first gave a connection up after dynamic SQL.
+    pub first_asked: Option<crate::sharing::Asked>,
 }
 
 impl Login {

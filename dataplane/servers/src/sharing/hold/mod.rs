@@ -307,6 +307,7 @@ impl<D: Dialect> Hold<D> {
         };
         held.records.set_aside(record, aside);
         held.records.resolve();
+        held.wake_if_suspected();
         if let Some(task) = &held.task {
             task.notify_one();
         } else if held.records.first_aside().is_some() {
