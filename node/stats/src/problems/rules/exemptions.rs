@@ -21,7 +21,7 @@ fn finding(exempt: &ExemptConnections) -> Finding {
         ),
         action: format!(
             "Run {}; it helps new sessions. If the code leaves no session state, you can instead add a query rule with multiplex=2 for the statements in stats_{}_pins.",
-            exempt.missing_grant,
+            exempt.missing_grant.replace('`', "'"),
             prefix(exempt.protocol)
         ),
         ..Finding::new(Kind::PoolExceeded, Severity::Warning, subject)
