@@ -111,7 +111,7 @@ impl<Time: Ord + Copy> Witnesses<'_, Time> {
     }
 
     fn other_names(&self, writer: &Writer<'_, Time>) -> impl Iterator<Item = &ServerAddress> {
-        let names = self.domain.members.iter().map(|member| &member.address);
+        let names = self.members().map(|member| &member.address);
         names.filter(move |name| *name != writer.address)
     }
 

@@ -67,7 +67,7 @@ impl<Time: Ord + Copy> Witnesses<'_, Time> {
         };
         let misses_machine = self.misses_machine(&writer);
         let mut gaps = Vec::new();
-        for server in self.domain.members.iter().map(|member| &member.address) {
+        for server in self.members().map(|member| &member.address) {
             let gap = match (self.testimony)(server) {
                 _ if server == writer.address => None,
                 None => Some(ProofGap::Silent),

@@ -27,7 +27,8 @@ use quorumsql_types::ServerAddress;
 pub use self::followed::KnownMachines;
 pub use self::gaps::ProofGap;
 use crate::{
-    Domain, DomainMember, DomainState, MinorityPolicy, ServerFacts, is_same_machine, is_source,
+    Domain, DomainMember, DomainState, MinorityPolicy, Reason, ServerFacts, is_same_machine,
+    is_source,
 };
 
 /// How long the servers' answers count, from before they were asked. A promotion waits this long for
@@ -154,9 +155,18 @@ impl<Time: Ord + Copy> Witnesses<'_, Time> {
             || (self.testimony)(server).is_some_and(|(said, _)| said.is_same_machine(&writer.said))
     }
 
+    /// The members of the writer's database cluster. The other side of a cutover has a primary of its
+    /// own, which says nothing about a promotion on this side.
+    fn members(&self) -> impl Iterator<Item = &DomainMember> {
+        let members = self.domain.members.iter();
+        members.filter(|member| {
+            self.state.assignment(self.domain, member).reason != Reason::WrongCluster
+        })
+    }
+
     /// The members that do not lead to the writer's machine.
     fn others(&self, writer: &Writer<'_, Time>) -> impl Iterator<Item = &DomainMember> {
-        (self.domain.members.iter()).filter(move |member| !self.leads_to(writer, &member.address))
+        (self.members()).filter(move |member| !self.leads_to(writer, &member.address))
     }
 
     /// When a writer was last part of its group's majority. One writer is enough, because the node
@@ -196,7 +206,7 @@ impl<Time: Ord + Copy> Witnesses<'_, Time> {
             let confirms = is_awaited && replica.synchrony == Synchrony::Confirms;
             (confirms && self.follows(&replica.facts, &writer)).then_some(asked)
         };
-        let replica_asked = self.domain.members.iter().filter_map(confirms).max()?;
+        let replica_asked = self.members().filter_map(confirms).max()?;
         Some(replica_asked.min(writer.asked))
     }
 

@@ -12,7 +12,9 @@ use super::protected;
 use super::servers::address;
 use super::strong_reads::{mysql, pgsql, source, standby_name};
 use crate::promotion::{KnownMachines, ProofGap, Synchrony, TESTIMONY_TIME, Testimony, Witnesses};
-use crate::{Domain, DomainState, Executor, ReplicationSource, ServerFacts};
+use crate::{
+    Assignment, Domain, DomainState, Executor, Reason, ReplicationSource, Role, ServerFacts,
+};
 
 const STEP: Duration = Duration::from_millis(50);
 
@@ -241,6 +243,18 @@ fn a_name_that_has_fallen_back_to_the_writer_does_not_speak_for_its_replica() {
     // A node that starts without a leader cannot tell the two sites apart.
     lone.known = KnownMachines::default();
     assert_eq!(lone.gaps(), Some(vec![ProofGap::Alias]));
+}
+
+#[test]
+fn the_other_side_of_a_cutover_is_no_sign_of_a_promotion() {
+    for follower in [Shows::Promoted, Shows::Down] {
+        let mut site = Site::new(Pgsql, &[0, 1]);
+        site.machines[1] = follower;
+        assert_ne!(site.gaps(), None);
+        let foreign = Assignment::new(Role::Quarantined, Reason::WrongCluster);
+        site.state.roles.insert(address(1), foreign);
+        assert_eq!(site.gaps(), None, "{follower:?}");
+    }
 }
 
 #[test]
