@@ -3,7 +3,7 @@
 /** @import { Context, Page, Views } from "../types.d.ts" */
 /** @import { Group } from "../rows.js" */
 import { element, fill, lines, quiet, sql } from "../dom.js";
-import { dateAndTime, hostgroup, latency, percent, PROTOCOL_NAMES } from "../format.js";
+import { dateAndTime, hostgroup, latency, PROTOCOL_NAMES, percent } from "../format.js";
 import { Grouping, groupBy } from "../rows.js";
 import { figure, Table, total } from "../table.js";
 
