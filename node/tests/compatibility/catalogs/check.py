@@ -20,6 +20,8 @@ SAMPLES = {
     "$horizon": "3",
     "$links": "true",
     "$references": "1, 2",
+    "$state": "{STATE}",
+    "$tables": "1",
     "$triggers": "true",
     "$types": "1, 2",
     "$users": "ARRAY['demo']",

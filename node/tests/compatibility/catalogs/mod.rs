@@ -36,7 +36,8 @@ fn postgresql() {
 }
 
 fn mariadb_and_mysql() {
-    let mariadb = [MariaDb::start, MariaDb::start_newer].map(|start| start(1, &["--log-bin"]));
+    let mariadb_options = ["--log-bin", "--plugin-load-add=metadata_lock_info"];
+    let mariadb = [MariaDb::start, MariaDb::start_newer].map(|start| start(1, &mariadb_options));
     let options = [
         "--performance-schema=ON",
         "--plugin-load-add=group_replication.so",

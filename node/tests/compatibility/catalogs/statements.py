@@ -17,6 +17,10 @@ RUST_TOKEN = re.compile(
 )
 SHELL_QUERY = re.compile(r"""(["'])((?:SELECT|WITH)\s(?:\\.|(?!\1).)*)\1""", re.DOTALL)
 SHELL_VARIABLE = re.compile(r'\b(\w+)="(FROM [^"]*)"')
+LITERAL = r'"((?:\\.|[^"\\])*)"'
+STATUS_COLUMN = re.compile(rf"\((\w+)\) => \{{\s*{LITERAL}", re.DOTALL)
+STATUS_CALL = re.compile(r"\b(mysql|pgsql)_status!\(([\w, ]+)\)")
+CONCAT = re.compile(rf"concat!\((?:\s*{LITERAL},?)+\s*\)", re.DOTALL)
 PLACEHOLDER = re.compile(r"\{\{|\}\}|\{([A-Za-z_]\w*|\d?)(?::[\w?]*)?\}")
 # The parts of queries that can be run alone, by their beginnings.
 FRAGMENTS = {
@@ -32,6 +36,20 @@ OF_MYSQL = re.compile(
 )
 
 
+def expand_macros(source):
+    """Makes one string of each query that `concat!` composes of the shared status columns."""
+
+    def columns(call):
+        macro = ROOT / f"dataplane/positions/src/status/{call[1]}.rs"
+        known = dict(STATUS_COLUMN.findall(macro.read_text()))
+        return f'"{", ".join(known[name] for name in call[2].split(", "))}"'
+
+    def joined(call):
+        return f'"{"".join(re.findall(LITERAL, call[0], re.DOTALL))}"'
+
+    return CONCAT.sub(joined, STATUS_CALL.sub(columns, source))
+
+
 def strings(path):
     """The strings of a file, each with the name that it is given, if any."""
     source = path.read_text()
@@ -45,9 +63,8 @@ def strings(path):
                 ),
             )
         return
-    for token in RUST_TOKEN.finditer(
-        re.split(r"#\[cfg\(test\)\]\n.*mod \w+ \{", source)[0]
-    ):
+    without_tests = re.split(r"#\[cfg\(test\)\]\n.*mod \w+ \{", source)[0]
+    for token in RUST_TOKEN.finditer(expand_macros(without_tests)):
         if token["file"]:
             if token["text"].endswith(".sql"):
                 yield token["name"], (path.parent / token["text"]).read_text()
