@@ -3,6 +3,7 @@
 //!
 //! Servers are named by index into [`Lab::servers`].
 
+use std::cell::Cell;
 use std::ops::Index;
 use std::time::Duration;
 
@@ -198,18 +199,18 @@ impl Lab {
     /// Waits until one of `candidates` is the writer on every node, and remembers it.
     pub(super) async fn wait_writer(&mut self, candidates: &[usize]) {
         let sql = "SELECT port FROM failover_roles WHERE role = 'writer'";
-        let find = |port: &str| {
+        // A writer that has restarted loses its role for a moment, so a second question could miss it.
+        let found = Cell::new(None);
+        let is_candidate = |port: &str| {
             let mut candidates = candidates.iter().copied();
-            candidates.find(|server| port == self[*server].port().to_string())
+            found.set(candidates.find(|server| port == self[*server].port().to_string()));
+            found.get().is_some()
         };
         let first = self.cluster.nodes[0];
         let ports = candidates.iter();
         let expected = format!("{:?}", ports.map(|it| self[*it].port()).collect::<Vec<_>>());
-        (self
-            .cluster
-            .wait_node(first, sql, &expected, |port| find(port).is_some()))
-        .await;
-        self.writer = find(&self.cluster.ask(sql).await).expect("the writer stays");
+        (self.cluster.wait_node(first, sql, &expected, is_candidate)).await;
+        self.writer = found.get().expect("the wait has ended");
         self.cluster.wait_writer(self[self.writer].port()).await;
     }
 
