@@ -224,6 +224,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn checks_that_ran_out_of_time_have_not_passed() {
+        let result = |check: &str| {
+            let finding = Finding {
+                severity: "warning".into(),
+                check: check.into(),
+                ..Finding::default()
+            };
+            checks(&["node1".into()], &[], &[finding], &[])
+        };
+        assert!(result("unfinished").contains("not finished, with 1 warning"));
+        assert!(result("connections").contains("passed, with 1 warning"));
+    }
+
+    #[test]
     fn a_warning_is_given_once_and_an_error_each_time() {
         let all =
             [("error", "a:1"), ("warning", "a:1"), ("warning", "b:1")].map(|(severity, server)| {

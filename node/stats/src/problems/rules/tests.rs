@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use quorumsql_config::{HostgroupId, Protocol, ServerAddress, ServerStatus};
 use quorumsql_host::lifecycle::Stage;
 use quorumsql_observe::stats::client_errors::RefusalCause;
+use quorumsql_observe::stats::inventory::{ConnectionEnds, SessionRow, SessionSummary};
 use quorumsql_observe::stats::{LoginFailure, LoginFailureKind};
 use quorumsql_proto::admin::{Alert, Problem};
 use quorumsql_servers::login_warnings::WarnedLogin;
@@ -461,6 +462,32 @@ fn a_timeout_at_a_full_pool_blames_no_server() {
     seen.clients[1].outages = 9;
     let summary = &problems(&seen)[0].consequences[0].summary;
     assert!(summary.contains("free server connection"), "{summary}");
+}
+
+#[test]
+fn a_pool_that_pins_fill_is_not_blamed_on_transactions() {
+    let holder = |in_transaction| SessionRow {
+        summary: SessionSummary {
+            hostgroup: Some(DOMAIN.writer),
+            is_pinned: true,
+            in_transaction,
+            ..SessionSummary::default()
+        },
+        server: Some(ConnectionEnds {
+            address: address("a"),
+            local: SessionRow::default().client,
+            id: None,
+        }),
+        ..SessionRow::default()
+    };
+    for (in_transaction, names_pins) in [(false, true), (true, false)] {
+        let mut seen = healthy();
+        seen.pools[0].queued = 1;
+        seen.holders[Protocol::Pgsql.index()] = vec![holder(in_transaction); 2];
+        let action = &problems(&seen)[0].action;
+        let has_advice = action.starts_with("Most connections are pinned");
+        assert_eq!(has_advice, names_pins, "{action}");
+    }
 }
 
 #[test]
