@@ -65,8 +65,11 @@ async fn the_metrics_count_what_the_server_is_spared(lab: &Lab) {
     lab.rules(&[]).await;
     await_reuse(lab, &mut lab.client(1).await).await;
     let (_, page) = lab.demo.http(1, "/metrics").unwrap();
-    for event in ["reused", "made", "explained"] {
-        let series = format!("quorumsql_plans_total{{protocol=\"pgsql\",event=\"{event}\"}} ");
+    let events = ["reused", "made", "explained"]
+        .map(|event| format!("quorumsql_plans_total{{protocol=\"pgsql\",event=\"{event}\"}} "));
+    // No plan is kept before the node has read the triggers and functions.
+    let catalog = r#"quorumsql_catalog_reads_total{protocol="pgsql",result="read"} "#.to_owned();
+    for series in events.into_iter().chain([catalog]) {
         let count = page.lines().find_map(|line| line.strip_prefix(&series));
         assert!(count.is_some_and(|count| count != "0"), "{series}");
     }
