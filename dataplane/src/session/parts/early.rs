@@ -5,16 +5,33 @@ use std::time::Duration;
 use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_servers::consistency::EarlyRead;
 use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::Basis;
 
-use super::{Attempts, Route, SessionCore, SessionDialect};
+use super::{Admission, Attempts, Cache, Route, SessionCore, SessionDialect};
 use crate::worker::session::SessionEntry;
 
 /// How long an early read whose answer is discarded may go on before it is stopped.
 pub(crate) const EARLY_DISCARD_LIMIT: Duration = Duration::from_secs(1);
 
 impl<D: SessionDialect, P: 'static> SessionCore<D, P> {
+    /// Whether the other parts let a request be sent early. The cache, mirrors and workload limits
+    /// each expect one execution, and an unconfirmed answer would hold up the reads behind it in a
+    /// pipeline.
+    #[inline]
+    pub(crate) fn allows_early<T>(
+        &self,
+        read: Option<&PlainRead>,
+        cache: &Cache<T>,
+        admission: &Admission,
+        is_mirrored: bool,
+    ) -> bool {
+        let may_be_pipelined = read.is_some() && self.account.pool.is_pipelining();
+        let must_run_once = cache.is_used() || is_mirrored || admission.is_limited();
+        !may_be_pipelined && !must_run_once
+    }
+
     /// An idle connection on which a plain read that must wait for the writer's position can run
     /// meanwhile. `basis` is that of the read's verdict on stored code.
     pub(crate) fn acquire_early(

@@ -103,7 +103,7 @@ pub(crate) use loss::{EndCause, Loss, LossOutcome, LostRequest, Stake};
 pub(crate) use mapping::{CannotFollow, Followed};
 pub(crate) use mirror::Mirror;
 pub(crate) use ping::{is_silent_writer, note_answer};
-pub(crate) use pipelining::{PIPELINE_DISCARD_LIMIT, count_pipelined};
+pub(crate) use pipelining::{Checkout, Loan, OpenLoan, PIPELINE_DISCARD_LIMIT, count_pipelined};
 pub(crate) use reader::Route;
 pub(crate) use rejection::{Rejection, RejectionOutcome};
 pub(crate) use rules::{Attempts, retry_after};
@@ -111,4 +111,6 @@ pub(crate) use scope::Scope;
 pub(crate) use session_core::SessionCore;
 pub(crate) use sharing::PinSource;
 pub(crate) use wait::{IDLE_HOLD, Idle, Wait};
-pub(crate) use writer_proof::{ProofWait, UNPROVEN, Unproven, confirm_writer, is_unproven};
+pub(crate) use writer_proof::{
+    ProofWait, UNPROVEN, Unproven, confirm_writer, is_unproven, stand_aside,
+};

@@ -8,6 +8,7 @@ use quorumsql_config::{HostgroupId, ProtocolConfig, RuntimeConfig, UserSharing, 
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_observe::stats::ProtocolCells;
 use quorumsql_policy::pipeline::firewall::judge_command;
+use quorumsql_policy::pipeline::long::{ScanMode, ScanOrder};
 use quorumsql_policy::pipeline::reader::ReaderFacts;
 use quorumsql_policy::pipeline::route::RouteError;
 use quorumsql_servers::pool::{Dialect, Owner};
@@ -132,6 +133,22 @@ impl<D: SessionDialect, P> SessionCore<D, P> {
             return None;
         }
         self.scope().rewrite_prepared(side, start, sql, facts)
+    }
+
+    /// The scanner's order for a long text of this session. `needs_copy` is true if the session
+    /// keeps the text.
+    pub(crate) fn scan_order(
+        &self,
+        config: &RuntimeConfig,
+        mode: ScanMode,
+        needs_copy: bool,
+    ) -> ScanOrder {
+        ScanOrder {
+            mode,
+            rules: Arc::clone(&config.side(D::PROTOCOL).rules),
+            origin: Arc::clone(&self.origin),
+            needs_copy,
+        }
     }
 
     /// Checks a command without SQL text against the firewall, by the command's `name`.

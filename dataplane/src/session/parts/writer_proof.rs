@@ -18,6 +18,8 @@ use quorumsql_io::TICK;
 use quorumsql_io::ticker::micros;
 use quorumsql_servers::pool::{Dialect, PooledConnection};
 
+use super::admission::Admission;
+use super::cache::Cache;
 use super::reader::Route;
 use super::wait::Wait;
 use crate::worker::WorkerContext;
@@ -102,6 +104,14 @@ impl ProofWait {
             None => Unproven::Refuse(refusal()),
         }
     }
+}
+
+/// Frees what other sessions' reads may need while a write waits for its proof: the workload slot,
+/// and the cache fill that equal statements await.
+#[cold]
+pub(crate) fn stand_aside<T>(admission: &mut Admission, cache: &mut Cache<T>) {
+    admission.withdraw();
+    cache.leave();
 }
 
 fn wait_limit(ctx: &WorkerContext, protocol: Protocol) -> Duration {
