@@ -10,63 +10,20 @@
 //! commands stay unread. [`Phase`] owns the command in progress, and a [`Task`] is work that takes
 //! several waits in a row.
 
-mod accounts;
 mod acquire;
-mod admission;
-mod announce;
-mod autocommit;
-mod begin;
-mod binlog;
-mod cache;
-mod check;
-mod commands;
-mod connection;
-mod counts;
-mod deadline;
-mod drain;
-mod early;
-mod execute;
-mod exempt;
-mod fast_forward;
-mod giving_way;
-mod greeting;
-mod holds;
-mod ids;
-mod inspect;
-mod kill;
-mod last_write;
-mod local;
-mod log;
+mod answer;
+mod failure;
+mod input;
 mod login;
-mod long;
-mod lost;
-mod lost_transaction;
-mod mapping;
-mod mirror;
-mod nearest;
-mod packet;
-mod ping;
-mod pins;
-mod pipelining;
+mod observe;
 mod plan;
-mod proof;
-mod quoting;
-mod relay;
 mod reply;
 mod request;
-mod residue;
-mod retry;
 mod run;
 mod send;
-mod sender;
-mod set;
-mod settle;
-mod sharing;
-mod show;
-mod upload;
-mod users;
-mod warnings;
-mod writer_proof;
+mod side_connection;
+mod state;
+mod tunnel;
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -87,12 +44,10 @@ use quorumsql_wire::mysql::handshake::Scramble;
 use quorumsql_wire::mysql::upload::UploadScanner;
 use quorumsql_wire::mysql::{Capabilities, ErrPacket};
 
-use super::PendingLogin;
-use super::pace::Pace;
 use crate::client_limits::Permit;
+use crate::frontend::PendingLogin;
 use crate::frontend::drive::{Input, Needs, Next, Session, SessionEvent, drive};
-use crate::session::mysql::state::SessionState;
-use crate::session::mysql::statements::ClientStatement;
+use crate::frontend::pace::Pace;
 use crate::session::parts::last_id::Writes;
 use crate::session::parts::{Log, Mirror, SESSION_ENDED, SessionCore, TransactionSlot, Wait};
 use crate::worker::WorkerContext;
@@ -100,16 +55,19 @@ use crate::worker::announce::Delivery;
 use crate::worker::inspect::Inspect as _;
 use crate::worker::moves::{Departure, Resume, are_movable};
 use crate::worker::session::{SessionGuard, Signal};
-use greeting::VersionSummary;
-use last_write::LastWrite;
-use lost::LossCause;
-use mirror::MysqlCopy;
-use packet::ClientInput;
-use pipelining::QueuedRequest;
-use relay::RunningRequest;
+use acquire::last_write::LastWrite;
+use acquire::pipelining::QueuedRequest;
+use answer::relay::RunningRequest;
+use failure::lost::LossCause;
+use input::packet::{ClientInput, CommandPacket};
+use login::greeting::VersionSummary;
+use observe::mirror::MysqlCopy;
+use plan::sharing::Parked;
 use reply::Reply;
 use request::Request;
 use run::Progress;
+use send::statements::ClientStatement;
+use state::SessionState;
 
 /// How long an internal query, or the reset of a connection, may take.
 const RESET_LIMIT: Duration = Duration::from_secs(1);
@@ -126,7 +84,7 @@ pub(super) async fn logs_in(pending: PendingLogin<MysqlWorker>) -> bool {
 
 /// The state that the MySQL sessions of one worker share.
 #[derive(Default)]
-pub(super) struct MysqlWorker {
+pub(crate) struct MysqlWorker {
     /// The texts of prepared statements.
     texts: RefCell<Interner<StatementText>>,
     versions: RefCell<VersionSummary>,
@@ -134,10 +92,10 @@ pub(super) struct MysqlWorker {
     writes: RefCell<Writes>,
 }
 
-type MysqlCore = SessionCore<Mysql, sharing::Parked>;
+pub(crate) type MysqlCore = SessionCore<Mysql, Parked>;
 
 /// The session of a logged-in client.
-struct MysqlSession {
+pub(crate) struct MysqlSession {
     link: Link,
     entry: SessionGuard,
     core: MysqlCore,
@@ -163,7 +121,7 @@ struct MysqlSession {
 }
 
 /// The client's user, and the session's permits under the node's and the user's connection limits.
-struct MysqlIdentity {
+pub(crate) struct MysqlIdentity {
     user: Arc<User>,
     _permit: Permit,
     user_permit: Permit,
@@ -172,7 +130,7 @@ struct MysqlIdentity {
 }
 
 /// The state of the client's command.
-enum Phase {
+pub(crate) enum Phase {
     /// No command is in progress.
     Idle,
     /// A server is answering the command.
@@ -184,9 +142,9 @@ enum Phase {
 }
 
 /// Work that takes several waits in a row, and so runs as a dialogue.
-enum Task {
+pub(crate) enum Task {
     /// Waits for the scan of a long text.
-    Scan(packet::CommandPacket),
+    Scan(CommandPacket),
     /// Prepares this connection, or one of the pool, and sends a request on it.
     Acquire(Request, Option<PooledConnection<Mysql>>),
     /// Retries a read that lost its connection to this server, unless the read was killed there.
@@ -212,16 +170,16 @@ enum Task {
         query_only: bool,
         sequence: u8,
         /// The statements after the KILL in the same text.
-        rest: Option<packet::CommandPacket>,
+        rest: Option<CommandPacket>,
     },
     ShowProcesses {
         full: bool,
         sequence: u8,
     },
-    ChangeUser(packet::CommandPacket),
+    ChangeUser(CommandPacket),
     ResetSession(u8),
     /// Serves a replication command.
-    Replicate(packet::CommandPacket),
+    Replicate(CommandPacket),
     End,
 }
 

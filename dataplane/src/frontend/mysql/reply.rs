@@ -12,23 +12,23 @@ use quorumsql_wire::mysql::params::Value;
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, PacketWriter, Status};
 
 use super::MysqlCore;
-use super::log::log_error;
-use super::packet::CommandPacket;
-use super::users::locked;
+use super::input::packet::CommandPacket;
+use super::login::users::locked;
+use super::observe::log::log_error;
+use super::state::SessionState;
 use crate::frontend::drive::Next;
-use crate::session::mysql::state::SessionState;
 use crate::worker::session::SessionEntry;
 
 /// How rows are written: for COM_QUERY, or for COM_STMT_EXECUTE.
 #[derive(Clone, Copy)]
-pub(super) enum RowFormat {
+pub(crate) enum RowFormat {
     Text,
     Binary,
 }
 
 /// Sends the packets that `fill` writes, the first with `sequence`, and returns their size in
 /// bytes. A broken connection shows at the next receive.
-pub(super) fn send_packets(
+pub(crate) fn send_packets(
     link: &mut Link,
     sequence: u8,
     fill: impl FnOnce(&mut PacketWriter<'_>),
@@ -40,7 +40,7 @@ pub(super) fn send_packets(
 }
 
 /// The column of a function that returns an integer.
-pub(super) fn number(name: &str) -> Column {
+pub(crate) fn number(name: &str) -> Column {
     Column {
         flags: flag::NOT_NULL | flag::BINARY,
         ..Column::integer(name)
@@ -68,12 +68,12 @@ impl SessionState {
 }
 
 /// Writes the answers that a session gives itself, and updates the session's counts and logs.
-pub(super) struct Reply<'a> {
-    pub(super) link: &'a mut Link,
-    pub(super) state: &'a mut SessionState,
-    pub(super) capabilities: Capabilities,
-    pub(super) core: &'a MysqlCore,
-    pub(super) entry: &'a SessionEntry,
+pub(crate) struct Reply<'a> {
+    pub(crate) link: &'a mut Link,
+    pub(crate) state: &'a mut SessionState,
+    pub(crate) capabilities: Capabilities,
+    pub(crate) core: &'a MysqlCore,
+    pub(crate) entry: &'a SessionEntry,
 }
 
 impl Reply<'_> {
@@ -86,7 +86,7 @@ impl Reply<'_> {
     /// Sends OK with an optional text. `sequence` is the sequence id after the request's last
     /// packet.
     #[cold]
-    pub(super) fn ok(&mut self, sequence: u8, info: &str) -> Next {
+    pub(crate) fn ok(&mut self, sequence: u8, info: &str) -> Next {
         self.state.row_count = 0;
         let ok = OkPacket {
             status: self.state.status(),
@@ -97,7 +97,7 @@ impl Reply<'_> {
     }
 
     /// Sends EOF, or OK with 0xFE to a client with DEPRECATE_EOF.
-    pub(super) fn eof(&mut self, sequence: u8) -> Next {
+    pub(crate) fn eof(&mut self, sequence: u8) -> Next {
         self.state.row_count = -1;
         let capabilities = self.capabilities;
         let status = self.state.status();
@@ -112,7 +112,7 @@ impl Reply<'_> {
 
     /// Sends, counts and logs an error.
     #[cold]
-    pub(super) fn error(&mut self, sequence: u8, error: impl Into<ErrorMessage>) -> Next {
+    pub(crate) fn error(&mut self, sequence: u8, error: impl Into<ErrorMessage>) -> Next {
         self.state.row_count = -1;
         self.core.stats().own_errors.add(1);
         let message = error.into();
@@ -126,12 +126,12 @@ impl Reply<'_> {
     }
 
     /// Sends a payload unchanged, such as a server's error.
-    pub(super) fn payload(&mut self, sequence: u8, payload: &[u8]) -> Next {
+    pub(crate) fn payload(&mut self, sequence: u8, payload: &[u8]) -> Next {
         self.payload_of(Sender::Server, sequence, payload)
     }
 
     /// Sends a payload unchanged. If it is an error, it counts as one of `sender`.
-    pub(super) fn payload_of(&mut self, sender: Sender, sequence: u8, payload: &[u8]) -> Next {
+    pub(crate) fn payload_of(&mut self, sender: Sender, sequence: u8, payload: &[u8]) -> Next {
         if let Ok(err) = ErrPacket::decode(payload) {
             self.state.row_count = -1;
             self.core
@@ -143,7 +143,7 @@ impl Reply<'_> {
     }
 
     /// Sends OK for a statement that is not the last of its text.
-    pub(super) fn ok_before_more(&mut self, sequence: u8) {
+    pub(crate) fn ok_before_more(&mut self, sequence: u8) {
         self.state.row_count = 0;
         let ok = OkPacket {
             status: self.state.status().with(Status::MORE_RESULTS),
@@ -153,7 +153,7 @@ impl Reply<'_> {
     }
 
     /// Sends a result set.
-    pub(super) fn rows<const N: usize>(
+    pub(crate) fn rows<const N: usize>(
         &mut self,
         sequence: u8,
         format: RowFormat,
@@ -193,7 +193,7 @@ impl Reply<'_> {
 
     /// Sends a server's result set from its `payloads`, which lack the packet that ends it.
     #[cold]
-    pub(super) fn saved_rows(&mut self, sequence: u8, payloads: &[Vec<u8>]) -> Next {
+    pub(crate) fn saved_rows(&mut self, sequence: u8, payloads: &[Vec<u8>]) -> Next {
         self.state.row_count = -1;
         let capabilities = self.capabilities;
         let end = End {
@@ -207,7 +207,7 @@ impl Reply<'_> {
     }
 
     /// Sends the only row of a SELECT.
-    pub(super) fn row<const N: usize>(
+    pub(crate) fn row<const N: usize>(
         &mut self,
         sequence: u8,
         format: RowFormat,
@@ -219,19 +219,19 @@ impl Reply<'_> {
     }
 
     #[cold]
-    pub(super) fn refuse_schema(&mut self, sequence: u8, schema: &str) -> Next {
+    pub(crate) fn refuse_schema(&mut self, sequence: u8, schema: &str) -> Next {
         let text = locked(&self.core.origin.user, schema);
         self.error(sequence, NodeError::SchemaLocked.with(text))
     }
 
-    pub(super) fn unknown_statement(&mut self, id: u32, sequence: u8) -> Next {
+    pub(crate) fn unknown_statement(&mut self, id: u32, sequence: u8) -> Next {
         let text =
             format!("Unknown prepared statement handler ({id}) given to mysql_stmt_precheck");
         self.error(sequence, NodeError::UnknownStatement.with(text))
     }
 
     #[cold]
-    pub(super) fn refuse_command(&mut self, packet: &CommandPacket) -> Next {
+    pub(crate) fn refuse_command(&mut self, packet: &CommandPacket) -> Next {
         self.core.stats().unexpected_packets.add(1);
         let text = refusal(packet.payload()[0]);
         self.error(packet.sequence, NodeError::UnknownCommand.with(text))
@@ -240,7 +240,7 @@ impl Reply<'_> {
     /// Ends a session whose text has left the locked schema in a way that the scan could not see.
     /// Either schema would be wrong for the next statement.
     #[cold]
-    pub(super) fn end_outside_schema(&mut self, schema: &str) -> Next {
+    pub(crate) fn end_outside_schema(&mut self, schema: &str) -> Next {
         let text = locked(&self.core.origin.user, schema);
         tracing::warn!(client = %self.link.peer_addr(), "session ends: {text}");
         let _told = self.refuse_schema(1, schema);

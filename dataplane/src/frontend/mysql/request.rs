@@ -18,82 +18,82 @@ use quorumsql_wire::sql::{
     Effects, MysqlCommand, MysqlSet, SettingChanges, StatementClass, Unsupported,
 };
 
-use super::mirror::Mirrored;
-use super::nearest::StandIn;
-use super::packet::CommandPacket;
-use crate::session::mysql::state::SessionState;
+use super::input::packet::CommandPacket;
+use super::observe::mirror::Mirrored;
+use super::send::nearest::StandIn;
+use super::state::SessionState;
 use crate::session::parts::{self, Admission, Attempts, Cache, Route};
 
 /// The offset of the flags in COM_STMT_EXECUTE, after the command byte and the statement id.
-pub(super) const EXECUTE_FLAGS: usize = 5;
+pub(crate) const EXECUTE_FLAGS: usize = 5;
 
 /// A client's command for a server, with the state of each part that it passes.
-pub(super) struct Request {
-    pub(super) command: ServerCommand,
-    pub(super) packet: CommandPacket,
+pub(crate) struct Request {
+    pub(crate) command: ServerCommand,
+    pub(crate) packet: CommandPacket,
     /// The scan of the statement's text.
-    pub(super) facts: Rc<KnownStatement>,
-    pub(super) traits: StatementTraits,
+    pub(crate) facts: Rc<KnownStatement>,
+    pub(crate) traits: StatementTraits,
     /// The configuration under which the request was planned, kept until it is answered.
-    pub(super) config: Rc<Snapshot>,
+    pub(crate) config: Rc<Snapshot>,
     /// Whether the request runs on the connection that the session holds.
-    pub(super) on_held: bool,
+    pub(crate) on_held: bool,
     /// The start time on the clock of [`quorumsql_io::ticker::micros`], if the request counts in
     /// the statistics.
-    pub(super) started: Option<u64>,
+    pub(crate) started: Option<u64>,
     /// A drain has let the request begin its transaction.
-    pub(super) has_passed: bool,
-    pub(super) is_judged: bool,
-    pub(super) basis: Basis,
+    pub(crate) has_passed: bool,
+    pub(crate) is_judged: bool,
+    pub(crate) basis: Basis,
     /// A verdict that has not come yet may pin the session.
-    pub(super) may_pin: bool,
+    pub(crate) may_pin: bool,
     /// Why stored code pins the session after this request.
-    pub(super) pin: Option<Pin>,
+    pub(crate) pin: Option<Pin>,
     /// The statement calls a routine that may write.
-    pub(super) calls_write: bool,
+    pub(crate) calls_write: bool,
     /// The effects of the stored code that the request may run.
-    pub(super) code: CodeEffects,
+    pub(crate) code: CodeEffects,
     /// The part that has kept the index from answering a statement with `DISTANCE()`.
-    pub(super) unsupported: Option<Unsupported>,
+    pub(crate) unsupported: Option<Unsupported>,
     /// What the server gets in place of a prepared statement with `DISTANCE()`.
-    pub(super) stand_in: Option<StandIn>,
-    pub(super) route: Route,
-    pub(super) attempts: Attempts,
-    pub(super) proof: parts::ProofWait,
+    pub(crate) stand_in: Option<StandIn>,
+    pub(crate) route: Route,
+    pub(crate) attempts: Attempts,
+    pub(crate) proof: parts::ProofWait,
     /// Dropped before `cache`, so that a statement which waits for this result finds the slot free.
-    pub(super) admission: Admission,
-    pub(super) cache: Cache,
-    pub(super) mirrored: Option<Box<Mirrored>>,
+    pub(crate) admission: Admission,
+    pub(crate) cache: Cache,
+    pub(crate) mirrored: Option<Box<Mirrored>>,
     /// Set as long as nothing keeps the request out of a pipeline.
-    pub(super) read: Option<PlainRead>,
+    pub(crate) read: Option<PlainRead>,
 }
 
 impl Request {
     /// How long the request may run on its server.
-    pub(super) fn time_limit(&self) -> Duration {
+    pub(crate) fn time_limit(&self) -> Duration {
         self.attempts
             .time_limit(&self.config.mysql, self.route.hostgroup())
     }
 
     /// Whether the rules let the request go to one more connection after `failure`.
-    pub(super) fn has_retry(&self, failure: Failure) -> bool {
+    pub(crate) fn has_retry(&self, failure: Failure) -> bool {
         self.attempts
             .has_retry(&self.config.mysql.variables, failure)
     }
 
     /// Treats the request as a write, whatever its text says, because a reader has refused it.
-    pub(super) fn assume_write(&mut self) {
+    pub(crate) fn assume_write(&mut self) {
         self.traits.class = StatementClass::Other;
         self.cache.leave();
     }
 
     /// Whether the request is a read that may write through a view or the like.
-    pub(super) fn writes_implicitly(&self) -> bool {
+    pub(crate) fn writes_implicitly(&self) -> bool {
         self.traits.effects.contains(Effects::WRITES_IMPLICITLY)
     }
 
     /// The settings that the request changes, if the session can remember all of them.
-    pub(super) fn changes(&self) -> Option<&SettingChanges> {
+    pub(crate) fn changes(&self) -> Option<&SettingChanges> {
         match self.running()? {
             MysqlCommand::Set(MysqlSet::Settings(changes)) => Some(changes),
             _ => None,
@@ -101,7 +101,7 @@ impl Request {
     }
 
     /// Whether a SET changes only variables in the hostgroup's `ignore_session_variables`.
-    pub(super) fn hostgroup_ignores(&self, changes: &SettingChanges) -> bool {
+    pub(crate) fn hostgroup_ignores(&self, changes: &SettingChanges) -> bool {
         let hostgroups = &self.config.mysql.hostgroups;
         let Some(setup) = &hostgroups.of(self.route.hostgroup()).setup else {
             return false;
@@ -118,24 +118,24 @@ impl Request {
     }
 
     /// The text of the query, or of the prepared statement that the request executes.
-    pub(super) fn text<'a>(&'a self, session: &'a SessionState) -> &'a [u8] {
+    pub(crate) fn text<'a>(&'a self, session: &'a SessionState) -> &'a [u8] {
         self.command.text(session, &self.packet)
     }
 
     /// Whether the session is pinned afterwards, or a check may find that it is.
     #[inline]
-    pub(super) fn may_leave_state(&self) -> bool {
+    pub(crate) fn may_leave_state(&self) -> bool {
         self.pin.is_some() || !self.code.suspects.is_empty()
     }
 
     /// Whether warnings or an error keep the connection for the session's next statement.
-    pub(super) fn handles_warnings(&self) -> bool {
+    pub(crate) fn handles_warnings(&self) -> bool {
         let hostgroups = &self.config.mysql.hostgroups;
         hostgroups.of(self.route.hostgroup()).handle_warnings
     }
 
     /// The schema to which the request changes.
-    pub(super) fn schema(&self) -> Option<&str> {
+    pub(crate) fn schema(&self) -> Option<&str> {
         match self.running()? {
             MysqlCommand::Use(schema) => Some(schema),
             _ => None,
@@ -144,7 +144,7 @@ impl Request {
 
     /// Whether code that is not visible in the text could read the `ROW_COUNT()` or `FOUND_ROWS()`
     /// that another client left on the connection. See [`SessionState::has_own_count`].
-    pub(super) fn may_read_counts_of_others(&self, has_own_count: bool) -> bool {
+    pub(crate) fn may_read_counts_of_others(&self, has_own_count: bool) -> bool {
         let may_read = self.pin.is_some()
             || self.code.suspects.has_dynamic_sql()
             || self.code.earlier.row_count
@@ -159,19 +159,19 @@ impl Request {
 
     /// Whether the text, or stored code that it runs, reads the `ROW_COUNT()` of an earlier text.
     #[inline]
-    pub(super) fn needs_row_count(&self) -> bool {
+    pub(crate) fn needs_row_count(&self) -> bool {
         self.facts.needs_row_count || self.code.earlier.row_count && self.facts.statements == 1
     }
 
     /// Like [`Self::needs_row_count`], for `FOUND_ROWS()`.
     #[inline]
-    pub(super) fn needs_found_rows(&self) -> bool {
+    pub(crate) fn needs_found_rows(&self) -> bool {
         self.facts.needs_select || self.code.earlier.found_rows && self.facts.statements == 1
     }
 
     /// Whether the request has `effect`, which reads state of an earlier statement, but does not
     /// run on the held connection.
-    pub(super) fn has_lost(&self, effect: Effects) -> bool {
+    pub(crate) fn has_lost(&self, effect: Effects) -> bool {
         self.command.runs() && !self.on_held && self.traits.effects.contains(effect)
     }
 
@@ -185,18 +185,18 @@ impl Request {
     }
 
     /// The failure after which the request's statement may run again, if there is one.
-    pub(super) fn retry_after(&self) -> Option<Failure> {
+    pub(crate) fn retry_after(&self) -> Option<Failure> {
         parts::retry_after(Protocol::Mysql, self.traits.class, self.traits.effects)
     }
 
     /// Whether the request is a read without side effects.
-    pub(super) fn is_plain_read(&self) -> bool {
+    pub(crate) fn is_plain_read(&self) -> bool {
         self.traits.class == StatementClass::Read && self.retry_after().is_some()
     }
 }
 
 /// The protocol command of a request.
-pub(super) enum ServerCommand {
+pub(crate) enum ServerCommand {
     /// COM_QUERY, COM_INIT_DB, COM_REFRESH.
     Query,
     /// COM_FIELD_LIST.
@@ -216,13 +216,13 @@ pub(super) enum ServerCommand {
 
 impl ServerCommand {
     /// Whether the command runs a statement.
-    pub(super) const fn runs(&self) -> bool {
+    pub(crate) const fn runs(&self) -> bool {
         matches!(self, Self::Query | Self::Execute { .. })
     }
 
     /// Whether the command asks for a cursor, which keeps its connection until the last row is
     /// fetched.
-    pub(super) fn asks_for_cursor(&self, packet: &CommandPacket) -> bool {
+    pub(crate) fn asks_for_cursor(&self, packet: &CommandPacket) -> bool {
         /// The only kind of cursor that servers open.
         const READ_ONLY: u8 = 1;
         let asks = |flags: &u8| flags & READ_ONLY != 0;
@@ -231,7 +231,7 @@ impl ServerCommand {
     }
 
     /// The prepared statement that the command executes.
-    pub(super) fn statement<'a>(&self, session: &'a SessionState) -> Option<&'a BoundStatement> {
+    pub(crate) fn statement<'a>(&self, session: &'a SessionState) -> Option<&'a BoundStatement> {
         let Self::Execute { id, .. } = self else {
             return None;
         };
@@ -242,7 +242,7 @@ impl ServerCommand {
     }
 
     /// The text of the query in `packet`, or of the prepared statement that the command executes.
-    pub(super) fn text<'a>(
+    pub(crate) fn text<'a>(
         &self,
         session: &'a SessionState,
         packet: &'a CommandPacket,
@@ -251,7 +251,7 @@ impl ServerCommand {
         prepared.map_or_else(|| &packet.payload()[1..], |bound| &bound.text.sql)
     }
 
-    pub(super) const fn response(&self) -> ResponseKind {
+    pub(crate) const fn response(&self) -> ResponseKind {
         match self {
             Self::Query | Self::Execute { .. } => ResponseKind::Results,
             Self::Prepare { .. } => ResponseKind::Prepare,

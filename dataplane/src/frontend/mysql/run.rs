@@ -20,7 +20,7 @@ use crate::worker::session::{Interruption, NoConnection, Signal};
     clippy::large_enum_variant,
     reason = "only an argument; a box would allocate"
 )]
-pub(super) enum Progress {
+pub(crate) enum Progress {
     /// The client has sent a statement, or the wait of a request is over.
     Request(Source),
     /// The server has sent more of its answer.
@@ -32,7 +32,7 @@ pub(super) enum Progress {
     clippy::large_enum_variant,
     reason = "only an argument; a box would allocate"
 )]
-pub(super) enum Source {
+pub(crate) enum Source {
     New(NewStatement),
     Planned(Request),
 }
@@ -41,7 +41,7 @@ impl MysqlSession {
     /// Advances a statement as far as possible without waiting. Each step either continues, or
     /// breaks with the session's [`Next`]. After a wait the request starts again from the top and
     /// skips the steps that are done.
-    pub(super) fn run(&mut self, progress: Progress) -> ControlFlow<Next, !> {
+    pub(crate) fn run(&mut self, progress: Progress) -> ControlFlow<Next, !> {
         match progress {
             Progress::Request(source) => {
                 let mut request = match source {
@@ -95,7 +95,7 @@ impl MysqlSession {
     }
 
     #[cold]
-    pub(super) fn await_earlier_verdict(&mut self, mut request: Request) -> Next {
+    pub(crate) fn await_earlier_verdict(&mut self, mut request: Request) -> Next {
         request.is_judged = false;
         request.cache.leave();
         let wait = self.core.verdict_wait(
@@ -107,12 +107,12 @@ impl MysqlSession {
     }
 
     /// Runs a request that has waited, or that needs no plan.
-    pub(super) fn resume(&mut self, request: Request) -> Next {
+    pub(crate) fn resume(&mut self, request: Request) -> Next {
         self.run(Progress::Request(Source::Planned(request))).into()
     }
 
     /// Waits, and then resumes or fails the request.
-    pub(super) async fn await_request(&mut self, mut request: Request, wait: Wait) -> Next {
+    pub(crate) async fn await_request(&mut self, mut request: Request, wait: Wait) -> Next {
         let is_queued = matches!(wait, Wait::Slot | Wait::Turn);
         // A queued request holds no connection that only soft pins keep.
         if is_queued && self.held.is_some() && !self.state.affinity.pins.is_hard() {

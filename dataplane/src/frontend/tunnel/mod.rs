@@ -2,7 +2,7 @@
 //! closes.
 //!
 //! MySQL's binlog dumps, and PostgreSQL's replication connections and `fast_forward` sessions, are
-//! tunnels. A MySQL `fast_forward` session is not (`frontend/mysql/fast_forward.rs`), because the
+//! tunnels. A MySQL `fast_forward` session is not (`frontend/mysql/tunnel/fast_forward.rs`), because the
 //! node must handle COM_CHANGE_USER and KILL itself.
 //!
 //! A [`Stream`] follows only its protocol's message boundaries, so that the client can be told why

@@ -1,0 +1,92 @@
+//! Begins a session with the `autocommit` that its server would give it.
+//!
+//! A client is greeted before any server is known, with the global value of the servers in the
+//! users' default hostgroups. Drivers such as PyMySQL send no SET if that flag suits them. The
+//! session's first connection to a primary then confirms the value, or corrects it.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use quorumsql_errors::NodeError;
+use quorumsql_servers::backend::mysql::{Backend, DefaultAutocommit, Mysql};
+use quorumsql_servers::pool::PooledConnection;
+use quorumsql_wire::mysql::Status;
+
+use crate::frontend::drive::Next;
+use crate::frontend::mysql::MysqlSession;
+use crate::frontend::mysql::request::Request;
+use crate::frontend::mysql::state::{AutocommitSource, SessionState};
+
+impl SessionState {
+    /// Whether `server` would have begun this session with another `autocommit` than it has.
+    #[inline]
+    pub(crate) fn expects_other_autocommit(&self, server: &Backend) -> bool {
+        let DefaultAutocommit { global, at_login } = server.state.default_autocommit();
+        match self.autocommit_source {
+            AutocommitSource::Settled => false,
+            AutocommitSource::Login => at_login != self.settings.autocommit,
+            AutocommitSource::Reset => global != self.settings.autocommit,
+        }
+    }
+
+    /// Settles the session's `autocommit` if a primary agrees with it. As on a server, a later change
+    /// of the global value then leaves the session alone.
+    #[inline]
+    pub(crate) fn confirm_autocommit(
+        &mut self,
+        server: &PooledConnection<Mysql>,
+        request: &Request,
+    ) {
+        if self.autocommit_source != AutocommitSource::Settled
+            && !self.expects_other_autocommit(server)
+            && is_primary(server, request)
+        {
+            self.autocommit_source = AutocommitSource::Settled;
+            let others = self.login_modes.0 & !Status::AUTOCOMMIT.0;
+            let is_on = server.state.default_autocommit().global;
+            self.login_modes = Status(others | if is_on { Status::AUTOCOMMIT.0 } else { 0 });
+        }
+    }
+}
+
+impl MysqlSession {
+    /// Decides what becomes of a request for which [`SessionState::expects_other_autocommit`] holds.
+    #[cold]
+    pub(crate) fn follow_autocommit(
+        &mut self,
+        server: PooledConnection<Mysql>,
+        request: Request,
+    ) -> ControlFlow<Next, (PooledConnection<Mysql>, Request)> {
+        if !is_primary(&server, &request) {
+            // A transaction that began on a reader could not write, so the primary decides.
+            return if request.route.read().may_rerun {
+                Break(self.prepare_on_writer(server, request))
+            } else {
+                Continue((server, request))
+            };
+        }
+        let DefaultAutocommit { global, at_login } = server.state.default_autocommit();
+        if global == self.state.settings.autocommit {
+            // The server's `init_connect` has changed the value after its own greeting, too.
+            self.state.settings.autocommit = at_login;
+            return Continue((server, request));
+        }
+        // The greeting was wrong. A client that has believed it needs one value, and a client that
+        // relies on the server's default needs the other.
+        (self.core.ctx.dialer.versions).note_autocommit(server.address(), global);
+        let depends_on_it = request.command.runs()
+            && !request.traits.only_reads()
+            && !request.facts.begins_or_sets
+            && !request.facts.ends
+            && !self.state.is_in_transaction();
+        if depends_on_it {
+            return Break(self.fail_on(server, request, |client, sequence| {
+                (client.reply()).error(sequence, NodeError::AutocommitChanged)
+            }));
+        }
+        Continue((server, request))
+    }
+}
+
+fn is_primary(server: &PooledConnection<Mysql>, request: &Request) -> bool {
+    request.config.mysql.writer_of(server.hostgroup()) == server.hostgroup()
+}

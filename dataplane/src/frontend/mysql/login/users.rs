@@ -1,0 +1,264 @@
+//! A session's user: its options, COM_CHANGE_USER and COM_RESET_CONNECTION.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use quorumsql_config::mapping::Mapping;
+use quorumsql_config::origin::Origin;
+use quorumsql_config::{Protocol, User, UserSharing};
+use quorumsql_errors::NodeError;
+use quorumsql_observe::logs::AuditEvent;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::rules::destination_for;
+use quorumsql_servers::backend::mysql::ServerLogin;
+use quorumsql_servers::pins::Pin;
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::pool::{AcquireError, DEDICATED};
+use quorumsql_servers::sharing::Lookup;
+use quorumsql_wire::mysql::Command;
+use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::handshake::ChangeUser;
+use quorumsql_wire::mysql::scanner::ResponseKind;
+use quorumsql_wire::mysql::server_auth::FirstReply;
+use quorumsql_wire::sql::{ISOLATION, SettingChanges};
+
+use super::proof::{Attempt, LoginWire};
+use super::{first_schema, pool_key};
+use crate::frontend::drive::Next;
+use crate::frontend::mysql::input::commands::use_facts;
+use crate::frontend::mysql::input::packet::CommandPacket;
+use crate::frontend::mysql::state::{AutocommitSource, SessionState};
+use crate::frontend::mysql::{MysqlCore, MysqlIdentity, MysqlSession};
+use crate::worker::session::SessionEntry;
+
+/// The longest wait for a server to confirm a new schema. After that, the first statement reports
+/// any error.
+const SCHEMA_LIMIT: Duration = Duration::from_secs(2);
+
+impl MysqlSession {
+    /// Restores the state after login, except for the user and the schema. The connection is reset
+    /// or given back.
+    pub(crate) async fn reset_session(&mut self, sequence: u8) -> Next {
+        self.end_server_session().await;
+        self.state.reset(&self.core.origin.schema);
+        self.state
+            .apply_user_options(&mut self.core, &self.entry, &self.identity.user);
+        self.reply().ok(sequence, "")
+    }
+
+    /// Authenticates the client again. A refusal closes the connection, as on a server.
+    pub(crate) async fn change_user(&mut self, packet: &CommandPacket) -> Next {
+        let Ok(Command::ChangeUser(body)) = Command::decode(packet.payload()) else {
+            return Next::End;
+        };
+        // Bytes after the command belong to the authentication.
+        if let Some(chunk) = self.input.bytes.take() {
+            self.link.unread(chunk);
+        }
+        let limit = self.core.variables().connect_timeout_client;
+        let ticker = self.core.ctx.ticker().clone();
+        match ticker
+            .guard(limit, Box::pin(self.try_change_user(body, packet.sequence)))
+            .await
+        {
+            Ok(Some(next)) => next,
+            Ok(None) | Err(_) => Next::End,
+        }
+    }
+
+    /// Returns `None` if the client was refused or has gone.
+    async fn try_change_user(&mut self, body: &[u8], sequence: u8) -> Option<Next> {
+        let mut wire = LoginWire {
+            link: &mut self.link,
+            sequence,
+            ctx: &self.core.ctx,
+            attempt: Attempt::new(&self.entry, AuditEvent::ChangeUserRefused),
+        };
+        let Ok(change) = ChangeUser::decode(body, self.capabilities) else {
+            return wire.refuse(NodeError::BadHandshake);
+        };
+        wire.attempt.asks_for(change.user, change.schema);
+        let config = self.core.ctx.config();
+        let name = String::from_utf8_lossy(change.user).into_owned();
+        let first = FirstReply {
+            offered: None,
+            scramble: self.identity.scramble,
+            client_plugin: change.plugin,
+            reply: change.auth,
+            secure: wire.link.is_secure(),
+        };
+        let (user, proof) = wire.prove(&config, &name, first).await?;
+        // A client that keeps its user keeps its permit.
+        if user.name != self.identity.user.name {
+            self.identity.user_permit = wire.user_permit(&user)?;
+        }
+        if let Some(text) = schema_refusal(&user, change.schema) {
+            return wire.refuse(NodeError::SchemaLocked.with(text));
+        }
+        let info = wire.login_info(&config, &proof, &self.identity.scramble);
+        let (mapping, login) = wire.map(&config.mysql, &user, proof)?;
+        let sequence = wire.sequence;
+        self.end_server_session().await;
+        let schema = first_schema(
+            change.schema,
+            &user,
+            &config.side(Protocol::Mysql).variables,
+        );
+        let charset = change
+            .charset
+            .and_then(|id| u8::try_from(id).ok())
+            .filter(|id| *id != 0)
+            .unwrap_or(self.state.login_charset);
+        let is_same = user.name == self.identity.user.name && schema == self.state.settings.schema;
+        self.become_user(user, login, &mapping, &schema, charset);
+        if !is_same && !schema.is_empty() {
+            let asked = Box::pin(self.core.refusal_of_schema(&self.entry, &schema, &config));
+            if let Ok(Some(refusal)) = self.core.ctx.ticker().guard(SCHEMA_LIMIT, asked).await {
+                self.log().audit(&self.link, AuditEvent::ChangeUserRefused);
+                let _told = self.reply().payload(sequence, &refusal);
+                return None;
+            }
+        }
+        self.state
+            .apply_user_options(&mut self.core, &self.entry, &self.identity.user);
+        self.log().audit(&self.link, AuditEvent::ChangeUser);
+        Some(self.reply().ok(sequence, &info))
+    }
+
+    fn become_user(
+        &mut self,
+        user: Arc<User>,
+        login: ServerLogin,
+        mapping: &Mapping<'_>,
+        schema: &str,
+        charset: u8,
+    ) {
+        let origin = self
+            .core
+            .ctx
+            .origin(&self.link, &user.name, schema, mapping.is_looked_up);
+        self.entry.set_origin(&origin);
+        self.core.origin = origin;
+        self.core.account.key = pool_key(
+            &self.core.account.pool,
+            &user.name,
+            self.capabilities,
+            charset,
+        );
+        self.core.account.login = ServerLogin { charset, ..login };
+        self.core.lookup = Lookup::new(user.sharing);
+        let of_login = SessionState::new(
+            schema,
+            charset,
+            self.state.login_modes,
+            self.state.settings.multi_statements,
+        );
+        self.state = SessionState {
+            statements: self.state.statements.forgotten(),
+            has_ansi_default: self.state.has_ansi_default,
+            autocommit_source: AutocommitSource::Reset,
+            ..of_login
+        };
+        self.identity.user = user;
+        self.core.apply_mapping(&self.identity.user, mapping);
+    }
+}
+
+impl MysqlCore {
+    /// The error with which a server refuses the session's user or schema.
+    async fn refusal_of_schema(
+        &self,
+        entry: &SessionEntry,
+        schema: &str,
+        config: &Snapshot,
+    ) -> Option<Vec<u8>> {
+        let facts = KnownStatement::new(use_facts(schema.to_owned()));
+        let hostgroup = destination_for(&config.mysql, &self.origin, b"", &facts)
+            .unwrap_or_else(|| self.default_hostgroup.get());
+        let mut server = match self
+            .account
+            .pool
+            .acquire(config, self.account.any_in(entry, hostgroup))
+            .await
+        {
+            Ok(server) => server,
+            Err(AcquireError::Refused(error)) => return Some(error.raw),
+            Err(_) => return None,
+        };
+        let command = [&[byte::INIT_DB], schema.as_bytes()].concat();
+        let outcome = server.call(ResponseKind::Simple, &command).await.ok()?;
+        if outcome.is_ok() {
+            schema.clone_into(&mut server.state.settings.schema);
+        }
+        server.release();
+        outcome.err()
+    }
+
+    /// Rules out the connections from before the last known change of an account or a global default.
+    #[cold]
+    pub(crate) fn follow_accounts(&mut self) {
+        let login = &mut self.account.login;
+        login.accounts = self.ctx.dialer.mysql_accounts.load(Ordering::Relaxed);
+        login.awaits_poll = false;
+    }
+}
+
+impl MysqlIdentity {
+    /// Whether `schema_locked` keeps the session out of `schema`.
+    pub(crate) fn is_locked_out(&self, origin: &Origin, schema: &str) -> bool {
+        let user = &self.user;
+        // Without a `default_schema`, the session is locked to the first schema that it enters.
+        let own = (user.default_schema.as_deref()).unwrap_or(&origin.schema);
+        user.options.schema_locked && !own.is_empty() && !schema.is_empty() && schema != own
+    }
+}
+
+impl SessionState {
+    /// Applies the user's options after a login, a change of user or a reset.
+    pub(crate) fn apply_user_options(
+        &mut self,
+        core: &mut MysqlCore,
+        entry: &SessionEntry,
+        user: &User,
+    ) {
+        core.follow_accounts();
+        core.account.login.awaits_poll = true;
+        // The node's own clients count on autocommit, whatever the server's default is.
+        if entry.is_private.get() {
+            self.autocommit_source = AutocommitSource::Settled;
+        }
+        if let Some(level) = user.options.isolation {
+            self.apply(&SettingChanges {
+                variables: vec![(ISOLATION, level.as_str().into())],
+                ..SettingChanges::default()
+            });
+        }
+        if core.ctx.config().mysql.forwards_fast(user, &core.origin) {
+            entry.is_dedicated.set(true);
+            core.default_hostgroup.set_fixed(true);
+            // No other client gets the connection, so stored code may leave anything there.
+            core.lookup = Lookup::new(UserSharing::Always);
+            core.account.login.born = DEDICATED;
+            self.affinity.note_hidden_state(Pin::FastForward);
+        } else if entry.is_dedicated.replace(false) {
+            core.default_hostgroup.set_fixed(false);
+            core.lookup = Lookup::new(user.sharing);
+            core.account.login.born = 0;
+        }
+    }
+}
+
+/// The text of error 1044, if a login of `user` must not ask for this schema.
+pub(crate) fn schema_refusal(user: &User, asked: Option<&[u8]>) -> Option<String> {
+    let own = user
+        .default_schema
+        .as_ref()
+        .filter(|_| user.options.schema_locked)?;
+    let other = asked.filter(|asked| !asked.is_empty() && *asked != own.as_bytes())?;
+    Some(locked(&user.name, &String::from_utf8_lossy(other)))
+}
+
+pub(crate) fn locked(user: &str, schema: &str) -> String {
+    format!("Access denied for user '{user}' to database '{schema}': the user has schema_locked")
+}
