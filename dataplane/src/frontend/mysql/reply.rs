@@ -47,24 +47,17 @@ pub(crate) fn number(name: &str) -> Column {
     }
 }
 
-impl SessionState {
-    /// The status flags for the proxy's own answers.
-    fn status(&self) -> Status {
-        let state = self;
-        let mut status = Status(state.modes.0 & Status::QUOTING_MODES.0);
-        // A driver that sees no open transaction may skip the COMMIT or ROLLBACK that ends a lost one.
-        let is_open = state.is_in_transaction() || state.lost_transaction.is_some();
-        for (_, bit) in [
-            (state.settings.autocommit, Status::AUTOCOMMIT),
-            (is_open, Status::IN_TRANS),
-        ]
-        .iter()
-        .filter(|(on, _)| *on)
-        {
-            status = status.with(*bit);
-        }
-        status
+/// The status flags for the proxy's own answers.
+fn status_of(state: &SessionState) -> Status {
+    let mut status = Status(state.quoting.modes().0 & Status::QUOTING_MODES.0);
+    if state.settings.autocommit {
+        status = status.with(Status::AUTOCOMMIT);
     }
+    // A driver that sees no open transaction may skip the COMMIT or ROLLBACK that ends a lost one.
+    if state.is_in_transaction() || state.transaction.is_lost() {
+        status = status.with(Status::IN_TRANS);
+    }
+    status
 }
 
 /// Writes the answers that a session gives itself, and updates the session's counts and logs.
@@ -87,9 +80,9 @@ impl Reply<'_> {
     /// packet.
     #[cold]
     pub(crate) fn ok(&mut self, sequence: u8, info: &str) -> Next {
-        self.state.row_count = 0;
+        self.state.counts.note_ok();
         let ok = OkPacket {
-            status: self.state.status(),
+            status: status_of(self.state),
             info: info.as_bytes(),
             ..OkPacket::default()
         };
@@ -98,9 +91,9 @@ impl Reply<'_> {
 
     /// Sends EOF, or OK with 0xFE to a client with DEPRECATE_EOF.
     pub(crate) fn eof(&mut self, sequence: u8) -> Next {
-        self.state.row_count = -1;
+        self.state.counts.note_no_count();
         let capabilities = self.capabilities;
-        let status = self.state.status();
+        let status = status_of(self.state);
         self.send(sequence, |packets| {
             End {
                 status,
@@ -113,7 +106,7 @@ impl Reply<'_> {
     /// Sends, counts and logs an error.
     #[cold]
     pub(crate) fn error(&mut self, sequence: u8, error: impl Into<ErrorMessage>) -> Next {
-        self.state.row_count = -1;
+        self.state.counts.note_no_count();
         self.core.stats().own_errors.add(1);
         let message = error.into();
         let sender = Sender::Node(message.error);
@@ -133,7 +126,7 @@ impl Reply<'_> {
     /// Sends a payload unchanged. If it is an error, it counts as one of `sender`.
     pub(crate) fn payload_of(&mut self, sender: Sender, sequence: u8, payload: &[u8]) -> Next {
         if let Ok(err) = ErrPacket::decode(payload) {
-            self.state.row_count = -1;
+            self.state.counts.note_no_count();
             self.core
                 .log(self.entry)
                 .note_client_error(sender, &err.code, &err.message);
@@ -144,9 +137,9 @@ impl Reply<'_> {
 
     /// Sends OK for a statement that is not the last of its text.
     pub(crate) fn ok_before_more(&mut self, sequence: u8) {
-        self.state.row_count = 0;
+        self.state.counts.note_ok();
         let ok = OkPacket {
-            status: self.state.status().with(Status::MORE_RESULTS),
+            status: status_of(self.state).with(Status::MORE_RESULTS),
             ..OkPacket::default()
         };
         let _ = self.send(sequence, |packets| packets.packet(|out| ok.encode(0, out)));
@@ -161,8 +154,8 @@ impl Reply<'_> {
         rows: &[[Option<String>; N]],
     ) -> Next {
         let capabilities = self.capabilities;
-        let status = self.state.status();
-        self.state.row_count = -1;
+        let status = status_of(self.state);
+        self.state.counts.note_no_count();
         let counts = RowCounts {
             affected: 0,
             sent: rows.len() as u64,
@@ -194,10 +187,10 @@ impl Reply<'_> {
     /// Sends a server's result set from its `payloads`, which lack the packet that ends it.
     #[cold]
     pub(crate) fn saved_rows(&mut self, sequence: u8, payloads: &[Vec<u8>]) -> Next {
-        self.state.row_count = -1;
+        self.state.counts.note_no_count();
         let capabilities = self.capabilities;
         let end = End {
-            status: self.state.status(),
+            status: status_of(self.state),
             warnings: 0,
         };
         self.send(sequence, |packets| {
@@ -214,7 +207,9 @@ impl Reply<'_> {
         columns: &[Column; N],
         row: [Option<String>; N],
     ) -> Next {
-        self.state.note_local_select();
+        self.state
+            .counts
+            .note_local_select(&mut self.state.affinity.count);
         self.rows(sequence, format, columns, &[row])
     }
 

@@ -21,7 +21,7 @@ use quorumsql_wire::sql::{
 use super::input::packet::CommandPacket;
 use super::observe::mirror::Mirrored;
 use super::send::nearest::StandIn;
-use super::state::SessionState;
+use super::send::statements::Statements;
 use crate::session::parts::{self, Admission, Attempts, Cache, Route};
 
 /// The offset of the flags in COM_STMT_EXECUTE, after the command byte and the statement id.
@@ -118,8 +118,13 @@ impl Request {
     }
 
     /// The text of the query, or of the prepared statement that the request executes.
-    pub(crate) fn text<'a>(&'a self, session: &'a SessionState) -> &'a [u8] {
-        self.command.text(session, &self.packet)
+    pub(crate) fn text<'a>(&'a self, statements: &'a Statements) -> &'a [u8] {
+        self.command.text(statements, &self.packet)
+    }
+
+    /// The text of a COM_QUERY.
+    pub(crate) fn sql(&self) -> Option<&[u8]> {
+        matches!(self.command, ServerCommand::Query).then(|| &self.packet.payload()[1..])
     }
 
     /// Whether the session is pinned afterwards, or a check may find that it is.
@@ -143,7 +148,7 @@ impl Request {
     }
 
     /// Whether code that is not visible in the text could read the `ROW_COUNT()` or `FOUND_ROWS()`
-    /// that another client left on the connection. See [`SessionState::has_own_count`].
+    /// that another client left on the connection. See `Counts::has_own_count`.
     pub(crate) fn may_read_counts_of_others(&self, has_own_count: bool) -> bool {
         let may_read = self.pin.is_some()
             || self.code.suspects.has_dynamic_sql()
@@ -231,23 +236,20 @@ impl ServerCommand {
     }
 
     /// The prepared statement that the command executes.
-    pub(crate) fn statement<'a>(&self, session: &'a SessionState) -> Option<&'a BoundStatement> {
+    pub(crate) fn statement<'a>(&self, statements: &'a Statements) -> Option<&'a BoundStatement> {
         let Self::Execute { id, .. } = self else {
             return None;
         };
-        session
-            .statements
-            .get(*id)
-            .map(|statement| &statement.bound)
+        statements.get(*id).map(|statement| &statement.bound)
     }
 
     /// The text of the query in `packet`, or of the prepared statement that the command executes.
     pub(crate) fn text<'a>(
         &self,
-        session: &'a SessionState,
+        statements: &'a Statements,
         packet: &'a CommandPacket,
     ) -> &'a [u8] {
-        let prepared = self.statement(session);
+        let prepared = self.statement(statements);
         prepared.map_or_else(|| &packet.payload()[1..], |bound| &bound.text.sql)
     }
 

@@ -5,6 +5,7 @@ use std::ops::ControlFlow::{self, Break};
 use std::pin::pin;
 
 use quorumsql_errors::NodeError;
+use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_servers::pool::pipelining::PlainRead;
 
 use super::acquire::Acquired;
@@ -51,7 +52,10 @@ impl MysqlSession {
                 if request.packet.is_killed {
                     return Break(self.fail(request, NodeError::Canceled));
                 }
-                self.show_saved_warnings(&request)?;
+                if let Some(saved) = self.state.warnings.saved_answer(&request) {
+                    self.end_request(&request, RowCounts::default());
+                    return Break(saved.send(self.reply(), request.packet.sequence));
+                }
                 if request.attempts.is_delayed() && request.command.runs() {
                     let delay = Wait::Delay(request.attempts.take_delay());
                     return Break(self.start_dialogue(Task::Wait(request, delay)));

@@ -7,6 +7,7 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_errors::NodeError;
+use quorumsql_servers::backend::mysql::settings::Settings;
 use quorumsql_servers::backend::mysql::{Backend, DefaultAutocommit, Mysql};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::Status;
@@ -14,36 +15,79 @@ use quorumsql_wire::mysql::Status;
 use crate::frontend::drive::Next;
 use crate::frontend::mysql::MysqlSession;
 use crate::frontend::mysql::request::Request;
-use crate::frontend::mysql::state::{AutocommitSource, SessionState};
 
-impl SessionState {
-    /// Whether `server` would have begun this session with another `autocommit` than it has.
+/// The `autocommit` with which a session begins, and whether a server has confirmed it.
+#[derive(Clone, Copy)]
+pub(crate) struct FirstAutocommit {
+    /// The status flags after the login and after a reset: the quoting modes and `AUTOCOMMIT`.
+    login_modes: Status,
+    source: AutocommitSource,
+}
+
+/// The origin of a session's `autocommit`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum AutocommitSource {
+    /// The greeting has told the value, and no primary has confirmed it yet.
+    Login,
+    /// Like `Login`, after a reset, for which a server does not run its `init_connect`.
+    Reset,
+    /// The client has set the value, or a primary has confirmed it.
+    Settled,
+}
+
+impl FirstAutocommit {
+    pub(crate) fn new(login_modes: Status) -> Self {
+        Self {
+            login_modes,
+            source: AutocommitSource::Login,
+        }
+    }
+
+    pub(crate) fn after_reset(self) -> Self {
+        Self {
+            source: AutocommitSource::Reset,
+            ..self
+        }
+    }
+
+    pub(crate) fn login_modes(self) -> Status {
+        self.login_modes
+    }
+
+    /// Keeps the session's value from now on, whatever a server's default is.
+    pub(crate) fn settle(&mut self) {
+        self.source = AutocommitSource::Settled;
+    }
+
+    /// Whether `server` would have begun the session with another `autocommit` than that of `settings`.
     #[inline]
-    pub(crate) fn expects_other_autocommit(&self, server: &Backend) -> bool {
+    pub(crate) fn differs_on(self, settings: &Settings, server: &Backend) -> bool {
         let DefaultAutocommit { global, at_login } = server.state.default_autocommit();
-        match self.autocommit_source {
+        match self.source {
             AutocommitSource::Settled => false,
-            AutocommitSource::Login => at_login != self.settings.autocommit,
-            AutocommitSource::Reset => global != self.settings.autocommit,
+            AutocommitSource::Login => at_login != settings.autocommit,
+            AutocommitSource::Reset => global != settings.autocommit,
         }
     }
 
     /// Settles the session's `autocommit` if a primary agrees with it. As on a server, a later change
     /// of the global value then leaves the session alone.
     #[inline]
-    pub(crate) fn confirm_autocommit(
+    pub(crate) fn confirm(
         &mut self,
+        settings: &Settings,
         server: &PooledConnection<Mysql>,
         request: &Request,
     ) {
-        if self.autocommit_source != AutocommitSource::Settled
-            && !self.expects_other_autocommit(server)
+        if self.source != AutocommitSource::Settled
+            && !self.differs_on(settings, server)
             && is_primary(server, request)
         {
-            self.autocommit_source = AutocommitSource::Settled;
-            let others = self.login_modes.0 & !Status::AUTOCOMMIT.0;
-            let is_on = server.state.default_autocommit().global;
-            self.login_modes = Status(others | if is_on { Status::AUTOCOMMIT.0 } else { 0 });
+            self.settle();
+            self.login_modes = Status(self.login_modes.0 & !Status::AUTOCOMMIT.0);
+            if server.state.default_autocommit().global {
+                self.login_modes = self.login_modes.with(Status::AUTOCOMMIT);
+            }
         }
     }
 }

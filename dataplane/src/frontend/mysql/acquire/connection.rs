@@ -13,6 +13,7 @@ use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::ResponseKind;
 
 use crate::frontend::drive::Next;
+use crate::frontend::mysql::answer::warnings::Warnings;
 use crate::frontend::mysql::state::SessionState;
 use crate::frontend::mysql::{MysqlCore, MysqlSession, RESET_LIMIT, Task};
 use crate::worker::WorkerContext;
@@ -109,7 +110,7 @@ impl MysqlSession {
             return;
         };
         let affinity = std::mem::take(&mut self.state.affinity);
-        self.state.warnings = None;
+        self.state.warnings = Warnings::default();
         // The reset rolls a transaction back before the client is answered. Closing the connection
         // as well makes sure of that.
         let has_state = held.state.traces == Leftovers::OfSession || held.state.residue.exists();
@@ -189,7 +190,7 @@ impl SessionState {
         };
         let queries: &[_] = if asks_count { &[COUNT, last] } else { &[last] };
         let taken = Box::pin(async {
-            self.save_warnings(server).await?;
+            self.warnings.save(server).await?;
             let mut rows = server.select_rows(queries).await?;
             let mut row = rows.pop().unwrap_or_default();
             // MariaDB before 10.5.2 cannot say whether there are locks.
@@ -201,15 +202,12 @@ impl SessionState {
         let Ok(Ok((count, row))) = core.ctx.ticker().guard(RESET_LIMIT, taken).await else {
             return false;
         };
-        self.found_rows = (count.as_deref().and_then(number)).or(self.found_rows);
+        self.counts
+            .take_found_rows(count.as_deref().and_then(number));
         let [Some(id), locks] = &row[..] else {
             return false;
         };
-        // A pooled connection starts with 0. That is the session's value only if the session has
-        // set its id here.
-        self.last_insert_id = number(id)
-            .filter(|id| *id != 0 || server.state.has_insert_id)
-            .unwrap_or(self.last_insert_id);
+        self.insert_id.take_from(server, number(id));
         self.affinity.insert_id = InsertId::Unchanged;
         if needs_reset && locks.as_deref().and_then(number) != Some(0) {
             tracing::warn!(

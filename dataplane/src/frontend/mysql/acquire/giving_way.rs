@@ -30,7 +30,7 @@ impl SessionState {
     #[inline]
     pub(crate) fn may_give_way(&self) -> bool {
         let pins = self.affinity.pins;
-        pins.intersects(HOLDS) && !pins.without(HOLDS).is_hard() && self.begin.is_none()
+        pins.intersects(HOLDS) && !pins.without(HOLDS).is_hard() && !self.transaction.is_deferred()
     }
 
     async fn read_variables(
@@ -39,8 +39,8 @@ impl SessionState {
     ) -> Result<VariableValues, BrokenBackend> {
         // MariaDB forgets an error only at a statement that names a table.
         const CLEAR_ERROR: &str = "SELECT 1 FROM (SELECT 1) AS t LIMIT 1";
-        self.save_warnings(server).await?;
-        self.save_count(server).await?;
+        self.warnings.save(server).await?;
+        self.counts.save(&mut self.affinity.count, server).await?;
         self.affinity.count = SelectCount::Foreign;
         let held = self.affinity.held_state();
         let values = (server.read_variables(held.variables(), held.pinning_risk)).await?;

@@ -25,14 +25,12 @@ use quorumsql_servers::backend::mysql::align::AlignError;
 use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql};
 use quorumsql_servers::consistency::EarlyRead;
-use quorumsql_servers::pins::mysql::InsertId;
 use quorumsql_servers::pool::{self, Dialect as _, PooledConnection};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::ResponseKind;
-use quorumsql_wire::sql::{
-    Effects, MysqlCommand, MysqlSet, ScanOptions, StatementClass, reads_earlier_insert_id,
-};
+use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet};
 
+use super::answer::insert_id;
 use super::failure::lost::LossCause;
 use super::request::{Request, ServerCommand};
 use super::send::execute::prepare_again;
@@ -56,89 +54,17 @@ impl SessionState {
     /// Whether `request` can be sent to `server` without any internal command before it.
     pub(crate) fn is_ready(&self, server: &Backend, request: &Request) -> bool {
         server.state.settings == self.settings
-            && self.begin.is_none()
+            && !self.transaction.is_deferred()
             && request
                 .command
-                .statement(self)
+                .statement(&self.statements)
                 .is_none_or(|statement| server.state.prepared.has(statement))
-            && self.insert_id_to_restore(server, request).is_none()
-            && !self.may_lack_insert_id(server, request)
+            && insert_id::to_restore(self, server, request).is_none()
+            && !insert_id::may_lack(self, server, request)
             && !request.has_lost(Effects::NEXTVAL)
-            && !request.may_read_counts_of_others(self.has_own_count(server))
-            && !(request.needs_row_count() && server.state.row_count != self.row_count)
-            && !self.expects_other_autocommit(server)
-    }
-
-    /// The session's `LAST_INSERT_ID()`, if the request may need it and `server` may not have it.
-    fn insert_id_to_restore(&self, server: &Backend, request: &Request) -> Option<u64> {
-        let id = self.last_insert_id;
-        let sent = &request.traits;
-        let names_id = sent.effects.contains(Effects::LAST_INSERT_ID);
-        let needs_it = names_id
-            || sent.effects.contains(Effects::EXECUTE_TEXT)
-            || sent.is_opaque()
-            || sent.hides_insert_id()
-            || self.reads_id_with_counts && sent.class == StatementClass::Write;
-        let is_lost = id != 0 && request.command.runs() && !server.state.has_insert_id && needs_it;
-        // Setting the id replaces the row count and the warnings. A request that asks for those
-        // goes without the id, unless it names the id and the connection has none of its own.
-        let must_keep_counts = || {
-            let has_own_id = self.affinity.insert_id != InsertId::Unchanged;
-            let earlier = request.code.earlier;
-            let code_reads_only_count = earlier.row_count && !earlier.insert_id && !names_id;
-            code_reads_only_count
-                || request.on_held
-                    && (request.facts.needs_row_count
-                        || sent.effects.contains(Effects::SHOW_WARNINGS))
-                    && (has_own_id || !names_id)
-        };
-        (is_lost && !must_keep_counts()).then_some(id)
-    }
-
-    /// Whether `request` reads a `LAST_INSERT_ID()` that was lost with its connection, and `server`
-    /// is not known to have a newer one.
-    #[inline]
-    pub(crate) fn may_lack_insert_id(&self, server: &Backend, request: &Request) -> bool {
-        self.has_lost_insert_id
-            && self.last_insert_id == 0
-            && !server.state.has_insert_id
-            && self.reads_lost_insert_id(request)
-    }
-
-    #[cold]
-    fn reads_lost_insert_id(&self, request: &Request) -> bool {
-        let effects = request.traits.effects;
-        // Asking the server would replace the counts that the request reads. Such a request asks
-        // about the statement just before it, and gets the id of that statement.
-        let asks_about_last = self.affinity.insert_id != InsertId::Unchanged
-            && effects.intersects(Effects::FOUND_ROWS | Effects::SHOW_WARNINGS);
-        if !request.command.runs() || asks_about_last {
-            return false;
-        }
-        request.code.may_read_numbers()
-            || effects.contains(Effects::EXECUTE_TEXT)
-            || effects.contains(Effects::LAST_INSERT_ID) && self.text_reads_id(request)
-    }
-
-    #[cold]
-    fn text_reads_id(&self, request: &Request) -> bool {
-        let sql = request.text(self);
-        let mut options = ScanOptions::MYSQL;
-        let sql = self.text_mode(sql, &mut options).plain(sql);
-        reads_earlier_insert_id(&sql, &options)
-    }
-
-    /// Whether `request` reads `LAST_INSERT_ID()` together with the row count or the warnings of the
-    /// INSERT before it. No internal command can precede such a request, because it would replace those.
-    #[inline]
-    pub(crate) fn reads_id_and_counts(&self, request: &Request) -> bool {
-        let effects = request.traits.effects;
-        effects.contains(Effects::LAST_INSERT_ID)
-            && (request.facts.needs_row_count || effects.contains(Effects::SHOW_WARNINGS))
-            && request.on_held
-            && request.command.runs()
-            && self.affinity.insert_id != InsertId::Unchanged
-            && self.text_reads_id(request)
+            && !request.may_read_counts_of_others(self.counts.has_own_count(server))
+            && !(request.needs_row_count() && server.state.row_count != self.counts.row_count())
+            && !self.first_autocommit.differs_on(&self.settings, server)
     }
 
     /// Whether a pooled connection can take the session's settings, perhaps after a swap for
@@ -270,7 +196,7 @@ impl MysqlSession {
         );
         let will_keep = request.traits.multiplex == Some(Multiplex::Pin)
             || self.entry.is_fast_forward()
-            || self.state.begin.is_some();
+            || self.state.transaction.is_deferred();
         if is_setting
             && at_hand.is_none()
             && !will_keep
@@ -328,7 +254,11 @@ impl MysqlSession {
             }
             unfit = Some(server);
         };
-        if self.state.expects_other_autocommit(&server) {
+        if self
+            .state
+            .first_autocommit
+            .differs_on(&self.state.settings, &server)
+        {
             (server, request) = match self.follow_autocommit(server, request) {
                 Continue(followed) => followed,
                 Break(next) => return next,
@@ -340,12 +270,20 @@ impl MysqlSession {
                 Break(next) => return next,
             };
         }
-        if self.state.may_lack_insert_id(&server, &request) {
-            self.state.note_internal_select();
+        if insert_id::may_lack(&self.state, &server, &request) {
+            self.state
+                .counts
+                .note_internal_select(&mut self.state.affinity.count);
         }
         let aligned = Box::pin(self.align(&mut server, &request)).await;
-        if matches!(aligned, Ok(Ok(()))) {
-            self.state.on_begun(&self.core, &self.entry, &mut request);
+        if matches!(aligned, Ok(Ok(())))
+            && self.state.transaction.on_begun(
+                &mut self.state.affinity,
+                self.state.settings.autocommit,
+                &mut request,
+            )
+        {
+            self.entry.begin_transaction(self.core.ctx.ticker());
         }
         match aligned {
             Ok(Ok(())) if request.may_need_index() => {
@@ -400,11 +338,11 @@ impl MysqlSession {
             return Ok(Err(BrokenBackend::Closed.into()));
         }
         let settings = &self.state.settings;
-        let insert_id = self.state.insert_id_to_restore(server, request);
-        let asks_for_id = self.state.may_lack_insert_id(server, request);
+        let insert_id = insert_id::to_restore(&self.state, server, request);
+        let asks_for_id = insert_id::may_lack(&self.state, server, request);
         // A search prepares its own statements.
-        let statement =
-            (request.command.statement(&self.state)).filter(|_| !request.may_need_index());
+        let statement = (request.command.statement(&self.state.statements))
+            .filter(|_| !request.may_need_index());
         let mut steps = pin!(async {
             server
                 .align(
@@ -412,7 +350,8 @@ impl MysqlSession {
                     request.changes().is_some() || request.schema().is_some(),
                 )
                 .await?;
-            let clears_counts = request.may_read_counts_of_others(self.state.has_own_count(server));
+            let clears_counts =
+                request.may_read_counts_of_others(self.state.counts.has_own_count(server));
             if clears_counts {
                 server.select_row("SELECT 1 LIMIT 1").await?;
             }
@@ -443,16 +382,13 @@ impl MysqlSession {
             // A ping sets `ROW_COUNT()` to 0, as the session's last statement has done.
             let code_may_count =
                 clears_counts && request.traits.is_opaque() || request.code.earlier.row_count;
-            if code_may_count && self.state.row_count == 0 && server.state.row_count != 0 {
+            if code_may_count && self.state.counts.row_count() == 0 && server.state.row_count != 0 {
                 let _pong = server.call(ResponseKind::Simple, &[byte::PING]).await?;
             }
             // The BEGIN goes last, so that no refusal leaves a transaction open.
-            if let Some(begin) = &self.state.begin {
+            if let Some(begin) = self.state.transaction.unsent_begin() {
                 server.cells().queries.add(1);
-                server
-                    .run(begin.sql())
-                    .await?
-                    .map_err(AlignError::Refused)?;
+                server.run(begin).await?.map_err(AlignError::Refused)?;
             }
             Ok(())
         });

@@ -25,7 +25,7 @@ impl SessionState {
         !request.is_harmless(self.settings.autocommit)
             && request.command.runs()
             // A deferred BEGIN does the work of a ping: it goes alone, and can run again.
-            && self.begin.is_none()
+            && !self.transaction.is_deferred()
             && !self.needs_this_connection(server, request)
             && is_silent_writer(&request.config.mysql, server)
     }
@@ -38,7 +38,7 @@ impl SessionState {
         // A routine that reads the previous statement's counts pins its session.
         let routine_may_read_counts = request.traits.is_opaque()
             && (request.pin.is_some() || request.may_pin)
-            && (request.on_held || server.is_reserved() || self.has_own_count(server));
+            && (request.on_held || server.is_reserved() || self.counts.has_own_count(server));
         let pins = self.affinity.pins;
         pins.is_hard()
             || pins.has(Pin::RoutineCounts) && request.traits.effects.intersects(UNSEEN_CODE)

@@ -33,9 +33,9 @@ impl SessionState {
     /// [`Self::is_ready`] for a plain read, which depends on nothing but settings and its statement.
     pub(crate) fn may_follow_on(&self, server: &Backend, command: &ServerCommand) -> bool {
         server.state.settings == self.settings
-            && (command.statement(self))
+            && (command.statement(&self.statements))
                 .is_none_or(|statement| server.state.prepared.has(statement))
-            && !self.expects_other_autocommit(server)
+            && !self.first_autocommit.differs_on(&self.settings, server)
     }
 }
 
@@ -67,7 +67,7 @@ impl MysqlSession {
         let is_stateless = self.held.is_none()
             && self.state.affinity.pins.is_empty()
             && self.state.settings.autocommit
-            && self.state.begin.is_none()
+            && !self.state.transaction.is_deferred()
             && !self.entry.is_fast_forward();
         if is_plain && is_stateless {
             let plan = (&*request.config, &request.attempts);

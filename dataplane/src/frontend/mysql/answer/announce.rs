@@ -6,6 +6,7 @@ use quorumsql_wire::sql::{Effects, StatementClass};
 use super::relay::RunningRequest;
 use crate::frontend::drive::Next;
 use crate::frontend::mysql::run::Progress;
+use crate::frontend::mysql::state::SessionState;
 use crate::frontend::mysql::{MysqlSession, Phase, Task};
 use crate::worker::announce::Delivery;
 
@@ -44,15 +45,7 @@ impl MysqlSession {
         let Phase::Running(running) = &self.phase else {
             return None;
         };
-        let request = Some(&running.request).filter(|request| request.command.runs())?;
-        let state = &mut self.state;
-        let is_start = running.scanner.last_sequence().is_none();
-        if is_start && request.facts.effects.intersects(COMPOSES) && !state.has_composed_ddl {
-            state.has_composed_ddl = composes_ddl(request.text(state));
-        }
-        let writer = request.config.mysql.writer_of(request.route.hostgroup());
-        let schema = state.schema_of(request);
-        Notice::of_mysql(writer, schema, &request.facts, state.has_composed_ddl)
+        notice(&mut self.state, running)
     }
 
     pub(crate) async fn relay_announced(
@@ -64,4 +57,22 @@ impl MysqlSession {
         self.phase = Phase::Running(running);
         self.run(Progress::Answer).into()
     }
+}
+
+/// Whether a string of the session has shown DDL, which an EXECUTE may run.
+#[derive(Default)]
+pub(crate) struct ComposedDdl(bool);
+
+/// What the other nodes must know before the client gets the next part of an answer. Each statement
+/// of a text commits by itself, so each part gets a notice.
+#[cold]
+pub(crate) fn notice(state: &mut SessionState, running: &RunningRequest) -> Option<Notice> {
+    let request = Some(&running.request).filter(|request| request.command.runs())?;
+    let is_start = running.scanner.last_sequence().is_none();
+    if is_start && request.facts.effects.intersects(COMPOSES) && !state.composed_ddl.0 {
+        state.composed_ddl.0 = composes_ddl(request.text(&state.statements));
+    }
+    let writer = request.config.mysql.writer_of(request.route.hostgroup());
+    let schema = state.texts().schema_of(request);
+    Notice::of_mysql(writer, schema, &request.facts, state.composed_ddl.0)
 }

@@ -5,20 +5,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_servers::backend::mysql::call::BrokenBackend;
 use quorumsql_servers::backend::mysql::check::Findings;
 use quorumsql_servers::backend::mysql::{Backend, Leftovers, Mysql, Product};
 use quorumsql_servers::pins::held::{HOLDS, VARIABLE_HOLDS};
-use quorumsql_servers::pins::mysql::{ConnectionAffinity, LockList, SelectCount};
+use quorumsql_servers::pins::mysql::{ConnectionAffinity, LockList};
 use quorumsql_servers::pins::{Pin, PinSet};
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::sharing::CodeEffects;
 use quorumsql_wire::sql::{Suspect, TableName, user_variable_name};
 
+use super::holds::follow_dynamic_sql;
 use super::pins::MAX_LOCKS;
 use super::relay::RunningRequest;
 use crate::frontend::drive::Next;
-use crate::frontend::mysql::acquire::connection::number;
 use crate::frontend::mysql::state::SessionState;
 use crate::frontend::mysql::{MysqlSession, Task};
 use crate::session::parts::PinSource;
@@ -78,18 +77,6 @@ impl SessionState {
         server.state.product == Product::Mariadb && !asks_for_tables
     }
 
-    /// Reads the `FOUND_ROWS()` that only the connection knows, as after a procedure's SELECT, before
-    /// an internal query replaces it.
-    pub(crate) async fn save_count(&mut self, server: &mut Backend) -> Result<(), BrokenBackend> {
-        if self.affinity.count == SelectCount::Unreported {
-            let row = server.select_row("SELECT FOUND_ROWS() LIMIT 1").await?;
-            let count = row.into_iter().flatten().next();
-            self.found_rows = count.as_deref().and_then(number);
-            self.affinity.count = SelectCount::Known;
-        }
-        Ok(())
-    }
-
     /// Takes out all that the check asks about. The texts cannot tell which locks the session has:
     /// GET_LOCK may have failed, and a lock must be released as often as it was taken.
     fn take_questions(&mut self) -> Vec<Suspect> {
@@ -111,8 +98,8 @@ impl MysqlSession {
     /// Notes that `statement`, even if it has failed, may have left the suspects of its `code`.
     #[cold]
     pub(crate) fn suspect(&mut self, code: &CodeEffects, statement: &Rc<KnownStatement>) {
-        self.state.follow_dynamic_sql(code);
-        let affinity = &mut self.state.affinity;
+        let (affinity, texts) = self.state.affinity_and_texts();
+        follow_dynamic_sql(affinity, texts, code);
         for suspect in (code.suspects.iter()).filter(|suspect| suspect.is_explicit()) {
             match suspect {
                 // The end of the hold reads the variable anyway.
@@ -143,10 +130,13 @@ impl MysqlSession {
         let questions = state.take_questions();
         let asked = Box::pin(async {
             if replaces_warnings {
-                state.save_warnings(&mut server).await?;
+                state.warnings.save(&mut server).await?;
             }
             if asks_count {
-                state.save_count(&mut server).await?;
+                state
+                    .counts
+                    .save(&mut state.affinity.count, &mut server)
+                    .await?;
             }
             server.check(&questions).await
         });
@@ -155,7 +145,7 @@ impl MysqlSession {
             self.state.affinity.pins = before;
             return self.lose_held();
         };
-        state.note_internal_select();
+        state.counts.note_internal_select(&mut state.affinity.count);
         state.follow_settings(&mut server, &findings.changes);
         follow(&mut state.affinity, &questions, findings);
         // The report of a temporary table may have covered that of another change.

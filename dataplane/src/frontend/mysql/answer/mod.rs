@@ -5,6 +5,7 @@ pub(super) mod check;
 pub(super) mod counts;
 pub(super) mod holds;
 pub(super) mod ids;
+pub(super) mod insert_id;
 pub(super) mod pins;
 pub(super) mod relay;
 pub(super) mod set;

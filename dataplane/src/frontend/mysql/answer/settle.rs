@@ -15,18 +15,18 @@ use quorumsql_servers::backend::mysql::{
     Backend, BackendState, Leftovers, Product, SessionChanges,
 };
 use quorumsql_servers::pins::Pin;
-use quorumsql_servers::pins::mysql::{Failed, InsertId, StatementTraits, Writes};
+use quorumsql_servers::pins::mysql::{Failed, StatementTraits, Writes};
 use quorumsql_servers::pool::Residue;
 use quorumsql_servers::pool::pipelining::MAX_ROWS;
 use quorumsql_wire::mysql::Status;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ServerResponse};
-use quorumsql_wire::sql::{
-    ACCESS_MODE, Effects, ISOLATION, SettingChanges, StatementClass, Transaction,
-};
+use quorumsql_wire::sql::{ACCESS_MODE, Effects, ISOLATION, StatementClass, Transaction};
 
-use super::holds::HOLDING;
+use super::holds::{HOLDING, follow_holds};
+use super::pins::{follow_locks, follow_names};
 use super::relay::RunningRequest;
+use super::{counts, insert_id};
 use crate::frontend::drive::Next;
 use crate::frontend::mysql::observe::log::log_answer;
 use crate::frontend::mysql::request::{Request, ServerCommand};
@@ -151,7 +151,11 @@ impl SessionState {
         if !is_all {
             self.affinity.pins.add(Pin::Set);
         }
-        if !(self.settings).can_follow(&set, request.text(self), request.facts.statements) {
+        if !(self.settings).can_follow(
+            &set,
+            request.text(&self.statements),
+            request.facts.statements,
+        ) {
             self.affinity.pins.add(Pin::UserVariable);
             changes.user_variables.clear();
         }
@@ -168,23 +172,6 @@ impl SessionState {
         self.follow_settings(server, &changes);
     }
 
-    /// Applies `changes` that have taken effect on `server` to the session and to that connection.
-    pub(crate) fn follow_settings(&mut self, server: &mut Backend, changes: &SettingChanges) {
-        if server.state.has_typed_variables
-            && (server.state.settings.user_variables).are_retyped_by(&changes.user_variables)
-        {
-            server.state.leave(Leftovers::OfSession);
-        }
-        self.apply(changes);
-        server.state.settings.apply(changes);
-        // The proxy never restores a variable that the hostgroup ignores.
-        if let Some(setup) = &server.state.setup
-            && (changes.variables.iter()).any(|(name, _)| setup.ignores(name))
-        {
-            server.state.leave(Leftovers::OfSession);
-        }
-    }
-
     /// Updates the session's transaction state and its reasons to keep the connection. Returns
     /// whether a transaction has begun.
     fn note_affinity(
@@ -197,11 +184,12 @@ impl SessionState {
     ) -> bool {
         let sent = request.traits;
         if request.command.runs() {
-            self.note_found_rows(server.state.product, request, answer);
+            counts::follow_answer(self, server.state.product, request, answer);
         }
         let affinity = &mut self.affinity;
         let autocommit = server.state.settings.autocommit;
-        (self.settings.autocommit, self.modes) = (autocommit, server.state.status);
+        self.settings.autocommit = autocommit;
+        self.quoting.note_modes(server.state.status);
         // An error has no status, and with autocommit off a transaction may have begun. A USE or a
         // SET without tables begins none, and must not tie the session to the reader that ran it.
         let is_setting = request.schema().is_some()
@@ -246,46 +234,17 @@ impl SessionState {
         {
             server.state.leave(Leftovers::OfSession);
         }
+        let (affinity, texts) = self.affinity_and_texts();
         if affinity.has_lasting_state() && !affinity.has_unlisted_state {
-            self.follow_names(server, request, failed, is_unknown);
+            follow_names(affinity, texts, server, request, failed, is_unknown);
         }
         if effects.intersects(HOLDING) && request.command.runs() {
-            self.follow_holds(request, effects, failed);
+            follow_holds(affinity, texts, request, effects, failed);
         }
-        if self.affinity.pins.has(Pin::NamedLock) {
-            self.follow_locks(server, request);
+        if affinity.pins.has(Pin::NamedLock) {
+            follow_locks(affinity, texts, server, request);
         }
         has_begun
-    }
-
-    /// Tracks `LAST_INSERT_ID()` from the response.
-    fn note_insert_id(
-        &mut self,
-        server: &mut Backend,
-        request: &Request,
-        answer: &ServerResponse,
-        failed: Failed,
-    ) {
-        let sent = request.traits;
-        let affinity = &mut self.affinity;
-        // The response reports no id for `INSERT … RETURNING` or for an INSERT inside a procedure.
-        let returned = sent.class == StatementClass::Write && answer.rows > 0;
-        let hides_id = returned || sent.hides_insert_id();
-        if sent.class == StatementClass::Write && sent.effects.contains(Effects::LAST_INSERT_ID) {
-            // `LAST_INSERT_ID(5)` sets the value, but the response to a DELETE or LOAD DATA does
-            // not report that.
-            server.state.leave(Leftovers::OfStatement);
-        }
-        if answer.insert_id > 0 {
-            affinity.insert_id = InsertId::Reported(answer.insert_id);
-        } else if hides_id {
-            affinity.insert_id = InsertId::Unreported(affinity.insert_id.reported());
-            server.state.leave(Leftovers::OfStatement);
-        }
-        if (returned || answer.affected > 0 && answer.insert_id > 0) && failed == Failed::No {
-            let variables = &request.config.mysql.variables;
-            affinity.keep_for_insert_id(variables.auto_increment_delay_multiplex);
-        }
     }
 
     /// Updates prepared statements and their cursors from the answer.
@@ -374,10 +333,17 @@ impl MysqlSession {
         let mut changed = server.state.on_answer(answer);
         changed.untracked = changed.untracked && !request.sets_explain_reports(answer);
         log_answer(&self.entry.log, answer);
-        (self.state).note_warnings(server.state.product, request, answer);
-        let must_ask = needs_status_query(&server.state, self.state.modes, request.traits, answer)
-            || may_have_wrong_escapes(&server.state, self.state.modes, request)
-            || request.has_open_settings(answer);
+        self.state
+            .warnings
+            .after(server.state.product, request, answer);
+        let must_ask =
+            needs_status_query(
+                &server.state,
+                self.state.quoting.modes(),
+                request.traits,
+                answer,
+            ) || may_have_wrong_escapes(&server.state, self.state.quoting.modes(), request)
+                || request.has_open_settings(answer);
         if must_ask && !matches!(request.command, ServerCommand::Prepare { .. }) {
             // If the connection is lost here, a transaction that may have begun is lost with it.
             server.state.in_doubt = true;
@@ -398,7 +364,12 @@ impl MysqlSession {
         let answer = running.scanner.answer();
         let has_failed = answer.error.is_some();
         let is_set = request.has_open_settings(answer);
-        let pings = needs_status_query(&server.state, self.state.modes, request.traits, answer);
+        let pings = needs_status_query(
+            &server.state,
+            self.state.quoting.modes(),
+            request.traits,
+            answer,
+        );
         let state = &mut self.state;
         let asked = Box::pin(async {
             let mut told = SessionChanges::default();
@@ -406,10 +377,11 @@ impl MysqlSession {
                 let pong = server.call(ResponseKind::Simple, &[byte::PING]).await;
                 told = server.state.on_answer(&pong.ok()?.ok()?);
             }
-            let corrects_flags = may_have_wrong_escapes(&server.state, state.modes, request);
+            let corrects_flags =
+                may_have_wrong_escapes(&server.state, state.quoting.modes(), request);
             // MariaDB keeps its warnings as long as no statement names a table.
             if (corrects_flags || is_set) && server.state.product == Product::Mysql {
-                state.save_warnings(server).await.ok()?;
+                state.warnings.save(server).await.ok()?;
             }
             if corrects_flags {
                 let _reported = server.run("SET sql_mode = @@sql_mode").await.ok()?;
@@ -450,7 +422,7 @@ impl MysqlSession {
         {
             server.state.residue = Residue::default();
         }
-        self.state.row_count = answer.row_count().unwrap_or(self.state.row_count);
+        self.state.counts.note_row_count(answer);
         self.state.note_settings(server, request, answer, values);
         let enters_schema = changed.schema || failed == Failed::No && request.schema().is_some();
         let ends_transaction = request.command.runs()
@@ -472,7 +444,7 @@ impl MysqlSession {
             {
                 self.entry.begin_transaction(self.core.ctx.ticker());
             }
-            self.state.note_insert_id(server, request, answer, failed);
+            insert_id::follow_answer(&mut self.state.affinity, server, request, answer, failed);
             self.note_connection_id(server, request);
             // A server applies global privileges only at login. A failed statement does not count,
             // because any user could then empty the pools.
@@ -481,7 +453,9 @@ impl MysqlSession {
             }
         }
         if !values.is_empty() {
-            self.state.note_internal_select();
+            self.state
+                .counts
+                .note_internal_select(&mut self.state.affinity.count);
         }
         self.state.note_prepared(server, request, answer);
         self.note_stored_code(server, request, answer);

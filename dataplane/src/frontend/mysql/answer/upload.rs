@@ -23,7 +23,7 @@ pub(crate) const NOT_NAMED: &str = "The server asks for a file that the statemen
 impl SessionState {
     fn files_of(&self, sql: &[u8]) -> Vec<Vec<u8>> {
         let mut options = ScanOptions::MYSQL;
-        let encoding = self.text_mode(sql, &mut options);
+        let encoding = self.texts().mode(sql, &mut options);
         local_files(sql, &options, encoding)
     }
 
@@ -40,7 +40,10 @@ impl SessionState {
     }
 
     pub(crate) fn names_file(&self, request: &Request, file: &[u8]) -> bool {
-        let sql = match (&request.facts.written, request.command.statement(self)) {
+        let sql = match (
+            &request.facts.written,
+            request.command.statement(&self.statements),
+        ) {
             (Some(written), _) => &written.sql,
             (None, Some(prepared)) => &prepared.text.sql,
             (None, None) => &request.packet.payload()[1..],

@@ -4,9 +4,6 @@
 //! before it. So the session reads that result in time, and also answers the questions for its
 //! counts. Any other way to read the warnings then gets an error.
 
-use std::ops::ControlFlow::{self, Break, Continue};
-
-use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_servers::backend::mysql::call::{BrokenBackend, ShownWarnings};
 use quorumsql_servers::backend::mysql::{Backend, Product};
 use quorumsql_wire::mysql::column::{Column, flag};
@@ -14,56 +11,79 @@ use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Dialect, Effects, StatementClass, StatementFacts, lexemes};
 
 use crate::frontend::drive::Next;
-use crate::frontend::mysql::MysqlSession;
-use crate::frontend::mysql::reply::RowFormat;
+use crate::frontend::mysql::reply::{Reply, RowFormat};
 use crate::frontend::mysql::request::Request;
-use crate::frontend::mysql::state::{SessionState, Warnings, WarningsPlace};
 
-impl SessionState {
+/// The warnings or the error that the session's last statements have left, if any.
+#[derive(Default)]
+pub(crate) struct Warnings(Option<Box<LastWarnings>>);
+
+struct LastWarnings {
+    place: Place,
+    /// The product of the server that has given the warnings.
+    product: Product,
+    /// The number in the server's answer, which may exceed those that it lists. An error has none.
+    count: usize,
+}
+
+/// Where a session's warnings are.
+enum Place {
+    /// On the connection that the session holds.
+    Connection,
+    /// In these payloads of SHOW WARNINGS, which were read before the connection went.
+    Session(Vec<Vec<u8>>),
+    Lost,
+}
+
+/// The answer to a question about warnings that the session has saved.
+pub(crate) struct SavedAnswer<'a> {
+    question: Question<'a>,
+    packets: Vec<Vec<u8>>,
+    reported: usize,
+}
+
+impl Warnings {
     /// Forgets the warnings if a server would replace them for this text.
     #[inline]
-    pub(crate) fn replace_warnings(&mut self, facts: &StatementFacts) {
-        (self.warnings).take_if(|warnings| replaces_warnings(warnings.product, facts));
+    pub(crate) fn before(&mut self, facts: &StatementFacts) {
+        self.0
+            .take_if(|warnings| replaces_warnings(warnings.product, facts));
     }
 
     /// Notes the warnings or the error in a server's answer.
     #[inline]
-    pub(crate) fn note_warnings(
-        &mut self,
-        product: Product,
-        request: &Request,
-        answer: &ServerResponse,
-    ) {
+    pub(crate) fn after(&mut self, product: Product, request: &Request, answer: &ServerResponse) {
         // The answer to COM_INIT_DB repeats the count of the previous statement.
         let has_warnings = answer.warnings > 0 && request.schema().is_none();
         if has_warnings || answer.error.is_some() {
-            // They replace the earlier ones, also if they are not kept.
-            let place = WarningsPlace::Connection;
-            let count = answer.warnings.into();
-            let keep = || {
-                Box::new(Warnings {
-                    place,
-                    product,
-                    count,
-                })
+            let new = LastWarnings {
+                place: Place::Connection,
+                product,
+                count: answer.warnings.into(),
             };
-            self.warnings = request.handles_warnings().then(keep);
+            // New warnings replace the earlier ones, also if they are not kept.
+            self.0 = request.handles_warnings().then(|| Box::new(new));
+        }
+    }
+
+    pub(crate) fn on_connection_lost(&mut self) {
+        if let Some(warnings) = &mut self.0
+            && matches!(warnings.place, Place::Connection)
+        {
+            warnings.place = Place::Lost;
         }
     }
 
     /// Reads the warnings from the session's connection, before an internal query replaces them.
-    pub(crate) async fn save_warnings(
-        &mut self,
-        server: &mut Backend,
-    ) -> Result<(), BrokenBackend> {
-        let Some(warnings) = &mut self.warnings else {
+    pub(crate) async fn save(&mut self, server: &mut Backend) -> Result<(), BrokenBackend> {
+        let Some(warnings) = &mut self.0 else {
             return Ok(());
         };
-        if matches!(warnings.place, WarningsPlace::Connection) {
+        if matches!(warnings.place, Place::Connection) {
             match server.show_warnings().await? {
-                ShownWarnings::Empty => self.warnings = None,
-                ShownWarnings::Packets(packets) => warnings.place = WarningsPlace::Session(packets),
-                ShownWarnings::Unread => warnings.place = WarningsPlace::Lost,
+                ShownWarnings::Empty => self.0 = None,
+                ShownWarnings::Packets(packets) => warnings.place = Place::Session(packets),
+                ShownWarnings::Unread => warnings.place = Place::Lost,
             }
         }
         Ok(())
@@ -71,40 +91,38 @@ impl SessionState {
 
     /// Whether `request` reads warnings that its connection does not have.
     #[inline]
-    pub(crate) fn lacks_warnings(&self, request: &Request) -> bool {
-        self.warnings.as_ref().is_some_and(|warnings| {
-            let is_there = matches!(warnings.place, WarningsPlace::Connection) && request.on_held;
+    pub(crate) fn are_missing_for(&self, request: &Request) -> bool {
+        self.0.as_ref().is_some_and(|warnings| {
+            let is_there = matches!(warnings.place, Place::Connection) && request.on_held;
             !is_there && request.command.runs() && reads_warnings(&request.facts)
+        })
+    }
+
+    /// The answer to a plain SHOW WARNINGS, or to a question for the counts, if the session has saved
+    /// its warnings.
+    #[inline]
+    pub(crate) fn saved_answer<'a>(&self, request: &'a Request) -> Option<SavedAnswer<'a>> {
+        let warnings = self.0.as_deref()?;
+        let Place::Session(packets) = &warnings.place else {
+            return None;
+        };
+        let sql = request.sql().filter(|_| reads_warnings(&request.facts))?;
+        Some(SavedAnswer {
+            question: Question::of(str::from_utf8(sql).ok()?)?,
+            packets: packets.clone(),
+            reported: warnings.count,
         })
     }
 }
 
-impl MysqlSession {
-    /// Answers a plain SHOW WARNINGS, or a question for the counts, if the session has saved its warnings.
-    #[inline]
-    pub(crate) fn show_saved_warnings(&mut self, request: &Request) -> ControlFlow<Next> {
-        let Some(Warnings {
-            place: WarningsPlace::Session(packets),
-            count,
-            ..
-        }) = self.state.warnings.as_deref()
-        else {
-            return Continue(());
-        };
-        let sql = request.sql().filter(|_| reads_warnings(&request.facts));
-        let Some(question) = sql.and_then(|sql| Question::of(str::from_utf8(sql).ok()?)) else {
-            return Continue(());
-        };
-        let packets = packets.clone();
-        let reported = *count;
-        self.end_request(request, RowCounts::default());
-        let sequence = request.packet.sequence;
-        let value = |asked: &Count| Some(asked.of(&packets, reported).to_string());
-        let mut reply = self.reply();
-        Break(match question {
-            Question::List => reply.saved_rows(sequence, &packets),
-            Question::Count(one) => {
-                reply.row(sequence, RowFormat::Text, &[one.column()], [value(&one)])
+impl SavedAnswer<'_> {
+    #[cold]
+    pub(crate) fn send(self, mut reply: Reply<'_>, sequence: u8) -> Next {
+        let value = |asked: &Count| Some(asked.of(&self.packets, self.reported).to_string());
+        match &self.question {
+            Question::List => reply.saved_rows(sequence, &self.packets),
+            Question::Count(count) => {
+                reply.row(sequence, RowFormat::Text, &[count.column()], [value(count)])
             }
             Question::Counts(both) => {
                 let columns = both.each_ref().map(Count::column);
@@ -115,7 +133,7 @@ impl MysqlSession {
                     both.each_ref().map(value),
                 )
             }
-        })
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use quorumsql_servers::pool::{AcquireError, Dialect as _, PooledConnection, ROLL
 use quorumsql_wire::mysql::{ResponseScanner, WireError};
 use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, Transaction};
 
+use super::lost_transaction::{LostTransaction, is_first_of_transaction};
 use super::retry::Remedy;
 use crate::frontend::drive::Next;
 use crate::frontend::mysql::answer::relay::RunningRequest;
@@ -137,10 +138,12 @@ impl MysqlSession {
     /// Like [`Self::fail`], with an error that `tell` writes.
     #[cold]
     fn fail_by(&mut self, mut request: Request, tell: impl FnOnce(&mut Self, u8) -> Next) -> Next {
-        self.hide_quoted_names(&mut request);
+        self.state
+            .quoting
+            .hide_names(self.state.texts(), &self.entry, &mut request);
         self.end_request(&request, RowCounts::default());
         let next = tell(self, request.packet.sequence);
-        if request.must_succeed(&self.state.affinity) && self.state.begin.is_none() {
+        if request.must_succeed(&self.state.affinity) && !self.state.transaction.is_deferred() {
             Next::End
         } else {
             next
@@ -179,7 +182,7 @@ impl MysqlSession {
         // Only a retried read gets error 2013. For a write, that error would mean an unknown
         // outcome.
         let is_lost_read = !request.attempts.is_first() && request.traits.only_reads();
-        let is_first = self.state.is_first_of_transaction(&request);
+        let is_first = is_first_of_transaction(&self.state, &request);
         let next = self.fail_by(request, |client, sequence| match error {
             _ if is_lost_read => client.reply().error(sequence, NodeError::ConnectionLost),
             AcquireError::Refused(refused) => {
@@ -199,7 +202,9 @@ impl MysqlSession {
             }
         });
         if is_first {
-            self.state.lose_told_transaction(NOT_BEGUN);
+            self.state
+                .transaction
+                .lose(LostTransaction::told(NOT_BEGUN));
         }
         if is_denied { Next::End } else { next }
     }
@@ -227,7 +232,7 @@ impl MysqlSession {
             survives_rollback: true,
         };
         match loss.outcome() {
-            LossOutcome::RolledBack => self.state.lose_transaction(&text),
+            LossOutcome::RolledBack => self.state.transaction.lose(LostTransaction::untold(&text)),
             LossOutcome::RunAgain | LossOutcome::Fail => {}
             LossOutcome::Unknown | LossOutcome::End(_) => return Next::End,
         }
@@ -282,7 +287,7 @@ impl MysqlSession {
         );
         if loss.stake == Stake::Nothing
             && matches!(cause, LossCause::Server(_))
-            && self.state.is_first_of_transaction(&request)
+            && is_first_of_transaction(&self.state, &request)
         {
             loss.stake = Stake::NewTransaction;
         }
@@ -343,15 +348,19 @@ impl MysqlSession {
         });
         match outcome {
             LossOutcome::RolledBack if interruption.is_some() => {
-                self.state.lose_transaction(&rolled_back);
+                self.state
+                    .transaction
+                    .lose(LostTransaction::untold(&rolled_back));
                 self.reply().error(sequence, error)
             }
             LossOutcome::RolledBack if request.only_rolls_back() => self.reply().ok(sequence, ""),
             LossOutcome::RolledBack => {
-                self.state.lose_transaction(&rolled_back);
+                self.state
+                    .transaction
+                    .lose(LostTransaction::untold(&rolled_back));
                 // The error of a prepare or a ping may never reach the application.
                 let error = if request.command.runs() {
-                    self.state.report_lost_transaction(&request.facts)
+                    self.state.transaction.report_loss(&request.facts)
                 } else {
                     NodeError::RolledBack.with(rolled_back)
                 };
@@ -406,7 +415,7 @@ impl MysqlSession {
             Remedy::RunOnWriter(writer) => {
                 tracing::info!(error, server = %server.address(), "statement runs again on the primary");
                 // A prepared statement is routed by the schema in which it was prepared.
-                let origin = match request.command.statement(&self.state) {
+                let origin = match request.command.statement(&self.state.statements) {
                     Some(bound) => self.core.origin_in(&bound.text.schema),
                     None => self.core.origin.clone(),
                 };

@@ -208,8 +208,8 @@ impl MysqlSession {
                 .error(sequence, NodeError::Forbidden.with(refusal.to_string()));
         }
         // An OK would tell the client that the lost transaction is committed.
-        if self.state.lost_transaction.is_some() {
-            let error = self.state.report_lost_transaction(&StatementFacts::new());
+        if self.state.transaction.is_lost() {
+            let error = self.state.transaction.report_loss(&StatementFacts::new());
             return self.reply().error(sequence, error);
         }
         self.run_without_rules(packet, ServerCommand::Query, StatementFacts::new())
@@ -221,8 +221,8 @@ impl MysqlSession {
         self.core.stats().init_dbs.add(1);
         // Report a lost transaction here. A server's response would say that no transaction is
         // open, and MariaDB's drivers would then skip their COMMIT.
-        if self.state.lost_transaction.is_some() {
-            let error = self.state.report_lost_transaction(&StatementFacts::new());
+        if self.state.transaction.is_lost() {
+            let error = self.state.transaction.report_loss(&StatementFacts::new());
             let _told = self.reply().error(packet.sequence, error);
             return Next::End;
         }

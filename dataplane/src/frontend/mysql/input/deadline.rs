@@ -59,7 +59,7 @@ impl MysqlSession {
     fn idle_limit(&self) -> Duration {
         let idle = Idle::of(&self.transaction_slot, self.state.is_in_transaction());
         let limit = idle.limit(&self.core.ctx.config().mysql.variables);
-        let own = self.state.wait_timeout.filter(|_| idle == Idle::Plain);
+        let own = self.state.wait_timeout().filter(|_| idle == Idle::Plain);
         own.filter(|own| *own < limit || limit.is_zero())
             .unwrap_or(limit)
     }

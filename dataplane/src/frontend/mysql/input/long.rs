@@ -18,7 +18,7 @@ impl SessionState {
     #[cold]
     pub(crate) fn scan_mode(&self, config: &Snapshot) -> ScanMode {
         ScanMode::new(Protocol::Mysql, &config.mysql, |sql, options| {
-            self.text_mode(sql, options)
+            self.texts().mode(sql, options)
         })
     }
 

@@ -329,7 +329,7 @@ pub(crate) fn pool_key(
 fn welcome(mut client: Box<MysqlSession>, sequence: u8, info: &str) -> Box<MysqlSession> {
     let ok = OkPacket {
         info: info.as_bytes(),
-        status: client.state.login_modes,
+        status: client.state.first_autocommit.login_modes(),
         ..OkPacket::default()
     };
     send_packets(&mut client.link, sequence, |packets| {
@@ -343,7 +343,10 @@ fn welcome(mut client: Box<MysqlSession>, sequence: u8, info: &str) -> Box<Mysql
     client
         .state
         .apply_user_options(&mut client.core, &client.entry, &client.identity.user);
-    client.guess_quotes();
+    client
+        .state
+        .quoting
+        .guess(&client.core, &client.state.statements);
     client.arm_timer();
     client
 }

@@ -28,7 +28,7 @@ use super::{first_schema, pool_key};
 use crate::frontend::drive::Next;
 use crate::frontend::mysql::input::commands::use_facts;
 use crate::frontend::mysql::input::packet::CommandPacket;
-use crate::frontend::mysql::state::{AutocommitSource, SessionState};
+use crate::frontend::mysql::state::SessionState;
 use crate::frontend::mysql::{MysqlCore, MysqlIdentity, MysqlSession};
 use crate::worker::session::SessionEntry;
 
@@ -109,7 +109,7 @@ impl MysqlSession {
             .charset
             .and_then(|id| u8::try_from(id).ok())
             .filter(|id| *id != 0)
-            .unwrap_or(self.state.login_charset);
+            .unwrap_or(self.state.login_charset());
         let is_same = user.name == self.identity.user.name && schema == self.state.settings.schema;
         self.become_user(user, login, &mapping, &schema, charset);
         if !is_same && !schema.is_empty() {
@@ -148,18 +148,7 @@ impl MysqlSession {
         );
         self.core.account.login = ServerLogin { charset, ..login };
         self.core.lookup = Lookup::new(user.sharing);
-        let of_login = SessionState::new(
-            schema,
-            charset,
-            self.state.login_modes,
-            self.state.settings.multi_statements,
-        );
-        self.state = SessionState {
-            statements: self.state.statements.forgotten(),
-            has_ansi_default: self.state.has_ansi_default,
-            autocommit_source: AutocommitSource::Reset,
-            ..of_login
-        };
+        self.state.change_user(schema, charset);
         self.identity.user = user;
         self.core.apply_mapping(&self.identity.user, mapping);
     }
@@ -226,7 +215,7 @@ impl SessionState {
         core.account.login.awaits_poll = true;
         // The node's own clients count on autocommit, whatever the server's default is.
         if entry.is_private.get() {
-            self.autocommit_source = AutocommitSource::Settled;
+            self.first_autocommit.settle();
         }
         if let Some(level) = user.options.isolation {
             self.apply(&SettingChanges {

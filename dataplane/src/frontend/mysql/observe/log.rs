@@ -22,7 +22,7 @@ use crate::worker::session::SessionEntry;
 
 fn parameters(state: &SessionState, packet: &CommandPacket, id: u32) -> Option<String> {
     let mut parameters = Parameters::default();
-    for value in state.values(packet, id)? {
+    for value in state.texts().values(packet, id)? {
         parameters.mysql(value);
     }
     parameters.finish()
@@ -58,7 +58,7 @@ pub(crate) fn is_observed(
     packet: &CommandPacket,
     command: &ServerCommand,
 ) -> bool {
-    let fits = |limit| match command.statement(state) {
+    let fits = |limit| match command.statement(&state.statements) {
         Some(bound) => bound.text.sql.len() <= limit,
         None => packet.payload().len() <= limit,
     };
@@ -86,7 +86,9 @@ impl SessionState {
             ServerCommand::Execute { id, .. } => (EventKind::Execute, Some(*id)),
             _ => (EventKind::Query, None),
         };
-        let prepared = command.statement(self).map(|bound| &*bound.text.sql);
+        let prepared = command
+            .statement(&self.statements)
+            .map(|bound| &*bound.text.sql);
         let sql = prepared.unwrap_or_else(|| &packet.payload()[1..]);
         let statement = core
             .log(entry)

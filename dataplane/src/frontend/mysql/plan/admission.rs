@@ -89,7 +89,7 @@ impl SessionState {
             && !request.writes_implicitly()
             && !self.affinity.pins.is_hard();
         let admission = &mut request.admission;
-        if !request.command.runs() && self.begin.is_none() {
+        if !request.command.runs() && !self.transaction.is_deferred() {
             admission.exempt();
         }
         let standing = slot.standing(admission.class(), locks);

@@ -65,7 +65,7 @@ impl MysqlSession {
             | StatementClass::Use => false,
             _ => !self.state.settings.autocommit || request.traits.effects.contains(Effects::MULTI),
         };
-        begins && request.command.runs() || self.state.begin.is_some()
+        begins && request.command.runs() || self.state.transaction.is_deferred()
     }
 
     pub(crate) fn open_transaction(&self) -> Option<OpenTransaction> {

@@ -9,14 +9,13 @@ use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_policy::cache::CachedResult;
 use quorumsql_policy::pipeline::Action;
 use quorumsql_wire::mysql::column::Column;
-use quorumsql_wire::sql::{
-    Effects, FoundRows, MysqlCommand, MysqlSet, SessionValue, StatementFacts,
-};
+use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SessionValue, StatementFacts};
 
 use super::cache::timeout_error;
 use super::sender::LocalAnswer;
 use super::show::{internal_session, tls_status};
 use crate::frontend::drive::Next;
+use crate::frontend::mysql::answer::counts;
 use crate::frontend::mysql::input::packet::CommandPacket;
 use crate::frontend::mysql::reply::{RowFormat, number};
 use crate::frontend::mysql::request::{Request, ServerCommand};
@@ -42,11 +41,11 @@ impl MysqlSession {
             )
         {
             // Only a statement that ends a lost transaction gets such an answer.
-            self.state.lost_transaction = None;
+            self.state.transaction.end_lost();
         }
         let error = match action {
             Action::Local(LocalAnswer::TransactionLost) => {
-                let error = self.state.report_lost_transaction(facts);
+                let error = self.state.transaction.report_loss(facts);
                 let next = self.reply().error(sequence, error);
                 // Statements sent after a BEGIN or USE must not run without it.
                 return if facts.sets_context() {
@@ -92,9 +91,15 @@ impl MysqlSession {
                     ),
                     SessionValue::FoundRows => (
                         number(name),
-                        self.state.found_rows.unwrap_or_default().to_string(),
+                        self.state
+                            .counts
+                            .found_rows()
+                            .unwrap_or_default()
+                            .to_string(),
                     ),
-                    SessionValue::RowCount => (number(name), self.state.row_count.to_string()),
+                    SessionValue::RowCount => {
+                        (number(name), self.state.counts.row_count().to_string())
+                    }
                     SessionValue::VersionComment => (Column::text(name), "(ProxySQL)".to_owned()),
                 };
                 self.reply().row(sequence, format, &[column], [Some(value)])
@@ -140,7 +145,7 @@ impl MysqlSession {
             }
             // COMMIT or ROLLBACK where no server has a transaction.
             _ => {
-                self.state.begin = None;
+                self.state.transaction.end();
                 self.reply().ok(sequence, "")
             }
         }
@@ -177,11 +182,7 @@ impl MysqlSession {
         self.link.send_bytes(&result.bytes);
         let stats = self.core.stats();
         stats.bytes_sent.add(result.bytes.len() as u64);
-        self.state.row_count = -1;
-        self.state.found_rows = match request.facts.found_rows {
-            FoundRows::Unchanged => self.state.found_rows,
-            _ => self.state.found_rows_of(request, result.rows),
-        };
+        counts::follow_cached(&mut self.state, request, result.rows);
         let rows = RowCounts {
             affected: 0,
             sent: result.rows,

@@ -23,9 +23,7 @@ use quorumsql_servers::pins::mysql::StatementTraits;
 use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_servers::sharing::{Basis, CodeEffects};
 use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::sql::{
-    Effects, Encoding, MysqlCommand, ScanOptions, StatementClass, StatementFacts,
-};
+use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, StatementFacts};
 
 use super::answer::upload;
 use super::input::packet::CommandPacket;
@@ -51,12 +49,6 @@ pub(crate) struct NewStatement {
 }
 
 impl SessionState {
-    pub(crate) fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
-        options.backslash_escapes = !self.no_backslash_escapes();
-        options.ansi_quotes = self.settings.ansi_quotes().unwrap_or(self.has_ansi_default);
-        self.settings.encoding(sql)
-    }
-
     /// Scans the text of a COM_STMT_PREPARE.
     pub(crate) fn scan(
         &self,
@@ -65,7 +57,7 @@ impl SessionState {
         sql: &[u8],
     ) -> Rc<KnownStatement> {
         scan(&*core.ctx, Protocol::Mysql, &config.mysql, sql, |options| {
-            self.text_mode(sql, options)
+            self.texts().mode(sql, options)
         })
     }
 }
@@ -127,7 +119,7 @@ impl MysqlSession {
         if command.runs() {
             self.state.flag = next_flag;
         }
-        self.state.replace_warnings(&facts);
+        self.state.warnings.before(&facts);
         if self.log().is_on(variables) {
             self.state.log_plan(
                 &self.core,
@@ -152,7 +144,7 @@ impl MysqlSession {
                 let is_counted = command.runs() && !action.is_blocked();
                 // A session whose texts are all refused would never learn of a wrong guess.
                 if action.is_blocked() && self.held.is_none() {
-                    self.guess_quotes();
+                    self.state.quoting.guess(&self.core, &self.state.statements);
                 }
                 let next = self.answer(action, &facts, &packet, &command);
                 if is_counted {
@@ -164,14 +156,15 @@ impl MysqlSession {
         };
         if command.runs() {
             // Only a statement that ends a lost transaction gets this far.
-            self.state.lost_transaction = None;
+            self.state.transaction.end_lost();
             if facts.command.is_some() || facts.class == StatementClass::LockingRead {
                 count_kind(self.core.stats(), &self.state, &facts, false);
             }
         }
         if DeferredBegin::is_wanted(&config.mysql, facts.class)
             && matches!(command, ServerCommand::Query)
-            && self.state.defer_begin(
+            && self.state.transaction.defer(
+                self.state.affinity.pins,
                 &self.core,
                 &config.mysql,
                 (&packet.payload()[1..], &facts),
@@ -222,7 +215,9 @@ impl MysqlSession {
         if run.read.may_write {
             request.assume_write();
         }
-        self.state.follow_begin(self.held.as_ref(), &mut request);
+        self.state
+            .transaction
+            .lead(self.state.affinity.pins, self.held.as_ref(), &mut request);
         if request.attempts.needs_new_connection() && !self.state.affinity.pins.is_hard() {
             request.on_held = false;
         }
@@ -284,7 +279,9 @@ impl MysqlSession {
             admission: Admission::default(),
             mirrored: None,
         };
-        self.state.follow_begin(self.held.as_ref(), &mut request);
+        self.state
+            .transaction
+            .lead(self.state.affinity.pins, self.held.as_ref(), &mut request);
         // Only statements are delayed.
         request.attempts.take_delay();
         self.resume(request)

@@ -27,9 +27,10 @@ use quorumsql_wire::sql::{
 use crate::frontend::mysql::MysqlSession;
 use crate::frontend::mysql::input::packet::CommandPacket;
 use crate::frontend::mysql::request::ServerCommand;
+use crate::frontend::mysql::state::SessionState;
 use crate::frontend::mysql::tunnel::fast_forward::reason_to_end;
 use crate::frontend::tunnel::ending::{self, Ending};
-use crate::session::parts::{Activity, DeferredBegin, Held};
+use crate::session::parts::{Activity, Held};
 use crate::worker::Preview;
 
 const START_READ_ONLY: &[u8] = b"START TRANSACTION READ ONLY";
@@ -66,7 +67,9 @@ impl Sender<'_> {
         command: &ServerCommand,
         scanned: Option<Rc<KnownStatement>>,
     ) -> Plan<LocalAnswer> {
-        let prepared = command.statement(&session.state).map(|bound| &*bound.text);
+        let prepared = command
+            .statement(&session.state.statements)
+            .map(|bound| &*bound.text);
         let sql = prepared.map_or_else(|| &packet.payload()[1..], |text| &text.sql);
         // A prepared statement refers to the tables of the schema in which it was prepared, so it
         // is routed by that schema.
@@ -105,7 +108,7 @@ impl Sender<'_> {
                 let is_aside = || core.hold.is_active() || core.parking.is_used();
                 !changes.asks
                     && self.session.held.is_none()
-                    && self.session.state.begin.is_none()
+                    && !self.session.state.transaction.is_deferred()
                     && (changes.user_variables.is_empty() || !is_aside())
                     && self.session.state.settings.can_follow(changes, sql, 1)
             }
@@ -123,17 +126,17 @@ impl Sender<'_> {
             // The held connection answers, unless its last command was not the client's.
             MysqlCommand::Select(SessionValue::RowCount, _) => {
                 let of_server = self.session.held.as_ref().map(|held| held.state.row_count);
-                of_server != Some(self.session.state.row_count)
-                    || self.session.state.begin.is_some()
+                of_server != Some(self.session.state.counts.row_count())
+                    || self.session.state.transaction.is_deferred()
             }
             // A transaction that has no connection yet takes one, so that its id stays the same.
             MysqlCommand::Select(SessionValue::ConnectionId, _) => {
-                self.session.state.begin.is_none()
+                !self.session.state.transaction.is_deferred()
             }
             MysqlCommand::Select(SessionValue::FoundRows, _) => {
                 let server_knows = self.session.held.is_some()
                     && self.session.state.affinity.count != SelectCount::Foreign;
-                !server_knows && self.session.state.found_rows.is_some()
+                !server_knows && self.session.state.counts.found_rows().is_some()
             }
             MysqlCommand::Kill { rest: Some(_), .. } => {
                 self.session.state.settings.multi_statements && sql.len() <= MAX_KILL_TEXT
@@ -167,7 +170,7 @@ impl Sender<'_> {
             Protocol::Mysql,
             side,
             START_READ_ONLY,
-            |options| self.session.state.text_mode(START_READ_ONLY, options),
+            |options| self.session.state.texts().mode(START_READ_ONLY, options),
         );
         let start = rules::input(&self.session.core.origin, START_READ_ONLY, &facts);
         let rule = context.evaluate(Protocol::Mysql, side, &start, &facts);
@@ -209,12 +212,12 @@ impl SessionFacts for Sender<'_> {
     }
 
     fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
-        self.session.state.text_mode(sql, options)
+        self.session.state.texts().mode(sql, options)
     }
 
     fn quoting_doubt(&self, sql: &[u8]) -> Option<QuotingDoubt> {
         let state = &self.session.state;
-        let expects_names = state.has_ansi_default && state.settings.ansi_quotes().is_none();
+        let expects_names = state.quoting.expects_ansi() && state.settings.ansi_quotes().is_none();
         (expects_names && sql.contains(&b'"')).then_some(QuotingDoubt::DoubleQuotes)
     }
 
@@ -258,7 +261,7 @@ impl SessionFacts for Sender<'_> {
     #[inline]
     fn answer_before_rules(&self, facts: &KnownStatement) -> Option<LocalAnswer> {
         // A prepare does not get the error, because Connector/J would swallow it.
-        let must_tell = self.session.state.refuses_as_lost(facts) && self.command.runs();
+        let must_tell = self.session.state.transaction.refuses(facts) && self.command.runs();
         must_tell.then_some(LocalAnswer::TransactionLost)
     }
 
@@ -293,7 +296,7 @@ impl SessionFacts for Sender<'_> {
         let side = config.side(Protocol::Mysql);
         let traits = StatementTraits::new(facts, rules.multiplex);
         let can_follow = |changes| {
-            let sql = self.command.text(&session.state, self.packet);
+            let sql = self.command.text(&session.state.statements, self.packet);
             (session.state.settings).can_follow(changes, sql, facts.statements)
         };
         let set = match facts.command.as_deref() {
@@ -342,16 +345,16 @@ impl SessionFacts for Sender<'_> {
                 || matches!(set, MysqlSet::Settings(_)) || asks(),
             )
         });
-        let begin = session.state.begin.as_deref();
+
         let mut input = RouteInput {
-            held: begin.map(DeferredBegin::as_held).or(held),
+            held: session.state.transaction.assumed_connection().or(held),
             writes: facts.writes || *set == MysqlSet::Global,
             set_is_tracked: *set != MysqlSet::Untracked,
             read_opens_transaction: !session.state.settings.autocommit,
             functions_may_write: traits.is_opaque() && !facts.calls_only_vectors,
             ..RouteInput::new(side, facts, rules, session.core.default_hostgroup.get())
         };
-        if session.state.may_begin_implicitly(facts) {
+        if may_begin_implicitly(&session.state, facts) {
             input.class = StatementClass::Transaction(Transaction::Begin { read_only: false });
         } else if input.read_opens_transaction {
             self.route_as_read_only(side, &mut input);
@@ -389,4 +392,19 @@ fn only_asks(facts: &StatementFacts, traits: StatementTraits, is_behind_routine:
                 .intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
     facts.effects.intersects(READS_PREVIOUS_RESULT) && !needs_data && !may_do_more
         || matches!(facts.command.as_deref(), Some(MysqlCommand::Select(..)))
+}
+
+/// Whether a statement that is meant for an open transaction would begin one:
+/// `COMMIT AND CHAIN`, or a savepoint with autocommit off. Writes may follow, so the statement
+/// is routed as a BEGIN.
+#[inline]
+fn may_begin_implicitly(state: &SessionState, facts: &KnownStatement) -> bool {
+    let may_begin = match facts.class {
+        StatementClass::Transaction(Transaction::Savepoint) => !state.settings.autocommit,
+        StatementClass::Transaction(Transaction::Commit | Transaction::Rollback) => {
+            facts.command.as_deref() != Some(&MysqlCommand::EndTransaction)
+        }
+        _ => false,
+    };
+    may_begin && !state.is_in_transaction()
 }

@@ -14,7 +14,7 @@ use quorumsql_servers::sharing::{CatalogWait, CodeEffects, ReadRisk, View};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
-use crate::frontend::mysql::answer::holds::HOLDING;
+use crate::frontend::mysql::answer::holds::{HOLDING, note_strings};
 use crate::frontend::mysql::request::Request;
 use crate::frontend::mysql::state::SessionState;
 use crate::frontend::mysql::{MysqlCore, MysqlSession};
@@ -29,15 +29,9 @@ pub(crate) struct Parked {
 }
 
 impl SessionState {
-    /// The schema in which the request's unqualified names are resolved.
-    pub(crate) fn schema_of<'a>(&'a self, request: &Request) -> &'a str {
-        let prepared = request.command.statement(self);
-        prepared.map_or(&self.settings.schema, |bound| &bound.text.schema)
-    }
-
     /// Whether the request's connection stays with the session for later statements.
     fn opens_transaction(&self, request: &Request) -> bool {
-        request.facts.begins() || self.begin.is_some() || !self.settings.autocommit
+        request.facts.begins() || self.transaction.is_deferred() || !self.settings.autocommit
     }
 
     /// Whether the session is pinned by a state change that the server reports but the statement's
@@ -52,7 +46,7 @@ impl SessionState {
         server: &mut PooledConnection<Mysql>,
         request: &Request,
     ) -> bool {
-        let schema = self.schema_of(request);
+        let schema = self.texts().schema_of(request);
         // Before the first verdict the connection is held, and that verdict judges the request.
         let decides = |view: Rc<View>| {
             let catalog = view.catalog();
@@ -120,7 +114,7 @@ impl MysqlSession {
                 kind == ServerErrorKind::SyntaxError || kind.is_function_hidden()
             });
             let is_uncalled = pin == Pin::Routine && is_refused && request.facts.statements == 1;
-            let schema = self.state.schema_of(request);
+            let schema = self.state.texts().schema_of(request);
             let is_missing = |view: Rc<View>| view.lacks_all(schema, &request.facts);
             if is_uncalled && request.view(&self.core).is_some_and(is_missing) {
                 server.state.leave(Leftovers::OfSession);
@@ -131,7 +125,7 @@ impl MysqlSession {
         let core = &mut self.core;
         if let Some(view) = core.lookup.outdated_view(request.basis) {
             let text = request.pin.is_none().then_some(&request.facts);
-            let schema = self.state.schema_of(request);
+            let schema = self.state.texts().schema_of(request);
             (core.hold).record(&core.ctx.catalogs, &view, server, schema, text, false);
         }
         (core.hold).wake_for_check(|| self.entry.signaller(Signal::Review));
@@ -139,7 +133,8 @@ impl MysqlSession {
         let may_run_strings = request.code.suspects.has_dynamic_sql()
             || core.hold.is_active() && request.traits.is_opaque();
         if may_run_strings && request.command.runs() {
-            self.state.note_strings(request);
+            let (affinity, texts) = self.state.affinity_and_texts();
+            note_strings(affinity, texts, request);
         }
         if !request.code.suspects.is_empty() {
             self.suspect(&request.code, &request.facts);
@@ -152,7 +147,7 @@ impl MysqlSession {
         if self.state.affinity.pins.has_state() {
             let mut tickets = std::mem::take(&mut self.state.affinity.tickets);
             let pins = (self.state.affinity.pins, &mut tickets);
-            let schema = self.state.schema_of(request);
+            let schema = self.state.texts().schema_of(request);
             let source = PinSource::Statement(&request.facts);
             (self.core).note_pins(pins, server.hostgroup(), schema, source);
             self.state.affinity.tickets = tickets;
@@ -191,8 +186,11 @@ impl MysqlSession {
 
     #[inline]
     pub(crate) fn ticket_for(&self, request: &Request, view: &View) -> u64 {
-        self.core
-            .ticket_for(view, self.state.schema_of(request), [&**request.facts])
+        self.core.ticket_for(
+            view,
+            self.state.texts().schema_of(request),
+            [&**request.facts],
+        )
     }
 
     #[inline]
@@ -207,7 +205,7 @@ impl MysqlSession {
         if self.core.account.login.awaits_poll {
             self.core.follow_accounts();
         }
-        let schema = self.state.schema_of(request);
+        let schema = self.state.texts().schema_of(request);
         let calls = if request.traits.is_opaque() {
             view.judge_calls(schema, &request.facts)
         } else {
@@ -229,7 +227,7 @@ impl MysqlSession {
     /// Treats a read as a write unless the catalog shows that it is none.
     #[inline]
     fn judge_read(&self, request: &mut Request, view: &View) {
-        let schema = self.state.schema_of(request);
+        let schema = self.state.texts().schema_of(request);
         let risk = view.read_risk(&self.core.ctx.catalogs, schema, &request.facts);
         if risk != ReadRisk::None {
             request.traits.effects |= Effects::WRITES_IMPLICITLY;
@@ -321,8 +319,8 @@ impl MysqlSession {
     #[cold]
     pub(crate) fn follow_verdict(&mut self) {
         let is_between_statements = self.held.is_none()
-            && self.state.begin.is_none()
-            && self.state.lost_transaction.is_none();
+            && !self.state.transaction.is_deferred()
+            && !self.state.transaction.is_lost();
         if is_between_statements
             && let Some((mut connection, finding)) =
                 self.core.hold.take_suspected(self.entry.holder())

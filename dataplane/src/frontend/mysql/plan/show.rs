@@ -155,7 +155,7 @@ pub(crate) fn internal_session(session: &MysqlSession) -> String {
             "autocommit": state.settings.autocommit,
             "default_hostgroup": session.core.default_hostgroup.get().0,
             "locked_on_hostgroup": session.held.as_ref().filter(|_| affinity.has_untracked_state() || affinity.pins.has(Pin::Rule)).map_or(-1, |held| i64::from(held.hostgroup().0)),
-            "last_insert_id": state.known_insert_id(),
+            "last_insert_id": state.insert_id.known(affinity.insert_id),
             "active_transactions": u8::from(affinity.pins.in_transaction()),
             "default_schema": user.default_schema,
             "transaction_persistent": user.transaction_persistent,

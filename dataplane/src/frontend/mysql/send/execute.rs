@@ -17,7 +17,7 @@ use quorumsql_wire::mysql::bulk::{self, BulkBody};
 use quorumsql_wire::mysql::column::kind;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::packet::Header;
-use quorumsql_wire::mysql::params::{ExecuteBody, Value};
+use quorumsql_wire::mysql::params::ExecuteBody;
 use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter, WireError};
 use quorumsql_wire::sql::StatementFacts;
@@ -373,21 +373,6 @@ impl SessionState {
         let facts = rewrite::remember(&self.scan(core, config, &sql), written, facts);
         packet.set_text(&sql);
         facts
-    }
-
-    /// The parameter values of the COM_STMT_EXECUTE in `packet`, which executes statement `id`.
-    pub(crate) fn values<'a>(
-        &'a self,
-        packet: &'a CommandPacket,
-        id: u32,
-    ) -> Option<Vec<Value<'a>>> {
-        let Ok(Command::Execute { body, .. }) = Command::decode(packet.payload()) else {
-            return None;
-        };
-        let statement = self.statements.get(id)?;
-        let body = ExecuteBody::decode(body, statement.parameters).ok()?;
-        let long_data = |index| self.long_data.get(id, index).map(LongValue::whole);
-        body.decode_values(&statement.types, long_data).ok()
     }
 }
 

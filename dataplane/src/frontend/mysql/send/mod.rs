@@ -12,26 +12,22 @@ use quorumsql_errors::NodeError;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::fence;
 use quorumsql_servers::pins::Pin;
-use quorumsql_servers::pins::mysql::{SelectCount, Writes};
+use quorumsql_servers::pins::mysql::Writes;
 use quorumsql_servers::pool::PooledConnection;
 use quorumsql_servers::pool::pipelining::PlainRead;
 use quorumsql_wire::mysql::scanner::ResponseScanner;
-use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet};
+use quorumsql_wire::sql::{MysqlCommand, MysqlSet};
 
+use super::answer::insert_id;
 use super::answer::relay::RunningRequest;
 use super::failure::lost::LossCause;
-use super::failure::lost_transaction::only_ends;
+use super::failure::lost_transaction::{LostTransaction, is_first_of_transaction, only_ends};
 use super::request::{Request, ServerCommand};
 use super::state::SessionState;
 use super::{MysqlCore, MysqlSession};
 use crate::frontend::drive::Next;
 use execute::send_execute;
 use nearest::{NearestSearch, SearchFailure, StandIn};
-
-/// The error for a statement that asks about an earlier statement whose connection the session no
-/// longer holds.
-const COUNTS_LOST: &str = "FOUND_ROWS(), ROW_COUNT() and @@last_gtid need the server connection of the statement that they ask about; \
-     put both into one transaction or one text";
 
 impl MysqlSession {
     /// Sends a request on a connection that is ready for it.
@@ -79,53 +75,40 @@ impl MysqlSession {
             }
             return self.await_earlier_verdict(request);
         }
-        if self.state.expects_other_quoting(&server.state)
-            && let Err(text) = self.pass_quoting(&server, &mut request)
+        if self.state.quoting.differs_from(&server.state)
+            && let Err(text) = self.state.quoting.pass(
+                (&self.state.settings, &self.state.statements),
+                (&self.core, &self.entry),
+                &server,
+                &mut request,
+            )
         {
             return self.fail_on(server, request, |client, sequence| {
                 (client.reply()).error(sequence, NodeError::QuotingChanged.with(text))
             });
         }
-        if self.state.may_lack_insert_id(&server, &request) {
-            self.state.has_lost_insert_id = false;
+        if let Err(error) = insert_id::check_before_send(&mut self.state, &server, &request) {
             return self.fail_on(server, request, |client, sequence| {
-                (client.reply()).error(sequence, NodeError::InsertIdLost)
+                client.reply().error(sequence, error)
             });
         }
-        if self.state.reads_id_and_counts(&request) {
-            self.state.reads_id_with_counts = true;
-            // If the INSERT gave its id explicitly, the connection has 0 instead of the earlier id.
-            if self.state.last_insert_id != 0 && !server.state.has_insert_id {
-                let text = "the statement has not run: LAST_INSERT_ID() cannot be read together with \
-                            the row count or the warnings of this INSERT; read the id alone";
-                return self.fail_on(server, request, |client, sequence| {
-                    (client.reply()).error(sequence, NodeError::InsertIdLost.with(text))
-                });
-            }
-        }
-        if self.state.lacks_warnings(&request) {
+        if self.state.warnings.are_missing_for(&request) {
             return self.fail_on(server, request, |client, sequence| {
                 (client.reply()).error(sequence, NodeError::WarningsLost)
             });
         }
-        if !request.on_held {
-            self.state.affinity.count = SelectCount::Foreign;
-        }
-        let lacks_count = request.needs_found_rows()
-            && self.state.affinity.count == SelectCount::Foreign
-            || request.needs_row_count() && server.state.row_count != self.state.row_count;
-        // Any connection with the session's row count gives the right answer.
-        let needs_own_connection = !request.facts.needs_row_count || request.facts.needs_last_gtid;
-        if request.has_lost(Effects::FOUND_ROWS) && needs_own_connection
-            || lacks_count && request.command.runs()
+        if let Err(error) =
+            self.state
+                .counts
+                .check_before_send(&mut self.state.affinity.count, &server, &request)
         {
             return self.fail_on(server, request, |client, sequence| {
-                client
-                    .reply()
-                    .error(sequence, NodeError::NotSupported.with(COUNTS_LOST))
+                client.reply().error(sequence, error)
             });
         }
-        self.state.confirm_autocommit(&server, &request);
+        self.state
+            .first_autocommit
+            .confirm(&self.state.settings, &server, &request);
         self.note_use(&mut server, &request);
         (request.cache).on_sent(self.core.scope(), &request.config.mysql, &server);
         self.entry
@@ -206,11 +189,11 @@ impl MysqlSession {
         text: String,
     ) -> Next {
         let ends = request.command.runs() && only_ends(&request.facts);
-        let is_first = self.state.is_first_of_transaction(&request);
+        let is_first = is_first_of_transaction(&self.state, &request);
         let next = self.fail(request, NodeError::Fenced.with(&text));
         let text = format!("transaction rolled back: {text}");
         if is_first {
-            self.state.lose_told_transaction(&text);
+            self.state.transaction.lose(LostTransaction::told(&text));
         }
         if !self.state.affinity.pins.in_transaction() {
             return server
@@ -221,9 +204,9 @@ impl MysqlSession {
         // A server's error 1290 leaves the transaction open, so a client that continues must be
         // told that its transaction is gone.
         if ends {
-            self.state.lost_transaction = None;
+            self.state.transaction.end_lost();
         } else {
-            self.state.lose_transaction(&text);
+            self.state.transaction.lose(LostTransaction::untold(&text));
         }
         next
     }

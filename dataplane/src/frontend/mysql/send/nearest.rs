@@ -135,7 +135,7 @@ impl NearestSearch<'_> {
         request: &mut Request,
     ) -> Result<(), SearchFailure> {
         let rewritten = self.rewrite(server, request).await?;
-        match (request.command.statement(self.state), rewritten) {
+        match (request.command.statement(&self.state.statements), rewritten) {
             (None, Rewrite::Unchanged(part)) => request.unsupported = Some(part),
             (None, Rewrite::Answer(sql)) => {
                 request.packet.set_text(&sql);
@@ -164,7 +164,7 @@ impl NearestSearch<'_> {
         request: &Request,
     ) -> Result<Rewrite, SearchFailure> {
         let state = self.state;
-        let (sql, schema): (&[u8], &str) = match request.command.statement(state) {
+        let (sql, schema): (&[u8], &str) = match request.command.statement(&state.statements) {
             Some(bound) => (&bound.text.sql, &bound.text.schema),
             None => (&request.packet.payload()[1..], &state.settings.schema),
         };
@@ -435,13 +435,14 @@ fn shape_of(
 ) -> Result<NearestRows, Unsupported> {
     let values = match request.command {
         ServerCommand::Execute { id, .. } => state
+            .texts()
             .values(&request.packet, id)
             .ok_or(Unsupported::Arguments)?,
         _ => Vec::new(),
     };
     let texts = values.iter().map(|it| it.to_text().unwrap_or_default());
     let mut options = ScanOptions::MYSQL;
-    let encoding = state.text_mode(sql, &mut options);
+    let encoding = state.texts().mode(sql, &mut options);
     nearest_rows(sql, &options, encoding, schema, &texts.collect::<Vec<_>>())
 }
 
